@@ -1,4 +1,5 @@
-//! The agent as its doors see it: what belongs to the pod, the document, the shutdown, and, once there is one, the engine.
+//! Agent state shared by all listeners: pod metadata, sidecar configuration, shutdown state and, once it is
+//! open, the engine.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -27,24 +28,24 @@ use crate::readiness::{self, Facts};
 use crate::replica::{self, Application, Progress};
 use crate::shutdown::{self, Door, Phase};
 
-/// What there is once the document is known: the log that orders and the replica that applies.
+/// The log and the replica that applies it. Opened once the sidecar configuration is loaded.
 #[derive(Debug)]
 pub struct Engine {
-    /// Whose log it is.
+    /// The engine that the log belongs to.
     pub name: EngineName,
-    /// The application's port, as it was when the engine was opened.
+    /// The application's port at the time the engine was opened.
     pub port: u16,
-    /// What orders.
+    /// The backend that orders commands.
     pub log: Arc<dyn Log>,
-    /// What applies.
+    /// The replica that applies the log to the application.
     pub replica: replica::Handle,
-    /// Takes proposals.
+    /// Handles proposals.
     pub proposer: Proposer,
-    /// Takes barriers.
+    /// Handles read barriers.
     pub barriers: barrier::Handle,
 }
 
-/// What every door shares. Cheap to clone.
+/// State shared by all listeners. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Agent(Arc<Inner>);
 
@@ -63,18 +64,18 @@ struct Inner {
     refusals: Refusals,
 }
 
-/// How publishing heartbeats goes.
+/// Status of heartbeat publishing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Heartbeats {
-    /// The last one that the orderer took; none before the first.
+    /// Sequence number of the last heartbeat that the backend accepted, if any.
     pub sequence: Option<u64>,
-    /// Why the last one was not taken.
+    /// The error, if the latest heartbeat failed.
     pub trouble: Option<String>,
 }
 
 impl Agent {
-    /// An agent without an engine yet.
+    /// Creates an agent that has no engine yet.
     #[must_use]
     pub fn new(pod: Pod, documents: Documents, metrics: Metrics) -> Self {
         Self(Arc::new(Inner {
@@ -95,34 +96,34 @@ impl Agent {
         }))
     }
 
-    /// What belongs to the pod.
+    /// The pod's metadata and settings.
     #[must_use]
     pub fn pod(&self) -> &Pod {
         &self.0.pod
     }
 
-    /// The process's shutdown.
+    /// The process-wide shutdown state.
     #[must_use]
     pub fn shutdown(&self) -> &shutdown::Handle {
         &self.0.shutdown
     }
 
-    /// The process's metrics.
+    /// The process-wide metrics.
     #[must_use]
     pub fn metrics(&self) -> &Metrics {
         &self.0.metrics
     }
 
-    /// The user's own liveness check.
+    /// The application's original liveness probe, which the sidecar runs on its behalf.
     #[must_use]
     pub fn probe(&self) -> &Probe {
         &self.0.probe
     }
 
-    /// Whether the application's container may live on; else why it is to be restarted.
+    /// Answers the liveness probe of the application container.
     ///
     /// # Errors
-    /// In words for the Event that the kubelet writes.
+    /// Returns why the container must restart. The kubelet copies the text into an Event.
     pub fn application_alive(&self) -> Result<(), String> {
         let progress = self.progress();
         match progress.as_ref().map(|progress| (progress.calls_for, &progress.unknown)) {
@@ -131,90 +132,91 @@ impl Agent {
         }
     }
 
-    /// This agent's seat in the group that orders is there. It is opened once a process.
+    /// Stores the local Raft member. It is opened once per process, so later calls are ignored.
     pub fn set_seat(&self, seat: Seat) {
         let _ = self.0.seat.set(seat);
     }
 
-    /// This agent's seat in the group that orders; none before it is opened, or where Kafka orders.
+    /// The local Raft member. `None` until it is opened, and with the Kafka backend.
     #[must_use]
     pub fn seat(&self) -> Option<&Seat> {
         self.0.seat.get()
     }
 
-    /// The engine is there.
+    /// Makes the opened engine available to the listeners.
     pub fn set_engine(&self, engine: Engine) {
         self.0.engine.send_replace(Some(Arc::new(engine)));
     }
 
-    /// The engine, if it is there yet.
+    /// The engine, if it has been opened.
     #[must_use]
     pub fn engine(&self) -> Option<Arc<Engine>> {
         self.0.engine.borrow().clone()
     }
 
-    /// The engine, or what to tell a client.
+    /// The engine, for use in a request handler.
     ///
     /// # Errors
-    /// With 503 and what is waited for.
+    /// Returns a 503 problem that says what the agent is waiting for.
     pub fn engine_now(&self) -> Result<Arc<Engine>, Problem> {
         self.engine().ok_or_else(|| match self.troubles().into_iter().next() {
             Some(trouble) => Problem::troubled(&trouble),
-            None => Problem::unavailable("the replica is being opened; try again"),
+            None => Problem::unavailable("the replica is starting; try again"),
         })
     }
 
-    /// The newest good document.
+    /// The latest valid sidecar configuration.
     #[must_use]
     pub fn document(&self) -> Option<Arc<Document>> {
         self.0.documents.borrow().current.clone()
     }
 
-    /// Follows the document.
+    /// Subscribes to changes of the sidecar configuration.
     #[must_use]
     pub fn documents(&self) -> Documents {
         self.0.documents.clone()
     }
 
-    /// What every delivery to this agent's application gets.
+    /// Headers added to every delivery to the application.
     #[must_use]
     pub fn deliver_headers(&self) -> HeaderMap {
         self.0.documents.borrow().credentials.deliver_headers.clone()
     }
 
-    /// This agent's class in the newest good document, or why there is none.
+    /// This agent's class in the latest valid configuration.
     ///
     /// # Errors
-    /// In words for a person.
+    /// Returns a user-facing message if no configuration is loaded or it lacks the class.
     pub fn class(&self) -> Result<Class, String> {
         class(&self.0.documents.borrow(), self.0.pod.class.as_deref())
     }
 
-    /// Whether a proposal at that door is taken now.
+    /// Checks whether the given listener currently accepts proposals.
     ///
     /// # Errors
-    /// When the agent is ending.
-    pub fn accepts(&self, door: Door) -> Result<(), propose::Error> {
+    /// Fails if the agent is shutting down.
+    pub fn accepts(&self, listener: Door) -> Result<(), propose::Error> {
         let shutdown = self.0.shutdown.now();
         let application = shutdown.phase == Phase::Running || !self.application_gone();
-        let accepts = shutdown.accepts(door, application, Instant::now());
+        let accepts = shutdown.accepts(listener, application, Instant::now());
         if accepts { Ok(()) } else { Err(propose::Error::Draining) }
     }
 
-    /// What ends the waits for outcomes that can't come any more.
+    /// Canceled when pending proposals can no longer get an outcome from this agent.
     #[must_use]
     pub fn given_up(&self) -> &CancellationToken {
         &self.0.given_up
     }
 
-    /// Ends those waits, if the agent is ending and its application has gone before it. The commands are ordered, and
-    /// their proposers can have the outcome from another agent.
+    /// Cancels pending waits for outcomes if the agent is shutting down and the application has already
+    /// stopped. The commands are committed, so clients can get the outcomes from another agent.
     ///
-    /// Many an application ends by closing its port, and answers what it was sent before: that is waited for.
+    /// Many applications close their port first and then finish in-flight requests, so a delivery in progress
+    /// is awaited.
     pub fn give_up_if_gone(&self) {
         let delivers = || self.engine().is_some_and(|engine| engine.replica.delivers());
         let shutdown = self.0.shutdown.now();
-        // While its own `preStop` sleeps it serves on: one that is unwell may be well again.
+        // The application keeps serving during its `preStop` sleep, and an unhealthy one may recover.
         let gone =
             || if shutdown.lingers(Instant::now()) { self.is_alone() } else { self.application_gone() };
         if shutdown.phase >= Phase::Flushed || (shutdown.phase == Phase::Draining && gone() && !delivers()) {
@@ -222,13 +224,13 @@ impl Agent {
         }
     }
 
-    /// Whether the application's process has ended.
+    /// Whether the application process has exited.
     #[must_use]
     pub fn is_alone(&self) -> bool {
         self.engine().is_none_or(|engine| engine.replica.application_known().is_err())
     }
 
-    /// Nobody listens any more, or it takes nothing more.
+    /// Whether the application has exited, is unhealthy or refuses deliveries.
     fn application_gone(&self) -> bool {
         let is_unwell = |engine: &Engine| {
             let progress = engine.replica.progress();
@@ -238,7 +240,7 @@ impl Agent {
         self.is_alone() || self.engine().is_some_and(|engine| is_unwell(&engine))
     }
 
-    /// Why it is not ready; empty when it is.
+    /// Reasons why the agent is not ready. Empty if it is ready.
     #[must_use]
     pub fn unready(&self) -> Vec<Trouble> {
         let troubles = self.with_facts(|facts, _| readiness::unready(facts));
@@ -249,7 +251,7 @@ impl Agent {
         troubles
     }
 
-    /// All that a person should know; empty when all is well.
+    /// All current problems, including those that do not affect readiness.
     #[must_use]
     pub fn troubles(&self) -> Vec<Trouble> {
         let mut troubles = self.with_facts(readiness::troubles);
@@ -258,31 +260,31 @@ impl Agent {
         troubles
     }
 
-    /// What the brokers refuse.
+    /// Operations that the Kafka brokers currently deny.
     #[must_use]
     pub fn refusals(&self) -> &Refusals {
         &self.0.refusals
     }
 
-    /// Where the shutdown is.
+    /// The current shutdown phase.
     #[must_use]
     pub fn phase(&self) -> Phase {
         self.0.shutdown.now().phase
     }
 
-    /// Where the replica is; none before there is one.
+    /// The replica's progress. `None` until the replica is opened.
     #[must_use]
     pub fn progress(&self) -> Option<Progress> {
         self.engine().map(|engine| engine.replica.progress().borrow().clone())
     }
 
-    /// How publishing heartbeats goes.
+    /// Status of heartbeat publishing.
     #[must_use]
     pub fn heartbeats(&self) -> Heartbeats {
         self.0.heartbeats.borrow().clone()
     }
 
-    /// A heartbeat was taken, or not.
+    /// Records the result of publishing a heartbeat.
     pub fn heartbeat_ended(&self, sequence: u64, result: Result<(), String>) {
         self.0.heartbeats.send_modify(|state| match result {
             Ok(()) => *state = Heartbeats { sequence: Some(sequence), trouble: None },
@@ -307,12 +309,15 @@ impl Agent {
 
 fn class(state: &crate::config::document::State, name: Option<&str>) -> Result<Class, String> {
     let Some(document) = &state.current else {
-        return Err(state.trouble.clone().unwrap_or_else(|| "there is no document yet".into()));
+        return Err(state
+            .trouble
+            .clone()
+            .unwrap_or_else(|| "the sidecar configuration is not loaded yet".into()));
     };
     document.class(name).cloned().ok_or_else(|| {
         let classes: Vec<_> = document.classes.iter().map(|class| class.name.as_str()).collect();
         format!(
-            "engine {} has no class {:?}, only {}; correct the pod's label decree.dev/class",
+            "engine {} has no class {:?} (available: {}); correct the pod's decree.dev/class label",
             document.engine,
             name.unwrap_or_default(),
             classes.join(", ")

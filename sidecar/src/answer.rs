@@ -1,4 +1,5 @@
-//! An answer to a proposer as HTTP: the application's own, and which command it belongs to.
+//! Converts the result of a proposal into an HTTP response: the application's response plus headers that
+//! identify the command.
 
 use std::borrow::Cow;
 
@@ -14,17 +15,18 @@ use serde::Serialize;
 use crate::app::Outcome;
 use crate::propose::Answer;
 
-/// As CloudEvents over HTTP has it, so that the id can be sent back as `ce-id`.
+/// Characters that the CloudEvents HTTP binding percent-encodes, so that clients can send the id back as
+/// `ce-id`.
 const ENCODED: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'%');
 
-/// What is said of a command of which only the order was waited for.
+/// Response body for a client that waited only for the commit.
 #[derive(Serialize)]
 struct Ordered<'a> {
     id: &'a str,
     position: Position,
 }
 
-/// The answer as a response: the outcome, or 202 if only the order was waited for.
+/// Builds the response: the application's outcome, or 202 if the client waited only for the commit.
 #[must_use]
 pub fn respond(answer: Answer) -> Response {
     let mut response = match answer.outcome {
@@ -45,16 +47,16 @@ pub fn respond(answer: Answer) -> Response {
     response
 }
 
-/// An id as a header's value.
+/// Encodes a command id as a header value.
 #[must_use]
 pub fn encode_id(id: &str) -> Option<HeaderValue> {
-    // Mostly there is nothing to encode, and nothing is copied for it.
+    // `Cow` avoids an allocation in the common case where nothing needs encoding.
     HeaderValue::from_str(&Cow::from(utf8_percent_encode(id, ENCODED))).ok()
 }
 
 fn replay(outcome: Outcome) -> Response {
     let mut response = Response::new(Body::from(outcome.body));
-    // An informational status is no end of a request: an application that answers so is broken.
+    // A 1xx status is not a final response, so treat it as an application failure.
     let status = StatusCode::from_u16(outcome.status).ok().filter(|status| !status.is_informational());
     *response.status_mut() = status.unwrap_or(StatusCode::BAD_GATEWAY);
     for (name, value) in outcome.headers {

@@ -1,4 +1,4 @@
-//! The application's local API (port 7070, and a Unix socket): commands, decisions, barrier, status.
+//! The local API for the application (port 7070 and a Unix socket): commands, decisions, barriers and status.
 
 use axum::routing::{get, post};
 use axum::{Json, Router};
@@ -19,15 +19,17 @@ use door::Door;
 
 pub use drain::{Error as DrainError, ask as ask_to_drain};
 
-/// How many connections an application may have, over TCP and over the socket each.
+/// Connection limit. Applies separately to the TCP port and the Unix socket.
 pub const CONNECTIONS: usize = 256;
 
-/// The routes on localhost; and those on the Unix socket: the same, and the drain that the container's `preStop` asks
-/// for. That is not on TCP, where a browser or a careless proxy in the pod could reach it.
+/// Returns the routers for localhost TCP and for the Unix socket.
+///
+/// Only the socket has the drain endpoint that the `preStop` hook calls. Over TCP, a browser or a
+/// misconfigured proxy in the pod could reach it.
 pub fn routers(agent: Agent, intake: Intake) -> (Router, Router) {
-    let door = Door::new(agent, intake);
-    let socket = routes().route(drain::PATH, post(drain::drain)).with_state(door.clone());
-    (routes().with_state(door), socket)
+    let state = Door::new(agent, intake);
+    let socket = routes().route(drain::PATH, post(drain::drain)).with_state(state.clone());
+    (routes().with_state(state), socket)
 }
 
 fn routes() -> Router<Door> {
@@ -38,19 +40,19 @@ fn routes() -> Router<Door> {
         .route("/v1/barrier", post(barrier::pass))
         .route(
             "/v1/status",
-            get(|door: axum::extract::State<Door>| async move { Json(status::status(&door.agent)) }),
+            get(|state: axum::extract::State<Door>| async move { Json(status::status(&state.agent)) }),
         )
         .method_not_allowed_fallback(|| async {
             Problem::new(
                 StatusCode::METHOD_NOT_ALLOWED,
                 "method-not-allowed",
-                "not with this method",
-                "see the header allow",
+                "method not allowed",
+                "use one of the methods in the Allow header",
             )
         })
         .fallback(|| async {
             Problem::not_found(
-                "there are /v1/commands, /v1/commands/{id}, /v1/decisions, /v1/barrier and /v1/status",
+                "available endpoints: /v1/commands, /v1/commands/{id}, /v1/decisions, /v1/barrier, /v1/status",
             )
         })
 }

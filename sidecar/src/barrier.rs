@@ -1,11 +1,12 @@
-//! Read barriers: one place in the log for all who ask at the same time, and a wait until this replica has passed it.
+//! Read barriers. Concurrent callers share one log position and wait until the local replica has passed it.
 //!
 //! ```text
-//!   callers ──▶ queue ──▶ [gather all that wait] ─▶ place ─▶ wait until passed ─▶ answer all ─▶ (next)
+//!   callers ──▶ queue ──▶ batch ──▶ get position ──▶ wait until applied ──▶ notify batch ──▶ (repeat)
 //! ```
 //!
-//! The place is the log's end, where the log can say that for certain; else it is that of an entry of our own. Who
-//! arrives while one is in flight shares the next: the one in flight may lie before what the newcomer has to see.
+//! The position is the end of the log if the backend can confirm it. Otherwise the sidecar appends a barrier
+//! entry and uses its position. A caller that arrives while a barrier is in flight joins the next one,
+//! because the current one may precede writes that the caller must see.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,42 +21,42 @@ use tokio_util::sync::CancellationToken;
 use crate::log::{self, Log, NewEntry};
 use crate::replica::{self, Resolution};
 
-/// How many may wait for the next barrier.
+/// Maximum number of callers queued for the next barrier.
 const QUEUE: usize = 1024;
-/// How long one barrier may take from its append on.
+/// Timeout for one barrier, including the append.
 const LIMIT: Duration = Duration::from_secs(30);
 
-/// Why a barrier was not passed.
+/// A failed read barrier.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum Error {
     /// The queue is full.
-    #[error("too many wait for a barrier at this agent; try again in a moment")]
+    #[error("too many requests are waiting for a barrier at this agent; try again in a moment")]
     Busy,
-    /// Not in time.
-    #[error("this agent has not applied in time what was ordered before; try again, or read locally")]
+    /// The barrier timed out.
+    #[error("timed out waiting for this agent to apply earlier commands; try again, or read locally")]
     Late,
-    /// This agent can't apply.
+    /// The replica has halted.
     #[error("this agent has stopped applying: {}", .0.message)]
     Halted(Trouble),
-    /// This agent is ending.
-    #[error("this agent is ending; ask another one")]
+    /// The agent is shutting down.
+    #[error("this agent is shutting down; use another agent")]
     Ended,
-    /// Finding its place.
-    #[error("ordering a barrier: {0}; try again, or read locally")]
+    /// The log could not provide a position for the barrier.
+    #[error("cannot get a barrier position: {0}; try again, or read locally")]
     Log(#[from] log::Error),
 }
 
 type Waiter = oneshot::Sender<Result<Position, Error>>;
 
-/// Asks for barriers.
+/// Handle for requesting read barriers.
 #[derive(Clone, Debug)]
 pub struct Handle(mpsc::Sender<Waiter>);
 
 impl Handle {
-    /// Waits until this agent has applied all that was ordered before the call.
+    /// Waits until this agent has applied everything that was committed before the call.
     ///
     /// # Errors
-    /// As [`Error`] lists; a read may then be stale.
+    /// See [`Error`]. After an error, a read may be stale.
     pub async fn pass(&self, limit: Duration) -> Result<Position, Error> {
         let (waiter, answer) = oneshot::channel();
         self.0.try_send(waiter).map_err(|error| match error {
@@ -70,7 +71,7 @@ impl Handle {
     }
 }
 
-/// Orders the barriers, one at a time.
+/// The task that runs barriers, one at a time.
 #[derive(Debug)]
 pub struct Barriers {
     agent: String,
@@ -80,14 +81,14 @@ pub struct Barriers {
 }
 
 impl Barriers {
-    /// `agent`: the pod's name, for people who read the log.
+    /// `agent` is the pod name. It is recorded in barrier entries for diagnostics.
     #[must_use]
     pub fn new(agent: String, log: Arc<dyn Log>, replica: replica::Handle) -> (Self, Handle) {
         let (sender, queue) = mpsc::channel(QUEUE);
         (Self { agent, log, replica, queue }, Handle(sender))
     }
 
-    /// Runs until `stop`.
+    /// Runs until `stop` is canceled.
     pub async fn run(mut self, stop: CancellationToken) {
         let mut waiters = Vec::new();
         loop {
@@ -106,17 +107,17 @@ impl Barriers {
                 result = timeout(LIMIT, self.one()) => result.unwrap_or(Err(Error::Late)),
             };
             for waiter in waiters.drain(..) {
-                // One that gave up has dropped its end.
+                // A caller that timed out has dropped its receiver.
                 let _ = waiter.send(result.clone());
             }
         }
     }
 
     async fn one(&self) -> Result<Position, Error> {
-        let dealt = {
+        let reached = {
             let progress = self.replica.progress();
             let progress = progress.borrow();
-            // It would never be passed, and the log may be somebody else's by now.
+            // A halted replica never passes the barrier, and the log may belong to another engine by now.
             if let (State::Halted, Some(trouble)) = (progress.state, &progress.trouble) {
                 return Err(Error::Halted(trouble.clone()));
             }
@@ -124,8 +125,10 @@ impl Barriers {
         };
         let replaced = |what: String| Error::Log(log::Error::Replaced(what));
         let position = match self.log.barrier().await? {
-            Some(head) if head < dealt => {
-                return Err(replaced(format!("it ends at {head}, after {dealt} was dealt with")));
+            Some(head) if head < reached => {
+                return Err(replaced(format!(
+                    "it ends at {head}, but this agent has already reached {reached}"
+                )));
             }
             Some(Position(head)) => match head.checked_sub(1) {
                 Some(last) => Position(last),
@@ -134,8 +137,10 @@ impl Barriers {
             None => {
                 let entry = NewEntry::Control(Control::Barrier(Barrier { agent: self.agent.clone() }));
                 let position = self.log.append(&entry).await?;
-                if position < dealt {
-                    let why = format!("it gave position {position} after {dealt} was dealt with");
+                if position < reached {
+                    let why = format!(
+                        "it assigned position {position}, but this agent has already reached {reached}"
+                    );
                     return Err(replaced(why));
                 }
                 position

@@ -1,11 +1,12 @@
-//! Room for open files: with fewer than the doors' connections need, the log and the journal would run out of them.
+//! Raises the open file limit, so that client connections cannot starve the log and the journal of file
+//! descriptors.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// What the doors, the application's connections, the log and the journal take when all are full, and as much again.
+/// Twice the peak demand of the listeners, application connections, log and journal combined.
 const WANTED: u64 = 8192;
 
-/// Raises the soft limit as far as the hard one lets it. Some container runtimes start processes with 1024.
+/// Raises the soft limit, capped at the hard limit. Some container runtimes start processes with 1024.
 pub fn raise() {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     let wanted = maximum.map_or(WANTED, |maximum| maximum.min(WANTED));
@@ -13,7 +14,7 @@ pub fn raise() {
         return;
     }
     match setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), maximum }) {
-        Ok(()) => tracing::debug!(wanted, "raised the limit of open files"),
-        Err(error) => tracing::warn!(%error, wanted, "could not raise the limit of open files"),
+        Ok(()) => tracing::debug!(wanted, "raised the open file limit"),
+        Err(error) => tracing::warn!(%error, wanted, "cannot raise the open file limit"),
     }
 }

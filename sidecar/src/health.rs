@@ -1,5 +1,5 @@
-//! The pod's health (port 7071): `/livez`, `/readyz`, `/metrics`, `/status`, and whether the
-//! application may live on. Needs nothing but the process.
+//! Health endpoints (port 7071): `/livez`, `/readyz`, `/metrics`, `/status` and the application's liveness
+//! probe. They respond even before the configuration and the log are available.
 
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
@@ -19,12 +19,12 @@ mod alive;
 
 pub use alive::wait_alive;
 
-/// How many may ask at once.
+/// Connection limit of the health port.
 pub const CONNECTIONS: usize = 64;
 
 const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-/// The routes.
+/// Builds the router for the health port.
 pub fn router(agent: Agent) -> Router {
     Router::new()
         .route("/livez", get(|| async { "ok\n" }))
@@ -32,11 +32,11 @@ pub fn router(agent: Agent) -> Router {
         .route(decree_wire::probe::PATH, get(application))
         .route("/metrics", get(metrics))
         .route("/status", get(show))
-        .fallback(|| async { Problem::not_found("there are /livez, /readyz, /metrics and /status") })
+        .fallback(|| async { Problem::not_found("available endpoints: /livez, /readyz, /metrics, /status") })
         .with_state(agent)
 }
 
-/// What the kubelet asks of the application's container.
+/// Serves the kubelet's liveness probe for the application container.
 async fn application(State(agent): State<Agent>) -> Response {
     match agent.application_alive() {
         Ok(()) => "ok\n".into_response(),

@@ -1,4 +1,5 @@
-//! What this sidecar says of itself once a second, and the task that publishes it. Never in anybody's way.
+//! Builds the agent's heartbeat and publishes it, once a second by default. Publishing never blocks other
+//! work.
 
 use std::fmt;
 use std::time::Duration;
@@ -16,19 +17,19 @@ pub mod heard;
 pub mod kafka;
 pub mod leader;
 
-/// The last heartbeat gets so long, at most.
+/// Timeout for the final heartbeat at shutdown.
 const LAST_LIMIT: Duration = Duration::from_millis(500);
 
-/// Where heartbeats go.
+/// A destination for heartbeats.
 ///
-/// A call MUST end within a few seconds, and MUST NOT wait for what was published before.
+/// A call must return within a few seconds and must not wait for earlier heartbeats.
 #[async_trait]
 pub trait Publish: Send + Sync + fmt::Debug {
-    /// Publishes one; an error is words for a person.
+    /// Publishes one heartbeat. The error is a user-facing message.
     async fn publish(&self, heartbeat: &Heartbeat) -> Result<(), String>;
 }
 
-/// What is known of this agent now.
+/// Builds a heartbeat from the agent's current state.
 #[must_use]
 pub fn heartbeat(agent: &Agent, sequence: u64) -> Heartbeat {
     let progress = agent.progress();
@@ -63,7 +64,8 @@ pub fn heartbeat(agent: &Agent, sequence: u64) -> Heartbeat {
     }
 }
 
-/// Publishes at the document's pace until `stop`, and then once more. The publisher changes with its connection.
+/// Publishes at the configured interval until `stop` is canceled, then sends a final heartbeat. The publisher
+/// is replaced when the backend connection changes.
 pub async fn run(
     agent: Agent,
     mut publisher: watch::Receiver<Option<std::sync::Arc<dyn Publish>>>,
@@ -79,7 +81,7 @@ pub async fn run(
             let result = tokio::select! {
                 biased;
                 () = stop.cancelled() => break,
-                result = publishing => result.unwrap_or_else(|_| Err("nobody took it in time".into())),
+                result = publishing => result.unwrap_or_else(|_| Err("publishing the heartbeat timed out".into())),
             };
             agent.heartbeat_ended(sequence, result);
             sequence += 1;
@@ -92,7 +94,7 @@ pub async fn run(
     }
     let current = publisher.borrow().clone();
     if let Some(current) = current {
-        // The operator then need not suspect a pod that ended as it should.
+        // The final heartbeat keeps the operator from treating a clean shutdown as a failure.
         let _ = timeout(LAST_LIMIT, current.publish(&heartbeat(&agent, sequence))).await;
     }
 }

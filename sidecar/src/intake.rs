@@ -1,4 +1,5 @@
-//! Bodies in memory: requests' read whole, answers' held for slow readers, each within a limit, all together within another.
+//! Memory budgets for buffered request bodies and for response bodies that wait for slow clients. Both the
+//! size of each body and the total are limited.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -20,25 +21,26 @@ use tokio::time::{Instant, timeout_at};
 use crate::problem::Problem;
 use crate::propose::MAX_PAYLOAD;
 
-/// All bodies of requests that are held at once.
+/// Total size of buffered request bodies.
 const TOTAL_BYTES: usize = 12 << 20;
-/// All bodies of answers that are held at once. The largest outcome that is kept, 8 MiB, fits in.
+/// Total size of buffered response bodies. Must fit the largest retained outcome, 8 MiB.
 const ANSWER_BYTES: usize = 12 << 20;
-/// Smaller answers are not counted: the number of connections bounds them.
+/// Responses up to this size are not counted, because the connection limit already bounds them.
 const SMALL: u64 = 16 << 10;
-/// Larger answers are handed over in pieces, as their client takes them: until the last one its connection is not idle.
+/// Chunk size for larger responses. Sending them as the client reads keeps the connection from counting as
+/// idle before the last chunk.
 const PIECE: usize = 32 << 10;
-/// A body that is not there by then was given up by its sender.
+/// Timeout for receiving a whole request body.
 const LIMIT: Duration = Duration::from_secs(30);
 
-/// Room for bodies, shared by all doors.
+/// Memory budgets for bodies, shared by all listeners.
 #[derive(Clone, Debug)]
 pub struct Intake {
     requests: Arc<Semaphore>,
     answers: Arc<Semaphore>,
 }
 
-/// A body, and the room that it takes; to be held until it is answered.
+/// A request body and its share of the budget. Hold it until the response is ready.
 #[derive(Debug)]
 pub struct Taken {
     /// The body.
@@ -46,7 +48,7 @@ pub struct Taken {
     _room: Option<OwnedSemaphorePermit>,
 }
 
-/// An answer's body, whose room is free when the last piece of it is.
+/// A response body that releases its share of the budget when the last chunk is dropped.
 struct Held {
     bytes: Bytes,
     _room: OwnedSemaphorePermit,
@@ -69,20 +71,21 @@ impl Intake {
     /// Reads a command's body.
     ///
     /// # Errors
-    /// 413, 429, 408, or 400 if the client broke off.
+    /// Returns 413 if the body is too large, 429 if the budget is exhausted, 408 on a timeout, and 400 if the
+    /// client aborts.
     pub async fn read(&self, mut body: Body) -> Result<Taken, Problem> {
         let announced = body.size_hint().exact().unwrap_or_default();
         if announced > MAX_PAYLOAD as u64 {
             return Err(too_large());
         }
         let deadline = Instant::now() + LIMIT;
-        // All at once: a buffer that grows by doubling takes up to twice the room that is counted.
+        // Allocate up front: a buffer that grows by doubling can use twice the memory that is counted.
         let mut bytes = BytesMut::with_capacity(usize::try_from(announced).unwrap_or_default());
         let mut room: Option<OwnedSemaphorePermit> = None;
         while let Some(frame) = timeout_at(deadline, body.frame()).await.map_err(|_| late())? {
-            let frame =
-                frame.map_err(|error| Problem::bad_request(format!("the body broke off: {error}")))?;
-            let Ok(data) = frame.into_data() else { continue }; // trailers belong to the connection
+            let frame = frame
+                .map_err(|error| Problem::bad_request(format!("cannot read the request body: {error}")))?;
+            let Ok(data) = frame.into_data() else { continue }; // Trailers are not part of the command.
             if bytes.len() + data.len() > MAX_PAYLOAD {
                 return Err(too_large());
             }
@@ -96,10 +99,11 @@ impl Intake {
         Ok(Taken { bytes: bytes.freeze(), _room: room })
     }
 
-    /// Holds an answer until its client has taken it.
+    /// Counts a response against the budget until the client has read it.
     ///
     /// # Errors
-    /// 429 while too many answers are waiting for slow clients; 504 if it is the answer to a command, which is named.
+    /// Returns 429 if the budget is exhausted. For the response to a command, returns 504 with the command's
+    /// id and position instead.
     pub async fn hold(&self, response: Response) -> Result<Response, Problem> {
         let Some(bytes) = response.body().size_hint().exact().filter(|bytes| *bytes > SMALL) else {
             return Ok(response);
@@ -122,39 +126,41 @@ impl Intake {
     fn room(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Problem> {
         let bytes = u32::try_from(bytes).map_err(|_| too_large())?;
         Arc::clone(&self.requests).try_acquire_many_owned(bytes).map_err(|_| {
-            Problem::over_quota("as many bytes of commands as may be are outstanding; try again in a moment")
+            Problem::over_quota("too many bytes of pending commands are buffered; try again in a moment")
         })
     }
 }
 
-/// There is no room for the answer with these headers. Where that is a command's, nobody may take it for one that was refused, and
-/// who sent no id has to learn the one that was made up.
+/// Builds the error for a response that does not fit the budget.
+///
+/// If the response belongs to a command, the error must not look like a rejection. It must also carry the id,
+/// which the sidecar may have generated.
 fn waits(headers: &HeaderMap) -> Problem {
     let told = |name| headers.get(name).and_then(|value| value.to_str().ok());
     let id = told(names::ID).map(|id| percent_decode_str(id).decode_utf8_lossy().into_owned());
     let position = told(names::POSITION).and_then(|position| position.parse().ok()).map(Position);
-    let why = "as many bytes of answers as may be are waiting for clients that read slowly";
+    let why = "too many bytes of responses are buffered for slow clients";
     if position.is_none() {
-        return Problem::over_quota(format!("{why}; ask again in a moment"));
+        return Problem::over_quota(format!("{why}; try again in a moment"));
     }
-    let detail = format!("{why}; the command stands: ask again under the id that this names");
-    Problem::new(StatusCode::GATEWAY_TIMEOUT, "not-answered-in-time", "not answered in time", detail)
+    let detail = format!("{why}; the command is committed, so retry with the id in this response");
+    Problem::new(StatusCode::GATEWAY_TIMEOUT, "not-answered-in-time", "response not sent in time", detail)
         .about(id, position)
 }
 
 fn too_large() -> Problem {
     Problem::too_large(format!(
-        "a command's body may have {MAX_PAYLOAD} bytes; send less, or a reference to the data"
+        "a command's body is limited to {MAX_PAYLOAD} bytes; send less data, or a reference to it"
     ))
 }
 
-/// The client sends too slowly: 408.
+/// The 408 problem for a client that sends its body too slowly.
 #[must_use]
 pub fn late() -> Problem {
     Problem::new(
         StatusCode::REQUEST_TIMEOUT,
         "body-late",
-        "the body did not come in time",
+        "the request body timed out",
         format!("send the whole body within {} seconds", LIMIT.as_secs()),
     )
 }
@@ -174,7 +180,7 @@ mod tests {
         let intake = Intake::default();
         let first = intake.hold(answer(8 << 20)).await.unwrap();
         assert_eq!(first.headers()[header::CONTENT_LENGTH], (8 << 20).to_string());
-        assert!(intake.hold(answer(8 << 20)).await.is_err(), "two are more than may wait");
+        assert!(intake.hold(answer(8 << 20)).await.is_err(), "two responses exceed the budget");
         assert!(intake.hold(answer(4 << 20)).await.is_ok());
         for _ in 0..1000 {
             intake.hold(answer(16 << 10)).await.unwrap();
@@ -195,10 +201,7 @@ mod tests {
         }
         drop(body);
         assert_eq!(read, 8 << 20);
-        assert!(
-            intake.hold(answer(8 << 20)).await.is_err(),
-            "all of it is in memory as long as the last piece is"
-        );
+        assert!(intake.hold(answer(8 << 20)).await.is_err(), "the last chunk keeps the whole body in memory");
         drop(last);
         assert!(intake.hold(answer(8 << 20)).await.is_ok());
     }
@@ -215,7 +218,7 @@ mod tests {
         assert_eq!(refused.headers()[names::ID], "a%20b");
         assert_eq!(refused.headers()[names::POSITION], "7");
         let refused = intake.hold(answer(8 << 20)).await.unwrap_err().into_response();
-        assert_eq!(refused.status(), StatusCode::TOO_MANY_REQUESTS, "nothing was done for it");
+        assert_eq!(refused.status(), StatusCode::TOO_MANY_REQUESTS, "no command was committed");
     }
 
     #[tokio::test]

@@ -1,6 +1,7 @@
-//! The sidecar's process: its command line, its logs, its runtime.
+//! The sidecar binary: command line, logging and runtime setup.
 
-// Optimizing looks deeper into futures that hold futures than compiling does: what a debug build takes, every build takes.
+// Optimized builds need a higher recursion limit for nested futures. Raise it so that code that compiles in
+// debug also compiles in release.
 #![cfg_attr(not(debug_assertions), recursion_limit = "512")]
 
 use std::net::SocketAddr;
@@ -13,7 +14,7 @@ use decree_sidecar::config::Config;
 use decree_sidecar::{api, health, run};
 use decree_wire::pod::{self, env, path, port};
 
-/// Orders its application's commands in the engine's log, and applies the log to its application.
+/// The Decree sidecar. Appends commands to the engine's log and applies the log to the application.
 #[derive(Debug, Parser)]
 #[command(name = "decree-sidecar", version)]
 struct Arguments {
@@ -23,29 +24,29 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Runs until SIGTERM.
+    /// Run the sidecar until SIGTERM (default).
     Run(#[command(flatten)] Box<Config>),
-    /// What the container's preStop hook calls: asks the running sidecar to drain, and waits for it.
+    /// Ask the running sidecar to drain and wait for it. Used by the preStop hook.
     PreStop {
-        /// The running sidecar's folder of the Unix socket.
+        /// Directory that contains the running sidecar's Unix socket.
         #[arg(long, env = "DECREE_RUN", default_value = path::RUN)]
         run: std::path::PathBuf,
-        /// For how long the application's own `preStop` sleeps, in seconds
+        /// Duration of the application's own `preStop` sleep, in seconds.
         #[arg(long, env = env::LINGER, default_value_t = 0)]
         linger_seconds: u64,
     },
-    /// What the container's startup probe calls: waits a little until the running sidecar answers.
+    /// Wait briefly for the running sidecar to respond. Used by the startup probe.
     Alive {
-        /// Where it answers the kubelet.
+        /// Address of the running sidecar's health endpoint.
         #[arg(long, env = "DECREE_HEALTH", default_value_t = SocketAddr::from(([127, 0, 0, 1], port::HEALTH)))]
         health: SocketAddr,
     },
 }
 
-/// openraft tells of each call that a dead member did not answer, ten times a second.
+/// Default log filter. openraft would otherwise log every failed RPC to a dead member, ten times a second.
 const LOGS: &str = "info,openraft=error";
 
-/// What hangs in librdkafka's or the store's threads is left behind at the end.
+/// Time to wait at exit for threads blocked in librdkafka or storage before abandoning them.
 const END_LIMIT: Duration = Duration::from_millis(500);
 
 fn main() -> ExitCode {
@@ -54,13 +55,13 @@ fn main() -> ExitCode {
     match start(arguments()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            tracing::error!(error = format!("{error:#}"), "ended");
+            tracing::error!(error = format!("{error:#}"), "exiting with an error");
             ExitCode::FAILURE
         }
     }
 }
 
-/// `run` is what it does if nothing is said.
+/// Parses the command line. The subcommand defaults to `run`.
 fn arguments() -> Command {
     let mut arguments: Vec<_> = std::env::args_os().collect();
     let named = |argument: &std::ffi::OsString| {
@@ -75,15 +76,15 @@ fn arguments() -> Command {
 
 fn start(command: Command) -> anyhow::Result<()> {
     match command {
-        Command::Run(config) => block_on(run::run(*config), "run the sidecar"),
+        Command::Run(config) => block_on(run::run(*config), "the sidecar failed"),
         Command::PreStop { run, linger_seconds } => {
             let socket = run.join(std::path::Path::new(path::SOCKET).file_name().unwrap_or_default());
             block_on(
                 api::ask_to_drain(&socket, Duration::from_secs(linger_seconds)),
-                "drain before the pod's end",
+                "cannot drain the sidecar",
             )
         }
-        Command::Alive { health } => health::wait_alive(health).context("ask the running sidecar"),
+        Command::Alive { health } => health::wait_alive(health).context("the startup probe failed"),
     }
 }
 
@@ -91,15 +92,16 @@ fn block_on<E: std::error::Error + Send + Sync + 'static>(
     work: impl Future<Output = Result<(), E>>,
     what: &'static str,
 ) -> anyhow::Result<()> {
-    // One thread for doors and consensus, beside the one that applies and those of the disks: to wake another one takes longer
-    // than most of what there is to do. Stacks are touched as far as they are used.
+    // The listeners and Raft share one thread, because waking another thread costs more than most of their
+    // work. The apply loop and disk I/O have their own threads. Stack pages use memory only once they are
+    // touched.
     let runtime = tokio::runtime::Builder::new_current_thread()
         .max_blocking_threads(8)
         .thread_stack_size(1 << 20)
         .thread_name("decree")
         .enable_all()
         .build()
-        .context("start the runtime")?;
+        .context("cannot start the async runtime")?;
     let result = runtime.block_on(work).context(what);
     runtime.shutdown_timeout(END_LIMIT);
     result

@@ -1,4 +1,5 @@
-//! Every metric of this binary, by name. Labels are bounded: engine, class, and what stands here; never a path or an id.
+//! The sidecar's metrics. Label cardinality is bounded: engine, class and the fixed values defined here,
+//! never a path or an id.
 
 use std::time::Duration;
 
@@ -16,28 +17,28 @@ use crate::replica::Progress;
 
 pub mod timed;
 
-/// From a quarter of a millisecond to half a minute.
+/// Histogram buckets, from 0.25 ms to 30 s.
 const SECONDS: [f64; 16] = [
     0.000_25, 0.000_5, 0.001, 0.002, 0.004, 0.008, 0.016, 0.032, 0.064, 0.128, 0.256, 0.512, 1.0, 4.0, 10.0,
     30.0,
 ];
 
-/// How a proposal ended.
+/// The result of a proposal, used as a metric label.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Proposed {
-    /// With the application's answer.
+    /// Returned the application's response.
     Applied,
-    /// With its position.
+    /// Returned the position without waiting for the outcome.
     Ordered,
-    /// With the answer to the same command of before.
+    /// Returned the result of an earlier, identical command.
     Duplicate,
-    /// Without anyone knowing yet how.
+    /// The result is not known yet.
     Unknown,
-    /// Refused by a bound.
+    /// Rejected by a limit on concurrent commands.
     OverQuota,
-    /// Refused for a state of this agent or the log.
+    /// Rejected because this agent or the log is unavailable.
     Unavailable,
-    /// Refused for what it is.
+    /// Rejected because of the command itself.
     Refused,
 }
 
@@ -55,7 +56,7 @@ impl Proposed {
     }
 }
 
-/// What is counted as it happens. Cheap to clone.
+/// Counters and histograms that are updated as events occur. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Metrics {
     proposals: Family<[(&'static str, &'static str); 1], Counter>,
@@ -81,30 +82,31 @@ impl Default for Metrics {
 }
 
 impl Metrics {
-    /// A proposal ended.
+    /// Records a finished proposal.
     pub fn proposed(&self, how: Proposed, took: Duration) {
         self.proposals.get_or_create(&[("result", how.label())]).inc();
         self.propose.observe(took.as_secs_f64());
     }
 
-    /// A delivery was answered. `since_ordered`: by the orderer's clock and this machine's.
+    /// Records a completed delivery. `since_ordered` compares the backend's clock with the local one, so it
+    /// includes clock skew.
     pub fn applied(&self, took: Duration, since_ordered: Duration) {
         self.apply.observe(took.as_secs_f64());
         self.ordered_to_applied.observe(since_ordered.as_secs_f64());
     }
 
-    /// Someone was refused at the peers' port, or answered at a peer's address and is not that peer.
+    /// Records a peer that was rejected, on an inbound or an outbound connection.
     pub fn peer_refused(&self, reason: &'static str) {
         self.peer_refusals.get_or_create(&[("reason", reason)]).inc();
     }
 
-    /// What a member of a group measures.
+    /// The Raft member's metrics.
     #[must_use]
     pub fn raft(&self) -> &Measures {
         &self.raft
     }
 
-    /// All of it as OpenMetrics text.
+    /// Encodes all metrics as OpenMetrics text.
     #[must_use]
     pub fn encode(
         &self,
@@ -123,7 +125,7 @@ impl Metrics {
             self.register_group(&mut registry, group);
         }
         let mut text = String::new();
-        // Writing to a string can't fail.
+        // Writing to a `String` cannot fail.
         let _ = prometheus_client::encoding::text::encode(&mut text, &registry);
         text
     }
@@ -137,56 +139,60 @@ impl Metrics {
             (Role::Leader, "leader"),
         ];
         let Measures { synced, elections, leaders, lost } = self.raft.clone();
-        registry.register("decree_raft_term", "The term that the member is in", whole(group.term));
+        registry.register("decree_raft_term", "Current Raft term of this member", whole(group.term));
         registry.register(
             "decree_raft_role",
-            "1 for the part that the member has",
+            "Raft role of this member (1 for the current role)",
             one_of("role", &group.role, roles),
         );
-        let committed = "The index behind the last entry that is known to be ordered";
+        let committed = "Index after the last entry known to be committed";
         registry.register("decree_raft_committed", committed, whole(group.committed));
         if let Some(last) = group.last {
-            registry.register("decree_raft_last", "The index of the last entry in the log", whole(last));
+            registry.register("decree_raft_last", "Index of the last entry in the log", whole(last));
         }
         if let Some(published) = group.mirrored.published {
             let behind = group.committed.saturating_sub(published);
-            let help =
-                "Entries of the leader that are ordered, and not known to be on the topic of decisions";
+            let help = "Committed entries not yet confirmed on the decisions topic (leader only)";
             registry.register("decree_raft_unpublished", help, whole(behind));
         }
         if let Some(taken) = group.mirrored.taken {
-            let help = "Proposals that were taken from their topic since the group began, on the leader";
+            let help =
+                "Proposals ingested from the proposals topic since the group was created (leader only)";
             registry.register("decree_raft_ingested", help, whole(taken));
         }
         let help =
-            "Proposals that were dropped from their topic before they were taken, or too large to be ordered";
+            "Proposals deleted from the proposals topic before they were ingested, or too large to commit";
         registry.register("decree_raft_ingest_lost", help, lost);
-        registry.register("decree_raft_elections", "Terms that were begun", elections);
-        registry.register("decree_raft_leader_changes", "How often another member led", leaders);
-        registry.register("decree_raft_sync_seconds", "How long the disk took to keep a write", synced);
+        registry.register("decree_raft_elections", "Raft terms started", elections);
+        registry.register("decree_raft_leader_changes", "Leader changes seen by this member", leaders);
+        registry.register("decree_raft_sync_seconds", "Time to sync a log write to disk", synced);
     }
 
     fn register(&self, registry: &mut Registry) {
         let Self { proposals, propose, apply, ordered_to_applied, peer_refusals, raft: _ } = self.clone();
         // The encoder appends `_total`.
-        registry.register("decree_proposals", "Proposals by how they ended", proposals);
-        registry.register("decree_peer_refusals", "Peers that were refused, by why", peer_refusals);
-        registry.register("decree_propose_seconds", "From a proposal to its answer", propose);
-        registry.register("decree_apply_seconds", "From a delivery to the application's answer", apply);
+        registry.register("decree_proposals", "Proposals by result", proposals);
+        registry.register("decree_peer_refusals", "Rejected peers by reason", peer_refusals);
+        registry.register("decree_propose_seconds", "Time from a proposal to its response", propose);
+        registry.register(
+            "decree_apply_seconds",
+            "Time the application took to respond to a delivery",
+            apply,
+        );
         registry.register(
             "decree_ordered_to_applied_seconds",
-            "From log time to the application's answer",
+            "Time from an entry's log timestamp to the application's response",
             ordered_to_applied,
         );
     }
 }
 
-/// A gauge that can't be below zero.
+/// A gauge for an unsigned value, saturating at `i64::MAX`.
 fn whole(n: u64) -> ConstGauge<i64> {
     ConstGauge::new(i64::try_from(n).unwrap_or(i64::MAX))
 }
 
-/// 1 for one of several labels.
+/// A one-hot gauge family: 1 for the label that matches `own`, 0 for the others.
 fn one_of<T: PartialEq>(
     name: &'static str,
     own: &T,
@@ -199,23 +205,31 @@ fn one_of<T: PartialEq>(
     family
 }
 
-/// What is not known has no sample: unknown is not zero.
+/// Registers the replica's metrics. Unknown values are omitted, not reported as zero.
 fn register_progress(registry: &mut Registry, progress: &Progress) {
     if let Some(lag) = progress.lag {
-        registry.register("kafka_consumer_lag", "Entries between the head and the replica", whole(lag));
+        registry.register(
+            "kafka_consumer_lag",
+            "Log entries that the replica has not processed yet",
+            whole(lag),
+        );
     }
     if let Some(lag_ms) = progress.lag_ms {
         registry.register(
             "kafka_consumer_lag_seconds",
-            "How long the oldest entry not yet applied has been in the log",
+            "Age of the oldest entry that is not yet applied",
             ConstGauge::new(Duration::from_millis(lag_ms).as_secs_f64()),
         );
     }
     if let Some(position) = progress.position {
-        registry.register("decree_position", "The last entry dealt with", whole(position.0));
+        registry.register("decree_position", "Position of the last processed entry", whole(position.0));
     }
     if let Some(end) = progress.end {
-        registry.register("decree_head", "The next position, as last reported", whole(end.0));
+        registry.register(
+            "decree_head",
+            "Next position in the log, as last reported by the backend",
+            whole(end.0),
+        );
     }
     let states = [
         (State::Waiting, "waiting"),
@@ -225,19 +239,23 @@ fn register_progress(registry: &mut Registry, progress: &Progress) {
         (State::Halted, "halted"),
     ];
     let state = one_of("state", &progress.state, states);
-    registry.register("decree_replica_state", "1 for the state that the replica is in", state);
+    registry.register("decree_replica_state", "State of the replica (1 for the current state)", state);
     let (counts, tally) = (progress.counts, progress.tally);
     for (name, help, count) in [
-        ("decree_entries_applied", "Commands that the application answered", counts.applied),
-        ("decree_entries_rejected", "Of those, answered with 4xx or worse", counts.rejected),
-        ("decree_entries_duplicate", "Repeats, answered from the dedup window", counts.duplicates),
-        ("decree_entries_reused", "Commands under the id of another", counts.reused),
-        ("decree_entries_void", "Entries that no application of this class gets", counts.void),
-        ("decree_delivery_retries", "Deliveries that had to be repeated", counts.retries),
-        // Since the pod's journal began: a sidecar that was killed does not forget them.
-        ("decree_in_doubt", "Deliveries whose end nobody can say", tally.doubts),
-        ("decree_redelivered", "Of those, delivered again to the same life: idempotent", tally.redelivered),
-        ("decree_rebuilds", "New lives of the application that the log was replayed to", tally.rebuilds),
+        ("decree_entries_applied", "Commands applied to the application", counts.applied),
+        ("decree_entries_rejected", "Applied commands with a status of 400 or above", counts.rejected),
+        ("decree_entries_duplicate", "Duplicates found in the deduplication window", counts.duplicates),
+        ("decree_entries_reused", "Commands that reused the id of a different command", counts.reused),
+        ("decree_entries_void", "Void entries, which are not delivered to this class", counts.void),
+        ("decree_delivery_retries", "Delivery retries", counts.retries),
+        // These are stored in the pod's journal, so they survive a sidecar restart.
+        ("decree_in_doubt", "Deliveries whose result is unknown", tally.doubts),
+        (
+            "decree_redelivered",
+            "In-doubt deliveries retried on the same idempotent instance",
+            tally.redelivered,
+        ),
+        ("decree_rebuilds", "Replays of the log to a new application instance", tally.rebuilds),
     ] {
         registry.register(name, help, ConstCounter::new(count));
     }

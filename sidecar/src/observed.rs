@@ -1,4 +1,4 @@
-//! A stream of bytes, and somebody who is told how reading from it and writing to it get on.
+//! An I/O stream wrapper that reports reads and writes to an observer.
 
 use std::io;
 use std::pin::Pin;
@@ -6,16 +6,16 @@ use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// Who is told.
+/// Receives a stream's I/O events.
 pub(crate) trait Observer: Unpin {
-    /// Bytes came; none once the other side has closed.
+    /// Called after each read. `bytes` is 0 at end of stream.
     fn came(&self, bytes: usize);
 
-    /// What became of bytes that were to be written.
+    /// Called with the result of each write attempt.
     fn wrote(&self, written: &Poll<io::Result<usize>>);
 }
 
-/// A stream and its observer.
+/// A stream that reports its I/O to an [`Observer`].
 #[derive(Debug)]
 pub(crate) struct Observed<S, O> {
     stream: S,

@@ -1,10 +1,10 @@
-//! Peers: calls between the sidecars of one engine, and the operator's to them, over HTTP/2 and mutual TLS. Knows nothing of
-//! what is asked.
+//! Peer transport: HTTP/2 over mutual TLS between the sidecars of one engine, and from the operator to them.
+//! It is independent of the RPCs that it carries.
 //!
 //! ```text
-//!   call ─▶ client ─▶ link (one kept connection a peer) ══ TLS, h2 ══▶ server ─▶ router
-//!                       │                                                │
-//!                       └──────────▶ identity ─ trust ◀──────────────────┘ who it is, or why it is refused
+//!   call ─▶ client ─▶ link (one connection per peer) ══ TLS, h2 ══▶ server ─▶ router
+//!                       │                                             │
+//!                       └──────────▶ identity ─ trust ◀───────────────┘ authenticates or rejects
 //! ```
 
 pub mod caller;
@@ -20,10 +20,10 @@ mod tasks;
 mod trust;
 mod verifier;
 
-/// A body beyond this is neither sent nor taken. The largest record fits, with what goes around it.
+/// Maximum body size in either direction. Fits the largest record plus its envelope.
 pub const BODY_BYTES: usize = 24 << 20;
 
-/// Where a peer is, and which pod must answer there: an address may have become another pod's.
+/// A peer's address and the pod expected there. The name is verified because pod IPs are reused.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Target {
     /// The pod's name.
@@ -38,38 +38,38 @@ impl std::fmt::Display for Target {
     }
 }
 
-/// Why a call has no answer.
+/// A failed call to a peer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// The peer has certainly not received it.
-    #[error("call {target}: {why}")]
+    /// The request was definitely not delivered.
+    #[error("cannot reach {target}: {why}")]
     NotSent {
-        /// Whom.
+        /// The peer that was called.
         target: Target,
-        /// Why not.
+        /// The cause.
         why: String,
     },
-    /// The peer may have received it, and may have done what was asked.
-    #[error("wait for the answer of {target}: {why}")]
+    /// The peer may have received and executed the request.
+    #[error("no response from {target}: {why}")]
     NoAnswer {
-        /// Whose.
+        /// The peer that was called.
         target: Target,
-        /// What came instead.
+        /// The cause.
         why: String,
     },
-    /// The peer answered that it does not do that.
-    #[error("call {target}: it answered {status}, {text}")]
+    /// The peer returned an error status.
+    #[error("{target} returned {status}: {text}")]
     Refused {
-        /// Who.
+        /// The peer that was called.
         target: Target,
         /// The HTTP status.
         status: u16,
-        /// What it said.
+        /// The start of the response body.
         text: String,
     },
 }
 
-/// An error with all that caused it, for people.
+/// Formats an error with its chain of sources.
 fn told(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();

@@ -1,4 +1,4 @@
-//! `Prefer` (RFC 7240): how long a proposer waits, and for what.
+//! Parses the `Prefer` header (RFC 7240), which sets what a client waits for and for how long.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use http::HeaderMap;
 
 use crate::propose::{DEFAULT_WAIT, MAX_WAIT, Wait};
 
-/// What the client prefers. What can't be understood is no preference, as the RFC wants it.
+/// Returns the requested wait. Unrecognized preferences are ignored, as the RFC requires.
 #[must_use]
 pub(crate) fn wait(headers: &HeaderMap) -> Wait {
     let values = headers.get_all("prefer");

@@ -1,4 +1,4 @@
-//! The one table from errors to HTTP: problem details (RFC 9457), each with what to do.
+//! Maps errors to HTTP problem details (RFC 9457). Each detail tells the client what to do.
 
 use axum::response::{IntoResponse, Response};
 use decree_wire::attributes::header as names;
@@ -10,10 +10,10 @@ use serde::Serialize;
 use crate::answer::encode_id;
 use crate::{barrier, log, propose};
 
-/// What stands before a problem's name in its `type`.
+/// Prefix of every problem `type` URI.
 const TYPE: &str = "urn:decree:problem:";
 
-/// A problem as a client sees it.
+/// An error response in problem details format.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem(Box<Members>);
 
@@ -40,7 +40,7 @@ fn number<S: serde::Serializer>(status: &StatusCode, serializer: S) -> Result<S:
 }
 
 impl Problem {
-    /// A problem of that name.
+    /// Creates a problem whose `type` URI ends in `name`.
     #[must_use]
     pub fn new(status: StatusCode, name: &str, title: &'static str, detail: impl Into<String>) -> Self {
         let (kind, detail) = (format!("{TYPE}{name}"), detail.into());
@@ -56,41 +56,41 @@ impl Problem {
         }))
     }
 
-    /// Not now, perhaps soon: 503.
+    /// 503: a temporary failure.
     #[must_use]
     pub fn unavailable(detail: impl Into<String>) -> Self {
-        Self::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", "this agent can't do that now", detail)
+        Self::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", "this agent is unavailable", detail)
             .retry_after(1)
     }
 
-    /// Not now, for a trouble that this agent has: 503.
+    /// 503 with the reason and message of a problem that the agent reports.
     #[must_use]
     pub fn troubled(trouble: &Trouble) -> Self {
         Self::unavailable(trouble.message.clone()).because(&trouble.reason).retry_after(5)
     }
 
-    /// Too much at once: 429.
+    /// 429: a concurrency or memory limit was reached.
     #[must_use]
     pub fn over_quota(detail: impl Into<String>) -> Self {
-        Self::new(StatusCode::TOO_MANY_REQUESTS, "over-quota", "too much at once", detail).retry_after(1)
+        Self::new(StatusCode::TOO_MANY_REQUESTS, "over-quota", "too many requests", detail).retry_after(1)
     }
 
-    /// A body beyond the limit: 413.
+    /// 413: the body exceeds the size limit.
     #[must_use]
     pub fn too_large(detail: impl Into<String>) -> Self {
         Self::new(StatusCode::PAYLOAD_TOO_LARGE, "too-large", "the command is too large", detail)
     }
 
-    /// Nothing is here: 404.
+    /// 404: no such endpoint.
     #[must_use]
     pub fn not_found(detail: impl Into<String>) -> Self {
-        Self::new(StatusCode::NOT_FOUND, "not-found", "nothing is here", detail)
+        Self::new(StatusCode::NOT_FOUND, "not-found", "not found", detail)
     }
 
-    /// The request can't be understood: 400.
+    /// 400: the request is malformed.
     #[must_use]
     pub fn bad_request(detail: impl Into<String>) -> Self {
-        Self::new(StatusCode::BAD_REQUEST, "bad-request", "the request can't be understood", detail)
+        Self::new(StatusCode::BAD_REQUEST, "bad-request", "invalid request", detail)
     }
 
     fn retry_after(mut self, seconds: u32) -> Self {
@@ -98,7 +98,7 @@ impl Problem {
         self
     }
 
-    /// Names the command that it is about.
+    /// Attaches the id and position of the affected command.
     #[must_use]
     pub fn about(mut self, id: Option<String>, position: Option<Position>) -> Self {
         self.0.id = id;
@@ -115,7 +115,7 @@ impl Problem {
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
         let members = *self.0;
-        // A struct of strings and numbers always has a JSON form.
+        // Serializing strings and numbers cannot fail.
         let body = serde_json::to_vec(&members).unwrap_or_default();
         let mut response = (members.status, body).into_response();
         let headers = response.headers_mut();
@@ -148,9 +148,9 @@ impl From<propose::Error> for Problem {
             E::Busy { .. } => Self::over_quota(detail),
             E::TooLarge(_) => Self::too_large(detail),
             E::Draining => Self::unavailable(detail),
-            // To ask this agent again is of no use.
+            // Retrying at this agent cannot succeed, so this is not a 503.
             E::NotFollowing(trouble) if trouble.reason == reason::VERSION_BEHIND => {
-                Self::new(StatusCode::CONFLICT, "version-behind", "the log's version is a later one", detail)
+                Self::new(StatusCode::CONFLICT, "version-behind", "the log requires a newer version", detail)
                     .because(&trouble.reason)
             }
             E::NotFollowing(trouble) => Self::troubled(&trouble),
@@ -159,19 +159,22 @@ impl From<propose::Error> for Problem {
                     .about(Some(id), Some(of))
             }
             E::Gone { id, of } => {
-                Self::new(StatusCode::GONE, "outcome-gone", "the outcome is no longer kept", detail)
+                Self::new(StatusCode::GONE, "outcome-gone", "the outcome is no longer available", detail)
                     .about(Some(id), Some(of))
             }
-            E::Void { id, position, .. } => {
-                Self::new(StatusCode::UNPROCESSABLE_ENTITY, "void", "the command is void here", detail)
-                    .about(Some(id), Some(position))
-            }
+            E::Void { id, position, .. } => Self::new(
+                StatusCode::UNPROCESSABLE_ENTITY,
+                "void",
+                "the command is void for this class",
+                detail,
+            )
+            .about(Some(id), Some(position)),
             E::Skipped { id, of } => {
-                Self::new(StatusCode::UNPROCESSABLE_ENTITY, "skipped", "the command was given up", detail)
+                Self::new(StatusCode::UNPROCESSABLE_ENTITY, "skipped", "the command was skipped", detail)
                     .about(Some(id), Some(of))
             }
             E::NotOrdered { id, .. } => {
-                Self::new(StatusCode::GATEWAY_TIMEOUT, "not-ordered-in-time", "not ordered in time", detail)
+                Self::new(StatusCode::GATEWAY_TIMEOUT, "not-ordered-in-time", "not committed in time", detail)
                     .about(Some(id), None)
             }
             E::NotApplied { id, position, .. } => {
@@ -193,7 +196,7 @@ impl From<barrier::Error> for Problem {
             E::Late => Self::new(
                 StatusCode::GATEWAY_TIMEOUT,
                 "not-applied-in-time",
-                "the barrier was not passed in time",
+                "the read barrier timed out",
                 detail,
             ),
             E::Halted(trouble) => Self::troubled(&trouble),
@@ -203,7 +206,7 @@ impl From<barrier::Error> for Problem {
     }
 }
 
-/// Reading the log for a client.
+/// Maps errors that occur while reading the log for a client.
 impl From<log::Error> for Problem {
     fn from(error: log::Error) -> Self {
         let detail = error.to_string();
@@ -211,13 +214,13 @@ impl From<log::Error> for Problem {
             log::Error::Trimmed { .. } => Self::new(
                 StatusCode::GONE,
                 "trimmed",
-                "the log begins later",
+                "the position was trimmed from the log",
                 format!("{detail}; use from=earliest"),
             ),
             log::Error::LostEnd { .. } => Self::new(
                 StatusCode::RANGE_NOT_SATISFIABLE,
                 "behind-the-end",
-                "the log is not that long",
+                "the position is past the end of the log",
                 format!("{detail}; use from=now"),
             ),
             log::Error::TooLarge(_) => Self::too_large(detail),

@@ -1,4 +1,5 @@
-//! A command's way to its answer: known already, or appended to the log and waited for until it is applied here.
+//! The proposal path: deduplicates a command, appends it to the log and waits until the local replica has
+//! applied it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,27 +22,27 @@ mod ordered;
 pub use error::Error;
 use ordered::Own;
 
-/// How many commands may be outstanding. (How many bytes of them, the intake decides.)
+/// Maximum number of pending proposals. Their total size is limited by [`Intake`](crate::intake::Intake).
 pub const OUTSTANDING: usize = 512;
-/// A payload's limit: what brokers take by default, less the room for headers.
+/// Maximum payload size: Kafka's default record limit minus space for headers.
 pub const MAX_PAYLOAD: usize = (1 << 20) - (16 << 10);
-/// How long a proposer waits if it does not say.
+/// Timeout for a proposal if the client specifies none.
 pub const DEFAULT_WAIT: Duration = Duration::from_secs(30);
-/// The longest wait that may be asked for.
+/// The longest timeout that a client may request.
 pub const MAX_WAIT: Duration = Duration::from_secs(300);
-/// A replica that was just opened finds its log in this time, or it is away.
+/// Time that a newly opened replica gets to find its log before the log counts as unavailable.
 const FIND_LIMIT: Duration = Duration::from_secs(2);
-/// And to look a command up in the journal, which may be on a slow disk.
+/// Timeout for looking up a command in the journal, which may be on a slow disk.
 pub(crate) const KNOWN_LIMIT: Duration = Duration::from_secs(2);
-/// Before a command is appended again of which nobody can say whether it was ordered.
+/// Delay before retrying an append whose result is unknown.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// What a proposer waits for.
+/// What a client waits for, with the timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wait {
-    /// Until it is applied here, so long.
+    /// Wait until this agent has applied the command.
     Applied(Duration),
-    /// Until it is ordered and durable, so long.
+    /// Wait until the command is durably committed.
     Ordered(Duration),
 }
 
@@ -53,34 +54,34 @@ impl Wait {
     }
 }
 
-/// What a proposer is told.
+/// The result of a successful proposal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
-    /// The command's id: the client's own, or the one that was made up.
+    /// The command's id, either supplied by the client or generated.
     pub id: String,
-    /// Where the command stands.
+    /// The command's position in the log.
     pub position: Position,
-    /// The application's answer; none if only the order was waited for.
+    /// The application's response. `None` if the client waited only for the commit.
     pub outcome: Option<Outcome>,
-    /// It was there already.
+    /// Whether the command was already in the log.
     pub duplicate: bool,
 }
 
-/// Where a command is.
+/// The state of a command as known to this agent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Whereabouts {
-    /// Not seen here: never proposed, on its way to the log, or longer ago than the dedup window.
+    /// Never proposed, still in flight, or older than the deduplication window.
     Unknown,
-    /// Ordered by this agent and not yet applied here.
+    /// Committed through this agent but not yet applied by it.
     Ordered(Position),
-    /// Applied here.
+    /// Applied by this agent.
     Applied(Known),
 }
 
 /// Proposes commands for one engine.
 #[derive(Debug)]
 pub struct Proposer {
-    /// Of commands whose client names none.
+    /// Default `source` for commands that have none.
     source: String,
     version: u32,
     log: Arc<dyn Log>,
@@ -88,14 +89,14 @@ pub struct Proposer {
     progress: watch::Receiver<Progress>,
     metrics: Metrics,
     slots: Semaphore,
-    /// From then on no outcome can come any more: the application has gone, and this agent is ending.
+    /// Canceled when no more outcomes can arrive: the agent is shutting down and the application has stopped.
     given_up: CancellationToken,
     ordered: Own,
 }
 
 impl Proposer {
-    /// A proposer that appends to `log` and is answered by `replica`. `version`: what this agent's application understands.
-    /// `given_up`: ends every wait for an outcome.
+    /// Creates a proposer that appends to `log` and gets outcomes from `replica`. `version` is the command
+    /// version that the application supports. Canceling `given_up` aborts every wait for an outcome.
     #[must_use]
     pub fn new(
         engine: EngineName,
@@ -118,16 +119,16 @@ impl Proposer {
         }
     }
 
-    /// How many are outstanding.
+    /// The number of pending proposals.
     #[must_use]
     pub fn outstanding(&self) -> usize {
         OUTSTANDING - self.slots.available_permits()
     }
 
-    /// Proposes a command; made up are the id if there is none, the source, and what a sidecar adds.
+    /// Proposes a command. Fills in the id and source if they are missing, and sets the head and version.
     ///
     /// # Errors
-    /// As [`Error`] lists; after a 504 the same id may be proposed again.
+    /// See [`Error`]. After a timeout (504), it is safe to retry with the same id.
     pub async fn propose(&self, command: Command, wait: Wait) -> Result<Answer, Error> {
         let begun = Instant::now();
         let result = self.answer(command, wait, begun + wait.limit()).await.and_then(whole);
@@ -138,11 +139,11 @@ impl Proposer {
     async fn answer(&self, mut command: Command, wait: Wait, deadline: Instant) -> Result<Answer, Error> {
         let size = command.payload.len();
         if size > MAX_PAYLOAD {
-            return Err(Error::TooLarge(format!("{size} bytes, of {MAX_PAYLOAD} at most")));
+            return Err(Error::TooLarge(format!("{size} bytes exceed the limit of {MAX_PAYLOAD}")));
         }
         let _slot =
-            self.slots.try_acquire().map_err(|_| Error::Busy { what: "as many commands as may be" })?;
-        // An id that is made up here can't be known.
+            self.slots.try_acquire().map_err(|_| Error::Busy { what: "too many commands are pending" })?;
+        // A generated id cannot be a duplicate.
         let named = command.id.is_some();
         let identity = self.complete(&mut command);
         if named && let Some(known) = self.known(&identity, deadline).await? {
@@ -150,8 +151,8 @@ impl Proposer {
         }
         self.following(deadline).await?;
         let head = self.head();
-        (command.head, command.version) = (Some(head), Some(self.speaks()));
-        // A repeat of what this agent ordered and has not applied yet needs no second entry.
+        (command.head, command.version) = (Some(head), Some(self.proposal_version()));
+        // A retry of a command that this agent has committed but not yet applied needs no second entry.
         let fingerprint = command.fingerprint();
         let ordered = match named {
             true => self.ordered.same(&identity, fingerprint, self.next()),
@@ -168,44 +169,47 @@ impl Proposer {
             Wait::Ordered(_) => Ok(Answer { id: identity.id, position, outcome: None, duplicate }),
             Wait::Applied(_) => {
                 let answer = self.applied(identity.id, position, deadline).await?;
-                // Who asked once is not told of a repeat that was made here, or by the log's client, which does not say so: then it
-                // is certain only of an id that was made up, since nobody else can ask under it.
+                // A client that sent the command once must not see `duplicate` because of an internal retry.
+                // Retries made here are tracked. The log's client retries silently, which can be inferred
+                // only for a generated id, since no other client can use that id.
                 let own = !named || repeated && answer.position >= head;
                 Ok(Answer { duplicate: duplicate || answer.duplicate && !own, ..answer })
             }
         }
     }
 
-    /// A repeat that can't be told from the journal in time is told from the log.
+    /// Looks for an earlier command with this identity in the journal. On a timeout, deduplication is left to
+    /// the apply loop.
     async fn known(&self, identity: &Identity, deadline: Instant) -> Result<Option<Known>, Error> {
         let limit = deadline.min(Instant::now() + KNOWN_LIMIT);
         Ok(timeout_at(limit, self.replica.known(identity)).await.unwrap_or(Ok(None))?)
     }
 
-    /// Fills in what the client left out.
+    /// Fills in a missing id and source.
     fn complete(&self, command: &mut Command) -> Identity {
         let id = command.id.get_or_insert_with(|| uuid::Uuid::now_v7().to_string()).clone();
         let source = command.source.get_or_insert_with(|| self.source.clone()).clone();
         Identity { source, id }
     }
 
-    /// The version of what is proposed here: at most the log's, as far as the replica has come. Agents that understand a higher one
-    /// come before the barrier that allows it.
-    fn speaks(&self) -> u32 {
+    /// The version to set on proposals, capped at the log's version as seen by the replica. Upgraded agents
+    /// start before the version barrier that enables their version.
+    fn proposal_version(&self) -> u32 {
         let log = self.progress.borrow().version;
         log.map_or(self.version, |log| log.min(self.version))
     }
 
-    /// The head as far as it is known. Before the log is followed that is nought, and a command would be void.
+    /// The highest known head of the log. Until the replica follows the log this is 0, which would make a
+    /// command void.
     fn head(&self) -> Position {
         let progress = self.progress.borrow();
-        // An agent that is far behind would have its commands be void with a head of its own place.
+        // With only its own position as the head, an agent that lags far behind would propose void commands.
         let known = [progress.end, progress.went_to, progress.start_head];
         known.into_iter().flatten().fold(progress.next, Position::max)
     }
 
-    /// A halted replica would let every proposer wait in vain; one that waits does not know yet whose log this is, but
-    /// a sidecar that was just started again knows in a moment.
+    /// Fails unless the replica follows the log. Proposals at a halted replica would only time out. A waiting
+    /// replica has not identified its log yet, but after a restart that takes only a moment, so wait briefly.
     async fn following(&self, deadline: Instant) -> Result<(), Error> {
         if self.progress.borrow().state == State::Waiting {
             let mut progress = self.progress.clone();
@@ -218,14 +222,16 @@ impl Proposer {
             State::Halted | State::Waiting | State::Rebuilding => {
                 Err(Error::NotFollowing(progress.trouble.clone().unwrap_or_else(|| Trouble {
                     reason: "WaitingForLog".into(),
-                    message: "the log was not found yet".into(),
+                    message: "the log has not been found yet".into(),
                 })))
             }
         }
     }
 
-    /// Where the command stands, and whether it was appended more than once: an orderer may have ended before it answered, and
-    /// the command's identity makes them one. As long as there is time its proposer need not hear of it.
+    /// Appends the command. Returns its position and whether the append was retried.
+    ///
+    /// The backend may fail before it acknowledges an append. Retrying is safe because entries with the same
+    /// identity are deduplicated, so this retries until the deadline without involving the client.
     async fn append(
         &self,
         command: Command,
@@ -235,15 +241,17 @@ impl Proposer {
     ) -> Result<(Position, bool), Error> {
         let not_ordered = |why: String| Error::NotOrdered { id: identity.id.clone(), why };
         let entry = NewEntry::Command(command);
-        let dealt = self.next();
-        // Why nobody can say whether an attempt before this one was ordered.
+        let reached = self.next();
+        // Set if an earlier attempt may have been committed.
         let mut doubt = None;
         loop {
             match timeout_at(deadline, self.log.append(&entry)).await {
-                // A producer knows topics by name: made again, the log gives positions that were dealt with in another.
-                Ok(Ok(position)) if position < dealt => {
+                // Kafka producers address topics by name, so a recreated topic returns positions that were
+                // already processed.
+                Ok(Ok(position)) if position < reached => {
                     return Err(not_ordered(format!(
-                        "the log gave position {position}, and {dealt} was reached before: it is another log"
+                        "the log was replaced: it assigned position {position}, but this agent has already \
+                         reached {reached}"
                     )));
                 }
                 Ok(Ok(position)) => {
@@ -256,19 +264,17 @@ impl Proposer {
                     }
                     doubt = Some(why);
                 }
-                // That this attempt was not ordered says nothing of those before.
+                // This attempt failed, but an earlier one may still have been committed.
                 Ok(Err(error)) if doubt.is_some() => return Err(not_ordered(error.to_string())),
                 Ok(Err(error)) => return Err(refused(identity, error)),
                 Err(_) => {
-                    return Err(not_ordered(
-                        doubt.unwrap_or_else(|| "the log did not answer in time".into()),
-                    ));
+                    return Err(not_ordered(doubt.unwrap_or_else(|| "the append timed out".into())));
                 }
             }
         }
     }
 
-    /// Whether there is time for another attempt, a moment later.
+    /// Waits for the retry delay. Returns `false` if the deadline passes or shutdown cancels the wait.
     async fn may_repeat(&self, deadline: Instant) -> bool {
         tokio::select! {
             biased;
@@ -282,7 +288,7 @@ impl Proposer {
             biased;
             resolution = timeout_at(deadline, self.replica.resolved(position)) => resolution,
             () = self.given_up.cancelled() => {
-                let why = "this agent is ending; ask another one".into();
+                let why = "this agent is shutting down; use another agent".into();
                 return Err(Error::NotApplied { id, position, why });
             }
         };
@@ -291,7 +297,7 @@ impl Proposer {
         };
         let resolution = match resolution {
             Ok(resolution) => resolution,
-            // Its outcome can't be read; where it stands is known all the same.
+            // The outcome is unreadable, but the client can still be given the position.
             Err(error) => return Err(Error::NotApplied { id, position, why: error.to_string() }),
         };
         match resolution {
@@ -307,13 +313,16 @@ impl Proposer {
             Resolution::Void(why) => Err(Error::Void { id, position, why }),
             Resolution::Skipped { of } => Err(Error::Skipped { id, of }),
             Resolution::Passed => {
-                // The log returned a position at which no command stands: it is not the log that is followed.
-                Err(Error::NotOrdered { id, why: format!("no command stands at position {position}") })
+                // There is no command at the returned position, so the append went to a different log than
+                // the replica reads.
+                Err(Error::NotOrdered { id, why: format!("there is no command at position {position}") })
             }
             Resolution::Halted(trouble) => Err(Error::NotApplied { id, position, why: trouble.message }),
-            Resolution::TooManyWaiters => {
-                Err(Error::NotApplied { id, position, why: "too many wait for an outcome here".into() })
-            }
+            Resolution::TooManyWaiters => Err(Error::NotApplied {
+                id,
+                position,
+                why: "too many requests are waiting for an outcome".into(),
+            }),
         }
     }
 
@@ -321,17 +330,17 @@ impl Proposer {
         let progress = self.progress.borrow();
         match &progress.trouble {
             Some(trouble) => trouble.message.clone(),
-            None => format!("this agent goes on at position {}", progress.next),
+            None => format!("the next position to apply is {}", progress.next),
         }
     }
 
-    /// Where the command of that identity is, as far as this agent knows.
+    /// Returns the state of a command as known to this agent.
     ///
     /// # Errors
-    /// If the replica's store can't be read.
+    /// Fails if the replica's store cannot be read.
     pub async fn whereabouts(&self, id: String, source: Option<String>) -> Result<Whereabouts, Error> {
         let identity = Identity { source: source.unwrap_or_else(|| self.source.clone()), id };
-        // Looked up first: a command that is applied between the two look-ups is then found in the second.
+        // Check pending commands first, so that one applied between the two lookups is found by the second.
         let ordered = self.ordered.position(&identity);
         Ok(match (self.replica.known(&identity).await?, ordered) {
             (Some(known), _) => Whereabouts::Applied(known),
@@ -340,22 +349,22 @@ impl Proposer {
         })
     }
 
-    /// Before it everything was dealt with here.
+    /// The first position that the replica has not processed.
     fn next(&self) -> Position {
         self.progress.borrow().next
     }
 }
 
-/// What the log did not take.
+/// Maps the error of an append that the log definitely rejected.
 fn refused(identity: &Identity, error: log::Error) -> Error {
     match error {
         log::Error::TooLarge(why) => Error::TooLarge(why),
-        log::Error::Full => Error::Busy { what: "as many commands as the log's queue holds" },
+        log::Error::Full => Error::Busy { what: "the log's queue is full" },
         source => Error::Log { id: identity.id.clone(), source },
     }
 }
 
-/// An outcome without the body that was too large to be kept is none.
+/// Turns an outcome whose body was too large to retain into [`Error::Gone`].
 fn whole(answer: Answer) -> Result<Answer, Error> {
     match &answer.outcome {
         Some(Outcome { omitted: Some(_), .. }) => Err(Error::Gone { id: answer.id, of: answer.position }),

@@ -1,31 +1,32 @@
-//! Readiness: whether this agent should get traffic, and if not, why. Pure.
+//! Decides whether this agent should receive traffic, and reports why not. No I/O.
 
 use decree_wire::heartbeat::{State, Trouble};
 
 use crate::replica::{Application, Progress};
 use crate::shutdown::Phase;
 
-/// What is known about an agent.
+/// The inputs of the readiness decision.
 #[derive(Clone, Copy, Debug)]
 pub struct Facts<'a> {
-    /// Where the shutdown is.
+    /// The shutdown phase.
     pub phase: Phase,
-    /// Whether there is a good document with this agent's class in it.
+    /// `Ok` if a valid sidecar configuration contains this agent's class.
     pub document: Result<(), &'a str>,
-    /// What this agent's seat in the group waits for, if a group orders.
+    /// What the local Raft member is waiting for, if anything.
     pub group: Option<&'a Trouble>,
-    /// The replica; none before one could be opened.
+    /// The replica's progress. `None` until the replica is opened.
     pub progress: Option<&'a Progress>,
 }
 
-/// Why the agent is not ready; empty when it is.
+/// Returns the reasons why the agent is not ready. Empty if it is ready.
 ///
-/// Nothing that all agents share counts: with Kafka away an agent that was ready stays so, and local reads go on.
+/// Failures that affect all agents do not count. If Kafka is unavailable, for example, a ready agent stays
+/// ready and keeps serving local reads.
 #[must_use]
 pub fn unready(facts: Facts<'_>) -> Vec<Trouble> {
     let mut troubles = Vec::new();
     if facts.phase != Phase::Running {
-        troubles.push(trouble("Draining", "this agent is ending"));
+        troubles.push(trouble("Draining", "this agent is shutting down"));
     }
     let Some(progress) = facts.progress else {
         troubles.push(waiting(facts));
@@ -39,15 +40,15 @@ pub fn unready(facts: Facts<'_>) -> Vec<Trouble> {
     troubles
 }
 
-/// Why nothing may be answered from the application: it does not stand where the log says, or nobody knows.
+/// Returns why the application must not serve requests: its state is behind the log or unknown.
 #[must_use]
 pub fn unserving(progress: &Progress) -> Option<Trouble> {
     let told = |or: Trouble| Some(progress.trouble.clone().unwrap_or(or));
     match progress.state {
-        State::Rebuilding => told(trouble("Rebuilding", "the application is rebuilt from the log")),
-        // None is ahead of another: reads go on, and whoever proposes is told why he can't. A command that fails is
-        // not of this kind: whether it fails everywhere no agent knows by itself, and one that stands still alone
-        // would answer for ever what the others have left behind.
+        State::Rebuilding => told(trouble("Rebuilding", "the application is being rebuilt from the log")),
+        // All agents halt at the same position, so reads continue and only proposals fail. A failing command
+        // does not qualify: an agent cannot tell whether it fails everywhere, and one that halted alone would
+        // serve stale state indefinitely.
         State::Halted if progress.shared && progress.reached => None,
         State::Halted => told(trouble("Halted", "this agent has stopped applying")),
         State::Waiting | State::CatchingUp | State::Running | State::Draining if !progress.reached => {
@@ -57,7 +58,7 @@ pub fn unserving(progress: &Progress) -> Option<Trouble> {
     }
 }
 
-/// Everything that a person should know, ready or not; empty when all is well.
+/// Returns all current problems, including those that do not affect readiness.
 #[must_use]
 pub fn troubles(facts: Facts<'_>, stale_document: Option<&str>) -> Vec<Trouble> {
     let mut troubles = unready(facts);
@@ -73,7 +74,7 @@ pub fn troubles(facts: Facts<'_>, stale_document: Option<&str>) -> Vec<Trouble> 
         }
     }
     if let (Some(fault), Ok(())) = (stale_document, facts.document) {
-        add(trouble("DocumentRefused", &format!("{fault}; the last good one is followed")));
+        add(trouble("DocumentRefused", &format!("{fault}; the last valid configuration stays in use")));
     }
     troubles
 }
@@ -82,24 +83,24 @@ fn waiting(facts: Facts<'_>) -> Trouble {
     match (facts.document, facts.group) {
         (Err(why), _) => trouble("WaitingForDocument", why),
         (Ok(()), Some(waits)) => waits.clone(),
-        (Ok(()), None) => trouble("Starting", "the replica is being opened"),
+        (Ok(()), None) => trouble("Starting", "the replica is starting"),
     }
 }
 
 fn behind(progress: &Progress) -> Trouble {
     match progress.start_head {
         Some(head) => {
-            let left = progress.remaining_ms.map(|ms| format!(", about {} s are left", ms.div_ceil(1000)));
+            let left = progress.remaining_ms.map(|ms| format!(", about {} s remaining", ms.div_ceil(1000)));
             let (next, left) = (progress.next, left.unwrap_or_default());
-            let message =
-                format!("goes on at position {next}; {head} was the next one when it started{left}");
+            let message = format!("catching up: at position {next} of {head} (the head at startup){left}");
             trouble("CatchingUp", &message)
         }
-        None => trouble("WaitingForLog", "the log could not be asked yet how long it is"),
+        None => trouble("WaitingForLog", "waiting for the backend to report the head of the log"),
     }
 }
 
-/// That a delivery takes long, or is refused, is no reason: all may have the same trouble with a command, and reads go on.
+/// A slow or refused delivery does not affect readiness. The same command may affect every agent, and reads
+/// still work.
 fn application(progress: &Progress) -> Option<Trouble> {
     match &progress.application {
         Application::Healthy | Application::Overdue(_) | Application::Refusing(_) => None,
@@ -143,7 +144,7 @@ mod tests {
             Progress { state: State::CatchingUp, reached: false, start_head: Some(Position(9)), ..well() };
         assert_eq!(reasons(Phase::Running, Some(&behind)), ["CatchingUp"]);
         let paced = Progress { remaining_ms: Some(89_100), ..behind };
-        assert!(unserving(&paced).unwrap().message.ends_with("started, about 90 s are left"), "{paced:?}");
+        assert!(unserving(&paced).unwrap().message.ends_with("startup), about 90 s remaining"), "{paced:?}");
     }
 
     #[test]
@@ -152,7 +153,7 @@ mod tests {
             Progress { trouble: Some(trouble("LogUnreachable", "…")), lag: None, end: None, ..well() };
         assert!(reasons(Phase::Running, Some(&away)).is_empty());
         let facts = Facts { phase: Phase::Running, document: Ok(()), group: None, progress: Some(&away) };
-        assert_eq!(troubles(facts, Some("no JSON")).len(), 2, "but it is said");
+        assert_eq!(troubles(facts, Some("no JSON")).len(), 2, "still reported");
     }
 
     #[test]
@@ -161,7 +162,7 @@ mod tests {
         let halted = Progress { state: State::Halted, shared: true, trouble: replaced, ..well() };
         assert!(reasons(Phase::Running, Some(&halted)).is_empty());
         let facts = Facts { phase: Phase::Running, document: Ok(()), group: None, progress: Some(&halted) };
-        assert_eq!(troubles(facts, None)[0].reason, "LogReplaced", "but it is said");
+        assert_eq!(troubles(facts, None)[0].reason, "LogReplaced", "still reported");
         for other in
             [Progress { reached: false, ..halted.clone() }, Progress { shared: false, ..halted.clone() }]
         {
@@ -191,7 +192,7 @@ mod tests {
         let refusing = Progress { application: refusing, ..well() };
         assert!(reasons(Phase::Running, Some(&refusing)).is_empty());
         let facts = Facts { phase: Phase::Running, document: Ok(()), group: None, progress: Some(&refusing) };
-        assert_eq!(troubles(facts, None)[0].reason, "ApplicationNotProcessing", "but it is said");
+        assert_eq!(troubles(facts, None)[0].reason, "ApplicationNotProcessing", "still reported");
         assert_eq!(reasons(Phase::Draining, Some(&well())), ["Draining"]);
         assert_eq!(reasons(Phase::Running, None), ["Starting"]);
     }

@@ -1,4 +1,5 @@
-//! HTTP replication (port 7072): requests that match a rule go through the log, all others straight to the application.
+//! The replicating HTTP proxy (port 7072). Requests that match a rule go through the log. All others are
+//! forwarded directly to the application.
 
 use std::sync::Arc;
 
@@ -30,9 +31,9 @@ mod rules;
 
 use forward::Forward;
 
-/// How many clients may be connected.
+/// Connection limit of the proxy port.
 pub const CONNECTIONS: usize = 768;
-/// What a command's headers may take: with the largest body it must still fit into a record.
+/// Maximum size of a command's headers. Together with the largest body they must fit in one record.
 const MAX_HEADERS: usize = 12 << 10;
 
 #[derive(Clone, Debug)]
@@ -42,7 +43,7 @@ struct Proxy {
     forward: Forward,
 }
 
-/// Everything that arrives at 7072.
+/// Builds the router that handles every request on the proxy port.
 pub fn router(agent: Agent, intake: Intake) -> Router {
     Router::new().fallback(handle).with_state(Proxy { agent, intake, forward: Forward::default() })
 }
@@ -51,8 +52,8 @@ async fn handle(State(proxy): State<Proxy>, request: Request) -> Response {
     let answer = proxy.answer(request).await;
     let refused = answer.is_err();
     let mut response = answer.unwrap_or_else(Problem::into_response);
-    // A client that keeps its connection would come back to this agent, and the Service has others. A connection that
-    // stands outlives the agent's place among them: one that is ending says so while it still answers.
+    // Close the connection after a 503, so that the client's retry can reach another pod behind the Service.
+    // Also close it during shutdown, because open connections outlive the removal of the pod's endpoint.
     let ending = proxy.agent.phase() != Phase::Running;
     if ending || refused && response.status() == StatusCode::SERVICE_UNAVAILABLE {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
@@ -60,8 +61,8 @@ async fn handle(State(proxy): State<Proxy>, request: Request) -> Response {
     response
 }
 
-/// What a proxy between request and answer can't carry. Clients offer h2c or TLS in passing, and go on where nobody
-/// takes that up (RFC 9110 §7.8); for a WebSocket there is no other way.
+/// Rejects requests that a request-response proxy cannot carry. Offers to upgrade to h2c or TLS are ignored,
+/// since clients continue without them (RFC 9110 §7.8). A WebSocket has no such fallback.
 fn supported(request: &Request) -> Result<(), Problem> {
     let offers = request.headers().get_all(header::UPGRADE).iter().filter_map(|value| value.to_str().ok());
     let websocket = |offer: &str| offer.trim().eq_ignore_ascii_case("websocket");
@@ -69,12 +70,12 @@ fn supported(request: &Request) -> Result<(), Problem> {
         return Err(Problem::new(
             StatusCode::NOT_IMPLEMENTED,
             "upgrade-not-supported",
-            "connections can't be upgraded here",
-            "HTTP replication carries requests and answers; reach the application's own port for other protocols",
+            "connection upgrades are not supported",
+            "HTTP replication supports only plain requests; use the application's own port for other protocols",
         ));
     }
     if !request.uri().path().starts_with('/') {
-        return Err(Problem::bad_request("the request's target is no path"));
+        return Err(Problem::bad_request("the request target must be a path"));
     }
     Ok(())
 }
@@ -89,19 +90,19 @@ impl Proxy {
         let class = self.agent.class().map_err(|why| Problem::troubled(&waiting(why)))?;
         let (rules, reads) = match class.mode {
             Mode::Replicate { rules, reads } => (rules, reads),
-            // Its rules are gone, and without them a change would reach this application alone.
+            // The class no longer has replication rules, so a forwarded write would change only this pod.
             Mode::Apply { .. } if self.agent.pod().replicates() => match request.method().is_safe() {
                 true => (Vec::new(), Reads::default()),
                 false => {
                     return Err(Problem::unavailable(
-                        "the engine's agents apply commands now, and this pod is from before that: restart it",
+                        "the class was switched from replicate to apply after this pod was created; recreate the pod",
                     ));
                 }
             },
             Mode::Apply { .. } => {
                 return Err(Problem::not_found(
-                    "this class applies commands, it does not replicate HTTP requests; propose at POST /v1/commands of \
-                     the local API, or set agents[].replicate",
+                    "HTTP replication is not enabled for this class; send commands to POST /v1/commands on the \
+                     local API, or set agents[].replicate",
                 ));
             }
         };
@@ -116,7 +117,8 @@ impl Proxy {
         client::name(&mut parts);
         target_fits(parts.uri.path_and_query().map_or(0, |target| target.as_str().len()))?;
         let taken = self.intake.read(body).await?;
-        // The drain may have ended meanwhile: what is ordered now nobody here would answer.
+        // The drain may have finished while the body was read. This agent would never apply a command
+        // proposed now.
         self.agent.accepts(Door::Service)?;
         let command = capture::capture(&parts, taken.bytes.clone(), &self.agent.deliver_headers())?;
         headers_fit(&command)?;
@@ -136,21 +138,22 @@ impl Proxy {
         let engine = self.serving()?;
         if reads == Reads::Barrier {
             engine.barriers.pass(DEFAULT_WAIT).await?;
-            // That may have taken long enough for another life.
+            // The application may have restarted during the wait.
             known(&engine)?;
         }
         let asks = engine.replica.asks();
         let response = self.forward.send(engine.port, parts, body).await?;
         asks.answered();
-        // Asked again now that a connection stood: what answered is then the life that is known.
+        // Check again after the exchange, to confirm that the response came from the known application
+        // instance.
         engine.replica.answerer_known().map_err(|trouble| Problem::troubled(&trouble))?;
         if rebuilds(&engine) != before {
-            return Err(Problem::unavailable("the application was rebuilt while it answered; try again"));
+            return Err(Problem::unavailable("the application was rebuilt during the request; try again"));
         }
         Ok(response.map(Body::new))
     }
 
-    /// The engine, if what the application would answer can be vouched for.
+    /// Returns the engine if the application's state is known and current enough to serve requests.
     fn serving(&self) -> Result<Arc<Engine>, Problem> {
         let engine = self.agent.engine_now()?;
         if let Some(trouble) = readiness::unserving(&engine.replica.progress().borrow()) {
@@ -161,7 +164,8 @@ impl Proxy {
     }
 }
 
-/// Whatever keeps this agent alone from following: behind the Service are others, and the client is to come back.
+/// Maps every case of a replica that is not applying to 503, so that the client retries and reaches another
+/// pod behind the Service.
 fn elsewhere(error: propose::Error) -> Problem {
     match error {
         propose::Error::NotFollowing(trouble) => Problem::troubled(&trouble),
@@ -173,7 +177,8 @@ fn known(engine: &Engine) -> Result<(), Problem> {
     engine.replica.application_known().map_err(|trouble| Problem::troubled(&trouble))
 }
 
-/// An answer to HEAD names the length that GET's body would have. Outcomes keep no lengths, and that of no body is not it.
+/// Omits `Content-Length` from a response to HEAD. It should give the length of the GET body, which outcomes
+/// do not record, and 0 would be wrong.
 fn without_length(response: Response) -> Response {
     response.map(|body| Body::from_stream(body.into_data_stream()))
 }
@@ -186,11 +191,11 @@ fn target_fits(size: usize) -> Result<(), Problem> {
         StatusCode::URI_TOO_LONG,
         "target-too-long",
         "path and query are too long",
-        format!("path and query of a request that is ordered may have {MAX_TARGET} bytes together"),
+        format!("the path and query of a replicated request are limited to {MAX_TARGET} bytes in total"),
     ))
 }
 
-/// Those that travel: cookies, which may be large, do not.
+/// Checks the size of the headers stored in the command. Cookies, which can be large, are not stored.
 fn headers_fit(command: &Command) -> Result<(), Problem> {
     let headers = command.request.iter().flat_map(|request| &request.headers);
     let size: usize = headers.map(|(name, value)| name.len() + value.len()).sum();
@@ -201,6 +206,6 @@ fn headers_fit(command: &Command) -> Result<(), Problem> {
         StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE,
         "headers-too-large",
         "the headers are too large",
-        format!("the headers of a request that is ordered may have {MAX_HEADERS} bytes together"),
+        format!("the headers of a replicated request are limited to {MAX_HEADERS} bytes in total"),
     ))
 }

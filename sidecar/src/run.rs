@@ -1,10 +1,10 @@
-//! The process on one page: its tasks, their owner, and the order in which it ends.
+//! Starts and supervises the sidecar's tasks, and stops them in order.
 //!
 //! ```text
-//!  doors (api, socket, health, replicate) ─┐
-//!  document ─▶ agent ◀─────────────────────┤   flushed: the engine ends, doors stay open for reads
-//!  engine (log, replica, barriers) ────────┤   stopped: the doors close, the last heartbeat goes out
-//!  heartbeats ─────────────────────────────┘
+//!  listeners (api, socket, health, replicate) ─┐
+//!  configuration ─▶ agent ◀────────────────────┤   flushed: the engine stops, listeners still serve reads
+//!  engine (log, replica, barriers) ────────────┤   stopped: listeners close, the final heartbeat is sent
+//!  heartbeats ─────────────────────────────────┘
 //! ```
 
 use std::collections::HashMap;
@@ -33,58 +33,59 @@ use crate::serve::{Limits, serve};
 use crate::shutdown::{Phase, Seen};
 use crate::{api, descriptors, follow, health, heartbeat, replicate};
 
-/// How often the shutdown is looked at once it has begun.
+/// Interval between steps of the shutdown state machine once shutdown has begun.
 const STEP: Duration = Duration::from_millis(50);
-/// Everything that is still there after this is left behind.
+/// Time that tasks get to finish before they are abandoned.
 const CLOSE_LIMIT: Duration = Duration::from_secs(2);
 
-/// A client that has been silent for so long is asked whether it is still there.
+/// Idle time before TCP keep-alive probes start.
 const KEEP_ALIVE: Duration = Duration::from_secs(60);
 
 const ENGINE: &str = "engine";
 
-/// Why the process ended early.
+/// A fatal error of the sidecar process.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// A port is taken, or may not be used.
-    #[error("listen on {address}: {source}")]
+    /// Binding a TCP port failed.
+    #[error("cannot listen on {address}: {source}")]
     Listen {
-        /// Where.
+        /// The listen address.
         address: SocketAddr,
-        /// What the kernel said.
+        /// The OS error.
         source: std::io::Error,
     },
-    /// The Unix socket can't be made.
-    #[error("make the socket {path}: {source}")]
+    /// Creating the Unix socket failed.
+    #[error("cannot create the socket {path}: {source}")]
     Socket {
-        /// Where.
+        /// The socket path.
         path: PathBuf,
-        /// What the kernel said.
+        /// The OS error.
         source: std::io::Error,
     },
-    /// Signals can't be waited for.
-    #[error("wait for signals: {0}")]
+    /// Installing the signal handlers failed.
+    #[error("cannot install signal handlers: {0}")]
     Signals(#[source] std::io::Error),
-    /// The engine can't be followed.
+    /// The engine failed to start or stopped with an error.
     #[error(transparent)]
     Engine(#[from] follow::Error),
-    /// A task that should not have ended.
-    #[error("task {0} ended early")]
+    /// A task exited before shutdown.
+    #[error("task {0} exited unexpectedly")]
     Ended(&'static str),
-    /// A task that panicked.
-    #[error("task {task} broke: {detail}")]
+    /// A task panicked.
+    #[error("task {task} failed: {detail}")]
     Broke {
-        /// Which.
+        /// The task's name.
         task: &'static str,
-        /// How.
+        /// The panic message.
         detail: String,
     },
 }
 
-/// Runs the sidecar until it is told to end.
+/// Runs the sidecar until it receives SIGTERM or SIGINT.
 ///
 /// # Errors
-/// If it can't begin, or a task ended early: the kubelet starts the process again, and the journal knows where.
+/// Fails if startup fails or a task exits early. The kubelet then restarts the process, which resumes from
+/// the journal.
 pub async fn run(config: Config) -> Result<(), Error> {
     descriptors::raise();
     let Config { pod, places } = config;
@@ -108,9 +109,9 @@ pub async fn run(config: Config) -> Result<(), Error> {
     flushed.cancel();
     stopped.cancel();
     if timeout(CLOSE_LIMIT, tasks.all()).await.is_err() {
-        tracing::warn!("left tasks behind that did not end in time");
+        tracing::warn!("abandoning tasks that did not stop in time");
     }
-    // Not the socket of a sidecar that has not begun.
+    // Remove the socket so that clients do not mistake it for that of a starting sidecar.
     let _ = std::fs::remove_file(places.socket());
     ended
 }
@@ -135,7 +136,7 @@ async fn open_doors(
     Ok(())
 }
 
-/// Obeys signals and tasks until the doors may close.
+/// Handles signals and task exits, and drives the shutdown until the listeners may close.
 async fn watch_over(tasks: &mut Tasks, agent: &Agent, flushed: &CancellationToken) -> Result<(), Error> {
     let mut terminate = signal(SignalKind::terminate()).map_err(Error::Signals)?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(Error::Signals)?;
@@ -173,16 +174,16 @@ async fn watch_over(tasks: &mut Tasks, agent: &Agent, flushed: &CancellationToke
 async fn listen(address: SocketAddr) -> Result<impl Listener<Addr = SocketAddr>, Error> {
     let listener = TcpListener::bind(address).await.map_err(|source| Error::Listen { address, source })?;
     Ok(listener.tap_io(|connection| {
-        // A stream's small events and an answer's tail go out at once.
+        // Send small stream events and the tail of a response without delay.
         let _ = connection.set_nodelay(true);
-        // A client whose node is gone says nothing more, and a stream may have nothing to write to it for long.
+        // Detect clients whose node has failed. An idle stream may not write for a long time.
         let _ = sockopt::set_socket_keepalive(&*connection, true);
         let _ = sockopt::set_tcp_keepidle(&*connection, KEEP_ALIVE);
         let _ = sockopt::set_tcp_keepintvl(&*connection, KEEP_ALIVE / 4);
     }))
 }
 
-/// What a killed sidecar left there is taken away. Every container of the pod may connect, whatever its user.
+/// Binds the Unix socket, replacing a stale one. Every container in the pod may connect, whatever its user.
 fn listen_unix(path: &Path) -> Result<UnixListener, Error> {
     let failed = |source| Error::Socket { path: path.to_owned(), source };
     match std::fs::remove_file(path) {
@@ -194,7 +195,7 @@ fn listen_unix(path: &Path) -> Result<UnixListener, Error> {
     Ok(listener)
 }
 
-/// The tasks by name. Dropping it ends them all.
+/// A set of named tasks. Dropping it aborts them all.
 #[derive(Debug, Default)]
 struct Tasks {
     set: JoinSet<Result<(), Error>>,
@@ -218,7 +219,7 @@ impl Tasks {
         self.names.insert(id, name);
     }
 
-    /// The next one that ends. Waits for ever when there is none.
+    /// Waits for the next task to exit. Never completes if the set is empty.
     async fn next(&mut self) -> (&'static str, Result<(), Error>) {
         let Some(ended) = self.set.join_next_with_id().await else { return std::future::pending().await };
         let id = ended.as_ref().map_or_else(tokio::task::JoinError::id, |(id, _)| *id);
@@ -232,7 +233,7 @@ impl Tasks {
     async fn all(&mut self) {
         while !self.set.is_empty() {
             if let (task, Err(error)) = self.next().await {
-                tracing::warn!(task, %error, "a task ended badly");
+                tracing::warn!(task, %error, "task failed during shutdown");
             }
         }
     }

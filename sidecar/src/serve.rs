@@ -1,9 +1,10 @@
-//! Serves a router on a listener: connections, their buffers and their patience bounded, ended gracefully and in time.
+//! The HTTP/1.1 server behind every client-facing listener, with connection limits, bounded buffers, timeouts
+//! and graceful shutdown.
 //!
 //! ```text
-//!   accept ─▶ full? ─ the one idle for longest goes ─▶ connection ─▶ front (what no door takes) ─▶ router
-//!                 └─ none idle: 503                        │
-//!             every second: those that are late end ◀── Pace (idle, head, busy, stalled)
+//!   accept ─▶ full? ─ evict the longest idle ─▶ connection ─▶ validate request ─▶ router
+//!                 └─ none idle: 503                 │
+//!            every second: close if timed out ◀── activity (idle, head, busy, stalled)
 //! ```
 
 use std::any::Any;
@@ -40,35 +41,35 @@ use pace::Pace;
 pub use pace::Patience;
 use paced::{Answering, Reading};
 
-/// A request's head, and the trailers behind its body, are at most this; hyper answers 431 beyond it. More than the
-/// 8 to 16 KiB that most servers take, and little enough for a door full of clients that dribble.
+/// Maximum size of a request's head or trailers. hyper returns 431 above it. This exceeds the 8 to 16 KiB
+/// that most servers accept, yet bounds memory when every connection is a slow client.
 pub const HEAD_BYTES: usize = 32 << 10;
-/// So many headers has a request at most, or hyper answers 431. That is what hyper does by itself: told to, it would
-/// clear room for as many with each request.
+/// Maximum number of request headers. hyper returns 431 above it. This is hyper's default and is not set
+/// explicitly, because hyper would then initialize that many slots for every request.
 pub const HEADERS: usize = 100;
-/// How often connections are looked at.
+/// Interval between timeout checks.
 const LOOK: Duration = Duration::from_secs(1);
-/// What is still being answered when a door closes gets so long.
+/// Time that in-flight requests get to finish when a listener closes.
 const CLOSING: Duration = Duration::from_millis(500);
 
-/// What a door puts up with.
+/// The limits of one listener.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// So many connections at once.
+    /// Maximum number of open connections.
     pub connections: usize,
-    /// How long they may take for what.
+    /// Client timeouts.
     pub patience: Patience,
 }
 
 impl Limits {
-    /// So many connections with the patience that all doors have.
+    /// Creates limits with the given connection limit and the default timeouts.
     #[must_use]
     pub const fn of(connections: usize) -> Self {
         Self { connections, patience: Patience::USUAL }
     }
 }
 
-/// The address that a request came from, among its extensions; none on a Unix socket.
+/// The client's IP address, stored as a request extension. Absent on a Unix socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Client(pub IpAddr);
 
@@ -79,29 +80,29 @@ impl Client {
     }
 }
 
-/// Serves until `stop`.
+/// Serves `router` until `stop` is canceled.
 pub async fn serve<L>(mut listener: L, router: Router, limits: Limits, stop: CancellationToken)
 where
     L: Listener,
     L::Addr: 'static,
 {
-    let mut door = Door::new(router, limits);
-    let mut look = interval(LOOK);
-    look.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut server = Door::new(router, limits);
+    let mut ticks = interval(LOOK);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
             biased;
             () = stop.cancelled() => break,
-            Some(ended) = door.tasks.join_next_with_id(), if !door.tasks.is_empty() => door.ended(ended),
-            _ = look.tick(), if !door.open.is_empty() => door.look(Instant::now()),
-            (io, address) = listener.accept() => door.admit(io, Client::at(&address)),
+            Some(ended) = server.tasks.join_next_with_id(), if !server.tasks.is_empty() => server.ended(ended),
+            _ = ticks.tick(), if !server.open.is_empty() => server.close_timed_out(Instant::now()),
+            (io, address) = listener.accept() => server.admit(io, Client::at(&address)),
         }
     }
     drop(listener);
-    door.close().await;
+    server.close().await;
 }
 
-/// The connections of one door. Each has a task, and a place in `open` as long as it counts.
+/// The connections of one listener. Each has a task, and an entry in `open` while it counts toward the limit.
 struct Door {
     router: Router,
     limits: Limits,
@@ -118,7 +119,7 @@ impl Door {
         builder
             .max_header_size(HEAD_BYTES)
             .max_buf_size(HEAD_BYTES)
-            // Waits are counted here, where idle clients and slow ones are told apart.
+            // Timeouts are enforced by this server, which distinguishes idle clients from slow ones.
             .header_read_timeout(None)
             .half_close(false);
         let (graceful, open) = (GracefulShutdown::new(), HashMap::new());
@@ -127,7 +128,7 @@ impl Door {
 
     fn admit<I: AsyncRead + AsyncWrite + Unpin + Send + 'static>(&mut self, io: I, client: Option<Client>) {
         while self.refusals.try_join_next().is_some() {}
-        if self.open.len() >= self.limits.connections && !self.make_room() {
+        if self.open.len() >= self.limits.connections && !self.evict_idle() {
             refuse::refuse(&mut self.refusals, io);
             return;
         }
@@ -142,21 +143,21 @@ impl Door {
         let connection = self.graceful.watch(self.builder.serve_connection(io, service));
         let task = self.tasks.spawn(async move {
             if let Err(error) = connection.await {
-                tracing::debug!(%error, "a client's connection ended");
+                tracing::debug!(%error, "client connection failed");
             }
         });
         self.open.insert(task.id(), (pace, task));
     }
 
-    /// Ends the connection that has been idle for longest; whether there was one.
-    fn make_room(&mut self) -> bool {
+    /// Closes the connection that has been idle the longest. Returns `false` if none is idle.
+    fn evict_idle(&mut self) -> bool {
         let idle = self.open.iter().filter_map(|(id, (pace, _))| Some((pace.idle_since()?, *id)));
         let Some((_, id)) = idle.min() else { return false };
-        self.end(id, "made room for another");
+        self.end(id, "evicted at the connection limit");
         true
     }
 
-    fn look(&mut self, now: Instant) {
+    fn close_timed_out(&mut self, now: Instant) {
         let patience = self.limits.patience;
         let late = self.open.iter().filter_map(|(id, (pace, _))| Some((*id, pace.late(now, patience)?)));
         for (id, why) in late.collect::<Vec<_>>() {
@@ -166,7 +167,7 @@ impl Door {
 
     fn end(&mut self, id: Id, why: &'static str) {
         if let Some((_, task)) = self.open.remove(&id) {
-            tracing::debug!(why, "ended a client's connection");
+            tracing::debug!(why, "closed a client connection");
             task.abort();
         }
     }
@@ -177,7 +178,7 @@ impl Door {
             Err(error) => {
                 self.open.remove(&error.id());
                 if error.is_panic() {
-                    tracing::error!(%error, "a request broke its connection's task");
+                    tracing::error!(%error, "client connection task panicked");
                 }
             }
         }
@@ -185,7 +186,7 @@ impl Door {
 
     async fn close(mut self) {
         if tokio::time::timeout(CLOSING, self.graceful.shutdown()).await.is_err() {
-            tracing::info!("closed connections that were still being answered");
+            tracing::info!("closed connections with requests still in flight");
         }
         self.tasks.shutdown().await;
         self.refusals.shutdown().await;
@@ -202,7 +203,7 @@ async fn answer(
     let (parts, body) = request.into_parts();
     let (body, unread) = Reading::new(body, parts.headers.contains_key(header::EXPECT), pause);
     let response = match front::checked(Request::from_parts(parts, body)) {
-        // A router never fails.
+        // The router's error type is `Infallible`.
         Ok(request) => router.oneshot(request.map(Body::new)).await?,
         Err(problem) => problem.into_response(),
     };

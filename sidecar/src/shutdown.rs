@@ -1,24 +1,28 @@
-//! Shutdown, a written state machine: running → draining → flushed → handed over → stopped.
+//! The graceful shutdown state machine.
 //!
 //! ```text
-//!            pre-stop, SIGTERM            grace over and quiet, or limit           SIGTERM
+//!            preStop, SIGTERM          grace over and idle, or timeout             SIGTERM
 //!  Running ───────────────────▶ Draining ───────────────────────────────▶ Flushed ─────────▶ Stopped
 //!                                                                            └─▶ HandedOver ──┘
 //! ```
 //!
-//! Only a member of a group hands over: another one leads from then on.
+//! `HandedOver` applies only to Raft members. It means that leadership has been transferred.
 //!
-//! A pod's deletion runs in parallel: its endpoints are removed, its application gets SIGTERM, and this sidecar's
-//! `preStop` runs; the sidecar's own SIGTERM comes last, perhaps with 2 s left. So clients of the Service still
-//! arrive for a moment. What serves them best and loses nothing:
-//! - the Service's door goes on ordering for [`GRACE`], as long as the application answers; an ordered command that
-//!   this agent can no longer answer is not lost (504, and its id is safe to repeat with another agent);
-//! - the local door (the application's own, which is ending too) refuses new proposals at once, as the contract says;
-//! - where the application's own `preStop` sleeps, so that slow load balancers may turn away from it, both doors go on for as long:
-//!   it serves as before, and its SIGTERM comes after;
-//! - reads pass through until SIGTERM;
-//! - a member that votes goes on voting until its group has let it go, or the pod's grace is nearly over: its disk ends with
-//!   the pod, and the group must not lose a quorum to a rollout.
+//! When a pod is deleted, Kubernetes concurrently removes its endpoints, sends SIGTERM to the application and
+//! runs the sidecar's `preStop` hook. The sidecar's own SIGTERM comes last, possibly with only 2 s left.
+//! Clients of the Service therefore keep arriving for a moment. The sidecar serves them without losing
+//! commands:
+//!
+//! - The proxy keeps accepting writes for [`GRACE`], as long as the application responds. If this agent
+//!   cannot return the outcome of a committed command, the client gets 504 and can safely retry the id at
+//!   another agent.
+//! - The local API rejects new proposals immediately, as its contract specifies. Its only client is the
+//!   application, which is terminating too.
+//! - If the application has its own `preStop` sleep for slow load balancers, both listeners stay open that
+//!   long. The application serves normally until its SIGTERM arrives after the sleep.
+//! - Reads are forwarded until SIGTERM.
+//! - A voter keeps voting until the group removes it or the grace period is nearly over. Its disk is deleted
+//!   with the pod, and a rollout must not cost the group its quorum.
 
 use std::time::Duration;
 
@@ -26,36 +30,36 @@ use serde::Serialize;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// Endpoints take about so long to be removed everywhere.
+/// Approximate time for an endpoint removal to propagate.
 pub const GRACE: Duration = Duration::from_secs(4);
-/// Proposals outstanding at a drain are waited for this long.
+/// Time to wait for pending proposals during a drain.
 pub const DRAIN_LIMIT: Duration = Duration::from_secs(15);
-/// The same once SIGTERM was seen: little grace may be left.
+/// Time to wait for pending proposals after SIGTERM, when little of the grace period may remain.
 pub const TERM_LIMIT: Duration = Duration::from_millis(1500);
 
-/// A member that still votes ends by itself so long before the pod's grace does: it must not be killed.
+/// A member that is still a voter exits this long before the grace period ends, to avoid SIGKILL.
 pub const MARGIN: Duration = Duration::from_secs(3);
 
-/// Of the pod's grace so much is left for the end itself: a member hands over and closes its log.
+/// Part of the grace period reserved for transferring leadership and closing the log.
 const ROOM: Duration = Duration::from_secs(5);
 
-/// Where the shutdown is.
+/// A phase of the shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Phase {
     /// Serving.
     Running,
-    /// New proposals are refused, those in flight end.
+    /// In-flight proposals finish, and listeners stop accepting new ones.
     Draining,
-    /// Nothing is outstanding, the journal is complete.
+    /// No proposals are pending and the journal is complete.
     Flushed,
-    /// The same, and this agent's member does not lead its group any more. It may vote still.
+    /// Flushed, and the local member is no longer the leader. It may still be a voter.
     HandedOver,
-    /// Every door closes.
+    /// All listeners close.
     Stopped,
 }
 
-/// Where a proposal comes in.
+/// The listener on which a proposal arrives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Door {
     /// The application's local API.
@@ -64,49 +68,49 @@ pub enum Door {
     Service,
 }
 
-/// What is known about the shutdown.
+/// The shutdown state.
 #[derive(Clone, Copy, Debug)]
 pub struct Shutdown {
-    /// Where it is.
+    /// The current phase.
     pub phase: Phase,
     /// When draining began.
     pub draining_since: Option<Instant>,
-    /// When SIGTERM came.
+    /// When SIGTERM was received.
     pub terminated_at: Option<Instant>,
-    /// The pod's grace: from the beginning of its end so long nobody is killed.
+    /// The pod's termination grace period.
     pub grace: Duration,
-    /// For so long the application's own `preStop` sleeps.
+    /// Duration of the application's own `preStop` sleep.
     pub linger: Duration,
 }
 
-/// What a step depends on.
+/// The inputs of one state machine step.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Seen {
-    /// No proposal is outstanding.
+    /// No proposals are pending.
     pub quiet: bool,
-    /// The engine has ended: its replica, and its member of a group.
+    /// The engine has stopped, including its replica and its Raft member.
     pub ended: bool,
-    /// The member still votes.
+    /// The local member is still a voter.
     pub votes: bool,
-    /// The application's process has ended.
+    /// The application process has exited.
     pub alone: bool,
 }
 
 impl Shutdown {
-    /// Nothing has begun.
+    /// Creates the initial state.
     #[must_use]
     pub fn running(grace: Duration, linger: Duration) -> Self {
         let linger = linger.min(grace.saturating_sub(ROOM));
         Self { phase: Phase::Running, draining_since: None, terminated_at: None, grace, linger }
     }
 
-    /// Until when a member may go on voting; none before the end has begun.
+    /// The deadline until which a member may keep voting. `None` before shutdown begins.
     #[must_use]
     pub fn votes_until(&self) -> Option<Instant> {
         self.draining_since.map(|since| since + self.grace.saturating_sub(MARGIN))
     }
 
-    /// Pre-stop or SIGTERM: draining begins, once.
+    /// Starts draining on `preStop` or SIGTERM. Later calls have no effect.
     pub fn begin(&mut self, now: Instant) {
         if self.phase == Phase::Running {
             self.phase = Phase::Draining;
@@ -114,20 +118,20 @@ impl Shutdown {
         }
     }
 
-    /// SIGTERM: limits shrink, and what is flushed may stop.
+    /// Records SIGTERM, which shortens the timeouts and lets a flushed agent stop.
     pub fn terminate(&mut self, now: Instant) {
         self.begin(now);
         self.terminated_at.get_or_insert(now);
     }
 
-    /// This agent's member of a group does not lead any more.
+    /// Records that the local member is no longer the leader.
     pub fn hand_over(&mut self) {
         if self.phase == Phase::Flushed {
             self.phase = Phase::HandedOver;
         }
     }
 
-    /// One step, if it is due.
+    /// Advances to the next phase if its conditions are met.
     pub fn step(&mut self, Seen { quiet, ended, votes, alone }: Seen, now: Instant) {
         let serves = votes && self.votes_until().is_some_and(|until| now < until);
         match self.phase {
@@ -141,37 +145,37 @@ impl Shutdown {
         }
     }
 
-    /// Whether a new proposal is taken. `application`: it answers.
+    /// Whether a new proposal is accepted. `application` is true while the application responds.
     #[must_use]
-    pub fn accepts(&self, door: Door, application: bool, now: Instant) -> bool {
+    pub fn accepts(&self, listener: Door, application: bool, now: Instant) -> bool {
         match self.phase {
             Phase::Running => true,
-            Phase::Draining => application && !self.past(self.served(door), now),
+            Phase::Draining => application && !self.past(self.served(listener), now),
             Phase::Flushed | Phase::HandedOver | Phase::Stopped => false,
         }
     }
 
-    /// So long a drain takes at most.
+    /// The maximum duration of a drain.
     #[must_use]
     pub fn drain_limit(&self) -> Duration {
         (self.linger + DRAIN_LIMIT).min(self.grace.saturating_sub(ROOM)).max(GRACE)
     }
 
-    /// Whether the application's own `preStop` still sleeps.
+    /// Whether the application is still in its `preStop` sleep.
     #[must_use]
     pub fn lingers(&self, now: Instant) -> bool {
         !self.past(self.linger, now)
     }
 
-    /// For how long of the end a door takes proposals.
-    fn served(&self, door: Door) -> Duration {
-        match door {
+    /// How long a listener keeps accepting proposals after draining starts.
+    fn served(&self, listener: Door) -> Duration {
+        match listener {
             Door::Local => self.linger,
             Door::Service => self.linger.max(GRACE),
         }
     }
 
-    /// Whether the end began so long ago, or SIGTERM has come.
+    /// Whether draining started at least `time` ago, or SIGTERM was received.
     fn past(&self, time: Duration, now: Instant) -> bool {
         let waited = self.draining_since.is_none_or(|since| now.duration_since(since) >= time);
         waited || self.terminated_at.is_some()
@@ -188,18 +192,19 @@ impl Shutdown {
     }
 }
 
-/// Shares the one shutdown of the process.
+/// Shared handle to the process's shutdown state.
 #[derive(Clone, Debug)]
 pub struct Handle(watch::Sender<Shutdown>);
 
 impl Handle {
-    /// Of a pod with this grace, whose application's own `preStop` sleeps for `linger`. Nothing has begun.
+    /// Creates the initial state from the pod's grace period and the duration of the application's `preStop`
+    /// sleep.
     #[must_use]
     pub fn new(grace: Duration, linger: Duration) -> Self {
         Self(watch::Sender::new(Shutdown::running(grace, linger)))
     }
 
-    /// What is known now.
+    /// Returns the current state.
     #[must_use]
     pub fn now(&self) -> Shutdown {
         *self.0.borrow()
@@ -229,9 +234,9 @@ impl Handle {
         });
     }
 
-    /// Waits until `phase` is reached or passed; the caller adds the limit.
+    /// Waits until `phase` is reached or passed. Has no timeout.
     pub async fn reached(&self, phase: Phase) {
-        // The sender lives in `self`: an error can't be.
+        // Cannot fail, because `self` owns the sender.
         let _ = self.0.subscribe().wait_for(|state| state.phase >= phase).await;
     }
 }
@@ -255,14 +260,14 @@ mod tests {
         shutdown.begin(start);
         assert!(!shutdown.accepts(Door::Local, true, at(start, 1)));
         assert!(shutdown.accepts(Door::Service, true, at(start, 1)));
-        assert!(!shutdown.accepts(Door::Service, false, at(start, 1)), "the application has gone");
+        assert!(!shutdown.accepts(Door::Service, false, at(start, 1)), "the application has stopped");
         shutdown.step(seen(true, false), at(start, 3999));
         assert_eq!(shutdown.phase, Phase::Draining);
         assert!(!shutdown.accepts(Door::Service, true, at(start, 4000)));
         shutdown.step(seen(true, false), at(start, 4000));
         assert_eq!(shutdown.phase, Phase::Flushed);
         shutdown.step(seen(true, true), at(start, 60_000));
-        assert_eq!(shutdown.phase, Phase::Flushed, "SIGTERM stops it, nothing else");
+        assert_eq!(shutdown.phase, Phase::Flushed, "only SIGTERM stops the agent");
         shutdown.terminate(at(start, 60_000));
         shutdown.step(seen(true, true), at(start, 60_000));
         assert_eq!(shutdown.phase, Phase::Stopped);
@@ -273,20 +278,23 @@ mod tests {
         let start = Instant::now();
         let mut shutdown = Shutdown::running(Duration::from_secs(60), Duration::from_secs(20));
         shutdown.begin(start);
-        for door in [Door::Local, Door::Service] {
-            assert!(shutdown.accepts(door, true, at(start, 19_999)), "{door:?}");
-            assert!(!shutdown.accepts(door, false, at(start, 19_999)), "{door:?}: the application has gone");
-            assert!(!shutdown.accepts(door, true, at(start, 20_000)), "{door:?}");
+        for listener in [Door::Local, Door::Service] {
+            assert!(shutdown.accepts(listener, true, at(start, 19_999)), "{listener:?}");
+            assert!(
+                !shutdown.accepts(listener, false, at(start, 19_999)),
+                "{listener:?}: the application stopped"
+            );
+            assert!(!shutdown.accepts(listener, true, at(start, 20_000)), "{listener:?}");
         }
         shutdown.step(seen(true, false), at(start, 19_999));
         assert_eq!(shutdown.phase, Phase::Draining);
         shutdown.step(seen(false, false), at(start, 34_999));
-        assert_eq!(shutdown.phase, Phase::Draining, "what is outstanding is waited for as long as ever");
+        assert_eq!(shutdown.phase, Phase::Draining, "pending proposals still get the full drain timeout");
         let (mut quiet, mut alone) = (shutdown, shutdown);
         quiet.step(seen(true, false), at(start, 20_000));
         assert_eq!(quiet.phase, Phase::Flushed);
         alone.step(Seen { alone: true, ..seen(true, false) }, at(start, 4000));
-        assert_eq!(alone.phase, Phase::Flushed, "it is dead, and nobody is served any more");
+        assert_eq!(alone.phase, Phase::Flushed, "the application exited, so its sleep is over");
         shutdown.step(seen(false, false), at(start, 35_000));
         assert_eq!(shutdown.phase, Phase::Flushed);
     }
@@ -333,7 +341,7 @@ mod tests {
         let mut shutdown = Shutdown::running(Duration::from_secs(30), Duration::ZERO);
         shutdown.terminate(start);
         shutdown.hand_over();
-        assert_eq!(shutdown.phase, Phase::Draining, "proposals are on their way");
+        assert_eq!(shutdown.phase, Phase::Draining, "proposals are still in flight");
         shutdown.step(votes, at(start, 1500));
         shutdown.hand_over();
         shutdown.step(votes, at(start, 26_999));
@@ -342,6 +350,6 @@ mod tests {
         shutdown.step(Seen { votes: false, ended: true, ..votes }, at(start, 20_000));
         assert_eq!(shutdown.phase, Phase::Stopped);
         killed.step(votes, at(start, 27_000));
-        assert_eq!(killed.phase, Phase::Stopped, "it ends by itself");
+        assert_eq!(killed.phase, Phase::Stopped, "the agent exits before SIGKILL");
     }
 }

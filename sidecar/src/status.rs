@@ -1,4 +1,4 @@
-//! Everything about this agent, as JSON: what `/status` and `GET /v1/status` show.
+//! The JSON body of `/status` and `GET /v1/status`.
 
 use decree_wire::heartbeat::{CallsFor, Digest, Rebuild, State, Trouble};
 use decree_wire::member::Role;
@@ -12,7 +12,7 @@ use crate::propose::OUTSTANDING;
 use crate::replica::{Application, Counts, Progress, Tally};
 use crate::shutdown::Phase;
 
-/// Everything about this agent.
+/// The agent's full status.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Status {
@@ -43,7 +43,7 @@ struct Document {
     topic_id: Option<String>,
 }
 
-/// The group as this agent's member sees it.
+/// The Raft group as seen by the local member.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Group {
@@ -52,16 +52,16 @@ struct Group {
     role: Role,
     leader: Option<u64>,
     term: u64,
-    /// The index behind the last entry that is known to be ordered.
+    /// The index after the last entry known to be committed.
     committed: u64,
     members: Vec<Member>,
-    /// Of the leader: the index behind the last entry that is on the topic of decisions.
+    /// Leader only: the index after the last entry published to the decisions topic.
     published: Option<u64>,
-    /// Of the leader: so many proposals were taken from their topic since the group began.
+    /// Leader only: the number of proposals ingested from the proposals topic since the group was created.
     ingested: Option<u64>,
 }
 
-/// What only the leader knows is there on the leader alone.
+/// A member of the group. `matched` and `seen_ms` are known only on the leader.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Member {
@@ -79,7 +79,7 @@ struct Replica {
     incarnation: Option<Incarnation>,
     position: Option<Position>,
     next: Position,
-    /// The log's, there.
+    /// The log's version at the replica's position.
     version: Option<u32>,
     head: Option<Position>,
     start_head: Option<Position>,
@@ -115,7 +115,7 @@ struct Proposals {
     limit: usize,
 }
 
-/// What is known now.
+/// Builds the agent's current status.
 #[must_use]
 pub fn status(agent: &Agent) -> Status {
     let documents = agent.documents().borrow().clone();

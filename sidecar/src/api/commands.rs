@@ -20,22 +20,22 @@ use crate::propose::{self, Whereabouts};
 use crate::replica::Resolution;
 use crate::shutdown;
 
-/// Proposes the body, and waits for what the client prefers.
-pub(super) async fn propose(State(door): State<Door>, request: Request) -> Result<Response, Problem> {
-    door.agent.accepts(shutdown::Door::Local)?;
-    let engine = door.agent.engine_now()?;
+/// Proposes the request body as a command and waits as the `Prefer` header specifies.
+pub(super) async fn propose(State(state): State<Door>, request: Request) -> Result<Response, Problem> {
+    state.agent.accepts(shutdown::Door::Local)?;
+    let engine = state.agent.engine_now()?;
     let (parts, body) = request.into_parts();
     binary(&parts.headers)?;
     let wait = prefer::wait(&parts.headers);
-    let taken = door.intake.read(body).await?;
-    // The drain may have begun meanwhile: what is ordered now perhaps nobody here would answer.
-    door.agent.accepts(shutdown::Door::Local)?;
+    let taken = state.intake.read(body).await?;
+    // Draining may have started while the body was read. This agent might never apply a command proposed now.
+    state.agent.accepts(shutdown::Door::Local)?;
     let command = proposal::from_http(&parts.headers, taken.bytes.clone())?;
     let answer = engine.proposer.propose(command, wait).await?;
-    door.intake.hold(respond(answer)).await
+    state.intake.hold(respond(answer)).await
 }
 
-/// An event whose attributes are in its body would be taken for a command without an id, and a repeat for another one.
+/// Rejects structured-mode CloudEvents. Their id is in the body, so a retry would count as a new command.
 fn binary(headers: &HeaderMap) -> Result<(), Problem> {
     let events = b"application/cloudevents";
     let media = headers.get(header::CONTENT_TYPE).and_then(|media| media.as_bytes().get(..events.len()));
@@ -45,7 +45,7 @@ fn binary(headers: &HeaderMap) -> Result<(), Problem> {
     Err(Problem::new(
         StatusCode::UNSUPPORTED_MEDIA_TYPE,
         "not-binary-mode",
-        "events are taken in binary mode",
+        "only binary-mode CloudEvents are supported",
         "send the event's attributes as ce- headers, and its data as the body",
     ))
 }
@@ -55,7 +55,7 @@ pub(super) struct Which {
     source: Option<String>,
 }
 
-/// Where a command is.
+/// Response body of a command lookup.
 #[derive(Serialize)]
 pub(super) struct Where {
     id: String,
@@ -66,18 +66,18 @@ pub(super) struct Where {
     outcome: Option<Map<String, Value>>,
 }
 
-/// Where the command of that id is, as far as this agent knows.
+/// Returns the state of a command as known to this agent.
 pub(super) async fn whereabouts(
-    State(door): State<Door>,
+    State(state): State<Door>,
     Path(id): Path<String>,
     Query(which): Query<Which>,
 ) -> Result<Response, Problem> {
-    let engine = door.agent.engine_now()?;
+    let engine = state.agent.engine_now()?;
     let found = match timeout(propose::KNOWN_LIMIT, look_up(&engine, id, which.source)).await {
         Ok(found) => found?,
-        Err(_) => return Err(Problem::unavailable("the journal did not answer in time; try again")),
+        Err(_) => return Err(Problem::unavailable("the journal lookup timed out; try again")),
     };
-    door.intake.hold(Json(found).into_response()).await
+    state.intake.hold(Json(found).into_response()).await
 }
 
 async fn look_up(engine: &Engine, id: String, source: Option<String>) -> Result<Where, Problem> {
@@ -86,7 +86,7 @@ async fn look_up(engine: &Engine, id: String, source: Option<String>) -> Result<
         Whereabouts::Unknown => Where { id, state: "unknown", position: None, outcome: None },
         Whereabouts::Ordered(position) => {
             let passed = engine.replica.progress().borrow().next > position;
-            // What is void has no identity in the dedup window; what became of its position is known.
+            // Void commands are not in the deduplication window, so look them up by position.
             let void = passed && matches!(resolved(engine, position).await?, Resolution::Void(_));
             Where {
                 id,
@@ -104,7 +104,7 @@ async fn look_up(engine: &Engine, id: String, source: Option<String>) -> Result<
     })
 }
 
-/// What became of a position that was passed: at once.
+/// Returns the result for a position that the replica has already passed, so it does not wait.
 async fn resolved(engine: &Engine, position: Position) -> Result<Resolution, Problem> {
     Ok(engine.replica.resolved(position).await.map_err(propose::Error::from)?)
 }

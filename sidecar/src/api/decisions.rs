@@ -1,6 +1,8 @@
-//! `GET /v1/decisions`: every entry from a position on, then live, as server-sent events or NDJSON.
+//! `GET /v1/decisions`: streams the log from a given position and then tails it, as server-sent events or
+//! NDJSON.
 //!
-//! Each stream has a reader of its own and is pulled by its client: a slow client slows its own reader, nothing else.
+//! Each stream has its own log reader, driven by the client. A slow client therefore slows only its own
+//! stream.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -24,9 +26,9 @@ use crate::log::{self, Log, Reader, Stored};
 use crate::problem::Problem;
 use crate::shutdown::Phase;
 
-/// How often an idle stream says that it lives.
+/// Interval between keep-alive comments on an idle stream.
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
-/// How long the log may take to answer where it begins or ends.
+/// Timeout for querying the log's bounds and opening a reader.
 const ASK_LIMIT: Duration = Duration::from_secs(10);
 
 #[derive(Deserialize)]
@@ -34,7 +36,7 @@ pub(super) struct From {
     from: Option<String>,
 }
 
-/// Where a client wants to begin.
+/// The start position that the client requested.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Begin {
     Earliest,
@@ -48,22 +50,22 @@ enum Form {
     Lines,
 }
 
-/// Follows the log.
+/// Opens a stream of decisions.
 pub(super) async fn follow(
-    State(door): State<Door>,
+    State(state): State<Door>,
     Query(query): Query<From>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
-    let engine = door.agent.engine_now()?;
+    let engine = state.agent.engine_now()?;
     let begin = begin(query.from.as_deref(), &headers)?;
     let form = form(&headers);
-    let slot = door.stream()?;
+    let slot = state.stream()?;
     let incarnation = engine.replica.progress().borrow().incarnation.clone();
     let Some(incarnation) = incarnation else {
-        return Err(Problem::unavailable("this agent does not follow a log yet; try again"));
+        return Err(Problem::unavailable("this agent is not connected to the log yet; try again"));
     };
     let (next, reader) = open(engine.log.as_ref(), &incarnation, begin).await?;
-    let agent = door.agent.clone();
+    let agent = state.agent.clone();
     let stream = Stream {
         agent,
         engine,
@@ -75,7 +77,7 @@ pub(super) async fn follow(
         ended: false,
         _slot: slot,
     };
-    // A client that comes back before it has had an event goes on from here, and not from what is then now.
+    // Send an initial event id, so that a client that reconnects before its first event misses nothing.
     let here = next.0.checked_sub(1).filter(|_| form == Form::Events && begin == Begin::Now);
     let here = here.map(|last| Ok(Bytes::from(format!("id: {last}\n\n"))));
     let chunks = futures::stream::unfold(stream, |mut stream| async {
@@ -92,7 +94,7 @@ pub(super) async fn follow(
     Ok(response)
 }
 
-/// An `EventSource` that lost its connection says where it was.
+/// Parses the start position. `Last-Event-ID`, sent by a reconnecting `EventSource`, overrides `from`.
 fn begin(from: Option<&str>, headers: &HeaderMap) -> Result<Begin, Problem> {
     let last = headers.get("last-event-id").and_then(|v| v.to_str().ok()?.parse().ok());
     if let Some(last) = last {
@@ -101,10 +103,9 @@ fn begin(from: Option<&str>, headers: &HeaderMap) -> Result<Begin, Problem> {
     match from {
         None | Some("now") => Ok(Begin::Now),
         Some("earliest") => Ok(Begin::Earliest),
-        Some(position) => position
-            .parse()
-            .map(|position| Begin::At(Position(position)))
-            .map_err(|_| Problem::bad_request("from is a position, \"earliest\" or \"now\"")),
+        Some(position) => position.parse().map(|position| Begin::At(Position(position))).map_err(|_| {
+            Problem::bad_request("the from parameter must be a position, \"earliest\" or \"now\"")
+        }),
     }
 }
 
@@ -115,13 +116,14 @@ fn form(headers: &HeaderMap) -> Form {
     if accepts("application/x-ndjson") { Form::Lines } else { Form::Events }
 }
 
-/// A position says nothing of another life of the log, and this agent applied none of it.
+/// Checks that the log's epoch is unchanged. Positions are meaningless in another epoch, and this agent has
+/// applied none of its entries.
 async fn is_still(log: &dyn Log, incarnation: &Incarnation) -> Result<(), log::Error> {
     let now = log.incarnation().await?;
     if now == *incarnation {
         return Ok(());
     }
-    Err(log::Error::Replaced(format!("it is {now} now, and this agent follows {incarnation}")))
+    Err(log::Error::Replaced(format!("its incarnation is now {now}, but this agent follows {incarnation}")))
 }
 
 async fn open(
@@ -137,7 +139,8 @@ async fn open(
             Begin::At(position) => {
                 let (earliest, end) = (log.earliest().await?, log.head().await?);
                 if position < earliest {
-                    // What stands there may be nothing that readers get; whether it was trimmed the reader says.
+                    // The gap may hold only entries that readers never see. The reader fails if it was
+                    // trimmed.
                     log.read(position).await?.next(ASK_LIMIT / 2).await?;
                 }
                 if position > end {
@@ -150,7 +153,7 @@ async fn open(
     };
     match timeout(ASK_LIMIT, ask).await {
         Ok(reader) => Ok(reader?),
-        Err(_) => Err(Problem::unavailable("the log did not answer in time; try again")),
+        Err(_) => Err(Problem::unavailable("opening the log timed out; try again")),
     }
 }
 
@@ -159,7 +162,7 @@ struct Stream {
     engine: Arc<Engine>,
     incarnation: Incarnation,
     reader: Box<dyn Reader>,
-    /// Where the reader goes on: an error may have ended it for good.
+    /// Position at which to open a new reader if the current one fails.
     next: Position,
     form: Form,
     ready: VecDeque<Stored>,
@@ -168,7 +171,7 @@ struct Stream {
 }
 
 impl Stream {
-    /// The next chunk; none at shutdown, or behind an error that was told.
+    /// Returns the next chunk, or `None` at shutdown or after a fatal error.
     async fn next(&mut self) -> Option<Result<Bytes, std::convert::Infallible>> {
         loop {
             if self.ended {
@@ -192,7 +195,7 @@ impl Stream {
                         return Some(Ok(Bytes::from_static(b": alive\n\n")));
                     }
                 }
-                // The log is away: the stream stands still, and goes on where it was with another reader.
+                // The log is unavailable. Pause, then resume from the same position with a new reader.
                 Err(error) if error.retryable() => {
                     tokio::time::sleep(Duration::from_secs(1)).await;
                     let log = self.engine.log.clone();
@@ -211,9 +214,9 @@ impl Stream {
         }
     }
 
-    /// The last chunk, which says why; lines have no place for it.
+    /// Ends the stream with an `error` event. NDJSON has no error framing, so it just ends.
     fn end(&mut self, error: &log::Error) -> Option<Result<Bytes, std::convert::Infallible>> {
-        tracing::warn!(%error, "ended a stream of decisions");
+        tracing::warn!(%error, "decision stream failed");
         self.ended = true;
         let detail = error.to_string().replace(['\n', '\r'], " ");
         (self.form == Form::Events).then(|| Ok(Bytes::from(format!("event: error\ndata: {detail}\n\n"))))

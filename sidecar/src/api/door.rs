@@ -1,4 +1,4 @@
-//! What the handlers of the local API share.
+//! State shared by the handlers of the local API.
 
 use std::sync::Arc;
 
@@ -8,10 +8,9 @@ use crate::agent::Agent;
 use crate::intake::Intake;
 use crate::problem::Problem;
 
-/// How many streams of decisions at once: each costs a reader with its buffers.
+/// Maximum number of concurrent decision streams. Each needs its own log reader and buffers.
 const STREAMS: usize = 8;
 
-/// What the handlers share.
 #[derive(Clone, Debug)]
 pub(super) struct Door {
     pub(super) agent: Agent,
@@ -24,10 +23,12 @@ impl Door {
         Self { agent, intake, streams: Arc::new(Semaphore::new(STREAMS)) }
     }
 
-    /// Room for one more stream, to be held as long as it lasts.
+    /// Reserves a stream slot. Hold the permit for the lifetime of the stream.
     pub(super) fn stream(&self) -> Result<OwnedSemaphorePermit, Problem> {
         Arc::clone(&self.streams).try_acquire_owned().map_err(|_| {
-            Problem::over_quota(format!("{STREAMS} streams are open at this agent already; close one"))
+            Problem::over_quota(format!(
+                "this agent already has {STREAMS} open streams; close one and try again"
+            ))
         })
     }
 }

@@ -1,4 +1,4 @@
-//! The drain that the container's `preStop` asks for, over the Unix socket: both ends of it.
+//! The drain endpoint on the Unix socket, and the client that the `preStop` hook uses to call it.
 
 use std::path::Path;
 use std::time::Duration;
@@ -15,40 +15,41 @@ use crate::problem::Problem;
 use crate::shutdown::{DRAIN_LIMIT, Phase};
 
 pub(super) const PATH: &str = "/v1/drain";
-/// What an answer may take beyond the shutdown's own limit.
+/// Time allowed for the response in addition to the drain timeout.
 const MORE: Duration = Duration::from_secs(2);
 
-/// Begins the drain and waits until all is flushed.
-pub(super) async fn drain(State(door): State<Door>) -> Result<StatusCode, Problem> {
-    let shutdown = door.agent.shutdown();
+/// Starts draining and waits until everything is flushed.
+pub(super) async fn drain(State(state): State<Door>) -> Result<StatusCode, Problem> {
+    let shutdown = state.agent.shutdown();
     shutdown.begin();
     match timeout(shutdown.now().drain_limit() + MORE, shutdown.reached(Phase::Flushed)).await {
         Ok(()) => Ok(StatusCode::NO_CONTENT),
-        Err(_) => Err(Problem::unavailable("the drain takes longer than its limit")),
+        Err(_) => Err(Problem::unavailable("the drain timed out")),
     }
 }
 
-/// Why the sidecar could not be asked.
+/// A failed drain request.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// Nobody listens: it has ended already.
-    #[error("connect to the sidecar's socket: {0}")]
+    /// Nothing listens on the socket, typically because the sidecar has already exited.
+    #[error("cannot connect to the sidecar's socket: {0}")]
     Connect(#[source] std::io::Error),
-    /// It broke off.
-    #[error("ask the sidecar to drain: {0}")]
+    /// The HTTP exchange failed.
+    #[error("drain request failed: {0}")]
     Ask(#[from] hyper::Error),
-    /// It says no.
-    #[error("the sidecar answered {0}")]
+    /// The sidecar returned an error status.
+    #[error("the sidecar returned {0}")]
     Refused(StatusCode),
-    /// Not in time.
+    /// The drain timed out.
     #[error("the sidecar did not drain in time")]
     Late,
 }
 
-/// Asks the sidecar behind `socket` to drain, and waits for it. `linger`: for how long the application's own `preStop` sleeps.
+/// Asks the sidecar at `socket` to drain and waits until it has. `linger` is the duration of the
+/// application's own `preStop` sleep.
 ///
 /// # Errors
-/// If it can't be asked or takes too long; the pod's end goes on either way.
+/// Fails if the request fails or times out. Pod termination continues either way.
 pub async fn ask(socket: &Path, linger: Duration) -> Result<(), Error> {
     timeout(linger + DRAIN_LIMIT + 2 * MORE, exchange(socket)).await.unwrap_or(Err(Error::Late))
 }

@@ -1,4 +1,4 @@
-//! Entries and outcomes as JSON, their payloads in the manner of CloudEvents: `data`, or `data_base64`.
+//! JSON encoding of entries and outcomes. Payloads go in `data` or `data_base64`, as in CloudEvents.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -11,11 +11,12 @@ use serde_json::{Map, Value, json};
 
 use crate::app::Outcome;
 
-/// More of a payload is not shown, but how much it is: as text it takes up to six times the memory, in every stream. It
-/// is more than any sidecar proposes; where the topic allows larger records, who needs them reads the topic.
+/// Largest payload included in a stream. For larger ones only the size is reported, because JSON escaping
+/// takes up to six times the memory, per stream. No sidecar proposes this much. If a topic allows larger
+/// records, read them from the topic.
 const SHOWN_BYTES: usize = 1 << 20;
 
-/// One entry of the log as one line of JSON.
+/// Encodes a log entry as one line of JSON.
 #[must_use]
 pub(super) fn line(entry: &Entry, engine: &EngineName, incarnation: &Incarnation) -> String {
     let mut out = Map::new();
@@ -68,7 +69,7 @@ fn describe(out: &mut Map<String, Value>, command: &Command) {
     }
 }
 
-/// The payload is untouched: JSON goes in as it was written, so that no number loses a digit.
+/// Adds the payload. JSON is embedded without re-encoding, so that numbers keep their precision.
 fn with_data(mut out: Map<String, Value>, content_type: Option<&str>, payload: &[u8]) -> String {
     if payload.is_empty() {
         return Value::Object(out).to_string();
@@ -83,7 +84,7 @@ fn with_data(mut out: Map<String, Value>, content_type: Option<&str>, payload: &
             if is_json(content_type) && serde_json::from_str::<serde::de::IgnoredAny>(text).is_ok() =>
         {
             let head = Value::Object(out).to_string();
-            // Line breaks in valid JSON are white space; in a line they would end it.
+            // In valid JSON, line breaks are only whitespace. Left in, they would end the line.
             let data = text.replace(['\n', '\r'], " ");
             format!("{},\"data\":{data}}}", head.strip_suffix('}').unwrap_or(&head))
         }
@@ -104,7 +105,7 @@ fn is_json(content_type: Option<&str>) -> bool {
     media == "application/json" || media.ends_with("+json")
 }
 
-/// An application's answer.
+/// Encodes the application's response.
 #[must_use]
 pub(super) fn outcome(outcome: &Outcome) -> Map<String, Value> {
     let mut out = Map::new();

@@ -1,22 +1,23 @@
-//! Whether the running sidecar answers: what its container's startup probe asks, from inside. The kubelet's own requests are
-//! led through a mesh's proxy, which may start after this container only.
+//! The sidecar's exec startup probe. An HTTP probe would not work in a service mesh, which routes the
+//! kubelet's requests through a proxy that may start only after this container.
 
 use std::io::{Error, ErrorKind, Read, Result, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-/// Less than the probe's `timeoutSeconds`.
+/// Must be less than the probe's `timeoutSeconds`.
 const LIMIT: Duration = Duration::from_secs(4);
-/// How often it is looked whether anybody listens by now.
+/// Delay between connection attempts.
 const LOOK: Duration = Duration::from_millis(20);
 
 const OK: &[u8; 12] = b"HTTP/1.1 200";
 
-/// Waits until `/livez` is answered at `address`. Starts no runtime: one question is not worth it.
+/// Waits until `/livez` at `address` returns 200. Uses blocking I/O, since one request does not justify a
+/// runtime.
 ///
 /// # Errors
-/// If it is not answered in time, or otherwise.
+/// Fails on a timeout, an I/O error or any other status.
 pub fn wait_alive(address: SocketAddr) -> Result<()> {
     let end = Instant::now() + LIMIT;
     loop {
@@ -33,7 +34,7 @@ fn ask(address: SocketAddr) -> Result<()> {
     stream.write_all(b"GET /livez HTTP/1.1\r\nhost: decree\r\nconnection: close\r\n\r\n")?;
     let mut answer = [0; OK.len()];
     stream.read_exact(&mut answer)?;
-    if &answer == OK { Ok(()) } else { Err(Error::other("it did not answer with 200")) }
+    if &answer == OK { Ok(()) } else { Err(Error::other("/livez did not return 200")) }
 }
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! The heartbeats that came to this member: the leader of a group is told by all of them, and the operator asks it.
+//! Stores heartbeats received from peers. Every agent reports to the Raft leader, and the operator polls the
+//! leader.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -12,17 +13,17 @@ use decree_wire::identity::Peer;
 use http::StatusCode;
 use tokio::time::Instant;
 
-/// Where members tell theirs.
+/// The peer endpoint that receives heartbeats.
 pub const PATH: &str = "/v1/heartbeat";
-/// More pods than this has no engine.
+/// Maximum number of pods tracked, well above the size of any engine.
 const MOST: usize = 4096;
 
-/// The newest one of each pod. Cheap to clone.
+/// The latest heartbeat of each pod. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct Heard(Arc<Mutex<BTreeMap<String, (Heartbeat, Instant)>>>);
 
 impl Heard {
-    /// One came.
+    /// Stores a heartbeat. If the store is full, evicts the pod that has been silent the longest.
     pub fn take(&self, heartbeat: Heartbeat) {
         let mut heard = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let oldest = heard.iter().min_by_key(|(_, (_, at))| *at).map(|(pod, _)| pod.clone());
@@ -32,7 +33,7 @@ impl Heard {
         heard.insert(heartbeat.pod.clone(), (heartbeat, Instant::now()));
     }
 
-    /// All of them.
+    /// Returns all stored heartbeats with their ages.
     #[must_use]
     pub fn all(&self) -> Vec<Told> {
         let heard = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -44,7 +45,7 @@ impl Heard {
     }
 }
 
-/// The door for them.
+/// Builds the router that receives heartbeats.
 pub fn router(heard: Heard) -> Router {
     Router::new().route(PATH, post(take)).with_state(heard)
 }
@@ -55,9 +56,9 @@ async fn take(
     body: Bytes,
 ) -> Result<(), (StatusCode, String)> {
     let refused = |why: String| (StatusCode::BAD_REQUEST, why);
-    let heartbeat = Heartbeat::read(&body).map_err(|error| refused(format!("read a heartbeat: {error}")))?;
+    let heartbeat = Heartbeat::read(&body).map_err(|error| refused(format!("invalid heartbeat: {error}")))?;
     if heartbeat.pod != peer.pod {
-        return Err(refused(format!("pod {} does not speak for pod {}", peer.pod, heartbeat.pod)));
+        return Err(refused(format!("pod {} cannot send heartbeats for pod {}", peer.pod, heartbeat.pod)));
     }
     heard.take(heartbeat);
     Ok(())

@@ -1,4 +1,4 @@
-//! Heartbeats to the engine's topic, over the producer that proposals use.
+//! Publishes heartbeats to the engine's Kafka heartbeat topic, sharing the producer with proposals.
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -8,7 +8,7 @@ use decree_wire::heartbeat::Heartbeat;
 use super::Publish;
 use crate::log::refusals::{Refusals, Way};
 
-/// Publishes to one topic.
+/// Publishes heartbeats to a Kafka topic.
 #[derive(Debug)]
 pub struct Topic {
     producer: Producer,
@@ -17,7 +17,7 @@ pub struct Topic {
 }
 
 impl Topic {
-    /// The topic of that name.
+    /// Creates a publisher for the topic `name`.
     #[must_use]
     pub fn new(producer: Producer, name: String, refusals: Refusals) -> Self {
         Self { producer, name, refusals }
@@ -27,7 +27,8 @@ impl Topic {
 #[async_trait]
 impl Publish for Topic {
     async fn publish(&self, heartbeat: &Heartbeat) -> Result<(), String> {
-        let value = serde_json::to_vec(heartbeat).map_err(|error| format!("write a heartbeat: {error}"))?;
+        let value =
+            serde_json::to_vec(heartbeat).map_err(|error| format!("cannot encode the heartbeat: {error}"))?;
         let record = NewRecord {
             key: Some(Bytes::copy_from_slice(heartbeat.pod.as_bytes())),
             value: Some(value.into()),

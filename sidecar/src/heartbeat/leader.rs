@@ -1,4 +1,4 @@
-//! Heartbeats to the leader of the group.
+//! Publishes heartbeats to the Raft leader.
 
 use std::fmt;
 use std::time::Duration;
@@ -13,22 +13,22 @@ use crate::peers::client::Peers;
 
 const LIMIT: Duration = Duration::from_secs(2);
 
-/// Who leads now.
+/// The current Raft leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Leader {
     /// This agent.
     Own,
-    /// Another.
+    /// Another agent.
     Other(Target),
 }
 
-/// Says who leads.
+/// Looks up the current leader.
 pub trait Leads: Send + Sync + fmt::Debug {
-    /// As far as this member knows; none if it does not.
+    /// The leader as known to this member, if any.
     fn leader(&self) -> Option<Leader>;
 }
 
-/// Publishes to whoever leads.
+/// Publishes heartbeats to the current leader.
 #[derive(Debug)]
 pub struct ToLeader<L> {
     leads: L,
@@ -37,7 +37,7 @@ pub struct ToLeader<L> {
 }
 
 impl<L: Leads> ToLeader<L> {
-    /// `heard`: those that this agent itself was told.
+    /// `heard` is the local heartbeat store, used while this agent is the leader.
     #[must_use]
     pub fn new(leads: L, peers: Peers, heard: Heard) -> Self {
         Self { leads, peers, heard }
@@ -48,14 +48,15 @@ impl<L: Leads> ToLeader<L> {
 impl<L: Leads> Publish for ToLeader<L> {
     async fn publish(&self, heartbeat: &Heartbeat) -> Result<(), String> {
         let target = match self.leads.leader() {
-            None => return Err("nobody leads the group".into()),
+            None => return Err("the group has no leader".into()),
             Some(Leader::Own) => {
                 self.heard.take(heartbeat.clone());
                 return Ok(());
             }
             Some(Leader::Other(target)) => target,
         };
-        let body = serde_json::to_vec(heartbeat).map_err(|error| format!("write a heartbeat: {error}"))?;
+        let body =
+            serde_json::to_vec(heartbeat).map_err(|error| format!("cannot encode the heartbeat: {error}"))?;
         let told = self.peers.call(&target, PATH, body.into(), LIMIT).await;
         told.map(drop).map_err(|error| error.to_string())
     }

@@ -1,4 +1,4 @@
-//! The application, with a clock beside it.
+//! An [`App`] wrapper that records delivery latency.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use super::Metrics;
 use crate::app::{App, Connected, Delivery, End, Outcome, Unwell};
 
-/// Passes everything on, and measures each delivery that is answered.
+/// Delegates to the wrapped application and times each delivery that gets a response.
 #[derive(Debug)]
 pub struct Timed {
     app: Arc<dyn App>,
@@ -16,7 +16,7 @@ pub struct Timed {
 }
 
 impl Timed {
-    /// Measures `app`.
+    /// Wraps `app`.
     #[must_use]
     pub fn new(app: Arc<dyn App>, metrics: Metrics) -> Self {
         Self { app, metrics }

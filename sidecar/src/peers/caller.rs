@@ -1,4 +1,4 @@
-//! Who calls at the peers' port: another agent of the engine, or the operator; and which of them a path is for.
+//! Authorization on the peer port. Each route is restricted either to the engine's agents or to the operator.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -12,17 +12,17 @@ use http::StatusCode;
 
 use super::refusal::{Reason, Refusal, Refusals};
 
-/// One whose certificate is good, and for here.
+/// A caller authenticated by its certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Caller {
     /// An agent of the engine.
     Peer(Peer),
-    /// The operator of the cluster.
+    /// The cluster's operator.
     Operator(Operator),
 }
 
 impl Caller {
-    /// The agent; none if it is the operator.
+    /// The calling agent, or `None` for the operator.
     #[must_use]
     pub fn peer(&self) -> Option<&Peer> {
         match self {
@@ -41,11 +41,12 @@ impl fmt::Display for Caller {
     }
 }
 
-/// From where a caller calls.
+/// The caller's remote address, stored as a request extension.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Remote(pub(super) SocketAddr);
 
-/// Routes for agents, and routes for the operator: who takes the other's is refused, and counted.
+/// Merges the agent routes and the operator routes. A caller that uses the other kind's routes gets 403 and
+/// is counted.
 pub fn routes(peers: Router, operator: Router, refusals: &Refusals) -> Router {
     let for_peers = from_fn_with_state((refusals.clone(), false), admit);
     let for_operator = from_fn_with_state((refusals.clone(), true), admit);
@@ -63,7 +64,7 @@ async fn admit(
         return next.run(request).await;
     }
     let whose = if operator { "the operator" } else { "agents" };
-    let message = format!("{} is for {whose} alone", request.uri().path());
+    let message = format!("only {whose} may call {}", request.uri().path());
     let claimed = Some(caller.to_string());
     refusals.note(remote, &Refusal { reason: Reason::Forbidden, claimed, message: message.clone() });
     (StatusCode::FORBIDDEN, message).into_response()

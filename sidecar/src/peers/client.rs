@@ -1,4 +1,5 @@
-//! Calls to peers: each within its caller's limit, and with an error that says whether it may have been received.
+//! The peer client. Every call has a deadline, and its error says whether the peer may have received the
+//! request.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -15,14 +16,14 @@ use super::link::{Link, Sender};
 use super::refusal::Refusals;
 use super::{BODY_BYTES, Error, Target, told};
 
-/// So many connections are kept before those that nobody uses are looked for.
+/// Number of cached connections at which idle ones start to be evicted.
 const LINKS: usize = 32;
-/// A connection that nobody has used for so long need not be kept.
+/// Idle time after which a connection may be evicted.
 const UNUSED: Duration = Duration::from_secs(300);
-/// So much of what a peer says to a refusal is of interest.
+/// Maximum number of characters kept from an error response.
 const TEXT: usize = 500;
 
-/// Reaches peers. Cheap to clone.
+/// Client for calling peers. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Peers(Arc<Inner>);
 
@@ -34,16 +35,16 @@ struct Inner {
 }
 
 impl Peers {
-    /// With this agent's newest identity.
+    /// Creates a client that always uses this agent's latest identity.
     #[must_use]
     pub fn new(identities: Identities, refusals: Refusals) -> Self {
         Self(Arc::new(Inner { identities, refusals, links: Mutex::default() }))
     }
 
-    /// Asks a peer, and waits for its answer for `limit` at most. Never asks twice. Must be called in a runtime.
+    /// Sends a request and waits up to `limit` for the response. Never retries. Requires a Tokio runtime.
     ///
     /// # Errors
-    /// As [`Error`] lists.
+    /// See [`Error`].
     pub async fn call(
         &self,
         target: &Target,
@@ -59,10 +60,11 @@ impl Peers {
             .map_err(|error| not_sent(error.to_string()))?;
         let link = self.link(target);
         let Ok(Ok(_place)) = timeout_at(deadline, link.calls.acquire()).await else {
-            return Err(not_sent("too many calls are under way".into()));
+            return Err(not_sent("too many calls are in flight".into()));
         };
         let sender = timeout_at(deadline, link.sender()).await;
-        let sender = sender.unwrap_or_else(|_| Err("no connection in time".into())).map_err(not_sent)?;
+        let sender =
+            sender.unwrap_or_else(|_| Err("timed out waiting for a connection".into())).map_err(not_sent)?;
         exchange(target, sender, (request, body), deadline).await
     }
 
@@ -90,14 +92,14 @@ async fn exchange(
 ) -> Result<Bytes, Error> {
     let not_sent = |why: String| Error::NotSent { target: target.clone(), why };
     let no_answer = |why: String| Error::NoAnswer { target: target.clone(), why };
-    let late = |_| no_answer("none came in time".into());
+    let late = |_| no_answer("the request timed out".into());
     let ready = timeout_at(deadline, sender.ready()).await;
-    let ready = ready.map_err(|_| not_sent("it takes no more calls at present".into()))?;
+    let ready = ready.map_err(|_| not_sent("timed out waiting for a free HTTP/2 stream".into()))?;
     let mut sender = ready.map_err(|error| not_sent(told(&error)))?;
     let sent = sender.send_request(head, body.is_empty());
     let (response, mut stream) = sent.map_err(|error| not_sent(told(&error)))?;
     if !body.is_empty() {
-        // It waits for its turn there. What stands in its way the answer tells, or that there is none.
+        // h2 queues the body. A send failure surfaces as a response error or a timeout.
         let _ = stream.send_data(body, true);
     }
     let response = timeout_at(deadline, response).await.map_err(late)?;
@@ -120,10 +122,10 @@ async fn read(mut stream: RecvStream) -> Result<Bytes, String> {
     while let Some(piece) = stream.data().await {
         let piece = piece.map_err(|error| told(&error))?;
         if body.len() + piece.len() > BODY_BYTES {
-            return Err(format!("it is longer than {BODY_BYTES} bytes"));
+            return Err(format!("the response exceeds {BODY_BYTES} bytes"));
         }
         body.extend_from_slice(&piece);
-        // What can't be given back belongs to a stream that has ended.
+        // Releasing capacity fails only if the stream has ended.
         let _ = stream.flow_control().release_capacity(piece.len());
     }
     Ok(body.freeze())

@@ -1,5 +1,5 @@
-//! Tells when the other end was heard for the first time, as only then it has taken this end's certificate; and how often
-//! it was heard since.
+//! Tracks inbound data on a peer connection. The first read proves that the peer accepted the client
+//! certificate. The read count serves as a liveness signal.
 
 use std::io;
 use std::pin::Pin;
@@ -10,7 +10,7 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::oneshot;
 
-/// A stream that says so.
+/// A stream that signals its first non-empty read and counts all of them.
 #[derive(Debug)]
 pub(super) struct Heard<S> {
     stream: S,
@@ -18,7 +18,7 @@ pub(super) struct Heard<S> {
     times: Times,
 }
 
-/// How often the other end was heard.
+/// Number of non-empty reads on a stream.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Times(Arc<AtomicU64>);
 
@@ -47,7 +47,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Heard<S> {
         if buf.filled().len() > before {
             self.times.0.fetch_add(1, Ordering::Relaxed);
             if let Some(first) = self.first.take() {
-                // Who has given up waiting does not want to know.
+                // The receiver may have timed out.
                 let _ = first.send(());
             }
         }

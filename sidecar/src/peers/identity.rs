@@ -1,4 +1,4 @@
-//! Who this agent is to its peers: a certificate, its key and the authorities, exchanged without a restart.
+//! The agent's TLS identity: certificate, private key and CA bundle. It can be rotated without a restart.
 
 use std::fmt;
 use std::sync::Arc;
@@ -24,17 +24,18 @@ use super::verifier::Verifier;
 
 const H2: &[u8] = b"h2";
 
-/// The newest identity; none before there is one. Whoever gets it, from files or issued, is behind this.
+/// Watches the current identity, whether loaded from files or issued by the operator. `None` until there is
+/// one.
 pub type Identities = watch::Receiver<Option<Arc<Identity>>>;
 
-/// What an identity is made of, as PEM.
+/// The PEM-encoded parts of an identity.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Material {
-    /// The authorities that vouch for peers: the one of before and the one to come may both be there.
+    /// The CA bundle for verifying peers. During a rotation it holds both the old and the new CA.
     pub authorities: String,
-    /// This agent's certificate, with those between it and its authority.
+    /// This agent's certificate, followed by any intermediates.
     pub certificate: String,
-    /// Its key. Never printed.
+    /// The private key. Omitted from `Debug` output.
     pub key: String,
 }
 
@@ -44,35 +45,37 @@ impl fmt::Debug for Material {
     }
 }
 
-/// Why material makes no identity.
+/// Invalid identity material.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// It is no PEM of that kind.
-    #[error("read the {0}: {1}")]
+    /// The named part is not valid PEM of the expected type.
+    #[error("cannot parse the {0}: {1}")]
     Pem(&'static str, #[source] pem::Error),
-    /// None of the certificates in it is an authority's.
-    #[error("read the authorities: {0}")]
+    /// The CA bundle contains no usable certificate.
+    #[error("invalid CA bundle: {0}")]
     Authorities(#[source] rustls::server::VerifierBuilderError),
-    /// The key is of no kind that is known, or is another certificate's.
-    #[error("use the certificate and its key: {0}")]
+    /// The key type is unsupported, or the key does not match the certificate.
+    #[error("invalid certificate or private key: {0}")]
     Key(#[source] rustls::Error),
-    /// The certificate names somebody else.
-    #[error("the certificate is of {found}, not of pod {pod} in {namespace}/{engine} of cluster {cluster}")]
+    /// The certificate was issued to a different subject.
+    #[error(
+        "the certificate identifies {found}, not pod {pod} of engine {namespace}/{engine} in cluster {cluster}"
+    )]
     Another {
-        /// Whose it is.
+        /// The subject in the certificate.
         found: String,
-        /// Whose it should be.
+        /// The expected pod.
         pod: String,
-        /// Of that namespace.
+        /// The expected namespace.
         namespace: String,
-        /// Of that engine.
+        /// The expected engine.
         engine: String,
-        /// Of that cluster.
+        /// The expected cluster.
         cluster: String,
     },
 }
 
-/// One certificate with its key, and whom it goes together with.
+/// A certificate and key, with the trust settings for verifying peers.
 #[derive(Debug)]
 pub struct Identity {
     own: Peer,
@@ -82,10 +85,11 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// Reads what files or the operator gave to `pod`, for peers within `scope`.
+    /// Parses the identity of `pod`. It will accept peers within `scope`.
     ///
     /// # Errors
-    /// If it does not fit together, or is somebody else's. That its time is over is for the peers to say.
+    /// Fails if the material is malformed, inconsistent or issued to another subject. Expiry is left for
+    /// peers to check.
     pub fn read(material: &Material, scope: Scope, pod: &str) -> Result<Self, Error> {
         let provider = Arc::new(ring::default_provider());
         let certificates = |what, text: &String| {
@@ -94,10 +98,10 @@ impl Identity {
             read.map_err(|error| Error::Pem(what, error))
         };
         let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(certificates("authorities", &material.authorities)?);
+        roots.add_parsable_certificates(certificates("CA bundle", &material.authorities)?);
         let chain = certificates("certificate", &material.certificate)?;
         let key = PrivateKeyDer::from_pem_slice(material.key.as_bytes())
-            .map_err(|error| Error::Pem("certificate's key", error))?;
+            .map_err(|error| Error::Pem("private key", error))?;
         let found = chain.first().and_then(name);
         let of_scope = |peer: &Peer| {
             peer.pod == pod
@@ -108,7 +112,7 @@ impl Identity {
             Some(Caller::Peer(peer)) if of_scope(&peer) => peer,
             other => {
                 let Scope { cluster, namespace, engine, .. } = scope;
-                let found = other.map_or_else(|| "nobody".into(), |other| other.to_string());
+                let found = other.map_or_else(|| "no agent".into(), |other| other.to_string());
                 return Err(Error::Another { found, pod: pod.into(), namespace, engine, cluster });
             }
         };
@@ -117,30 +121,31 @@ impl Identity {
         Ok(Self { own, chain, key: Arc::new(SingleCertAndKey::from(key)), trust: Arc::new(trust) })
     }
 
-    /// Who this agent is.
+    /// The subject of this agent's certificate.
     #[must_use]
     pub fn own(&self) -> &Peer {
         &self.own
     }
 
-    /// Whether peers with the same authorities would take it at that time.
+    /// Checks whether peers with the same CA bundle would accept this certificate at `now`.
     ///
     /// # Errors
-    /// Why not.
+    /// Returns the reason they would reject it.
     pub fn vouched(&self, now: SystemTime) -> Result<(), Refusal> {
         let now = UnixTime::since_unix_epoch(now.duration_since(UNIX_EPOCH).unwrap_or_default());
-        let Some((own, between)) = self.chain.split_first() else {
-            let message = "there is no certificate".to_owned();
+        let Some((own, intermediates)) = self.chain.split_first() else {
+            let message = "the certificate chain is empty".to_owned();
             return Err(Refusal { reason: Reason::NoCertificate, claimed: None, message });
         };
-        self.trust.check(End::Server, own, between, now).map(drop).map_err(|(refusal, _)| refusal)
+        self.trust.check(End::Server, own, intermediates, now).map(drop).map_err(|(refusal, _)| refusal)
     }
 
     pub(super) fn trust(&self) -> &Arc<Trust> {
         &self.trust
     }
 
-    /// For one connection that comes in. Sessions are never resumed: that would pass a certificate unseen.
+    /// Builds the TLS configuration for one inbound connection. Session resumption is disabled because it
+    /// skips certificate verification.
     pub(super) fn server(&self) -> Result<(ServerConfig, Arc<Verifier>), rustls::Error> {
         let verifier = Arc::new(Verifier::new(self.trust.clone()));
         let mut config = ServerConfig::builder_with_provider(self.provider())
@@ -153,12 +158,12 @@ impl Identity {
         Ok((config, verifier))
     }
 
-    /// For one connection that goes out.
+    /// Builds the TLS configuration for one outbound connection.
     pub(super) fn client(&self) -> Result<(ClientConfig, Arc<Verifier>), rustls::Error> {
         let verifier = Arc::new(Verifier::new(self.trust.clone()));
         let mut config = ClientConfig::builder_with_provider(self.provider())
             .with_protocol_versions(&[&TLS13])?
-            .dangerous() // rustls' word for any check but that of a host's name, which a pod has not
+            .dangerous() // Required for a custom verifier. Pods have no host name to verify.
             .with_custom_certificate_verifier(verifier.clone())
             .with_client_cert_resolver(self.key.clone());
         config.alpn_protocols = vec![H2.to_vec()];

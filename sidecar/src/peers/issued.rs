@@ -1,4 +1,5 @@
-//! A certificate issued by the operator: the key is made here and never leaves, the pod's token says who asks.
+//! Requests a certificate from the operator. The private key is generated locally and never sent. The pod's
+//! service account token authenticates the request.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -23,50 +24,50 @@ use tokio_util::task::AbortOnDropHandle;
 use super::identity::Material;
 use super::told;
 
-/// For one answer. The operator asks the API server meanwhile.
+/// Timeout for one request, including the operator's calls to the API server.
 const LIMIT: Duration = Duration::from_secs(10);
-/// Some certificates as PEM are smaller.
+/// Maximum response size. Ample for a few PEM certificates.
 const ANSWER_BYTES: usize = 1 << 20;
-/// Whatever the operator says, it is not asked more often, nor more seldom.
+/// Minimum and maximum renewal interval, whatever the operator requests.
 pub(super) const RENEWAL: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(24 * 3600));
 
-/// Where the operator is asked.
+/// The operator's certificate endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Issuer {
-    /// `host:port`; its certificate is of that host.
+    /// `host:port`. The server certificate must be valid for that host.
     pub address: String,
-    /// Who vouches for it, as PEM.
+    /// PEM CA bundle for verifying the server certificate.
     pub authorities: String,
 }
 
-/// Why there is no certificate.
+/// A failed certificate request.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The pod's token is not there.
-    #[error("read the pod's token at {0}: {1}")]
+    /// The pod's token could not be read.
+    #[error("cannot read the pod's token at {0}: {1}")]
     Token(String, #[source] std::io::Error),
-    /// The key or the request could not be made.
-    #[error("make a signing request: {0}")]
+    /// Generating the key or the signing request failed.
+    #[error("cannot create a certificate signing request: {0}")]
     Request(String),
-    /// The operator can't be reached, or is another.
-    #[error("ask the operator at {0} for a certificate: {1}")]
+    /// The operator is unreachable, failed TLS verification or sent an invalid response.
+    #[error("cannot get a certificate from the operator at {0}: {1}")]
     Unreachable(String, String),
-    /// The operator does not issue one.
-    #[error("ask the operator at {address} for a certificate: it answered {status}, {text}")]
+    /// The operator rejected the request.
+    #[error("the operator at {address} rejected the certificate request with {status}: {text}")]
     Refused {
-        /// Where.
+        /// The operator's address.
         address: String,
         /// The HTTP status.
         status: u16,
-        /// What it said.
+        /// The start of the response body.
         text: String,
     },
 }
 
-/// Asks for one; how long it is good for is returned beside it.
+/// Requests a certificate. Returns it with the delay until it should be renewed.
 ///
 /// # Errors
-/// As [`Error`] lists. All of them may pass.
+/// See [`Error`]. All errors may be transient.
 pub async fn issue(issuer: &Issuer, token: &Path) -> Result<(Material, Duration), Error> {
     let read = tokio::fs::read_to_string(token).await;
     let token = read.map_err(|error| Error::Token(token.display().to_string(), error))?;
@@ -77,7 +78,7 @@ pub async fn issue(issuer: &Issuer, token: &Path) -> Result<(Material, Duration)
     let body = serde_json::to_vec(&Request { signing_request }).map_err(|error| request(&error))?;
     let asked = timeout(LIMIT, ask(issuer, token.trim(), body.into())).await;
     let (status, answer) = asked
-        .unwrap_or_else(|_| Err(format!("no answer within {LIMIT:?}")))
+        .unwrap_or_else(|_| Err(format!("no response within {LIMIT:?}")))
         .map_err(|why| Error::Unreachable(issuer.address.clone(), why))?;
     if status != 200 {
         let text = String::from_utf8_lossy(&answer).chars().take(500).collect();
@@ -97,7 +98,7 @@ async fn ask(issuer: &Issuer, token: &str, body: Bytes) -> Result<(u16, Bytes), 
     let stream = TlsConnector::from(Arc::new(config)).connect(name, stream).await.map_err(|e| told(&e))?;
     let (mut sender, driver) =
         http1::Builder::new().handshake(TokioIo::new(stream)).await.map_err(|e| told(&e))?;
-    // Its error comes out at the request too.
+    // A connection error also fails the request, so it can be dropped here.
     let _driver = AbortOnDropHandle::new(tokio::spawn(async move { drop(driver.await) }));
     let request = http::Request::post(PATH)
         .header(header::HOST, host)

@@ -1,5 +1,5 @@
-//! What was issued to this agent, kept in its pod: the next start of its container goes on with it, whether anybody issues then or
-//! not.
+//! Caches the issued certificate in the pod, so that a restarted sidecar can use it even while the operator
+//! is unavailable.
 
 use std::io::{self, ErrorKind};
 use std::path::Path;
@@ -17,45 +17,45 @@ use super::refusal::Refusal;
 
 const NAME: &str = "issued.json";
 const ASIDE: &str = "issued.new";
-/// A disk that hangs keeps no agent from its peers.
+/// I/O timeout, so that a hung disk cannot keep the agent from connecting to its peers.
 const LIMIT: Duration = Duration::from_secs(5);
 
-/// What was issued, and when the next is to be asked for.
+/// An issued certificate and its renewal time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Kept {
     /// The certificate and its key.
     pub material: Material,
-    /// In seconds of Unix time.
+    /// Unix time in seconds.
     issued_at: u64,
     renew_after_seconds: u64,
 }
 
-/// Why nothing is taken up again.
+/// Why the cached certificate cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The folder can't be read, or holds something else.
-    #[error("read the certificate that was issued before: {0}")]
+    /// The cache file is unreadable or malformed.
+    #[error("cannot read the cached certificate: {0}")]
     Unreadable(#[from] io::Error),
-    /// It is no identity of this agent's.
-    #[error("use the certificate that was issued before: {0}")]
+    /// The material is not a valid identity for this agent.
+    #[error("cannot use the cached certificate: {0}")]
     Unusable(#[from] identity::Error),
-    /// It is of the pod that had this one's name.
-    #[error("use the certificate that was issued before: it is of {0}, the pod before this one")]
+    /// The certificate belongs to an earlier pod with the same name.
+    #[error("cannot use the cached certificate: it belongs to {0}, an earlier pod with the same name")]
     OtherPod(Box<Peer>),
-    /// Its time is over, say.
-    #[error("use the certificate that was issued before: peers would refuse it, {0}")]
+    /// Peers would reject the certificate, for example because it has expired.
+    #[error("cannot use the cached certificate because peers would reject it: {0}")]
     Refused(Refusal),
 }
 
 impl Kept {
-    /// Issued now, and good for so long that the next is to be asked for after `renew_after`.
+    /// Records a certificate that was issued at `now` and is due for renewal after `renew_after`.
     #[must_use]
     pub fn new(material: Material, renew_after: Duration, now: SystemTime) -> Self {
         Self { material, issued_at: seconds(now), renew_after_seconds: renew_after.as_secs() }
     }
 
-    /// In how long the next is to be asked for. Where the clock was set back, that is never later than it was at first.
+    /// Time until renewal. Never exceeds the original interval, even if the clock was set back.
     #[must_use]
     pub fn due(&self, now: SystemTime) -> Duration {
         let passed = seconds(now).saturating_sub(self.issued_at);
@@ -63,10 +63,11 @@ impl Kept {
     }
 }
 
-/// Keeps it, whole or not at all. Where the folder is not there, as in a pod that was made before there was one, nothing is kept.
+/// Writes the cache atomically. Does nothing if the directory is missing, as in pods created by an older
+/// operator.
 ///
 /// # Errors
-/// If it can't be written.
+/// Fails if the write fails or times out.
 pub async fn keep(folder: &Path, kept: &Kept) -> io::Result<()> {
     match timeout(LIMIT, write(folder, &serde_json::to_vec(kept)?)).await? {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
@@ -79,16 +80,16 @@ async fn write(folder: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut options = fs::OpenOptions::new();
     let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(&aside).await?;
     file.write_all(bytes).await?;
-    // What a write failed with comes out here.
+    // Tokio reports the error of a buffered write on flush.
     file.flush().await?;
     file.sync_all().await?;
     fs::rename(aside, folder.join(NAME)).await
 }
 
-/// What was kept for `own`, if peers would take it `now`.
+/// Loads the cached certificate of `own`, if there is one, and checks that peers would accept it at `now`.
 ///
 /// # Errors
-/// If it can't be read, or used: another one is to be asked for.
+/// Fails if it is unreadable or unusable. The caller should then request a new one.
 pub async fn kept(folder: &Path, own: &Peer, now: SystemTime) -> Result<Option<Kept>, Error> {
     let bytes = match timeout(LIMIT, fs::read(folder.join(NAME))).await.map_err(io::Error::from)? {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),

@@ -1,11 +1,12 @@
-//! The one kept connection to a peer: dialled when it is wanted, again after a pause, and anew with another identity.
+//! A persistent connection to one peer. It connects on demand, backs off after failures and reconnects when
+//! the identity changes.
 //!
 //! ```text
-//!   Idle ─ wanted ─▶ Dialling ─▶ Up ─ lost ─▶ Idle        Up ─ other identity, or old ─▶ Up, on another one
-//!                        └─ failed ─▶ Down ─ pause ─▶ Idle
+//!   Idle ─ call ─▶ Dialling ─▶ Up ─ lost ─▶ Idle        Up ─ new identity or max age ─▶ Up (new connection)
+//!                      └─ failed ─▶ Down ─ backoff ─▶ Idle
 //! ```
 //!
-//! Until that other one stands, calls go over the one of before; but a peer that is no longer trusted gets none.
+//! Calls use the old connection until its replacement is ready, unless the peer is no longer trusted.
 
 use std::future::pending;
 use std::net::SocketAddr;
@@ -30,44 +31,45 @@ use super::refusal::{Reason, Refusal, Refusals};
 use super::trust::End;
 use super::{Target, told};
 
-/// So many calls to one peer may be under way.
+/// Maximum number of concurrent calls to one peer.
 const CALLS: usize = 256;
-/// A dial takes at most so long: a lost packet of a handshake is sent again only after a second.
+/// Connect timeout. Waiting longer gains nothing, since a lost handshake packet is retransmitted only after a
+/// second.
 const DIAL_LIMIT: Duration = Duration::from_secs(1);
-/// The pause after the first dial that failed, and the longest.
+/// Initial and maximum reconnect backoff.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(500));
-/// While something is under way and nothing is heard for so long, the peer is asked whether it lives.
+/// Silence after which the peer is pinged, if calls are in flight.
 const ASK_AFTER: Duration = Duration::from_millis(500);
-/// And without an answer for so long the connection is lost.
+/// Silence after a ping after which the connection counts as lost.
 const ASK_LIMIT: Duration = Duration::from_secs(1);
-/// A connection is exchanged after so long: certificates are checked when it begins.
+/// Maximum connection age. Certificates are verified only during the handshake.
 const LIFE: Duration = Duration::from_secs(3600);
-/// What the peer may send unread, in one answer and in all.
+/// HTTP/2 flow control windows: per stream and per connection.
 const WINDOW: (u32, u32) = (1 << 20, 4 << 20);
 const FRAME: u32 = 256 << 10;
-/// The name in the handshake, which no one looks at: pods have none.
+/// Placeholder server name for the TLS handshake. It is never verified, because pods have no host name.
 const NAME: &str = "peer.decree.invalid";
 
-/// Requests go straight into the connection, each with its body: behind another task it would be three that are woken for
-/// each, and a body that goes out by itself.
+/// Sends requests directly on the h2 connection, each together with its body. An intermediate task would cost
+/// three wakeups per request and a separate write for the body.
 pub(super) type Sender = SendRequest<Bytes>;
 
-/// A certificate, and those between it and its authority.
+/// A leaf certificate followed by its intermediates.
 type Chain = Vec<CertificateDer<'static>>;
 
 #[derive(Clone, Debug)]
 enum State {
     Idle,
     Dialling,
-    /// With the task that drives it.
+    /// Holds the handle of the task that drives the connection.
     Up(Sender, AbortHandle),
     Down(String),
 }
 
-/// A kept connection. Dropping it ends it.
+/// A persistent connection to a peer. Closed on drop.
 #[derive(Debug)]
 pub(super) struct Link {
-    /// A place for each call.
+    /// One permit per call in flight.
     pub(super) calls: Arc<Semaphore>,
     state: watch::Receiver<State>,
     wanted: Arc<Notify>,
@@ -94,12 +96,12 @@ impl Link {
         Self { calls, state, wanted, used: Mutex::new(Instant::now()), _task: task }
     }
 
-    /// Since when nobody has called.
+    /// When the connection was last used.
     pub(super) fn used(&self) -> Instant {
         *self.used.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The connection, once it is there; else why there is none.
+    /// Waits for the connection, or returns why connecting failed.
     pub(super) async fn sender(&self) -> Result<Sender, String> {
         *self.used.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
         let mut state = self.state.clone();
@@ -110,12 +112,12 @@ impl Link {
                 State::Idle => self.wanted.notify_one(),
                 State::Up(..) | State::Dialling => {}
             }
-            state.changed().await.map_err(|_| "it is not called any more".to_owned())?;
+            state.changed().await.map_err(|_| "the connection task has stopped".to_owned())?;
         }
     }
 }
 
-/// The task behind a link.
+/// The background task that maintains a [`Link`].
 struct Keeper {
     target: Target,
     identities: Identities,
@@ -124,23 +126,23 @@ struct Keeper {
     wanted: Arc<Notify>,
     calls: Arc<Semaphore>,
     drivers: JoinSet<()>,
-    /// What the peer showed on the newest connection.
+    /// The certificate chain that the peer presented on the latest connection.
     chain: Chain,
-    /// The connection of before, which ends when nothing is under way on it.
+    /// The previous connection. It closes once its calls have finished.
     old: Option<AbortHandle>,
 }
 
 impl Keeper {
     async fn run(mut self) {
         let mut pause = PAUSE.0;
-        let mut anew = false;
+        let mut replacing = false;
         loop {
-            if !anew {
+            if !replacing {
                 self.state.send_replace(State::Idle);
                 self.wanted.notified().await;
             }
             let identity = self.identities.borrow_and_update().clone();
-            if !self.stands(identity.as_deref()) {
+            if !self.is_usable(identity.as_deref()) {
                 self.state.send_replace(State::Dialling);
             }
             let dialled = match &identity {
@@ -149,37 +151,37 @@ impl Keeper {
                     .unwrap_or_else(|_| Err(format!("no connection within {DIAL_LIMIT:?}"))),
                 None => Err("this agent has no certificate yet".into()),
             };
-            anew = match dialled {
+            replacing = match dialled {
                 Ok((sender, driver, chain)) => {
                     pause = PAUSE.0;
                     self.chain = chain;
                     self.keep(sender, driver).await
                 }
                 Err(why) => {
-                    tracing::debug!(target = %self.target, why, "can't reach a peer");
-                    let stands = self.stands(identity.as_deref());
-                    if !stands {
+                    tracing::debug!(target = %self.target, why, "cannot connect to peer");
+                    let is_usable = self.is_usable(identity.as_deref());
+                    if !is_usable {
                         self.state.send_replace(State::Down(why));
                     }
                     sleep(pause).await;
                     pause = (pause * 2).min(PAUSE.1);
-                    stands
+                    is_usable
                 }
             };
         }
     }
 
-    /// Whether there is a connection that works, to a peer that is trusted with this identity.
-    fn stands(&self, identity: Option<&Identity>) -> bool {
+    /// Whether the current connection is alive and `identity` still trusts the peer.
+    fn is_usable(&self, identity: Option<&Identity>) -> bool {
         let works = matches!(&*self.state.borrow(), State::Up(_, driver) if !driver.is_finished());
         let shown = identity.zip(self.chain.split_first());
-        let trusted = shown.is_some_and(|(identity, (own, between))| {
-            identity.trust().check(End::Server, own, between, UnixTime::now()).is_ok()
+        let trusted = shown.is_some_and(|(identity, (own, intermediates))| {
+            identity.trust().check(End::Server, own, intermediates, UnixTime::now()).is_ok()
         });
         works && trusted
     }
 
-    /// Until it is lost (no), or to be exchanged (yes).
+    /// Runs the connection. Returns `false` if it is lost and `true` if it is due for replacement.
     async fn keep(&mut self, sender: Sender, driver: impl Future<Output = ()> + Send + 'static) -> bool {
         let current = self.drivers.spawn(driver);
         self.state.send_replace(State::Up(sender, current.clone()));
@@ -198,7 +200,7 @@ impl Keeper {
                     if changed.is_ok() {
                         break;
                     }
-                    // Nobody exchanges identities any more, and what there is goes on.
+                    // The identity sender is gone. Stop polling it and keep the connection.
                     exchanged = false;
                 }
                 () = &mut life => break,
@@ -210,14 +212,15 @@ impl Keeper {
         true
     }
 
-    /// What drives the connection is returned beside it, and what the peer showed.
+    /// Connects to the peer. Returns the sender, the future that drives the connection, and the peer's
+    /// certificate chain.
     async fn dial(
         &self,
         identity: &Identity,
     ) -> Result<(Sender, impl Future<Output = ()> + Send + 'static, Chain), String> {
         let stream = TcpStream::connect(&self.target.address).await.map_err(|error| error.to_string())?;
         let remote = stream.peer_addr().map_err(|error| error.to_string())?;
-        // Calls are small and wait for each other's answers.
+        // Calls are small and latency-sensitive.
         stream.set_nodelay(true).map_err(|error| error.to_string())?;
         let (config, verifier) = identity.client().map_err(|error| told(&error))?;
         let name = ServerName::try_from(NAME).map_err(|error| error.to_string())?;
@@ -229,7 +232,7 @@ impl Keeper {
         if let Some(Ok(found)) = verifier.found()
             && found.peer().is_none_or(|peer| peer.pod != self.target.pod)
         {
-            let message = format!("another pod answers at {}", self.target.address);
+            let message = format!("a different pod is listening at {}", self.target.address);
             let refusal = Refusal { reason: Reason::Pod, claimed: Some(found.to_string()), message };
             return Err(self.refused(remote, &refusal));
         }
@@ -247,17 +250,17 @@ impl Keeper {
         let mut connection = Box::pin(connection);
         tokio::select! {
             biased;
-            // The peer answers: it has seen this agent's certificate and taken it.
+            // The first bytes from the peer prove that it accepted this agent's certificate.
             Ok(()) = heard => {}
             ended = &mut connection => {
-                return Err(ended.map_or_else(|error| told(&error), |()| "it closed the connection".into()));
+                return Err(ended.map_or_else(|error| told(&error), |()| "the peer closed the connection".into()));
             }
         }
         let target = self.target.clone();
         let driver = async move {
             let error = tokio::select! {
                 ended = connection => ended.err().map(|error| told(&error)),
-                () = asking => Some(format!("no sign of life within {ASK_LIMIT:?}")),
+                () = asking => Some(format!("no ping response within {ASK_LIMIT:?}")),
             };
             if let Some(error) = error {
                 tracing::debug!(%target, error, "lost the connection to a peer");
@@ -272,7 +275,7 @@ impl Keeper {
     }
 }
 
-/// Until the peer gives no sign of life, while something is under way.
+/// Completes when the peer stops responding while calls are in flight.
 async fn silent(pings: Option<PingPong>, times: Times, calls: Arc<Semaphore>) {
     let Some(mut pings) = pings else { return pending().await };
     loop {
@@ -283,7 +286,7 @@ async fn silent(pings: Option<PingPong>, times: Times, calls: Arc<Semaphore>) {
         }
         let mut asked = pin!(pings.ping(Ping::opaque()));
         while let Err(_late) = timeout(ASK_LIMIT, &mut asked).await {
-            // The answer may be on its way behind something large.
+            // The pong may be queued behind a large response, so any inbound data counts.
             let before = std::mem::replace(&mut heard, times.get());
             if heard == before {
                 return;
@@ -302,7 +305,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_connection_rests_when_nobody_exchanges_identities_any_more() {
         let (stream, _peer) = tokio::io::duplex(64 << 10);
-        let (sender, driver) = client::handshake(stream).await.expect("nothing is awaited");
+        let (sender, driver) =
+            client::handshake(stream).await.expect("the handshake does not wait for the peer");
         let (exchange, identities) = watch::channel(None);
         let mut keeper = Keeper {
             target: Target { pod: "a-1".into(), address: "a-1:7073".into() },
@@ -320,10 +324,10 @@ mod tests {
         let mut keeping = pin!(keeper.keep(sender, pending()));
         let counted = std::future::poll_fn(|context| {
             polls += 1;
-            assert!(polls < 10, "it is never at rest");
+            assert!(polls < 10, "the task is busy-looping");
             keeping.poll_unpin(context)
         });
-        assert!(counted.await, "it is exchanged when it is old");
+        assert!(counted.await, "the connection is replaced at its maximum age");
         drop(driver);
     }
 }

@@ -1,4 +1,5 @@
-//! Why a peer is refused, counted and told: a line at most every few seconds for each address and reason, whoever floods the port.
+//! Counts and logs rejected peers. Logging is rate-limited per address and reason, so a flood of connections
+//! cannot flood the log.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -10,40 +11,40 @@ use tokio::time::Instant;
 
 use crate::metrics::Metrics;
 
-/// So long nothing more is said of one address and reason.
+/// Minimum interval between log lines for the same address and reason.
 const QUIET: Duration = Duration::from_secs(10);
-/// Of so many something is said in that time.
+/// Maximum number of address and reason pairs logged per interval.
 const TOLD: usize = 64;
 
-/// Why, in one word: the metric's label.
+/// Why a peer was rejected. Used as a metric label.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Reason {
-    /// No TLS, or no end of the handshake in time.
+    /// The TLS handshake failed or timed out.
     Handshake,
-    /// It showed no certificate.
+    /// The peer presented no certificate.
     NoCertificate,
-    /// Its certificate's time is over.
+    /// The certificate has expired.
     Expired,
-    /// Its certificate's time has not come.
+    /// The certificate is not valid yet.
     NotYetValid,
-    /// None of the authorities known here vouches for it.
+    /// The certificate is not signed by a trusted CA.
     Authority,
-    /// Its certificate names no agent.
+    /// The certificate does not identify an agent.
     Name,
-    /// It is an agent of another engine, namespace or cluster.
+    /// The peer belongs to another engine, namespace or cluster.
     Engine,
-    /// Its pod was deleted.
+    /// The peer's pod was deleted.
     Gone,
-    /// Another pod answers at the address of the one that was called.
+    /// A different pod is listening at the target address.
     Pod,
-    /// There are too many connections, or handshakes that do not end.
+    /// There are too many connections or pending handshakes.
     Crowded,
-    /// What it asked for is not for its kind of caller.
+    /// The route is restricted to the other kind of caller.
     Forbidden,
 }
 
 impl Reason {
-    /// As metrics have it.
+    /// The metric label value.
     #[must_use]
     pub fn label(self) -> &'static str {
         match self {
@@ -62,14 +63,14 @@ impl Reason {
     }
 }
 
-/// Who is refused and why.
+/// A rejected peer and the reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
-    /// Why.
+    /// The category of the rejection.
     pub reason: Reason,
-    /// The name on its certificate, as far as there is one. Nobody may have vouched for it.
+    /// The subject in the peer's certificate, if any. It may be unverified.
     pub claimed: Option<String>,
-    /// In words for a person.
+    /// A user-facing explanation.
     pub message: String,
 }
 
@@ -82,7 +83,7 @@ impl fmt::Display for Refusal {
     }
 }
 
-/// Counts refusals, and tells of them. Cheap to clone.
+/// Counts and logs rejections. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Refusals {
     metrics: Metrics,
@@ -96,22 +97,23 @@ struct Told {
 }
 
 impl Refusals {
-    /// Counted there.
+    /// Creates a recorder that counts rejections in `metrics`.
     #[must_use]
     pub fn new(metrics: Metrics) -> Self {
         Self { metrics, told: Arc::default() }
     }
 
-    /// Someone at that address was refused.
+    /// Records that the peer at `remote` was rejected.
     pub fn note(&self, remote: SocketAddr, refusal: &Refusal) {
         self.metrics.peer_refused(refusal.reason.label());
-        let Some(unsaid) = self.may_say((remote.ip(), refusal.reason), Instant::now()) else { return };
+        let Some(unsaid) = self.should_log((remote.ip(), refusal.reason), Instant::now()) else { return };
         let (reason, claimed) = (refusal.reason.label(), refusal.claimed.as_deref().unwrap_or_default());
-        tracing::warn!(%remote, reason, claimed, unsaid, why = refusal.message, "refused a peer");
+        tracing::warn!(%remote, reason, claimed, unsaid, why = refusal.message, "rejected a peer");
     }
 
-    /// How many like it were not told of since the last one; none: this one is not told of either.
-    fn may_say(&self, who: (IpAddr, Reason), now: Instant) -> Option<u64> {
+    /// Returns how many similar rejections were suppressed since the last log line, or `None` to suppress
+    /// this one too.
+    fn should_log(&self, who: (IpAddr, Reason), now: Instant) -> Option<u64> {
         let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
         let is_quiet = |last: &Told| now.saturating_duration_since(last.at) < QUIET;
         if !told.contains_key(&who) && told.len() >= TOLD {
@@ -144,16 +146,17 @@ mod tests {
     fn a_flood_is_one_line_and_a_count_and_hides_nobody_else() {
         let refusals = Refusals::new(Metrics::default());
         let now = Instant::now();
-        let may_say = |host, reason, at| refusals.may_say((Ipv4Addr::new(10, 0, 0, host).into(), reason), at);
-        assert_eq!(may_say(1, Reason::Handshake, now), Some(0));
+        let should_log =
+            |host, reason, at| refusals.should_log((Ipv4Addr::new(10, 0, 0, host).into(), reason), at);
+        assert_eq!(should_log(1, Reason::Handshake, now), Some(0));
         for _ in 0..5 {
-            assert_eq!(may_say(1, Reason::Handshake, now + QUIET / 2), None);
+            assert_eq!(should_log(1, Reason::Handshake, now + QUIET / 2), None);
         }
-        assert_eq!(may_say(1, Reason::Engine, now), Some(0), "another reason is other news");
-        assert_eq!(may_say(2, Reason::Handshake, now), Some(0), "and so is another one's");
-        assert_eq!(may_say(1, Reason::Handshake, now + QUIET), Some(5));
-        assert_eq!(may_say(1, Reason::Handshake, now + QUIET * 2), Some(0));
-        let told = (0..255).filter(|host| may_say(*host, Reason::Gone, now + QUIET * 2).is_some()).count();
+        assert_eq!(should_log(1, Reason::Engine, now), Some(0), "a different reason is logged");
+        assert_eq!(should_log(2, Reason::Handshake, now), Some(0), "a different address is logged");
+        assert_eq!(should_log(1, Reason::Handshake, now + QUIET), Some(5));
+        assert_eq!(should_log(1, Reason::Handshake, now + QUIET * 2), Some(0));
+        let told = (0..255).filter(|host| should_log(*host, Reason::Gone, now + QUIET * 2).is_some()).count();
         assert!((TOLD - 3..=TOLD).contains(&told), "{told}");
     }
 }

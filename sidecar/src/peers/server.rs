@@ -1,8 +1,8 @@
-//! The peers' door: who may come in, how many at once, and what they may hold in memory meanwhile.
+//! The peer listener. Authenticates callers and limits their connections and memory use.
 //!
 //! ```text
-//!   accept ─▶ handshake (few at a time, short; the oldest makes room) ─▶ who it is ─▶ connection (few a peer)
-//!                └─ refused: counted, told                                   └─ requests: memory and time bounded
+//!   accept ─▶ handshake (limited; evicts the oldest) ─▶ authenticate ─▶ connection (limited per caller)
+//!                └─ rejected: counted and logged                           └─ requests (bounded memory, time)
 //! ```
 
 use std::collections::{HashMap, VecDeque};
@@ -26,22 +26,22 @@ use handshake::Shaken;
 mod connection;
 mod handshake;
 
-/// So many may be in the handshake at once.
+/// Maximum number of concurrent TLS handshakes.
 const HANDSHAKES: usize = 32;
-/// So many connections may a caller have. It needs one, and one more while it goes over to another.
+/// Maximum connections per caller. A caller needs one, plus another while it reconnects.
 const EACH: usize = 4;
-/// And so many may all peers have: a thousand agents, each of which goes over to another one. The operator has its own beside
-/// them, and strangers get no further than the handshake.
+/// Maximum connections from all agents: enough for a thousand agents that reconnect at once. The operator's
+/// connections are not counted, and unauthenticated clients never get past the handshake.
 const CONNECTIONS: usize = 2048;
-/// Bodies that are being read or worked on: those of all peers, and those of the operator.
+/// Memory budgets for request bodies: one for all agents and one for the operator.
 const MEMORY: (usize, usize) = (64 << 20, 2 << 20);
-/// After an accept that failed (no descriptor left, say).
+/// Delay after a failed accept, for example when file descriptors run out.
 const PAUSE: Duration = Duration::from_millis(50);
-/// What is still being answered when the door closes gets so long.
+/// Time that in-flight requests get to finish when the listener closes.
 const CLOSING: Duration = Duration::from_millis(500);
 
-/// Serves verified callers until `stop`: each request has its [`Caller`] as an extension, and its
-/// [`Peer`](decree_wire::identity::Peer) if it is one.
+/// Serves authenticated callers until `stop` is canceled. Each request carries its [`Caller`] as an
+/// extension. Requests from agents also carry a [`Peer`](decree_wire::identity::Peer).
 pub async fn serve(
     listener: TcpListener,
     router: Router,
@@ -49,44 +49,44 @@ pub async fn serve(
     refusals: Refusals,
     stop: CancellationToken,
 ) {
-    let mut door = Door::new(router, identities, refusals, stop.clone());
+    let mut server = Door::new(router, identities, refusals, stop.clone());
     loop {
         tokio::select! {
             biased;
             () = stop.cancelled() => break,
-            Some(ended) = door.connections.join_next_with_id() => door.ended(ended),
-            Some(shaken) = door.handshakes.join_next_with_id() => door.shaken(shaken),
+            Some(ended) = server.connections.join_next_with_id() => server.ended(ended),
+            Some(result) = server.handshakes.join_next_with_id() => server.finish_handshake(result),
             accepted = listener.accept() => match accepted {
-                Ok((stream, remote)) => door.knock(stream, remote),
+                Ok((stream, remote)) => server.start_handshake(stream, remote),
                 Err(error) => {
-                    tracing::debug!(%error, "can't accept a peer");
+                    tracing::debug!(%error, "cannot accept a peer connection");
                     sleep(PAUSE).await;
                 }
             },
         }
     }
     drop(listener);
-    door.handshakes.abort_all();
-    let connections = &mut door.connections;
+    server.handshakes.abort_all();
+    let connections = &mut server.connections;
     let _ = timeout(CLOSING, async { while connections.join_next().await.is_some() {} }).await;
 }
 
 struct Door {
     identities: Identities,
     refusals: Refusals,
-    room: Room,
+    shared: Room,
     handshakes: JoinSet<Shaken>,
-    /// The oldest first.
+    /// Pending handshakes, oldest first.
     waiting: VecDeque<(SocketAddr, AbortHandle)>,
     connections: JoinSet<()>,
     open: HashMap<Id, (Caller, AbortHandle)>,
-    /// The oldest first.
+    /// Open connections, oldest first.
     order: VecDeque<Id>,
 }
 
 impl Door {
     fn new(router: Router, identities: Identities, refusals: Refusals, stop: CancellationToken) -> Self {
-        let room = Room {
+        let shared = Room {
             router,
             memory: (Arc::new(Semaphore::new(MEMORY.0)), Arc::new(Semaphore::new(MEMORY.1))),
             identities: identities.clone(),
@@ -96,7 +96,7 @@ impl Door {
         Self {
             identities,
             refusals,
-            room,
+            shared,
             handshakes: JoinSet::new(),
             waiting: VecDeque::new(),
             connections: JoinSet::new(),
@@ -105,14 +105,16 @@ impl Door {
         }
     }
 
-    fn knock(&mut self, stream: TcpStream, remote: SocketAddr) {
+    fn start_handshake(&mut self, stream: TcpStream, remote: SocketAddr) {
         self.waiting.retain(|(_, handshake)| !handshake.is_finished());
         if self.waiting.len() >= HANDSHAKES
             && let Some((oldest, handshake)) = self.waiting.pop_front()
         {
-            // One of good will is done within milliseconds: the oldest is most likely none.
+            // A legitimate handshake takes milliseconds, so the oldest one is the least likely to be
+            // legitimate.
             handshake.abort();
-            let message = format!("{HANDSHAKES} others were in the handshake before it ended its own");
+            let message =
+                format!("handshake aborted: the limit of {HANDSHAKES} concurrent handshakes was reached");
             self.refusals.note(oldest, &Refusal { reason: Reason::Crowded, claimed: None, message });
         }
         let identity = self.identities.borrow().clone();
@@ -124,11 +126,11 @@ impl Door {
         self.waiting.push_back((remote, handshake));
     }
 
-    fn shaken(&mut self, ended: Result<(Id, Shaken), JoinError>) {
+    fn finish_handshake(&mut self, ended: Result<(Id, Shaken), JoinError>) {
         match ended {
             Ok((_, Ok(arrived))) => self.admit(arrived),
             Ok((_, Err((remote, refusal)))) => self.refusals.note(remote, &refusal),
-            Err(error) if error.is_panic() => tracing::error!(%error, "a handshake broke its task"),
+            Err(error) if error.is_panic() => tracing::error!(%error, "peer handshake task panicked"),
             Err(_) => {}
         }
     }
@@ -137,20 +139,20 @@ impl Door {
         let of_caller = |(caller, _): &(Caller, AbortHandle)| *caller == arrived.caller;
         let is_peer = |(caller, _): &&(Caller, AbortHandle)| caller.peer().is_some();
         if self.open.values().filter(|open| of_caller(open)).count() >= EACH {
-            // One that dials again has given up the others, or its end of them is gone.
+            // A caller that reconnects has abandoned or lost its older connections.
             let oldest = self.order.iter().find(|id| self.open.get(id).is_some_and(of_caller));
             if let Some((_, task)) = oldest.and_then(|id| self.open.get(id)) {
                 task.abort();
             }
         } else if arrived.caller.peer().is_some() && self.open.values().filter(is_peer).count() >= CONNECTIONS
         {
-            let message = format!("there are {CONNECTIONS} connections already");
+            let message = format!("the limit of {CONNECTIONS} peer connections was reached");
             let claimed = Some(arrived.caller.to_string());
             self.refusals.note(arrived.remote, &Refusal { reason: Reason::Crowded, claimed, message });
             return;
         }
         let caller = arrived.caller.clone();
-        let task = self.connections.spawn(connection::keep(arrived, self.room.clone()));
+        let task = self.connections.spawn(connection::keep(arrived, self.shared.clone()));
         self.order.push_back(task.id());
         self.open.insert(task.id(), (caller, task));
     }
@@ -160,7 +162,7 @@ impl Door {
             Ok((id, ())) => id,
             Err(error) => {
                 if error.is_panic() {
-                    tracing::error!(%error, "a peer's request broke its connection's task");
+                    tracing::error!(%error, "peer connection task panicked");
                 }
                 error.id()
             }

@@ -1,10 +1,10 @@
-//! The tasks that hyper starts for one connection: they end with it.
+//! A hyper executor whose tasks are aborted when their connection ends.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
 use tokio::task::JoinSet;
 
-/// Where hyper starts them. Cheap to clone.
+/// Executor for the tasks of one connection. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Tasks(Arc<Mutex<JoinSet<()>>>);
 
@@ -16,7 +16,7 @@ impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Tasks {
     }
 }
 
-/// Ends them all when it is dropped.
+/// Aborts all of the executor's tasks on drop.
 #[derive(Debug)]
 pub(super) struct Owner(pub(super) Tasks);
 

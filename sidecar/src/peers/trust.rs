@@ -1,5 +1,5 @@
-//! Whom this agent takes for a peer: whom its authorities vouch for, in its own engine, and whose pod still is. And the operator
-//! of its cluster.
+//! Peer certificate verification. A certificate must be signed by a trusted CA. It must identify either an
+//! agent of the same engine whose pod has not been deleted, or the operator of the same cluster.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,16 +15,16 @@ use rustls::{CertificateError, RootCertStore};
 use super::caller::Caller;
 use super::refusal::{Reason, Refusal};
 
-/// The agents that may be peers.
+/// The set of agents accepted as peers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Scope {
-    /// The uid of the cluster's `kube-system` namespace.
+    /// The UID of the cluster's `kube-system` namespace.
     pub cluster: String,
     /// The engine's namespace.
     pub namespace: String,
-    /// The engine.
+    /// The engine's name.
     pub engine: String,
-    /// Uids of pods that were deleted while their certificates are still valid.
+    /// UIDs of deleted pods whose certificates have not expired yet.
     pub gone: BTreeSet<String>,
 }
 
@@ -34,30 +34,30 @@ impl Scope {
         let peer = match caller {
             Caller::Operator(operator) if operator.cluster == *cluster => return Ok(()),
             Caller::Operator(_) => {
-                let why = format!("it is the operator of another cluster than {cluster}");
+                let why = format!("the caller is the operator of a cluster other than {cluster}");
                 return Err((Reason::Engine, why));
             }
             Caller::Peer(peer) => peer,
         };
         if (&peer.cluster, &peer.namespace, &peer.engine) != (cluster, namespace, engine) {
-            let why = format!("it is of another engine than {namespace}/{engine} of cluster {cluster}");
+            let why = format!("the peer does not belong to engine {namespace}/{engine} in cluster {cluster}");
             return Err((Reason::Engine, why));
         }
         if gone.contains(&peer.uid) {
-            return Err((Reason::Gone, "its pod was deleted".into()));
+            return Err((Reason::Gone, "the peer's pod was deleted".into()));
         }
         Ok(())
     }
 }
 
-/// Which end of a connection shows the certificate.
+/// The side of the connection that presents the certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum End {
     Client,
     Server,
 }
 
-/// What certificates are checked against.
+/// The trust roots and scope that certificates are verified against.
 #[derive(Debug)]
 pub(super) struct Trust {
     scope: Scope,
@@ -68,7 +68,7 @@ pub(super) struct Trust {
 
 impl Trust {
     /// # Errors
-    /// If there is no authority among the roots.
+    /// Fails if `roots` is empty.
     pub(super) fn new(
         scope: Scope,
         roots: RootCertStore,
@@ -83,12 +83,13 @@ impl Trust {
         self.clients.root_hint_subjects()
     }
 
-    /// Who shows this certificate; else why it is refused, and the same in TLS' words.
+    /// Verifies a certificate and returns its subject. On failure, returns the rejection and the matching TLS
+    /// error.
     pub(super) fn check(
         &self,
         end: End,
         certificate: &CertificateDer<'_>,
-        between: &[CertificateDer<'_>],
+        intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<Caller, (Refusal, rustls::Error)> {
         let name = name(certificate);
@@ -96,15 +97,15 @@ impl Trust {
         let refuse = |reason, message: String, error| {
             Err((Refusal { reason, claimed: claimed.clone(), message }, error))
         };
-        if let Err(error) = self.vouched(end, certificate, between, now) {
+        if let Err(error) = self.vouched(end, certificate, intermediates, now) {
             return refuse(reason(&error), error.to_string(), error);
         }
-        // TLS has no better word for a certificate that is good, and not for here.
+        // rustls has no more specific error for a valid certificate with the wrong subject.
         let other = || rustls::Error::InvalidCertificate(CertificateError::ApplicationVerificationFailure);
-        // The operator calls, and is never called here.
+        // The operator is only ever a client on this port.
         let caller = name.filter(|caller| end == End::Client || caller.peer().is_some());
         let Some(caller) = caller else {
-            return refuse(Reason::Name, "its certificate names no agent".into(), other());
+            return refuse(Reason::Name, "the certificate does not identify an agent".into(), other());
         };
         match self.scope.takes(&caller) {
             Ok(()) => Ok(caller),
@@ -116,27 +117,33 @@ impl Trust {
         &self,
         end: End,
         certificate: &CertificateDer<'_>,
-        between: &[CertificateDer<'_>],
+        intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<(), rustls::Error> {
         match end {
-            End::Client => self.clients.verify_client_cert(certificate, between, now).map(drop),
+            End::Client => self.clients.verify_client_cert(certificate, intermediates, now).map(drop),
             End::Server => {
                 let parsed = ParsedCertificate::try_from(certificate)?;
                 let algorithms = self.provider.signature_verification_algorithms.all;
-                verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, between, now, algorithms)
+                verify_server_cert_signed_by_trust_anchor(
+                    &parsed,
+                    &self.roots,
+                    intermediates,
+                    now,
+                    algorithms,
+                )
             }
         }
     }
 }
 
-/// Whom a certificate names, whoever vouches for it.
+/// Extracts the subject from a certificate without verifying it.
 pub(super) fn name(certificate: &CertificateDer<'_>) -> Option<Caller> {
     let certificate = webpki::EndEntityCert::try_from(certificate).ok()?;
     let peer = |name: &str| name.parse().map(Caller::Peer).ok();
     let operator = |name: &str| name.parse::<Operator>().map(Caller::Operator).ok();
     let mut names = certificate.valid_uri_names().filter_map(|name| peer(name).or_else(|| operator(name)));
-    // Of a certificate for two nobody could say which one of them it is.
+    // A certificate with more than one identity is ambiguous.
     names.next().filter(|_| names.next().is_none())
 }
 

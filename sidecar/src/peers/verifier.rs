@@ -1,4 +1,4 @@
-//! The check of one connection's other end, as rustls asks for it; what was found stays to be read.
+//! A rustls certificate verifier that records its result, so that it can be read after the handshake.
 
 use std::sync::{Arc, OnceLock};
 
@@ -12,7 +12,7 @@ use super::caller::Caller;
 use super::refusal::Refusal;
 use super::trust::{End, Trust};
 
-/// For one connection.
+/// Verifies the remote side of a single connection.
 #[derive(Debug)]
 pub(super) struct Verifier {
     trust: Arc<Trust>,
@@ -24,7 +24,7 @@ impl Verifier {
         Self { trust, found: OnceLock::new() }
     }
 
-    /// Who is at the other end, or why it is refused; none if it showed no certificate.
+    /// The authenticated caller or the rejection. `None` if no certificate was presented.
     pub(super) fn found(&self) -> Option<Result<Caller, Refusal>> {
         self.found.get().cloned()
     }
@@ -33,14 +33,14 @@ impl Verifier {
         &self,
         end: End,
         certificate: &CertificateDer<'_>,
-        between: &[CertificateDer<'_>],
+        intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<(), Error> {
-        let (found, result) = match self.trust.check(end, certificate, between, now) {
+        let (found, result) = match self.trust.check(end, certificate, intermediates, now) {
             Ok(caller) => (Ok(caller), Ok(())),
             Err((refusal, error)) => (Err(refusal), Err(error)),
         };
-        // There is one certificate a connection.
+        // Each connection presents only one certificate.
         let _ = self.found.set(found);
         result
     }

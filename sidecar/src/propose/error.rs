@@ -1,98 +1,99 @@
-//! Why a proposer has no answer, and what it is to do.
+//! Proposal errors.
 
 use decree_wire::heartbeat::Trouble;
 use decree_wire::position::Position;
 
 use crate::{log, replica};
 
-/// Why there is no answer. Each says what to do.
+/// A failed proposal. The messages tell the client what to do.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// Too many at once.
-    #[error("{what} are outstanding at this agent already; try again in a moment")]
+    /// Too many proposals are pending.
+    #[error("{what} at this agent; try again in a moment")]
     Busy {
-        /// Which bound was met.
+        /// The limit that was reached, phrased as a clause.
         what: &'static str,
     },
-    /// Larger than the log takes.
-    #[error("the command is larger than the log takes: {0}; send less, or a reference to the data")]
+    /// The command exceeds the log's size limit.
+    #[error("the command is too large for the log: {0}; send less data, or a reference to it")]
     TooLarge(String),
-    /// This agent is ending.
-    #[error("this agent is ending; send the command to another agent, under the same id")]
+    /// The agent is shutting down.
+    #[error("this agent is shutting down; send the command to another agent with the same id")]
     Draining,
-    /// This agent does not apply, so it could not answer.
-    #[error("this agent does not follow the log now: {}", .0.message)]
+    /// The replica is not applying the log, so it could not produce an outcome.
+    #[error("this agent is not applying the log: {}", .0.message)]
     NotFollowing(Trouble),
-    /// Another command has the identity.
+    /// A different command already has this identity.
     #[error("id {id:?} belongs to another command, at position {of}; use a new id for new content")]
     Reused {
-        /// The id.
+        /// The command's id.
         id: String,
-        /// Where that command stands.
+        /// The position of the other command.
         of: Position,
     },
-    /// It was applied, and its outcome was dropped since, or was too large to be kept.
-    #[error("the command was applied at position {of}, and its outcome is not kept; do not send it again")]
-    Gone {
-        /// The id.
-        id: String,
-        /// Where it stands.
-        of: Position,
-    },
-    /// No replica delivers it.
+    /// The command was applied, but its outcome was evicted or was too large to retain.
     #[error(
-        "the command stands at position {position} and is delivered to no application of this class: {why}"
+        "the command was applied at position {of}, but its outcome was not retained; do not send it again"
+    )]
+    Gone {
+        /// The command's id.
+        id: String,
+        /// The command's position.
+        of: Position,
+    },
+    /// The command is void, so no replica of this class delivers it.
+    #[error(
+        "the command was committed at position {position} but is not delivered to applications of this class: {why}"
     )]
     Void {
-        /// The id.
+        /// The command's id.
         id: String,
-        /// Where it stands.
+        /// The command's position.
         position: Position,
-        /// Why.
+        /// Why the command is void.
         why: String,
     },
-    /// It was given up.
+    /// The command was skipped as a poison command.
     #[error(
-        "the command at position {of} was given up, since it failed or ended the application each time; no agent applies it: \
-         send it under a new id once that is mended"
+        "the command at position {of} was skipped on all agents because it failed or crashed the application \
+         on every attempt; fix the cause, then send it with a new id"
     )]
     Skipped {
-        /// The id.
+        /// The command's id.
         id: String,
-        /// Where it stands.
+        /// The command's position.
         of: Position,
     },
-    /// Nobody can say whether it was ordered.
-    #[error(
-        "nobody can say yet whether the command was ordered ({why}); repeating it under id {id:?} is safe"
-    )]
+    /// The command may or may not have been committed.
+    #[error("the command may or may not have been committed ({why}); it is safe to retry with id {id:?}")]
     NotOrdered {
-        /// The id.
+        /// The command's id.
         id: String,
-        /// What is known.
+        /// The cause.
         why: String,
     },
-    /// Ordered, and not yet applied here.
+    /// The command is committed, but this agent has not applied it yet.
     #[error(
-        "the command is ordered at position {position} and not yet applied here ({why}); repeating it under id {id:?} is safe"
+        "the command is committed at position {position} but not yet applied by this agent ({why}); it is \
+         safe to retry with id {id:?}"
     )]
     NotApplied {
-        /// The id.
+        /// The command's id.
         id: String,
-        /// Where it stands.
+        /// The command's position.
         position: Position,
-        /// What it waits for.
+        /// What the replica is waiting for.
         why: String,
     },
-    /// It was not ordered.
-    #[error("the command was not ordered: {source}; repeating it under id {id:?} is safe")]
+    /// The command was definitely not committed.
+    #[error("the command was not committed: {source}; it is safe to retry with id {id:?}")]
     Log {
-        /// The id.
+        /// The command's id.
         id: String,
-        /// What the log said.
+        /// The log's error.
         source: log::Error,
     },
     /// The replica's store failed.
-    #[error("look the command up: {0}")]
+    #[error("cannot look up the command: {0}")]
     Replica(#[from] replica::Error),
 }

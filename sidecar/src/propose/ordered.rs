@@ -1,4 +1,5 @@
-//! What this agent ordered and has not applied yet, as far as it knows: a repeat of it needs no second entry.
+//! Tracks commands that this agent has committed but not yet applied, so that a retry needs no second log
+//! entry.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -6,29 +7,30 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use decree_wire::command::{Fingerprint, Identity};
 use decree_wire::position::Position;
 
-/// So many of this agent's own commands are remembered as ordered while they are not yet applied.
+/// Maximum number of tracked commands.
 const REMEMBERED: usize = 4096;
 
-/// This agent's own commands that are ordered, and not applied as far as is known.
+/// Commands committed through this agent and not yet known to be applied.
 #[derive(Debug, Default)]
 pub(super) struct Own(Mutex<Kept>);
 
 #[derive(Debug, Default)]
 struct Kept {
-    /// In the order in which they were heard of.
+    /// In insertion order.
     order: VecDeque<(Arc<Identity>, Position)>,
-    /// More than one under an identity only where their contents differ.
+    /// An identity has several positions only if the commands differ in content.
     places: HashMap<Arc<Identity>, Vec<(Position, Fingerprint)>>,
 }
 
 impl Own {
-    /// Where the command of an identity stands, whatever its content.
+    /// The first position recorded for an identity, regardless of content.
     pub(super) fn position(&self, identity: &Identity) -> Option<Position> {
         self.lock().places.get(identity)?.first().map(|(position, _)| *position)
     }
 
-    /// Where the same command stands already, from `next` on. One of other content under the identity is left to the
-    /// log: whether that one holds the identity shows only once it is applied.
+    /// The position of an identical command at or after `next`. A command with the same identity but
+    /// different content must go through the log, because which one owns the identity is decided only when
+    /// they are applied.
     pub(super) fn same(
         &self,
         identity: &Identity,
@@ -39,7 +41,8 @@ impl Own {
         self.lock().places.get(identity)?.iter().find(same).map(|(position, _)| *position)
     }
 
-    /// Remembers a command; those before `next` are applied, and the oldest make room.
+    /// Records a command. Drops those before `next`, which are applied, and the oldest if the limit is
+    /// reached.
     pub(super) fn remember(
         &self,
         identity: &Identity,
@@ -86,14 +89,14 @@ mod tests {
         own.remember(&identity(0), other, Position(6), Position(0));
         assert_eq!(own.position(&identity(0)), Some(Position(5)));
         assert_eq!(own.same(&identity(0), other, Position(0)), Some(Position(6)));
-        assert_eq!(own.same(&identity(0), one, Position(6)), None, "it is applied");
+        assert_eq!(own.same(&identity(0), one, Position(6)), None, "already applied");
         assert_eq!(own.same(&identity(1), one, Position(0)), None);
         own.remember(&identity(1), one, Position(7), Position(6));
         assert_eq!(own.position(&identity(0)), Some(Position(6)));
         for id in 2..=REMEMBERED as u64 {
             own.remember(&identity(id), one, Position(6 + id), Position(6));
         }
-        assert_eq!(own.position(&identity(0)), None, "it made room");
+        assert_eq!(own.position(&identity(0)), None, "evicted");
         assert_eq!(own.position(&identity(1)), Some(Position(7)));
         let kept = own.lock();
         assert_eq!((kept.order.len(), kept.places.len()), (REMEMBERED, REMEMBERED));

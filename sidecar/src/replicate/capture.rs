@@ -1,4 +1,4 @@
-//! HTTP request → command: what travels of a replicated request, and what must stay out of the log.
+//! Converts a replicated HTTP request into a command, leaving out headers that must not enter the log.
 
 use bytes::Bytes;
 use decree_wire::attributes::{CONTENT_TYPE, HTTP_PREFIX, TRACEPARENT, TRACESTATE, header, name};
@@ -9,17 +9,17 @@ use http::{HeaderMap, HeaderValue};
 
 use super::hop::is_hop_by_hop;
 
-/// Never in a command: credentials expire and a replay must not fail for it; answers must be comparable, so nobody
-/// negotiates their encoding; the body's length and framing are the sender's.
+/// Headers that are never stored. Credentials expire, which would break replay. Content encoding is not
+/// negotiated, so that responses stay comparable. Length and framing are set again for each delivery.
 const STAYS_OUT: [&str; 6] =
     ["authorization", "proxy-authorization", "cookie", "accept-encoding", "content-length", "expect"];
-/// In fields of their own.
+/// Headers stored in dedicated command fields.
 const FIELDS: [&str; 5] = [CONTENT_TYPE, TRACEPARENT, TRACESTATE, "ce-id", "ce-source"];
 
-/// The request as a command, its id empty if the client named none (`Idempotency-Key`, or `ce-id`).
+/// Converts the request into a command. It has no id unless the client sent `Idempotency-Key` or `ce-id`.
 ///
 /// # Errors
-/// If what names the command can't be read; the client's fault in each case.
+/// Fails if the headers that identify the command are invalid. This is always a client error.
 pub(super) fn capture(parts: &Parts, body: Bytes, delivered: &HeaderMap) -> Result<Command, proposal::Error> {
     let Command { id, source, content_type, .. } = named(&parts.headers)?;
     let plain = |header: &str| parts.headers.get(header).map(HeaderValue::to_str);
@@ -39,7 +39,7 @@ pub(super) fn capture(parts: &Parts, body: Bytes, delivered: &HeaderMap) -> Resu
     })
 }
 
-/// The client's own id and source, and the media type, read by the rules of a proposal on the local API.
+/// Parses the id, source and content type by the same rules as the local API.
 fn named(headers: &HeaderMap) -> Result<Command, proposal::Error> {
     let naming = ["ce-id", "ce-source", header::IDEMPOTENCY_KEY, CONTENT_TYPE];
     let only: HeaderMap = headers
@@ -55,7 +55,8 @@ fn target(parts: &Parts) -> String {
     if target.starts_with('/') { target.to_owned() } else { format!("/{target}") }
 }
 
-/// `delivered`: what each delivery gets from the engine is a credential, whatever it is called.
+/// Selects the headers to store. Those in `delivered`, which the engine adds to each delivery, are treated as
+/// credentials.
 fn kept(parts: &Parts, delivered: &HeaderMap) -> Vec<(String, Bytes)> {
     let reserved = format!("{HTTP_PREFIX}{}", name::RESERVED);
     let travels = |header: &str| {

@@ -1,4 +1,4 @@
-//! Who asked: the application sees this sidecar's address, and looks for the client's in `X-Forwarded-For`.
+//! Sets `X-Forwarded-For`, since the application otherwise sees only the sidecar's address.
 
 use http::HeaderValue;
 use http::request::Parts;
@@ -7,8 +7,8 @@ use crate::serve::Client;
 
 const FORWARDED_FOR: &str = "x-forwarded-for";
 
-/// Adds the client's address behind those that the request names, as every proxy does: an application that believes its nearest one
-/// then knows who asked, and believes nobody else.
+/// Appends the client's address to `X-Forwarded-For`. An application that trusts only its nearest proxy can
+/// rely on the last address.
 pub(super) fn name(parts: &mut Parts) {
     let Some(Client(address)) = parts.extensions.get::<Client>().copied() else { return };
     let before = parts.headers.get_all(FORWARDED_FOR).iter().filter_map(|value| value.to_str().ok());
@@ -28,7 +28,7 @@ mod tests {
     fn the_last_address_is_that_of_who_came() {
         let mut parts = http::Request::new(()).into_parts().0;
         name(&mut parts);
-        assert!(!parts.headers.contains_key(FORWARDED_FOR), "nobody knows");
+        assert!(!parts.headers.contains_key(FORWARDED_FOR), "the client address is unknown");
         parts.extensions.insert(Client(IpAddr::from([10, 0, 0, 7])));
         name(&mut parts);
         assert_eq!(parts.headers[FORWARDED_FOR], "10.0.0.7");

@@ -1,4 +1,4 @@
-//! Requests that go straight to the application: streamed there and back, nothing kept.
+//! Forwards non-replicated requests to the application, streaming both bodies.
 
 use std::convert::Infallible;
 use std::fmt;
@@ -26,35 +26,37 @@ use crate::intake;
 use crate::problem::Problem;
 use crate::serve::HEAD_BYTES;
 
-/// How many may be under way.
+/// Maximum number of concurrent forwarded requests.
 const UNDER_WAY: usize = 512;
-/// What is read ahead of an answer: as much as the doors read of a request.
+/// Read buffer size for responses, the same as the listeners use for requests.
 const BUFFER: usize = HEAD_BYTES;
-/// An answer with more headers is one that the application's clients could hardly read.
+/// Maximum number of response headers. Few clients would accept more.
 const MAX_HEADERS: usize = 256;
-/// A connection to localhost stands at once or not at all.
+/// Connect timeout. A connection to localhost succeeds immediately or not at all.
 const CONNECT_LIMIT: Duration = Duration::from_secs(2);
-/// An idle connection is closed after this, or twice as long: servers close idle ones just as a request is sent, and
-/// some serve nobody else meanwhile.
+/// Idle timeout for pooled connections; closing can take up to twice as long. It is short because servers may
+/// close an idle connection just as a request is sent, and some serve no other client while one is open.
 const IDLE_LIMIT: Duration = Duration::from_millis(250);
-/// One of the busy connections is closed so often, so that such a server gets to deliveries too.
+/// Interval at which one busy connection is closed, so that a single-connection server also handles
+/// deliveries.
 const TURN: Duration = Duration::from_millis(500);
-/// From the last piece of the request's body until the answer's head. Either body may stream for as long as both ends want.
+/// Timeout from the last chunk of the request body to the response head. The bodies themselves may stream
+/// indefinitely.
 const ANSWER_LIMIT: Duration = Duration::from_secs(600);
 
-/// This machine's own addresses, in turn: some applications listen on IPv6 alone.
+/// Resolves to the IPv4 and then the IPv6 loopback address. Some applications listen only on IPv6.
 type Localhost = ServiceFn<fn(Name) -> Ready<Result<std::array::IntoIter<SocketAddr, 2>, Infallible>>>;
 
 fn localhost(_: Name) -> Ready<Result<std::array::IntoIter<SocketAddr, 2>, Infallible>> {
     ready(Ok([(Ipv4Addr::LOCALHOST, 0).into(), (Ipv6Addr::LOCALHOST, 0).into()].into_iter()))
 }
 
-/// Sends requests to the application beside this sidecar.
+/// HTTP client for the local application.
 #[derive(Clone)]
 pub(super) struct Forward {
     client: Client<HttpConnector<Localhost>, Body>,
     under_way: Arc<Semaphore>,
-    /// When a connection was last given up.
+    /// When a connection was last closed to let other clients in.
     turn: Arc<Mutex<Instant>>,
 }
 
@@ -82,13 +84,13 @@ impl Default for Forward {
 }
 
 impl Forward {
-    /// Sends a request and returns the answer as it streams in.
+    /// Forwards a request and returns the streaming response.
     pub(super) async fn send(&self, port: u16, parts: Parts, body: Body) -> Result<Response<Body>, Problem> {
         let slot = Arc::clone(&self.under_way).try_acquire_owned().map_err(|_| {
-            Problem::over_quota(format!("{UNDER_WAY} requests are under way at this agent already"))
+            Problem::over_quota(format!("this agent already has {UNDER_WAY} requests in flight; try again"))
         })?;
         let mut request = request(port, parts, body)?;
-        if self.others_turn() {
+        if self.should_yield() {
             request.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
         let (request, sent) = observed(request);
@@ -96,7 +98,7 @@ impl Forward {
             Some(Ok(response)) => response,
             Some(Err(error)) if error.is_connect() => {
                 return Err(Problem::unavailable(format!(
-                    "port {port} of the application accepts no connection"
+                    "cannot connect to the application on port {port}"
                 )));
             }
             Some(Err(error)) if of_the_body(&error) => return Err(intake::late()),
@@ -105,13 +107,13 @@ impl Forward {
                 return Err(Problem::new(
                     StatusCode::GATEWAY_TIMEOUT,
                     "application-late",
-                    "the application did not answer in time",
-                    format!("no answer within {} s", ANSWER_LIMIT.as_secs()),
+                    "the application did not respond in time",
+                    format!("no response within {} s", ANSWER_LIMIT.as_secs()),
                 ));
             }
         };
         hop::strip(response.headers_mut());
-        // The slot is held for as long as the body streams.
+        // Hold the permit until the body is dropped.
         Ok(response.map(|body| {
             Body::new(body.map_frame(move |frame| {
                 let _held = &slot;
@@ -120,8 +122,8 @@ impl Forward {
         }))
     }
 
-    /// Whether it is time for the application to look at other connections.
-    fn others_turn(&self) -> bool {
+    /// Whether it is time to close a connection so that the application can serve others.
+    fn should_yield(&self) -> bool {
         let mut last = self.turn.lock().unwrap_or_else(PoisonError::into_inner);
         let others = last.elapsed() >= TURN;
         if others {
@@ -135,14 +137,14 @@ fn request(port: u16, mut parts: Parts, body: Body) -> Result<Request<Body>, Pro
     let target = parts.uri.path_and_query().map_or("/", http::uri::PathAndQuery::as_str);
     parts.uri = format!("http://localhost:{port}{target}")
         .parse::<Uri>()
-        .map_err(|_| Problem::bad_request("the request's target is no path and query"))?;
+        .map_err(|_| Problem::bad_request("the request target is not a valid path and query"))?;
     parts.version = Version::HTTP_11;
     hop::strip(&mut parts.headers);
     if !body.is_end_stream() && body.size_hint().exact().is_none() {
-        // Without a word about its length hyper sends no body with GET or HEAD.
+        // hyper omits the body of a GET or HEAD request unless a framing header is set.
         parts.headers.insert(header::TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
     }
-    // The sidecar has answered it already; the application would wait for a body that is on its way.
+    // The sidecar handles `Expect: 100-continue` itself and sends the body without waiting.
     parts.headers.remove(header::EXPECT);
     parts.headers.remove(READ);
     client::name(&mut parts);
@@ -150,7 +152,7 @@ fn request(port: u16, mut parts: Parts, body: Body) -> Result<Request<Body>, Pro
     Ok(Request::from_parts(parts, body))
 }
 
-/// The request, and when the last piece of its body was sent.
+/// Wraps the request body to report when its latest chunk was sent.
 fn observed(request: Request<Body>) -> (Request<Body>, watch::Receiver<Instant>) {
     let (sends, sent) = watch::channel(Instant::now());
     let request = request.map(|body| {
@@ -162,7 +164,8 @@ fn observed(request: Request<Body>) -> (Request<Body>, watch::Receiver<Instant>)
     (request, sent)
 }
 
-/// Waits for an answer; none if it does not come within [`ANSWER_LIMIT`] after the last piece was `sent`.
+/// Waits for the response. Returns `None` if it does not arrive within [`ANSWER_LIMIT`] of the latest chunk
+/// `sent`.
 async fn answered<T>(answer: impl Future<Output = T>, sent: watch::Receiver<Instant>) -> Option<T> {
     tokio::pin!(answer);
     loop {
@@ -176,7 +179,7 @@ async fn answered<T>(answer: impl Future<Output = T>, sent: watch::Receiver<Inst
     }
 }
 
-/// Whether the client's body ended too early or too late: that is not the application's failure.
+/// Whether the error came from a truncated or stalled client body, not from the application.
 fn of_the_body(error: &hyper_util::client::legacy::Error) -> bool {
     let source = std::error::Error::source(error).and_then(|source| source.downcast_ref::<hyper::Error>());
     source.is_some_and(hyper::Error::is_user)
@@ -187,8 +190,8 @@ fn failed(error: &hyper_util::client::legacy::Error) -> Problem {
     Problem::new(
         StatusCode::BAD_GATEWAY,
         "application-broke-off",
-        "the application broke off",
-        format!("the connection to the application was lost before it answered: {detail}"),
+        "the connection to the application failed",
+        format!("the connection to the application was lost before it responded: {detail}"),
     )
 }
 

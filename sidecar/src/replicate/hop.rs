@@ -1,4 +1,4 @@
-//! Hop-by-hop headers (RFC 9110 §7.6.1): those of one connection, which no proxy hands on.
+//! Hop-by-hop headers (RFC 9110 §7.6.1), which apply to one connection and must not be forwarded.
 
 use http::{HeaderMap, header};
 
@@ -14,7 +14,7 @@ const ALWAYS: [&str; 9] = [
     "http2-settings",
 ];
 
-/// Whether `name` (in lower case) belongs to the connection; `headers` may name more of them in `Connection`.
+/// Whether the lowercase `name` is hop-by-hop, either always or because `Connection` lists it.
 #[must_use]
 pub(super) fn is_hop_by_hop(headers: &HeaderMap, name: &str) -> bool {
     let listed = || {
@@ -25,12 +25,12 @@ pub(super) fn is_hop_by_hop(headers: &HeaderMap, name: &str) -> bool {
             .flat_map(|value| value.split(','))
             .any(|listed| listed.trim().eq_ignore_ascii_case(name))
     };
-    // A client that lists one of these as its connection's would take away what its request means.
+    // Removing these would change the meaning of the request, so a client cannot mark them hop-by-hop.
     let needed = matches!(name, "host" | "content-type" | "content-length" | "x-forwarded-for");
     ALWAYS.contains(&name) || (!needed && listed())
 }
 
-/// Takes them away.
+/// Removes all hop-by-hop headers.
 pub(super) fn strip(headers: &mut HeaderMap) {
     let named: Vec<_> =
         headers.keys().filter(|name| is_hop_by_hop(headers, name.as_str())).cloned().collect();

@@ -1,4 +1,4 @@
-//! How a read is answered: as the client says, else as the engine does.
+//! Selects the consistency of a read: the client's `decree-read` header, or else the engine's default.
 
 use decree_wire::attributes::header::READ;
 use decree_wire::document::Reads;
@@ -6,15 +6,15 @@ use http::HeaderMap;
 
 use crate::problem::Problem;
 
-/// What is wanted.
+/// Returns the read mode for a request.
 ///
 /// # Errors
-/// If the client's word is none: it might count on what it asked for.
+/// Rejects an unknown header value, because the client may depend on the consistency it asked for.
 pub(super) fn wanted(headers: &HeaderMap, engine: Reads) -> Result<Reads, Problem> {
     match headers.get(READ).map(|value| value.as_bytes().to_ascii_lowercase()).as_deref() {
         None => Ok(engine),
         Some(b"local") => Ok(Reads::Local),
         Some(b"barrier") => Ok(Reads::Barrier),
-        Some(_) => Err(Problem::bad_request("decree-read is \"barrier\" or \"local\"")),
+        Some(_) => Err(Problem::bad_request("the decree-read header must be \"barrier\" or \"local\"")),
     }
 }

@@ -1,20 +1,23 @@
-//! Which requests become commands: method and path prefix, read as generously as any server might read them.
+//! Matches requests against replication rules by method and path prefix.
 //!
-//! A request that *could* reach a replicated path must not pass by the log, so a path matches if any reading of it
-//! does: as it stands, percent-decoded (also twice), with backslashes, `;parameters` and empty segments taken away, in any
-//! case. One with `..` in any reading leads nobody knows where, and matches. Ordering one request too many does no harm; passing one by does. The command still carries the
-//! path as it was sent, and every application reads that alike.
+//! A request that could reach a replicated path must not bypass the log. A path therefore matches if any
+//! normalization that a server might apply matches: none, repeated percent-decoding, case folding, treating
+//! backslashes as slashes, or removing `;parameters` and empty segments. A path that contains `..` in any
+//! form could resolve anywhere, so it always matches.
+//!
+//! Replicating an extra request is harmless, but missing one makes replicas diverge. The command carries the
+//! original path, which every replica interprets the same way.
 
 use decree_wire::document::Rule;
 use decree_wire::path::may_be_under;
 use http::{HeaderMap, Method, Uri, header};
 
-/// Headers by which frameworks let a client say another method than the request line's.
+/// Headers that frameworks accept as an override of the request method.
 const METHOD_OVERRIDES: [&str; 3] = ["x-http-method-override", "x-http-method", "x-method-override"];
-/// A path that still changes after so many decodings is somebody's trick, and is ordered.
+/// Maximum rounds of percent-decoding. A path that still changes after that is treated as a match.
 const DECODINGS: usize = 6;
 
-/// The same in the query, or in a form's body.
+/// The method override parameter in a query string or form body.
 const METHOD_PARAMETER: &str = "_method";
 
 /// Whether the request becomes a command.
@@ -23,10 +26,10 @@ pub(super) fn matches(rules: &[Rule], method: &Method, uri: &Uri, headers: &Head
     let mut methods = vec![method.as_str().to_owned()];
     methods.extend(uri.query().into_iter().flat_map(in_query));
     if method == Method::HEAD {
-        // Most frameworks run what they have for GET, and keep back the body.
+        // Most frameworks run the GET handler for HEAD and drop the body.
         methods.push(Method::GET.to_string());
     }
-    // A form's body may say any method, and is not read before it is known whose the request is.
+    // A form body can override the method, but routing happens before the body is read. Assume any method.
     let any = method == Method::POST && is_form(headers);
     for name in METHOD_OVERRIDES {
         methods.extend(
@@ -43,7 +46,7 @@ pub(super) fn matches(rules: &[Rule], method: &Method, uri: &Uri, headers: &Head
     prefixes.peek().is_some() && {
         let readings = readings(uri.path());
         prefixes.any(|prefix| {
-            // Without spaces, as the readings are.
+            // Normalized paths contain no spaces.
             let prefix = prefix.to_ascii_lowercase().replace(' ', "");
             match &readings {
                 Some(readings) => readings.iter().any(|reading| may_be_under(&prefix, reading)),
@@ -53,7 +56,7 @@ pub(super) fn matches(rules: &[Rule], method: &Method, uri: &Uri, headers: &Head
     }
 }
 
-/// The methods that a query names, each as it stands and decoded.
+/// Returns the decoded method overrides in a query string.
 fn in_query(query: &str) -> Vec<String> {
     let decoded = |text: &str| percent_encoding::percent_decode_str(text).decode_utf8_lossy().into_owned();
     let parameters = query.split(['&', ';']).filter_map(|parameter| parameter.split_once('='));
@@ -70,7 +73,8 @@ fn is_form(headers: &HeaderMap) -> bool {
     })
 }
 
-/// Every way in which a server may read `path`, in lower case; none if there is no end to it.
+/// Returns every lowercase normalization of `path`, or `None` if it contains `..` or is encoded too many
+/// times.
 fn readings(path: &str) -> Option<Vec<String>> {
     let mut all = Vec::new();
     let mut current = path.to_owned();

@@ -1,21 +1,21 @@
-//! What no door takes, whatever it is for: requests of which two readers could make two different ones.
+//! Rejects ambiguous requests on every listener, to prevent request smuggling.
 
 use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderValue, Request, StatusCode, Uri, Version, header};
 
 use crate::problem::Problem;
 
-/// The request in origin form, as all doors read it.
+/// Validates the request and converts its target to origin form.
 ///
 /// # Errors
-/// If proxies and applications could read it in different ways.
+/// Fails if a proxy and the application could parse the request differently.
 pub(super) fn checked<B>(mut request: Request<B>) -> Result<Request<B>, Problem> {
     framed(request.headers())?;
     one_host(request.version(), request.headers())?;
-    // In absolute form the target names the host, and the header counts for nothing (RFC 9112 §3.2.2).
+    // In absolute form, the target's host overrides the `Host` header (RFC 9112 §3.2.2).
     if let (Some(_), Some(authority)) = (request.uri().scheme(), request.uri().authority()) {
         let host = HeaderValue::from_str(authority.as_str())
-            .map_err(|_| Problem::bad_request("the target's host can't be read"))?;
+            .map_err(|_| Problem::bad_request("the host in the request target is invalid"))?;
         let path = request.uri().path_and_query().cloned().unwrap_or(PathAndQuery::from_static("/"));
         request.headers_mut().insert(header::HOST, host);
         *request.uri_mut() = Uri::from(path);
@@ -23,7 +23,8 @@ pub(super) fn checked<B>(mut request: Request<B>) -> Result<Request<B>, Problem>
     Ok(request)
 }
 
-/// hyper takes a body that is chunked at last, also with another coding below it, which nobody behind would take off.
+/// Allows only plain `chunked`. hyper accepts any list of codings that ends in `chunked`, but nothing would
+/// decode the others.
 fn framed(headers: &HeaderMap) -> Result<(), Problem> {
     let mut codings = headers.get_all(header::TRANSFER_ENCODING).iter();
     let plain = codings.all(|coding| coding.as_bytes().eq_ignore_ascii_case(b"chunked"));
@@ -34,7 +35,7 @@ fn framed(headers: &HeaderMap) -> Result<(), Problem> {
     Err(Problem::new(
         StatusCode::NOT_IMPLEMENTED,
         "transfer-coding-not-supported",
-        "no transfer coding but chunked is known here",
+        "only the chunked transfer coding is supported",
         "send the body chunked, or with a content-length",
     ))
 }
@@ -44,8 +45,8 @@ fn one_host(version: Version, headers: &HeaderMap) -> Result<(), Problem> {
     match hosts {
         1 => Ok(()),
         0 if version < Version::HTTP_11 => Ok(()),
-        0 => Err(Problem::bad_request("an HTTP/1.1 request has a host header")),
-        _ => Err(Problem::bad_request("a request has one host header")),
+        0 => Err(Problem::bad_request("an HTTP/1.1 request must have a Host header")),
+        _ => Err(Problem::bad_request("a request must not have more than one Host header")),
     }
 }
 

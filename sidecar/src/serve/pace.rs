@@ -1,4 +1,4 @@
-//! How far a connection is and since when: by this the slow and the idle are told from those that work.
+//! Tracks the activity of a connection, to distinguish idle and slow clients from active ones.
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -9,20 +9,20 @@ use tokio::time::Instant;
 
 use crate::observed::Observer;
 
-/// How long a client may take for what.
+/// Client timeouts.
 #[derive(Clone, Copy, Debug)]
 pub struct Patience {
-    /// For a request's head, from its first byte on.
+    /// Timeout for a request head, measured from its first byte.
     pub head: Duration,
-    /// Between requests. Longer than the idle limits of clients' pools (60 s in most), so that it is the client who
-    /// closes: a server that closes as a request is sent looks like a failure.
+    /// Timeout between requests. It exceeds the idle timeout of client pools (typically 60 s), so that the
+    /// client closes first. A server that closes just as a request is sent causes a spurious failure.
     pub idle: Duration,
-    /// Without a byte of a body coming, or without a byte of an answer being taken.
+    /// Timeout without progress while reading a request body or writing a response.
     pub pause: Duration,
 }
 
 impl Patience {
-    /// What all doors have.
+    /// The timeouts that all listeners use.
     pub const USUAL: Self = Self {
         head: Duration::from_secs(10),
         idle: Duration::from_secs(120),
@@ -32,11 +32,11 @@ impl Patience {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
-    /// Nothing has come since the last answer.
+    /// Nothing has been received since the last response.
     Idle,
-    /// Some of a request's head has.
+    /// Part of a request head has been received.
     Head,
-    /// A request is being answered.
+    /// A request is being handled.
     Busy,
 }
 
@@ -44,15 +44,15 @@ enum Phase {
 struct State {
     phase: Phase,
     since: Instant,
-    /// Since when the client takes nothing of what is written to it.
+    /// When writes to the client started to block.
     stalled: Option<Instant>,
 }
 
-/// How far one connection is.
+/// The activity state of one connection.
 #[derive(Debug)]
 pub(super) struct Pace(Mutex<State>);
 
-/// A request that is being answered, until its answer was handed over.
+/// Guard that marks the connection busy until the response has been written.
 #[derive(Debug)]
 pub(super) struct Busy(Arc<Pace>);
 
@@ -79,13 +79,13 @@ impl Pace {
         Self(Mutex::new(State { phase: Phase::Idle, since: now, stalled: None }))
     }
 
-    /// A request's head is there.
+    /// Marks the connection busy once a request head is complete.
     pub(super) fn busy(pace: &Arc<Self>) -> Busy {
         pace.enter(Phase::Busy);
         Busy(Arc::clone(pace))
     }
 
-    /// Bytes came.
+    /// Records that bytes were received.
     fn read(&self) {
         let mut state = self.state();
         if state.phase == Phase::Idle {
@@ -93,7 +93,7 @@ impl Pace {
         }
     }
 
-    /// Whether bytes that were to be written were taken.
+    /// Records whether a write made progress.
     fn taken(&self, taken: bool) {
         let mut state = self.state();
         if taken {
@@ -103,24 +103,23 @@ impl Pace {
         }
     }
 
-    /// Since when it has not been working on a request; none while it is, or while an answer's end is on its way.
+    /// When the connection became idle. `None` while it handles a request or still has response bytes to
+    /// write.
     pub(super) fn idle_since(&self) -> Option<Instant> {
         let state = self.state();
         (state.phase != Phase::Busy && state.stalled.is_none()).then_some(state.since)
     }
 
-    /// Why it is to end now.
+    /// Returns the reason to close the connection if a timeout has expired.
     pub(super) fn late(&self, now: Instant, patience: Patience) -> Option<&'static str> {
         let state = self.state();
         let over = |since: Instant, limit| now.saturating_duration_since(since) > limit;
         if state.stalled.is_some_and(|since| over(since, patience.pause)) {
-            return Some("its client takes nothing of an answer");
+            return Some("the client stopped reading the response");
         }
         match state.phase {
-            Phase::Idle => over(state.since, patience.idle).then_some("it was idle"),
-            Phase::Head => {
-                over(state.since, patience.head).then_some("a request's head did not come in time")
-            }
+            Phase::Idle => over(state.since, patience.idle).then_some("idle timeout"),
+            Phase::Head => over(state.since, patience.head).then_some("timed out reading the request head"),
             Phase::Busy => None,
         }
     }
@@ -157,7 +156,7 @@ mod tests {
         assert!(!late(&pace, 1) && late(&pace, 2));
         tokio::time::advance(Duration::from_secs(1)).await;
         pace.read();
-        assert!(late(&pace, 1), "a dribbled byte does not begin the head anew");
+        assert!(late(&pace, 1), "another byte does not reset the head timeout");
         let busy = Pace::busy(&pace);
         assert!(!late(&pace, 1000));
         assert_eq!(pace.idle_since(), None);

@@ -1,4 +1,4 @@
-//! A connection's requests' bodies and its answers' bodies: what of them counts for its pace.
+//! Body wrappers that time out stalled requests and keep a connection busy while its response streams.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -13,29 +13,30 @@ use tokio::time::{Sleep, timeout};
 
 use super::pace::Busy;
 
-/// Of what nobody wanted of a request's body so much is read and thrown away, for so long: most clients look for an
-/// answer only once they have sent all, and a connection that is closed under them takes the answer back.
+/// Maximum bytes of an unread request body to drain. Most clients read the response only after sending the
+/// whole request, and closing the connection earlier would lose the response.
 const DISCARDED_BYTES: usize = 16 << 20;
 const DISCARD_LIMIT: Duration = Duration::from_secs(2);
 
-/// A request's body, of which something comes at least every `pause` once it is asked for.
+/// A request body that fails if no data arrives for `pause` while it is being read.
 #[derive(Debug)]
 pub(super) struct Reading {
-    /// None once it broke off.
+    /// `None` after an error or a timeout.
     body: Option<Incoming>,
     pause: Duration,
     waiting: Option<Pin<Box<Sleep>>>,
-    /// Its client sends it unasked, or was asked.
+    /// Whether the client is sending the body, as opposed to waiting for `100 Continue`.
     comes: bool,
     rest: Option<oneshot::Sender<Incoming>>,
 }
 
-/// What nobody wanted of a request's body.
+/// The part of a request body that the handler did not read.
 #[derive(Debug)]
 pub(super) struct Unread(Option<oneshot::Receiver<Incoming>>);
 
 impl Reading {
-    /// The body, and what will be left of it. `asks`: its client waits until somebody wants it.
+    /// Wraps `body` and returns a handle to its unread remainder. `asks` is true if the client waits for `100
+    /// Continue`.
     pub(super) fn new(body: Incoming, asks: bool, pause: Duration) -> (Self, Unread) {
         let (rest, unread) = (!body.is_end_stream()).then(oneshot::channel).unzip();
         (Self { body: Some(body), pause, waiting: None, comes: !asks, rest }, Unread(unread))
@@ -46,13 +47,13 @@ impl Drop for Reading {
     fn drop(&mut self) {
         let left = self.body.take().filter(|body| self.comes && !body.is_end_stream());
         if let (Some(body), Some(rest)) = (left, self.rest.take()) {
-            let _ = rest.send(body); // unless the answer has gone already
+            let _ = rest.send(body); // Fails if the response has already been sent.
         }
     }
 }
 
 impl Unread {
-    /// Lets the client send the rest before it is answered.
+    /// Drains the rest of the body before the response is sent.
     pub(super) async fn discard(self) {
         let Some(mut body) = self.0.and_then(|mut unread| unread.try_recv().ok()) else { return };
         let mut left = DISCARDED_BYTES;
@@ -64,7 +65,7 @@ impl Unread {
                 }
             }
         };
-        // Late or not, it is answered now.
+        // Send the response even if draining times out.
         let _ = timeout(DISCARD_LIMIT, rest).await;
     }
 }
@@ -90,7 +91,7 @@ impl HttpBody for Reading {
         let waiting = self.waiting.get_or_insert_with(|| Box::pin(tokio::time::sleep(pause)));
         ready!(waiting.as_mut().poll(cx));
         self.body = None;
-        Poll::Ready(Some(Err(format!("nothing of the body came for {} s", pause.as_secs()).into())))
+        Poll::Ready(Some(Err(format!("no body data received for {} s", pause.as_secs()).into())))
     }
 
     fn is_end_stream(&self) -> bool {
@@ -102,7 +103,7 @@ impl HttpBody for Reading {
     }
 }
 
-/// An answer's body: until it is handed over, its connection is busy.
+/// A response body that keeps its connection busy until it has been written.
 #[derive(Debug)]
 pub(super) struct Answering {
     body: Body,

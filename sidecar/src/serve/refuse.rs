@@ -1,4 +1,4 @@
-//! What a client hears when a door is full and every connection works: 503, and to come again.
+//! Load shedding: returns 503 with `Retry-After` when a listener is full and no connection is idle.
 
 use std::time::Duration;
 
@@ -6,14 +6,14 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-/// So many hear it at once; more are closed without a word.
+/// Maximum number of concurrent rejections. Further connections are closed without a response.
 const AT_ONCE: usize = 32;
-/// How long each may take to hear it.
+/// Timeout for sending one rejection.
 const LIMIT: Duration = Duration::from_secs(1);
 
-const BODY: &str = r#"{"type":"urn:decree:problem:unavailable","title":"this agent can't do that now","status":503,"detail":"every connection that this port may have is being answered; try again in a moment"}"#;
+const BODY: &str = r#"{"type":"urn:decree:problem:unavailable","title":"this agent is unavailable","status":503,"detail":"this port has reached its connection limit; try again in a moment"}"#;
 
-/// Says it, in the background.
+/// Sends the 503 response from a background task.
 pub(super) fn refuse<I: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
     refusals: &mut JoinSet<()>,
     mut io: I,
@@ -30,12 +30,12 @@ pub(super) fn refuse<I: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
         let told = async {
             io.write_all(text.as_bytes()).await?;
             io.shutdown().await?;
-            // What it sent is read: a socket that is closed with bytes in it takes back what was written.
+            // Drain the request. Closing a socket with unread data resets it, which can discard the response.
             let mut unread = [0; 4096];
             while io.read(&mut unread).await? > 0 {}
             std::io::Result::Ok(())
         };
-        // Whoever does not listen is closed all the same.
+        // Close the connection even if the client does not read the response.
         let _ = timeout(LIMIT, told).await;
     });
 }

@@ -1,4 +1,5 @@
-//! One caller's connection: its requests, within memory and time, as long as its certificate is good.
+//! Serves one peer connection, with memory and time limits on requests, while the caller's certificate stays
+//! valid.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -27,40 +28,41 @@ use crate::peers::tasks::{Owner, Tasks};
 use crate::peers::told;
 use crate::peers::trust::End;
 
-/// Requests of one connection under way.
+/// Maximum number of concurrent requests per connection.
 const STREAMS: u32 = 256;
-/// What a peer may have sent unread, in one request and in all of a connection.
+/// HTTP/2 flow control windows: per stream and per connection.
 const WINDOW: (u32, u32) = (1 << 20, 4 << 20);
 const FRAME: u32 = 256 << 10;
-/// Names and values of a request's headers.
+/// Maximum total size of a request's header names and values.
 const HEAD_BYTES: u32 = 8 << 10;
-/// What the operator sends is small.
+/// Maximum body size of a request from the operator.
 const OPERATOR_BYTES: usize = 1 << 20;
-/// A request is read and answered within this.
+/// Timeout for reading and handling a request.
 const LIMIT: Duration = Duration::from_secs(30);
-/// How often it is checked that the certificate is still good.
+/// Interval between checks that the caller's certificate is still valid.
 const CHECK: Duration = Duration::from_secs(60);
-/// A silent peer is asked whether it lives, and must answer.
+/// Keep-alive ping interval and timeout.
 const ASK: Duration = Duration::from_secs(5);
 
-/// What all connections share.
+/// State shared by all connections.
 #[derive(Clone, Debug)]
 pub(super) struct Room {
     pub(super) router: Router,
-    /// Of the peers, and of the operator: neither keeps the other out.
+    /// Separate memory budgets for agents and for the operator, so that neither can starve the other.
     pub(super) memory: (Arc<Semaphore>, Arc<Semaphore>),
     pub(super) identities: Identities,
     pub(super) refusals: Refusals,
     pub(super) stop: CancellationToken,
 }
 
-/// Until the caller goes, its certificate is no good any more, or the door closes.
-pub(super) async fn keep(arrived: Arrived, mut room: Room) {
+/// Serves the connection until the caller disconnects, its certificate becomes invalid or the listener
+/// closes.
+pub(super) async fn keep(arrived: Arrived, mut shared: Room) {
     let Arrived { stream, remote, caller, chain } = arrived;
     let tasks = Tasks::default();
     let _owner = Owner(tasks.clone());
-    let (peers, operator) = room.memory.clone();
-    let (router, known) = (room.router.clone(), caller.clone());
+    let (peers, operator) = shared.memory.clone();
+    let (router, known) = (shared.router.clone(), caller.clone());
     let (memory, most) = match &caller {
         Caller::Peer(_) => (peers, BODY_BYTES),
         Caller::Operator(_) => (operator, OPERATOR_BYTES),
@@ -88,23 +90,24 @@ pub(super) async fn keep(arrived: Arrived, mut room: Room) {
             biased;
             ended = &mut connection => {
                 if let Err(error) = ended {
-                    tracing::debug!(%caller, error = told(&error), "a caller's connection ended");
+                    tracing::debug!(%caller, error = told(&error), "peer connection failed");
                 }
                 return;
             }
-            () = room.stop.cancelled(), if !closing => {
+            () = shared.stop.cancelled(), if !closing => {
                 closing = true;
                 connection.as_mut().graceful_shutdown();
             }
-            Ok(()) = room.identities.changed() => {}
+            Ok(()) = shared.identities.changed() => {}
             _ = check.tick() => {}
         }
-        let identity = room.identities.borrow_and_update().clone();
-        if let (Some(identity), Some((own, between))) = (identity, chain.split_first())
-            && let Err((refusal, _)) = identity.trust().check(End::Client, own, between, UnixTime::now())
+        let identity = shared.identities.borrow_and_update().clone();
+        if let (Some(identity), Some((own, intermediates))) = (identity, chain.split_first())
+            && let Err((refusal, _)) =
+                identity.trust().check(End::Client, own, intermediates, UnixTime::now())
             && !closing
         {
-            room.refusals.note(remote, &refusal);
+            shared.refusals.note(remote, &refusal);
             return;
         }
     }
@@ -121,11 +124,15 @@ async fn answer(
         let length = body.size_hint().exact().and_then(|length| usize::try_from(length).ok());
         let length = length.or((head.method == Method::GET).then_some(0));
         let Some(length) = length.filter(|length| *length <= most) else {
-            return refused(StatusCode::PAYLOAD_TOO_LARGE, format!("a body has a length, of {most} at most"));
+            return refused(
+                StatusCode::PAYLOAD_TOO_LARGE,
+                format!("the body must have a known length of at most {most} bytes"),
+            );
         };
-        // A place for the whole of it before any of it is read: what waits here stays within the window.
+        // Reserve memory for the whole body before reading. Flow control bounds what is buffered while
+        // waiting.
         let Ok(_room) = memory.acquire_many(u32::try_from(length).unwrap_or(u32::MAX)).await else {
-            return refused(StatusCode::SERVICE_UNAVAILABLE, "this agent is ending".into());
+            return refused(StatusCode::SERVICE_UNAVAILABLE, "this agent is shutting down".into());
         };
         let body = match Limited::new(body, length).collect().await {
             Ok(body) => body.to_bytes(),
@@ -135,13 +142,13 @@ async fn answer(
             head.extensions.insert(peer.clone());
         }
         head.extensions.insert(caller);
-        // A router never fails.
+        // The router's error type is `Infallible`.
         router
             .oneshot(Request::from_parts(head, Body::from(body)))
             .await
             .unwrap_or_else(|never| match never {})
     });
-    let late = |_| refused(StatusCode::GATEWAY_TIMEOUT, format!("no answer within {LIMIT:?}"));
+    let late = |_| refused(StatusCode::GATEWAY_TIMEOUT, format!("the request timed out after {LIMIT:?}"));
     Ok(answered.await.unwrap_or_else(late))
 }
 

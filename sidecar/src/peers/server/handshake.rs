@@ -1,4 +1,4 @@
-//! One handshake: whoever it is that knocks, it ends soon, and says who is there or why nobody is let in.
+//! The server side of the TLS handshake. Yields an authenticated caller or a rejection within a fixed time.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -15,10 +15,10 @@ use crate::peers::identity::Identity;
 use crate::peers::refusal::{Reason, Refusal};
 use crate::peers::told;
 
-/// Longer than a slow network needs, and short for one that only wants to be in the way.
+/// Long enough for a slow network, but short enough that stalled clients do not hold slots for long.
 const LIMIT: Duration = Duration::from_secs(3);
 
-/// A caller that is known.
+/// A connection from an authenticated caller.
 #[derive(Debug)]
 pub(super) struct Arrived {
     pub(super) stream: TlsStream<TcpStream>,
@@ -27,12 +27,12 @@ pub(super) struct Arrived {
     pub(super) chain: Vec<CertificateDer<'static>>,
 }
 
-/// Who it is, or who is refused.
+/// The authenticated connection, or the rejected address and the reason.
 pub(super) type Shaken = Result<Arrived, (SocketAddr, Refusal)>;
 
 pub(super) async fn shake(stream: TcpStream, remote: SocketAddr, identity: Arc<Identity>) -> Shaken {
     let refuse = |reason, message| Err((remote, Refusal { reason, claimed: None, message }));
-    // A peer that closes at once sees the same soon enough.
+    // If the peer has already closed the socket, the handshake fails anyway.
     let _ = stream.set_nodelay(true);
     let (config, verifier) = match identity.server() {
         Ok(made) => made,
@@ -48,9 +48,9 @@ pub(super) async fn shake(stream: TcpStream, remote: SocketAddr, identity: Arc<I
             let chain = chain.iter().map(|certificate| certificate.clone().into_owned()).collect();
             Ok(Arrived { stream, remote, caller, chain })
         }
-        (Ok(Ok(_)), _) => refuse(Reason::NoCertificate, "it showed no certificate".into()),
+        (Ok(Ok(_)), _) => refuse(Reason::NoCertificate, "the peer presented no certificate".into()),
         (Ok(Err(error)), _) => refuse(reason(&error), told(&error)),
-        (Err(_), _) => refuse(Reason::Handshake, format!("no end of the handshake within {LIMIT:?}")),
+        (Err(_), _) => refuse(Reason::Handshake, format!("the TLS handshake timed out after {LIMIT:?}")),
     }
 }
 
