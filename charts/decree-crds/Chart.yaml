@@ -1,6 +1,6 @@
 apiVersion: v2
 name: decree-crds
-description: The custom resources of Decree. Installed and upgraded before the chart decree, and kept when it is uninstalled.
+description: Custom resource definitions for Decree. Install and upgrade this chart before the decree chart. The CRDs are kept on uninstall by default.
 type: application
 version: 0.1.0
 appVersion: 0.1.0

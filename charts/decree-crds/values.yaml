@@ -1,2 +1,2 @@
-# Whether `helm uninstall` leaves the definitions, and with them every DecisionEngine, where they are.
+# Keep the CRDs on `helm uninstall`. If false, uninstalling also deletes every DecisionEngine and ConsensusGroup.
 keep: true

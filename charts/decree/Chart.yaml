@@ -1,8 +1,8 @@
 apiVersion: v2
 name: decree
-description: Gives every pod of a workload the same decisions in the same order. The operator, which provisions the logs and injects the sidecars.
+description: The Decree operator. It provisions logs and injects sidecars that apply the same commands in the same order in every pod of a workload.
 type: application
 version: 0.1.0
 appVersion: 0.1.0
-# Native sidecars: before 1.29 restartPolicy on an init container is dropped, and every agent would hang at its start.
+# Decree needs native sidecars. Before 1.29, restartPolicy on an init container is dropped and agents hang at startup.
 kubeVersion: ">=1.29.0-0"

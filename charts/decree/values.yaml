@@ -1,80 +1,80 @@
-# How many operators run. All answer the webhook; one, which holds a Lease, reconciles.
+# Number of operator replicas, 1 to 10. All serve the webhook; only the Lease holder reconciles.
 replicas: 2
 
-# The operator's image.
+# Operator image.
 image:
-  # Where it is, without the tag. Needed: images are not published yet (README: Install it).
+  # Repository, without a tag. Required, because images are not published yet. See docs/how-to/install.md.
   repository: ""
-  # Default: the chart's appVersion.
+  # Defaults to the chart's appVersion.
   tag: ""
-  # When nodes pull it: Always, IfNotPresent or Never.
+  # Always, IfNotPresent or Never.
   pullPolicy: IfNotPresent
 
-# What is injected into pods, where their DecisionEngine (spec.sidecar) says nothing else.
+# Defaults for the injected sidecar. A DecisionEngine can override them in spec.sidecar.
 sidecar:
-  # The sidecar's image. A pod's own imagePullSecrets are used for it.
+  # Sidecar image. It is pulled with the workload pod's imagePullSecrets.
   image:
-    # Where it is, without the tag. Needed.
+    # Repository, without a tag. Required.
     repository: ""
-    # Default: the chart's appVersion.
+    # Defaults to the chart's appVersion.
     tag: ""
-    # When nodes pull it: Always, IfNotPresent or Never.
+    # Always, IfNotPresent or Never.
     pullPolicy: IfNotPresent
-  # Its requests and limits. Keep all four: a ResourceQuota refuses pods of which a container lacks one. So does a LimitRange
-  # whose maxLimitRequestRatio is below limit / request, 50 for this CPU: then bring them closer together.
+  # Sidecar requests and limits. Keep all four values: a ResourceQuota rejects pods with a container that lacks one.
+  # The default CPU limit is 50 times the request. Narrow the gap if a LimitRange sets a lower maxLimitRequestRatio.
   resources:
     requests: {cpu: 20m, memory: 40Mi}
     limits: {cpu: "1", memory: 128Mi}
 
-# The operator's requests and limits; the same holds for them.
+# Operator requests and limits. The notes on sidecar.resources apply here too.
 resources:
   requests: {cpu: 20m, memory: 64Mi}
   limits: {cpu: "1", memory: 256Mi}
 
-# The webhook that injects the sidecar; the API server calls it for pods with the label decree.dev/engine only.
+# The sidecar injection webhook. The API server calls it only for pods labeled decree.dev/engine.
 webhook:
-  # How long the API server waits for it, in seconds. While it is away, labelled pods (and no others) can't be created.
+  # Admission timeout, 1 to 30 seconds. While the webhook is down, labeled pods cannot be created. Others are unaffected.
   timeoutSeconds: 10
-  # Its port in the operator's pod. Where a firewall stands between the API server and the nodes, this one has to be open.
+  # Port in the operator pod. Open it in any firewall between the API server and the nodes.
   port: 8443
 
-# The port of health checks and metrics in the operator's pod.
+# Port for health checks and metrics in the operator pod. Must differ from webhook.port.
 healthPort: 8080
 
-# Whether the operator is on its nodes' network, and both ports are theirs: for clusters whose API server can't reach pods. Its
-# namespace has to admit such pods.
+# Run the operator on the host network, for clusters whose API server cannot reach pod IPs. Both ports then bind on the node.
+# The namespace's Pod Security level must allow this.
 hostNetwork: false
 
-# What is logged: error, warn, info, debug, trace, or directives as info,decree_operator=debug.
+# Log level: error, warn, info, debug or trace. Also accepts filter directives such as info,decree_operator=debug.
 logLevel: info
 
-# Secrets with which the operator's image is pulled, as [{name: my-registry}].
+# Pull secrets for the operator image, for example [{name: my-registry}].
 imagePullSecrets: []
 
 # Annotations for the operator's ServiceAccount.
 serviceAccount:
   annotations: {}
 
-# A ServiceMonitor, for the Prometheus operator.
+# ServiceMonitor for the Prometheus Operator.
 serviceMonitor:
-  # Only on clusters that have its definition.
+  # Requires the ServiceMonitor CRD.
   enabled: false
-  # How often Prometheus asks.
+  # Scrape interval.
   interval: 30s
-  # By which labels a Prometheus finds it.
+  # Extra labels, to match your Prometheus serviceMonitorSelector.
   labels: {}
 
-# Further annotations of the operator's pod.
+# Extra annotations for the operator pods.
 podAnnotations: {}
 
-# Which nodes the operator may run on.
+# Node selector for the operator pods.
 nodeSelector: {}
 
-# Taints that the operator's pod tolerates.
+# Tolerations for the operator pods.
 tolerations: []
 
-# Where the operator's pods are put, as Kubernetes' affinity. Default: on different nodes, if there are any.
+# Affinity for the operator pods. By default they prefer different nodes.
 affinity: {}
 
-# The operator's priority. Consider system-cluster-critical: labelled pods wait while it is away.
+# Priority class of the operator pods. Consider system-cluster-critical: labeled pods cannot be created while the operator is down.
 priorityClassName: ""

@@ -1,4 +1,4 @@
-//! `DecisionEngine`: one totally ordered log of commands and the agents that apply it.
+//! The `DecisionEngine` custom resource.
 
 pub mod agents;
 pub mod consensus_group;
@@ -17,7 +17,7 @@ use kafka::Kafka;
 use sidecar::Sidecar;
 use status::DecisionEngineStatus;
 
-/// One totally ordered log of commands, and the agents (pods labelled `decree.dev/engine`) that apply it in that order.
+/// Desired state of an engine: its ordering backend and the agent classes that apply its log.
 #[derive(CustomResource, KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[kube(
     group = "decree.dev",
@@ -29,54 +29,59 @@ use status::DecisionEngineStatus;
     namespaced,
     status = "DecisionEngineStatus",
     derive = "PartialEq",
-    doc = "One totally ordered log of commands, and the agents (pods labelled `decree.dev/engine`) that apply it in that order.",
+    doc = "A DecisionEngine is a totally ordered log of commands and the agents that apply it. An agent is a pod labeled `decree.dev/engine`.",
     validation = Rule::new("self.metadata.name.matches('^[a-z0-9]([-a-z0-9]*[a-z0-9])?$') && size(self.metadata.name) <= 40")
-        .message("metadata.name must be a DNS label of at most 40 characters: it becomes part of the names of a Secret, topics and pods' labels; choose a shorter name without dots"),
+        .message("metadata.name must be a DNS label of at most 40 characters, because it is used in Secret names, topic names and pod labels. Choose a shorter name without dots."),
     printcolumn(name = "Ready", type_ = "string", json_path = ".status.conditions[?(@.type==\"Ready\")].status"),
     printcolumn(name = "Order", type_ = "string", json_path = ".status.order"),
-    printcolumn(name = "Agents", type_ = "string", json_path = ".status.agents.summary", description = "Agents that are ready, of all"),
-    printcolumn(name = "Head", type_ = "integer", json_path = ".status.head", description = "The next position"),
-    printcolumn(name = "Lag", type_ = "string", json_path = ".status.lag", description = "Of the slowest agent"),
-    printcolumn(name = "Version", type_ = "integer", json_path = ".status.version", description = "The log's command version"),
+    printcolumn(name = "Agents", type_ = "string", json_path = ".status.agents.summary", description = "Ready agents out of the total"),
+    printcolumn(name = "Head", type_ = "integer", json_path = ".status.head", description = "Next position in the log"),
+    printcolumn(name = "Lag", type_ = "string", json_path = ".status.lag", description = "Lag of the slowest agent"),
+    printcolumn(name = "Version", type_ = "integer", json_path = ".status.version", description = "Command version of the log"),
     printcolumn(name = "Digests", type_ = "string", json_path = ".status.digests"),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp")
 )]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
     validation = Rule::new("has(self.kafka) || has(self.consensusGroup)")
-        .message("one of kafka and consensusGroup is needed, since something has to make the order; set consensusGroup.name to the name of a ConsensusGroup, or kafka.bootstrapServers"),
+        .message("one of kafka and consensusGroup is required. Set consensusGroup.name to use the Raft backend, or kafka.bootstrapServers to use the Kafka backend."),
     validation = Rule::new("!has(self.kafka) || !has(self.consensusGroup) || !has(self.kafka.topic) || (!has(self.kafka.topic.name) && (!has(self.kafka.topic.config) || size(self.kafka.topic.config) == 0) && !(has(self.kafka.topic.adopt) && self.kafka.topic.adopt))")
-        .message("kafka.topic is the log that Kafka orders, and consensusGroup orders; remove kafka.topic, and name the topics that feed and mirror the group in ingest and publish of the ConsensusGroup"),
+        .message("kafka.topic cannot be combined with consensusGroup, because it configures the log of the Kafka backend. Remove kafka.topic and use spec.ingest and spec.publish of the ConsensusGroup instead."),
     validation = Rule::new("(has(self.consensusGroup) ? self.consensusGroup.name : '') == (has(oldSelf.consensusGroup) ? oldSelf.consensusGroup.name : '')")
-        .message("the order can't change (consensusGroup added, removed or another one), because the log is what the agents' state comes from; make a new DecisionEngine with that order"),
+        .message("consensusGroup cannot be added, removed or changed, because the agents' state is derived from the existing log. Create a new DecisionEngine to change the backend or the group."),
     validation = Rule::new("self.agents.all(a, oldSelf.agents.exists(b, b.class == a.class)) && oldSelf.agents.all(b, self.agents.exists(a, a.class == b.class))")
-        .message("the class names of agents can't change, because what each class applied is bound to this log; make a new DecisionEngine with the classes that you want"),
+        .message("agent classes cannot be added, removed or renamed, because each class's state is tied to this log. Create a new DecisionEngine with the classes you need."),
     validation = Rule::new("self.agents.all(a, !has(a.replicate) || !has(a.replicate.service) || self.agents.filter(b, has(b.replicate) && has(b.replicate.service) && b.replicate.service.name == a.replicate.service.name).size() == 1)")
-        .message("two classes name the same replicate.service; give each class a Service name of its own")
+        .message("replicate.service.name must be unique across classes. Give each class its own Service name.")
 )]
 pub struct DecisionEngineSpec {
-    /// The command version that agents may propose. Raised, it takes effect once enough agents of each class understand it
-    /// (`decree.dev/version` on their pods); the others stand still from there on. The log's version never falls: a lower value
-    /// here is reported, and changes nothing. Never set: versions are passed on, and decide nothing.
+    /// Command version that agents may propose. An increase takes effect once enough agents of each class
+    /// support it (all but `failureDetection.restart.maxUnavailable`), as declared by the pod annotation
+    /// `decree.dev/version`. Agents that do not support it stop applying at that position. The log's version
+    /// never decreases: a lower value is reported in a condition and ignored. If never set, versions are
+    /// passed to the application but not enforced. Minimum: 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub version: Option<i32>,
-    /// The Kafka cluster that makes the order, and the log's topic there. Beside `consensusGroup`, which orders then, the cluster
-    /// of the topics that feed and mirror the group.
+    /// Kafka cluster settings. Without `consensusGroup`, Kafka orders the commands and stores the log. With
+    /// `consensusGroup`, the cluster only hosts the group's proposals and decisions topics. At least one of
+    /// `kafka` and `consensusGroup` is required.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kafka: Option<Kafka>,
-    /// The group among the agents' sidecars that makes the order, in the place of Kafka. It may take proposals from Kafka, and
-    /// write its decisions there: see `ingest` and `publish` of the ConsensusGroup.
+    /// Selects the Raft backend: the agents' sidecars order the commands, using this ConsensusGroup. The
+    /// group can also ingest proposals from Kafka and publish decisions to Kafka; see its `ingest` and
+    /// `publish` fields. Cannot be added, removed or changed after creation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub consensus_group: Option<ConsensusGroupRef>,
-    /// The agent classes: agents of one class run the same application. One class is enough for most.
+    /// Agent classes, 1 to 16. All agents of a class run the same application, and most engines need only one
+    /// class. Classes cannot be added, removed or renamed after creation.
     #[schemars(length(min = 1, max = 16))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["class".into()]))]
     pub agents: Vec<Agent>,
-    /// How quickly an agent that falls silent is noticed.
+    /// Agent heartbeat settings and the limit on concurrent evictions.
     #[serde(default)]
     pub failure_detection: FailureDetection,
-    /// The injected container. Takes effect at a pod's next start.
+    /// Overrides for the injected sidecar container. Changes apply only to new pods.
     #[serde(default)]
     pub sidecar: Sidecar,
 }

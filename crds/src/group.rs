@@ -1,4 +1,4 @@
-//! `ConsensusGroup`: the Raft membership that orders commands for an engine.
+//! The `ConsensusGroup` custom resource.
 
 pub mod status;
 
@@ -11,8 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use status::ConsensusGroupStatus;
 
-/// The Raft group among an engine's sidecars that orders its commands. Members are added, promoted, replaced and removed by
-/// the operator alone.
+/// Desired state of a Raft group. Only the operator adds, promotes, replaces and removes members.
 #[derive(CustomResource, KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[kube(
     group = "decree.dev",
@@ -24,102 +23,114 @@ use status::ConsensusGroupStatus;
     namespaced,
     status = "ConsensusGroupStatus",
     derive = "PartialEq",
-    doc = "The Raft group among an engine's sidecars that orders its commands.",
+    doc = "A ConsensusGroup is the Raft group that an engine's sidecars form to order its commands.",
     validation = Rule::new("self.metadata.name.matches('^[a-z0-9]([-a-z0-9]*[a-z0-9])?$') && size(self.metadata.name) <= 40")
-        .message("metadata.name must be a DNS label of at most 40 characters; choose a shorter name without dots"),
+        .message("metadata.name must be a DNS label of at most 40 characters. Choose a shorter name without dots."),
     printcolumn(name = "Ready", type_ = "string", json_path = ".status.conditions[?(@.type==\"Ready\")].status"),
     printcolumn(name = "Quorum", type_ = "string", json_path = ".status.conditions[?(@.type==\"Quorum\")].status"),
     printcolumn(name = "Leader", type_ = "string", json_path = ".status.leader"),
-    printcolumn(name = "Voters", type_ = "string", json_path = ".status.voters", description = "Voters that are well, of those wanted"),
+    printcolumn(name = "Voters", type_ = "string", json_path = ".status.voters", description = "Healthy voters out of the desired number"),
     printcolumn(name = "Term", type_ = "integer", json_path = ".status.term"),
-    printcolumn(name = "Committed", type_ = "integer", json_path = ".status.committed", description = "The last position that is certain"),
+    printcolumn(name = "Committed", type_ = "integer", json_path = ".status.committed", description = "Last committed position"),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp")
 )]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
     validation = Rule::new("duration(self.heartbeatInterval) + duration(self.heartbeatInterval) + duration(self.heartbeatInterval) <= duration(self.electionTimeout)")
-        .message("heartbeatInterval must be a third of electionTimeout or less, or one late heartbeat would depose a leader"),
+        .message("heartbeatInterval must be at most a third of electionTimeout, so that one late heartbeat does not trigger an election"),
     validation = Rule::new("!has(self.ingest) || !has(self.ingest.topic) || !has(self.publish) || !has(self.publish.topic) || self.ingest.topic != self.publish.topic")
-        .message("ingest.topic and publish.topic are the same, and every decision would become a proposal; name two topics")
+        .message("ingest.topic and publish.topic must differ, or every decision would be ingested again as a proposal")
 )]
 pub struct ConsensusGroupSpec {
-    /// So many members vote, where there are as many; the others are learners, ready to take a voter's place. Odd: an even
-    /// number survives no more failures than the odd one below.
+    /// Desired number of voting members: 1, 3, 5 or 7. The group has fewer while there are not enough agents.
+    /// Additional agents are learners, which can replace a voter. Even numbers are rejected because they add
+    /// no fault tolerance. Default: 3.
     #[serde(default = "default_voters")]
     #[schemars(range(min = 1, max = 7))]
     #[x_kube(validation = Rule::new("self % 2 == 1")
         .message("voters must be odd: 1, 3, 5 or 7"))]
     pub voters: i32,
-    /// No word of a leader for so long, and the others elect one. A fail-over takes less than twice this.
-    /// A change takes effect at a pod's next start.
+    /// How long followers wait without hearing from the leader before they start an election. Failover takes
+    /// less than twice this value. Changes apply when a pod next starts. Range: 300ms to 1m. Default: 1s.
     #[serde(default = "default_election_timeout")]
     #[schemars(length(max = 16))]
     #[x_kube(validation = Rule::new("self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('300ms') && duration(self) <= duration('1m')")
-        .message("electionTimeout must be a duration from 300ms to 1m, as 1s"))]
+        .message("electionTimeout must be a duration from 300ms to 1m, for example 1s"))]
     pub election_timeout: Duration,
-    /// How often the leader says that it is there. A change takes effect at a pod's next start.
+    /// Interval between the leader's Raft heartbeats. Changes apply when a pod next starts. Range: 20ms to
+    /// 20s, and at most a third of `electionTimeout`. Default: 100ms.
     #[serde(default = "default_heartbeat_interval")]
     #[schemars(length(max = 16))]
     #[x_kube(validation = Rule::new("self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('20ms') && duration(self) <= duration('20s')")
-        .message("heartbeatInterval must be a duration from 20ms to 20s, as 100ms"))]
+        .message("heartbeatInterval must be a duration from 20ms to 20s, for example 100ms"))]
     pub heartbeat_interval: Duration,
-    /// When a proposer is answered, and replicas apply: see the enum, whose text `kubectl explain` shows here.
+    // `kubectl explain` shows the enum's doc comment instead of this one.
+    /// When a command is acknowledged and applied.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub durability: Option<Durability>,
-    /// Take proposals from a topic, too, so that any Kafka client can propose. The brokers are the engine's. Absent: no topic.
+    /// Also accepts proposals from a Kafka topic, so that any Kafka client can propose commands. Uses the
+    /// engine's `spec.kafka`. Default: disabled.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ingest: Option<Ingest>,
-    /// Write every entry to a topic, in order. The brokers are the engine's. Absent: no topic, but for `durability: Published`.
+    /// Publishes every log entry to a Kafka topic, in order. Uses the engine's `spec.kafka`. Default:
+    /// disabled, unless `durability` is Published.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub publish: Option<Publish>,
 }
 
-/// When a proposer is answered, and replicas apply. Quorum: when most voters have it on disk. Published: when it is on
-/// the topic of decisions as well. Decided when the group begins, and shown in `status.genesis`; a later change is
-/// reported and not carried out. Default: Published where `publish` is set, with `ExactlyOnce`, and every disk of the group
-/// ends with its pod; else Quorum. So it is Quorum where the engine names a Kafka cluster and `publish` is absent: nobody
-/// would be answered while Kafka is away.
+/// When a command is acknowledged and applied. Quorum: once a majority of voters has it on disk. Published:
+/// once it is also on the decisions topic. The value is fixed when the group bootstraps and is shown in
+/// `status.genesis`; a later change is reported but not applied. Default: Published if `publish` is set with
+/// the ExactlyOnce guarantee and all members use ephemeral storage, otherwise Quorum. Setting only the
+/// engine's `spec.kafka` does not select Published, because Published blocks writes while Kafka is
+/// unavailable.
 #[derive(JsonSchema, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Durability {
-    /// When a quorum of the voters has it on disk.
+    /// Once a majority of voters has the command on disk.
     Quorum,
-    /// When it is on the topic of decisions as well: losing every disk at once then loses nothing that anybody has seen.
+    /// Once it is also on the decisions topic. Losing all disks at once then loses nothing that was
+    /// acknowledged or applied.
     Published,
 }
 
-/// Where proposals are taken from.
+/// Settings for the proposals topic.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Ingest {
-    /// The topic; made with one partition where there is none. Each of its records is a command: who may write there may
-    /// propose. What is older than its retention (a week, unless you set `retention.ms` on it) and was not taken is lost.
-    /// Default: `decree.NAMESPACE.ENGINE.proposals`.
+    /// Name of the proposals topic, created with one partition if missing. Every record becomes a command, so
+    /// anyone who can write to the topic can propose. Records that expire before they are ingested are lost;
+    /// retention is one week unless you set `retention.ms` on the topic. Default:
+    /// `decree.NAMESPACE.ENGINE.proposals`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 249), pattern(r"^[a-zA-Z0-9._-]+$"))]
     pub topic: Option<String>,
 }
 
-/// Where decisions are written to.
+/// Settings for the decisions topic.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Publish {
-    /// The topic; made with one partition where there is none, and nothing on it is ever dropped. The group's leader alone
-    /// writes there. Default: `decree.NAMESPACE.ENGINE.decisions`.
+    /// Name of the decisions topic, created with one partition if missing. Its retention is unlimited, and
+    /// only the group's leader writes to it. Default: `decree.NAMESPACE.ENGINE.decisions`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 249), pattern(r"^[a-zA-Z0-9._-]+$"))]
     pub topic: Option<String>,
-    /// How often an entry may stand there.
+    /// Delivery guarantee for the decisions topic. ExactlyOnce: consumers with
+    /// `isolation.level=read_committed` see each entry once. It uses Kafka transactions, which take about 50
+    /// ms each. AtLeastOnce: a write takes about 2 ms, but after a failover an entry may be repeated with the
+    /// same `decree-position` header. Default: ExactlyOnce.
     #[serde(default)]
     pub guarantee: Guarantee,
 }
 
-/// How often an entry may stand on the topic of decisions.
+/// Delivery guarantee for the decisions topic.
 #[derive(JsonSchema, Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Guarantee {
-    /// Once, for who reads with `isolation.level=read_committed`: written in transactions, each of which takes about 50 ms.
+    /// Consumers with `isolation.level=read_committed` see each entry once. Each transaction takes about 50
+    /// ms.
     #[default]
     ExactlyOnce,
-    /// Once or, after a fail-over, again under the same `decree-position`: takes about 2 ms.
+    /// A failover may repeat an entry with the same `decree-position`. A write takes about 2 ms.
     AtLeastOnce,
 }
 

@@ -1,117 +1,120 @@
-//! Labels, annotations, field managers and the names that are derived from an engine's: all of them, and only here.
+//! The single definition of every label, annotation, field manager and derived object name.
 
-/// What the names of all labels and annotations begin with that are Decree's.
+/// Prefix of all Decree labels and annotations.
 pub const PREFIX: &str = "decree.dev/";
-/// On a pod template: inject, agent of that engine.
+/// Pod label that enables injection and names the pod's engine.
 pub const ENGINE: &str = "decree.dev/engine";
-/// On a pod template: which class; may be left out where the engine has one. The injection adds it.
+/// Pod label that names the agent class. Optional if the engine has only one class; injection then adds it.
 pub const CLASS: &str = "decree.dev/class";
-/// On a pod template: the newest command version that the application of its pods understands.
+/// Pod annotation with the highest command version that the application supports.
 pub const VERSION: &str = "decree.dev/version";
-/// On an engine, as a finalizer: its topics are to be deleted with it.
+/// Finalizer on an engine whose topics must be deleted with it.
 pub const FINALIZER: &str = "decree.dev/topics";
-/// On a pod, by Decree: what the injection did.
+/// Pod annotation, set by Decree, that records the injection result.
 pub const STATUS: &str = "decree.dev/status";
-/// On a pod, as a label, by Decree: it has no sidecar, and the budget over a group's members leaves it out.
+/// Pod label, set by Decree, that marks an uninjected pod and excludes it from the group's disruption budget.
 pub const BARE: &str = "decree.dev/bare";
 
-/// Of a pod, as a readiness gate and its condition: its member has the group's log, and no promotion is outstanding.
+/// Pod readiness gate and condition. True when the member has the group's log and no promotion is pending.
 pub const MEMBER_GATE: &str = "decree.dev/member";
 
-/// On the Secret with the webhook's certificates, or with the peers' authority: a person asks for a new one.
+/// Annotation on the webhook certificate Secret or the peer CA Secret that requests a CA rotation.
 pub const ROTATE_CA: &str = "decree.dev/rotate-ca";
-/// On the Secret with the sidecars' document, by Decree: pods whose certificates may be valid, there or gone, by uid.
+/// Annotation, set by Decree on the sidecar configuration Secret, that lists the UIDs of existing and deleted
+/// pods whose certificates may still be valid.
 pub const CERTIFIED: &str = "decree.dev/certified";
-/// On an engine: `true` and the operator leaves it as it is.
+/// Engine annotation. `true` pauses reconciliation.
 pub const PAUSED: &str = "decree.dev/paused";
-/// On an engine: the id of the topic that is gone, which a person gives up for whatever is in its place.
+/// Engine annotation with the ID of a lost log topic. Abandons that log and accepts its replacement.
 pub const ACCEPT_NEW_LOG: &str = "decree.dev/accept-new-log";
-/// On an engine: the position of a command that a person gives up.
+/// Engine annotation with the position of a command to skip.
 pub const SKIP: &str = "decree.dev/skip";
-/// On a pod, by Decree: when its kubelet was last asked to look at the sidecar's document at once.
+/// Pod annotation, set by Decree, with the last time it prompted the kubelet to refresh the sidecar
+/// configuration.
 pub const TOLD: &str = "decree.dev/told";
 
-/// On a group: the incarnation that has lost its quorum, and what of it is lost a person accepts.
+/// Group annotation with the incarnation that lost its quorum. Approves recovery and accepts the data loss.
 pub const RECOVER: &str = "decree.dev/recover";
 
-/// Kubernetes' own: which container `kubectl logs` and `kubectl exec` mean.
+/// Standard annotation that selects the default container for `kubectl logs` and `kubectl exec`.
 pub const DEFAULT_CONTAINER: &str = "kubectl.kubernetes.io/default-container";
-/// Kubernetes' own: of a ReplicaSet's pods those that cost least go first.
+/// Standard annotation: a ReplicaSet deletes its lowest-cost pods first.
 pub const POD_DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
-/// Kubernetes' own: volumes of a pod that don't keep a cluster autoscaler from removing its node.
+/// Cluster Autoscaler annotation that lists the local volumes that do not block node removal.
 pub const SAFE_TO_EVICT: &str = "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes";
-/// Service meshes' own: ports of a pod whose traffic does not go through the proxy, inwards and outwards. On the way out
-/// Linkerd goes by what the other pod says of its way in.
+/// Service mesh annotations that exclude inbound and outbound ports from the proxy. For outbound traffic,
+/// Linkerd follows the destination pod's inbound setting.
 pub const MESH_EXCLUDES: [&str; 3] = [
     "traffic.sidecar.istio.io/excludeInboundPorts",
     "traffic.sidecar.istio.io/excludeOutboundPorts",
     "config.linkerd.io/skip-inbound-ports",
 ];
-/// Service meshes' own: ports of a pod whose traffic inwards goes through the proxy, or does not.
+/// Service mesh annotations that control which inbound ports go through the proxy.
 pub const MESH_INBOUND: [&str; 3] = [
     "traffic.sidecar.istio.io/includeInboundPorts",
     "traffic.sidecar.istio.io/excludeInboundPorts",
     "config.linkerd.io/skip-inbound-ports",
 ];
-/// Kubernetes' own: the pod is a picture of one that a node runs by itself.
+/// Standard annotation that marks the mirror pod of a static pod.
 pub const MIRROR: &str = "kubernetes.io/config.mirror";
-/// Kubernetes' own: a node's operating system.
+/// Standard label for a node's operating system.
 pub const OS: &str = "kubernetes.io/os";
-/// Kubernetes' own: who made an object.
+/// Standard label for the tool that manages an object.
 pub const MANAGED_BY: &str = "app.kubernetes.io/managed-by";
-/// The value of [`MANAGED_BY`], and the one field manager of server-side apply.
+/// Value of [`MANAGED_BY`], and the main field manager for server-side apply.
 pub const FIELD_MANAGER: &str = "decree";
-/// The field manager of what a group's status holds once and for all: no apply of the rest takes it away.
+/// Field manager for the write-once part of a group's status, so that applying the rest never removes it.
 pub const GENESIS_FIELD_MANAGER: &str = "decree-genesis";
-/// The field manager of the webhook's `caBundle` alone, so that whoever applies the chart never meets it.
+/// Field manager for the webhook's `caBundle` only, so that applying the chart never conflicts with it.
 pub const CA_FIELD_MANAGER: &str = "decree-ca";
 
-/// The name of the Secret with the sidecar's document, in the engine's namespace.
+/// Name of the sidecar configuration Secret in the engine's namespace.
 #[must_use]
 pub fn document_secret(engine: &str) -> String {
     format!("decree-{engine}")
 }
 
-/// The name of an object that an engine has one of.
+/// Name of a per-engine object.
 #[must_use]
 pub fn engine_object(engine: &str) -> String {
     format!("decree-{engine}")
 }
 
-/// The name of an object that a class has one of. A dot between: neither name has one, so that no two make the same.
+/// Name of a per-class object. Engine and class names contain no dots, so the separator prevents collisions.
 #[must_use]
 pub fn class_object(engine: &str, class: &str) -> String {
     format!("decree-{engine}.{class}")
 }
 
-/// The log's topic, if the engine names none. At most 249 characters, which two DNS labels and a word always are.
+/// Default name of the log topic. Always within Kafka's limit of 249 characters, since both parts are DNS
+/// labels.
 #[must_use]
 pub fn default_topic(namespace: &str, engine: &str) -> String {
     format!("decree.{namespace}.{engine}")
 }
 
-/// The topic of the engine's heartbeats.
+/// Name of the heartbeats topic for a log topic.
 #[must_use]
 pub fn heartbeats_topic(topic: &str) -> String {
     format!("{topic}.heartbeats")
 }
 
-/// The topic that a group takes proposals from, if it names none.
+/// Default name of a group's proposals topic.
 #[must_use]
 pub fn proposals_topic(namespace: &str, engine: &str) -> String {
     format!("{}.proposals", default_topic(namespace, engine))
 }
 
-/// The topic that a group writes its decisions to, if it names none.
+/// Default name of a group's decisions topic.
 #[must_use]
 pub fn decisions_topic(namespace: &str, engine: &str) -> String {
     format!("{}.decisions", default_topic(namespace, engine))
 }
 
-/// What every consumer group of an agent begins with.
+/// Prefix of every agent's consumer group.
 pub const CONSUMER_GROUPS: &str = "decree.";
 
-/// The consumer group in which an agent commits its position, so that Kafka's tools see the lag.
+/// Consumer group to which an agent commits its position, so that Kafka tools can show its lag.
 #[must_use]
 pub fn consumer_group(namespace: &str, engine: &str, pod: &str) -> String {
     format!("decree.{namespace}.{engine}.{pod}")

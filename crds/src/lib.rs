@@ -1,11 +1,10 @@
-//! The custom resources that people write, as Rust types; the YAML of the charts is generated from these.
+//! Rust types for Decree's custom resources, [`DecisionEngine`] and [`ConsensusGroup`].
 //!
-//! ```text
-//!  labels ◀─ engine ─▶ engine/{kafka, agents, failure_detection, sidecar, status}
-//!            group ──▶ group/status
-//! ```
+//! The CRDs in the Helm chart are generated from these types. Doc comments on fields become the text of
+//! `kubectl explain`, so they are written for cluster users and contain no Rust links. [`labels`] defines the
+//! labels, annotations and derived object names.
 #![warn(missing_docs)]
-#![allow(unreachable_pub)] // KubeSchema repeats each type inside a function, where `pub` reaches nobody
+#![allow(unreachable_pub)] // KubeSchema copies each type into a function, where `pub` is unreachable
 
 pub mod engine;
 pub mod group;

@@ -1,4 +1,4 @@
-{{- /* files/crds.yaml is what `decree-operator crds` prints, byte for byte; here it only gets labels and annotations. */}}
+{{- /* files/crds.yaml is the exact output of `decree-operator crds`. This template only adds labels and annotations. */}}
 {{- range $document := regexSplit "(?m)^---\n" (.Files.Get "files/crds.yaml") -1 }}
 {{- $crd := fromYaml $document }}
 {{- if $crd.kind }}

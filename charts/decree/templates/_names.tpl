@@ -1,4 +1,4 @@
-{{- /* What things are called, and the labels that they all have. */}}
+{{- /* Shared names and labels. */}}
 
 {{- define "decree.name" -}}
 {{- if contains .Chart.Name .Release.Name }}{{ .Release.Name | trunc 50 | trimSuffix "-" }}
@@ -6,8 +6,8 @@
 {{- end }}
 {{- end }}
 
-{{- /* The API server calls webhooks in the order of their configurations' names, and service meshes rewrite probes and ports as
-       they find them: ours has to come before istio-sidecar-injector and linkerd-proxy-injector. */}}
+{{- /* The API server calls webhooks in order of configuration name. Service meshes rewrite the probes and ports that they see,
+       so this name must sort before istio-sidecar-injector and linkerd-proxy-injector. */}}
 {{- define "decree.configuration" -}}
 {{- $name := include "decree.name" . }}
 {{- if hasPrefix "decree" $name }}{{ $name }}{{ else }}decree-{{ $name }}{{ end }}
@@ -29,13 +29,13 @@ app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- end }}
 
-{{- /* image, the value called name, with the chart's version where it has no tag. */}}
+{{- /* Renders an image reference. The tag defaults to the chart's appVersion; .name is the values key for error messages. */}}
 {{- define "decree.image" -}}
-{{ required (printf "set %s.repository to where you pushed that image (README.md, Install it)" .name) .image.repository }}:{{ .image.tag | default .chart.AppVersion }}
+{{ required (printf "set %s.repository to the repository that you pushed the image to (see docs/how-to/install.md)" .name) .image.repository }}:{{ .image.tag | default .chart.AppVersion }}
 {{- end }}
 
-{{- /* Whether the cluster gives each namespace users of its own and refuses all others: OpenShift. Where it is not asked, as by
-       `helm template`, `--api-versions security.openshift.io/v1` says so. */}}
+{{- /* Whether the cluster enforces a UID range per namespace, as OpenShift does. With `helm template`, pass
+       `--api-versions security.openshift.io/v1`. */}}
 {{- define "decree.givesUsers" -}}
 {{ .Capabilities.APIVersions.Has "security.openshift.io/v1" }}
 {{- end }}

@@ -1,4 +1,4 @@
-# What people may do with engines and groups: as much as with other objects of their namespaces.
+# Extends the built-in view, edit and admin roles to engines and groups.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:

@@ -1,4 +1,4 @@
-# What the operator may do in every namespace; charts/README.md lists it. Sidecars may do nothing.
+# The operator's cluster-wide RBAC permissions. Sidecars need none.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -6,72 +6,72 @@ metadata:
   labels:
     {{- include "decree.labels" . | nindent 4 }}
 rules:
-# Engines are read; written are their status, and the finalizer of kafka.deletionPolicy Delete.
+# Watch engines, update their status, and manage the finalizer for kafka.deletionPolicy Delete.
 - apiGroups: [decree.dev]
   resources: [decisionengines]
   verbs: [get, list, watch, patch]
 - apiGroups: [decree.dev]
   resources: [decisionengines/status]
   verbs: [patch]
-# Groups are read; written is their status.
+# Watch groups and update their status.
 - apiGroups: [decree.dev]
   resources: [consensusgroups]
   verbs: [get, list, watch]
 - apiGroups: [decree.dev]
   resources: [consensusgroups/status]
   verbs: [patch]
-# Agents are counted.
+# Track agent pods.
 - apiGroups: [""]
   resources: [pods]
   verbs: [get, list, watch]
-# The readiness gate of a group's members, what the deletion of each costs, which pods without a sidecar are none, and that a
-# kubelet looks at a Secret at once.
+# Set the member readiness gate and the pod deletion cost, label uninjected pods, and prompt the kubelet to refresh the
+# configuration Secret.
 - apiGroups: [""]
   resources: [pods/status]
   verbs: [patch]
-# Whether the volume of a group's member whose pod is gone is still there.
+# Check whether a deleted member's volume still exists.
 - apiGroups: [""]
   resources: [persistentvolumeclaims]
   verbs: [get]
-# Whether such a member's pod is made again: then it keeps its vote.
+# Check whether that member's pod will be recreated, in which case it keeps its vote.
 - apiGroups: [apps]
   resources: [statefulsets]
   verbs: [get]
-# An agent that only a new pod can help is evicted; pods are never deleted, so that budgets hold.
+# Evict agents that need a new pod. The operator never deletes pods, so disruption budgets are respected.
 - apiGroups: [""]
   resources: [pods/eviction]
   verbs: [create]
-# An engine's own budgets; others that select its pods are looked for.
+# Manage each engine's disruption budgets and detect others that select its pods.
 - apiGroups: [policy]
   resources: [poddisruptionbudgets]
   verbs: [get, list, watch, create, patch, delete]
-# The policies of replicate.isolate; others that select its pods are looked for.
+# Manage the policies for replicate.isolate and detect others that select the same pods.
 - apiGroups: [networking.k8s.io]
   resources: [networkpolicies]
   verbs: [get, list, watch, create, patch, delete]
-# An engine's Service; others that lead around its log are looked for.
+# Manage each engine's Services and detect others that bypass the log.
 - apiGroups: [""]
   resources: [services]
   verbs: [get, list, watch, create, patch, delete]
-# An engine's Secret with the sidecar's document, and those that its spec names. No list: it reads them by their names.
-# None is deleted: that right is for its owners, among them its agents' controllers, on clusters that protect owner references.
+# Manage the sidecar configuration Secrets and read the Secrets that engines reference, by name only. The operator never
+# deletes one, but clusters that enforce owner reference permissions require `delete` to set a Secret's owners.
 - apiGroups: [""]
   resources: [secrets]
   verbs: [get, create, patch, delete]
-# Whose token it is that a sidecar shows when it asks for a certificate.
+# Authenticate sidecars that request a certificate.
 - apiGroups: [authentication.k8s.io]
   resources: [tokenreviews]
   verbs: [create]
-# What a person should know.
+# Record Events.
 - apiGroups: [events.k8s.io]
   resources: [events]
   verbs: [create, patch]
-# Its uid says which cluster this is.
+# Identify the cluster by the UID of kube-system.
 - apiGroups: [""]
   resources: [namespaces]
   resourceNames: [kube-system]
   verbs: [get]
-# The caBundle of its own webhook.
+# Maintain the caBundle of the operator's webhook.
 - apiGroups: [admissionregistration.k8s.io]
   resources: [mutatingwebhookconfigurations]
   resourceNames: [{{ include "decree.configuration" . }}]

@@ -1,5 +1,5 @@
 {{- if eq (int .Values.webhook.port) (int .Values.healthPort) }}
-{{- fail "webhook.port and healthPort are the same: give one of them another port" }}
+{{- fail "webhook.port and healthPort must be different" }}
 {{- end }}
 apiVersion: apps/v1
 kind: Deployment
@@ -9,7 +9,7 @@ metadata:
   labels:
     {{- include "decree.labels" . | nindent 4 }}
 spec:
-  # All answer the webhook; one of them, which holds the Lease, does the rest.
+  # All replicas serve the webhook. Only the Lease holder reconciles.
   replicas: {{ .Values.replicas }}
   strategy:
     type: RollingUpdate
@@ -23,7 +23,7 @@ spec:
     metadata:
       labels:
         {{- include "decree.labels" . | nindent 8 }}
-        # In no mesh: the API server comes to the webhook, and the operator to its agents, with TLS of their own.
+        # Opt out of service meshes: webhook and agent connections use their own TLS.
         sidecar.istio.io/inject: "false"
         istio.io/dataplane-mode: none
       annotations:
@@ -81,7 +81,7 @@ spec:
           value: {{ include "decree.webhook" . }}
         - name: DECREE_WEBHOOK_LISTEN_PORT
           value: {{ .Values.webhook.port | quote }}
-        {{- /* Operators from before healthPort have the same default, and end at a port alone. */}}
+        {{- /* Older operators use the same default but exit if given a port without a host. */}}
         {{- if ne (int .Values.healthPort) 8080 }}
         - name: DECREE_HEALTH_ADDRESS
           value: {{ .Values.healthPort | quote }}
@@ -94,7 +94,7 @@ spec:
           value: {{ include "decree.configuration" . }}
         - name: RUST_LOG
           value: {{ .Values.logLevel | quote }}
-        # glibc gives each thread memory of its own, and none of it back for the others: a tenth of what it holds.
+        # glibc's per-thread arenas do not share free memory. A single arena saves about 10%.
         - name: MALLOC_ARENA_MAX
           value: "1"
         ports:
@@ -133,7 +133,7 @@ spec:
         {{- with .Values.affinity }}
         {{- toYaml . | nindent 8 }}
         {{- else }}
-        # One node's end is not the end of all of them.
+        # Spread the replicas so that one node failure does not stop them all.
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
           - weight: 100

@@ -1,4 +1,4 @@
-{{- /* A drain of nodes takes the operators one after the other. With one replica it would hold the drain up for ever. */}}
+{{- /* Makes node drains evict one operator at a time. Omitted for a single replica, so that drains are never blocked. */}}
 {{- if gt (int .Values.replicas) 1 }}
 apiVersion: policy/v1
 kind: PodDisruptionBudget

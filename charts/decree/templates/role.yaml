@@ -1,4 +1,4 @@
-# What the operator may do in its own namespace.
+# The operator's RBAC permissions in its own namespace.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -7,16 +7,16 @@ metadata:
   labels:
     {{- include "decree.labels" . | nindent 4 }}
 rules:
-# The webhook's certificates, and the authority that signs sidecars' own.
+# Maintain the webhook certificates and the CA that signs sidecar certificates.
 - apiGroups: [""]
   resources: [secrets]
   resourceNames: [{{ include "decree.webhook" . }}-tls, {{ include "decree.name" . }}-peers]
   verbs: [get, list, watch, update]
-# A dry run of a labelled pod shows whether pods come to the webhook; here, because to create pods elsewhere is to rule there.
+# Test the webhook with a dry-run pod. Limited to this namespace, because creating pods allows privilege escalation.
 - apiGroups: [""]
   resources: [pods]
   verbs: [create]
-# Which of several operators leads. A name can't be asked for in `create`.
+# Leader election. RBAC cannot restrict `create` by resource name.
 - apiGroups: [coordination.k8s.io]
   resources: [leases]
   verbs: [create]

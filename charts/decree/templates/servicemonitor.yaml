@@ -1,5 +1,5 @@
 {{- if .Values.serviceMonitor.enabled }}
-# Prometheus' way to the operators' metrics: each pod is asked.
+# Headless Service through which Prometheus scrapes each operator pod.
 apiVersion: v1
 kind: Service
 metadata:

@@ -1,6 +1,6 @@
-# Before an uninstallation no engine may wait for an operator any more, or its namespace would never end. Topics, Secrets
-# and running agents stay. For an installation by plain manifests see charts/README.md.
-# The Job runs as the operator, whose account goes after it: some releases of Argo CD never end with a hook that is a ClusterRole.
+# Removes engine finalizers before the operator is uninstalled, so that they cannot block namespace deletion. Topics, Secrets
+# and running agents are kept. For installations from plain manifests, see docs/how-to/install.md.
+# The Job uses the operator's ServiceAccount, which is deleted later. Some Argo CD releases hang on a ClusterRole hook.
 apiVersion: batch/v1
 kind: Job
 metadata:
@@ -20,7 +20,7 @@ spec:
         app.kubernetes.io/name: {{ .Chart.Name }}
         app.kubernetes.io/instance: {{ .Release.Name }}
         app.kubernetes.io/component: uninstall
-        # A mesh's proxy would not end with it.
+        # A mesh proxy would keep the Job from completing.
         sidecar.istio.io/inject: "false"
         istio.io/dataplane-mode: none
       annotations:

@@ -1,4 +1,4 @@
-# The webhook that injects the sidecar: its Service, the place for its certificates, and what the API server asks it.
+# The sidecar injection webhook: its Service, certificate Secrets and configuration.
 apiVersion: v1
 kind: Service
 metadata:
@@ -14,8 +14,8 @@ spec:
     port: 443
     targetPort: webhook
 ---
-# Empty: the operator fills it, and renews what is in it. Here, so that it goes with the release and the operator needs
-# no right to create Secrets beside it.
+# The operator fills this Secret and renews its certificates. The chart creates it so that it is deleted with the release
+# and the operator does not have to create it.
 apiVersion: v1
 kind: Secret
 metadata:
@@ -25,8 +25,8 @@ metadata:
     {{- include "decree.labels" . | nindent 4 }}
 type: Opaque
 ---
-# The same for the authority that signs sidecars' certificates. It stays when the release goes: members of groups know each other
-# by it, and the next operator must go on with it.
+# The CA that signs sidecar certificates, also filled by the operator. It is kept on uninstall, because running group members
+# trust it and the next installation must reuse it.
 apiVersion: v1
 kind: Secret
 metadata:
@@ -47,7 +47,7 @@ metadata:
 webhooks:
 - name: inject.decree.dev
   admissionReviewVersions: [v1]
-  # No caBundle: the operator owns that field, and a value here would fight with it.
+  # caBundle is omitted because the operator manages it. A value here would conflict.
   clientConfig:
     service:
       name: {{ include "decree.webhook" . }}
@@ -60,11 +60,11 @@ webhooks:
     operations: [CREATE]
     resources: [pods]
     scope: Namespaced
-  # Pods without the label are none of its business, whether it is up or not.
+  # Unlabeled pods are never affected, even while the webhook is down.
   objectSelector:
     matchExpressions:
     - {key: decree.dev/engine, operator: Exists}
-  # A labelled pod without its sidecar would change its state outside of the log.
+  # Fail closed: a labeled pod without a sidecar would change its state outside the log.
   failurePolicy: Fail
   matchPolicy: Equivalent
   reinvocationPolicy: IfNeeded

@@ -1,4 +1,4 @@
-//! `spec.agents`: the agent classes, what their application is, and how commands reach it.
+//! `spec.agents`: agent classes, their applications, and how commands are delivered.
 
 use std::time;
 
@@ -9,25 +9,29 @@ use serde::{Deserialize, Serialize};
 
 use super::kafka::SecretName;
 
-/// Agents that run the same application.
+/// A class of agents that run the same application.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new("has(self.replicate) != has(self.apply)")
-    .message("exactly one of replicate and apply must be set: replicate for an application that knows nothing of Decree, apply for one with an endpoint of its own for commands"))]
+    .message("exactly one of replicate and apply must be set. Use replicate for an unmodified application, or apply for one with a dedicated command endpoint."))]
 pub struct Agent {
-    /// The class' name, a DNS label; pods name it in the label `decree.dev/class`.
+    /// Name of the class: a DNS label of at most 40 characters. Pods select it with the label
+    /// `decree.dev/class`, which is optional if the engine has only one class.
     #[schemars(length(min = 1, max = 40), pattern(r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"))]
     pub class: String,
-    /// The application.
+    /// How the sidecar connects to the application and handles delivery failures.
     pub app: App,
-    /// HTTP replication: requests that match become commands, and every agent's application gets them.
+    /// Enables HTTP replication: requests that match a rule become commands and are sent to every agent's
+    /// application. Set exactly one of `replicate` and `apply`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replicate: Option<Replicate>,
-    /// Each command is POSTed to an endpoint that the application has for it.
+    /// Delivers each command as a POST to a dedicated application endpoint. Set exactly one of `replicate`
+    /// and `apply`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub apply: Option<Apply>,
-    /// What of an application's answers must be the same in every agent: Outcome (status and body), Status, or None
-    /// (not compared). Default: Outcome. A change holds from its place in the log on.
+    /// Which part of the application's responses is compared across agents to detect divergence: Outcome
+    /// (status code and body), Status (status code only) or None (no comparison). Changes are recorded in the
+    /// log and apply from that position. Default: Outcome.
     #[serde(default)]
     pub digest: Digest,
 }
@@ -36,44 +40,47 @@ pub struct Agent {
 #[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct App {
-    /// The application's container. Needed where the pod has several.
+    /// Name of the application container. Required if the pod has more than one container.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 63))]
     pub container: Option<String>,
-    /// The port that the application listens on.
+    /// Port that the application listens on. Ports 7070 to 7073 are reserved for the sidecar.
     #[schemars(range(min = 1, max = 65535))]
     #[x_kube(validation = Rule::new("self < 7070 || self > 7073")
-        .message("ports 7070 to 7073 are the sidecar's own; let the application listen on another port"))]
+        .message("ports 7070 to 7073 are reserved for the sidecar. Run the application on a different port."))]
     pub port: i32,
-    /// What says that the application is well. Default: the port accepts a connection. Delivery waits for it.
+    /// HTTP health check for the application. Delivery waits until it passes. Default: the application is
+    /// healthy when its port accepts a TCP connection.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub health: Option<Health>,
-    /// No answer to a delivery for so long, and the agent is reported overdue; the delivery goes on. Default: 30s.
+    /// How long a delivery may go without a response before the agent is reported as overdue. The delivery is
+    /// not canceled. Range: 1s to 24h. Default: 30s.
     #[serde(default = "default_overdue_after")]
     #[schemars(length(max = 16))]
     #[x_kube(validation = Rule::new("self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('1s') && duration(self) <= duration('24h')")
-        .message("app.overdueAfter must be a duration from 1s to 24h, as 30s"))]
+        .message("app.overdueAfter must be a duration from 1s to 24h, for example 30s"))]
     pub overdue_after: Duration,
-    /// So many failed attempts at one command, over all lives of the application, and the agent halts there until a
-    /// person decides, or until the application takes what it had only refused. Default: 8. A change holds from its place in
-    /// the log on.
+    /// Maximum delivery attempts per command, counted across application restarts. The agent then halts until
+    /// the command is skipped (see `onPoison`) or the application accepts a command that it had only
+    /// rejected. Changes are recorded in the log and apply from that position. Range: 1 to 1000. Default: 8.
     #[serde(default = "default_max_attempts")]
     #[schemars(range(min = 1, max = 1000))]
     pub max_attempts: i32,
-    /// What becomes of a command that halts agents so. Halt: a person mends the application, or gives the command up with the
-    /// annotation `decree.dev/skip`. Skip: it is given up once it halts every agent of the class that is heard, unless any
-    /// agent has ever come past it. Default: Halt.
+    /// What to do with a poison command, one that has exhausted `maxAttempts`. Halt: agents wait until you
+    /// fix the application or skip the command with the annotation `decree.dev/skip`. Skip: the command is
+    /// skipped automatically once it has halted every live agent of the class, unless any agent has ever
+    /// advanced past it. Default: Halt.
     #[serde(default)]
     pub on_poison: OnPoison,
-    /// Headers that every delivery gets, such as a token that the application wants: `Authorization` and `Cookie` of clients
-    /// never travel in the log. Whoever reaches the sidecar's port 7072 can then write with these; `replicate.isolate` closes
-    /// the other way.
+    /// Headers added to every delivery, such as an API token. Clients' `Authorization` and `Cookie` headers
+    /// are never stored in the log. Anyone who can reach sidecar port 7072 can write with these credentials.
+    /// Use `replicate.isolate` to block direct access to the application's port.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deliver_headers: Option<DeliverHeaders>,
-    /// Volumes of the pod whose content does not matter (caches, `/tmp`): the application may find there what an earlier
-    /// life of it left. Any other that it can write to counts as its state: one that outlives the pod is refused at
-    /// admission, and for one that outlives the container (emptyDir) the whole pod is evicted where otherwise the container
-    /// alone is restarted.
+    /// Names of up to 32 pod volumes that hold only disposable data, such as caches or `/tmp`. A restarted
+    /// application may find old content in them. Every other writable volume counts as application state. If
+    /// such a volume outlives the pod, the pod is rejected at admission. If it outlives only the container
+    /// (emptyDir), a rebuild evicts the pod instead of restarting the container.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(
         length(max = 32),
@@ -83,13 +90,13 @@ pub struct App {
     pub scratch: Vec<String>,
 }
 
-/// What becomes of a command that halts agents.
+/// Policy for a poison command.
 #[derive(JsonSchema, Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OnPoison {
-    /// A person decides.
+    /// Halt until an administrator intervenes.
     #[default]
     Halt,
-    /// It is given up.
+    /// Skip the command automatically.
     Skip,
 }
 
@@ -101,79 +108,85 @@ fn default_overdue_after() -> Duration {
     time::Duration::from_secs(30).into()
 }
 
-/// Headers that every delivery gets.
+/// Source of the headers added to every delivery.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeliverHeaders {
-    /// A Secret whose keys are the headers' names.
+    /// Secret in the engine's namespace. Each key is a header name, and its value is the header value.
     pub secret: SecretName,
 }
 
-/// A request that an application answers with 2xx or 3xx when it is well.
+/// An HTTP health check. A 2xx or 3xx response means healthy.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Health {
-    /// The path, as `/health`.
+    /// Path to request, for example `/health`. Must begin with `/`. A 2xx or 3xx response means healthy.
     #[schemars(length(min = 1, max = 1024))]
     #[x_kube(validation = Rule::new("self.startsWith('/')").message("health.path must begin with /"))]
     pub path: String,
 }
 
-/// HTTP replication: requests that match a rule become commands.
+/// HTTP replication settings.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Replicate {
-    /// Which requests change the application's state. All others pass straight through to the local application.
+    /// Rules that select the requests that change application state, 1 to 32. Matching requests become
+    /// commands. All others are proxied to the local application.
     #[schemars(length(min = 1, max = 32))]
-    pub rules: Vec<crate::engine::agents::Rule>, // by its path: the derive brings a `Rule` of its own
-    /// How requests that match no rule are answered, if the client does not say (`Decree-Read`). Default: Local.
+    pub rules: Vec<crate::engine::agents::Rule>, // full path: the derive imports its own `Rule`
+    /// Read consistency for requests that match no rule. Local: proxied immediately, so the response may be
+    /// stale. Barrier: proxied once this agent has applied everything ordered before the request, so the read
+    /// is linearizable. Clients can override this with the `Decree-Read` header. Default: Local.
     #[serde(default)]
     pub reads: Reads,
-    /// A Service that the operator makes; it leads to the agents' sidecars.
+    /// Service that the operator creates in front of this class's sidecars. Default: no Service.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub service: Option<Service>,
-    /// A NetworkPolicy that closes the application's own port to everything outside its pod, so that requests can't go
-    /// around the log. It takes a network that enforces policies, and allows every other port: where a policy of your own
-    /// already selects the agents, none is made, and the condition `IsolationMissing` says so.
+    /// Creates a NetworkPolicy that blocks the application's port from outside the pod, so that requests
+    /// cannot bypass the log. Requires a network plugin that enforces policies. The policy allows all other
+    /// ports, so it is not created if one of your own policies already selects the agents; the
+    /// `IsolationMissing` condition reports this. Default: false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub isolate: bool,
 }
 
-/// Requests that become commands.
+/// Selects requests that become commands, by method and path.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Rule {
-    /// HTTP methods, in upper case, as PUT.
+    /// HTTP methods to match, in upper case, for example PUT. 1 to 8 entries.
     #[schemars(length(min = 1, max = 8), inner(length(min = 1, max = 20), pattern(r"^[A-Z][A-Z-]*$")))]
     #[x_kube(merge_strategy = ListMerge::Set)]
     pub methods: Vec<String>,
-    /// The request's path begins with this, up to the end of a name.
+    /// Path prefix to match. It must end at a name boundary: `/v1` matches `/v1/x` and `/v1.json`, but not
+    /// `/v1x`. Must begin with `/` and have no query or fragment.
     #[schemars(length(min = 1, max = 1024))]
     #[x_kube(validation = Rule::new("self.startsWith('/') && !self.contains('?') && !self.contains('#')")
-        .message("pathPrefix must begin with / and is a path without a query, as /v1/"))]
+        .message("pathPrefix must begin with / and must not contain ? or #, for example /v1/"))]
     pub path_prefix: String,
-    /// To get such a request twice does the application no harm, also where the first one takes effect late, after requests that
-    /// follow: where nobody can say whether it acted on one, it gets it again, and is not restarted and rebuilt for it. Default:
-    /// false. A change holds from its place in the log on.
+    /// Declares that matching requests are safe to deliver twice, even if the first delivery takes effect
+    /// late, after subsequent requests. When a delivery is in doubt, the sidecar then retries it instead of
+    /// restarting and rebuilding the application. Changes are recorded in the log and apply from that
+    /// position. Default: false.
     #[serde(default)]
     pub idempotent: bool,
 }
 
-/// How reads are answered.
+/// Read consistency level.
 #[derive(JsonSchema, Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reads {
-    /// By the local application as it is: fast, perhaps a little behind.
+    /// Read from the local application immediately. Fast, but possibly stale.
     #[default]
     Local,
-    /// After all that was ordered before the request has been applied here: linearizable.
+    /// Wait until everything ordered before the request is applied locally. Linearizable.
     Barrier,
 }
 
-/// A Service that leads to the agents' sidecars.
+/// A Service in front of the agents' sidecars.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Service {
-    /// Its name, in the engine's namespace.
+    /// Name of the Service, in the engine's namespace. Must be unique across classes.
     #[schemars(length(min = 1, max = 63), pattern(r"^[a-z]([-a-z0-9]*[a-z0-9])?$"))]
     pub name: String,
-    /// Its port. Default: 80.
+    /// Port of the Service. Default: 80.
     #[serde(default = "default_service_port")]
     #[schemars(range(min = 1, max = 65535))]
     pub port: i32,
@@ -183,28 +196,29 @@ fn default_service_port() -> i32 {
     80
 }
 
-/// An endpoint that the application has for commands.
+/// The application's command endpoint.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Apply {
-    /// Each command is POSTed to this path.
+    /// Path that receives each command as a POST. Must begin with `/`.
     #[schemars(length(min = 1, max = 1024))]
     #[x_kube(validation = Rule::new("self.startsWith('/')").message("apply.path must begin with /"))]
     pub path: String,
-    /// To get a command twice does the application no harm, also where the first one takes effect late, after commands that
-    /// follow: where nobody can say whether it acted on one, it gets it again, and is not restarted and rebuilt for it. Default:
-    /// false. A change holds from its place in the log on.
+    /// Declares that commands are safe to deliver twice, even if the first delivery takes effect late, after
+    /// subsequent commands. When a delivery is in doubt, the sidecar then retries it instead of restarting
+    /// and rebuilding the application. Changes are recorded in the log and apply from that position. Default:
+    /// false.
     #[serde(default)]
     pub idempotent: bool,
 }
 
-/// What of an outcome the digest covers.
+/// The part of each outcome that the digest covers.
 #[derive(JsonSchema, Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Digest {
-    /// Status and body.
+    /// Status code and body.
     #[default]
     Outcome,
-    /// The status alone: for applications whose bodies name a pod or a time.
+    /// Status code only. For applications whose bodies contain a pod name or a timestamp.
     Status,
-    /// Nothing: agents are not compared.
+    /// Agents are not compared.
     None,
 }

@@ -1,4 +1,4 @@
-//! `spec.failureDetection`: heartbeats, and when their absence means something.
+//! `spec.failureDetection`: agent heartbeats and the eviction limit.
 
 use std::time;
 
@@ -6,31 +6,33 @@ use kube::KubeSchema;
 use kube::core::Duration;
 use serde::{Deserialize, Serialize};
 
-/// How quickly an agent that falls silent is noticed.
+/// Agent heartbeat settings and the limit on concurrent evictions.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct FailureDetection {
-    /// How often each sidecar says where it is.
+    /// Interval between the heartbeats in which each sidecar reports its state and position. Range: 100ms to
+    /// 1m. Default: 1s.
     #[serde(default = "default_heartbeat")]
     #[schemars(length(max = 16))]
     #[x_kube(validation = Rule::new("self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('100ms') && duration(self) <= duration('1m')")
-        .message("failureDetection.heartbeat must be a duration from 100ms to 1m, as 1s"))]
+        .message("failureDetection.heartbeat must be a duration from 100ms to 1m, for example 1s"))]
     pub heartbeat: Duration,
-    /// So many heartbeats missed in a row, and the agent is suspect.
+    /// Number of consecutive missed heartbeats after which an agent is marked suspect. Range: 2 to 100.
+    /// Default: 3.
     #[serde(default = "default_suspect_after")]
     #[schemars(range(min = 2, max = 100))]
     pub suspect_after: i32,
-    /// How many agents may be restarted at once.
+    /// Limits evictions of agents that need a new pod.
     #[serde(default)]
     pub restart: Restart,
 }
 
-/// The fault budget: an agent that only a new pod can help is evicted within it.
+/// The disruption budget for evicting agents that need a new pod.
 #[derive(KubeSchema, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Restart {
-    /// So many agents of a class may be away at once: one that calls for its eviction waits while as many of the others
-    /// are not ready, for whatever reason.
+    /// Maximum number of unavailable agents per class. The operator delays an agent's eviction while this
+    /// many other agents of the class are not ready, for any reason. Range: 1 to 100. Default: 1.
     #[serde(default = "default_max_unavailable")]
     #[schemars(range(min = 1, max = 100))]
     pub max_unavailable: i32,

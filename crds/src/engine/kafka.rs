@@ -1,4 +1,4 @@
-//! `spec.kafka`: the cluster that makes the order, and the log's topic.
+//! `spec.kafka`: broker addresses, credentials and topic settings.
 
 use std::collections::BTreeMap;
 
@@ -6,55 +6,64 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The Kafka cluster that makes the order, and the log's topic there.
+/// Connection and topic settings for a Kafka cluster.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
     validation = Rule::new("!has(self.sasl) || self.sasl.mechanism != 'PLAIN' || has(self.tls)")
-        .message("kafka.sasl.mechanism PLAIN sends the password itself and needs kafka.tls; set kafka.tls, or use SCRAM-SHA-512"),
+        .message("kafka.sasl.mechanism PLAIN sends the password in clear text and requires kafka.tls. Set kafka.tls or use SCRAM-SHA-512."),
     validation = Rule::new("!has(self.admin) || !has(self.admin.sasl) || self.admin.sasl.mechanism != 'PLAIN' || has(self.admin.tls)")
-        .message("kafka.admin.sasl.mechanism PLAIN sends the password itself and needs kafka.admin.tls; set it, or use SCRAM-SHA-512"),
+        .message("kafka.admin.sasl.mechanism PLAIN sends the password in clear text and requires kafka.admin.tls. Set kafka.admin.tls or use SCRAM-SHA-512."),
     validation = Rule::new("!(has(self.topic) && has(self.topic.adopt) && self.topic.adopt && has(self.deletionPolicy) && self.deletionPolicy == 'Delete')")
-        .message("kafka.deletionPolicy Delete does not go with topic.adopt: a topic that Decree did not make is never deleted; use Retain")
+        .message("kafka.deletionPolicy Delete cannot be combined with topic.adopt, because Decree never deletes a topic that it did not create. Use Retain.")
 )]
 pub struct Kafka {
-    /// `host:port` of one or more brokers, as pods and the operator reach them.
+    /// Bootstrap brokers as `host:port`, 1 to 16 entries. Both the agents and the operator must be able to
+    /// reach them.
     #[schemars(length(min = 1, max = 16), inner(length(max = 262)))]
     #[x_kube(
         merge_strategy = ListMerge::Set,
         validation = Rule::new("self.all(s, s.matches('^([[][0-9a-fA-F:.]+[]]|[A-Za-z0-9._-]+):[0-9]{1,5}$'))")
-            .message("each of bootstrapServers must be host:port without a scheme, as kafka-0.kafka:9092")
+            .message("each entry of bootstrapServers must be host:port without a scheme, for example kafka-0.kafka:9092")
     )]
     pub bootstrap_servers: Vec<String>,
-    /// Encryption, and how brokers are known. Absent: none.
+    /// Enables TLS for the agents' broker connections. Broker host names are always verified. Default: no
+    /// TLS.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tls: Option<Tls>,
-    /// As whom the agents speak to the brokers. Absent: as nobody, or as whom the client certificate names.
+    /// SASL credentials for the agents. Default: agents connect anonymously, or as the subject of their
+    /// client certificate.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sasl: Option<Sasl>,
-    /// As whom the operator speaks to the brokers: it makes topics and keeps their settings, and never puts these
-    /// credentials in a pod. Absent: as the agents, with a warning, since every pod then could delete the log.
+    /// Separate credentials for the operator, which creates and configures the topics. They are never mounted
+    /// in a pod. Default: the operator uses the agents' credentials and reports a warning, because any agent
+    /// could then delete the log.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub admin: Option<Admin>,
-    /// Copies of each topic. The number of partitions is always 1. Changing it is reported as drift, not carried out.
+    /// Replication factor for new topics. Topics always have one partition. A change is not applied to
+    /// existing topics; the `ReplicationDrift` condition reports the difference. Range: 1 to 32. Default: 3.
     #[serde(default = "default_replication_factor")]
     #[schemars(range(min = 1, max = 32))]
     pub replication_factor: i32,
-    /// The log's topic.
+    /// Settings for the log topic. Only for the Kafka backend: not allowed with `consensusGroup`.
     #[serde(default)]
     pub topic: Topic,
-    /// What becomes of the topics when the engine is deleted.
+    /// What happens to the topics when the engine is deleted. Retain: they are kept, and a new engine with
+    /// the same name resumes from them. Delete: a log topic that this engine created is deleted, along with
+    /// its heartbeats topic and consumer groups. The operator retries for two minutes and then leaves them in
+    /// place. Delete cannot be combined with `topic.adopt`. Default: Retain.
     #[serde(default)]
     pub deletion_policy: DeletionPolicy,
 }
 
-/// What becomes of the topics when the engine is deleted.
+/// What happens to the topics when the engine is deleted.
 #[derive(JsonSchema, Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DeletionPolicy {
-    /// They stay; an engine of the same name goes on with them.
+    /// Keep the topics. A new engine with the same name resumes from them.
     #[default]
     Retain,
-    /// A log that this engine made is deleted, with its heartbeats and consumer groups. It is tried for two minutes.
+    /// Delete a log topic that this engine created, with its heartbeats topic and consumer groups. Retried
+    /// for two minutes.
     Delete,
 }
 
@@ -62,67 +71,70 @@ fn default_replication_factor() -> i32 {
     3
 }
 
-/// Encryption, and how brokers are known. Their names are always compared with their certificates.
+/// TLS settings for broker connections. Host names are always verified.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Tls {
-    /// The authorities that vouch for the brokers, as PEM in a key of a Secret. Absent: those of the image.
+    /// Secret key that holds the PEM CA bundle for verifying the brokers. Default: the container image's CA
+    /// bundle.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ca_secret: Option<SecretKey>,
-    /// A Secret of type `kubernetes.io/tls` (keys `tls.crt` and `tls.key`): the certificate that is shown to the brokers.
+    /// Secret of type `kubernetes.io/tls` (keys `tls.crt` and `tls.key`) with the client certificate for
+    /// mutual TLS. Default: no client certificate.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub client_secret: Option<SecretName>,
 }
 
-/// A name and its password.
+/// SASL credentials.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sasl {
-    /// How it is shown that the password is known; PLAIN only with TLS.
+    /// SASL mechanism: PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512. PLAIN requires TLS.
     pub mechanism: Mechanism,
-    /// A Secret with the keys `username` and `password`.
+    /// Secret with the keys `username` and `password`.
     pub secret: SecretName,
 }
 
-/// How it is shown that a password is known.
+/// A SASL mechanism.
 #[derive(JsonSchema, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Mechanism {
-    /// By sending it.
+    /// Sends the password as is. Requires TLS.
     #[serde(rename = "PLAIN")]
     Plain,
-    /// By a challenge.
+    /// Challenge-response with SHA-256.
     #[serde(rename = "SCRAM-SHA-256")]
     ScramSha256,
-    /// By a longer one.
+    /// Challenge-response with SHA-512.
     #[serde(rename = "SCRAM-SHA-512")]
     ScramSha512,
 }
 
-/// The operator's own way to the brokers.
+/// The operator's own Kafka credentials.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Admin {
-    /// As `kafka.tls`, which is not inherited.
+    /// TLS settings for the operator. Same format as `kafka.tls`, and not inherited from it. Default: no TLS.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tls: Option<Tls>,
-    /// As `kafka.sasl`, which is not inherited.
+    /// SASL credentials for the operator. Same format as `kafka.sasl`, and not inherited from it. Default: no
+    /// SASL.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sasl: Option<Sasl>,
 }
 
-/// A Secret in the engine's namespace.
+/// Reference to a Secret in the engine's namespace.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SecretName {
-    /// Its name.
+    /// Name of a Secret in the engine's namespace.
     #[schemars(length(min = 1, max = 253), pattern(r"^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$"))]
     pub name: String,
 }
 
-/// A key of a Secret in the engine's namespace.
+/// Reference to a key of a Secret in the engine's namespace.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SecretKey {
-    /// The Secret's name.
+    /// Name of a Secret in the engine's namespace.
     #[schemars(length(min = 1, max = 253), pattern(r"^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$"))]
     pub name: String,
-    /// The key.
+    /// Key in the Secret. Default: `ca.crt`.
     #[serde(default = "default_ca_key")]
     #[schemars(length(min = 1, max = 253), pattern(r"^[-._a-zA-Z0-9]+$"))]
     pub key: String,
@@ -132,27 +144,30 @@ fn default_ca_key() -> String {
     "ca.crt".into()
 }
 
-/// The log's topic.
+/// Settings for the log topic.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
     validation = Rule::new("(has(self.name) ? self.name : '') == (has(oldSelf.name) ? oldSelf.name : '')")
-        .message("kafka.topic.name can't change, because the log is what the agents' state comes from; make a new DecisionEngine with that topic")
+        .message("kafka.topic.name is immutable, because the agents' state is derived from the existing log. Create a new DecisionEngine to use a different topic.")
 )]
 pub struct Topic {
-    /// The topic's name. Default: `decree.NAMESPACE.NAME`.
+    /// Name of the log topic, at most 237 characters. Immutable. Default: `decree.NAMESPACE.NAME`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 237), pattern(r"^[a-zA-Z0-9._-]+$"))]
     pub name: Option<String>,
-    /// Take a topic that exists and is no engine's: one partition, and what stands in it are commands. Its settings become
-    /// those of a log. Take also the log of the engine of this namespace and name on another cluster, which has to be gone for
-    /// good with all its agents.
+    /// Allows the engine to adopt an existing topic that belongs to no engine. The topic must have one
+    /// partition. Its records become commands, and the operator applies the settings that a log requires.
+    /// Also allows adopting the log of an engine with the same namespace and name in another Kubernetes
+    /// cluster; that engine and all its agents must be permanently gone. Default: false.
     #[serde(default)]
     pub adopt: bool,
-    /// Further settings of the topic, as Kafka names them. Those that the order depends on are Decree's own.
+    /// Additional Kafka topic settings, at most 64. Decree manages `cleanup.policy`, `retention.ms`,
+    /// `retention.bytes`, `unclean.leader.election.enable` and `message.timestamp.type`, so these are not
+    /// allowed.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(length(max = 64))]
     #[x_kube(validation = Rule::new("!('cleanup.policy' in self) && !('retention.ms' in self) && !('retention.bytes' in self) && !('unclean.leader.election.enable' in self) && !('message.timestamp.type' in self)")
-        .message("cleanup.policy, retention.ms, retention.bytes, unclean.leader.election.enable and message.timestamp.type of the log are kept by Decree, since another value could lose or reorder entries; remove them from topic.config"))]
+        .message("cleanup.policy, retention.ms, retention.bytes, unclean.leader.election.enable and message.timestamp.type are managed by Decree, because other values could lose or reorder entries. Remove them from topic.config."))]
     pub config: BTreeMap<String, String>,
 }

@@ -1,144 +1,150 @@
-//! `status` of a `DecisionEngine`: what is known, and when it became so.
+//! The `status` of a `DecisionEngine`.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// What the operator knows of an engine.
+/// Observed state of an engine.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct DecisionEngineStatus {
-    /// The generation of the spec that this status speaks of.
+    /// The `metadata.generation` that this status reflects.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
-    /// `Ready`, `Reconciling` and `Stalled` as kstatus reads them, and Decree's own.
+    /// The kstatus conditions `Ready`, `Reconciling` and `Stalled`, plus conditions specific to Decree.
     #[serde(default)]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["type".into()]))]
     pub conditions: Vec<Condition>,
-    /// The log's topic.
+    /// The log topic, with the Kafka backend.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub topic: Option<TopicStatus>,
-    /// The log of the group that orders.
+    /// The group's log, with the Raft backend.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub log: Option<LogStatus>,
-    /// What makes the order: `kafka` or `raft`.
+    /// Ordering backend: `kafka` or `raft`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub order: Option<String>,
-    /// The log's version: none above it is proposed, and agents that understand less stand still. Absent as long as
-    /// `spec.version` was never set.
+    /// Command version in effect. Agents propose no higher version, and agents that support only a lower one
+    /// stop applying. Absent if `spec.version` was never set.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<i64>,
-    /// The next position of the log, as agents last reported it.
+    /// Next position in the log, as last reported by the agents.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub head: Option<i64>,
-    /// The agents.
+    /// Agent counts and the slowest agent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub agents: Option<AgentsStatus>,
-    /// How far the slowest agent is behind, as `0.2s`.
+    /// Lag of the slowest agent, for example `0.2s`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lag: Option<String>,
-    /// Whether agents of one class agree.
+    /// Result of comparing digests within each class: `equal`, `diverged`, or `unknown` if none could be
+    /// compared yet.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub digests: Option<Digests>,
-    /// Commands for which one pod after the other was evicted.
+    /// Attempt counts for commands that caused pod evictions. Stored here so that counting survives an
+    /// operator restart.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub attempts: Vec<AttemptsStatus>,
-    /// Commands that were given up: no agent applies them.
+    /// Skipped commands, at most 64. No agent applies them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub skipped: Vec<PlaceStatus>,
-    /// How far any agent was ever heard to have come; what stands up to there only a person gives up.
+    /// Highest position that any agent has ever reported reaching. Commands up to this position are never
+    /// skipped automatically.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub passed: Option<PlaceStatus>,
 }
 
-/// A place in the log.
+/// A position in a specific log epoch.
 #[derive(JsonSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct PlaceStatus {
-    /// The life of the log in which the position was given.
+    /// Incarnation (epoch ID) of the log in which the position was assigned.
     pub log: String,
-    /// The position.
+    /// Position in the log.
     pub position: i64,
 }
 
-/// How often a command was tried in pods that were evicted for it: an operator that takes over counts on.
+/// Number of attempts at one command that ended in a pod eviction.
 #[derive(JsonSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct AttemptsStatus {
-    /// The pods' class.
+    /// Class of the evicted pods.
     pub class: String,
-    /// The log's incarnation.
+    /// Incarnation (epoch ID) of the log.
     pub log: String,
-    /// The command's position.
+    /// Position of the command.
     pub position: i64,
-    /// Pods that were there together count as one.
+    /// Number of attempts. Pods that ran at the same time count as one attempt.
     pub times: i32,
 }
 
-/// The log's topic, as it was found or made.
+/// Observed state of the log topic.
 #[derive(JsonSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct TopicStatus {
-    /// Its name.
+    /// Topic name.
     pub name: String,
-    /// Kafka's id of it: the log's incarnation.
+    /// Kafka topic ID, which is the log's incarnation (epoch ID).
     pub id: String,
-    /// Whether this engine made it.
+    /// Whether this engine created the topic.
     pub created: bool,
-    /// The uid of `kube-system` of the cluster that began the log, where that is another one.
+    /// UID of the `kube-system` namespace of the Kubernetes cluster that started the log. Set only if that
+    /// was a different cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster: Option<String>,
-    /// The settings entry that is in force at its end.
+    /// Latest settings entry in the log.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub settings: Option<SettingsStatus>,
 }
 
-/// The log of a group.
+/// Observed state of a group's log.
 #[derive(JsonSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct LogStatus {
-    /// Its incarnation.
+    /// Incarnation (epoch ID) of the log.
     pub incarnation: String,
-    /// The settings entry that is in force at its end.
+    /// Latest settings entry in the log.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub settings: Option<SettingsStatus>,
 }
 
-/// A settings entry of the log.
+/// A settings entry in the log.
 #[derive(JsonSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct SettingsStatus {
-    /// Where it stands.
+    /// Position of the entry.
     pub position: i64,
-    /// A hash of what it says; empty while another one may follow it.
+    /// Hash of the settings. Empty while it is unknown whether a newer settings entry follows.
     pub hash: String,
-    /// The log's version from there on.
+    /// Command version in effect from this entry on.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<i64>,
 }
 
 impl SettingsStatus {
-    /// The same, while nobody knows whether another one follows it: it is looked for from here.
+    /// Clears the hash to record that a newer settings entry may follow. The operator then scans from this
+    /// position.
     #[must_use]
     pub fn doubted(self) -> Self {
         Self { hash: String::new(), ..self }
     }
 }
 
-/// The agents, counted.
+/// Agent counts.
 #[derive(JsonSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct AgentsStatus {
-    /// Ready agents of all, as `3/3`.
+    /// Ready agents out of the total, for example `3/3`.
     pub summary: String,
-    /// Pods that carry the engine's label and are not ending.
+    /// Number of pods that have the engine's label and are not terminating.
     pub total: i32,
-    /// Those that are ready.
+    /// Number of ready agents.
     pub ready: i32,
-    /// Those that stopped at a position until somebody mends it.
+    /// Number of agents that have halted at a position and need intervention.
     pub halted: i32,
-    /// Those not heard of for `suspectAfter` heartbeats, while others were.
+    /// Number of agents that missed `failureDetection.suspectAfter` heartbeats while other agents kept
+    /// reporting.
     pub suspect: i32,
     /// The agent that is furthest behind.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -149,20 +155,21 @@ pub struct AgentsStatus {
 #[derive(JsonSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct SlowestAgent {
-    /// Its pod.
+    /// Name of the agent's pod.
     pub pod: String,
-    /// The last entry that it has dealt with.
+    /// Position of the last entry that the agent processed.
     pub position: i64,
 }
 
-/// Whether agents of one class agree.
+/// Result of comparing digests within each class: `equal`, `diverged`, or `unknown` if none could be compared
+/// yet.
 #[derive(JsonSchema, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Digests {
-    /// Wherever two agents of a class could be compared, they agree.
+    /// All comparable digests match.
     Equal,
-    /// Two agents of a class differ at one position.
+    /// Two agents of a class have different digests at the same position.
     Diverged,
-    /// Nothing could be compared yet.
+    /// No digests could be compared yet.
     Unknown,
 }

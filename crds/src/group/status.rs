@@ -1,146 +1,151 @@
-//! `status` of a `ConsensusGroup`: its genesis, which is remembered here before anything begins, and its members.
+//! The `status` of a `ConsensusGroup`, including the genesis that is persisted before the group bootstraps.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// What the operator knows of a group.
+/// Observed state of a group.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ConsensusGroupStatus {
-    /// The generation of the spec that this status speaks of.
+    /// The `metadata.generation` that this status reflects.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
-    /// `Ready`, `Reconciling` and `Stalled` as kstatus reads them, `Quorum`, and Decree's own.
+    /// The kstatus conditions `Ready`, `Reconciling` and `Stalled`, plus `Quorum` and other conditions
+    /// specific to Decree.
     #[serde(default)]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["type".into()]))]
     pub conditions: Vec<Condition>,
-    /// The engine that this group orders for. No other one may name it.
+    /// The engine that this group is bound to. No other engine may reference the group.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub engine: Option<EngineStatus>,
-    /// How the group began, or is about to begin.
+    /// Bootstrap parameters of the current epoch. Recorded before the first member is initialized.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub genesis: Option<GenesisStatus>,
-    /// The leader's pod.
+    /// Name of the leader's pod.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub leader: Option<String>,
-    /// The leader's term.
+    /// The leader's Raft term.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub term: Option<i64>,
-    /// The last position that is certain.
+    /// Last committed position.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub committed: Option<i64>,
-    /// Voters that are well, of those wanted, as `3/3`.
+    /// Healthy voters out of the desired number, for example `3/3`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub voters: Option<String>,
-    /// The incarnation that `members` are of.
+    /// Incarnation (epoch ID) that `members` refers to.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub members_of: Option<String>,
-    /// The members.
+    /// The group's voters and learners.
     #[serde(default)]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["id".into()]))]
     pub members: Vec<MemberStatus>,
 }
 
-/// The engine that a group orders for.
+/// The engine that a group is bound to.
 #[derive(JsonSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct EngineStatus {
-    /// Its name.
+    /// Name of the DecisionEngine.
     pub name: String,
-    /// Its uid.
+    /// UID of the DecisionEngine.
     pub uid: String,
 }
 
-/// How a group began. Written once, before its first member begins; never changed silently.
+/// Bootstrap parameters of an epoch. Written once, before the first member is initialized, and never changed
+/// silently.
 #[derive(JsonSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct GenesisStatus {
-    /// The log's incarnation.
+    /// Incarnation (epoch ID) of the log.
     pub incarnation: String,
-    /// The position before the first.
+    /// Base position. An entry's position is the base plus its Raft index.
     pub base: i64,
-    /// The id of the member that begins.
+    /// ID of the member that bootstraps the group.
     pub first: String,
-    /// When a proposer is answered.
+    /// Durability in effect. Quorum: commands are acknowledged once a majority of voters has them on disk.
+    /// Published: once they are also on the decisions topic.
     pub durability: DurabilityStatus,
-    /// How often that member was asked to begin. Counted before it is asked: while this is 0, nothing was ever ordered.
+    /// Number of initialization requests to the first member. Incremented before each request, so 0 means
+    /// that nothing was ever ordered.
     pub asked: i64,
-    /// It lost its quorum, and its end is on the topic of decisions, or about to be: nothing goes on in this incarnation. Written
-    /// before that is done.
+    /// Whether this epoch lost its quorum and is being closed with an end marker on the decisions topic. Set
+    /// before the marker is written. The epoch cannot resume afterwards.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub ending: bool,
-    /// The incarnations before this one, oldest first. The last is the one that lost its quorum.
+    /// Previous epochs, oldest first. The last one is the epoch that lost its quorum.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ancestors: Vec<AncestorStatus>,
-    /// What was given up when this incarnation was begun in the place of another.
+    /// The data loss that was accepted when this epoch replaced the previous one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lost: Option<LostStatus>,
 }
 
-/// An incarnation before this one.
+/// A previous epoch of the log.
 #[derive(JsonSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct AncestorStatus {
-    /// Which.
+    /// Incarnation (epoch ID).
     pub incarnation: String,
-    /// The position before the first, in it.
+    /// Base position of that epoch.
     pub base: i64,
-    /// The last position of it that lives on; none: nothing does.
+    /// Last position of that epoch that the current log retains. Absent if it retains none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fork: Option<i64>,
 }
 
-/// What was given up.
+/// Data loss accepted during recovery.
 #[derive(JsonSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct LostStatus {
-    /// The first position that is lost, if anything stood there.
+    /// First lost position, if an entry existed there.
     pub from: i64,
-    /// The last position that is known to have been given in the incarnation before. Below `from`: nothing is known to be lost.
+    /// Last position known to have been assigned in the previous epoch. If it is less than `from`, no loss is
+    /// known.
     pub known: i64,
-    /// The annotation by which it was accepted.
+    /// The annotation that accepted the loss.
     pub accepted_by: String,
 }
 
-/// When a proposer is answered.
+/// When a command is acknowledged.
 #[derive(JsonSchema, Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DurabilityStatus {
-    /// When a quorum of the voters has it on disk.
+    /// Once a majority of voters has it on disk.
     #[default]
     Quorum,
-    /// When it is on the topic of decisions as well.
+    /// Once it is also on the decisions topic.
     Published,
 }
 
-/// A member.
+/// A member of the group.
 #[derive(JsonSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct MemberStatus {
-    /// Its id, which belongs to its disk.
+    /// Member ID. It is tied to the member's storage, not to its pod.
     pub id: String,
-    /// Its pod.
+    /// Name of the member's pod.
     pub pod: String,
-    /// Its part.
+    /// Raft role: Voter, or Learner (replicates the log but does not vote).
     pub role: Role,
-    /// The claim of the volume that its state is on; none where that ends with the pod.
+    /// PersistentVolumeClaim that holds the member's state. Absent if its storage is deleted with the pod.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub claim: Option<String>,
-    /// The last position that it certainly has.
+    /// Last position known to be replicated to the member.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub matched: Option<i64>,
-    /// When the leader last heard of it.
+    /// When the member last responded to the leader.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_seen: Option<Time>,
 }
 
-/// A member's part.
+/// A member's Raft role.
 #[derive(JsonSchema, Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Role {
-    /// It has the log and does not vote.
+    /// Replicates the log but does not vote.
     #[default]
     Learner,
-    /// It votes.
+    /// Replicates the log and votes.
     Voter,
 }

@@ -1,51 +1,54 @@
-//! The lives that a group's log had before the one that it lives now: from where to where each gave positions, and which of
-//! the Raft's indexes they are.
+//! Log epochs, and the mapping between Raft indexes and positions across them.
+//!
+//! Recovering from a lost quorum starts a new epoch. Raft indexes stay contiguous, but positions jump ahead
+//! so that none is reused.
 //!
 //! ```text
 //!   index      0 ········ 70 71 ········ 90 91 ···            a log that was recovered twice
-//!   position   0 ········ 70 65700 ··· 65719 131300 ···       of the first life, of the second, of this one
+//!   position   0 ········ 70 65700 ··· 65719 131300 ···       first, second and current epoch
 //! ```
 
 use serde::{Deserialize, Serialize};
 
 use crate::position::{Incarnation, Position};
 
-/// A new life of a log gives positions so far beyond all that are known to have been given: some may not be known. Small
-/// against the dedup window, which is counted in positions.
+/// Gap between the last known position and the first position of a new epoch, to cover positions that were
+/// assigned but never observed. Small compared with the deduplication window, which is measured in positions.
 pub const MARGIN: u64 = 65_536;
 
-/// The same where nothing of the log lives on, and no dedup window with it: more than any group orders while no operator is there
-/// to hear of it. Some eight thousand such losses fit below 2^53, up to which every reader of JSON holds a number.
+/// Gap used instead of [`MARGIN`] when no entries survive, so that there is no deduplication window to
+/// preserve. Larger than anything a group could order while no operator observes it. About 8,000 such gaps
+/// fit below 2^53, the limit for exact integers in JSON parsers.
 pub const WIDE_MARGIN: u64 = 1 << 40;
 
-/// A life of the log before this one.
+/// A previous epoch of the log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Ancestor {
-    /// Which.
+    /// Epoch ID.
     pub incarnation: Incarnation,
-    /// The position of Raft index 0 in it.
+    /// Position of Raft index 0 in that epoch.
     pub base: Position,
-    /// The last position of it that this log has; none: nothing of it lives on.
+    /// Last position of that epoch that the current log retains, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fork: Option<Position>,
 }
 
 impl Ancestor {
-    /// The last Raft index of it that this log has.
+    /// Last Raft index of this epoch that the current log retains.
     fn end(&self) -> Option<u64> {
         Some(self.fork?.0.saturating_sub(self.base.0))
     }
 }
 
-/// The position of a Raft index, in a log of this base with these ancestors, oldest first.
+/// Converts a Raft index to a position. `ancestors` is ordered oldest first.
 #[must_use]
 pub fn position(base: Position, ancestors: &[Ancestor], index: u64) -> Position {
     let of = ancestors.iter().find(|ancestor| ancestor.end().is_some_and(|end| index <= end));
     Position(of.map_or(base, |of| of.base).0.saturating_add(index))
 }
 
-/// The Raft index of a position: of one that was never given, that of the next that was.
+/// Converts a position to a Raft index. A position in a gap maps to the next assigned index.
 #[must_use]
 pub fn index(base: Position, ancestors: &[Ancestor], position: Position) -> u64 {
     let mut first = 0;
@@ -58,35 +61,38 @@ pub fn index(base: Position, ancestors: &[Ancestor], position: Position) -> u64 
     position.0.saturating_sub(base.0).max(first)
 }
 
-/// The life in which a position was given: `own`, or an ancestor.
+/// Returns the epoch in which `position` was assigned: `own` or an ancestor.
 #[must_use]
 pub fn life<'a>(own: &'a Incarnation, ancestors: &'a [Ancestor], position: Position) -> &'a Incarnation {
     let lives = |ancestor: &&Ancestor| ancestor.fork.is_some_and(|fork| position <= fork);
     ancestors.iter().find(lives).map_or(own, |ancestor| &ancestor.incarnation)
 }
 
-/// The last Raft index that lives on of the lives before, and its position; none: nothing does. A log that ends there, at both,
-/// is the one that this life began with.
+/// Returns the last Raft index and position inherited from previous epochs, if any. A log that ends at both
+/// is the log that the current epoch started from.
 #[must_use]
 pub fn last(ancestors: &[Ancestor]) -> Option<(u64, Position)> {
     ancestors.iter().filter_map(|ancestor| Some((ancestor.end()?, ancestor.fork?))).max()
 }
 
-/// The first Raft index behind all that lives on of the lives before.
+/// Returns the first Raft index after all inherited entries.
 #[must_use]
 pub fn first(ancestors: &[Ancestor]) -> u64 {
     last(ancestors).map_or(0, |(end, _)| end + 1)
 }
 
-/// Behind this position a new life with these ancestors gives its own, where all up to `known` may have been given before.
+/// Returns the position after which a new epoch may assign positions, given that all up to `known` may be in
+/// use.
 #[must_use]
 pub fn beyond(known: Position, ancestors: &[Ancestor]) -> Position {
     let margin = if last(ancestors).is_some() { MARGIN } else { WIDE_MARGIN };
     Position(known.0.saturating_add(margin))
 }
 
-/// The ancestors of a log that begins as another one's, of these lives, did in the life `of`, up to and with the Raft index
-/// `last`; or that has nothing of it.
+/// Computes the ancestors of a new epoch that inherits a member's log.
+///
+/// That log belongs to epoch `of`, one of `lives`, and ends at Raft index `last` inclusive. If `last` is
+/// `None`, nothing is inherited.
 #[must_use]
 pub fn forked(lives: &[Ancestor], of: &Incarnation, last: Option<u64>) -> Vec<Ancestor> {
     let (mut first, mut over) = (0, false);
@@ -148,16 +154,12 @@ mod tests {
             forked.into_iter().map(|life| life.fork.map(|fork| fork.0)).collect::<Vec<_>>()
         };
         assert_eq!(forks("c", Some(95)), [Some(70), Some(65_719), Some(131_304)]);
-        assert_eq!(
-            forks("c", Some(80)),
-            [Some(70), Some(65_709), None],
-            "a learner that had not come so far"
-        );
+        assert_eq!(forks("c", Some(80)), [Some(70), Some(65_709), None], "a lagging learner");
         assert_eq!(forks("c", Some(10)), [Some(10), None, None]);
         assert_eq!(
             forks("b", Some(99)),
             [Some(70), Some(65_728), None],
-            "it has what was not taken over then"
+            "a log with entries that the earlier recovery dropped"
         );
         assert_eq!(forks("a", Some(75)), [Some(75), None, None]);
         assert_eq!(forks("c", None), [None, None, None]);

@@ -1,19 +1,20 @@
-//! The names of CloudEvents attributes and of Decree's own headers, in Kafka records and in HTTP.
+//! Names of CloudEvents attributes and Decree headers in Kafka records and HTTP messages.
 //!
-//! Binary mode of the CloudEvents 1.0 Kafka and HTTP protocol bindings: the attribute `id` is the record header
+//! Decree uses the binary mode of the CloudEvents 1.0 Kafka and HTTP bindings: attribute `id` is the record
+//! header
 //! `ce_id` and the HTTP header `ce-id`.
 
-/// What precedes an attribute's name in a record header.
+/// Prefix of CloudEvents attributes in record headers.
 pub const RECORD_PREFIX: &str = "ce_";
-/// What precedes an attribute's name in an HTTP header.
+/// Prefix of CloudEvents attributes in HTTP headers.
 pub const HTTP_PREFIX: &str = "ce-";
-/// What precedes a replicated request's own header in a record header.
+/// Prefix of a replicated request's HTTP headers in record headers.
 pub const REQUEST_HEADER_PREFIX: &str = "http_";
 
-/// The one CloudEvents version that is written.
+/// The CloudEvents version that Decree writes.
 pub const SPEC_VERSION: &str = "1.0";
 
-/// CloudEvents attribute names, and Decree's extensions of them.
+/// CloudEvents attribute names, including Decree's extensions.
 pub mod name {
     /// The CloudEvents version.
     pub const SPECVERSION: &str = "specversion";
@@ -21,19 +22,19 @@ pub mod name {
     pub const ID: &str = "id";
     /// The proposer.
     pub const SOURCE: &str = "source";
-    /// What kind of command it is, in the application's words.
+    /// The application-defined command type.
     pub const TYPE: &str = "type";
-    /// When the client says that it happened. Decides nothing.
+    /// The client's timestamp. Informational only.
     pub const TIME: &str = "time";
     /// The command's version (extension).
     pub const VERSION: &str = "decreeversion";
-    /// The head that the sidecar knew when it accepted the command (extension).
+    /// The log head known to the sidecar when it accepted the command (extension).
     pub const HEAD: &str = "decreehead";
     /// A replicated request's method (extension).
     pub const METHOD: &str = "decreemethod";
     /// A replicated request's path and query (extension).
     pub const TARGET: &str = "decreetarget";
-    /// What every extension of Decree's own begins with.
+    /// Prefix reserved for Decree's extensions.
     pub const RESERVED: &str = "decree";
 }
 
@@ -44,43 +45,43 @@ pub const TRACEPARENT: &str = "traceparent";
 /// W3C trace context.
 pub const TRACESTATE: &str = "tracestate";
 
-/// What every `ce_type` of Decree's own begins with.
+/// Prefix reserved for Decree's `ce_type` values.
 pub const TYPE_RESERVED: &str = "dev.decree.";
 /// The `ce_type` of a replicated HTTP request.
 pub const TYPE_HTTP: &str = "dev.decree.http";
-/// The `ce_type` of a command whose proposer named none.
+/// The default `ce_type` of a command.
 pub const TYPE_COMMAND: &str = "dev.decree.command";
-/// What precedes a control entry's kind in its `ce_type`.
+/// Prefix of a control entry's `ce_type`, followed by its kind.
 pub const TYPE_CONTROL_PREFIX: &str = "dev.decree.control.";
 
-/// HTTP headers of Decree's own.
+/// Decree's headers in HTTP messages and on the decisions topic.
 pub mod header {
     /// An entry's position.
     pub const POSITION: &str = "decree-position";
-    /// Of which life of a group's log that position is, on its topic of decisions.
+    /// On the decisions topic: the epoch in which the position was assigned.
     pub const INCARNATION: &str = "decree-incarnation";
-    /// The term in which the entry was ordered, there.
+    /// On the decisions topic: the Raft term of the entry.
     pub const TERM: &str = "decree-term";
-    /// The proposal that the entry was made of, there: the id of the topic of proposals, `/`, and the offset.
+    /// On the decisions topic: the ingested record that produced the entry, as `TOPIC_ID/OFFSET`.
     pub const PROPOSAL: &str = "decree-proposal";
-    /// With the settings, on the topic of a group that counts nothing before it is there: `Published`.
+    /// On the decisions topic: `Published` on the settings entries of a group with that durability.
     pub const DURABILITY: &str = "decree-durability";
-    /// On a record of that topic that is no entry: the life of the group that ended there.
+    /// On the decisions topic: marks a record that is not an entry but ends the named epoch.
     pub const ENDED: &str = "decree-ended";
-    /// A command's id, in answers.
+    /// A command's ID, in responses.
     pub const ID: &str = "decree-id";
-    /// `true` on the answer to a command that was there already.
+    /// `true` in the response to a duplicate command.
     pub const DUPLICATE: &str = "decree-duplicate";
-    /// Log time: the orderer's clock, RFC 3339 with milliseconds.
+    /// Log time: the backend's clock, as RFC 3339 with milliseconds.
     pub const TIME: &str = "decree-time";
-    /// Sixteen hexadecimal digits, the same in every agent.
+    /// A random seed of 16 hexadecimal digits, identical in every agent.
     pub const SEED: &str = "decree-seed";
     /// The command's version.
     pub const VERSION: &str = "decree-version";
-    /// `barrier` or `local`, on a read through HTTP replication.
+    /// Read consistency for a proxied request: `barrier` or `local`.
     pub const READ: &str = "decree-read";
-    /// What every header of Decree's own begins with.
+    /// Prefix reserved for Decree's headers.
     pub const RESERVED: &str = "decree-";
-    /// The same as `ce-id` for clients that know nothing of CloudEvents.
+    /// Equivalent to `ce-id`, for clients that do not use CloudEvents.
     pub const IDEMPOTENCY_KEY: &str = "idempotency-key";
 }

@@ -1,4 +1,4 @@
-//! A command: an opaque payload with an identity, a content type, a type, a version and a trace context.
+//! Commands: opaque payloads with an identity, content type, type, version and trace context.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,26 +9,27 @@ use sha2::{Digest, Sha256};
 
 use crate::position::{EngineName, Incarnation, Position};
 
-/// What is proposed. The payload is carried untouched and never parsed.
+/// A proposed command. Decree never parses or modifies the payload.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Command {
-    /// `ce_id` as the client gave it; none for a plain record.
+    /// The client's `ce_id`. `None` for a plain Kafka record.
     pub id: Option<String>,
-    /// `ce_source` as the client gave it; none means the engine.
+    /// The client's `ce_source`. Defaults to the engine.
     pub source: Option<String>,
-    /// `ce_type` as the client gave it; never one of Decree's own.
+    /// The client's `ce_type`. Never a type reserved for Decree.
     pub kind: Option<String>,
-    /// `ce_time`: passed on, decides nothing.
+    /// The client's `ce_time`. Forwarded but not interpreted.
     pub time: Option<String>,
     /// The payload's media type.
     pub content_type: Option<String>,
-    /// The command version that the proposer speaks, from 1.
+    /// The proposer's command version, starting at 1.
     pub version: Option<u32>,
     /// W3C trace context.
     pub traceparent: Option<String>,
     /// W3C trace context.
     pub tracestate: Option<String>,
-    /// The head (next position) that the accepting sidecar knew; none if no sidecar proposed it.
+    /// The log head (next position) known to the accepting sidecar. `None` if no sidecar proposed the
+    /// command.
     pub head: Option<Position>,
     /// Other CloudEvents attributes, by name.
     pub extensions: BTreeMap<String, String>,
@@ -38,23 +39,23 @@ pub struct Command {
     pub payload: Bytes,
 }
 
-/// A replicated HTTP request's own parts beside its body and content type.
+/// The parts of a replicated HTTP request other than its body and content type.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Request {
-    /// The method, as it was sent.
+    /// The method as sent by the client.
     pub method: String,
     /// Path and query, beginning with `/`.
     pub target: String,
-    /// The headers that travel, in order, names in lower case.
+    /// The replicated headers, in order, with lower-case names.
     pub headers: Vec<(String, Bytes)>,
 }
 
-/// Which command it is: two commands of one identity are one command.
+/// The deduplication key: commands with equal identities are the same command.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Identity {
-    /// Who proposed it: the client's own `ce_source`, else the engine, never the pod.
+    /// The client's `ce_source`, or else the engine. Never the pod.
     pub source: String,
-    /// The id, unique within the source.
+    /// The ID, unique within the source.
     pub id: String,
 }
 
@@ -64,9 +65,9 @@ impl fmt::Display for Identity {
     }
 }
 
-/// SHA-256 over what makes a repeat the same command: method, target, type, content type, payload.
+/// SHA-256 of the fields that a retry must not change: method, target, type, content type and payload.
 ///
-/// A `traceparent`, a `ce_time` or a header may differ between two attempts of one client; these may not.
+/// The `traceparent`, `ce_time` and headers are excluded because they may differ between attempts.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Fingerprint(pub [u8; 32]);
@@ -77,16 +78,16 @@ impl fmt::Debug for Fingerprint {
     }
 }
 
-/// The `ce_source` of a command whose client named none.
+/// Returns the default `ce_source` for an engine's commands.
 #[must_use]
 pub fn engine_source(engine: &EngineName) -> String {
     format!("/decree/{}/{}", engine.namespace, engine.name)
 }
 
 impl Command {
-    /// The command's identity, given where in which log it stands.
+    /// Returns the identity of the command at `position` in the given log.
     ///
-    /// A record without an id is identified by its place, so two plain records are never the same command.
+    /// A record without an ID is identified by its position, so plain records are never deduplicated.
     #[must_use]
     pub fn identity(&self, engine: &EngineName, incarnation: &Incarnation, position: Position) -> Identity {
         match &self.id {
@@ -95,7 +96,7 @@ impl Command {
         }
     }
 
-    /// The identity of a command that has an id, before it has a place; none if it has no id.
+    /// Returns the identity before the command is ordered, or `None` if it has no ID.
     #[must_use]
     pub fn proposed_identity(&self, engine: &EngineName) -> Option<Identity> {
         self.id.as_ref().map(|id| self.named(engine, id))
@@ -105,7 +106,7 @@ impl Command {
         Identity { source: self.source.clone().unwrap_or_else(|| engine_source(engine)), id: id.to_owned() }
     }
 
-    /// What a repeat under the same identity must share.
+    /// Hashes the fields that a retry with the same identity must not change.
     #[must_use]
     pub fn fingerprint(&self) -> Fingerprint {
         let request = self.request.as_ref();
@@ -118,7 +119,7 @@ impl Command {
         ];
         let mut hash = Sha256::new();
         for part in parts {
-            // Length first, or two fields could trade bytes; an absent part differs from an empty one.
+            // The length prefix keeps field boundaries unambiguous. The tag distinguishes absent from empty.
             match part {
                 Some(bytes) => {
                     hash.update([1]);

@@ -1,22 +1,23 @@
-//! Control entries: what Decree itself writes to the log, between the commands.
+//! Control entries, which Decree itself appends to the log between commands.
 
 use serde::{Deserialize, Serialize};
 
 use crate::settings::Settings;
 use crate::shown::shown;
 
-/// A control entry. Every kind that a replica does not know stops it: skipping one would part it from its peers.
+/// A control entry. A replica halts at an unknown kind, because ignoring it could make the replica diverge.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Control {
-    /// What decides what a replica does, from here on.
+    /// Replica settings that apply from this position on.
     Settings(Settings),
-    /// An agent asks to be told when its own replica has come this far: a linearizable read.
+    /// A read barrier. The agent that appended it serves a linearizable read once its replica reaches this
+    /// position.
     Barrier(Barrier),
-    /// A kind of a later version, or a value that cannot be read. The agent stops here.
+    /// A kind from a newer version, or an unparsable value. The agent halts here.
     Unknown {
-        /// What follows `dev.decree.control.` in the type.
+        /// The part of the type after `dev.decree.control.`.
         kind: String,
-        /// Why it cannot be obeyed.
+        /// Why the entry cannot be processed.
         reason: String,
     },
 }
@@ -25,18 +26,18 @@ pub enum Control {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Barrier {
-    /// The pod that asked: for people who read the log.
+    /// The pod that requested the barrier. For debugging only.
     pub agent: String,
 }
 
-/// A value larger than this is none that Decree wrote; reading it could take any amount of memory.
+/// Size limit for a control value. Decree never writes a larger one, and parsing it could exhaust memory.
 const MAX_VALUE: usize = 256 << 10;
 
 const SETTINGS: &str = "settings";
 const BARRIER: &str = "barrier";
 
 impl Control {
-    /// The kind, as it stands in the record's type.
+    /// Returns the kind as it appears in the record's type.
     #[must_use]
     pub fn kind(&self) -> &str {
         match self {
@@ -46,10 +47,10 @@ impl Control {
         }
     }
 
-    /// The record's value as JSON; none for what cannot be written.
+    /// Encodes the record value as JSON.
     ///
     /// # Errors
-    /// If the value has no JSON form, or is of an unknown kind, which nobody may append.
+    /// Fails if serialization fails or the entry is [`Control::Unknown`], which must never be appended.
     pub fn encode(&self) -> Result<Vec<u8>, serde_json::Error> {
         match self {
             Self::Settings(settings) => serde_json::to_vec(settings),
@@ -60,22 +61,22 @@ impl Control {
         }
     }
 
-    /// Reads a control entry. Never fails: what can't be read is [`Control::Unknown`].
+    /// Decodes a control entry. Invalid input yields [`Control::Unknown`].
     #[must_use]
     pub fn decode(kind: &str, value: &[u8]) -> Self {
         if value.len() > MAX_VALUE {
             return Self::unknown(
                 kind,
-                format!("its value has {} bytes, of {MAX_VALUE} at most", value.len()),
+                format!("the value is {} bytes, over the limit of {MAX_VALUE}", value.len()),
             );
         }
         let read = match kind {
             SETTINGS => serde_json::from_slice(value).map(Self::Settings),
             BARRIER => serde_json::from_slice(value).map(Self::Barrier),
-            _ => return Self::unknown(kind, "this version of Decree does not know it".into()),
+            _ => return Self::unknown(kind, "this version of Decree does not support it".into()),
         };
         read.unwrap_or_else(|error| {
-            Self::unknown(kind, format!("its value can't be read: {}", shown(&error.to_string())))
+            Self::unknown(kind, format!("the value cannot be parsed: {}", shown(&error.to_string())))
         })
     }
 

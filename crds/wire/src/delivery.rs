@@ -1,4 +1,4 @@
-//! Entry → HTTP headers of a delivery: what an application is told beside the payload, the same in every agent.
+//! Builds the HTTP headers with which a command is delivered. They are identical in every agent.
 
 use std::borrow::Cow;
 
@@ -11,10 +11,12 @@ use crate::attributes::{
 use crate::command::{Command, Identity};
 use crate::position::{Incarnation, Position, seed};
 
-/// What CloudEvents over HTTP wants encoded in a header's value, beside everything that is not ASCII.
+/// ASCII characters that the CloudEvents HTTP binding percent-encodes. Non-ASCII characters are always
+/// encoded.
 const ENCODED: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'%');
 
-/// What every delivery has, by name: to read a name from text takes longer than to set its header.
+// Header names used in every delivery are static, because parsing a name costs more than inserting the
+// header.
 static CE_SPECVERSION: HeaderName = HeaderName::from_static("ce-specversion");
 static CE_ID: HeaderName = HeaderName::from_static("ce-id");
 static CE_SOURCE: HeaderName = HeaderName::from_static("ce-source");
@@ -24,20 +26,20 @@ static TIME: HeaderName = HeaderName::from_static(header::TIME);
 static SEED: HeaderName = HeaderName::from_static(header::SEED);
 static VERSION: HeaderName = HeaderName::from_static(header::VERSION);
 
-/// Where and when an entry stands, for the headers of its delivery.
+/// The epoch, position and time of the entry being delivered.
 #[derive(Clone, Copy, Debug)]
 pub struct Place<'a> {
-    /// Whose position it is.
+    /// The epoch in which the position was assigned.
     pub incarnation: &'a Incarnation,
-    /// The entry's place.
+    /// The entry's position.
     pub position: Position,
-    /// Log time made monotonic, in milliseconds since 1970.
+    /// Monotonic log time, in milliseconds since the Unix epoch.
     pub log_time: i64,
 }
 
-/// The headers with which `command` is POSTed to an `apply` endpoint.
+/// Builds the headers for a POST of `command` to an `apply` endpoint.
 ///
-/// Every attribute is there as CloudEvents has it; a record without an id or a source shows the identity that it has.
+/// All CloudEvents attributes are included. A record without an ID or source gets its derived identity.
 #[must_use]
 pub fn apply_headers(command: &Command, identity: &Identity, place: Place<'_>) -> HeaderMap {
     let mut out = room(command);
@@ -63,7 +65,8 @@ pub fn apply_headers(command: &Command, identity: &Identity, place: Place<'_>) -
     out
 }
 
-/// The headers with which a replicated request is sent to the application: its own, and where it stands in the log.
+/// Builds the headers for a replicated request: the original headers plus the command's identity and log
+/// metadata.
 #[must_use]
 pub fn replicate_headers(command: &Command, identity: &Identity, place: Place<'_>) -> HeaderMap {
     let mut out = room(command);
@@ -76,16 +79,16 @@ pub fn replicate_headers(command: &Command, identity: &Identity, place: Place<'_
     out
 }
 
-/// Log time as RFC 3339 in UTC, with milliseconds.
+/// Formats log time as RFC 3339 in UTC, with milliseconds.
 #[must_use]
 pub fn format_time(milliseconds: i64) -> String {
     match jiff::Timestamp::from_millisecond(milliseconds) {
         Ok(time) => format!("{time:.3}"),
-        Err(_) => String::from("1970-01-01T00:00:00.000Z"), // a broker's -1: no time known
+        Err(_) => String::from("1970-01-01T00:00:00.000Z"), // no usable timestamp
     }
 }
 
-/// The milliseconds since 1970 of what [`format_time`] wrote.
+/// Parses the output of [`format_time`] into milliseconds since the Unix epoch.
 #[must_use]
 pub fn parse_time(text: &str) -> Option<i64> {
     text.parse::<jiff::Timestamp>().ok().map(jiff::Timestamp::as_millisecond)
@@ -107,14 +110,14 @@ fn place_headers(out: &mut HeaderMap, command: &Command, place: Place<'_>) {
     out.insert(&VERSION, command.version.unwrap_or(1).into());
 }
 
-/// For all headers of a delivery at once: a map that grows puts each of them in its place again.
+/// Allocates a map large enough for all headers of a delivery, to avoid rehashing.
 fn room(command: &Command) -> HeaderMap {
     const OWN: usize = 16;
     let request = command.request.as_ref().map_or(0, |request| request.headers.len());
     HeaderMap::with_capacity(OWN + command.extensions.len() + request)
 }
 
-/// An attribute that few deliveries have.
+/// Inserts an optional CloudEvents attribute, whose header name is built at run time.
 fn extension(out: &mut HeaderMap, attribute: &str, value: &str) {
     if let Ok(header) = HeaderName::from_bytes(format!("{HTTP_PREFIX}{attribute}").as_bytes()) {
         encoded(out, &header, value);
@@ -122,7 +125,7 @@ fn extension(out: &mut HeaderMap, attribute: &str, value: &str) {
 }
 
 fn encoded(out: &mut HeaderMap, header: &HeaderName, value: &str) {
-    // Mostly there is nothing to encode, and nothing is copied for it.
+    // `Cow` avoids a copy in the common case where nothing needs encoding.
     plain(out, header, &Cow::from(utf8_percent_encode(value, ENCODED)));
 }
 

@@ -1,4 +1,4 @@
-//! The sidecar's document: what the operator tells the agents of an engine, through one Secret.
+//! The sidecar configuration, which the operator distributes to an engine's agents in one Secret.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,50 +11,50 @@ pub mod skips;
 use group::{Group, IdentityFiles};
 use skips::Skips;
 
-/// The key of the document in the engine's Secret, and its file name in the pod.
+/// Key of the configuration in the engine's Secret, and its file name in the pod.
 pub const FILE: &str = "document.json";
 
-/// The [`Document::level`] of documents as they are written now.
+/// The [`Document::level`] that this build writes.
 pub const LEVEL: u32 = 1;
 
-/// Everything that a sidecar is told, but what belongs to its pod (see [`crate::pod`]).
+/// The sidecar configuration shared by all agents of an engine. See [`crate::pod`] for per-pod values.
 ///
-/// What decides what a replica *does* is not here but in the log's [`Settings`].
+/// Anything that affects how a replica applies entries belongs in the log's [`Settings`] instead.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Document {
-    /// The lowest [`crate::PROTOCOL_LEVEL`] of a sidecar that can read it.
+    /// Minimum [`crate::PROTOCOL_LEVEL`] that a sidecar needs to read this configuration.
     pub level: u32,
-    /// Whose it is.
+    /// The engine's namespace and name.
     pub engine: EngineName,
-    /// The uid of the cluster's `kube-system` namespace, as in [`Settings::cluster`].
+    /// UID of the cluster's `kube-system` namespace, as in [`Settings::cluster`].
     pub cluster: String,
-    /// The brokers of the engine's topics; none where a group orders and nothing is mirrored.
+    /// Kafka settings. `None` for a Raft group that neither ingests nor publishes.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub kafka: Option<Kafka>,
-    /// The Raft group among the agents, where that orders.
+    /// Raft settings, with the Raft backend.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub group: Option<Group>,
     /// The agent classes.
     pub classes: Vec<Class>,
-    /// How often a heartbeat is published, in milliseconds.
+    /// Agent heartbeat interval, in milliseconds.
     pub heartbeat_ms: u64,
-    /// Commands that are given up. A sidecar that does not know of it delivers them, and does not say that it won't.
+    /// Held and skipped commands. A sidecar that predates this field delivers them and never confirms a hold.
     #[serde(skip_serializing_if = "Skips::is_empty", default)]
     pub skips: Skips,
 }
 
-/// What makes the order.
+/// The ordering backend.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Order<'a> {
-    /// The broker of one partition.
+    /// A single Kafka partition.
     Kafka(&'a Kafka),
-    /// A quorum of the agents.
+    /// A Raft group of the agents' sidecars.
     Group(&'a Group),
 }
 
 impl Order<'_> {
-    /// One word, as the engine's status has it.
+    /// Returns the name shown in the engine's status.
     #[must_use]
     pub fn name(&self) -> &'static str {
         match self {
@@ -64,98 +64,99 @@ impl Order<'_> {
     }
 }
 
-/// The engine's topics.
+/// Kafka connection settings and topic names.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Kafka {
-    /// `host:port`, at least one.
+    /// At least one `host:port`.
     pub bootstrap_servers: Vec<String>,
-    /// The log; empty where a group orders.
+    /// The log topic. Empty with the Raft backend.
     #[serde(skip_serializing_if = "String::is_empty", default)]
     pub topic: String,
-    /// The log's incarnation; none until the operator has seen the topic. A sidecar waits for it.
+    /// The log's incarnation. `None` until the operator has observed the topic; sidecars wait for it.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub topic_id: Option<String>,
-    /// Where heartbeats go; empty where a group orders: then its leader gets them.
+    /// The heartbeats topic. Empty with the Raft backend, where heartbeats go to the leader.
     #[serde(skip_serializing_if = "String::is_empty", default)]
     pub heartbeats: String,
-    /// How brokers are known, and we to them; none where the listener has no TLS.
+    /// TLS settings, if the listener uses TLS.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub tls: Option<Tls>,
-    /// A name and its password; none where the listener wants none.
+    /// SASL credentials, if the listener requires them.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub sasl: Option<Sasl>,
 }
 
-/// Names of files beside the document: what is secret is not in it, so that it can be shown.
+/// Names of the files next to the configuration. Secrets are kept there so that the configuration is safe to
+/// display.
 pub mod file {
-    /// The authorities that vouch for the brokers.
+    /// CA bundle for verifying the brokers.
     pub const CA: &str = "kafka-ca.crt";
-    /// The agents' certificate.
+    /// The agents' Kafka client certificate.
     pub const CLIENT_CERTIFICATE: &str = "kafka-client.crt";
-    /// Its key.
+    /// Private key of the client certificate.
     pub const CLIENT_KEY: &str = "kafka-client.key";
-    /// The agents' name.
+    /// The agents' SASL user name.
     pub const USERNAME: &str = "kafka-username";
-    /// Its password.
+    /// The agents' SASL password.
     pub const PASSWORD: &str = "kafka-password";
-    /// The authorities that vouch for who issues certificates.
+    /// CA bundle for verifying the certificate issuer.
     pub const ISSUER: &str = "issuer-ca.crt";
 
-    /// The headers that a class' deliveries get: a JSON object.
+    /// Returns the name of the file with a class's extra delivery headers, as a JSON object.
     #[must_use]
     pub fn deliver_headers(class: &str) -> String {
         format!("deliver-headers-{class}.json")
     }
 }
 
-/// Files with certificates, as PEM.
+/// Names of the PEM files for Kafka TLS.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Tls {
-    /// The authorities that vouch for the brokers; none: those of the system.
+    /// CA bundle for verifying the brokers. Defaults to the system's.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub ca: Option<String>,
-    /// The agents' own, for mutual TLS.
+    /// Client certificate for mutual TLS.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub client: Option<ClientCertificate>,
 }
 
-/// Files with a certificate and its key.
+/// Names of the files with a client certificate and its key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClientCertificate {
-    /// With those between it and its authority.
+    /// The certificate, followed by any intermediates.
     pub certificate: String,
-    /// Not encrypted.
+    /// The unencrypted private key.
     pub key: String,
 }
 
-/// Files with a name and its password.
+/// SASL mechanism and credential files.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sasl {
-    /// How it is shown that the password is known.
+    /// The SASL mechanism.
     pub mechanism: Mechanism,
-    /// The name.
+    /// Name of the file with the user name.
     pub username: String,
-    /// The password.
+    /// Name of the file with the password.
     pub password: String,
 }
 
-/// How it is shown that a password is known.
+/// A SASL mechanism.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Mechanism {
-    /// By sending it: over TLS only.
+    /// Sends the password as is. Requires TLS.
     #[serde(rename = "PLAIN")]
     Plain,
-    /// A challenge.
+    /// Challenge-response with SHA-256.
     #[serde(rename = "SCRAM-SHA-256")]
     ScramSha256,
-    /// A longer one.
+    /// Challenge-response with SHA-512.
     #[serde(rename = "SCRAM-SHA-512")]
     ScramSha512,
 }
 
-/// What the agents of one class need to know.
+/// Configuration for one agent class.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Class {
@@ -163,27 +164,27 @@ pub struct Class {
     pub name: String,
     /// The application's port, on localhost.
     pub port: u16,
-    /// The path that answers 2xx or 3xx when the application is well; none: the port accepts a connection.
+    /// Health check path; 2xx or 3xx means healthy. If `None`, a TCP connection check is used.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub health_path: Option<String>,
-    /// No answer to a delivery for so long, in milliseconds, and the agent is reported overdue.
+    /// Time without a response to a delivery before the agent is reported as overdue, in milliseconds.
     pub overdue_after_ms: u64,
-    /// How commands reach the application.
+    /// How commands are delivered.
     pub mode: Mode,
-    /// The file with the headers that each delivery gets; none: no further ones.
+    /// Name of the file with extra delivery headers, if any.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub deliver_headers: Option<String>,
 }
 
-/// How commands reach the application.
+/// How commands are delivered to the application.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Mode {
-    /// Requests that match become commands and are replayed as they were.
+    /// Matching requests become commands and are replayed unchanged.
     Replicate {
-        /// Which requests; the first that matches decides.
+        /// Request rules. The first match wins.
         rules: Vec<Rule>,
-        /// How reads are answered, if the client does not say.
+        /// Default read consistency.
         reads: Reads,
     },
     /// Each command is POSTed to this path.
@@ -193,49 +194,49 @@ pub enum Mode {
     },
 }
 
-/// Requests that become commands.
+/// Selects requests that become commands.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Rule {
-    /// Upper case.
+    /// HTTP methods, in upper case.
     pub methods: Vec<String>,
-    /// The request's path begins with it, at a segment's border.
+    /// Path prefix, matched at a segment boundary.
     pub path_prefix: String,
 }
 
-/// How reads through HTTP replication are answered.
+/// Read consistency for proxied requests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reads {
-    /// From the local application, as it is.
+    /// Read from the local application immediately.
     #[default]
     Local,
-    /// After a barrier: linearizable.
+    /// Wait for a read barrier first. Linearizable.
     Barrier,
 }
 
-/// Why a document is not taken. The sidecar keeps the last good one.
+/// Why a configuration was rejected. The sidecar keeps using the last valid one.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// No JSON, or a field is missing.
-    #[error("the document can't be read: {0}")]
+    /// Invalid JSON or a missing field.
+    #[error("cannot parse the sidecar configuration: {0}")]
     Unreadable(#[from] serde_json::Error),
-    /// Every fault that was found.
-    #[error("the document is not usable: {}", .0.join("; "))]
+    /// All validation errors.
+    #[error("invalid sidecar configuration: {}", .0.join("; "))]
     Invalid(Vec<String>),
 }
 
 impl Document {
-    /// Reads and checks a document; all faults are reported together.
+    /// Parses and validates a configuration, reporting all validation errors together.
     ///
     /// # Errors
-    /// If it is no document, or one that a sidecar of this build can't follow.
+    /// Fails if the input is malformed, invalid, or requires a newer sidecar.
     pub fn read(bytes: &[u8]) -> Result<Self, Error> {
         let document: Self = serde_json::from_slice(bytes)?;
         let faults = document.faults();
         if faults.is_empty() { Ok(document) } else { Err(Error::Invalid(faults)) }
     }
 
-    /// The class of that name; with no name, the only class.
+    /// Looks up a class by name. Without a name, returns the only class if there is exactly one.
     #[must_use]
     pub fn class(&self, name: Option<&str>) -> Option<&Class> {
         match (name, self.classes.as_slice()) {
@@ -245,14 +246,14 @@ impl Document {
         }
     }
 
-    /// What makes the order; none in a document that [`Document::read`] refuses.
+    /// Returns the backend. `None` only for a configuration that [`Document::read`] rejects.
     #[must_use]
     pub fn order(&self) -> Option<Order<'_>> {
         let group = self.group.as_ref().map(Order::Group);
         group.or_else(|| self.kafka.as_ref().map(Order::Kafka))
     }
 
-    /// Every file beside the document that it names.
+    /// Returns the names of all files that the configuration references.
     pub fn files(&self) -> impl Iterator<Item = &String> {
         let tls = || self.kafka.iter().filter_map(|kafka| kafka.tls.as_ref());
         let client = tls().filter_map(|tls| tls.client.as_ref());
@@ -270,7 +271,7 @@ impl Document {
         tls.chain(client).chain(sasl).chain(identity).chain(issuer).chain(headers)
     }
 
-    /// Whether `settings`, found in a log, are of this engine on this cluster.
+    /// Returns whether `settings` from a log belong to this engine and cluster.
     #[must_use]
     pub fn owns(&self, settings: &Settings) -> bool {
         settings.engine == self.engine && settings.cluster == self.cluster
@@ -285,24 +286,24 @@ impl Document {
         };
         check(
             self.level <= crate::PROTOCOL_LEVEL,
-            "it is of a later protocol level; restart the pod so that it gets the newer sidecar",
+            "it requires a newer protocol level (recreate the pod to upgrade its sidecar)",
         );
-        check(self.order().is_some(), "nothing orders: there is neither kafka nor group");
+        check(self.order().is_some(), "no backend is configured: set kafka or group");
         if let Some(kafka) = &self.kafka {
             check(!kafka.bootstrap_servers.is_empty(), "kafka.bootstrapServers is empty");
             check(!kafka.topic.is_empty() || self.group.is_some(), "kafka.topic is empty");
         }
         let mirrored =
             self.group.as_ref().is_some_and(|group| group.ingest.is_some() || group.publish.is_some());
-        check(
-            self.kafka.is_some() || !mirrored,
-            "group.ingest and group.publish name topics, and there is no kafka that has them",
-        );
+        check(self.kafka.is_some() || !mirrored, "group.ingest and group.publish require kafka");
         check(!self.classes.is_empty(), "classes is empty");
         check(self.heartbeat_ms > 0, "heartbeatMs is 0");
         check(self.classes.iter().all(|c| c.port != 0), "a class has port 0");
-        check(self.files().all(|file| !file.contains('/')), "a file that it names is not beside it");
-        check(self.skips.skipped.len() <= skips::MOST, "skips.skipped names more than 64 commands");
+        check(
+            self.files().all(|file| !file.contains('/')),
+            "referenced files must be in the same directory as the configuration",
+        );
+        check(self.skips.skipped.len() <= skips::MOST, "skips.skipped has more than 64 entries");
         faults.extend(self.group.iter().flat_map(Group::faults));
         faults
     }
@@ -317,7 +318,7 @@ mod tests {
         let text = r#"{"level":99,"engine":{"namespace":"a","name":"b"},"cluster":"c",
             "kafka":{"bootstrapServers":[],"topic":"t","heartbeats":"h"},"classes":[],"heartbeatMs":0}"#;
         let message = Document::read(text.as_bytes()).unwrap_err().to_string();
-        for part in ["later protocol level", "bootstrapServers", "classes", "heartbeatMs"] {
+        for part in ["newer protocol level", "bootstrapServers", "classes", "heartbeatMs"] {
             assert!(message.contains(part), "{message}");
         }
     }
@@ -337,7 +338,7 @@ mod tests {
         assert_eq!(document.order().unwrap().name(), "raft");
         assert_eq!(document.group.unwrap().publish.unwrap().guarantee, group::Guarantee::ExactlyOnce);
         assert!(of("", "").is_ok() && of(kafka, "").is_ok());
-        assert!(of("", topic).unwrap_err().to_string().contains("no kafka"));
+        assert!(of("", topic).unwrap_err().to_string().contains("require kafka"));
         assert!(
             of(kafka, r#","ingest":{"topic":""}"#).unwrap_err().to_string().contains("group.ingest.topic")
         );

@@ -1,27 +1,28 @@
-//! An entry: what the log holds at a position.
+//! Log entries.
 
 use crate::command::Command;
 use crate::control::Control;
 use crate::position::Position;
 
-/// What the log holds at a position.
+/// The content of the log at one position.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// Its place.
+    /// The entry's position.
     pub position: Position,
-    /// The orderer's clock when it was appended, in milliseconds since 1970. Not yet monotonic: a replica makes it so.
+    /// The backend's clock at append time, in milliseconds since the Unix epoch. It may go backward; replicas
+    /// make it monotonic.
     pub log_time: i64,
-    /// What it is.
+    /// The entry's content.
     pub body: Body,
 }
 
-/// What an entry is.
+/// The content of an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Body {
-    /// To be applied.
+    /// A command for the application.
     Command(Command),
-    /// To be obeyed.
+    /// An instruction for the replica.
     Control(Control),
-    /// Neither: half of a command's headers, or headers that can't be read. Passed over by every replica alike.
+    /// A record with incomplete or invalid headers, and the reason. Every replica ignores it.
     Void(String),
 }

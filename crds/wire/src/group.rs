@@ -1,4 +1,4 @@
-//! A group's genesis, which is decided once, and the names of its members.
+//! Raft member IDs and the genesis, which holds the bootstrap parameters of an epoch.
 
 use std::fmt;
 use std::str::FromStr;
@@ -8,14 +8,16 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use crate::ancestor::{self, Ancestor};
 use crate::position::{EngineName, Incarnation, Position};
 
-/// A member's id: drawn with its disk, gone with it, and never given twice.
+/// A member ID. It is generated when the member's storage is initialized, lost with that storage, and never
+/// reused.
 ///
-/// Sixteen hexadecimal digits in text: not every reader of JSON holds 64 bits in a number.
+/// Serialized as 16 hexadecimal digits, because some JSON parsers cannot represent 64-bit integers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MemberId(pub u64);
 
 impl MemberId {
-    /// Never drawn: who began a life of which only its topic of decisions is left.
+    /// Placeholder for the first member of an epoch that is known only from the decisions topic. Never
+    /// generated.
     pub const NOBODY: Self = Self(0);
 }
 
@@ -25,9 +27,9 @@ impl fmt::Display for MemberId {
     }
 }
 
-/// No member's id.
+/// Error from parsing a [`MemberId`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("read {0:?} as a member's id: sixteen hexadecimal digits")]
+#[error("invalid member ID {0:?}: expected 16 lower-case hexadecimal digits")]
 pub struct NoMemberId(String);
 
 impl FromStr for MemberId {
@@ -52,45 +54,48 @@ impl<'de> Deserialize<'de> for MemberId {
     }
 }
 
-/// What a group begins with. Never changed: a group that can't go on gets another one, which names another incarnation.
+/// Immutable bootstrap parameters of an epoch. Recovery creates a new genesis with a new incarnation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Genesis {
-    /// The group's log, in this life. Peers of another one are refused.
+    /// Epoch ID. Peers from another epoch are rejected.
     pub incarnation: Incarnation,
-    /// The position of Raft index 0, were it not an ancestor's. Positions of this life are above all of the lives before.
+    /// Offset from Raft index to position for this epoch's own entries. Their positions exceed those of all
+    /// ancestors.
     pub base: Position,
-    /// The member that begins the group. No other may.
+    /// The only member that may bootstrap the group.
     pub first: MemberId,
-    /// When a proposer is answered.
+    /// When a command is acknowledged.
     #[serde(default)]
     pub durability: Durability,
-    /// The lives before this one, oldest first. The last is the parent: this life was begun because it could not go on.
+    /// Previous epochs, oldest first. The last is the parent, whose failure caused this epoch.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ancestors: Vec<Ancestor>,
 }
 
 impl Genesis {
-    /// The position of a Raft index.
+    /// Converts a Raft index to a position.
     #[must_use]
     pub fn position(&self, index: u64) -> Position {
         ancestor::position(self.base, &self.ancestors, index)
     }
 
-    /// The life that this one was begun in the place of.
+    /// Returns the epoch that this one replaced.
     #[must_use]
     pub fn parent(&self) -> Option<&Ancestor> {
         self.ancestors.last()
     }
 
-    /// Whether it is a life before this one.
+    /// Returns whether `incarnation` is an ancestor of this epoch.
     #[must_use]
     pub fn descends_from(&self, incarnation: &Incarnation) -> bool {
         self.ancestors.iter().any(|ancestor| ancestor.incarnation == *incarnation)
     }
 
-    /// The life that comes after this one, begun by the member `first`: with the log that it has, of this life or one before,
-    /// up to and with that Raft index; or with none. No position is given twice, as far as they are `known`.
+    /// Derives the genesis of the next epoch, bootstrapped by member `first`.
+    ///
+    /// `log` is the epoch (this one or an ancestor) and last Raft index of that member's log, or `None` to
+    /// start empty. New positions start beyond `known`, so that no known position is reused.
     #[must_use]
     pub fn child(
         &self,
@@ -104,7 +109,7 @@ impl Genesis {
         let (of, last) = log.map_or((&self.incarnation, None), |(of, last)| (of, Some(last)));
         let ancestors = ancestor::forked(&lives, of, last);
         let forks = ancestors.iter().filter_map(|ancestor| ancestor.fork);
-        // This life may have given some that nobody has heard of.
+        // This epoch may have assigned positions that were never observed.
         let given = self.position(ancestor::first(&self.ancestors));
         let known = forks.max().map_or(known, |fork| fork.max(known)).max(given);
         let base = ancestor::beyond(known, &ancestors).0.saturating_sub(last.unwrap_or_default());
@@ -112,19 +117,19 @@ impl Genesis {
     }
 }
 
-/// When a proposer is answered.
+/// When a command is acknowledged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Durability {
-    /// When a quorum of the voters has it on disk.
+    /// Once a majority of voters has it on disk.
     #[default]
     Quorum,
-    /// When it is in Kafka as well, on the group's topic of decisions. Nothing else is applied: losing every disk at once then
-    /// loses nothing that anybody has seen.
+    /// Once it is also on the decisions topic. Replicas apply only published entries, so losing all disks at
+    /// once loses nothing that was acknowledged or applied.
     Published,
 }
 
-/// The transactional id under which a life of an engine's group writes to its topic of decisions: of several producers
-/// with it the youngest alone may.
+/// Returns the Kafka transactional ID with which an epoch publishes decisions. The newest producer with this
+/// ID fences the others.
 #[must_use]
 pub fn transactional_id(engine: &EngineName, incarnation: &Incarnation) -> String {
     format!("decree.{}.{}.{incarnation}", engine.namespace, engine.name)
@@ -156,7 +161,7 @@ mod tests {
             (older.position(105), older.position(106)),
             (Position(105), Position(more.position(111).0 + 1 + MARGIN))
         );
-        // Of a long log, two lives one after the other that gave no position which anybody heard of.
+        // Two consecutive epochs inherit a long log, and none of their own positions was observed.
         let long = |log: u64, of: &Genesis, name_: &str| {
             of.child(name(name_), MemberId(2), Some((&name("a"), log)), Position(100_000))
         };
@@ -166,7 +171,7 @@ mod tests {
         let empty = more.child(name("e"), MemberId(5), None, last);
         assert!(empty.position(0) > last && empty.ancestors.iter().all(|life| life.fork.is_none()));
         assert!(empty.descends_from(&name("a")) && !empty.descends_from(&name("e")));
-        // Nobody may have heard of what was ordered for years.
+        // Years of entries may have gone unobserved.
         assert!(empty.position(0) > more.position(1 << 39));
         let text = serde_json::to_string(&first).unwrap();
         assert!(!text.contains("ancestors") && serde_json::from_str::<Genesis>(&text).unwrap() == first);

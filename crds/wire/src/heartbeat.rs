@@ -1,12 +1,12 @@
-//! A heartbeat: what each sidecar says of itself once a second.
+//! Agent heartbeats: the status that each sidecar reports periodically, by default once a second.
 
 use serde::{Deserialize, Serialize};
 
 use crate::position::{Incarnation, Position};
 
-/// The value of a record in the engine's heartbeats topic, as JSON.
+/// An agent's status report. On the heartbeats topic, it is the JSON value of a record.
 ///
-/// Fields of later versions are ignored: a heartbeat decides nothing in a replica.
+/// Unknown fields are ignored, because heartbeats do not affect replica state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Heartbeat {
@@ -14,89 +14,92 @@ pub struct Heartbeat {
     pub level: u32,
     /// The pod's name.
     pub pod: String,
-    /// The pod's uid: a StatefulSet's next pod has the same name.
+    /// The pod's UID, since a StatefulSet reuses pod names.
     pub uid: String,
     /// The agent class.
     pub class: String,
-    /// Counts up from 0 at each start of the sidecar.
+    /// Sequence number, reset to 0 when the sidecar starts.
     pub sequence: u64,
-    /// The log that is followed; none before one was found.
+    /// Epoch of the log that the agent follows. `None` until it has found one.
     pub incarnation: Option<Incarnation>,
-    /// The last entry dealt with; none before the first.
+    /// Position of the last processed entry, if any.
     pub position: Option<Position>,
-    /// The next position, as far as this agent knows; none if it does not.
+    /// The log's next position, if known.
     pub head: Option<Position>,
-    /// Entries between head and position, commands or not; none if not known.
+    /// Number of entries of any kind between `position` and `head`, if known.
     pub lag: Option<u64>,
-    /// How long the oldest entry not yet applied has been in the log, in milliseconds; none if not known.
+    /// Age of the oldest unapplied entry in milliseconds, if known.
     pub lag_ms: Option<u64>,
-    /// The digest at the last compared position; none where the class has none.
+    /// Digest at the last comparison point. `None` if the class has digests disabled.
     pub digest: Option<Digest>,
-    /// The newest command version that this pod's application understands.
+    /// Highest command version that the application supports.
     pub version: u32,
-    /// Where the replica is.
+    /// The replica's state.
     pub state: State,
-    /// Whether `/readyz` says yes.
+    /// Whether `/readyz` succeeds.
     pub ready: bool,
-    /// Why it is not ready, or not well; empty when all is well.
+    /// Reasons why the agent is not ready or not healthy.
     #[serde(default)]
     pub troubles: Vec<Trouble>,
-    /// What only the cluster can do for it; none where it helps itself.
+    /// Remediation that the agent needs from the cluster, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub calls_for: Option<CallsFor>,
-    /// The position of a delivery that was begun, and of which nobody can say whether the application acted on it; none
-    /// where there is none.
+    /// Position of a delivery that is in doubt: it was started, but the application may or may not have
+    /// applied it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub in_doubt: Option<Position>,
-    /// The position of a command that failed as often as is allowed, and halts it there; none where none does.
+    /// Position of the poison command at which the agent has halted, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub poisoned: Option<Position>,
-    /// What it says to the command that the document withholds; none as long as it can't say.
+    /// The agent's response to the hold request in its configuration. `None` until it can respond.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub withheld: Option<Withheld>,
-    /// How far its application is rebuilt; none while it is not being rebuilt.
+    /// Rebuild progress, while the application is being rebuilt.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rebuild: Option<Rebuild>,
-    /// The sidecar's version; empty in heartbeats of those that did not say it yet.
+    /// The sidecar's version. Empty for sidecars that predate this field.
     #[serde(default)]
     pub build: String,
 }
 
-/// A heartbeat as a group's leader has heard it.
+/// A heartbeat as received by a group's leader.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Told {
-    /// As it came.
+    /// The heartbeat, unmodified.
     pub heartbeat: Heartbeat,
-    /// How long ago, in milliseconds.
+    /// Time since it was received, in milliseconds.
     pub age_ms: u64,
 }
 
-/// A record larger than this is no heartbeat.
+/// Maximum size of a heartbeat record.
 const MAX_BYTES: usize = 64 << 10;
-/// No name of an object of Kubernetes is longer.
+/// Maximum length of a Kubernetes object name.
 const MAX_NAME: usize = 253;
-/// So many troubles are taken of one agent.
+/// Maximum number of problems kept per agent.
 const MAX_TROUBLES: usize = 16;
-/// So long may a reason be: it becomes the reason of Events and conditions.
+/// Maximum length of a reason, which is used in Events and conditions.
 const MAX_REASON: usize = 64;
-/// So many characters of a message are taken: an engine's status has room for those of all agents.
+/// Maximum characters kept of a message, so that all agents' messages fit in the engine's status.
 const MAX_MESSAGE: usize = 1000;
 
 impl Heartbeat {
-    /// Reads a record's value, whoever wrote it. What is taken of it fits into an engine's status, or a record by a
-    /// stranger could keep the status from being written.
+    /// Parses an untrusted record value. Truncates it to fit in the engine's status, so that a foreign record
+    /// cannot block status updates.
     ///
     /// # Errors
-    /// If it is none.
+    /// Fails if the value is malformed or too large.
     pub fn read(bytes: &[u8]) -> Result<Self, serde_json::Error> {
         if bytes.len() > MAX_BYTES {
-            return Err(serde::de::Error::custom(format!("{} bytes, of {MAX_BYTES} at most", bytes.len())));
+            return Err(serde::de::Error::custom(format!(
+                "{} bytes exceeds the limit of {MAX_BYTES}",
+                bytes.len()
+            )));
         }
         let mut heartbeat: Self = serde_json::from_slice(bytes)?;
         let Self { pod, uid, class, build, .. } = &heartbeat;
         if [pod, uid, class, build].into_iter().any(|name| name.len() > MAX_NAME) {
-            return Err(serde::de::Error::custom(format!("a name of more than {MAX_NAME} bytes")));
+            return Err(serde::de::Error::custom(format!("a name is longer than {MAX_NAME} bytes")));
         }
         heartbeat.troubles.truncate(MAX_TROUBLES);
         heartbeat.troubles.iter_mut().for_each(Trouble::fit);
@@ -118,92 +121,93 @@ impl Trouble {
     }
 }
 
-/// What an agent whose application's state is not known needs before it can be rebuilt.
+/// Remediation needed before an application with unknown state can be rebuilt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum CallsFor {
-    /// A new life of the application's container: the kubelet gives it, once the liveness probe fails.
+    /// Restart the application container. The kubelet does this when the liveness probe fails.
     ContainerRestart,
-    /// A new pod: what the application wrote outlives its container.
+    /// Replace the pod, because the application's files outlive its container.
     Eviction,
 }
 
-/// An answer to [`crate::document::skips::Withheld`].
+/// An agent's response to a [`crate::document::skips::Withheld`] request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Withheld {
     /// The command's position.
     pub position: Position,
-    /// Which question this answers.
+    /// Timestamp of the request that this responds to.
     pub asked: i64,
-    /// Whether an application of this agent has it, as far as the agent knows; one whose state is in doubt is built anew first. If not,
-    /// none gets it as long as the document says so.
+    /// Whether the agent's application has applied the command, as far as the agent knows. An application
+    /// whose state is in doubt is rebuilt first. If false, the agent does not deliver the command while it is
+    /// held.
     pub applied: bool,
 }
 
-/// How far an application is rebuilt by replaying the log to its new life.
+/// Progress of replaying the log to a new application instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Rebuild {
-    /// The next position once it is done: the log's end when the replay began, or later.
+    /// The next position after the rebuild: at least the log's end when replay began.
     pub target: Position,
-    /// The next position to be replayed.
+    /// The next position to replay.
     pub position: Position,
-    /// How long it will take at the pace so far, in milliseconds; none before there is a pace.
+    /// Estimated time remaining in milliseconds. `None` until a rate has been measured.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub remaining_ms: Option<u64>,
 }
 
-/// A digest and the position up to which it is chained.
+/// A chained digest and the last position that it covers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Digest {
     /// The last position in the chain.
     pub position: Position,
-    /// Hexadecimal.
+    /// The hash in hexadecimal.
     pub hash: String,
 }
 
-/// Where a replica is.
+/// Lifecycle state of a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum State {
-    /// Not yet following the log: waiting for the document, the topic, the settings or the application.
+    /// Waiting for the configuration, the topic, the settings or the application.
     Waiting,
-    /// Behind the head that was known at its start.
+    /// Applying entries up to the head that was known at startup.
     CatchingUp,
-    /// The application's state is not known, or is being made again from the log.
+    /// The application's state is unknown or is being rebuilt from the log.
     Rebuilding,
     /// Following the log.
     Running,
-    /// Stopped at a position until a person, or the next life of the pod, mends it.
+    /// Stopped at a position until an administrator intervenes or the pod is replaced.
     Halted,
-    /// Ending.
+    /// Shutting down.
     Draining,
 }
 
-/// Reasons of troubles that more than one reader knows.
+/// Values of [`Trouble::reason`] that several components match on.
 pub mod reason {
-    /// The application has had a command for longer than `app.overdueAfter`.
+    /// A delivery has been pending for longer than `app.overdueAfter`.
     pub const APPLICATION_OVERDUE: &str = "ApplicationOverdue";
-    /// The log's version is above what the application understands.
+    /// The log's version is higher than the application supports.
     pub const VERSION_BEHIND: &str = "VersionBehind";
-    /// The volume with the log has little room left.
+    /// The log volume is low on space.
     pub const VOLUME_NEARLY_FULL: &str = "VolumeNearlyFull";
-    /// It has so little that proposals are refused.
+    /// The log volume is so full that proposals are rejected.
     pub const VOLUME_FULL: &str = "VolumeFull";
-    /// The brokers refuse what is asked of them.
+    /// The brokers reject requests.
     pub const KAFKA_REFUSES: &str = "KafkaRefuses";
-    /// A group takes no proposals from Kafka.
+    /// The group cannot ingest proposals from Kafka.
     pub const INGEST_STALLED: &str = "IngestStalled";
-    /// A group writes no decisions to Kafka.
+    /// The group cannot publish decisions to Kafka.
     pub const PUBLISH_STALLED: &str = "PublishStalled";
 }
 
-/// Something that keeps an agent from being ready, or well, in words for a person.
+/// A problem that makes an agent unready or unhealthy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Trouble {
-    /// One CamelCase word, for Events: `ApplicationUnreachable`, `WaitingForSettings`, `LogReplaced`, …
+    /// A CamelCase reason for Events, such as `ApplicationUnreachable` or `LogReplaced`.
     pub reason: String,
-    /// What is wrong, which field to look at, and what to do.
+    /// What is wrong, which field to check, and what to do.
     pub message: String,
 }
 

@@ -1,4 +1,4 @@
-//! Who a peer is: the name that its certificate carries, as a URI.
+//! Identities of agents and the operator, encoded as URIs in their certificates.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,28 +7,28 @@ use serde::{Deserialize, Serialize};
 
 const SCHEME: &str = "decree://";
 
-/// The agent that a certificate is for: `decree://<cluster>/<namespace>/<engine>/<pod>/<uid>`, the certificate's one
-/// subject alternative name of that scheme.
+/// An agent's identity: `decree://<cluster>/<namespace>/<engine>/<pod>/<uid>`. A certificate has exactly one
+/// subject alternative name with this scheme.
 ///
-/// A URI and no DNS name: pods have none that lasts, and what a peer must be known by (engine, uid) is no host's name.
+/// It is a URI because pods have no stable DNS name, and a host name would not carry the engine or the UID.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
 pub struct Peer {
-    /// The uid of the cluster's `kube-system` namespace.
+    /// UID of the cluster's `kube-system` namespace.
     pub cluster: String,
-    /// The pod's namespace, and the engine's.
+    /// Namespace of the pod and the engine.
     pub namespace: String,
-    /// The engine.
+    /// The engine's name.
     pub engine: String,
     /// The pod's name.
     pub pod: String,
-    /// The pod's uid: the next pod of that name is another peer.
+    /// The pod's UID. A recreated pod with the same name is a different peer.
     pub uid: String,
 }
 
-/// Why a text is no peer's name.
+/// Error from parsing an identity URI.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is no peer's name, decree://CLUSTER/NAMESPACE/ENGINE/POD/UID")]
+#[error("invalid peer identity {0:?}: expected decree://CLUSTER/NAMESPACE/ENGINE/POD/UID")]
 pub struct Error(String);
 
 impl fmt::Display for Peer {
@@ -54,7 +54,7 @@ impl FromStr for Peer {
     }
 }
 
-/// What names and uids of Kubernetes are made of, so that no part can pose as two.
+/// Accepts only characters of Kubernetes names and UIDs, so that a segment cannot contain a separator.
 fn is_part(part: &str) -> bool {
     (1..=253).contains(&part.len())
         && part.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_'))
@@ -74,10 +74,10 @@ impl TryFrom<String> for Peer {
     }
 }
 
-/// The operator, as its certificate names it: `decree://<cluster>`.
+/// The operator's identity: `decree://<cluster>`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Operator {
-    /// The uid of the cluster's `kube-system` namespace.
+    /// UID of the cluster's `kube-system` namespace.
     pub cluster: String,
 }
 

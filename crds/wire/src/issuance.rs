@@ -1,29 +1,30 @@
-//! How a sidecar comes by its certificate: it asks the operator, and shows its pod's token.
+//! The certificate issuance API. A sidecar authenticates to the operator with its pod token and gets a peer
+//! certificate.
 
 use serde::{Deserialize, Serialize};
 
-/// Where the operator is asked, on the HTTPS port of its webhook: `POST` [`Request`], the token as bearer.
+/// Path on the operator's webhook listener. `POST` a [`Request`] with the pod token as bearer token.
 pub const PATH: &str = "/identity";
 
-/// The token's audience: no other service takes it, and the operator takes no other token.
+/// Required token audience. No other service accepts it, and the operator accepts no other.
 pub const AUDIENCE: &str = "decree.dev/identity";
 
-/// A sidecar asks. Its key stays in its pod.
+/// A certificate request. The private key never leaves the pod.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Request {
-    /// A certificate signing request, as PEM. Of it only the public key counts: who asks is what the token says.
+    /// A PEM certificate signing request. Only its public key is used; the identity comes from the token.
     pub signing_request: String,
 }
 
-/// The answer.
+/// The response to a [`Request`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Issued {
     /// The certificate, as PEM.
     pub certificate: String,
-    /// Whom to trust from now on, as PEM: one authority or, while another takes over, several.
+    /// The PEM CA bundle to trust from now on. It contains several CAs during a rotation.
     pub authorities: String,
-    /// When to ask for the next certificate, in seconds from now.
+    /// Seconds until the sidecar should renew the certificate.
     pub renew_after_seconds: u64,
 }

@@ -1,13 +1,14 @@
-//! What travels between the operator, the sidecars, the log and the application: no I/O, no Kubernetes.
+//! Wire formats shared by the operator, the sidecars, the log and the application. No I/O and no Kubernetes
+//! dependency.
 //!
-//! ```text
-//!  client ──HTTP──▶ proposal ─▶ Command ─▶ record ──Kafka──▶ record ─▶ Entry ─▶ delivery ──HTTP──▶ application
-//!  operator ──Secret──▶ document ─▶ sidecar          sidecar ──topic──▶ heartbeat ─▶ operator
-//!  operator ◀──mutual TLS: issuance, member──▶ sidecars, members of a group
-//! ```
-//!
-//! In order of dependency: [`shown`], [`position`], [`attributes`], [`command`], [`settings`], [`control`], [`entry`],
-//! [`record`], [`proposal`], [`delivery`], [`identity`], [`issuance`], [`ancestor`], [`group`], [`member`], [`document`], [`heartbeat`], [`probe`], [`pod`].
+//! | Path | Modules |
+//! | --- | --- |
+//! | Client to sidecar (HTTP) | [`proposal`], [`command`], [`attributes`], [`path`] |
+//! | Log contents | [`entry`], [`record`], [`control`], [`settings`], [`position`] |
+//! | Sidecar to application (HTTP) | [`delivery`] |
+//! | Operator to sidecar (Secret, pod spec) | [`document`], [`pod`], [`probe`] |
+//! | Sidecar to operator | [`heartbeat`], [`issuance`] |
+//! | Raft group management (mutual TLS) | [`member`], [`group`], [`ancestor`], [`identity`] |
 
 pub mod ancestor;
 pub mod attributes;
@@ -30,7 +31,7 @@ pub mod record;
 pub mod settings;
 pub mod shown;
 
-/// The newest form of documents, records and heartbeats that this build reads and writes.
+/// The newest format of configurations, records and heartbeats that this build reads and writes.
 ///
-/// Sidecars announce theirs in heartbeats; nothing above the lowest level of any live agent is written.
+/// Sidecars report their level in heartbeats. Nothing is written above the lowest level of any live agent.
 pub const PROTOCOL_LEVEL: u32 = 2;

@@ -1,7 +1,8 @@
-//! What the operator asks of a group's members, on their peers' port, and what they answer. All of it is JSON.
+//! The JSON API on the peer listener through which the operator manages a group's members.
 //!
-//! A change of the membership names the membership that its author had seen ([`LogId`]): the leader refuses it (409) where
-//! another one is in effect. So of two authors that saw the same one succeeds, and nothing late does harm.
+//! Membership changes use optimistic concurrency. Each request carries the [`LogId`] of the membership that
+//! the caller observed, and the leader responds with 409 if a different one is in effect. Only one of two
+//! concurrent changes succeeds, and delayed requests are harmless.
 
 use std::collections::BTreeMap;
 
@@ -11,29 +12,31 @@ use crate::group::{Genesis, MemberId};
 use crate::position::{Incarnation, Position};
 use crate::settings::Settings;
 
-/// Requests and their paths.
+/// Request paths.
 pub mod path {
-    /// `GET`, of any member: [`super::Member`].
+    /// `GET` from any member. Returns [`super::Member`].
     pub const MEMBER: &str = "/v1/member";
-    /// `POST` [`super::Initialize`] to the first member. Again is no error.
+    /// `POST` [`super::Initialize`] to the first member. Idempotent.
     pub const INITIALIZE: &str = "/v1/group/initialize";
-    /// `POST` [`super::Join`] to one that is to be added. Again is no error.
+    /// `POST` [`super::Join`] to a sidecar that is about to be added. Idempotent.
     pub const JOIN: &str = "/v1/group/join";
-    /// `POST` [`super::Places`] to any member. Again is no error.
+    /// `POST` [`super::Places`] to any member. Idempotent.
     pub const PLACES: &str = "/v1/group/places";
-    /// `POST` [`super::Hold`] to any member of a group that has lost its quorum. Again is no error.
+    /// `POST` [`super::Hold`] to any member of a group that has lost its quorum. Idempotent.
     pub const HOLD: &str = "/v1/group/hold";
-    /// `POST` [`super::Recover`] to a member that was held. Again is no error.
+    /// `POST` [`super::Recover`] to a held member. Idempotent.
     pub const RECOVER: &str = "/v1/group/recover";
-    /// `POST` [`super::Survey`] to any member: [`super::Surveyed`]; not now (503) while it looks. Again is no error.
+    /// `POST` [`super::Survey`] to any member. Returns [`super::Surveyed`], or 503 while in progress.
+    /// Idempotent.
     pub const SURVEY: &str = "/v1/group/survey";
-    /// `POST` [`super::Find`] to any member of no group yet: [`super::Found`]; not now (503) while it looks. Again is no error.
+    /// `POST` [`super::Find`] to a sidecar that is not in a group yet. Returns [`super::Found`], or 503 while
+    /// in progress. Idempotent.
     pub const FIND: &str = "/v1/group/find";
-    /// `POST` [`super::Recover`] to the member that begins the next life with what was published. It is under way when this
-    /// answers: [`super::Member::restores`] says so until it is done. Again is no error.
+    /// `POST` [`super::Recover`] to the member that bootstraps the next epoch from the decisions topic. The
+    /// restore runs in the background, and [`super::Member::restores`] is set until it finishes. Idempotent.
     pub const RESTORE: &str = "/v1/group/restore";
-    /// `POST`, of nothing, to a voter whose pod is going away and is made again with its disk: it ends with its vote, and waits for
-    /// nobody who takes its place. Again is no error.
+    /// `POST` with no body to a terminating voter whose pod will be recreated with the same volume. The
+    /// member keeps its vote and exits without waiting for a replacement. Idempotent.
     pub const LET_GO: &str = "/v1/group/let-go";
     /// `POST` [`super::Learner`] to the leader.
     pub const LEARNER: &str = "/v1/group/learner";
@@ -45,335 +48,346 @@ pub mod path {
     pub const SETTLE: &str = "/v1/group/settle";
     /// `POST` [`super::HandOver`] to the leader.
     pub const HAND_OVER: &str = "/v1/group/hand-over";
-    /// `POST` [`super::Scan`] to any member that has a log: [`super::Scanned`].
+    /// `POST` [`super::Scan`] to any member that has a log. Returns [`super::Scanned`].
     pub const SCAN: &str = "/v1/group/scan";
-    /// `POST` [`crate::settings::Settings`] to the leader, to be appended: [`super::Ordered`]. After an error they may
-    /// be in the log nevertheless: scan before it is asked again.
+    /// `POST` [`crate::settings::Settings`] to the leader to append them. Returns [`super::Ordered`]. The
+    /// entry may be in the log even after an error, so scan before retrying.
     pub const SETTINGS: &str = "/v1/group/settings";
-    /// `GET`, of the leader: [`crate::heartbeat::Told`] of each agent that it has heard of, as a list.
+    /// `GET` from the leader. Returns a list with one [`crate::heartbeat::Told`] per agent that has reported.
     pub const HEARTBEATS: &str = "/v1/heartbeats";
 }
 
-/// What a sidecar says of itself and, as far as it knows, of its group.
+/// A sidecar's own Raft status and its view of the group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Member {
     /// The sidecar's [`crate::PROTOCOL_LEVEL`].
     pub level: u32,
-    /// Its id, whether it belongs to a group or not.
+    /// The member ID, which exists even before the sidecar joins a group.
     pub id: MemberId,
-    /// Its pod's name.
+    /// The pod's name.
     pub pod: String,
-    /// The genesis that it was given; none before it was.
+    /// The genesis that the member has accepted, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub genesis: Option<Genesis>,
-    /// Its part.
+    /// The current Raft role.
     pub role: Role,
-    /// Its term.
+    /// The current Raft term.
     pub term: u64,
-    /// Who leads, as far as it knows.
+    /// The leader, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader: Option<MemberId>,
-    /// The last index in its log.
+    /// Index of the last log entry.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last: Option<u64>,
-    /// The term of the entry there.
+    /// Term of the last log entry.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_term: Option<u64>,
-    /// It was told to let the group go, and does nothing in it any more.
+    /// Whether a [`Hold`] request has stopped the member's participation in this epoch.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub held: bool,
-    /// The life of the group for which it fetches what was published.
+    /// The epoch for which the member is restoring the log from the decisions topic.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restores: Option<Incarnation>,
-    /// Whether it was let go with its vote; none: it is of a build that can't be, and votes until another does in its place.
+    /// Whether the member may exit while keeping its vote; see [`path::LET_GO`]. `None` for older builds,
+    /// which keep voting until they are replaced.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub let_go: Option<bool>,
-    /// What it was begun with; none where it has no log yet, or is of a build that does not say.
+    /// The timings that the member started with. `None` if it has no log yet or is an older build.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timings: Option<Timings>,
-    /// Where it was told that others are found, beside the membership in its log.
+    /// Address overrides from [`Places`], in addition to the membership in the log.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub places: BTreeMap<MemberId, Place>,
-    /// The last index that it knows to be committed.
+    /// The last index known to be committed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub committed: Option<u64>,
-    /// The membership in its log; none where the log has none.
+    /// The membership in the member's log, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub membership: Option<Membership>,
-    /// What only the leader knows.
+    /// Replication status, reported only by the leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leads: Option<Leads>,
 }
 
-/// How fast a member notices that nobody leads. It stays so until its process ends.
+/// A member's Raft timings, fixed for the lifetime of its process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Timings {
-    /// No word of a leader for so long, in milliseconds, and it asks to lead.
+    /// Election timeout, in milliseconds.
     pub election_timeout_ms: u64,
-    /// How often it says that it leads, in milliseconds.
+    /// Heartbeat interval, in milliseconds.
     pub heartbeat_interval_ms: u64,
 }
 
-/// A sidecar's part in its group.
+/// A sidecar's Raft role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Role {
-    /// None: its log is empty, or it was removed.
+    /// Not in the group: its log is empty, or it was removed.
     Outside,
-    /// It gets the log and does not vote.
+    /// Replicates the log but does not vote.
     Learner,
-    /// It votes.
+    /// A voter that follows a leader.
     Follower,
-    /// It votes and asks to lead.
+    /// A voter that is running for election.
     Candidate,
-    /// It votes and leads, or thinks so.
+    /// A voter that believes it is the leader.
     Leader,
 }
 
-/// A place in the Raft log.
+/// Identifies a Raft log entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct LogId {
-    /// The term of the leader that appended it.
+    /// The term in which the entry was appended.
     pub term: u64,
-    /// The index.
+    /// The Raft index.
     pub index: u64,
 }
 
-/// Who belongs to a group.
+/// A group's membership configuration.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Membership {
-    /// Where it stands in the log.
+    /// The log entry that holds this membership.
     pub at: LogId,
-    /// Whether the member that says so knows it to be committed.
+    /// Whether the reporting member knows that entry to be committed.
     pub committed: bool,
-    /// The voters. Two sets, of each of which a quorum is needed, while a change is under way; else one.
+    /// The voter sets: two during joint consensus, each needing a quorum, and otherwise one.
     pub voters: Vec<Vec<MemberId>>,
     /// All members, voters and learners.
     pub members: BTreeMap<MemberId, Place>,
 }
 
-/// Where a member is found, and what it shares a fate with.
+/// A member's address and failure domain.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Place {
-    /// The agent: its pod's name.
+    /// The pod's name.
     pub pod: String,
-    /// `host:port` of its peers' port.
+    /// `host:port` of the peer listener.
     pub address: String,
-    /// Members of one zone fail together: the Kubernetes node.
+    /// The failure domain: the Kubernetes node.
     pub zone: String,
 }
 
-/// What only the leader knows.
+/// Replication status known only to the leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Leads {
-    /// How long ago a quorum last agreed that it leads, in milliseconds; none: never.
+    /// Milliseconds since a quorum last acknowledged the leader. `None` if it never has.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quorum_seen_ms: Option<u64>,
-    /// The others.
+    /// Progress of the other members.
     pub others: BTreeMap<MemberId, Other>,
 }
 
-/// How another member does, as the leader sees it.
+/// The leader's view of another member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Other {
-    /// The last index that it certainly has; none: not known.
+    /// The last index known to be replicated to the member.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub matched: Option<u64>,
-    /// How long ago it answered, in milliseconds; none: never.
+    /// Milliseconds since the member last responded. `None` if it never has.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seen_ms: Option<u64>,
 }
 
-/// Begin the group, as its only voter. Refused (409) by a member that is not `genesis.first`, was given another genesis, or
-/// holds a log that did not begin so.
+/// Bootstraps the group with the recipient as its only voter.
+///
+/// Rejected (409) if the member is not `genesis.first`, has accepted another genesis, or has a log from
+/// another bootstrap.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Initialize {
-    /// With this.
+    /// The genesis to bootstrap with.
     pub genesis: Genesis,
-    /// Where the member itself is found.
+    /// The recipient's own address.
     pub place: Place,
 }
 
-/// Belong to this group, once its leader says so. Refused (409) by a member that was given another genesis.
+/// Prepares the recipient to be added by the group's leader. Rejected (409) if it has accepted another
+/// genesis.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Join {
-    /// The group's.
+    /// The group's genesis.
     pub genesis: Genesis,
 }
 
-/// Look for these members there, as long as the log itself says of them what it says now: who was started anew has another
-/// address, and where nobody leads, nobody can have that ordered.
+/// Overrides member addresses until the log's membership changes them.
+///
+/// A restarted member has a new address, and without a leader that change cannot be committed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Places {
-    /// Of this group: a member of another one refuses it (409).
+    /// The group's epoch. A member of another epoch rejects the request (409).
     pub incarnation: Incarnation,
-    /// Where each is found.
+    /// The current address of each member.
     pub places: BTreeMap<MemberId, Place>,
 }
 
-/// Do nothing in this life of the group any more: it can't go on, and a person accepts what is lost. From then on the member
-/// neither votes nor asks, and its log stays as it is. Refused (409) by a member of another life.
+/// Freezes a member before recovery, after an administrator has accepted the data loss.
+///
+/// The member stops voting and campaigning in this epoch, and its log no longer changes. Rejected (409) by a
+/// member of another epoch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hold {
-    /// This life.
+    /// The epoch that lost its quorum.
     pub incarnation: Incarnation,
 }
 
-/// Begin the next life of the group: as its first member with the log that it has; or, if another one is the first, without
-/// any log and as another member, which has to be added. Refused (409) by a member that was not held, that is of no life
-/// before this one, or that is the first and has another log than the genesis says.
+/// Moves a held member to the next epoch.
+///
+/// The first member of the new genesis keeps its log. Any other member discards its log, takes a new ID and
+/// must be added again. Rejected (409) if the member is not held, is not in an ancestor epoch, or is the
+/// first member and its log does not match the genesis.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Recover {
-    /// The next life's.
+    /// The genesis of the next epoch.
     pub genesis: Genesis,
-    /// Where the member itself is found.
+    /// The recipient's own address.
     pub place: Place,
 }
 
-/// Look what of the log stands on the topic of decisions, once whoever wrote there in this life can't any more. Refused (409) by
-/// a member whose document names no topic on which everything stands exactly once.
+/// Fences the epoch's publisher, then checks how much of the log is on the decisions topic.
+///
+/// Rejected (409) if the member has no exactly-once decisions topic configured.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Survey {
-    /// The life that can't go on.
+    /// The epoch that lost its quorum.
     pub genesis: Genesis,
 }
 
-/// What of the log stands on the topic of decisions, for good.
+/// The final extent of the log on the decisions topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Surveyed {
-    /// The last entry, of this life or of one before it; none: there is none, or that is not known.
+    /// The last entry from this epoch or an ancestor. `None` if there is none or it is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last: Option<LogId>,
-    /// The topic was never without an entry of the log since it was published first: nothing was dropped from its start.
+    /// Whether the topic has the log from its beginning, with no records trimmed.
     pub whole: bool,
 }
 
-/// Look whose log stands on this topic of decisions: nobody there knows the group that is to write to it.
+/// Checks which log a decisions topic holds, before the group that will publish to it exists.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Find {
-    /// Its name, on the brokers of the member's document.
+    /// Name of the topic on the member's configured brokers.
     pub topic: String,
 }
 
-/// Whose log stands on a topic of decisions.
+/// The owner of the log on a decisions topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Found {
-    /// Nobody's: no group has written there.
+    /// No group has written to the topic.
     Nothing,
-    /// That of the member's own engine.
+    /// The topic holds the log of the member's engine.
     Log {
-        /// Its last life, as far as the topic says how that began: not with whom ([`MemberId::NOBODY`]). It is `Published` only
-        /// where the topic says so, which older sidecars did not write there.
+        /// The latest epoch, reconstructed from the topic. Its first member is unknown
+        /// ([`MemberId::NOBODY`]). Its durability is `Published` only if the topic records that, which older
+        /// sidecars did not do.
         genesis: Genesis,
-        /// The last position that was given there.
+        /// The last position on the topic.
         last: Position,
     },
-    /// Another engine's, or what is no group's log.
+    /// The topic holds another engine's log or unrelated records.
     Other {
-        /// What it is, in words.
+        /// A description of what was found.
         why: String,
     },
 }
 
-/// Add a learner, or say where a member is found now.
+/// Adds a learner or updates a member's address.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Learner {
-    /// The membership that this is a change of.
+    /// The membership that this change is based on.
     pub seen: LogId,
-    /// Whom.
+    /// The member to add or update.
     pub id: MemberId,
-    /// Where it is found.
+    /// The member's address.
     pub place: Place,
 }
 
-/// Make a learner a voter.
+/// Promotes a learner to voter.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Promote {
-    /// The membership that this is a change of.
+    /// The membership that this change is based on.
     pub seen: LogId,
-    /// Whom.
+    /// The learner to promote.
     pub id: MemberId,
-    /// The voter that it takes the place of, in the same change; that one is a learner afterwards.
+    /// A voter to demote to learner in the same change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub instead_of: Option<MemberId>,
 }
 
-/// Take a member out, or only its vote.
+/// Removes or demotes a member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Remove {
-    /// The membership that this is a change of.
+    /// The membership that this change is based on.
     pub seen: LogId,
-    /// Whom.
+    /// The member to remove or demote.
     pub id: MemberId,
-    /// Whether it stays, as a learner.
+    /// Whether to keep the member as a learner.
     #[serde(default)]
     pub stays: bool,
 }
 
-/// Finish a change that a leader before has begun: of two sets of voters the newer one remains.
+/// Completes a joint consensus change that a previous leader started, keeping the new voter set.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settle {
-    /// The membership with two sets.
+    /// The joint membership.
     pub seen: LogId,
 }
 
-/// Let another voter lead.
+/// Transfers leadership to another voter.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HandOver {
-    /// Whom.
+    /// The transfer target.
     pub to: MemberId,
 }
 
-/// Look for the next settings entry among what is certainly ordered.
+/// Searches the committed log for the next settings entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Scan {
-    /// From here on; none: from the log's start.
+    /// Start position. Defaults to the beginning of the log.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from: Option<Position>,
 }
 
-/// What a bounded look for the next settings entry gave.
+/// Result of a bounded [`Scan`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Scanned {
-    /// There is one.
+    /// A settings entry was found.
     Settings {
-        /// Where it stands.
+        /// The entry's position.
         position: Position,
-        /// What it says.
+        /// The entry's content.
         settings: Box<Settings>,
     },
-    /// There is one, of a form that the member does not know.
+    /// A settings entry was found, but the member cannot parse it.
     Unreadable {
-        /// Why, in words.
+        /// The parse error.
         why: String,
     },
-    /// None up to the end.
+    /// The scan reached the end without finding a settings entry.
     Nothing {
-        /// Where the next entry will stand.
+        /// The log's next position.
         next: Position,
     },
-    /// None so far; to be asked again.
+    /// The scan reached its limit and must be continued.
     Unfinished {
-        /// From here.
+        /// The position to continue from.
         next: Position,
-        /// As far as is known, to here.
+        /// The known end of the log.
         end: Position,
     },
 }
 
-/// An entry is ordered and durable.
+/// Confirms that an entry is ordered and durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ordered {
-    /// There.
+    /// The entry's position.
     pub position: Position,
 }

@@ -1,13 +1,14 @@
-//! Whether a request's path is under a prefix, as rules for requests name them.
+//! Path prefix matching for request rules.
 
-/// Whether `path` is `prefix` or below it, at a segment's border. `/v1` is below `/v1/`: many servers take them for one.
+/// Returns whether `path` starts with `prefix` at a segment boundary. `/v1` matches `/v1/`, since many
+/// servers treat them alike.
 #[must_use]
 pub fn is_under(prefix: &str, path: &str) -> bool {
     rest(prefix, path).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
-/// Whether some server may take it so: also where the prefix's last name goes on with a sign, as in `/v1.json`, `/v1:import` and
-/// `/v1(5)`.
+/// Like [`is_under`], but also matches if punctuation follows the prefix, as in `/v1.json`, `/v1:import` and
+/// `/v1(5)`. Some servers route these to the same handler.
 #[must_use]
 pub fn may_be_under(prefix: &str, path: &str) -> bool {
     let goes_on = |c: char| c.is_alphanumeric() || matches!(c, '-' | '_' | '~' | '%');

@@ -1,18 +1,18 @@
-//! A place in the log, and the names of a log and of what was written there.
+//! Log positions, epoch IDs, engine names and per-entry seeds.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// An entry's place in the log: a Kafka offset, or a group's base plus the Raft index.
+/// An entry's position in the log: a Kafka offset, or a group's base plus the Raft index.
 ///
-/// Monotonic, not contiguous: transaction markers and aborted records use up positions that hold no entry.
+/// Positions increase but may have gaps, for example from transaction markers and aborted records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Position(pub u64);
 
 impl Position {
-    /// The position behind this one.
+    /// Returns the following position.
     #[must_use]
     pub fn next(self) -> Self {
         Self(self.0.saturating_add(1))
@@ -25,9 +25,9 @@ impl fmt::Display for Position {
     }
 }
 
-/// Which life of a log this is: Kafka's topic id, or a group's genesis.
+/// The ID of a log epoch: the Kafka topic ID, or the ID in a group's genesis.
 ///
-/// A log that was deleted and made again has the same name and another incarnation.
+/// A log that is deleted and recreated keeps its name but gets a new incarnation.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Incarnation(pub String);
@@ -38,7 +38,7 @@ impl fmt::Display for Incarnation {
     }
 }
 
-/// An engine's namespace and name: by these a log is known again as the engine's own.
+/// An engine's namespace and name, which identify the owner of a log.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct EngineName {
     /// The Kubernetes namespace.
@@ -53,9 +53,10 @@ impl fmt::Display for EngineName {
     }
 }
 
-/// 64 bits that are the same in every agent for one entry: an application's seed in place of a random generator.
+/// Derives a random seed for an entry that is identical in every agent.
 ///
-/// The first eight bytes, big endian, of SHA-256 over the incarnation, a zero byte and the position (big endian).
+/// It is the first eight bytes (big endian) of SHA-256 over the incarnation, a zero byte and the big-endian
+/// position.
 #[must_use]
 pub fn seed(incarnation: &Incarnation, position: Position) -> u64 {
     use sha2::{Digest, Sha256};

@@ -1,36 +1,39 @@
-//! The application's liveness as the injection hands it to the sidecar: the user's own check, and what a restart takes.
+//! Liveness settings that the injector passes to the sidecar: the application's original probe and its
+//! restart scope.
 
 use serde::{Deserialize, Serialize};
 
-/// Where the kubelet asks the sidecar (port [`crate::pod::port::HEALTH`]) whether the application's container may live on.
+/// Path on [`crate::pod::port::HEALTH`] that serves the application container's liveness probe.
 pub const PATH: &str = "/application/livez";
 
-/// The kubelet asks every second and restarts the application's container at so many failures in a row. A sidecar that
-/// is being restarted refuses connections, for the kubelet's first back-off of 10 seconds: that alone must not restart
-/// the application.
+/// Failure threshold of the injected liveness probe, which runs every second.
+///
+/// It must exceed the kubelet's initial 10-second backoff. A restarting sidecar refuses connections for that
+/// long, which must not restart the application.
 pub const FAILURES: u32 = 12;
 
-/// So often in a row the sidecar says that the application failed its own check, and then begins to count anew: a few
-/// times more than [`FAILURES`], since an answer may get lost; and not for ever, since the application's next life has
-/// a count of its own, and may take as long to start as its user allows.
+/// Number of consecutive probes that the sidecar fails after the application fails its own check.
+///
+/// It is slightly above [`FAILURES`] because a response may be lost. The count then resets, so that the next
+/// application instance gets its full startup time.
 pub const TOLD: u32 = FAILURES + 3;
 
-/// What gives the application an empty state again: the value of [`crate::pod::env::RESTART`].
+/// What must restart to reset the application's state. The value of [`crate::pod::env::RESTART`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Restart {
-    /// The container alone: the kubelet restarts it when [`PATH`] fails.
+    /// Only the container. The kubelet restarts it when [`PATH`] fails.
     Container,
-    /// The whole pod: the container's probe is not the sidecar's, it would not be started again, or it writes to a
-    /// volume that outlives it.
+    /// The whole pod. Needed if the sidecar does not serve the container's probe, the container would not be
+    /// restarted, or it writes to a volume that outlives it.
     #[default]
     Pod,
 }
 
 impl Restart {
-    /// Both.
+    /// All variants.
     pub const ALL: [Self; 2] = [Self::Container, Self::Pod];
 
-    /// As it stands in the environment.
+    /// Returns the value used in the environment variable.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -46,9 +49,9 @@ impl std::fmt::Display for Restart {
     }
 }
 
-/// The environment says something that is neither of the two.
+/// Error from parsing a [`Restart`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("read {0:?} as Container or Pod")]
+#[error("invalid restart scope {0:?}: expected Container or Pod")]
 pub struct UnknownRestart(String);
 
 impl std::str::FromStr for Restart {
@@ -60,20 +63,21 @@ impl std::str::FromStr for Restart {
     }
 }
 
-/// The user's own liveness check, with the kubelet's defaults filled in: the value of [`crate::pod::env::LIVENESS`].
+/// The application's original liveness probe, with defaults filled in. The value of
+/// [`crate::pod::env::LIVENESS`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Liveness {
-    /// What is asked.
+    /// The probe action.
     #[serde(flatten)]
     pub check: Check,
-    /// From one check to the next.
+    /// Interval between checks.
     pub period_seconds: u32,
-    /// A check without an answer for so long has failed.
+    /// Timeout of each check.
     pub timeout_seconds: u32,
-    /// So many failed checks in a row, and the container is to be restarted.
+    /// Consecutive failures after which the container is restarted.
     pub failure_threshold: u32,
-    /// So many good ones in a row, and it is well again; the API server admits only 1 for liveness.
+    /// Consecutive successes needed after a failure. The API server allows only 1 for liveness probes.
     pub success_threshold: u32,
 }
 
@@ -85,54 +89,54 @@ impl std::str::FromStr for Liveness {
     }
 }
 
-/// What is asked, as the kubelet would ask it.
+/// A probe action, with the same semantics as in the kubelet.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Check {
-    /// A GET that is answered with 200 to 399.
+    /// An HTTP GET that succeeds with status 200 to 399.
     HttpGet(HttpGet),
-    /// A port that accepts a connection.
+    /// A TCP connection check.
     TcpSocket(TcpSocket),
 }
 
-/// A GET that is answered with 200 to 399. The kubelet verifies no certificate.
+/// An HTTP GET that succeeds with status 200 to 399. As in the kubelet, certificates are not verified.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct HttpGet {
     /// Path and query.
     pub path: String,
-    /// The port's number.
+    /// The port number.
     pub port: u16,
     /// HTTP or HTTPS.
     #[serde(default)]
     pub scheme: Scheme,
-    /// Where to connect to; default: the pod's own address ([`crate::pod::env::IP`]).
+    /// Host to connect to. Defaults to the pod's IP ([`crate::pod::env::IP`]).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host: Option<String>,
-    /// Names and values, in order; one named `Host` replaces the request's own.
+    /// Request headers, in order. A `Host` header overrides the default.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub headers: Vec<(String, String)>,
 }
 
-/// A port that accepts a connection.
+/// A TCP connection check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct TcpSocket {
-    /// The port's number.
+    /// The port number.
     pub port: u16,
-    /// Where to connect to; default: the pod's own address ([`crate::pod::env::IP`]).
+    /// Host to connect to. Defaults to the pod's IP ([`crate::pod::env::IP`]).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host: Option<String>,
 }
 
-/// A scheme of URLs.
+/// The URL scheme of an HTTP probe.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
 pub enum Scheme {
-    /// Plain.
+    /// Plain HTTP.
     #[default]
     Http,
-    /// Over TLS, without looking at the certificate.
+    /// HTTPS without certificate verification.
     Https,
 }
 

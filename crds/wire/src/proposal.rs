@@ -1,4 +1,5 @@
-//! HTTP request → command: the binary mode of the CloudEvents 1.0 HTTP protocol binding; a plain body is enough.
+//! Parses an HTTP request into a command, using CloudEvents 1.0 binary mode. All CloudEvents headers are
+//! optional.
 
 use bytes::Bytes;
 use http::header::CONTENT_TYPE;
@@ -9,41 +10,43 @@ use crate::attributes::{self, HTTP_PREFIX, SPEC_VERSION, TYPE_RESERVED, name};
 use crate::command::Command;
 use crate::record::MAX_ID;
 
-/// Looked for in each request: to read a name from text takes longer than to find its header.
+// Header names looked up in every request are static, because parsing a name costs more than the lookup.
 static IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static(attributes::header::IDEMPOTENCY_KEY);
 static TRACEPARENT: HeaderName = HeaderName::from_static(attributes::TRACEPARENT);
 static TRACESTATE: HeaderName = HeaderName::from_static(attributes::TRACESTATE);
 
-/// Why a request is no command. Each says what to do.
+/// Why a request is not a valid proposal. The messages are returned to the client.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// A header's value can't be read.
-    #[error("header {0} is not valid UTF-8 in percent-encoding; encode it as CloudEvents over HTTP asks")]
+    /// A header value cannot be decoded.
+    #[error(
+        "header {0} is not valid percent-encoded UTF-8; encode it as the CloudEvents HTTP binding specifies"
+    )]
     Unreadable(String),
-    /// An attribute that CloudEvents wants non-empty.
-    #[error("header {0} is empty; leave it out or give it a value")]
+    /// An attribute that must not be empty is empty.
+    #[error("header {0} is empty; omit it or set a value")]
     Empty(String),
-    /// A header that names one thing, more than once.
-    #[error("header {0} is there more than once; send it once")]
+    /// A single-valued header is repeated.
+    #[error("header {0} appears more than once; send it only once")]
     Twice(String),
-    /// An id or a source that would not fit into answers.
-    #[error("header {0} is longer than {MAX_ID} bytes; use a shorter one")]
+    /// An ID or source is too long to include in responses.
+    #[error("header {0} is longer than {MAX_ID} bytes; use a shorter value")]
     TooLong(String),
-    /// Two ids.
+    /// The two ID headers conflict.
     #[error("idempotency-key and ce-id differ; send one of them, or the same value in both")]
     TwoIds,
-    /// Not CloudEvents 1.0.
-    #[error("ce-specversion is {0:?}; send 1.0")]
+    /// The CloudEvents version is not 1.0.
+    #[error("ce-specversion {0:?} is not supported; use 1.0")]
     SpecVersion(String),
-    /// A name that is Decree's own.
+    /// An attribute or type uses a reserved prefix.
     #[error("{0} is reserved for Decree; use another name")]
     Reserved(String),
 }
 
-/// Reads a proposal. The id stays empty if the client sent none: the caller makes one up.
+/// Parses a proposal. If the client sent no ID, the caller must generate one.
 ///
 /// # Errors
-/// As [`Error`] lists; the request is the client's fault in each case.
+/// Every [`Error`] is a client error.
 pub fn from_http(headers: &HeaderMap, payload: Bytes) -> Result<Command, Error> {
     let mut command = Command { payload, ..Command::default() };
     for (header, value) in headers {
@@ -75,10 +78,11 @@ pub fn from_http(headers: &HeaderMap, payload: Bytes) -> Result<Command, Error> 
     Ok(command)
 }
 
-/// The client's `Idempotency-Key`, without the quotes that its specification asks for and many clients leave out.
+/// Returns the client's `Idempotency-Key` without quotes. The specification requires them, but many clients
+/// omit them.
 ///
 /// # Errors
-/// If it is empty, too long, there twice or not text.
+/// Fails if the header is empty, too long, repeated or not text.
 pub fn idempotency_key(headers: &HeaderMap) -> Result<Option<String>, Error> {
     let Some(key) = plain(headers, &IDEMPOTENCY_KEY)? else { return Ok(None) };
     let key = key.strip_prefix('"').and_then(|k| k.strip_suffix('"')).unwrap_or(key);
@@ -96,7 +100,8 @@ fn decode(header: &str, value: &HeaderValue) -> Result<String, Error> {
     Ok(percent_decode_str(text).decode_utf8().map_err(|_| unreadable())?.into_owned())
 }
 
-/// The value that there is. Of two a proxy before this door may have seen the other one.
+/// Returns a header's single value. Repeats are rejected because an upstream proxy may have checked a
+/// different one.
 fn only<'a>(headers: &'a HeaderMap, header: &HeaderName) -> Result<Option<&'a HeaderValue>, Error> {
     let mut values = headers.get_all(header).iter();
     let value = values.next();

@@ -1,4 +1,4 @@
-//! Entry ⇄ Kafka record, in the binary mode of the CloudEvents 1.0 Kafka protocol binding.
+//! Converts between entries and Kafka records, using the binary mode of the CloudEvents 1.0 Kafka binding.
 
 use bytes::Bytes;
 use http::{HeaderName, HeaderValue, Method};
@@ -13,34 +13,34 @@ use crate::entry::Body;
 use crate::position::Position;
 use crate::shown::shown;
 
-/// A payload beyond this is void. Agents hold two copies of a record as they deliver it; a sidecar itself takes no
-/// more than a sixteenth of it.
+/// Maximum payload size; a larger record is void. Agents hold two copies of a record during delivery.
+/// Sidecars accept proposals of at most a sixteenth of this size.
 pub const MAX_VALUE: usize = 16 << 20;
-/// So many headers may a record have at all, whosesoever they are.
+/// Maximum number of headers in a record, including those of other tools.
 pub const MAX_HEADERS: usize = 4096;
-/// So many of them may be handed on to the application: servers refuse more, some by closing the connection, and what
-/// became of the command would then be in doubt.
+/// Maximum number of headers forwarded to the application. Some servers reject more by closing the
+/// connection, which would leave the command in doubt.
 pub const MAX_OWN_HEADERS: usize = 256;
-/// And so many bytes of them, names and values. Percent-encoding makes three of one byte at worst.
+/// Maximum total size of forwarded header names and values. Percent-encoding can triple it.
 pub const MAX_OWN_HEADER_BYTES: usize = 24 << 10;
-/// An id and a source have at most so many bytes each: they travel in every answer.
+/// Maximum size of an ID or source in bytes. Both are included in every response.
 pub const MAX_ID: usize = 1024;
-/// A replicated request's path and query have at most so many bytes.
+/// Maximum size of a replicated request's path and query in bytes.
 pub const MAX_TARGET: usize = 8 << 10;
 
-/// A record's headers in order. A header may have no value, and a name may come twice.
+/// A record's headers, in order. Values are optional and names may repeat.
 pub type Headers = Vec<(String, Option<Bytes>)>;
 
-/// A record's key is never used: there is one partition, and no compaction.
+/// A Kafka record without its key. The key is unused because the log has one partition and no compaction.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Record {
-    /// None (a tombstone) reads as an empty payload.
+    /// The payload. `None` (a tombstone) decodes as an empty payload.
     pub value: Option<Bytes>,
-    /// In order.
+    /// The headers, in order.
     pub headers: Headers,
 }
 
-/// A command as a record.
+/// Encodes a command as a record.
 #[must_use]
 pub fn encode_command(command: &Command) -> Record {
     let mut out = Writer(Vec::with_capacity(12));
@@ -68,10 +68,10 @@ pub fn encode_command(command: &Command) -> Record {
     Record { value: Some(command.payload.clone()), headers: out.0 }
 }
 
-/// A control entry as a record.
+/// Encodes a control entry as a record.
 ///
 /// # Errors
-/// As [`Control::encode`].
+/// Fails if [`Control::encode`] fails.
 pub fn encode_control(control: &Control) -> Result<Record, serde_json::Error> {
     let mut out = Writer(Vec::with_capacity(3));
     out.attribute(name::SPECVERSION, Some(SPEC_VERSION));
@@ -100,8 +100,7 @@ impl Writer {
     }
 }
 
-/// Reads a record, whoever wrote it. Total and deterministic: what is no command and no control entry is void, in
-/// every replica alike.
+/// Decodes an untrusted record. Total and deterministic: an invalid record is void in every replica.
 #[must_use]
 pub fn decode(record: &Record) -> Body {
     match read(record) {
@@ -110,31 +109,33 @@ pub fn decode(record: &Record) -> Body {
     }
 }
 
-/// Whether a record is within the limits beyond which every replica takes it for void.
+/// Checks a record against the size limits above which it is void.
 ///
 /// # Errors
-/// In words for a person.
+/// Returns a message that names the exceeded limit.
 pub fn fits(record: &Record) -> Result<(), String> {
     let size = record.value.as_ref().map_or(0, Bytes::len);
     if size > MAX_VALUE {
-        return Err(format!("its value has {size} bytes, of {MAX_VALUE} at most"));
+        return Err(format!("the record's value is {size} bytes, over the limit of {MAX_VALUE}"));
     }
     if record.headers.len() > MAX_HEADERS {
-        return Err(format!("it has more than {MAX_HEADERS} headers"));
+        return Err(format!("the record has more than {MAX_HEADERS} headers"));
     }
     let own = || record.headers.iter().filter(|(header, _)| is_own(header));
     let count = own().count();
     if count > MAX_OWN_HEADERS {
-        return Err(format!("{count} of its headers are the command's, of {MAX_OWN_HEADERS} at most"));
+        return Err(format!("the command has {count} headers, over the limit of {MAX_OWN_HEADERS}"));
     }
     let bytes: usize = own().map(|(name, value)| name.len() + value.as_ref().map_or(0, Bytes::len)).sum();
     if bytes > MAX_OWN_HEADER_BYTES {
-        return Err(format!("the command's headers have {bytes} bytes, of {MAX_OWN_HEADER_BYTES} at most"));
+        return Err(format!(
+            "the command's headers total {bytes} bytes, over the limit of {MAX_OWN_HEADER_BYTES}"
+        ));
     }
     Ok(())
 }
 
-/// Whether a header says something of the command; the others are other tools' and decide nothing.
+/// Returns whether a header is part of the command. Headers added by other tools are ignored.
 fn is_own(header: &str) -> bool {
     header.starts_with(RECORD_PREFIX)
         || header.starts_with(REQUEST_HEADER_PREFIX)
@@ -171,7 +172,8 @@ fn read(record: &Record) -> Result<Body, String> {
             }
         } else if let Some(name) = header.strip_prefix(REQUEST_HEADER_PREFIX) {
             let (name, value) = request_header(name, value.clone().unwrap_or_default())?;
-            // Decree's own are set at the delivery, and no client's word passes for them.
+            // Decree sets its own headers at delivery. Drop client-supplied ones so that they cannot be
+            // spoofed.
             if !name.starts_with(header::RESERVED) {
                 headers.push((name, value));
             }
@@ -180,7 +182,7 @@ fn read(record: &Record) -> Result<Body, String> {
                 CONTENT_TYPE => once(&mut command.content_type, header, header_text(header, bytes)?)?,
                 TRACEPARENT => command.traceparent = header_text(header, bytes).ok(),
                 TRACESTATE => command.tracestate = header_text(header, bytes).ok(),
-                _ => {} // another tool's header: it decides nothing
+                _ => {} // added by another tool
             }
         }
     }
@@ -203,7 +205,7 @@ fn read(record: &Record) -> Result<Body, String> {
 fn once<T>(slot: &mut Option<T>, header: &str, value: T) -> Result<(), String> {
     match slot.replace(value) {
         None => Ok(()),
-        Some(_) => Err(format!("header {} is there twice", shown(header))),
+        Some(_) => Err(format!("header {} appears more than once", shown(header))),
     }
 }
 
@@ -211,12 +213,12 @@ fn text<'a>(header: &str, value: &'a [u8]) -> Result<&'a str, String> {
     std::str::from_utf8(value).map_err(|_| format!("header {} is not UTF-8", shown(header)))
 }
 
-/// An id's or a source's text.
+/// Validates the length of an ID or source.
 fn naming(header: &str, text: &str) -> Result<String, String> {
     match text.len() {
         0 => Err(format!("header {header} is empty")),
         1..=MAX_ID => Ok(text.to_owned()),
-        _ => Err(format!("header {header} has {} bytes, of {MAX_ID} at most", text.len())),
+        _ => Err(format!("header {header} is {} bytes, over the limit of {MAX_ID}", text.len())),
     }
 }
 
@@ -224,7 +226,7 @@ fn number<T: std::str::FromStr>(header: &str, text: &str) -> Result<T, String> {
     text.parse().map_err(|_| format!("header {header} is not a number: {:?}", shown(text)))
 }
 
-/// A header that is handed on as an HTTP header has to be one.
+/// Validates a value that is forwarded as an HTTP header.
 fn header_text(header: &str, value: &[u8]) -> Result<String, String> {
     match std::str::from_utf8(value) {
         Ok(text) if text.bytes().all(|byte| matches!(byte, b'\t' | b' '..=b'~')) => Ok(text.to_owned()),
@@ -234,11 +236,11 @@ fn header_text(header: &str, value: &[u8]) -> Result<String, String> {
 
 fn extension(command: &mut Command, attribute: &str, value: String) -> Result<(), String> {
     if HeaderName::from_bytes(attribute.as_bytes()).is_err() || attribute.to_ascii_lowercase() != attribute {
-        return Err(format!("{:?} is no CloudEvents attribute name", shown(attribute)));
+        return Err(format!("{:?} is not a valid CloudEvents attribute name", shown(attribute)));
     }
     match command.extensions.insert(attribute.to_owned(), value) {
         None => Ok(()),
-        Some(_) => Err(format!("attribute {} is there twice", shown(attribute))),
+        Some(_) => Err(format!("attribute {} appears more than once", shown(attribute))),
     }
 }
 
@@ -247,7 +249,7 @@ fn request_header(name: &str, value: Bytes) -> Result<(String, Bytes), String> {
     if valid {
         Ok((name.to_ascii_lowercase(), value))
     } else {
-        Err(format!("{:?} is no HTTP header", shown(name)))
+        Err(format!("HTTP header {:?} has an invalid name or value", shown(name)))
     }
 }
 
@@ -256,16 +258,16 @@ fn request(
     target: Option<String>,
     headers: Vec<(String, Bytes)>,
 ) -> Result<Request, String> {
-    let method = method.ok_or("a replicated request without ce_decreemethod")?;
-    let target = target.ok_or("a replicated request without ce_decreetarget")?;
+    let method = method.ok_or("the replicated request has no ce_decreemethod header")?;
+    let target = target.ok_or("the replicated request has no ce_decreetarget header")?;
     if Method::from_bytes(method.as_bytes()).is_err() {
-        return Err(format!("{:?} is no HTTP method", shown(&method)));
+        return Err(format!("{:?} is not a valid HTTP method", shown(&method)));
     }
     if target.len() > MAX_TARGET {
-        return Err(format!("path and query have {} bytes, of {MAX_TARGET} at most", target.len()));
+        return Err(format!("the path and query are {} bytes, over the limit of {MAX_TARGET}", target.len()));
     }
     if !target.starts_with('/') || target.parse::<http::uri::PathAndQuery>().is_err() {
-        return Err(format!("{:?} is no path and query", shown(&target)));
+        return Err(format!("{:?} is not a valid path and query", shown(&target)));
     }
     Ok(Request { method, target, headers })
 }

@@ -1,4 +1,5 @@
-//! The settings entry: what decides what a replica does, ordered in the log so that it changes everywhere at once.
+//! Settings that affect how replicas apply entries. They are stored in the log so that every replica switches
+//! at the same position.
 
 use std::collections::BTreeMap;
 
@@ -6,39 +7,40 @@ use serde::{Deserialize, Serialize};
 
 use crate::position::EngineName;
 
-/// The lowest [`crate::PROTOCOL_LEVEL`] of a sidecar that can read [`Settings::version`].
+/// Minimum [`crate::PROTOCOL_LEVEL`] that a sidecar needs to read [`Settings::version`].
 pub const VERSION_LEVEL: u32 = 2;
 
 /// The value of a `settings` control entry.
 ///
-/// A field that this build does not know is an error, not ignored: a replica that ignored it would act otherwise
-/// than its peers.
+/// Unknown fields are rejected, because a replica that ignored one could diverge from its peers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Settings {
-    /// Whose log this is.
+    /// The engine that owns the log.
     pub engine: EngineName,
-    /// The uid of the cluster's `kube-system` namespace: the same engine name elsewhere is another engine.
+    /// UID of the cluster's `kube-system` namespace. It distinguishes same-named engines in different
+    /// clusters.
     pub cluster: String,
-    /// The log's version from here on: a command above it that no sidecar proposed is void everywhere, and an agent below it
-    /// stops here. None: versions decide nothing, as in logs that are older than they.
+    /// The log's command version from this position on. A command with a higher version is void unless a
+    /// sidecar proposed it. An agent with a lower version stops here. `None` disables version checks, as in
+    /// logs that predate them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<u32>,
-    /// How repeats are recognised.
+    /// Deduplication limits.
     pub dedup: Dedup,
-    /// By class name.
+    /// Per-class settings, by class name.
     pub classes: BTreeMap<String, ClassSettings>,
 }
 
-/// The dedup window, counted in positions and never in time.
+/// Deduplication limits. The window is measured in positions, never in time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Dedup {
-    /// Identities are remembered for so many positions.
+    /// Number of positions for which command identities are retained.
     pub window: u64,
-    /// Outcomes are kept for the newest so many commands.
+    /// Number of most recent outcomes to retain.
     pub outcomes: u64,
-    /// And for so many bytes of them.
+    /// Maximum total size of the retained outcomes in bytes.
     pub outcome_bytes: u64,
 }
 
@@ -48,32 +50,32 @@ impl Default for Dedup {
     }
 }
 
-/// What one agent class's replicas do.
+/// Replica settings for one agent class.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ClassSettings {
     /// What the digest covers.
     pub digest: DigestOf,
-    /// So many failed attempts at one position, and the agent halts there.
+    /// Maximum delivery attempts per command before the agent halts.
     pub max_attempts: u32,
-    /// Every command may be delivered again where nobody knows whether the application acted on it.
+    /// Whether every in-doubt command may be redelivered.
     #[serde(default, skip_serializing_if = "is_false")]
     pub idempotent: bool,
-    /// The same, request by request: the engine's rules in their order, of which the first that matches decides. Empty
-    /// where none of them is idempotent.
+    /// Per-request idempotency, in the order of the engine's rules. The first match wins. Empty if no rule is
+    /// idempotent.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub idempotent_rules: Vec<IdempotentRule>,
 }
 
-/// Requests that may be delivered again, or that may not although a later rule says so.
+/// Whether matching requests may be redelivered. A non-idempotent rule overrides later rules.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct IdempotentRule {
-    /// Upper case.
+    /// HTTP methods, in upper case.
     pub methods: Vec<String>,
-    /// The request's path begins with it, at a segment's border.
+    /// Path prefix, matched at a segment boundary.
     pub path_prefix: String,
-    /// Whether what matches is idempotent.
+    /// Whether matching requests are idempotent.
     pub idempotent: bool,
 }
 
@@ -87,14 +89,14 @@ impl Default for ClassSettings {
     }
 }
 
-/// What of an outcome the digest covers.
+/// The part of each outcome that the digest covers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DigestOf {
-    /// Status and body.
+    /// Status code and body.
     #[default]
     Outcome,
-    /// The status alone: for applications whose bodies name a pod or a time.
+    /// Status code only. For applications whose bodies contain a pod name or a timestamp.
     Status,
-    /// Nothing: agents are not compared.
+    /// Agents are not compared.
     None,
 }

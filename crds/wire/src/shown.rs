@@ -1,9 +1,9 @@
-//! A stranger's text as messages show it: cut short, so that one record can't fill a status or a heartbeat.
+//! Truncates untrusted text for messages, so that one record cannot fill a status or heartbeat.
 
-/// So many characters are shown.
+/// Maximum number of characters kept.
 const CHARACTERS: usize = 80;
 
-/// `text` as far as a person needs it to find out whose it is.
+/// Returns `text`, or its beginning and total size if it is too long.
 #[must_use]
 pub fn shown(text: &str) -> String {
     match text.char_indices().nth(CHARACTERS) {

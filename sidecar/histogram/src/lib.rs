@@ -1,7 +1,8 @@
-//! The part of base2histogram that openraft uses, for statistics that are never shown.
+//! A minimal replacement for the parts of `base2histogram` that openraft uses. Decree never displays these
+//! statistics.
 //!
-//! The crate of that name keeps tables of 26.7 MB for sixteen widths of buckets, more than a whole sidecar may take.
-//! Here a value falls into one of four buckets for each power of two, and there is nothing else.
+//! The original crate keeps 26.7 MB of lookup tables for 16 bucket widths, which exceeds the sidecar's memory
+//! budget. This version has four buckets per power of two and no tables.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -9,7 +10,7 @@ use std::marker::PhantomData;
 /// Four buckets for each power of two.
 const BUCKETS: usize = 64 * 4;
 
-/// How often values of each size were seen.
+/// A histogram with logarithmic buckets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Histogram<T = ()> {
     counts: Box<[u64]>,
@@ -23,33 +24,33 @@ impl<T> Default for Histogram<T> {
 }
 
 impl<T> Histogram<T> {
-    /// Nothing was seen yet.
+    /// Creates an empty histogram.
     #[must_use]
     pub fn new() -> Self {
         Self { counts: vec![0; BUCKETS].into(), _slots: PhantomData }
     }
 
-    /// A value was seen.
+    /// Records one sample.
     pub fn record(&mut self, value: u64) {
         self.record_n(value, 1);
     }
 
-    /// A value was seen so many times.
+    /// Records `count` samples of the same value.
     pub fn record_n(&mut self, value: u64, count: u64) {
         let seen = &mut self.counts[bucket(value)];
         *seen = seen.saturating_add(count);
     }
 
-    /// How many values were seen.
+    /// Returns the number of samples.
     #[must_use]
     pub fn total(&self) -> u64 {
         self.counts.iter().sum()
     }
 
-    /// The least value of the bucket at or below which this share of the values lies.
+    /// Returns the lower bound of the bucket that contains the quantile `share` (0 to 1).
     #[must_use]
     pub fn percentile(&self, share: f64) -> u64 {
-        // Rounding is no matter: what is asked for is a bucket.
+        // Floating-point rounding is acceptable at bucket precision.
         let wanted = (self.total() as f64 * share).ceil() as u64;
         let mut seen = 0;
         let found = self.counts.iter().position(|count| {
@@ -59,7 +60,7 @@ impl<T> Histogram<T> {
         found.map_or(0, least)
     }
 
-    /// The usual shares.
+    /// Returns the common percentiles.
     #[must_use]
     pub fn percentile_stats(&self) -> PercentileStats {
         PercentileStats {
@@ -76,7 +77,8 @@ impl<T> Histogram<T> {
     }
 }
 
-/// Values below four have a bucket each; above, the two bits behind the first one choose it.
+/// Values below four get one bucket each. Larger values are bucketed by their leading one bit and the next
+/// two bits.
 fn bucket(value: u64) -> usize {
     match value.checked_ilog2() {
         Some(power) if power >= 2 => (power as usize - 1) * 4 + (value >> (power - 2) & 3) as usize,
@@ -91,7 +93,7 @@ fn least(bucket: usize) -> u64 {
     }
 }
 
-/// What the usual shares of the values are at or below.
+/// The sample count and common percentiles.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub struct PercentileStats {
@@ -113,18 +115,18 @@ impl fmt::Display for PercentileStats {
     }
 }
 
-/// Histograms side by side, as lines of text.
+/// Formats named histograms, one per line.
 #[derive(Clone, Debug, Default)]
 pub struct AsciiChart(Vec<(String, PercentileStats)>);
 
 impl AsciiChart {
-    /// None yet.
+    /// Creates an empty chart.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// One more.
+    /// Adds a histogram.
     #[must_use]
     #[allow(clippy::should_implement_trait)]
     pub fn add<T>(mut self, name: impl Into<String>, histogram: Histogram<T>) -> Self {

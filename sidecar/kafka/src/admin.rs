@@ -1,4 +1,4 @@
-//! The shared handle for questions and changes: one client for everything that uses the same brokers and credentials.
+//! The admin client, shared by all callers that use the same brokers and credentials.
 
 use std::fmt;
 use std::pin::pin;
@@ -17,14 +17,14 @@ use crate::connection::Connection;
 use crate::error::{Attempt, Error, Result};
 use crate::native::{self, Event, Refusal};
 
-/// Watermarks and the like are blocking calls of librdkafka: at most so many threads wait in them at once.
+/// Maximum number of concurrent blocking librdkafka calls, such as watermark queries.
 const BLOCKING: usize = 4;
-/// With brokers away librdkafka logs each attempt, in a queue without bounds.
+/// Interval for draining librdkafka's unbounded log queue, which grows with every failed connection attempt.
 const HEAR: Duration = Duration::from_secs(10);
-/// Who has not answered for so long may be gone.
+/// Time without a response after which metadata is refreshed, in case the controller is down.
 const OVERDUE: Duration = Duration::from_secs(1);
 
-/// Asks and changes what brokers hold. Cheap to clone; clones share one client.
+/// Inspects and manages topics and consumer groups. Clones are cheap and share one client.
 #[derive(Clone)]
 pub struct Admin {
     inner: Arc<Inner>,
@@ -44,7 +44,8 @@ impl fmt::Debug for Admin {
 }
 
 impl Admin {
-    /// Connects in the background: succeeds with brokers away. Every call answers within about `limit`.
+    /// Creates the client. It connects in the background, so this succeeds while brokers are down. Each call
+    /// times out after about `limit`.
     pub fn open(connection: &Connection, limit: Duration) -> Result<Self> {
         let client = client::admin(connection)?
             .create_with_context(Context::default())
@@ -61,10 +62,10 @@ impl Admin {
         Ok(Self { inner })
     }
 
-    /// How many brokers the cluster has.
+    /// Returns the number of live brokers.
     pub async fn brokers(&self) -> Result<usize> {
         let attempt = self.attempt("list the brokers".into(), "");
-        let ids = self.asked(&attempt, native::brokers(self.client(), self.limit())).await;
+        let ids = self.request(&attempt, native::brokers(self.client(), self.limit())).await;
         ids.map(|ids| ids.len())
     }
 
@@ -94,17 +95,18 @@ impl Admin {
         }
     }
 
-    /// An error that says what is behind a request that merely timed out.
+    /// Builds the error for a failed request. A timeout is replaced by the underlying connection error, if
+    /// known.
     pub(crate) fn failed(&self, attempt: &Attempt, code: Code, detail: &str) -> Error {
-        self.hear();
+        self.drain_logs();
         match (code, self.client().context().trouble()) {
-            (Code::OperationTimedOut, Some(trouble)) => attempt.behind(&trouble),
+            (Code::OperationTimedOut, Some(trouble)) => attempt.caused_by(&trouble),
             _ => attempt.error(code, detail),
         }
     }
 
-    /// Takes the logs that gathered, at every call: they say why brokers can't be reached.
-    fn hear(&self) {
+    /// Drains queued logs and errors, which explain why brokers are unreachable. Runs on every call.
+    fn drain_logs(&self) {
         while let Some(event) = native::poll_main(self.client()) {
             match event {
                 Event::Log { level, facility, message } => {
@@ -118,23 +120,26 @@ impl Admin {
         }
     }
 
-    /// Waits for the answer to a question. librdkafka asks whom it takes for the controller and, as long as that one is away, tries
-    /// to connect to it without a pause: it hears of another with new metadata alone, which it would ask for after minutes.
-    pub(crate) async fn asked<T>(
+    /// Awaits an admin response, refreshing metadata while it is overdue.
+    ///
+    /// librdkafka sends requests to the cached controller and reconnects in a tight loop while that broker is
+    /// down. It learns of a new controller only from metadata, which it would otherwise refresh minutes
+    /// later.
+    pub(crate) async fn request<T>(
         &self,
         attempt: &Attempt,
         answer: impl Future<Output = Result<T, Refusal>>,
     ) -> Result<T> {
-        self.hear();
+        self.drain_logs();
         let troubled = self.client().context().trouble().is_some();
-        if troubled && !self.look_around(&attempt.topic, self.inner.limit).await {
-            return Err(self.failed(attempt, Code::OperationTimedOut, "no broker answers"));
+        if troubled && !self.refresh_metadata(&attempt.topic, self.inner.limit).await {
+            return Err(self.failed(attempt, Code::OperationTimedOut, "no broker responded"));
         }
         let mut answer = pin!(answer);
         let answer = loop {
             let overdue = async {
                 tokio::time::sleep(OVERDUE).await;
-                self.look_around(&attempt.topic, OVERDUE).await
+                self.refresh_metadata(&attempt.topic, OVERDUE).await
             };
             tokio::select! {
                 biased;
@@ -145,19 +150,21 @@ impl Admin {
         self.answered(attempt, answer)
     }
 
-    /// Asks any broker which there are; gives whether one answered.
-    async fn look_around(&self, topic: &str, limit: Duration) -> bool {
-        // Of no topic would be of all.
+    /// Fetches metadata from any broker. Returns whether one responded.
+    async fn refresh_metadata(&self, topic: &str, limit: Duration) -> bool {
+        // Name a topic where possible: a request without one returns all topics.
         let topic = (!topic.is_empty()).then(|| topic.to_owned());
-        let looked =
-            self.called(move |client| client.fetch_metadata(topic.as_deref(), limit).map(drop)).await;
-        looked.inspect_err(|refusal| tracing::debug!(error = refusal.detail, "looked for brokers")).is_ok()
+        let refreshed =
+            self.run_blocking(move |client| client.fetch_metadata(topic.as_deref(), limit).map(drop)).await;
+        refreshed
+            .inspect_err(|refusal| tracing::debug!(error = refusal.detail, "metadata refresh failed"))
+            .is_ok()
     }
 
     pub(crate) fn answered<T>(&self, attempt: &Attempt, answer: Result<T, Refusal>) -> Result<T> {
         match answer {
             Ok(value) => {
-                self.hear();
+                self.drain_logs();
                 self.client().context().answered();
                 Ok(value)
             }
@@ -173,23 +180,26 @@ impl Admin {
         self.answered(attempt, answer.map_err(|error| refusal(&error)))
     }
 
-    /// Runs a blocking call that has the limit itself.
+    /// Runs a blocking call, which must enforce its own timeout.
     pub(crate) async fn blocking<T: Send + 'static>(
         &self,
         attempt: Attempt,
         call: impl FnOnce(&Client<Context>) -> Result<T, KafkaError> + Send + 'static,
     ) -> Result<T> {
-        self.answered(&attempt, self.called(call).await)
+        self.answered(&attempt, self.run_blocking(call).await)
     }
 
-    /// Such a call's answer, or that there was no thread for it in time.
-    async fn called<T: Send + 'static>(
+    /// Runs `call` on a blocking thread. Times out if the concurrency limit leaves no slot in time.
+    async fn run_blocking<T: Send + 'static>(
         &self,
         call: impl FnOnce(&Client<Context>) -> Result<T, KafkaError> + Send + 'static,
     ) -> Result<T, Refusal> {
         let permit = tokio::time::timeout(self.inner.limit, self.inner.blocking.acquire());
         let Ok(Ok(_permit)) = permit.await else {
-            return Err(Refusal { code: Code::OperationTimedOut, detail: "too many calls at once".into() });
+            return Err(Refusal {
+                code: Code::OperationTimedOut,
+                detail: "too many concurrent calls".into(),
+            });
         };
         let admin = self.clone();
         let answer = tokio::task::spawn_blocking(move || call(admin.client())).await;
@@ -197,12 +207,12 @@ impl Admin {
     }
 }
 
-/// Takes the logs of a client that nobody asks anything; ends with it.
+/// Periodically drains the logs of an idle client, until the client is dropped.
 async fn keep_hearing(inner: Weak<Inner>) {
     loop {
         tokio::time::sleep(HEAR).await;
         let Some(inner) = inner.upgrade() else { return };
-        Admin { inner }.hear();
+        Admin { inner }.drain_logs();
     }
 }
 
@@ -217,7 +227,7 @@ pub(crate) fn refusal(error: &KafkaError) -> Refusal {
 
 impl Drop for Inner {
     fn drop(&mut self) {
-        // Closing waits for librdkafka's threads.
+        // Closing blocks until librdkafka's threads exit.
         client::close(self.client.take());
     }
 }

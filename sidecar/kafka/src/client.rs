@@ -1,4 +1,4 @@
-//! How each kind of librdkafka client is configured, and where its logs go.
+//! librdkafka configuration for each kind of client, and forwarding of its logs to `tracing`.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -14,7 +14,7 @@ use crate::connection::{ClientCertificate, Connection, ProducerSettings, Sasl, T
 use crate::error::{Error, Result};
 use crate::trouble::{Lasting, Trouble};
 
-/// Larger than any record that brokers take by default, so that one always fits.
+/// Fetch size, chosen to fit a record of the brokers' default maximum size.
 const FETCH_BYTES: usize = 1024 * 1024;
 
 fn base(connection: &Connection) -> Result<ClientConfig> {
@@ -25,24 +25,24 @@ fn base(connection: &Connection) -> Result<ClientConfig> {
         .set("client.id", &connection.client_id)
         .set("socket.keepalive.enable", "true")
         .set("socket.connection.setup.timeout.ms", millis(setup_limit(connection)))
-        // A broker that was cut off without a FIN is noticed this late, instead of after a minute.
+        // Detect a broker that vanished without a FIN after 10 seconds instead of the default 60.
         .set("socket.timeout.ms", "10000")
         .set("reconnect.backoff.ms", "100")
         .set("reconnect.backoff.max.ms", "2000")
-        // Brokers close idle connections all the time; that is no news.
+        // Brokers routinely close idle connections.
         .set("log.connection.close", "false")
-        // A topic that is gone must stay gone until a person says otherwise; a producer would bring it back.
+        // A producer must not silently recreate a deleted topic.
         .set("allow.auto.create.topics", "false")
-        // Nobody asked for telemetry to be pushed to the brokers.
+        // Do not push client telemetry to the brokers.
         .set("enable.metrics.push", "false")
         .set("security.protocol", connection.protocol());
     if let Some(Tls { ca, client }) = &connection.tls {
-        // librdkafka's defaults, which nobody may lose by a new version of it.
+        // These are librdkafka's defaults. Set them explicitly so that an upgrade cannot weaken them.
         config.set("enable.ssl.certificate.verification", "true");
         config.set("ssl.endpoint.identification.algorithm", "https");
         match ca {
             Some(ca) => config.set("ssl.ca.pem", ca),
-            // Those of the image, wherever it has them: OpenSSL itself looks in one place only.
+            // Probe the common CA bundle locations, because OpenSSL checks only one.
             None => config.set("ssl.ca.location", "probe"),
         };
         if let Some(ClientCertificate { certificate, key }) = client {
@@ -56,8 +56,8 @@ fn base(connection: &Connection) -> Result<ClientConfig> {
     Ok(config)
 }
 
-/// How long a connection may take to be made. Handshakes and passwords are several questions and answers more, each of
-/// which a broker that is short of CPU takes its time for; given up too soon, none is ever made.
+/// Returns the connection setup timeout. TLS and SASL add round trips that are slow on a CPU-starved broker,
+/// and with too short a timeout no connection would ever complete.
 fn setup_limit(connection: &Connection) -> Duration {
     let secured = connection.tls.is_some() || connection.sasl.is_some();
     Duration::from_secs(if secured { 20 } else { 5 })
@@ -65,8 +65,8 @@ fn setup_limit(connection: &Connection) -> Duration {
 
 pub(crate) fn admin(connection: &Connection) -> Result<ClientConfig> {
     let mut config = base(connection)?;
-    // For each topic that is asked about, librdkafka keeps a kilobyte until this has passed: of a thousand engines' it would hold
-    // two megabytes, and look at none of it again.
+    // librdkafka caches 1 KB per queried topic until this expires. With 1,000 engines that is 2 MB that is
+    // never read again.
     config.set("metadata.max.age.ms", "10000");
     Ok(config)
 }
@@ -74,18 +74,19 @@ pub(crate) fn admin(connection: &Connection) -> Result<ClientConfig> {
 pub(crate) fn producer(connection: &Connection, settings: &ProducerSettings) -> Result<ClientConfig> {
     let mut config = base(connection)?;
     config
-        // Not librdkafka's own idempotence: it counts five *records* in flight, not requests, and while more wait its
-        // thread turns round and round (a whole core, measured, from five clients on). A record's id makes a repeat
-        // harmless, and `Producer::send` repeats: librdkafka forgets that an attempt before may have been kept.
+        // librdkafka's idempotent producer limits in-flight *records*, not requests, to five, and busy-loops
+        // while more are queued (measured: a full core with five or more clients). Record IDs make duplicates
+        // harmless instead. Retries happen in `Producer::send`, because librdkafka forgets that an earlier
+        // attempt may have been persisted.
         .set("enable.idempotence", "false")
         .set("message.send.max.retries", "0")
         .set("acks", "all")
-        // In order, and the next batch gathers meanwhile.
+        // Preserves order. The next batch accumulates during the request.
         .set("max.in.flight.requests.per.connection", "1")
-        // While a request is in flight the next batch gathers anyway; waiting for more only adds delay.
+        // Batches form while a request is in flight, so lingering only adds latency.
         .set("linger.ms", "0")
         .set("compression.type", "none")
-        // What brokers take by default: librdkafka's own limit is lower.
+        // Match the broker default, which is higher than librdkafka's.
         .set("message.max.bytes", "1048588")
         .set("message.timeout.ms", millis(settings.delivery_limit))
         .set("topic.metadata.propagation.max.ms", "2000")
@@ -94,17 +95,17 @@ pub(crate) fn producer(connection: &Connection, settings: &ProducerSettings) -> 
     Ok(config)
 }
 
-/// A producer whose records stand in the order in which it was given them, each once as long as it lives; with an id, in
-/// transactions, and no other of that id beside it.
+/// Configures an idempotent producer, which writes records in order and without duplicates during its
+/// lifetime. With a transactional `id`, it also fences other producers that use that ID.
 pub(crate) fn mirror(connection: &Connection, id: Option<&str>, limit: Duration) -> Result<ClientConfig> {
     let mut config = base(connection)?;
     config
         .set("enable.idempotence", "true")
         .set("acks", "all")
-        // A batch is given at once: what is written earlier than its end only makes more requests.
+        // Callers enqueue a whole batch at once. Sending before it is complete only adds requests.
         .set("linger.ms", "2")
         .set("compression.type", "none")
-        // The topic takes a little more than the one that proposals come from, for what is written beside each.
+        // Slightly above the proposals topic's limit, to leave room for the added headers.
         .set("message.max.bytes", "1114112")
         .set("message.timeout.ms", millis(limit))
         .set("topic.metadata.propagation.max.ms", "2000")
@@ -112,13 +113,14 @@ pub(crate) fn mirror(connection: &Connection, id: Option<&str>, limit: Duration)
         .set("queue.buffering.max.kbytes", (32 * 1024).to_string());
     match id {
         Some(id) => config.set("transactional.id", id).set("transaction.timeout.ms", millis(limit * 2)),
-        // What was given up must not be followed by what came behind it.
+        // Do not write later records after an earlier one has failed.
         None => config.set("enable.gapless.guarantee", "true"),
     };
     Ok(config)
 }
 
-/// A consumer that is assigned by hand. librdkafka wants a group for that; it is used for commits alone.
+/// Configures a manually assigned consumer. librdkafka requires a group ID, which is used only for offset
+/// commits.
 pub(crate) fn reader(connection: &Connection, group: &str, queue_kbytes: u32) -> Result<ClientConfig> {
     let mut config = base(connection)?;
     config
@@ -128,31 +130,33 @@ pub(crate) fn reader(connection: &Connection, group: &str, queue_kbytes: u32) ->
         .set("isolation.level", "read_committed")
         .set("auto.offset.reset", "error")
         .set("enable.partition.eof", "true")
-        // An idle reader asks its broker so often. Records are answered at once; the end behind markers, and at the start,
-        // is reported by an empty fetch: as late as this.
+        // Poll interval of an idle reader. Records arrive immediately, but at startup and after transaction
+        // markers only an empty fetch reports the end of the partition, which takes this long.
         .set("fetch.wait.max.ms", "250")
         .set("fetch.error.backoff.ms", "100")
-        // Where records wait here already, more gather at the broker for so long: a fetch for each costs both sides more than the
-        // record, and who falls behind would never catch up. Where none wait, none is held up by it.
+        // Back off briefly while records are queued locally, so that the broker can batch. One fetch per
+        // record is so costly that a lagging reader would never catch up. With an empty queue this adds no
+        // latency.
         .set("queued.min.messages", "4")
         .set("fetch.queue.backoff.ms", "5")
         .set("fetch.max.bytes", FETCH_BYTES.to_string())
         .set("fetch.message.max.bytes", FETCH_BYTES.to_string())
         .set("queued.max.messages.kbytes", queue_kbytes.to_string())
         .set("topic.metadata.propagation.max.ms", "2000")
-        // The only place where librdkafka says that a topic was made again (see `consumer::TopicId`).
+        // librdkafka reports a recreated topic only in this debug log.
         .set("debug", "topic")
         .set_log_level(RDKafkaLogLevel::Debug);
     Ok(config)
 }
 
-/// Many topics, where what was missed while away does not matter: longer fetches, no end, goes on from the end.
+/// Configures a lossy consumer for many topics: longer fetches, no EOF events, and reset to the latest
+/// offset.
 pub(crate) fn multi_reader(connection: &Connection, group: &str, queue_kbytes: u32) -> Result<ClientConfig> {
     let mut config = reader(connection, group, queue_kbytes)?;
     config
         .set("enable.partition.eof", "false")
         .set("auto.offset.reset", "latest")
-        // Each question names every topic: of many that say nothing a broker should not be asked often.
+        // Every fetch lists all topics, so poll idle topics less often.
         .set("fetch.wait.max.ms", "1000")
         .remove("debug")
         .set_log_level(RDKafkaLogLevel::Warning);
@@ -164,16 +168,16 @@ pub(crate) fn millis(limit: Duration) -> String {
 }
 
 pub(crate) fn refused(connection: &Connection, error: &KafkaError) -> Error {
-    let attempt = format!("make a Kafka client for {}", connection.brokers());
+    let attempt = format!("create a Kafka client for {}", connection.brokers());
     let detail = error.to_string();
-    // All else about a connection is ours, or was looked at before.
+    // Certificates and keys are the only user input that has not been validated yet.
     match detail.contains("ssl.") {
         true => Error::Unusable { attempt, detail },
         false => Error::Invalid { attempt, detail },
     }
 }
 
-/// Drops a client where it may block: closing waits for librdkafka's threads.
+/// Drops a client on a blocking thread, because closing waits for librdkafka's threads.
 pub(crate) fn close<T: Send + 'static>(client: T) {
     match tokio::runtime::Handle::try_current() {
         Ok(runtime) => drop(runtime.spawn_blocking(move || drop(client))),
@@ -181,38 +185,38 @@ pub(crate) fn close<T: Send + 'static>(client: T) {
     }
 }
 
-/// Takes librdkafka's logs, and remembers why brokers can't be reached until one answers again.
+/// Forwards librdkafka's logs and keeps the last connection error until a broker responds again.
 #[derive(Debug, Default)]
 pub(crate) struct Context {
     trouble: Mutex<Lasting>,
-    /// A broker took something since they were last all away.
-    spoken: AtomicBool,
-    told: Mutex<Quiet>,
+    /// Whether a broker has responded since all brokers were last down.
+    reachable: AtomicBool,
+    throttle: Mutex<Quiet>,
 }
 
 impl Context {
-    /// A request that times out is not told why: this says so.
+    /// Returns the last connection error, which explains requests that time out without a cause.
     pub(crate) fn trouble(&self) -> Option<Trouble> {
         self.trouble.lock().unwrap_or_else(PoisonError::into_inner).now()
     }
 
-    /// Whether a broker may have taken what nobody has answered.
-    pub(crate) fn is_spoken_to(&self) -> bool {
-        self.spoken.load(Ordering::Relaxed)
+    /// Returns whether a broker may have received a request that was never acknowledged.
+    pub(crate) fn is_reachable(&self) -> bool {
+        self.reachable.load(Ordering::Relaxed)
     }
 
     pub(crate) fn answered(&self) {
-        self.spoken.store(true, Ordering::Relaxed);
+        self.reachable.store(true, Ordering::Relaxed);
         *self.trouble.lock().unwrap_or_else(PoisonError::into_inner) = Lasting::default();
     }
 
     pub(crate) fn note(&self, code: Code, detail: &str) {
         if code == Code::AllBrokersDown {
-            self.spoken.store(false, Ordering::Relaxed);
+            self.reachable.store(false, Ordering::Relaxed);
         }
         let mut trouble = self.trouble.lock().unwrap_or_else(PoisonError::into_inner);
         match code {
-            // "1/1 brokers are down" says less than the reason that came before it.
+            // Keep the earlier error, which is more specific than "1/1 brokers are down".
             Code::AllBrokersDown if trouble.now().is_some() => {}
             Code::AllBrokersDown
             | Code::BrokerTransportFailure
@@ -224,18 +228,18 @@ impl Context {
     }
 }
 
-/// Brokers that are away for an hour are worth a line a minute, not one with each attempt to connect.
+/// Limits connection warnings to one line per minute during an outage.
 #[derive(Debug, Default)]
 struct Quiet {
     until: Option<Instant>,
     left_out: u64,
 }
 
-/// So long after a line no further one is written.
+/// Minimum interval between connection warnings.
 const QUIET: Duration = Duration::from_secs(60);
 
 impl Quiet {
-    /// Whether to write now; then also how many lines were left out since the last one.
+    /// Returns the number of suppressed lines if a line may be logged now.
     fn may(&mut self, now: Instant) -> Option<u64> {
         if self.until.is_some_and(|until| now < until) {
             self.left_out += 1;
@@ -257,9 +261,9 @@ impl ClientContext for Context {
             RDKafkaLogLevel::Emerg | RDKafkaLogLevel::Alert | RDKafkaLogLevel::Critical => {
                 tracing::error!(facility, "librdkafka: {message}");
             }
-            // librdkafka logs every refused connection as an error, and goes on trying.
+            // librdkafka logs every refused connection as an error but keeps retrying.
             RDKafkaLogLevel::Error | RDKafkaLogLevel::Warning => {
-                let may = self.told.lock().unwrap_or_else(PoisonError::into_inner).may(Instant::now());
+                let may = self.throttle.lock().unwrap_or_else(PoisonError::into_inner).may(Instant::now());
                 match may {
                     Some(left_out) => tracing::warn!(facility, left_out, "librdkafka: {message}"),
                     None => tracing::debug!(facility, "librdkafka: {message}"),

@@ -1,43 +1,43 @@
-//! Where the brokers are, how the way there is kept secret, and as whom to speak to them.
+//! Connection settings: bootstrap servers, TLS and SASL.
 
 use std::fmt;
 use std::time::Duration;
 
 use crate::error::{Error, Result};
 
-/// Settings that every client of one Kafka cluster shares.
+/// Settings shared by all clients of one Kafka cluster.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub struct Connection {
-    /// `host:port`, at least one.
+    /// At least one `host:port`.
     pub bootstrap_servers: Vec<String>,
-    /// What brokers log and count quotas by.
+    /// The client ID, which brokers use for logging and quotas.
     pub client_id: String,
-    /// Encryption; none where the listener has none.
+    /// TLS settings, if the listener uses TLS.
     pub tls: Option<Tls>,
-    /// A name and its password; none where the listener wants none.
+    /// SASL credentials, if the listener requires them.
     pub sasl: Option<Sasl>,
 }
 
-/// How the brokers prove who they are, and we with a certificate if they want one. Their names are always compared.
+/// TLS settings. Broker host names are always verified.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Tls {
-    /// The authorities that are trusted, as PEM; none: those of the system.
+    /// The PEM CA bundle. Defaults to the system's.
     pub ca: Option<String>,
-    /// What a listener with mutual TLS wants.
+    /// Client certificate for mutual TLS.
     pub client: Option<ClientCertificate>,
 }
 
-/// A certificate and its key, each as PEM.
+/// A PEM certificate and its key.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClientCertificate {
-    /// With those between it and the authority, if there are any.
+    /// The certificate, followed by any intermediates.
     pub certificate: String,
-    /// Not encrypted.
+    /// The unencrypted private key.
     pub key: String,
 }
 
-/// A name and its password.
+/// SASL credentials.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Sasl {
     pub mechanism: Mechanism,
@@ -45,17 +45,17 @@ pub struct Sasl {
     pub password: String,
 }
 
-/// How a password is shown to be known.
+/// A SASL mechanism.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Mechanism {
-    /// By sending it: over TLS only.
+    /// Sends the password as is. Requires TLS.
     Plain,
     ScramSha256,
     ScramSha512,
 }
 
 impl Mechanism {
-    /// As Kafka calls it.
+    /// Returns Kafka's name for the mechanism.
     pub fn name(self) -> &'static str {
         match self {
             Self::Plain => "PLAIN",
@@ -65,7 +65,7 @@ impl Mechanism {
     }
 }
 
-// Neither keys nor passwords may end up in a log.
+// These `Debug` implementations keep keys and passwords out of logs.
 impl fmt::Debug for Tls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { ca, client } = self;
@@ -90,7 +90,7 @@ impl fmt::Debug for Sasl {
 }
 
 impl Connection {
-    /// A connection without TLS and authentication.
+    /// Creates settings without TLS or authentication.
     pub fn plain<S: Into<String>>(
         bootstrap_servers: impl IntoIterator<Item = S>,
         client_id: impl Into<String>,
@@ -103,18 +103,18 @@ impl Connection {
         }
     }
 
-    /// The same, secured so.
+    /// Sets the TLS and SASL settings.
     #[must_use]
     pub fn secured(self, tls: Option<Tls>, sasl: Option<Sasl>) -> Self {
         Self { tls, sasl, ..self }
     }
 
-    /// The bootstrap servers as Kafka's tools write them, for messages too.
+    /// Returns the bootstrap servers as a comma-separated list.
     pub fn brokers(&self) -> String {
         self.bootstrap_servers.join(",")
     }
 
-    /// As Kafka calls the combination.
+    /// Returns the value for `security.protocol`.
     pub(crate) fn protocol(&self) -> &'static str {
         match (&self.tls, &self.sasl) {
             (None, None) => "plaintext",
@@ -124,32 +124,32 @@ impl Connection {
         }
     }
 
-    /// librdkafka takes an empty list for "no brokers yet" and then waits without a word.
+    /// Validates the settings. librdkafka would accept an empty broker list and wait silently.
     pub(crate) fn check(&self) -> Result<()> {
         let invalid = |detail: String| Error::Invalid { attempt: "connect to Kafka".into(), detail };
         if self.bootstrap_servers.is_empty() {
-            return Err(invalid("no bootstrap server is given".into()));
+            return Err(invalid("no bootstrap server is configured".into()));
         }
         for server in &self.bootstrap_servers {
             if server.is_empty() || server.contains([',', '\0']) || server.contains(char::is_whitespace) {
-                return Err(invalid(format!("{server:?} is not a bootstrap server, write host:port")));
+                return Err(invalid(format!("invalid bootstrap server {server:?}: expected host:port")));
             }
         }
         if self.tls.is_none() && self.sasl.as_ref().is_some_and(|sasl| sasl.mechanism == Mechanism::Plain) {
-            return Err(invalid("SASL PLAIN would send the password in the clear; it needs TLS".into()));
+            return Err(invalid("SASL PLAIN sends the password in clear text and requires TLS".into()));
         }
         Ok(())
     }
 }
 
-/// How long a delivery may take and how much may wait.
+/// Delivery timeout and queue limits of a producer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProducerSettings {
-    /// Every attempt ends within this, one way or the other, and no other begins after it.
+    /// Timeout for each attempt. No retry starts after this much time in total.
     pub delivery_limit: Duration,
-    /// More records than these outstanding: `QueueFull`.
+    /// Maximum number of outstanding records before appends fail with `QueueFull`.
     pub queue_records: u32,
-    /// More than this outstanding, in KiB: `QueueFull`.
+    /// Maximum outstanding size in KiB before appends fail with `QueueFull`.
     pub queue_kbytes: u32,
 }
 

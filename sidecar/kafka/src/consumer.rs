@@ -1,7 +1,7 @@
-//! A librdkafka consumer that is assigned by hand and wakes its owner: no thread waits, nothing blocks.
+//! A manually assigned, non-blocking librdkafka consumer that wakes its task when events arrive.
 //!
-//! rdkafka's `StreamConsumer` does the same, but drops the offsets of ends and errors; `BaseConsumer::poll` needs a
-//! thread. So this is a `BaseConsumer` whose queue is read by `native`.
+//! rdkafka's `StreamConsumer` drops the offsets of EOF and error events, and `BaseConsumer::poll` needs a
+//! thread. This wraps a `BaseConsumer` and reads its queue through the C API instead.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +22,7 @@ use crate::error::{Attempt, Error, Result};
 use crate::native::{self, Event, EventQueue};
 use crate::topic::as_kafka_prints;
 
-/// The wake-up is an edge: should one be missed, we look again this much later.
+/// Fallback poll interval, in case an edge-triggered wakeup is missed.
 const LOOK_AGAIN: Duration = Duration::from_millis(250);
 
 pub(crate) struct Consumer {
@@ -45,7 +45,7 @@ impl Consumer {
         Ok(Self { client: Some((queue, client)), arrived, brokers: connection.brokers() })
     }
 
-    /// The next event, logs taken care of, without waiting.
+    /// Returns the next event without waiting, after forwarding logs and recording connection errors.
     pub(crate) fn poll(&self) -> Option<Event> {
         let (queue, client) = self.client.as_ref()?;
         let event = queue.poll()?;
@@ -53,14 +53,16 @@ impl Consumer {
             Event::Log { level, facility, message } => client.context().log(*level, facility, message),
             Event::Failed { topic: None, refusal } => client.context().note(refusal.code, &refusal.detail),
             Event::Record { .. } | Event::End { .. } => client.context().answered(),
-            Event::Committed(Err(refusal)) => tracing::debug!(detail = refusal.detail, "a commit failed"),
+            Event::Committed(Err(refusal)) => {
+                tracing::debug!(detail = refusal.detail, "offset commit failed");
+            }
             Event::Committed(Ok(())) | Event::Failed { .. } | Event::Other => (),
         }
         Some(event)
     }
 
-    /// Waits until there may be an event, at most until `deadline`; false when that has passed. Call it only after
-    /// `poll` gave nothing. Cancel-safe.
+    /// Waits until an event may be available. Returns false once `deadline` has passed. Call it only after
+    /// `poll` returned `None`. Cancel-safe.
     pub(crate) async fn arrived(&self, deadline: Instant) -> bool {
         let look_again = Instant::now() + LOOK_AGAIN;
         let _ = timeout_at(deadline.min(look_again), self.arrived.notified()).await;
@@ -71,18 +73,18 @@ impl Consumer {
         &self.client.as_ref().expect("the client is taken only in drop").1
     }
 
-    /// Reads `topic` from `offset` on. Once for each consumer (see `Reader::seek`).
+    /// Starts reading `topic` at `offset`. Call at most once per consumer; see `Reader::seek`.
     pub(crate) fn assign(&self, topic: &str, offset: Offset) -> KafkaResult<()> {
         self.client().assign(&at(topic, offset)?)
     }
 
-    /// Goes on elsewhere in a topic that is assigned; what was fetched before is dropped, the end is told anew. In the
-    /// background; nothing happens where fetching has stopped.
+    /// Seeks asynchronously in an assigned topic. Prefetched records are dropped and EOF is reported again.
+    /// Has no effect if fetching has stopped.
     pub(crate) fn seek(&self, topic: &str, offset: Offset) -> KafkaResult<()> {
         self.client().seek_partitions(at(topic, offset)?, Duration::ZERO).map(|_| ())
     }
 
-    /// Commits in the background; what becomes of it is logged.
+    /// Commits an offset asynchronously. Failures are logged.
     pub(crate) fn commit(&self, topic: &str, position: i64) -> KafkaResult<()> {
         self.client().commit(&at(topic, Offset::Offset(position))?, CommitMode::Async)
     }
@@ -96,15 +98,15 @@ impl Consumer {
         Attempt { what, brokers: self.brokers.clone(), topic: topic.to_owned(), limit, needs }
     }
 
-    /// What an error of librdkafka means, with the reason why brokers can't be reached if it is that.
+    /// Converts a librdkafka error, using the underlying connection error if brokers are unreachable.
     pub(crate) fn failed(&self, attempt: &Attempt, code: Code, detail: &str) -> Error {
         match (code, self.client().context().trouble()) {
-            (Code::AllBrokersDown | Code::OperationTimedOut, Some(trouble)) => attempt.behind(&trouble),
+            (Code::AllBrokersDown | Code::OperationTimedOut, Some(trouble)) => attempt.caused_by(&trouble),
             _ => attempt.error(code, detail),
         }
     }
 
-    /// Asks the brokers for the low and high watermark.
+    /// Queries the brokers for the low and high watermarks.
     pub(crate) async fn query_watermarks(&self, topic: &str, limit: Duration) -> Result<(i64, i64)> {
         let attempt = self
             .attempt(format!("list the offsets of topic {topic}"), topic, limit)
@@ -119,7 +121,7 @@ impl Consumer {
         }
     }
 
-    /// The same as a task, which ends within `limit`.
+    /// Starts a watermark query on a blocking thread. It finishes within `limit`.
     pub(crate) fn start_query(&self, topic: &str, limit: Duration) -> JoinHandle<KafkaResult<(i64, i64)>> {
         let (client, topic) = (self.client().clone(), topic.to_owned());
         tokio::task::spawn_blocking(move || client.fetch_watermarks(&topic, PARTITION, limit))
@@ -128,7 +130,7 @@ impl Consumer {
 
 impl Drop for Consumer {
     fn drop(&mut self) {
-        // Closing a consumer waits for its group to be left.
+        // Closing a consumer blocks until it has left its group.
         client::close(self.client.take());
     }
 }
@@ -139,8 +141,10 @@ pub(crate) fn at(topic: &str, offset: Offset) -> KafkaResult<TopicPartitionList>
     Ok(list)
 }
 
-/// The topic id that librdkafka fetches by, from the one place where it says so: a line of its debug log. It goes on
-/// reading, at the same offset, when a topic was deleted and made again; this line comes before the first such record.
+/// Extracts the new topic ID from a librdkafka debug log line, the only place that reports it.
+///
+/// If a topic is recreated, librdkafka keeps reading at the same offset. This line precedes the first record
+/// from the new topic.
 pub(crate) fn changed_id(message: &str, topic: &str) -> Option<String> {
     let change = message.split_once(&format!("Topic {topic} changed id from "))?.1;
     let (_, found) = change.split_once(" to ")?;

@@ -1,4 +1,4 @@
-//! Why something with Kafka did not work, whether trying again can help, and one word for it.
+//! Kafka errors, with their retry classification and condition reasons.
 
 use std::time::Duration;
 
@@ -10,39 +10,41 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    #[error("{attempt}: no broker of {brokers} can be reached ({detail})")]
+    #[error("{attempt}: cannot reach any broker at {brokers} ({detail})")]
     Unreachable { attempt: String, brokers: String, detail: String },
-    #[error("{attempt}: no answer from {brokers} within {limit:?}")]
+    #[error("{attempt}: no response from {brokers} within {limit:?}")]
     Timeout { attempt: String, brokers: String, limit: Duration },
-    #[error("{attempt}: {brokers} do not take these credentials ({detail})")]
+    #[error("{attempt}: the brokers at {brokers} rejected the credentials ({detail})")]
     Unauthenticated { attempt: String, brokers: String, detail: String },
-    #[error("{attempt}: the certificates of {brokers} are not trusted ({detail})")]
+    #[error("{attempt}: the broker certificate of {brokers} is not trusted ({detail})")]
     Untrusted { attempt: String, brokers: String, detail: String },
-    #[error("{attempt}: {brokers} refuse it, because their access control lists don't allow {needs}")]
+    #[error("{attempt}: the ACLs on {brokers} do not allow {needs}")]
     Unauthorized { attempt: String, brokers: String, needs: String },
-    #[error("{attempt}: the certificates or the key that are given can't be used ({detail})")]
+    #[error("{attempt}: invalid TLS certificate or key ({detail})")]
     Unusable { attempt: String, detail: String },
     #[error("topic {topic} does not exist on {brokers}")]
     TopicMissing { topic: String, brokers: String },
-    #[error("topic {topic} exists already on {brokers}")]
+    #[error("topic {topic} already exists on {brokers}")]
     TopicExists { topic: String, brokers: String },
-    #[error("topic {topic} was deleted and made again: its id was {expected} and is {found}")]
+    #[error("topic {topic} was deleted and recreated: its ID changed from {expected} to {found}")]
     TopicReplaced { topic: String, expected: String, found: String },
-    #[error("offset {asked} of topic {topic} is not there: it holds {low} to {high}")]
+    #[error("offset {asked} of topic {topic} is out of range ({low} to {high})")]
     OutOfRange { topic: String, asked: i64, low: i64, high: i64 },
-    #[error("topic {topic} lost records before offset {asked} that had been read ({detail})")]
+    #[error(
+        "topic {topic} was truncated before offset {asked} and lost records that were already read ({detail})"
+    )]
     Truncated { topic: String, asked: i64, detail: String },
     #[error("append to topic {topic}: the producer's queue is full")]
     QueueFull { topic: String },
-    #[error("append to topic {topic}: a record of {bytes} bytes is larger than the brokers take")]
+    #[error("append to topic {topic}: a record of {bytes} bytes exceeds the brokers' size limit")]
     TooLarge { topic: String, bytes: usize },
     #[error("append to topic {topic}: not delivered ({detail})")]
     NotDelivered { topic: String, detail: String },
-    #[error("append to topic {topic}: nobody can say whether it was persisted ({detail})")]
+    #[error("append to topic {topic}: the record may or may not have been persisted ({detail})")]
     DeliveryUnknown { topic: String, detail: String },
-    #[error("{attempt}: another producer of this transactional id has taken over")]
+    #[error("{attempt}: fenced by a newer producer with the same transactional ID")]
     Fenced { attempt: String },
-    #[error("delete group {group}: it has members")]
+    #[error("delete group {group}: the consumer group still has members")]
     GroupInUse { group: String },
     #[error("{attempt}: {detail}")]
     Invalid { attempt: String, detail: String },
@@ -51,7 +53,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// Whether the same call can succeed later with nobody changing what is asked.
+    /// Returns whether retrying the same call can succeed.
     pub fn retryable(&self) -> bool {
         match self {
             Self::Unreachable { .. }
@@ -65,7 +67,7 @@ impl Error {
             | Self::Unauthorized { .. }
             | Self::GroupInUse { .. }
             | Self::Failed { .. } => true,
-            // The next one has to take over itself.
+            // A fenced producer cannot recover. A new one must take over the transactional ID.
             Self::Fenced { .. }
             | Self::TopicExists { .. }
             | Self::TopicReplaced { .. }
@@ -77,7 +79,7 @@ impl Error {
         }
     }
 
-    /// One word for conditions, events and metrics.
+    /// Returns a CamelCase reason for conditions, Events and metrics.
     pub fn reason(&self) -> &'static str {
         match self {
             Self::Unreachable { .. } => "KafkaUnreachable",
@@ -103,28 +105,28 @@ impl Error {
     }
 }
 
-/// What was being done when librdkafka answered with a code.
+/// The context of a request, used to turn a librdkafka error code into an [`Error`](enum@Error).
 #[derive(Debug, Clone)]
 pub(crate) struct Attempt {
     pub(crate) what: String,
     pub(crate) brokers: String,
     pub(crate) topic: String,
     pub(crate) limit: Duration,
-    /// Which right it takes, as Kafka's access control lists name operations and resources.
+    /// The ACL operation and resource that the request requires.
     pub(crate) needs: String,
 }
 
 impl Attempt {
-    /// The same, which takes this right: an operation, and the resource it is for.
+    /// Sets the required ACL operation and resource.
     pub(crate) fn needs(self, operation: &str, resource: &str) -> Self {
         Self { needs: format!("{operation} on {resource}"), ..self }
     }
 
-    /// What is behind a request that merely timed out, if that is known.
-    pub(crate) fn behind(&self, trouble: &Trouble) -> Error {
+    /// Builds an error from the connection failure that caused a timeout.
+    pub(crate) fn caused_by(&self, trouble: &Trouble) -> Error {
         let (attempt, brokers, detail) = (self.what.clone(), self.brokers.clone(), trouble.detail.clone());
         match trouble.kind {
-            Kind::Away => Error::Unreachable { attempt, brokers, detail },
+            Kind::Unreachable => Error::Unreachable { attempt, brokers, detail },
             Kind::Unauthenticated => Error::Unauthenticated { attempt, brokers, detail },
             Kind::Untrusted => Error::Untrusted { attempt, brokers, detail },
         }
@@ -145,7 +147,7 @@ impl Attempt {
             | Code::SSL
             | Code::SaslAuthenticationFailed
             | Code::UnsupportedSASLMechanism
-            | Code::IllegalSASLState => self.behind(&Trouble::of(code, detail)),
+            | Code::IllegalSASLState => self.caused_by(&Trouble::of(code, detail)),
             Code::TopicAuthorizationFailed
             | Code::GroupAuthorizationFailed
             | Code::ClusterAuthorizationFailed
@@ -209,11 +211,11 @@ mod tests {
     fn a_message_names_what_was_attempted_and_with_whom() {
         assert_eq!(
             attempt().error(Code::Resolve, "no such host").to_string(),
-            "describe topic t: no broker of b:9092 can be reached (no such host)"
+            "describe topic t: cannot reach any broker at b:9092 (no such host)"
         );
         assert_eq!(
             attempt().error(Code::TopicAuthorizationFailed, "").to_string(),
-            "describe topic t: b:9092 refuse it, because their access control lists don't allow DESCRIBE on topic t"
+            "describe topic t: the ACLs on b:9092 do not allow DESCRIBE on topic t"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! Waits until every broker has heard of a topic, or of its end: for tests, which ask again at once.
+//! Test support: waits until a topic's creation or deletion has propagated to every broker.
 
 use std::time::Duration;
 
@@ -12,7 +12,8 @@ use crate::native;
 
 const ASK_AGAIN: Duration = Duration::from_millis(20);
 
-/// Asks each broker for itself. All other questions go to whichever broker is called the controller at the time.
+/// Queries each broker individually, unlike [`Admin`], which queries the broker currently reported as
+/// controller.
 #[derive(Debug)]
 pub struct Everywhere {
     admin: Admin,
@@ -20,12 +21,13 @@ pub struct Everywhere {
 }
 
 impl Everywhere {
-    /// Each wait ends after `limit`.
+    /// Creates a client whose waits time out after `limit`.
     pub fn open(connection: &Connection, limit: Duration) -> Result<Self> {
         Ok(Self { admin: Admin::open(connection, limit)?, limit })
     }
 
-    /// The topic's id, once every broker knows it. Where there was one of that name before, [`gone`] comes first.
+    /// Waits until every broker knows the topic and returns its ID. When recreating a topic, wait for
+    /// [`gone`] first.
     ///
     /// [`gone`]: Self::gone
     pub async fn known(&self, topic: &str) -> Result<String> {
@@ -41,9 +43,9 @@ impl Everywhere {
     }
 
     async fn until(&self, topic: &str, there: bool) -> Result<()> {
-        let what = format!("ask every broker for topic {topic}");
+        let what = format!("query every broker for topic {topic}");
         let attempt = self.admin.attempt(what, topic);
-        let ids = self.admin.asked(&attempt, native::brokers(self.admin.client(), self.limit)).await?;
+        let ids = self.admin.request(&attempt, native::brokers(self.admin.client(), self.limit)).await?;
         let deadline = Instant::now() + self.limit;
         for broker in ids {
             while self.is_known_to(broker, topic).await? != there {
@@ -57,7 +59,7 @@ impl Everywhere {
     }
 
     async fn is_known_to(&self, broker: i32, topic: &str) -> Result<bool> {
-        let attempt = self.admin.attempt(format!("ask broker {broker} for topic {topic}"), topic);
+        let attempt = self.admin.attempt(format!("query broker {broker} for topic {topic}"), topic);
         let answer = native::topic_config(self.admin.client(), topic, Some(broker), self.limit).await;
         match self.admin.answered(&attempt, answer) {
             Ok(_) => Ok(true),

@@ -1,17 +1,19 @@
-//! What both ends of Decree do with Kafka: topics and their ids, offsets, producing to and reading partition 0.
+//! The Kafka client library shared by the operator and the sidecar, built on librdkafka.
 //!
-//! ```text
-//!   connection ─▶ client (configuration, logs) ─┬─▶ admin ── topics, offsets
-//!                                               ├─▶ producer, mirror
-//!        native (the only `unsafe`)             └─▶ consumer ─▶ reader, multi
-//! ```
+//! | Type | Purpose |
+//! | --- | --- |
+//! | [`Admin`] | Manages topics, topic configuration, offsets and consumer groups |
+//! | [`Producer`] | Appends records, acknowledged by all in-sync replicas |
+//! | [`Mirror`] | Publishes records in order, optionally in transactions |
+//! | [`Reader`] | Reads one topic in order and detects truncation or recreation |
+//! | [`MultiReader`] | Tails many topics on a best-effort basis |
 //!
-//! The crate knows neither Kubernetes nor Decree's entries: a record here is a key, a value and headers. Every call has
-//! a limit, every queue a bound. Handles cost threads and buffers, so [`Admin`], [`Producer`] and [`MultiReader`] are
-//! made to be shared by everything that uses the same brokers and credentials.
+//! The crate does not depend on Kubernetes or Decree's entry format, and it uses only partition 0. Every call
+//! has a timeout and every queue is bounded. Clients own threads and buffers, so share [`Admin`],
+//! [`Producer`] and [`MultiReader`] among callers that use the same brokers and credentials.
 //!
-//! Beside all that [`give_back`], [`prepare_heap`] and [`share_heap`] keep a process small and quick: the calls behind them are as
-//! `unsafe` as those to librdkafka.
+//! The allocator helpers [`give_back`], [`prepare_heap`] and [`share_heap`] are here because this is the only
+//! crate that allows `unsafe` code.
 
 mod connection;
 mod error;
@@ -47,5 +49,5 @@ pub use reader::{Fetched, Reader, ReaderSettings, read_one};
 pub use record::{Header, MAX_HEADERS, MAX_VALUE, NewRecord, Record, Sent};
 pub use topic::{ConfigEntry, NewTopic, Right, Topic};
 
-/// The partition that Decree uses: an engine's topics have one.
+/// The only partition of an engine's topics.
 pub const PARTITION: i32 = 0;

@@ -1,24 +1,24 @@
-//! Memory that is no longer used goes back to the kernel: what a crowd took, of clients or of engines, is not kept for ever.
+//! Tunes the C allocator and returns freed memory to the kernel after load spikes.
 
 use std::time::Duration;
 
 use crate::native::{keep_no_fragments, keep_one_heap, trim};
 
-/// It takes a millisecond, and about 15 where a crowd has just left.
+/// Interval between heap trims. A trim takes about 1 ms, or 15 ms after a load spike.
 const EVERY: Duration = Duration::from_secs(10);
 
-/// Has the C library's heap serve a process that answers requests, one after the other. Holds for all threads from then on.
+/// Tunes the allocator for request handling by disabling glibc's fastbins. Affects all threads.
 pub fn prepare_heap() {
     keep_no_fragments();
 }
 
-/// Has all threads share one heap: a tenth less memory, for a process whose threads seldom ask for any at the same time. Must be
-/// called before there are others.
+/// Makes all threads share one malloc arena. This saves about 10% of memory and suits processes with little
+/// concurrent allocation. Call it before starting other threads.
 pub fn share_heap() {
     keep_one_heap();
 }
 
-/// Gives back what is free, now and then, until `stop` ends. Must run in a runtime of tokio's.
+/// Periodically returns free memory to the kernel until `stop` completes. Requires a Tokio runtime.
 pub async fn give_back(stop: impl Future<Output = ()>) {
     tokio::pin!(stop);
     loop {
@@ -27,7 +27,7 @@ pub async fn give_back(stop: impl Future<Output = ()>) {
             () = &mut stop => return,
             () = tokio::time::sleep(EVERY) => {}
         }
-        // Beside the workers, which would keep others waiting. It fails only where the process ends.
+        // Trimming would stall a worker thread. The task fails only during shutdown.
         let _ = tokio::task::spawn_blocking(trim).await;
     }
 }

@@ -1,7 +1,8 @@
-//! Mirrors records to one topic, in order: in transactions that fence whoever wrote there before, or each at least once.
+//! Publishes records to one topic in order, either at least once or in transactions that fence earlier
+//! producers.
 //!
-//! Calls of librdkafka about transactions block: each runs on a thread of its own. Whatever fails, this producer is of no use
-//! afterwards: what became of its records shows only on the topic, and the next one looks there.
+//! librdkafka's transaction calls block, so each runs on its own thread. After any error, discard the
+//! producer. Its successor must read the topic to learn which records were written.
 
 use std::fmt;
 use std::sync::Arc;
@@ -19,16 +20,17 @@ use crate::error::{Attempt, Result};
 use crate::producer::{self, Client};
 use crate::record::{NewRecord, Sent};
 
-/// How often a record may stand on the topic.
+/// The delivery guarantee of a [`Mirror`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Guarantee {
-    /// Once, for who reads only what is committed. Of producers with this transactional id the youngest alone may write.
+    /// `read_committed` consumers see each record once. Only the newest producer with this transactional ID
+    /// can write.
     ExactlyOnce(String),
-    /// Once, and perhaps again by the next producer.
+    /// The next producer may repeat a record.
     AtLeastOnce,
 }
 
-/// Writes to one topic's partition 0.
+/// An ordered producer for partition 0 of one topic.
 pub struct Mirror {
     client: Option<Arc<Client>>,
     attempt: Attempt,
@@ -42,7 +44,7 @@ impl fmt::Debug for Mirror {
 }
 
 impl Mirror {
-    /// Connects in the background. Every call ends within about `limit`.
+    /// Creates the producer, which connects in the background. Each call times out after about `limit`.
     pub fn open(
         connection: &Connection,
         topic: &str,
@@ -56,7 +58,7 @@ impl Mirror {
         let config = client::mirror(connection, id, limit)?;
         let client = producer::create(&config).map_err(|error| client::refused(connection, &error))?;
         let attempt = Attempt {
-            what: format!("mirror to topic {topic}"),
+            what: format!("publish to topic {topic}"),
             brokers: connection.brokers(),
             topic: topic.to_owned(),
             limit,
@@ -65,18 +67,18 @@ impl Mirror {
         Ok(Self { client: Some(client), attempt, transactions: id.is_some() })
     }
 
-    /// Fences whoever had the transactional id before: what it has not committed is gone when this answers, and it can't
-    /// write any more.
+    /// Fences the previous producer with this transactional ID. On return, its open transaction is aborted
+    /// and it can no longer write.
     pub async fn take_over(&self) -> Result<()> {
         if !self.transactions {
             return Ok(());
         }
         let limit = self.attempt.limit;
-        self.call("take over the transactional id", move |client| client.init_transactions(limit)).await
+        self.call("initialize transactions", move |client| client.init_transactions(limit)).await
     }
 
-    /// Writes these records behind one another, in a transaction that is still open when this answers, unless there are
-    /// none. Answers when all of them are kept, with where the first one is.
+    /// Writes the records in order, waits until all are persisted, and returns the first one's offset. With
+    /// transactions, this begins one and leaves it open.
     pub async fn write(&self, records: &[NewRecord]) -> Result<Option<Sent>> {
         if self.transactions {
             self.call("begin a transaction", |client| client.begin_transaction()).await?;
@@ -91,7 +93,7 @@ impl Mirror {
         Ok(sent.first().copied())
     }
 
-    /// Ends the transaction, so that its records are read. After an error nobody knows whether they are.
+    /// Commits the transaction, which makes its records visible. After an error the outcome is unknown.
     pub async fn commit(&self) -> Result<()> {
         if !self.transactions {
             return Ok(());
@@ -100,7 +102,7 @@ impl Mirror {
         self.call("commit a transaction", move |client| client.commit_transaction(limit)).await
     }
 
-    /// Ends the transaction, so that nobody reads its records.
+    /// Aborts the transaction, so that its records never become visible.
     pub async fn abort(&self) -> Result<()> {
         if !self.transactions {
             return Ok(());
@@ -116,9 +118,9 @@ impl Mirror {
     ) -> Result<()> {
         let attempt = Attempt { what: format!("{}: {what}", self.attempt.what), ..self.attempt.clone() };
         let (client, (done, waits)) = (self.client().clone(), oneshot::channel());
-        // Not one of the runtime's few: with brokers away it is taken for seconds.
+        // Avoid the runtime's small blocking pool: the call takes seconds while brokers are down.
         let thread = std::thread::Builder::new().name("kafka-mirror".into());
-        // Who no longer waits has dropped its end.
+        // The send fails only if the caller has stopped waiting.
         let started = thread.spawn(move || drop(done.send(call(&client))));
         started.map_err(|error| attempt.error(Code::Fail, error.to_string()))?;
         let error = match waits.await {
@@ -128,7 +130,7 @@ impl Mirror {
         };
         let code = error.rdkafka_error_code().unwrap_or(Code::Fail);
         Err(match (code, self.client().client().context().context.trouble()) {
-            (Code::OperationTimedOut | Code::AllBrokersDown, Some(trouble)) => attempt.behind(&trouble),
+            (Code::OperationTimedOut | Code::AllBrokersDown, Some(trouble)) => attempt.caused_by(&trouble),
             _ => attempt.error(code, error.to_string()),
         })
     }
@@ -140,7 +142,8 @@ impl Mirror {
 
 impl Drop for Mirror {
     fn drop(&mut self) {
-        // Closing waits for librdkafka's threads. An open transaction is aborted by who comes next, or by the brokers.
+        // Closing blocks until librdkafka's threads exit. The next producer or the brokers abort any open
+        // transaction.
         client::close(self.client.take());
     }
 }

@@ -1,4 +1,4 @@
-//! Reads partition 0 of many topics with one client: for what is heard now, not for what must not be missed.
+//! Tails partition 0 of many topics with one client. Best effort: records may be missed.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -18,35 +18,37 @@ use crate::error::{Error, Result};
 use crate::native::Event;
 use crate::record::Record;
 
-/// Where a topic is read from.
+/// Where to start reading a topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Start {
-    /// What comes from now on.
+    /// At the end, so that only new records are read.
     End,
-    /// From so many records before the end.
+    /// This many records before the end.
     Tail(u32),
-    /// From the first record that is no older than this.
+    /// At the first record that is no older than this.
     Ago(Duration),
 }
 
-/// What a `MultiReader` heard.
+/// A record or per-topic error from a [`MultiReader`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Heard {
     Record {
         topic: String,
         record: Record,
     },
-    /// The topic can't be read (it is missing, say). It is still assigned, and read again once it can be.
+    /// The topic cannot be read, for example because it is missing. It stays assigned and resumes
+    /// automatically.
     Failed {
         topic: String,
         error: Error,
     },
 }
 
-/// How long to ask for the offset of a point in time.
+/// Timeout for looking up an offset by timestamp.
 const START_LIMIT: Duration = Duration::from_secs(5);
 
-/// One consumer of many topics. A topic whose start is trimmed or that was made again is read from its end.
+/// A consumer of many topics. If a topic is trimmed past the read position or recreated, reading resumes at
+/// its end.
 pub struct MultiReader {
     consumer: Consumer,
     topics: Mutex<HashMap<String, State>>,
@@ -55,12 +57,13 @@ pub struct MultiReader {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
     Read,
-    /// librdkafka aborts the process when it is told to stop what is about to stop (its issue 5573), and does not say
-    /// when that is over: a topic comes back after `STOPPED`.
+    /// Unassigned at this time. librdkafka aborts the process if asked to stop a partition that is already
+    /// stopping (librdkafka issue 5573) and does not signal completion, so reassignment waits for
+    /// [`STOPPED`].
     Removed(Instant),
 }
 
-/// Stopping takes milliseconds.
+/// Delay before a removed topic may be assigned again. Stopping normally takes milliseconds.
 const STOPPED: Duration = Duration::from_secs(1);
 
 impl fmt::Debug for MultiReader {
@@ -70,13 +73,15 @@ impl fmt::Debug for MultiReader {
 }
 
 impl MultiReader {
-    /// Connects in the background: succeeds with brokers away. `group` is named to Kafka, never joined or committed to.
-    /// At most `queue_kbytes` KiB a topic are fetched ahead.
+    /// Creates the reader. It connects in the background, so this succeeds while brokers are down.
+    ///
+    /// `group` is sent to Kafka but never joined or committed to. At most `queue_kbytes` KiB are prefetched
+    /// per topic.
     pub fn open(connection: &Connection, group: &str, queue_kbytes: u32) -> Result<Self> {
         let config = client::multi_reader(connection, group, queue_kbytes)?;
         let consumer = Consumer::open(connection, &config)?;
         let reader = Self { consumer, topics: Mutex::default() };
-        // librdkafka takes incremental assignments only after a first.
+        // librdkafka accepts incremental assignments only after an initial assignment.
         reader
             .consumer
             .client()
@@ -85,7 +90,7 @@ impl MultiReader {
         Ok(reader)
     }
 
-    /// Reads this topic too; once more from `start` where it is read already.
+    /// Starts reading `topic`. If it is already assigned, seeks to `start`.
     pub async fn add(&self, topic: &str, start: Start) -> Result<()> {
         let attempt = self.consumer.attempt(format!("read topic {topic}"), topic, START_LIMIT);
         let offset = match start {
@@ -115,7 +120,7 @@ impl MultiReader {
         }
     }
 
-    /// Reads this topic no longer.
+    /// Stops reading `topic`.
     pub fn remove(&self, topic: &str) -> Result<()> {
         let attempt = self.consumer.attempt(format!("stop reading topic {topic}"), topic, START_LIMIT);
         let mut topics = self.topics.lock().unwrap_or_else(PoisonError::into_inner);
@@ -129,8 +134,9 @@ impl MultiReader {
         Ok(())
     }
 
-    /// What has been heard, at most `max`; waits up to `wait` for something. `Unreachable` says that every broker is
-    /// away; reading goes on by itself, so call again. Cancel-safe.
+    /// Returns up to `max` events, waiting up to `wait` for the first. Cancel-safe.
+    ///
+    /// `Unreachable` means that all brokers are down. The reader reconnects automatically, so call again.
     pub async fn next(&self, max: usize, wait: Duration) -> Result<Vec<Heard>> {
         let deadline = Instant::now() + wait;
         loop {
@@ -157,7 +163,7 @@ impl MultiReader {
                         let attempt = self.consumer.attempt("read".into(), "", START_LIMIT);
                         return Err(self.consumer.failed(&attempt, refusal.code, &refusal.detail));
                     }
-                    code => tracing::debug!(?code, detail = refusal.detail, "librdkafka reports"),
+                    code => tracing::debug!(?code, detail = refusal.detail, "non-fatal librdkafka error"),
                 },
                 Event::End { .. } | Event::Committed(_) | Event::Log { .. } | Event::Other => (),
             }

@@ -1,5 +1,4 @@
-//! What no crate wraps of librdkafka and of the C library, called through their C interfaces: the only `unsafe` code of
-//! Decree.
+//! FFI wrappers for librdkafka and libc functions that no crate exposes. This is Decree's only `unsafe` code.
 #![allow(unsafe_code)]
 
 mod call;

@@ -1,4 +1,4 @@
-//! Where a topic begins and ends, what a group has committed, and dropping what lies before a position.
+//! Admin operations on watermarks, committed offsets, consumer groups and record deletion.
 
 use rdkafka::types::RDKafkaErrorCode as Code;
 use rdkafka::{Offset, TopicPartitionList};
@@ -8,12 +8,12 @@ use crate::admin::Admin;
 use crate::error::{Error, Result};
 use crate::native;
 
-/// The positions that a topic holds.
+/// The offset range of a topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Watermarks {
-    /// The first position that is still there.
+    /// The first retained offset.
     pub low: i64,
-    /// The next position: that of the next record, or of the oldest open transaction.
+    /// The next offset, or the start of the oldest open transaction.
     pub high: i64,
 }
 
@@ -28,16 +28,16 @@ impl Admin {
         answer.map(|(low, high)| Watermarks { low, high })
     }
 
-    /// The next position that `group` committed, `None` where it never did.
+    /// Returns the offset that `group` committed, if any.
     pub async fn committed(&self, group: &str, topic: &str) -> Result<Option<i64>> {
         let attempt = self
-            .attempt(format!("list what group {group} committed"), topic)
+            .attempt(format!("list the committed offsets of group {group}"), topic)
             .needs("DESCRIBE", &format!("group {group}"));
         let answer = native::committed(self.client(), group, topic, self.limit()).await;
         self.answered(&attempt, answer)
     }
 
-    /// Drops the records before `position`; answers with the first that is still there.
+    /// Deletes the records before `position` and returns the new low watermark.
     pub async fn trim(&self, topic: &str, position: i64) -> Result<i64> {
         let attempt = self
             .attempt(format!("trim topic {topic} before {position}"), topic)
@@ -50,7 +50,7 @@ impl Admin {
         let trimmed = self.answered_by_rdkafka(&attempt, answer)?;
         let elements = trimmed.elements();
         let element =
-            elements.first().ok_or_else(|| attempt.error(Code::Fail, "an answer without a result"))?;
+            elements.first().ok_or_else(|| attempt.error(Code::Fail, "the response has no result"))?;
         if let Err(error) = element.error() {
             let code = error.rdkafka_error_code().unwrap_or(Code::Fail);
             return Err(self.failed(&attempt, code, &code.to_string()));
@@ -58,14 +58,14 @@ impl Admin {
         Ok(element.offset().to_raw().unwrap_or(position))
     }
 
-    /// The names of all groups that these credentials may see, with members or without.
+    /// Returns all consumer groups visible to these credentials, including empty ones.
     pub async fn groups(&self) -> Result<Vec<String>> {
         let attempt = self.attempt("list the consumer groups".into(), "");
         let answer = native::groups(self.client(), self.limit()).await;
         self.answered(&attempt, answer)
     }
 
-    /// Deletes a group that has no members; one that does not exist is no error.
+    /// Deletes an empty consumer group. Succeeds if the group does not exist.
     pub async fn delete_group(&self, group: &str) -> Result<()> {
         let attempt =
             self.attempt(format!("delete group {group}"), "").needs("DELETE", &format!("group {group}"));
@@ -74,7 +74,7 @@ impl Admin {
             Some(Ok(_)) | Some(Err((_, Code::GroupIdNotFound))) => Ok(()),
             Some(Err((_, Code::NonEmptyGroup))) => Err(Error::GroupInUse { group: group.to_owned() }),
             Some(Err((_, code))) => Err(self.failed(&attempt, code, &code.to_string())),
-            None => Err(self.failed(&attempt, Code::Fail, "an answer without a result")),
+            None => Err(self.failed(&attempt, Code::Fail, "the response has no result")),
         }
     }
 }

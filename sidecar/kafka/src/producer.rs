@@ -26,7 +26,7 @@ use crate::native;
 use crate::record::{NewRecord, Sent};
 use crate::trouble::{Kind, Trouble};
 
-/// Appends records. Cheap to clone; clones share one client and its order.
+/// Appends records. Clones are cheap and share one client and one ordered queue.
 #[derive(Clone)]
 pub struct Producer {
     inner: Arc<Inner>,
@@ -38,8 +38,7 @@ struct Inner {
     config: ClientConfig,
     brokers: String,
     delivery_limit: Duration,
-    /// Replaced when librdkafka gives one up for good (its sequence numbers no longer fit the broker's), and when it stands
-    /// still.
+    /// Replaced after a fatal error, such as a sequence number mismatch, or when delivery stalls.
     client: Mutex<Option<Arc<Client>>>,
 }
 
@@ -50,7 +49,7 @@ impl fmt::Debug for Producer {
 }
 
 impl Producer {
-    /// Connects in the background: succeeds with brokers away.
+    /// Creates the producer. It connects in the background, so this succeeds while brokers are down.
     pub fn open(connection: &Connection, settings: &ProducerSettings) -> Result<Self> {
         let config = client::producer(connection, settings)?;
         let client = create(&config).map_err(|error| client::refused(connection, &error))?;
@@ -64,14 +63,14 @@ impl Producer {
         })
     }
 
-    /// Appends a record and waits until it is durable. Nothing is retried once this has answered.
+    /// Appends a record and waits until it is durable. No retry happens after this returns.
     ///
-    /// Where an attempt's end is not known it is repeated: the record may then stand in the topic more than once, and
-    /// what is returned is said of one of them. Who reads must know a record again by what is in it. Ends within twice
-    /// the delivery limit and a little: the last attempt has as long as the first.
+    /// Attempts with an unknown outcome are retried, so the topic may contain duplicates and the result
+    /// describes one of them. Consumers must deduplicate by content. Returns within about twice the delivery
+    /// limit, because the last attempt gets the full timeout.
     pub async fn send(&self, topic: &str, record: &NewRecord) -> Result<Sent> {
-        // Who waits for less than a delivery takes never hears that it failed.
-        self.inner.renew_if_still(topic).await;
+        // Check up front too: callers that cancel before the delivery timeout never reach the check below.
+        self.inner.replace_if_stalled(topic).await;
         let begun = Instant::now();
         let mut kept = false;
         loop {
@@ -87,8 +86,9 @@ impl Producer {
                 Err(failure) => failure,
             };
             kept |= failure.persisted || may_be_kept(failure.code);
-            self.inner.renew_if_still(topic).await;
-            // A batch that was not answered ends with its oldest record's time; younger ones have some left.
+            self.inner.replace_if_stalled(topic).await;
+            // An unacknowledged batch times out with its oldest record, so newer records may have time left
+            // to retry.
             let passing = passing(failure.code) || failure.persisted && failure.code == Code::MessageTimedOut;
             if !passing || begun.elapsed() + PAUSE >= self.inner.delivery_limit {
                 failure.persisted = kept;
@@ -98,14 +98,14 @@ impl Producer {
         }
     }
 
-    /// Puts a record in the queue, in order with all that this producer was given before. Must be called in a runtime.
+    /// Enqueues a record after all earlier ones from this producer. Requires a Tokio runtime.
     pub fn enqueue(&self, topic: &str, record: &NewRecord) -> Result<Delivery> {
         let attempt = self.inner.attempt(topic);
         let client = self.inner.client(&attempt)?;
         enqueue(&client, attempt, self.inner.delivery_limit, record)
     }
 
-    /// Waits until nothing is outstanding.
+    /// Waits until no records are outstanding.
     pub async fn flush(&self, limit: Duration) -> Result<()> {
         let attempt = Attempt { what: "flush the producer".into(), limit, ..self.inner.attempt("") };
         let client = self.inner.client(&attempt)?;
@@ -119,14 +119,14 @@ impl Producer {
         }
     }
 
-    /// How many records are outstanding.
+    /// Returns the number of outstanding records.
     pub fn outstanding(&self) -> usize {
         let client = self.inner.client.lock().unwrap_or_else(PoisonError::into_inner);
         client.as_ref().map_or(0, |client| usize::try_from(client.in_flight_count()).unwrap_or(0))
     }
 }
 
-/// Puts a record for the attempt's topic in a client's queue.
+/// Enqueues a record for the topic in `attempt`.
 pub(crate) fn enqueue(
     client: &Client,
     attempt: Attempt,
@@ -135,7 +135,7 @@ pub(crate) fn enqueue(
 ) -> Result<Delivery> {
     let headers = native_headers(record, &attempt)?;
     let (report, reported) = oneshot::channel();
-    let waiting = Waiting { report, spoken: client.client().context().context.is_spoken_to() };
+    let waiting = Waiting { report, reachable: client.client().context().context.is_reachable() };
     let mut native = BaseRecord::<[u8], [u8], _>::with_opaque_to(attempt.topic.as_str(), Box::new(waiting))
         .partition(PARTITION);
     native.headers = headers;
@@ -145,7 +145,7 @@ pub(crate) fn enqueue(
     match client.send(native) {
         Ok(()) => Ok(Delivery {
             reported,
-            // librdkafka reports by then; this is for the case that it does not.
+            // Fallback in case librdkafka never sends a delivery report.
             overdue: Box::pin(tokio::time::sleep(delivery_limit + OVERDUE)),
             attempt,
             bytes: record.size(),
@@ -159,17 +159,19 @@ pub(crate) fn enqueue(
     }
 }
 
-/// Between two attempts at a record.
+/// Delay between delivery attempts.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// How much later than librdkafka should have reported a delivery it is given up.
+/// Extra time to wait for a delivery report beyond librdkafka's own timeout.
 const OVERDUE: Duration = Duration::from_secs(2);
 
-/// A client that delivers nothing to a topic for so long, and for as long as a record may take, is replaced where a broker names
-/// the partition's leader: librdkafka can lose it for good, where there was none for a moment (its issue 5430), or go on with one
-/// that leads no more (4976).
+/// How long deliveries to a topic may fail before the client is replaced, provided the partition has a
+/// leader. The delivery limit applies instead if it is longer.
+///
+/// librdkafka can permanently lose a partition's leader after a brief leaderless period (librdkafka issue
+/// 5430) or keep using a former leader (issue 4976).
 const STILL: Duration = Duration::from_secs(10);
-/// So long a broker is waited for that names it.
+/// Timeout for looking up the partition's leader.
 const NAMED: Duration = Duration::from_secs(2);
 
 impl Inner {
@@ -183,13 +185,13 @@ impl Inner {
         }
     }
 
-    /// The client, a new one where the last is beyond use.
+    /// Returns the client, replacing it first if it had a fatal error.
     fn client(&self, attempt: &Attempt) -> Result<Arc<Client>> {
         let mut current = self.client.lock().unwrap_or_else(PoisonError::into_inner);
         match current.as_ref() {
             Some(client) if !client.client().context().fatal.load(Ordering::Relaxed) => Ok(client.clone()),
             _ => {
-                tracing::warn!(brokers = self.brokers, "the producer is beyond use, making a new one");
+                tracing::warn!(brokers = self.brokers, "recreating the producer after a fatal error");
                 let fresh =
                     create(&self.config).map_err(|error| attempt.error(Code::Fail, error.to_string()))?;
                 client::close(current.replace(fresh.clone()));
@@ -198,11 +200,12 @@ impl Inner {
         }
     }
 
-    /// Replaces the client if it stands still.
-    async fn renew_if_still(&self, topic: &str) {
+    /// Replaces the client if deliveries have stalled although the partition has a leader.
+    async fn replace_if_stalled(&self, topic: &str) {
         let current = self.client.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let still = self.delivery_limit.max(STILL);
-        let Some(client) = current.filter(|client| client.client().context().is_still(topic, still)) else {
+        let timeout = self.delivery_limit.max(STILL);
+        let Some(client) = current.filter(|client| client.client().context().is_stalled(topic, timeout))
+        else {
             return;
         };
         let (asked, name) = (client.clone(), topic.to_owned());
@@ -221,19 +224,20 @@ impl Inner {
         }
         match create(&self.config) {
             Ok(fresh) => {
-                tracing::warn!(topic, "nothing was delivered though the topic has a leader, connecting anew");
-                // A broker has just answered, and what the old one had sent may be kept.
+                tracing::warn!(topic, "deliveries stalled although the partition has a leader; reconnecting");
+                // A broker just responded, and records sent by the old client may have been persisted.
                 fresh.client().context().context.answered();
                 client::close(current.replace(fresh));
             }
-            Err(error) => tracing::warn!(topic, %error, "no new producer could be made"),
+            Err(error) => tracing::warn!(topic, %error, "failed to recreate the producer"),
         }
     }
 }
 
 impl Drop for Inner {
     fn drop(&mut self) {
-        // Closing waits for librdkafka's threads. What is outstanding is dropped: flush before.
+        // Closing blocks until librdkafka's threads exit and drops outstanding records, so callers should
+        // flush first.
         client::close(self.client.lock().unwrap_or_else(PoisonError::into_inner).take());
     }
 }
@@ -249,14 +253,14 @@ fn native_headers(record: &NewRecord, attempt: &Attempt) -> Result<Option<OwnedH
     let mut headers = OwnedHeaders::new_with_capacity(record.headers.len());
     for header in &record.headers {
         if header.name.contains('\0') {
-            return Err(attempt.error(Code::InvalidArgument, "a header's name has a NUL in it"));
+            return Err(attempt.error(Code::InvalidArgument, "a header name contains a NUL byte"));
         }
         headers = headers.insert(NativeHeader { key: &header.name, value: header.value.as_deref() });
     }
     Ok(Some(headers))
 }
 
-/// The end of an append, to be awaited. Dropping it takes nothing back.
+/// A future for the result of an append. Dropping it does not cancel the append.
 #[derive(Debug)]
 pub struct Delivery {
     reported: oneshot::Receiver<Result<Sent, Undelivered>>,
@@ -291,17 +295,17 @@ impl Future for Delivery {
     }
 }
 
-/// A delivery that failed, and whether the record may be in the log all the same.
+/// A failed delivery, and whether the record may still have been persisted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Undelivered {
     code: Code,
     persisted: bool,
-    /// Why no broker could be reached meanwhile.
+    /// The connection error at the time, if any.
     trouble: Option<Trouble>,
 }
 
-/// Whether the next attempt may fare better: a leader that moves, a connection that broke, replicas that catch up, a client
-/// that was replaced while the record waited in it.
+/// Returns whether an error is transient: a leader change, a broken connection, lagging replicas, or a client
+/// that was replaced while the record was queued.
 fn passing(code: Code) -> bool {
     matches!(
         code,
@@ -320,9 +324,10 @@ fn passing(code: Code) -> bool {
     )
 }
 
-/// Refusals that a leader may give behind the append, too; librdkafka takes them for refusals before it. And one that may
-/// come from the next leader: the one before it said that it leads no more, whatever it has appended, and librdkafka
-/// went on without a word.
+/// Returns whether the record may be persisted although librdkafka reports that it is not.
+///
+/// A leader can return these errors after appending. `NotEnoughReplicas` can also come from a new leader,
+/// after the old one appended the record and stepped down and librdkafka retried silently.
 fn may_be_kept(code: Code) -> bool {
     matches!(code, Code::KafkaStorageError | Code::Unknown | Code::NotEnoughReplicas)
 }
@@ -338,39 +343,40 @@ fn undelivered(attempt: &Attempt, bytes: usize, failure: &Undelivered) -> Error 
             Error::TooLarge { topic, bytes }
         }
         Code::MessageTimedOut
-            if failure.trouble.as_ref().is_some_and(|trouble| trouble.kind != Kind::Away) =>
+            if failure.trouble.as_ref().is_some_and(|trouble| trouble.kind != Kind::Unreachable) =>
         {
             failure
                 .trouble
                 .as_ref()
-                .map_or_else(|| attempt.error(failure.code, detail), |trouble| attempt.behind(trouble))
+                .map_or_else(|| attempt.error(failure.code, detail), |trouble| attempt.caused_by(trouble))
         }
         Code::MessageTimedOut | Code::Fatal | Code::PurgeQueue => Error::NotDelivered { topic, detail },
         code => attempt.error(code, detail),
     }
 }
 
-/// Who waits for a record's delivery.
+/// Per-record state for the delivery callback.
 pub(crate) struct Waiting {
     report: oneshot::Sender<Result<Sent, Undelivered>>,
-    /// A broker was there when the record was handed over, and may have taken it before all went away.
-    spoken: bool,
+    /// Whether a broker was reachable at enqueue time, and so may have received the record before an outage.
+    reachable: bool,
 }
 
-/// Hands each delivery report to whoever waits for it.
+/// The producer context, which forwards each delivery report to its waiter.
 #[derive(Default)]
 pub(crate) struct Reports {
     pub(crate) context: Context,
     fatal: AtomicBool,
-    /// By topic, since when deliveries have failed as they do where nobody leads it; none since one went well.
+    /// Per topic, when leader-related delivery failures began. Cleared by a successful delivery.
     failing: Mutex<HashMap<String, Instant>>,
 }
 
 impl Reports {
-    /// Whether nothing was delivered to a topic for `still`. Says so once in that time.
-    fn is_still(&self, topic: &str, still: Duration) -> bool {
+    /// Returns whether deliveries to `topic` have failed for `timeout`. Returns true at most once per such
+    /// period.
+    fn is_stalled(&self, topic: &str, timeout: Duration) -> bool {
         let mut failing = self.failing.lock().unwrap_or_else(PoisonError::into_inner);
-        let since = failing.get_mut(topic).filter(|since| since.elapsed() >= still);
+        let since = failing.get_mut(topic).filter(|since| since.elapsed() >= timeout);
         since.map(|since| *since = Instant::now()).is_some()
     }
 
@@ -394,7 +400,7 @@ impl ClientContext for Reports {
 
     fn error(&self, error: KafkaError, reason: &str) {
         if error.rdkafka_error_code() == Some(Code::Fatal) {
-            tracing::warn!("librdkafka gave the producer up: {reason}");
+            tracing::warn!("fatal librdkafka producer error: {reason}");
             self.fatal.store(true, Ordering::Relaxed);
         }
         self.context.error(error, reason);
@@ -417,16 +423,16 @@ impl ProducerContext for Reports {
             Err((error, message)) => {
                 let code = error.rdkafka_error_code().unwrap_or(Code::Fail);
                 self.note(message.topic(), Err(code));
-                // A leader that is replaced while it waits for the others says that it does not lead, whatever it has appended:
-                // librdkafka takes that for a refusal before it, and tries again until the record's time is over.
+                // A leader that is deposed while waiting for replicas returns NotLeader even if it appended
+                // the record. librdkafka treats that as not persisted and retries until the record times out.
                 let trouble = self.context.trouble();
-                let spoken = waiting.spoken || self.context.is_spoken_to();
+                let reachable = waiting.reachable || self.context.is_reachable();
                 let persisted = native::message_status(message) != Status::RD_KAFKA_MSG_STATUS_NOT_PERSISTED
-                    || matches!(code, Code::MessageTimedOut | Code::PurgeQueue) && spoken;
+                    || matches!(code, Code::MessageTimedOut | Code::PurgeQueue) && reachable;
                 Err(Undelivered { code, persisted, trouble })
             }
         };
-        // Nobody waits any more: the record is appended or not all the same.
+        // The waiter may be gone, which does not affect the append.
         let _ = waiting.report.send(report);
     }
 }
@@ -447,8 +453,8 @@ mod tests {
             ProducerSettings { delivery_limit: Duration::from_secs(1), ..ProducerSettings::default() };
         let producer = Producer::open(&connection, &settings).expect("open");
         let client = || {
-            let client = producer.inner.client.lock().expect("nobody panicked");
-            client.as_ref().map(Arc::downgrade).expect("there is one")
+            let client = producer.inner.client.lock().expect("the lock is not poisoned");
+            client.as_ref().map(Arc::downgrade).expect("a client")
         };
         let record = NewRecord { value: Some("v".into()), ..NewRecord::default() };
         producer.send("t", &record).await.expect("append");
@@ -458,10 +464,10 @@ mod tests {
         cluster.request_errors(RDKafkaApiKey::Produce, &vec![refusal; 100_000]);
         let begun = Instant::now();
         while begun.elapsed() < STILL + 3 * settings.delivery_limit {
-            assert!(first.ptr_eq(&client()) || begun.elapsed() >= STILL, "it was given no time");
-            producer.send("t", &record).await.expect_err("it is refused");
+            assert!(first.ptr_eq(&client()) || begun.elapsed() >= STILL, "the client was replaced too early");
+            producer.send("t", &record).await.expect_err("the broker rejects the append");
         }
-        assert!(!first.ptr_eq(&client()), "it was never replaced");
+        assert!(!first.ptr_eq(&client()), "the client was never replaced");
         cluster.clear_request_errors(RDKafkaApiKey::Produce);
         producer.send("t", &record).await.expect("append");
     }
@@ -497,6 +503,6 @@ mod tests {
         assert_eq!(reason(Code::TopicAuthorizationFailed, false), "KafkaUnauthorized");
         let refused = Trouble::of(Code::Authentication, "wrong password");
         let reason = reason_behind(Code::MessageTimedOut, false, Some(refused));
-        assert_eq!(reason, "KafkaUnauthenticated", "a time-out is not all that is known");
+        assert_eq!(reason, "KafkaUnauthenticated", "the cause replaces the timeout");
     }
 }

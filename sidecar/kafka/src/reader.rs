@@ -1,4 +1,4 @@
-//! Reads partition 0 of one topic in order, from a position of its own, and knows when it has read all there is.
+//! Reads partition 0 of one topic in order from a caller-chosen offset, and detects when it has caught up.
 
 use std::fmt;
 use std::time::Duration;
@@ -16,17 +16,17 @@ use crate::error::{Attempt, Error, Result};
 use crate::native::{Event, Refusal};
 use crate::record::Record;
 
-/// What to read, and within which bounds.
+/// Settings for a [`Reader`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReaderSettings {
     pub topic: String,
-    /// The incarnation that the position belongs to. Any, if absent: then that which is found first.
+    /// The topic ID that `from` refers to. If `None`, the reader pins the first ID that it sees.
     pub topic_id: Option<String>,
     /// The first position to read.
     pub from: i64,
-    /// Where `commit` commits to. It is not joined, so nothing is ever rebalanced.
+    /// The consumer group for [`Reader::commit`]. The reader never joins it, so there are no rebalances.
     pub group: String,
-    /// How much is fetched ahead, in KiB.
+    /// Prefetch limit in KiB.
     pub queue_kbytes: u32,
 }
 
@@ -35,33 +35,33 @@ impl ReaderSettings {
         Self { topic: topic.into(), topic_id: None, from, group: group.into(), queue_kbytes: 1024 }
     }
 
-    /// Reads nothing but this incarnation of the topic.
+    /// Restricts the reader to this topic ID.
     pub fn of_incarnation(mut self, topic_id: impl Into<String>) -> Self {
         self.topic_id = Some(topic_id.into());
         self
     }
 }
 
-/// What one call of `next` gave.
+/// The result of [`Reader::next`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fetched {
-    /// In order; empty when nothing came in time.
+    /// Records in order. Empty if none arrived in time.
     pub records: Vec<Record>,
-    /// The position that the broker reported as the end, while nothing has come after it. It was the end when the
-    /// broker answered; what was appended since is on its way. Beyond `next` where more is to come.
+    /// The end offset last reported by the broker, cleared when a later record arrives. Newer records may
+    /// already be in transit. Greater than `next` if records remain to be read.
     pub end: Option<i64>,
-    /// The position that is read next. Markers and aborted records are passed without a record.
+    /// The next offset to read. It advances past transaction markers and aborted records.
     pub next: i64,
 }
 
 impl Fetched {
-    /// Whether everything up to the end that the broker reported is read.
+    /// Returns whether everything up to the reported end has been read.
     pub fn caught_up(&self) -> bool {
         self.end.is_some_and(|end| self.next >= end)
     }
 }
 
-/// How long to wait for the watermarks that make an error understandable.
+/// Timeout for fetching the watermarks that an error message includes.
 const WATERMARKS_LIMIT: Duration = Duration::from_secs(5);
 
 /// A consumer of one topic's partition 0.
@@ -74,31 +74,33 @@ pub struct Reader {
     next: i64,
     end: Option<i64>,
     stopped: Option<Stopped>,
-    /// Set while no broker can be reached, to when that was last told.
+    /// While all brokers are unreachable: when that was last reported.
     lost: Option<Instant>,
-    /// When there was last a sign of the broker that leads the partition.
-    heard: Instant,
-    /// Where the log ends, as it is being asked.
-    asked: Option<JoinHandle<KafkaResult<(i64, i64)>>>,
-    /// How often that was further than what was read, since something came.
-    more: u32,
-    /// An error that came after records, for the next call.
-    untold: Option<Error>,
+    /// When the partition leader last responded.
+    last_active: Instant,
+    /// The pending watermark query.
+    end_query: Option<JoinHandle<KafkaResult<(i64, i64)>>>,
+    /// Consecutive watermark queries that showed unread records while none arrived.
+    stalled_checks: u32,
+    /// An error that followed some records, deferred to the next call.
+    deferred: Option<Error>,
     uncommitted: Option<String>,
 }
 
-/// How often `next` says that the brokers are away, and how long it waits for where the log ends meanwhile.
+/// During an outage: the interval between `Unreachable` errors, and the timeout for watermark queries.
 const AWAY: Duration = Duration::from_secs(1);
-/// After so long without a sign the log's end is asked for.
+/// Idle time after which the reader queries the watermarks.
 const SILENCE: Duration = Duration::from_secs(5);
-/// Where it says so often in a row that there is more, and nothing comes, another client reads on: librdkafka can lose a
-/// partition's leader for good, where there was none for a moment (its issue 5430), or go on with one that leads no more (4976).
+/// Number of consecutive watermark queries that may show unread records before the client is replaced.
+///
+/// librdkafka can permanently lose a partition's leader after a brief leaderless period (librdkafka issue
+/// 5430) or keep using a former leader (issue 4976).
 const STILL: u32 = 4;
 
-/// Why nothing more is read until `seek`.
+/// Why reading has stopped until the next `seek`.
 #[derive(Debug, Clone)]
 enum Stopped {
-    /// The offset is not there; the low and high watermark are asked for when the error is told.
+    /// The offset is out of range. The watermarks are fetched when the error is reported.
     OutOfRange,
     Truncated(String),
     Replaced(String),
@@ -112,7 +114,8 @@ impl fmt::Debug for Reader {
 }
 
 impl Reader {
-    /// Connects in the background: succeeds with brokers away. Must be called in a runtime.
+    /// Creates the reader. It connects in the background, so this succeeds while brokers are down. Requires a
+    /// Tokio runtime.
     pub fn open(connection: &Connection, settings: ReaderSettings) -> Result<Self> {
         let ReaderSettings { topic, topic_id, from, group, queue_kbytes } = settings;
         let config = client::reader(connection, &group, queue_kbytes)?;
@@ -127,40 +130,42 @@ impl Reader {
             end: None,
             stopped: None,
             lost: None,
-            heard: Instant::now(),
-            asked: None,
-            more: 0,
-            untold: None,
+            last_active: Instant::now(),
+            end_query: None,
+            stalled_checks: 0,
+            deferred: None,
             uncommitted: None,
         };
         reader.assign(from)?;
         Ok(reader)
     }
 
-    /// Records from the position on, at least one within `wait` or none; sooner when the end is reached. At most
-    /// `max_records`, and no more once they have `max_bytes`.
+    /// Returns the next records, waiting up to `wait` for the first. Returns early at the end of the
+    /// partition. A batch ends at `max_records` or once it reaches `max_bytes`.
     ///
-    /// Cancel-safe: a record is given once, and none is lost when the future is dropped.
+    /// Cancel-safe: dropping the future neither loses nor repeats a record.
     ///
-    /// Errors: `Unreachable` says that the connection was lost (or never was); the reader goes on trying, so call again,
-    /// and before applying what comes make sure that the log is the same. `OutOfRange`, `Truncated`, `TopicReplaced`,
-    /// `Unauthorized` and `TopicMissing` last until `seek` or until another reader is opened.
+    /// # Errors
+    /// `Unreachable` means that there is no connection. The reader keeps reconnecting, so call again, but
+    /// verify that the log is unchanged before applying more records. `OutOfRange`, `Truncated`,
+    /// `Unauthorized` and `TopicMissing` persist until [`Reader::seek`]. `TopicReplaced` requires a new
+    /// reader.
     pub async fn next(&mut self, max_records: usize, max_bytes: usize, wait: Duration) -> Result<Fetched> {
-        if let Some(error) = self.untold.take() {
+        if let Some(error) = self.deferred.take() {
             return Err(error);
         }
         let deadline = Instant::now() + wait;
         loop {
             if let Some(stopped) = self.stopped.clone() {
-                // Logs gather all the same.
+                // Keep draining the log queue.
                 while self.consumer.poll().is_some() {}
                 return Err(self.explain(stopped).await);
             }
-            let heard = self.ask().await?;
+            let heard = self.poll_end().await?;
             let (had_end, before) = (self.end, self.next);
             let records = self.drain(max_records.max(1), max_bytes)?;
             if !records.is_empty() && self.end.is_none() {
-                // The fetch that brought them said it, too: no need to wait for an empty one.
+                // The same fetch reported the high watermark, so there is no need to wait for an empty one.
                 self.end = self.head().filter(|high| *high <= self.next);
             }
             let reached = heard || self.end.is_some() && (had_end, before) != (self.end, self.next);
@@ -173,23 +178,24 @@ impl Reader {
         }
     }
 
-    /// Goes on from another position of the same incarnation, and forgets an error of the last one. Connects anew.
+    /// Reconnects at another offset of the same topic ID and clears the previous error.
     ///
-    /// librdkafka aborts the process when a partition is assigned again while it is about to stop (its issue 5573), and
-    /// seeks nothing where it has stopped fetching, or unreliably where brokers are away. So a consumer is assigned once.
+    /// This creates a new consumer. librdkafka aborts the process if a stopping partition is reassigned
+    /// (librdkafka issue 5573). Its own seek has no effect after fetching has stopped and is unreliable while
+    /// brokers are down.
     pub fn seek(&mut self, position: i64) -> Result<()> {
         if matches!(self.stopped, Some(Stopped::Replaced(_))) {
-            // Another topic does not become the right one.
+            // Seeking cannot fix a recreated topic.
             return Ok(());
         }
         self.attempt_from(position)?;
         self.consumer = Consumer::open(&self.connection, &self.config)?;
         self.assign(position)?;
         self.next = position;
-        (self.end, self.more) = (None, 0);
+        (self.end, self.stalled_checks) = (None, 0);
         self.stopped = None;
-        self.hears();
-        self.untold = None;
+        self.mark_active();
+        self.deferred = None;
         Ok(())
     }
 
@@ -204,12 +210,12 @@ impl Reader {
         let what = format!("read topic {} from {position}", self.topic);
         let attempt = self.consumer.attempt(what, &self.topic, WATERMARKS_LIMIT);
         if position < 0 {
-            return Err(attempt.error(Code::InvalidArgument, "a position is not negative"));
+            return Err(attempt.error(Code::InvalidArgument, "the position must not be negative"));
         }
         Ok(attempt)
     }
 
-    /// Tells Kafka's tools that everything before `position` is dealt with. In the background; nobody depends on it.
+    /// Asynchronously commits `position` so that Kafka tools can show lag. Decree does not depend on it.
     pub fn commit(&self, position: i64) -> Result<()> {
         let attempt = self.consumer.attempt(
             format!("commit position {position} of topic {}", self.topic),
@@ -221,7 +227,7 @@ impl Reader {
         })
     }
 
-    /// Why a commit failed, once.
+    /// Takes the error of the last failed commit, if any.
     pub fn uncommitted(&mut self) -> Option<Error> {
         let why = self.uncommitted.take()?;
         let group = self.config.get("group.id").unwrap_or_default();
@@ -235,23 +241,23 @@ impl Reader {
         Some(attempt.error(code, why))
     }
 
-    /// The position that is read next.
+    /// Returns the next offset to read.
     pub fn position(&self) -> i64 {
         self.next
     }
 
-    /// The incarnation that is read: known once a broker has answered.
+    /// Returns the topic ID, which is known once a broker has responded.
     pub fn topic_id(&self) -> Option<&str> {
         self.expected_id.as_deref()
     }
 
-    /// The next position of the log as the last fetch reported it, without asking. Markers count.
+    /// Returns the cached high watermark from the last fetch. It includes transaction markers.
     pub fn head(&self) -> Option<i64> {
         self.consumer.watermarks(&self.topic).map(|(_, high)| high)
     }
 
-    /// Takes what has arrived. Never waits, so nothing taken can be lost; an error is told only where no record was
-    /// taken, and comes again otherwise.
+    /// Takes queued events without waiting, so cancellation cannot lose them. An error that follows records
+    /// is deferred to the next call.
     fn drain(&mut self, max_records: usize, max_bytes: usize) -> Result<Vec<Record>> {
         let mut records = Vec::new();
         let mut bytes = 0;
@@ -263,25 +269,25 @@ impl Reader {
             match event {
                 Event::Record { topic, record } if topic == self.topic && record.offset >= self.next => {
                     self.next = record.offset + 1;
-                    (self.end, self.more) = (None, 0);
-                    self.hears();
+                    (self.end, self.stalled_checks) = (None, 0);
+                    self.mark_active();
                     bytes += record.size();
                     records.push(record);
                 }
                 Event::End { topic, offset } if topic == self.topic && offset >= self.next => {
                     self.next = offset;
-                    (self.end, self.more) = (Some(offset), 0);
-                    self.hears();
+                    (self.end, self.stalled_checks) = (Some(offset), 0);
+                    self.mark_active();
                 }
                 Event::Failed { topic, refusal } => match self.fail(topic, refusal) {
                     Some(error) if records.is_empty() => return Err(error),
                     Some(error) => {
-                        self.untold = Some(error);
+                        self.deferred = Some(error);
                         break;
                     }
                     None => (),
                 },
-                // A refused commit is told nowhere else.
+                // librdkafka reports a rejected commit only in its log.
                 Event::Log { facility, message, .. } if facility == "COMMITFAIL" => {
                     self.uncommitted = Some(message);
                 }
@@ -292,12 +298,12 @@ impl Reader {
         Ok(records)
     }
 
-    /// Silence counts from now on, and what was asked before is answered by what was heard.
-    fn hears(&mut self) {
-        (self.lost, self.heard, self.asked) = (None, Instant::now(), None);
+    /// Records a response from the leader: resets the idle timer and discards any pending watermark query.
+    fn mark_active(&mut self) {
+        (self.lost, self.last_active, self.end_query) = (None, Instant::now(), None);
     }
 
-    /// Takes note of an error; gives it back if it is to be told at once.
+    /// Records an error and returns it if it must be reported immediately.
     fn fail(&mut self, topic: Option<String>, refusal: Refusal) -> Option<Error> {
         match refusal.code {
             Code::AutoOffsetReset if refusal.detail.to_lowercase().contains("truncat") => {
@@ -305,26 +311,27 @@ impl Reader {
             }
             Code::LogTruncation => self.stopped = Some(Stopped::Truncated(refusal.detail)),
             Code::AutoOffsetReset | Code::OffsetOutOfRange => self.stopped = Some(Stopped::OutOfRange),
-            // What is refused is told until another reader is opened: this one would not say when it no longer is.
+            // These errors are sticky, because this consumer would not report when they clear.
             Code::UnknownTopicOrPartition
             | Code::UnknownTopic
             | Code::UnknownPartition
             | Code::TopicAuthorizationFailed
-            // librdkafka fetches a batch that it can't read again and again, and passes it never.
+            // librdkafka refetches an undecodable batch forever and never moves past it.
             | Code::NotImplemented
             | Code::BadCompression
             | Code::BadMessage
             | Code::MessageSizeTooLarge => self.stopped = Some(Stopped::Refused(refusal)),
-            Code::AllBrokersDown => return self.lose(refusal.code, &refusal.detail),
-            // One broker of several, also one that refuses us or that we don't trust, the group's coordinator, a commit: reading
-            // goes on. Once all of them do, what was noted of that is the reason that is told.
-            code => tracing::debug!(?code, topic, detail = refusal.detail, "librdkafka reports"),
+            Code::AllBrokersDown => return self.mark_unreachable(refusal.code, &refusal.detail),
+            // Reading continues after errors from a single broker (including authentication and TLS
+            // failures), the group coordinator or a commit. If all brokers fail, the recorded error is
+            // reported as the cause.
+            code => tracing::debug!(?code, topic, detail = refusal.detail, "non-fatal librdkafka error"),
         }
         None
     }
 
-    /// The brokers are away; that is told once in a while.
-    fn lose(&mut self, code: Code, detail: &str) -> Option<Error> {
+    /// Marks the brokers as unreachable and returns a rate-limited error.
+    fn mark_unreachable(&mut self, code: Code, detail: &str) -> Option<Error> {
         let now = Instant::now();
         self.end = None;
         if self.lost.is_some_and(|told| now - told < AWAY) {
@@ -336,13 +343,16 @@ impl Reader {
         Some(self.consumer.failed(&attempt, code, detail))
     }
 
-    /// Asks for the log's end where nothing is heard: librdkafka tells it once, connects again without a word, and has none for
-    /// a partition whose leader alone can't be reached. Whether it was heard just now. Never waits.
-    async fn ask(&mut self) -> Result<bool> {
-        let Some(asked) = &mut self.asked else {
+    /// Polls the high watermark in the background while the reader is idle. Returns whether a result just
+    /// arrived.
+    ///
+    /// librdkafka reports EOF only once, reconnects silently, and reports nothing if only the partition
+    /// leader is unreachable.
+    async fn poll_end(&mut self) -> Result<bool> {
+        let Some(asked) = &mut self.end_query else {
             let limit = if self.lost.is_some() { AWAY } else { SILENCE };
-            if self.lost.is_some() || self.heard.elapsed() >= SILENCE {
-                self.asked = Some(self.consumer.start_query(&self.topic, limit));
+            if self.lost.is_some() || self.last_active.elapsed() >= SILENCE {
+                self.end_query = Some(self.consumer.start_query(&self.topic, limit));
             }
             return Ok(false);
         };
@@ -350,27 +360,30 @@ impl Reader {
             return Ok(false);
         }
         let answer = asked.await;
-        self.asked = None;
+        self.end_query = None;
         match answer {
             Ok(Ok((_, high))) => {
-                self.hears();
-                self.more = if high > self.next { self.more + 1 } else { 0 };
-                if self.more >= STILL {
-                    tracing::warn!(self.topic, self.next, high, "nothing more is read, connecting anew");
+                self.mark_active();
+                self.stalled_checks = if high > self.next { self.stalled_checks + 1 } else { 0 };
+                if self.stalled_checks >= STILL {
+                    tracing::warn!(self.topic, self.next, high, "fetching stalled; reconnecting");
                     self.seek(self.next)?;
-                    // As after any loss of a connection: who reads makes sure that the log is the same.
-                    let told = self.lose(Code::AllBrokersDown, "nothing more was read, though there is more");
+                    // Report a lost connection, so that the caller verifies that the log is unchanged.
+                    let told = self.mark_unreachable(
+                        Code::AllBrokersDown,
+                        "fetching stalled although records are available",
+                    );
                     return told.map_or(Ok(false), Err);
                 }
-                // Further than what was read where more is to come.
+                // Greater than `next` if records remain to be read.
                 self.end = Some(high.max(self.next));
                 Ok(true)
             }
             Ok(Err(error)) => {
                 let code = error.rdkafka_error_code().unwrap_or(Code::Fail);
-                self.lose(code, &error.to_string()).map_or(Ok(false), Err)
+                self.mark_unreachable(code, &error.to_string()).map_or(Ok(false), Err)
             }
-            Err(_) => Ok(false), // the runtime ends
+            Err(_) => Ok(false), // the runtime is shutting down
         }
     }
 
@@ -402,8 +415,8 @@ impl Reader {
     }
 }
 
-/// The record at exactly `offset`, read by itself, to compare it with what is remembered of it. `None` where there is
-/// none (a marker, an aborted record, the end).
+/// Reads the record at exactly `offset` with a temporary reader, for comparison with a checkpoint. Returns
+/// `None` for a transaction marker, an aborted record or the end of the partition.
 pub async fn read_one(
     connection: &Connection,
     topic: &str,
@@ -425,7 +438,7 @@ pub async fn read_one(
         if left.is_zero() {
             let attempt =
                 reader.consumer.attempt(format!("read offset {offset} of topic {topic}"), topic, limit);
-            return Err(reader.consumer.failed(&attempt, Code::OperationTimedOut, "no record came"));
+            return Err(reader.consumer.failed(&attempt, Code::OperationTimedOut, "no record received"));
         }
     }
 }
@@ -448,12 +461,12 @@ mod tests {
             (Code::Authentication, "SASL authentication error: wrong password", "KafkaUnauthenticated"),
             (Code::SSL, "SSL handshake failed: certificate verify failed", "UntrustedCertificate"),
         ] {
-            // As `Consumer::poll` does.
+            // Record the error as `Consumer::poll` would.
             reader.consumer.client().context().note(code, detail);
             assert_eq!(reader.fail(None, Refusal { code, detail: detail.into() }), None, "{detail}");
             let all = Refusal { code: Code::AllBrokersDown, detail: "3/3 brokers are down".into() };
             assert_eq!(reader.fail(None, all).map(|error| error.reason()), Some(reason));
-            reader.hears();
+            reader.mark_active();
         }
     }
 
@@ -466,31 +479,31 @@ mod tests {
         let producer = Producer::open(&connection, &ProducerSettings::default()).expect("open");
         let record = NewRecord { value: Some("v".into()), ..NewRecord::default() };
         producer.send("t", &record).await.expect("append");
-        // Who reads is sent to the other broker.
+        // Redirect fetches to the follower.
         cluster.partition_follower("t", 0, 2).expect("a follower");
         let mut reader = Reader::open(&connection, ReaderSettings::new("t", 0, "g")).expect("open");
         let mut read = 0;
         while read < 1 {
-            read += reader.next(10, 1000, SILENCE).await.expect("the brokers are there").records.len();
+            read += reader.next(10, 1000, SILENCE).await.expect("the brokers are reachable").records.len();
         }
-        cluster.broker_round_trip_time(2, 4 * STILL * SILENCE).expect("it answers no more");
+        cluster.broker_round_trip_time(2, 4 * STILL * SILENCE).expect("stall the follower");
         producer.send("t", &record).await.expect("append");
 
         let first = Arc::downgrade(reader.consumer.client());
         let begun = Instant::now();
         while first.ptr_eq(&Arc::downgrade(reader.consumer.client())) {
-            assert!(begun.elapsed() < 3 * STILL * SILENCE, "it was never replaced");
+            assert!(begun.elapsed() < 3 * STILL * SILENCE, "the client was never replaced");
             match reader.next(10, 1000, Duration::from_millis(200)).await {
                 Ok(fetched) => read += fetched.records.len(),
                 Err(error) => assert!(matches!(error, Error::Unreachable { .. }), "{error:?}"),
             }
         }
-        assert!(begun.elapsed() >= (STILL - 1) * SILENCE, "it was given no time");
+        assert!(begun.elapsed() >= (STILL - 1) * SILENCE, "the client was replaced too early");
         assert_eq!((read, reader.position()), (1, 1));
-        cluster.broker_round_trip_time(2, Duration::ZERO).expect("it answers again");
+        cluster.broker_round_trip_time(2, Duration::ZERO).expect("resume the follower");
         while read < 2 {
-            assert!(begun.elapsed() < 4 * STILL * SILENCE, "it never went on");
-            read += reader.next(10, 1000, SILENCE).await.expect("the brokers are there").records.len();
+            assert!(begun.elapsed() < 4 * STILL * SILENCE, "reading never resumed");
+            read += reader.next(10, 1000, SILENCE).await.expect("the brokers are reachable").records.len();
         }
     }
 }

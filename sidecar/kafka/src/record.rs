@@ -1,19 +1,20 @@
-//! A Kafka record as it is: key, value, ordered headers, none of them interpreted.
+//! Raw Kafka records: an uninterpreted key, value and ordered headers.
 
 use bytes::Bytes;
 
-/// Of a record that was read, so many headers are handed out and one more, by which it is known to have too many: three
-/// bytes a header in a record of ten megabytes would otherwise become gigabytes here.
+/// Header limit for fetched records. One extra header is kept so that callers can detect the overflow.
+/// Without a limit, a 10 MB record of three-byte headers would expand to gigabytes.
 pub const MAX_HEADERS: usize = 4096;
 
-/// And so many bytes of its value and one more: a batch that was compressed may be a thousand times as large here.
+/// Value size limit for fetched records, also with one extra byte kept. A compressed batch can expand a
+/// thousandfold.
 pub const MAX_VALUE: usize = 16 << 20;
 
-/// A header. Names may repeat, and their order is kept.
+/// A record header. Names may repeat, and order is preserved.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Header {
     pub name: String,
-    /// Kafka tells an empty value from none.
+    /// Kafka distinguishes an empty value from a null one.
     pub value: Option<Bytes>,
 }
 
@@ -29,24 +30,25 @@ pub struct NewRecord {
     pub key: Option<Bytes>,
     pub value: Option<Bytes>,
     pub headers: Vec<Header>,
-    /// Milliseconds since 1970; the client's clock if absent. Topics with `LogAppendTime` ignore it.
+    /// Milliseconds since the Unix epoch. Defaults to the client's clock. Ignored by topics with
+    /// `LogAppendTime`.
     pub timestamp: Option<i64>,
 }
 
 impl NewRecord {
-    /// What counts against limits: keys, values, header names and values.
+    /// Returns the total size of the key, value and headers in bytes.
     pub fn size(&self) -> usize {
         size(&self.key, &self.value, &self.headers)
     }
 }
 
-/// A record as read.
+/// A fetched record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Record {
     pub offset: i64,
-    /// Milliseconds since 1970, -1 if the record has none.
+    /// Milliseconds since the Unix epoch, or -1 if the record has no timestamp.
     pub timestamp: i64,
-    /// Epoch of the leader that appended the batch; absent on brokers that don't say.
+    /// Epoch of the leader that appended the batch, if the broker reports it.
     pub leader_epoch: Option<i32>,
     pub key: Option<Bytes>,
     pub value: Option<Bytes>,
@@ -54,17 +56,17 @@ pub struct Record {
 }
 
 impl Record {
-    /// What counts against limits: keys, values, header names and values.
+    /// Returns the total size of the key, value and headers in bytes.
     pub fn size(&self) -> usize {
         size(&self.key, &self.value, &self.headers)
     }
 }
 
-/// Where a record was appended.
+/// The offset and timestamp of an appended record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Sent {
     pub offset: i64,
-    /// The broker's time with `LogAppendTime`, else the record's.
+    /// The broker's time with `LogAppendTime`, otherwise the record's own timestamp.
     pub timestamp: i64,
 }
 

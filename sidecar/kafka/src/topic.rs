@@ -1,21 +1,21 @@
-//! A topic: what one is, what a new one shall be, and what may be done with it.
+//! Types for topic metadata, configuration and ACL operations.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// A topic as the brokers know it.
+/// Topic metadata.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Topic {
-    /// As Kafka's tools print it (base64). A topic that is deleted and made again has another.
+    /// The topic ID in URL-safe base64, as Kafka's tools print it. It changes when the topic is recreated.
     pub id: String,
     pub partitions: i32,
-    /// Of partition 0.
+    /// Number of replicas of partition 0.
     pub replication: i32,
-    /// Whether partition 0 can be written and read now.
+    /// Whether partition 0 currently has a leader.
     pub has_leader: bool,
 }
 
-/// A topic to be made.
+/// Parameters for creating a topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NewTopic {
     pub partitions: i32,
@@ -23,16 +23,16 @@ pub struct NewTopic {
     pub config: BTreeMap<String, String>,
 }
 
-/// A value of a topic's configuration.
+/// A topic configuration value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConfigEntry {
-    /// Absent for what the brokers keep secret.
+    /// `None` for sensitive values.
     pub value: Option<String>,
-    /// Not set on the topic: the brokers' default.
+    /// Whether the value is inherited from the broker instead of set on the topic.
     pub is_default: bool,
 }
 
-/// What access control lists allow with a topic, or don't.
+/// An ACL operation on a topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Right {
     Read,
@@ -48,8 +48,8 @@ impl fmt::Display for Right {
     }
 }
 
-/// librdkafka writes an id in the alphabet of base64, Kafka itself in the one that is safe in URLs: people copy ids
-/// from one tool to another, so there is one way here.
+/// Converts a topic ID from librdkafka's standard base64 to Kafka's URL-safe base64, so that users can copy
+/// IDs between tools.
 pub(crate) fn as_kafka_prints(id: &str) -> String {
     id.replace('+', "-").replace('/', "_")
 }

@@ -1,10 +1,11 @@
-//! Why brokers can't be spoken to: away, not trusted, or not trusting us. librdkafka says so in words alone.
+//! Classifies connection failures as network, authentication or trust errors, based on librdkafka's message
+//! text.
 
 use std::time::{Duration, Instant};
 
 use rdkafka::types::RDKafkaErrorCode as Code;
 
-/// A reason, and what librdkafka said.
+/// A classified connection failure with librdkafka's message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Trouble {
     pub(crate) kind: Kind,
@@ -13,10 +14,10 @@ pub(crate) struct Trouble {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
-    Away,
-    /// The brokers don't take our name and password, or our certificate.
+    Unreachable,
+    /// The broker rejected our SASL credentials or client certificate.
     Unauthenticated,
-    /// We don't take theirs.
+    /// We rejected the broker's certificate.
     Untrusted,
 }
 
@@ -27,39 +28,40 @@ impl Trouble {
     }
 }
 
-/// The lines of a failed connection have no code of their own, and one code has two meanings.
+/// Inspects the text as well as the code: connection log lines have no code, and one code is ambiguous.
 fn kind(code: Code, detail: &str) -> Kind {
     let says = |words: &str| detail.contains(words);
     match code {
-        // A connection that broke while it was being made; librdkafka calls that a failed authentication too.
-        _ if says("Local: Broker transport failure") => Kind::Away,
+        // librdkafka also reports a connection that broke during setup as an authentication failure.
+        _ if says("Local: Broker transport failure") => Kind::Unreachable,
         Code::Authentication
         | Code::SaslAuthenticationFailed
         | Code::UnsupportedSASLMechanism
         | Code::IllegalSASLState => Kind::Unauthenticated,
         _ if says("SASL authentication error") || says("SASL mechanism") => Kind::Unauthenticated,
-        // An alert is what the other end says: of our certificate, or that there is none.
+        // A TLS alert comes from the broker, so it means that our certificate is missing or rejected.
         _ if says("alert") && (says("certificate") || says("unknown ca") || says("bad certificate")) => {
             Kind::Unauthenticated
         }
         Code::SSL => Kind::Untrusted,
         _ if says("certificate verify failed") || says("SSL handshake failed") => {
-            // A broker that goes away in the middle of a handshake is no stranger.
+            // A disconnect during the handshake is a network failure, not a trust failure.
             if says("connection reset") || says("unexpected eof") || says("Disconnected") {
-                Kind::Away
+                Kind::Unreachable
             } else {
                 Kind::Untrusted
             }
         }
-        _ => Kind::Away,
+        _ => Kind::Unreachable,
     }
 }
 
-/// The newest trouble. That a broker is away does not hide why the others refuse us.
+/// The latest connection failure. One unreachable broker does not mask a recent authentication or trust
+/// error.
 #[derive(Debug, Default)]
 pub(crate) struct Lasting(Option<(Trouble, Instant)>);
 
-/// A refusal that did not come again within this is over.
+/// How long an authentication or trust error takes precedence over network errors.
 const HOLDS: Duration = Duration::from_secs(10);
 
 impl Lasting {
@@ -69,7 +71,7 @@ impl Lasting {
 
     pub(crate) fn note(&mut self, trouble: Trouble, now: Instant) {
         let holds = self.0.as_ref().is_some_and(|(known, since)| {
-            known.kind != Kind::Away && trouble.kind == Kind::Away && now - *since < HOLDS
+            known.kind != Kind::Unreachable && trouble.kind == Kind::Unreachable && now - *since < HOLDS
         });
         if !holds {
             self.0 = Some((trouble, now));
@@ -87,7 +89,7 @@ mod tests {
             (
                 Code::BrokerTransportFailure,
                 "Connect to ipv4#10.0.0.1:1 failed: Connection refused",
-                Kind::Away,
+                Kind::Unreachable,
             ),
             (
                 Code::BrokerTransportFailure,
@@ -97,7 +99,7 @@ mod tests {
             (
                 Code::Authentication,
                 "SASL authentication error: SaslAuthenticateRequest failed: Local: Broker transport failure",
-                Kind::Away,
+                Kind::Unreachable,
             ),
             (
                 Code::BrokerTransportFailure,
@@ -113,7 +115,7 @@ mod tests {
             (
                 Code::BrokerTransportFailure,
                 "SSL handshake failed: Disconnected: connection reset by peer",
-                Kind::Away,
+                Kind::Unreachable,
             ),
         ] {
             assert_eq!(Trouble::of(code, detail).kind, expected, "{detail}");
@@ -129,6 +131,6 @@ mod tests {
         lasting.note(away(), start + HOLDS / 2);
         assert_eq!(lasting.now().unwrap().kind, Kind::Unauthenticated);
         lasting.note(away(), start + HOLDS);
-        assert_eq!(lasting.now().unwrap().kind, Kind::Away);
+        assert_eq!(lasting.now().unwrap().kind, Kind::Unreachable);
     }
 }

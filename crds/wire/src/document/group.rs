@@ -1,4 +1,4 @@
-//! What a sidecar is told of the group that orders its engine's commands.
+//! The Raft section of the sidecar configuration.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,124 +6,126 @@ use crate::group::{Durability, Genesis};
 use crate::position::Incarnation;
 use crate::settings::Settings;
 
-/// The Raft group among the engine's sidecars.
+/// Configuration of the Raft group formed by the engine's sidecars.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Group {
     /// The `ConsensusGroup`'s name.
     pub name: String,
-    /// How it began; none until that is decided, and where [`Fixed`] decides it. A sidecar follows no other.
+    /// The only genesis that the sidecar accepts. `None` until the operator has chosen one, and with
+    /// [`Fixed`] membership.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub genesis: Option<Genesis>,
-    /// No word of a leader for so long, in milliseconds, and another one is elected.
+    /// Raft election timeout, in milliseconds.
     pub election_timeout_ms: u64,
-    /// How often a leader says that it is there, in milliseconds.
+    /// Raft heartbeat interval, in milliseconds.
     pub heartbeat_interval_ms: u64,
-    /// Files beside the document by which this agent is known to its peers; none: [`Group::issuer`] issues a certificate.
+    /// Certificate files for peer authentication. If `None`, the sidecar gets a certificate from
+    /// [`Group::issuer`].
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub identity: Option<IdentityFiles>,
-    /// Who issues certificates to those who show their pod's token.
+    /// The service that issues certificates in exchange for a pod token.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub issuer: Option<Issuer>,
-    /// The authorities that vouch for peers now, as PEM: an agent for whose certificate none of them does needs another one at
-    /// once. None: nobody says.
+    /// The current peer CA bundle as PEM, if known. An agent whose certificate does not chain to it must
+    /// renew immediately.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub authorities: Option<String>,
-    /// Uids of pods that were deleted while their certificates are still valid.
+    /// UIDs of deleted pods whose certificates have not expired yet.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub gone: Vec<String>,
-    /// The topic that proposals are taken from, on the document's brokers; none: no topic.
+    /// The proposals topic on the configured brokers, if any.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub ingest: Option<Ingest>,
-    /// The topic that mirrors the log, on the document's brokers; none: no topic.
+    /// The decisions topic on the configured brokers, if any.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub publish: Option<Publish>,
-    /// The members, where no operator sees to them.
+    /// Static membership, for running without an operator.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub fixed: Option<Fixed>,
 }
 
-/// A topic whose records become commands of the group.
+/// The proposals topic, whose records become commands.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Ingest {
-    /// Its name.
+    /// Topic name.
     pub topic: String,
-    /// Its incarnation, beside which there is no other; none: whichever is found.
+    /// Required topic ID. If `None`, any ID is accepted.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub topic_id: Option<String>,
 }
 
-/// A topic that gets every entry of the group's log, in order.
+/// The decisions topic, which receives every log entry in order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Publish {
-    /// Its name.
+    /// Topic name.
     pub topic: String,
-    /// Its incarnation, beside which there is no other; none: whichever is found.
+    /// Required topic ID. If `None`, any ID is accepted.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub topic_id: Option<String>,
-    /// How often an entry may be there.
+    /// Delivery guarantee.
     #[serde(default)]
     pub guarantee: Guarantee,
 }
 
-/// How often an entry may stand on a topic that mirrors the log.
+/// Delivery guarantee for the decisions topic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Guarantee {
-    /// Once, for who reads only what is committed: written in transactions.
+    /// Written in transactions, so `read_committed` consumers see each entry once.
     #[default]
     ExactlyOnce,
-    /// Once or, after a fail-over, again: its position says that it is the same.
+    /// A failover may repeat an entry. Its position identifies the duplicate.
     AtLeastOnce,
 }
 
-/// Files with what makes an identity, as PEM.
+/// Names of the PEM files for peer authentication.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IdentityFiles {
-    /// The authorities that vouch for peers.
+    /// CA bundle for verifying peers.
     pub authorities: String,
-    /// This agent's certificate, with those between it and its authority.
+    /// This agent's certificate, followed by any intermediates.
     pub certificate: String,
-    /// Its key, not encrypted.
+    /// The unencrypted private key.
     pub key: String,
 }
 
-/// Where certificates are asked for: see [`crate::issuance`].
+/// The certificate issuer. See [`crate::issuance`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Issuer {
-    /// `host:port`. It answers with a certificate of that host.
+    /// `host:port`. The issuer's server certificate must be valid for this host.
     pub address: String,
-    /// The file with the authorities that vouch for it, as PEM.
+    /// Name of the PEM file with the CA bundle for verifying the issuer.
     pub authorities: String,
 }
 
-/// A group whose members are written down. They form it by themselves.
+/// Static membership. The listed members form the group without an operator.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Fixed {
-    /// Which group it is: members of another incarnation are refused.
+    /// Epoch ID of the group. Members with a different one are rejected.
     pub incarnation: Incarnation,
-    /// All of them vote. The first begins the group.
+    /// The members, all of them voters. The first one bootstraps the group.
     pub members: Vec<FixedMember>,
-    /// What the log's first settings entry says.
+    /// Content of the log's first settings entry.
     pub settings: Settings,
-    /// When a proposer is answered.
+    /// When a command is acknowledged.
     #[serde(default)]
     pub durability: Durability,
 }
 
-/// A member that is written down.
+/// A statically configured member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FixedMember {
     /// The pod's name, as in its certificate.
     pub pod: String,
-    /// `host:port` of its peers' port.
+    /// `host:port` of the member's peer listener.
     pub address: String,
 }
 
 impl Group {
-    /// What a sidecar can't follow, in words for a person.
+    /// Returns a message for each validation error.
     #[must_use]
     pub fn faults(&self) -> Vec<String> {
         let mut faults = Vec::new();
@@ -136,31 +138,28 @@ impl Group {
         check(self.heartbeat_interval_ms > 0, "group.heartbeatIntervalMs is 0");
         check(
             self.heartbeat_interval_ms.saturating_mul(3) <= self.election_timeout_ms,
-            "group.electionTimeoutMs is less than three times group.heartbeatIntervalMs; one late heartbeat would depose a leader",
+            "group.electionTimeoutMs must be at least three times group.heartbeatIntervalMs",
         );
         check(
             self.identity.is_some() || self.issuer.is_some(),
-            "neither group.identity nor group.issuer is there: no peer would know this agent",
+            "group.identity or group.issuer is required for peer authentication",
         );
         check(self.ingest.as_ref().is_none_or(|of| !of.topic.is_empty()), "group.ingest.topic is empty");
         check(self.publish.as_ref().is_none_or(|of| !of.topic.is_empty()), "group.publish.topic is empty");
         if let Some(fixed) = &self.fixed {
             check(
                 fixed.durability == Durability::Quorum || self.publish.is_some(),
-                "group.fixed.durability is Published, and group.publish names no topic: nobody would ever be answered",
+                "group.fixed.durability Published requires group.publish",
             );
             check(!fixed.members.is_empty(), "group.fixed.members is empty");
             let all = || fixed.members.iter().enumerate();
             let twice = all().any(|(n, own)| fixed.members[..n].iter().any(|other| other.pod == own.pod));
-            check(!twice, "group.fixed.members names a pod twice");
+            check(!twice, "group.fixed.members lists a pod twice");
             check(
                 all().all(|(_, own)| own.address.contains(':')),
-                "a fixed member's address is not HOST:PORT",
+                "each address in group.fixed.members must be HOST:PORT",
             );
-            check(
-                self.genesis.is_none(),
-                "both group.genesis and group.fixed would decide how the group begins",
-            );
+            check(self.genesis.is_none(), "group.genesis and group.fixed are mutually exclusive");
         }
         faults
     }

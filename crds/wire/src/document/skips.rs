@@ -1,52 +1,58 @@
-//! What a sidecar is told of commands that are given up: by a person, or by the engine itself where its spec says so.
+//! Held and skipped commands in the sidecar configuration.
+//!
+//! An administrator or the `onPoison` policy requests a skip. The command is first held, and each agent
+//! reports whether it has applied it.
 
 use serde::{Deserialize, Serialize};
 
 use crate::position::{Incarnation, Position};
 
-/// So many can be given up: what is told of them has to stay small.
+/// Maximum number of skipped commands, which keeps the configuration small.
 pub const MOST: usize = 64;
 
-/// Commands that are given up.
+/// Held and skipped commands.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Skips {
-    /// The one that is about to be given up.
+    /// The command that is held pending a skip decision.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub withheld: Option<Withheld>,
-    /// Those that are given up: no agent applies them, ever.
+    /// Skipped commands. No agent ever applies them.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub skipped: Vec<Place>,
 }
 
-/// Where a command stands. A topic that was made again gives its positions anew; later lives of a group's log have the same
-/// command there, or none.
+/// Identifies a command by epoch and position. A recreated topic reuses positions. A later epoch of a group's
+/// log has either the same command at that position or none.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Place {
-    /// The life of the log in which the position was given.
+    /// The epoch in which the position was assigned.
     pub log: Incarnation,
     /// The position.
     pub position: Position,
 }
 
-/// A command that is about to be given up: who has not applied it, won't, and each agent says whether it has.
+/// A command held pending a skip decision. Agents stop delivering it and report whether they have already
+/// applied it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Withheld {
-    /// Which.
+    /// The held command.
     #[serde(flatten)]
     pub place: Place,
-    /// When this was asked, in milliseconds since 1970. Agents answer with it: an answer to an earlier question promises nothing.
+    /// Time of the hold request, in milliseconds since the Unix epoch. Agents echo it, because a response to
+    /// an earlier request guarantees nothing.
     pub asked: i64,
-    /// An agent has applied it, so that the others may as well. They go on saying whether they have.
+    /// Set when an agent has applied the command, so the others may too. Agents keep reporting whether they
+    /// have.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub released: bool,
-    /// No person named it: the engine gives it up by itself. Means nothing to agents.
+    /// Set when the `onPoison` policy requested the skip, not an administrator. Agents ignore it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub of_itself: bool,
 }
 
 impl Place {
-    /// Whether the command at this position, which was given in this life of the log, is the one.
+    /// Returns whether this refers to `position` as assigned in epoch `log`.
     #[must_use]
     pub fn is(&self, log: &Incarnation, position: Position) -> bool {
         self.position == position && self.log == *log
@@ -54,19 +60,19 @@ impl Place {
 }
 
 impl Skips {
-    /// Whether nothing is said.
+    /// Returns whether no command is held or skipped.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
-    /// Whether the command there is given up.
+    /// Returns whether the command is skipped.
     #[must_use]
     pub fn skips(&self, log: &Incarnation, position: Position) -> bool {
         self.skipped.iter().any(|place| place.is(log, position))
     }
 
-    /// Whether the command there may be delivered to nobody, for now or for good.
+    /// Returns whether the command must not be delivered because it is held or skipped.
     #[must_use]
     pub fn holds_back(&self, log: &Incarnation, position: Position) -> bool {
         let held = self.withheld.as_ref().filter(|withheld| !withheld.released);

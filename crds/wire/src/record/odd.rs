@@ -1,4 +1,4 @@
-//! Odd records: each reads as a command, a control entry or nothing, always as the same, and never breaks the reader.
+//! Boundary and property tests: any record decodes deterministically and without panicking.
 
 #![allow(clippy::unwrap_used, clippy::panic)]
 
@@ -83,7 +83,7 @@ fn reasons_are_short_whatever_a_record_holds() {
     }
 }
 
-/// Names as Decree has them, broken, doubled, and as strangers have them.
+/// Generates valid, malformed and foreign header names.
 fn a_name() -> impl Strategy<Value = String> {
     let known = [
         "ce_specversion",
@@ -167,7 +167,7 @@ prop_compose! {
         request in option::of(a_request()),
         payload in vec(any::<u8>(), 0..64),
     ) -> Command {
-        // A replicated request's type is Decree's own.
+        // A replicated request always has Decree's reserved type.
         let kind = kind.filter(|_| request.is_none());
         Command {
             id, source, kind, time, content_type, version, traceparent, tracestate, head, extensions, request,

@@ -1,4 +1,4 @@
-//! Records as they are written, and as other tools write them.
+//! Golden tests for the record encoding, and decoding of records from other producers.
 
 #![allow(clippy::unwrap_used)]
 

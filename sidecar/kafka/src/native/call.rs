@@ -1,4 +1,5 @@
-//! An admin request in flight: its own result queue, woken by librdkafka instead of a thread that waits.
+//! Asynchronous admin requests. Each has its own result queue, and a librdkafka callback wakes the waiting
+//! task.
 
 use std::ffi::c_void;
 use std::marker::PhantomData;
@@ -15,16 +16,16 @@ use tokio::time::{Instant, timeout_at};
 use super::refusal::{Refusal, text};
 use crate::client::Context;
 
-/// librdkafka answers at its own request time-out; this is how much later we stop believing that.
+/// Extra time to wait beyond librdkafka's own request timeout.
 const SLACK: Duration = Duration::from_secs(1);
 
-/// librdkafka refuses a longer request time-out.
+/// The longest request timeout that librdkafka accepts.
 const LONGEST_MS: i32 = 3_600_000;
 
-/// The queue that a result arrives on. Dropping it drops a result that comes later.
+/// An in-flight request and its result queue. Dropping it discards any late result.
 pub(super) struct Call<'a> {
     queue: NonNull<c::rd_kafka_queue_t>,
-    /// Lent to librdkafka as a raw pointer until the callback is taken back in `drop`.
+    /// Borrowed by librdkafka as a raw pointer until `drop` unregisters the callback.
     arrived: Arc<Notify>,
     limit: Duration,
     client: PhantomData<&'a Client<Context>>,
@@ -41,7 +42,7 @@ unsafe extern "C" fn wake(_: *mut RDKafka, opaque: *mut c_void) {
 }
 
 impl<'a> Call<'a> {
-    /// Sends a request: `send` hands librdkafka one admin request with these options and this queue.
+    /// Starts a request. `send` must submit exactly one admin request with the given options and queue.
     pub(super) fn begin(
         client: &'a Client<Context>,
         operation: c::rd_kafka_admin_op_t,
@@ -51,8 +52,8 @@ impl<'a> Call<'a> {
         let arrived = Arc::new(Notify::new());
         // SAFETY: the client lives as long as 'a; the queue is destroyed in `drop`.
         let queue = NonNull::new(unsafe { c::rd_kafka_queue_new(client.native_ptr()) })
-            .expect("librdkafka aborts rather than return no queue");
-        // SAFETY: the queue is ours, and `arrived` lives until `drop` has taken the callback back.
+            .expect("librdkafka aborts instead of returning a null queue");
+        // SAFETY: we own the queue, and `arrived` lives until `drop` unregisters the callback.
         unsafe {
             c::rd_kafka_queue_cb_event_enable(
                 queue.as_ptr(),
@@ -66,7 +67,7 @@ impl<'a> Call<'a> {
         call
     }
 
-    /// Waits for the result. A result that comes after this future was dropped is dropped with the queue.
+    /// Waits for the result. If this future is dropped, a late result is destroyed with the queue.
     pub(super) async fn answer(self) -> Result<Answer, Refusal> {
         let deadline = Instant::now() + self.limit + SLACK;
         loop {
@@ -74,7 +75,7 @@ impl<'a> Call<'a> {
                 return answer.check();
             }
             if timeout_at(deadline, self.arrived.notified()).await.is_err() {
-                return Err(Refusal::new(Code::OperationTimedOut, "no answer"));
+                return Err(Refusal::new(Code::OperationTimedOut, "no response"));
             }
         }
     }
@@ -87,8 +88,9 @@ impl<'a> Call<'a> {
 
 impl Drop for Call<'_> {
     fn drop(&mut self) {
-        // SAFETY: the queue is ours. librdkafka calls back under the queue's lock, which disabling takes too: after it
-        // no callback runs or begins, so `arrived` may go. Destroying the queue disables it, and late results with it.
+        // SAFETY: we own the queue. librdkafka runs the callback under the queue lock, which disabling also
+        // takes, so no callback can use `arrived` afterwards. Destroying the queue also discards late
+        // results.
         unsafe {
             c::rd_kafka_queue_cb_event_enable(self.queue.as_ptr(), None, std::ptr::null_mut());
             c::rd_kafka_queue_destroy(self.queue.as_ptr());
@@ -96,10 +98,10 @@ impl Drop for Call<'_> {
     }
 }
 
-/// A result event. What is read from it lives as long as it does.
+/// An owned result event. Pointers read from it are valid until it is dropped.
 pub(super) struct Answer(NonNull<c::rd_kafka_event_t>);
 
-// SAFETY: an event is owned by whoever polled it, librdkafka keeps no reference.
+// SAFETY: the caller of poll owns the event; librdkafka keeps no reference to it.
 unsafe impl Send for Answer {}
 
 impl Answer {
@@ -121,7 +123,7 @@ impl Answer {
 
 impl Drop for Answer {
     fn drop(&mut self) {
-        // SAFETY: the event is ours and destroyed once.
+        // SAFETY: we own the event and destroy it once.
         unsafe { c::rd_kafka_event_destroy(self.0.as_ptr()) }
     }
 }
@@ -133,10 +135,11 @@ impl Options {
     fn new(client: &Client<Context>, operation: c::rd_kafka_admin_op_t, limit: Duration) -> Self {
         // SAFETY: the client lives through the call; the options are destroyed in `drop`.
         let options = NonNull::new(unsafe { c::rd_kafka_AdminOptions_new(client.native_ptr(), operation) })
-            .expect("librdkafka makes options for every operation it names");
+            .expect("librdkafka creates options for every known operation");
         let limit = i32::try_from(limit.as_millis()).unwrap_or(i32::MAX).clamp(1, LONGEST_MS);
         let mut error = [0; 128];
-        // SAFETY: the options are ours, and the buffer is as long as said. The limit is in librdkafka's range.
+        // SAFETY: we own the options, the buffer length is correct, and the timeout is within librdkafka's
+        // range.
         unsafe {
             c::rd_kafka_AdminOptions_set_request_timeout(
                 options.as_ptr(),
@@ -151,7 +154,7 @@ impl Options {
 
 impl Drop for Options {
     fn drop(&mut self) {
-        // SAFETY: the options are ours and destroyed once; librdkafka copied them into the request.
+        // SAFETY: we own the options and destroy them once; librdkafka copied them into the request.
         unsafe { c::rd_kafka_AdminOptions_destroy(self.0.as_ptr()) }
     }
 }

@@ -1,4 +1,4 @@
-//! A topic's configuration: all of it, and changing some of it.
+//! Reads and incrementally alters topic configuration.
 
 use std::collections::BTreeMap;
 use std::ffi::{CStr, CString};
@@ -13,8 +13,9 @@ use super::refusal::{Refusal, strings, text};
 use crate::client::Context;
 use crate::topic::ConfigEntry;
 
-/// Every entry, defaults included. (rdkafka's own drops the error and answers with no entries.) The request goes to
-/// whichever broker is called the controller, or to the one that is given.
+/// Returns all configuration entries, including defaults, from `broker` or else the reported controller.
+///
+/// rdkafka's wrapper is not used because it drops errors and returns an empty result.
 pub(crate) async fn topic_config(
     client: &Client<Context>,
     name: &str,
@@ -35,8 +36,9 @@ fn begin_describe<'a>(
 ) -> Call<'a> {
     let operation = c::rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_DESCRIBECONFIGS;
     Call::begin(client, operation, limit, |client, options, queue| {
-        // SAFETY: the names live through the call and are copied into the resources, which are destroyed here; the
-        // request copies the resources. librdkafka sends it to the broker that is among them.
+        // SAFETY: the names outlive the call and are copied into the resources. The request copies the
+        // resources, which are destroyed here. A broker resource makes librdkafka send the request to that
+        // broker.
         unsafe {
             let mut resources = vec![c::rd_kafka_ConfigResource_new(TOPIC, name.as_ptr())];
             resources.extend(broker.map(|id| c::rd_kafka_ConfigResource_new(BROKER, id.as_ptr())));
@@ -51,12 +53,12 @@ fn begin_describe<'a>(
 fn described(answer: &Answer) -> Result<BTreeMap<String, ConfigEntry>, Refusal> {
     let set_here = c::rd_kafka_ConfigSource_t::RD_KAFKA_CONFIG_SOURCE_DYNAMIC_TOPIC_CONFIG;
     let mut config = BTreeMap::new();
-    // SAFETY: everything read here belongs to the answer, which outlives this function; each pointer is checked, each
-    // array is as long as librdkafka says.
+    // SAFETY: `answer` owns all data read here and outlives this function. The result is null-checked, and
+    // array lengths come from librdkafka.
     unsafe {
         let result = c::rd_kafka_event_DescribeConfigs_result(answer.as_ptr());
         if result.is_null() {
-            return Err(Refusal::new(Code::Fail, "not an answer to describe configs"));
+            return Err(Refusal::new(Code::Fail, "unexpected response to DescribeConfigs"));
         }
         let mut count = 0;
         let resources = c::rd_kafka_DescribeConfigs_result_resources(result, &mut count);
@@ -75,7 +77,7 @@ fn described(answer: &Answer) -> Result<BTreeMap<String, ConfigEntry>, Refusal> 
                     text(c::rd_kafka_ConfigEntry_name(entry)),
                     ConfigEntry {
                         value: (!value.is_null()).then(|| text(value)),
-                        // What equals the default but was set on the topic is not the default.
+                        // A value set on the topic is an override even if it equals the default.
                         is_default: c::rd_kafka_ConfigEntry_source(entry) != set_here,
                     },
                 );
@@ -85,7 +87,7 @@ fn described(answer: &Answer) -> Result<BTreeMap<String, ConfigEntry>, Refusal> 
     Ok(config)
 }
 
-/// Sets these entries and leaves the others as they are.
+/// Sets the given entries and leaves all others unchanged.
 pub(crate) async fn set_topic_config(
     client: &Client<Context>,
     name: &str,
@@ -107,8 +109,9 @@ fn begin_alter<'a>(
     let operation = c::rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_INCREMENTALALTERCONFIGS;
     let set = c::rd_kafka_AlterConfigOpType_t::RD_KAFKA_ALTER_CONFIG_OP_TYPE_SET;
     Call::begin(client, operation, limit, |client, options, queue| {
-        // SAFETY: the strings live through the call and are copied into the resource, which is destroyed here; the
-        // request copies the resource. An error of `add` (an empty name) is freed, the broker then refuses the request.
+        // SAFETY: the strings outlive the call and are copied into the resource. The request copies the
+        // resource, which is destroyed here. An error from adding an entry (empty name) is freed; the broker
+        // then rejects the request.
         unsafe {
             let mut resource = c::rd_kafka_ConfigResource_new(TOPIC, name.as_ptr());
             for (key, value) in entries {
@@ -129,11 +132,11 @@ fn begin_alter<'a>(
 }
 
 fn altered(answer: &Answer) -> Result<(), Refusal> {
-    // SAFETY: as in `described`.
+    // SAFETY: as in [`described`].
     unsafe {
         let result = c::rd_kafka_event_IncrementalAlterConfigs_result(answer.as_ptr());
         if result.is_null() {
-            return Err(Refusal::new(Code::Fail, "not an answer to alter configs"));
+            return Err(Refusal::new(Code::Fail, "unexpected response to IncrementalAlterConfigs"));
         }
         let mut count = 0;
         let resources = c::rd_kafka_IncrementalAlterConfigs_result_resources(result, &mut count);
@@ -148,9 +151,9 @@ const TOPIC: c::rd_kafka_ResourceType_t = c::rd_kafka_ResourceType_t::RD_KAFKA_R
 const BROKER: c::rd_kafka_ResourceType_t = c::rd_kafka_ResourceType_t::RD_KAFKA_RESOURCE_BROKER;
 
 /// # Safety
-/// `resource` is a live resource of an answer.
+/// `resource` must point to a resource in a live result event.
 unsafe fn refused(resource: *const c::rd_kafka_ConfigResource_t) -> Result<(), Refusal> {
-    // SAFETY: live by contract, and so is its error string.
+    // SAFETY: the caller guarantees that the resource, and thus its error string, is valid.
     let (code, detail) = unsafe {
         (c::rd_kafka_ConfigResource_error(resource), text(c::rd_kafka_ConfigResource_error_string(resource)))
     };

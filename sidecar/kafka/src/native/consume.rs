@@ -1,4 +1,5 @@
-//! A consumer's events with what rdkafka leaves out of them: the offset of an end or an error, the leader epoch.
+//! Consumer events, including details that rdkafka omits: the offset of EOF and error events, and the leader
+//! epoch.
 
 use std::ffi::{CString, c_int, c_void};
 use std::ptr::NonNull;
@@ -18,19 +19,19 @@ use crate::PARTITION;
 use crate::client::Context;
 use crate::record::{Header, MAX_HEADERS, MAX_VALUE, Record};
 
-/// What a consumer's queue holds.
+/// An event from a consumer's queue.
 #[derive(Debug)]
 pub(crate) enum Event {
     Record {
         topic: String,
         record: Record,
     },
-    /// The broker reported that nothing comes after: everything before `offset` has been handed out.
+    /// End of partition: every record before `offset` has been delivered.
     End {
         topic: String,
         offset: i64,
     },
-    /// Of a topic, or of the whole client.
+    /// An error for one topic, or for the whole client if `topic` is `None`.
     Failed {
         topic: Option<String>,
         refusal: Refusal,
@@ -41,36 +42,36 @@ pub(crate) enum Event {
         facility: String,
         message: String,
     },
-    /// Of no interest here.
+    /// Any other event.
     Other,
 }
 
-/// The queues that a consumer's records and errors arrive on, and its logs.
+/// A consumer's queues: one for records and errors, and one for logs.
 pub(crate) struct EventQueue {
     records: Queue,
     logs: Queue,
-    /// Taken from `records`, and behind the logs that were written before it.
+    /// An event taken from `records` and held until earlier log events have been returned.
     held: Mutex<Option<Event>>,
-    /// The queues are the consumer's and must go first.
+    /// Declared last, because the queues must be dropped before their consumer.
     _consumer: Arc<BaseConsumer<Context>>,
 }
 
 impl EventQueue {
-    /// `None` if the consumer has no group.
+    /// Returns `None` if the consumer has no group.
     pub(crate) fn of(consumer: Arc<BaseConsumer<Context>>) -> Option<Self> {
         let client = consumer.client().native_ptr();
-        // SAFETY: the consumer lives as long as the queues, whose references are given back in `drop`.
+        // SAFETY: the consumer outlives the queues, whose references are released in `drop`.
         let records = Queue::new(unsafe { c::rd_kafka_queue_get_consumer(client) })?;
-        // Not on the queue of records, where rdkafka has them: who takes from a queue holds its lock, drops what is out of
-        // date, with that perhaps the last of a partition, which is worth a line of the debug log, and so waits for itself.
+        // rdkafka routes logs to the record queue, which can deadlock. Polling holds the queue lock while it
+        // drops outdated events. That may release a partition, which writes a debug log to the same queue.
         // SAFETY: as above.
         let logs = Queue::new(unsafe { c::rd_kafka_queue_new(client) })?;
-        // SAFETY: both live; librdkafka keeps a reference of its own.
+        // SAFETY: the client and queue are valid; librdkafka takes its own reference.
         let code = Code::from(unsafe { c::rd_kafka_set_log_queue(client, logs.0.as_ptr()) });
         (code == Code::NoError).then(|| Self { records, logs, held: Mutex::default(), _consumer: consumer })
     }
 
-    /// The next event, without waiting; logs come before what arrived behind them.
+    /// Returns the next event without waiting. Logs are returned before records that arrived after them.
     pub(crate) fn poll(&self) -> Option<Event> {
         let mut held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
         if held.is_none() {
@@ -80,7 +81,7 @@ impl EventQueue {
     }
 }
 
-/// A reference to a queue of librdkafka's.
+/// An owned reference to a librdkafka queue.
 struct Queue(NonNull<c::rd_kafka_queue_t>);
 
 // SAFETY: librdkafka's queues are thread-safe, and the reference to this one is owned by this value alone.
@@ -89,13 +90,13 @@ unsafe impl Send for Queue {}
 unsafe impl Sync for Queue {}
 
 impl Queue {
-    /// Of a reference that is given back in `drop`, while the client lives.
+    /// Takes ownership of `reference`. The value must be dropped before its client.
     fn new(reference: *mut c::rd_kafka_queue_t) -> Option<Self> {
         NonNull::new(reference).map(Self)
     }
 
     fn poll(&self) -> Option<Event> {
-        // SAFETY: the queue lives as long as self; the event is read and destroyed here, and nothing of it is kept.
+        // SAFETY: the queue lives as long as `self`. The event is copied and destroyed here.
         unsafe {
             let event = c::rd_kafka_queue_poll(self.0.as_ptr(), 0);
             if event.is_null() {
@@ -110,22 +111,22 @@ impl Queue {
 
 impl Drop for Queue {
     fn drop(&mut self) {
-        // SAFETY: the reference is ours and given back once; the client still lives.
+        // SAFETY: we own the reference and release it once, while the client is still alive.
         unsafe { c::rd_kafka_queue_destroy(self.0.as_ptr()) }
     }
 }
 
-/// The next log line or error of a client that is no consumer, without waiting. rdkafka polls the main queue of an
-/// admin client nowhere, so that it would grow for as long as brokers are away.
+/// Returns the next log or error event of a non-consumer client without waiting. rdkafka never polls an admin
+/// client's main queue, so it would otherwise grow throughout an outage.
 pub(crate) fn poll_main(client: &Client<Context>) -> Option<Event> {
-    // SAFETY: the client lives through the call, and the queue's reference is given back at its end.
+    // SAFETY: the client outlives the call, and the queue reference is released before returning.
     Queue::new(unsafe { c::rd_kafka_queue_get_main(client.native_ptr()) })?.poll()
 }
 
 /// # Safety
 /// `event` is a live event.
 unsafe fn read(event: *mut c::rd_kafka_event_t) -> Event {
-    // SAFETY: the event lives by contract, and so does what is read from it; all is copied.
+    // SAFETY: the caller guarantees a valid event; all data is copied out of it.
     unsafe {
         match c::rd_kafka_event_type(event) {
             c::RD_KAFKA_EVENT_FETCH => fetched(event),
@@ -166,7 +167,7 @@ unsafe fn fetched(event: *mut c::rd_kafka_event_t) -> Event {
 /// # Safety
 /// `event` is a live event of type ERROR.
 unsafe fn failed(event: *mut c::rd_kafka_event_t) -> Event {
-    // SAFETY: the event lives by contract; the topic partition is ours to destroy.
+    // SAFETY: the caller guarantees a valid event; we own the returned topic partition.
     unsafe {
         let code = Code::from(c::rd_kafka_event_error(event));
         let refusal = Refusal::new(code, text(c::rd_kafka_event_error_string(event)));
@@ -187,7 +188,7 @@ unsafe fn failed(event: *mut c::rd_kafka_event_t) -> Event {
 /// `event` is a live event of type LOG.
 unsafe fn logged(event: *mut c::rd_kafka_event_t) -> Event {
     let (mut facility, mut message, mut level) = (std::ptr::null(), std::ptr::null(), 0);
-    // SAFETY: the event lives by contract, and so do the strings it gives.
+    // SAFETY: the caller guarantees a valid event, which owns the returned strings.
     unsafe {
         if c::rd_kafka_event_log(event, &mut facility, &mut message, &mut level) != 0 {
             return Event::Other;
@@ -196,7 +197,7 @@ unsafe fn logged(event: *mut c::rd_kafka_event_t) -> Event {
     }
 }
 
-/// As syslog numbers them.
+/// Converts a syslog severity.
 fn log_level(level: c_int) -> RDKafkaLogLevel {
     match level {
         ..=2 => RDKafkaLogLevel::Critical,
@@ -251,22 +252,22 @@ unsafe fn headers(message: &c::rd_kafka_message_t) -> Vec<Header> {
 /// # Safety
 /// `start` is null or points to `size` bytes.
 unsafe fn bytes(start: *const c_void, size: usize) -> Option<Bytes> {
-    // SAFETY: not null, and as long as said by contract.
+    // SAFETY: `start` is not null, and the caller guarantees its length.
     (!start.is_null())
         .then(|| Bytes::copy_from_slice(unsafe { slice::from_raw_parts(start.cast::<u8>(), size) }))
 }
 
-/// Whether a record that was not acknowledged may be in the log all the same.
+/// Returns whether an unacknowledged record may still have been persisted.
 pub(crate) fn message_status(message: &BorrowedMessage<'_>) -> c::rd_kafka_msg_status_t {
     // SAFETY: the message lives as long as the borrow.
     unsafe { c::rd_kafka_message_status(message.ptr()) }
 }
 
-/// The low and high watermark that the last fetch reported, without asking the broker; `None` before the first.
+/// Returns the cached low and high watermarks from the last fetch, or `None` before the first.
 pub(crate) fn watermarks(consumer: &BaseConsumer<Context>, topic: &str) -> Option<(i64, i64)> {
     let topic = CString::new(topic).ok()?;
     let (mut low, mut high) = (-1, -1);
-    // SAFETY: the consumer and the name live through the call, which only reads what the client has cached.
+    // SAFETY: the consumer and the name outlive the call, which only reads cached values.
     let code = unsafe {
         c::rd_kafka_get_watermark_offsets(
             consumer.client().native_ptr(),

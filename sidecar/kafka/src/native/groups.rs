@@ -1,4 +1,4 @@
-//! Which consumer groups there are, and what one has committed, without being in it.
+//! Lists consumer groups and their committed offsets without joining them.
 
 use std::ffi::CString;
 use std::time::Duration;
@@ -13,23 +13,23 @@ use super::refusal::{Refusal, text};
 use crate::PARTITION;
 use crate::client::Context;
 
-/// The names of all groups that may be seen.
+/// Returns the names of all consumer groups visible to the client.
 pub(crate) async fn groups(client: &Client<Context>, limit: Duration) -> Result<Vec<String>, Refusal> {
     let operation = c::rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_LISTCONSUMERGROUPS;
     let call = Call::begin(client, operation, limit, |client, options, queue| {
-        // SAFETY: all three live through the call; the request copies the options.
+        // SAFETY: the client, options and queue outlive the call; the request copies the options.
         unsafe { c::rd_kafka_ListConsumerGroups(client, options, queue) }
     });
     names(&call.answer().await?)
 }
 
 fn names(answer: &Answer) -> Result<Vec<String>, Refusal> {
-    // SAFETY: everything read here belongs to the answer, which outlives this function; each pointer is checked, each
-    // array is as long as librdkafka says.
+    // SAFETY: `answer` owns all data read here and outlives this function. Pointers are null-checked, and
+    // array lengths come from librdkafka.
     unsafe {
         let result = c::rd_kafka_event_ListConsumerGroups_result(answer.as_ptr());
         if result.is_null() {
-            return Err(Refusal::new(Code::Fail, "not an answer to list groups"));
+            return Err(Refusal::new(Code::Fail, "unexpected response to ListConsumerGroups"));
         }
         let mut count = 0;
         let errors = c::rd_kafka_ListConsumerGroups_result_errors(result, &mut count);
@@ -47,7 +47,7 @@ fn names(answer: &Answer) -> Result<Vec<String>, Refusal> {
     }
 }
 
-/// The next position that `group` committed for partition 0 of `topic`, if it ever did.
+/// Returns the offset that `group` committed for partition 0 of `topic`, if any.
 pub(crate) async fn committed(
     client: &Client<Context>,
     group: &str,
@@ -64,8 +64,8 @@ fn begin<'a>(client: &'a Client<Context>, group: &CString, topic: &CString, limi
     let operation = c::rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_LISTCONSUMERGROUPOFFSETS;
     Call::begin(client, operation, limit, |client, options, queue| {
         let partitions = TopicPartitionList::new();
-        // SAFETY: the strings and the list live through the call; the request object copies them and is destroyed
-        // here, the request copies the object.
+        // SAFETY: the strings and the list outlive the call and are copied into `request`. librdkafka copies
+        // `request`, which is destroyed here.
         unsafe {
             c::rd_kafka_topic_partition_list_add(partitions.ptr(), topic.as_ptr(), PARTITION);
             let mut request = c::rd_kafka_ListConsumerGroupOffsets_new(group.as_ptr(), partitions.ptr());
@@ -76,17 +76,17 @@ fn begin<'a>(client: &'a Client<Context>, group: &CString, topic: &CString, limi
 }
 
 fn offset(answer: &Answer) -> Result<Option<i64>, Refusal> {
-    // SAFETY: everything read here belongs to the answer, which outlives this function; each pointer is checked, each
-    // array is as long as librdkafka says.
+    // SAFETY: `answer` owns all data read here and outlives this function. Pointers are null-checked, and
+    // array lengths come from librdkafka.
     unsafe {
         let result = c::rd_kafka_event_ListConsumerGroupOffsets_result(answer.as_ptr());
         if result.is_null() {
-            return Err(Refusal::new(Code::Fail, "not an answer to list group offsets"));
+            return Err(Refusal::new(Code::Fail, "unexpected response to ListConsumerGroupOffsets"));
         }
         let mut count = 0;
         let groups = c::rd_kafka_ListConsumerGroupOffsets_result_groups(result, &mut count);
         if groups.is_null() || count != 1 {
-            return Err(Refusal::new(Code::Fail, format!("asked for one group, got {count}")));
+            return Err(Refusal::new(Code::Fail, format!("expected one group in the response, got {count}")));
         }
         let error = c::rd_kafka_group_result_error(*groups);
         if !error.is_null() {

@@ -1,4 +1,4 @@
-//! Memory that was freed, back to the kernel: librdkafka's and everybody's, since the C library keeps one heap for all.
+//! glibc allocator controls. They affect the whole process, including librdkafka.
 
 use std::ffi::c_int;
 
@@ -8,39 +8,39 @@ unsafe extern "C" {
     fn mallopt(param: c_int, value: c_int) -> c_int;
 }
 
-/// glibc's `malloc.h`: the largest block that is kept as it was freed, for the next of its size.
+/// From glibc's `malloc.h`: the largest block size that uses fastbins.
 #[cfg(target_env = "gnu")]
 const M_MXFAST: c_int = 1;
-/// And how many heaps there may be.
+/// From glibc's `malloc.h`: the maximum number of arenas.
 #[cfg(target_env = "gnu")]
 const M_ARENA_MAX: c_int = -8;
 
-/// Gives back what lies free in whole pages. The C library does so only at the ends of its heaps, and what a crowd of
-/// clients took would be kept for ever.
+/// Returns free pages to the kernel. By itself glibc trims only the top of each heap, so memory from a load
+/// spike would never be released.
 #[cfg(target_env = "gnu")]
 pub(crate) fn trim() {
-    // SAFETY: it takes no pointer, and may be called at any time from any thread.
+    // SAFETY: the function takes no pointers and is thread-safe.
     unsafe { malloc_trim(0) };
 }
 
-/// Each larger block that is asked for has the C library put together all the small ones that it kept as they were freed. Where
-/// requests come one after the other, each with a buffer, that is a fifth of their whole cost. What each thread keeps for
-/// itself does the same service, and stays.
+/// Disables fastbins. Every large allocation consolidates them, which accounts for a fifth of the cost of
+/// sequential requests that each allocate a buffer. The per-thread cache serves the same purpose and stays
+/// enabled.
 #[cfg(target_env = "gnu")]
 pub(crate) fn keep_no_fragments() {
-    // SAFETY: it takes no pointer, and may be called at any time from any thread.
+    // SAFETY: the function takes no pointers and is thread-safe.
     unsafe { mallopt(M_MXFAST, 0) };
 }
 
-/// One heap for all threads that start from here on. Else each gets its own until there are several for each core, and what lies
-/// free between what is used adds up over them.
+/// Limits threads started from now on to one shared arena. By default glibc creates up to several arenas per
+/// core, and their fragmentation adds up.
 #[cfg(target_env = "gnu")]
 pub(crate) fn keep_one_heap() {
-    // SAFETY: it takes no pointer, and may be called at any time from any thread.
+    // SAFETY: the function takes no pointers and is thread-safe.
     unsafe { mallopt(M_ARENA_MAX, 1) };
 }
 
-/// Other C libraries have no such calls.
+/// Other C libraries do not have these controls.
 #[cfg(not(target_env = "gnu"))]
 pub(crate) fn trim() {}
 

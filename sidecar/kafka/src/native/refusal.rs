@@ -1,11 +1,11 @@
-//! What librdkafka refuses, and the strings that pass between it and here.
+//! Raw librdkafka errors and C string conversions.
 
 use std::collections::BTreeMap;
 use std::ffi::{CStr, CString, c_char};
 
 use rdkafka::types::RDKafkaErrorCode as Code;
 
-/// A code and what librdkafka or the broker said about it.
+/// An error code with the message from librdkafka or the broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Refusal {
     pub(crate) code: Code,
@@ -24,19 +24,19 @@ impl From<std::ffi::NulError> for Refusal {
     }
 }
 
-/// A copy of a C string; empty for none.
+/// Copies a C string. A null pointer yields an empty string.
 ///
 /// # Safety
-/// `text` is null or points to a NUL-terminated string that lives as long as the call.
+/// `text` must be null or point to a NUL-terminated string that outlives the call.
 pub(super) unsafe fn text(text: *const c_char) -> String {
     if text.is_null() {
         return String::new();
     }
-    // SAFETY: not null, and terminated by the contract above.
+    // SAFETY: `text` is not null, and the caller guarantees that it is terminated.
     unsafe { CStr::from_ptr(text) }.to_string_lossy().into_owned()
 }
 
-/// Entries as C takes them.
+/// Converts key-value pairs to C strings.
 pub(super) fn strings(entries: &BTreeMap<String, String>) -> Result<Vec<(CString, CString)>, Refusal> {
     entries
         .iter()

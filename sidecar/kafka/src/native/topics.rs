@@ -1,4 +1,4 @@
-//! Topics: what a topic is (its id above all), what may be done with it, and making one.
+//! Describes and creates topics, including their IDs and authorized operations.
 
 use std::ffi::CString;
 use std::time::Duration;
@@ -12,14 +12,14 @@ use super::refusal::{Refusal, strings, text};
 use crate::client::Context;
 use crate::topic::{NewTopic, Right, Topic, as_kafka_prints};
 
-/// `None` where the brokers don't know the topic.
+/// Describes a topic. Returns `None` if the broker does not know it.
 pub(crate) async fn describe_topic(
     client: &Client<Context>,
     name: &str,
     limit: Duration,
 ) -> Result<Option<Topic>, Refusal> {
     let name = CString::new(name)?;
-    let call = begin_describe(client, &name, Asked::WhatItIs, limit);
+    let call = begin_describe(client, &name, Asked::Metadata, limit);
     match described(&call.answer().await?) {
         Ok(topic) => Ok(Some(topic)),
         Err(refusal) if refusal.code == Code::UnknownTopicOrPartition => Ok(None),
@@ -27,22 +27,24 @@ pub(crate) async fn describe_topic(
     }
 }
 
-/// What we may do with the topic; `None` where the brokers don't say.
+/// Returns the operations that the client may perform on the topic, or `None` if the broker does not report
+/// them.
 pub(crate) async fn topic_rights(
     client: &Client<Context>,
     name: &str,
     limit: Duration,
 ) -> Result<Option<Vec<Right>>, Refusal> {
     let name = CString::new(name)?;
-    let call = begin_describe(client, &name, Asked::RightsToo, limit);
+    let call = begin_describe(client, &name, Asked::WithAcls, limit);
     allowed(&call.answer().await?)
 }
 
-/// Brokers look through their lists for each right of each topic, so that is not asked each time.
+/// What to include in a topic description. Authorized operations are optional because each costs the broker
+/// an ACL scan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Asked {
-    WhatItIs,
-    RightsToo,
+    Metadata,
+    WithAcls,
 }
 
 fn begin_describe<'a>(
@@ -54,11 +56,11 @@ fn begin_describe<'a>(
     let operation = c::rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_DESCRIBETOPICS;
     Call::begin(client, operation, limit, |client, options, queue| {
         let mut names = [name.as_ptr()];
-        // SAFETY: the names live through the call, the collection copies them and is destroyed here, the request copies
-        // the collection. Options of this operation take this one, and an error would be ours to destroy, which takes
-        // null as well.
+        // SAFETY: the names outlive the call and are copied into the collection. The request copies the
+        // collection, which is destroyed here. The option is valid for this operation, and
+        // `rd_kafka_error_destroy` accepts null.
         unsafe {
-            if asked == Asked::RightsToo {
+            if asked == Asked::WithAcls {
                 let options = options.cast_mut();
                 c::rd_kafka_error_destroy(c::rd_kafka_AdminOptions_set_include_authorized_operations(
                     options, 1,
@@ -71,19 +73,19 @@ fn begin_describe<'a>(
     })
 }
 
-/// The one topic that an answer describes: it belongs to the answer.
+/// Returns the single topic description in `answer`, valid as long as `answer` is.
 fn description(answer: &Answer) -> Result<*const c::rd_kafka_TopicDescription_t, Refusal> {
-    // SAFETY: everything read here belongs to the answer, which outlives this function; each pointer is checked, each
-    // array is as long as librdkafka says.
+    // SAFETY: `answer` owns all data read here and outlives this function. Pointers are null-checked, and
+    // array lengths come from librdkafka.
     unsafe {
         let result = c::rd_kafka_event_DescribeTopics_result(answer.as_ptr());
         if result.is_null() {
-            return Err(Refusal::new(Code::Fail, "not an answer to describe topics"));
+            return Err(Refusal::new(Code::Fail, "unexpected response to DescribeTopics"));
         }
         let mut count = 0;
         let topics = c::rd_kafka_DescribeTopics_result_topics(result, &mut count);
         if topics.is_null() || count != 1 {
-            return Err(Refusal::new(Code::Fail, format!("asked for one topic, got {count}")));
+            return Err(Refusal::new(Code::Fail, format!("expected one topic in the response, got {count}")));
         }
         let topic = *topics;
         let error = c::rd_kafka_TopicDescription_error(topic);
@@ -101,7 +103,8 @@ fn description(answer: &Answer) -> Result<*const c::rd_kafka_TopicDescription_t,
 
 fn allowed(answer: &Answer) -> Result<Option<Vec<Right>>, Refusal> {
     let topic = description(answer)?;
-    // SAFETY: as in `description`. Of operations librdkafka lists those that it knows, which are those of its own header.
+    // SAFETY: as in `description`. librdkafka lists only operations from its own header, so all enum values
+    // are valid.
     unsafe {
         let mut count = 0;
         let operations = c::rd_kafka_TopicDescription_authorized_operations(topic, &mut count);
@@ -144,7 +147,7 @@ fn described(answer: &Answer) -> Result<Topic, Refusal> {
     }
 }
 
-/// Makes a topic. (rdkafka's own drops what the broker says about a refusal.)
+/// Creates a topic. rdkafka's wrapper is not used because it drops the broker's error message.
 pub(crate) async fn create_topic(
     client: &Client<Context>,
     name: &str,
@@ -153,30 +156,30 @@ pub(crate) async fn create_topic(
 ) -> Result<(), Refusal> {
     let name = CString::new(name)?;
     let entries = strings(&topic.config)?;
-    let call = begin_create(client, &name, topic, &entries, Making::Really, limit)?;
+    let call = begin_create(client, &name, topic, &entries, Making::Create, limit)?;
     created(&call.answer().await?)
 }
 
-/// Whether the controller knows a topic of that name. Every broker answers what it has heard itself, which may be old;
-/// only the controller, which alone makes topics, knows: it is asked whether it would make this one.
+/// Returns whether the controller knows the topic. Broker metadata may be stale, so this sends a
+/// validate-only create request, which only the controller answers.
 pub(crate) async fn is_taken(client: &Client<Context>, name: &str, limit: Duration) -> Result<bool, Refusal> {
     let name = CString::new(name)?;
     let topic = NewTopic { partitions: 1, replication: 1, config: [].into() };
-    let call = begin_create(client, &name, &topic, &[], Making::Checked, limit)?;
+    let call = begin_create(client, &name, &topic, &[], Making::ValidateOnly, limit)?;
     match created(&call.answer().await?) {
         Ok(()) => Ok(false),
         Err(refusal) if refusal.code == Code::TopicAlreadyExists => Ok(true),
-        // The cluster's rules for new topics are looked at when the name is free.
+        // Topic creation policies are checked only if the name is free.
         Err(refusal) if refusal.code == Code::PolicyViolation => Ok(false),
         Err(refusal) => Err(refusal),
     }
 }
 
-/// Whether a request to make a topic shall make it.
+/// Whether a create request takes effect or is only validated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Making {
-    Really,
-    Checked,
+    Create,
+    ValidateOnly,
 }
 
 fn begin_create<'a>(
@@ -189,7 +192,7 @@ fn begin_create<'a>(
 ) -> Result<Call<'a>, Refusal> {
     let operation = c::rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_CREATETOPICS;
     let mut error = [0; 256];
-    // SAFETY: the name lives through the call and is copied, the buffer is as long as said.
+    // SAFETY: the name outlives the call and is copied; the buffer length is correct.
     let native = unsafe {
         c::rd_kafka_NewTopic_new(
             name.as_ptr(),
@@ -205,11 +208,11 @@ fn begin_create<'a>(
     }
     Ok(Call::begin(client, operation, limit, |client, options, queue| {
         let mut native = native;
-        // SAFETY: the strings live through the call and are copied into the topic, which is destroyed here; the request
-        // copies the topic. `set_config` refuses nothing but an empty name, which the broker refuses as well. Options
-        // of this operation take `validate_only`, and the buffer is as long as said.
+        // SAFETY: the strings outlive the call and are copied into the topic. The request copies the topic,
+        // which is destroyed here. `set_config` fails only for an empty name, which the broker also rejects.
+        // `validate_only` is valid for this operation, and the buffer length is correct.
         unsafe {
-            if making == Making::Checked {
+            if making == Making::ValidateOnly {
                 let (options, mut error) = (options.cast_mut(), [0; 128]);
                 c::rd_kafka_AdminOptions_set_validate_only(options, 1, error.as_mut_ptr(), error.len());
             }
@@ -227,7 +230,7 @@ fn created(answer: &Answer) -> Result<(), Refusal> {
     unsafe {
         let result = c::rd_kafka_event_CreateTopics_result(answer.as_ptr());
         if result.is_null() {
-            return Err(Refusal::new(Code::Fail, "not an answer to create topics"));
+            return Err(Refusal::new(Code::Fail, "unexpected response to CreateTopics"));
         }
         let mut count = 0;
         let topics = c::rd_kafka_CreateTopics_result_topics(result, &mut count);
