@@ -1,4 +1,6 @@
-//! The log: a port. Ordering is separate from applying, so a log is appended to and read, each at its own pace.
+//! The [`Log`] trait that every backend implements.
+//!
+//! Ordering is separate from applying: writers append and readers read, each at its own pace.
 
 use std::fmt;
 use std::time::Duration;
@@ -21,108 +23,116 @@ pub mod switch;
 
 /// One engine's totally ordered log.
 ///
-/// - Positions MUST grow with every append and MUST NOT be given twice within one incarnation. They MAY have gaps.
-/// - An entry that was appended MUST be read at the position that `append` returned, by every reader alike, and MUST
-///   NOT change or move.
-/// - Every call MUST end within a limit of its own, with [`Error::Unreachable`] if nothing else is known.
-/// - Calls MAY run at the same time. Dropping a call's future MUST leave the log usable; an append whose future was
-///   dropped may have been ordered.
+/// - Positions MUST increase with every append and MUST NOT be reused within an incarnation. They MAY have
+///   gaps.
+/// - Every reader MUST see an appended entry at the position that `append` returned. The entry MUST NOT
+///   change or move.
+/// - Every call MUST enforce its own timeout, and fail with [`Error::Unreachable`] if no other error applies.
+/// - Calls MAY run concurrently and MUST be cancel safe. A canceled append may still have been committed.
 #[async_trait]
 pub trait Log: Send + Sync + fmt::Debug {
-    /// Orders an entry and makes it durable.
+    /// Appends an entry and returns its position.
     ///
-    /// MUST NOT return a position before the entry is durable. With [`Error::Unknown`] it may have been ordered; with
-    /// every other error it MUST NOT have been and MUST NOT be later. It MAY stand in the log more than once, where the
-    /// orderer's answer was lost: its identity makes them one, whichever of their positions is returned.
+    /// MUST NOT return a position before the entry is durable. After [`Error::Unknown`] the entry may have
+    /// been committed. After any other error it MUST NOT be committed, now or later.
+    ///
+    /// The entry MAY appear more than once if the backend's acknowledgment was lost. Duplicates share one
+    /// identity, and any of their positions may be returned.
     async fn append(&self, entry: &NewEntry) -> Result<Position, Error>;
 
-    /// Reads from `from` on (the next position wanted, which may be the head).
+    /// Opens a reader at `from`, which may be the head.
     ///
-    /// A position that is not there (trimmed, or behind the log's end) MUST be an error here or at the first
-    /// [`Reader::next`]; a reader MUST NOT go on from somewhere else.
+    /// A position that was trimmed or is past the end of the log MUST fail here or on the first
+    /// [`Reader::next`]. A reader MUST NOT silently resume from another position.
     async fn read(&self, from: Position) -> Result<Box<dyn Reader>, Error>;
 
-    /// The position that the oldest entry still held has, or the head where there is none.
+    /// Returns the position of the oldest retained entry, or the head if the log is empty.
     async fn earliest(&self) -> Result<Position, Error>;
 
-    /// The next position, as the orderer reports it; everything appended before the call MUST be below it.
+    /// Returns the next position according to the backend. Everything appended before the call MUST be below
+    /// it.
     async fn head(&self) -> Result<Position, Error>;
 
-    /// The next position, which everything ordered before the call lies before, whoever appended it and whatever this
-    /// log has heard of it; none where only an entry could tell, which a barrier then has to append.
+    /// Returns a read barrier: a position above every entry that any writer committed before the call, even
+    /// if this handle has not seen the entry yet.
+    ///
+    /// Returns `None` if the backend cannot provide one. The caller must then append a barrier entry.
     async fn barrier(&self) -> Result<Option<Position>, Error> {
         Ok(None)
     }
 
-    /// Where what this log has by itself, and knows to be certain, ends; only where nobody could say how far it goes for clearly
-    /// longer than an orderer takes to mend itself, and who reads it may go on with that. Everything before it MUST be read, whoever
-    /// is away.
+    /// Returns the end of the locally stored, committed entries, for use while the head is unavailable.
+    ///
+    /// Returns `Some` only after the head has been unavailable for clearly longer than a normal failover. The
+    /// reader may then proceed with the local entries. Everything before this position MUST be readable
+    /// without any other node.
     fn own_end(&self) -> Option<Position> {
         None
     }
 
-    /// Which life of the log this is. MUST change when the log was deleted and made again.
+    /// Returns the ID of the log's current epoch. It MUST change when the log is deleted and recreated.
     async fn incarnation(&self) -> Result<Incarnation, Error>;
 
-    /// The lives before this one of which the log goes on, oldest first: their entries stand at the positions that they had
-    /// then, up to where this life forked.
+    /// Returns the earlier epochs that this log continues, oldest first. Their entries keep their original
+    /// positions, up to the point where this epoch forked.
     async fn ancestors(&self) -> Result<Vec<Ancestor>, Error> {
         Ok(Vec::new())
     }
 
-    /// Drops every entry before a position. Positions stay as they are.
+    /// Deletes all entries before a position. The remaining entries keep their positions.
     async fn trim(&self, before: Position) -> Result<(), Error>;
 }
 
 /// Reads a log in order.
 #[async_trait]
 pub trait Reader: Send + fmt::Debug {
-    /// The next entries; an empty batch when none came within `wait`.
+    /// Returns the next entries, or an empty batch if none arrive within `wait`.
     ///
-    /// MUST return every entry once and in order. MUST be safe to drop while it waits: the next call then returns what
-    /// the dropped one would have.
+    /// MUST return every entry exactly once and in order. MUST be cancel safe: the next call returns what the
+    /// canceled call would have.
     async fn next(&mut self, wait: Duration) -> Result<Batch, Error>;
 
-    /// Tells the orderer how far the caller has come, for people to see. Decides nothing.
+    /// Reports the caller's progress to the backend. This is for monitoring only and has no effect on
+    /// reading.
     async fn commit(&mut self, next: Position) -> Result<(), Error>;
 }
 
-/// Entries that follow each other in a log.
+/// Consecutive entries of a log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Batch {
-    /// In order.
+    /// The entries, in log order.
     pub entries: Vec<Stored>,
-    /// Where reading goes on. Between the last entry and this there is nothing.
+    /// The position to read next. There are no entries between the last one in the batch and this position.
     pub next: Position,
-    /// The log's end as the orderer reported it; none if it has not yet. Caught up means `next >= end`.
+    /// The end of the log, if the backend has reported it yet. The reader has caught up when `next >= end`.
     pub end: Option<Position>,
 }
 
-/// An entry as it was read, with what tells it from another one at the same position of another log.
+/// An entry read from the log, with its fingerprint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stored {
-    /// The entry.
+    /// The decoded entry.
     pub entry: Entry,
-    /// By this it is known again.
+    /// The fingerprint that identifies the entry when it is read again.
     pub mark: Mark,
 }
 
-/// What tells an entry from another one at the same position.
+/// A fingerprint that distinguishes an entry from a different entry at the same position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Mark {
     /// SHA-256 over the log time and the record.
     pub hash: [u8; 32],
-    /// The epoch of the leader that appended it, where the orderer says so.
+    /// The epoch of the leader that appended the entry, if the backend reports one.
     pub leader_epoch: Option<i32>,
 }
 
 impl Mark {
-    /// The mark of a record.
+    /// Computes the fingerprint of a record.
     #[must_use]
     pub fn of(record: &Record, log_time: i64, leader_epoch: Option<i32>) -> Self {
         let mut hash = Sha256::new();
         let mut field = |bytes: Option<&[u8]>| {
-            // Length first, or two fields could trade bytes; an absent one differs from an empty one.
+            // The length prefix keeps field boundaries unambiguous, and distinguishes absent from empty.
             hash.update(bytes.map_or(u64::MAX, |b| b.len() as u64).to_be_bytes());
             hash.update(bytes.unwrap_or_default());
         };
@@ -136,25 +146,25 @@ impl Mark {
     }
 }
 
-/// What can be appended.
+/// An entry to append.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NewEntry {
-    /// To be applied.
+    /// A command to apply to the application.
     Command(Command),
-    /// To be obeyed.
+    /// A control entry, which the sidecars handle themselves.
     Control(Control),
 }
 
 impl NewEntry {
-    /// As the record that travels.
+    /// Encodes the entry as a wire record.
     ///
     /// # Errors
-    /// If it is a control entry that cannot be written, or a command beyond a record's limits.
+    /// Fails if a control entry cannot be encoded or a command exceeds the record limits.
     pub fn record(&self) -> Result<Record, Error> {
         match self {
             Self::Command(command) => {
                 let record = record::encode_command(command);
-                // Everybody would take it for void.
+                // Every reader would treat an oversized record as void.
                 record::fits(&record).map_err(Error::TooLarge)?;
                 Ok(record)
             }
@@ -165,50 +175,50 @@ impl NewEntry {
     }
 }
 
-/// Why a log could not do what was asked.
+/// An error from a log operation.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// Nothing was done; the orderer can't be heard.
-    #[error("the log can't be reached: {0}")]
+    /// The backend is unavailable. The operation had no effect.
+    #[error("the log is unreachable: {0}")]
     Unreachable(String),
-    /// An append that may or may not have been ordered.
-    #[error("nobody can say whether the entry was ordered: {0}")]
+    /// The append may or may not have been committed.
+    #[error("the entry may or may not have been committed: {0}")]
     Unknown(String),
-    /// The queue of appends is full.
-    #[error("the queue of entries to be ordered is full")]
+    /// The append queue is full.
+    #[error("the append queue is full")]
     Full,
-    /// The entry is larger than the log takes.
-    #[error("the entry is larger than the log takes: {0}")]
+    /// The entry exceeds the log's size limit.
+    #[error("the entry is too large for the log: {0}")]
     TooLarge(String),
     /// The position was trimmed.
-    #[error("position {asked} was trimmed, the log begins at {earliest}")]
+    #[error("position {asked} was trimmed; the log starts at {earliest}")]
     Trimmed {
-        /// What was to be read.
+        /// The requested position.
         asked: Position,
-        /// What there is.
+        /// The oldest retained position.
         earliest: Position,
     },
-    /// The position lies behind the log's end: the log lost entries, or is another one.
-    #[error("position {asked} lies behind the log's end {end}")]
+    /// The position is past the end of the log, so the log lost entries or was replaced.
+    #[error("position {asked} is past the end of the log ({end})")]
     LostEnd {
-        /// What was to be read.
+        /// The requested position.
         asked: Position,
-        /// The log's end.
+        /// The end of the log.
         end: Position,
     },
-    /// The log was deleted and made again while it was in use.
+    /// The log was deleted and recreated while in use.
     #[error("the log was replaced: {0}")]
     Replaced(String),
-    /// There is no such log.
+    /// The log does not exist.
     #[error("the log does not exist: {0}")]
     Missing(String),
-    /// What was asked makes no sense.
-    #[error("the log refused: {0}")]
+    /// The request is invalid, or the log is unusable.
+    #[error("the log rejected the request: {0}")]
     Invalid(String),
 }
 
 impl Error {
-    /// Whether the same call can succeed later with nobody changing what is asked.
+    /// Whether retrying the same call can succeed.
     #[must_use]
     pub fn retryable(&self) -> bool {
         match self {
@@ -221,7 +231,7 @@ impl Error {
         }
     }
 
-    /// One word for metrics and for people.
+    /// Returns the CamelCase reason used in metrics and status.
     #[must_use]
     pub fn reason(&self) -> &'static str {
         match self {

@@ -1,5 +1,7 @@
-//! This agent as a member of the group: its disk, which gives it an id at its first start; and its log, once it is decided to
-//! which group it belongs.
+//! The agent's local member of the Raft group.
+//!
+//! The disk provides the member ID from the first start. The log opens once the member is assigned to a
+//! group.
 
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
@@ -24,7 +26,7 @@ mod say;
 
 use salvage::Salvage;
 
-/// This agent's seat in the group, taken or not. Cheap to clone.
+/// A handle to the local member, whether or not its log is open yet. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Seat(Arc<Inner>);
 
@@ -32,21 +34,21 @@ pub struct Seat(Arc<Inner>);
 struct Inner {
     pod: String,
     disk: Disk,
-    /// Told when it is decided to which group the disk belongs.
+    /// Set once the disk is assigned to a group.
     decided: watch::Sender<bool>,
     log: OnceLock<RaftLog>,
-    /// Told when the log is there.
+    /// Set once the log is open.
     taken: watch::Sender<bool>,
     waits: Mutex<Option<Trouble>>,
     salvage: Salvage,
-    /// The process is to end, so that the member begins another life with its next start.
+    /// Canceled when the process must restart to enter a new incarnation.
     ends: CancellationToken,
-    /// The member may end with its vote.
+    /// Canceled when the member may terminate while still a voter.
     let_go: CancellationToken,
 }
 
 impl Seat {
-    /// The seat of this pod.
+    /// Creates the local member for a pod.
     #[must_use]
     pub fn new(pod: String, disk: Disk) -> Self {
         let decided = watch::Sender::new(disk.genesis().is_some());
@@ -56,71 +58,71 @@ impl Seat {
         Self(Arc::new(Inner { pod, disk, decided, log, taken, waits, salvage, ends, let_go }))
     }
 
-    /// The member's id.
+    /// Returns the member ID.
     #[must_use]
     pub fn id(&self) -> MemberId {
         MemberId(self.0.disk.id())
     }
 
-    /// The pod's name.
+    /// Returns the pod name.
     #[must_use]
     pub fn pod(&self) -> &str {
         &self.0.pod
     }
 
-    /// The member's disk.
+    /// Returns the member's data directory.
     #[must_use]
     pub fn disk(&self) -> &Disk {
         &self.0.disk
     }
 
-    /// How the group began that this member belongs to; none before it is decided which one.
+    /// Returns the genesis of the group that the member is assigned to, if any.
     #[must_use]
     pub fn genesis(&self) -> Option<&Genesis> {
         self.0.disk.genesis()
     }
 
-    /// Belongs to this group from now on. Durable when it returns; again is no error.
+    /// Durably assigns the member to a group. Idempotent.
     ///
     /// # Errors
-    /// If it belongs to another one, or the disk can't be written.
+    /// Fails if the member belongs to another group or the disk cannot be written.
     pub async fn decide(&self, genesis: Genesis) -> Result<(), Error> {
         let decided = self.0.disk.adopt(genesis).await;
-        // A call that was given up may have decided too.
+        // Check the disk, because an earlier canceled call may have assigned the group.
         self.0.decided.send_replace(self.genesis().is_some());
         decided
     }
 
-    /// Follows whether it is decided which group it belongs to.
+    /// Watches whether the member is assigned to a group.
     #[must_use]
     pub fn decided(&self) -> watch::Receiver<bool> {
         self.0.decided.subscribe()
     }
 
-    /// The log is open. Once.
+    /// Stores the opened log. Only the first call has an effect.
     pub fn take(&self, log: RaftLog) {
         let _ = self.0.log.set(log);
         self.0.taken.send_replace(true);
     }
 
-    /// The log; none before it is open.
+    /// Returns the log, if it is open.
     #[must_use]
     pub fn log(&self) -> Option<&RaftLog> {
         self.0.log.get()
     }
 
-    /// The log, once it is open; none if it is not in time.
+    /// Waits for the log to open. Returns `None` on timeout.
     pub async fn taken(&self, limit: Duration) -> Option<&RaftLog> {
         let mut taken = self.0.taken.subscribe();
-        // The sender lives in `self`.
+        // The sender cannot be dropped, because `self` owns it.
         let _ = timeout(limit, taken.wait_for(|taken| *taken)).await;
         self.log()
     }
 
-    /// Does nothing in this life of its group any more. Durable when it returns; again is no error.
+    /// Durably freezes the member for the rest of this incarnation. Idempotent.
     ///
     /// # Errors
-    /// If it is of another life, or the disk can't be written.
+    /// Fails if the member belongs to another incarnation or the disk cannot be written.
     pub async fn hold(&self, incarnation: &Incarnation) -> Result<(), Error> {
         let own = self.genesis().map(|own| &own.incarnation);
         if let Some(log) = self.log().filter(|_| own == Some(incarnation)) {
@@ -129,10 +131,10 @@ impl Seat {
         self.0.disk.note_held(incarnation).await
     }
 
-    /// Begins the next life of its group with the next start, and ends for that.
+    /// Schedules the switch to a new incarnation and requests the restart that carries it out.
     ///
     /// # Errors
-    /// As [`Disk::note_next`].
+    /// See [`Disk::note_next`].
     pub async fn recover(&self, genesis: Genesis, member: Member) -> Result<(), Error> {
         if self.0.disk.note_next(genesis, member).await? {
             self.0.ends.cancel();
@@ -140,28 +142,28 @@ impl Seat {
         Ok(())
     }
 
-    /// What the operator wishes of it once the group has lost its quorum.
+    /// Returns the state of the operator's requests to restore from the decisions topic.
     #[must_use]
     pub fn salvage(&self) -> &Salvage {
         &self.0.salvage
     }
 
-    /// Begins the next life of its group with the next start, with the log that was fetched for it, and ends for that.
+    /// Schedules the switch to the restored log and requests the restart that carries it out.
     ///
     /// # Errors
-    /// As [`Disk::note_restored`].
+    /// See [`Disk::note_restored`].
     pub async fn restored(&self) -> Result<(), Error> {
         self.0.disk.note_restored().await?;
         self.0.ends.cancel();
         Ok(())
     }
 
-    /// Waits until the process is to end for that.
+    /// Waits until recovery requests a restart.
     pub async fn ends(&self) {
         self.0.ends.cancelled().await;
     }
 
-    /// Whether a group needs its vote that somebody replaces it in, before it goes.
+    /// Whether this member is a voter that the operator must replace before it terminates.
     #[must_use]
     pub fn votes(&self) -> bool {
         let replaced = self.genesis().is_some_and(|genesis| genesis.decided().is_some());
@@ -169,28 +171,29 @@ impl Seat {
         replaced && !may_go && self.log().is_some_and(RaftLog::votes)
     }
 
-    /// The next pod has this disk: the member may end with its vote, whenever it does.
+    /// Allows the member to terminate at any time while still a voter, because the next pod inherits its
+    /// disk.
     pub fn let_go(&self) {
         self.0.let_go.cancel();
     }
 
-    /// Whether it may.
+    /// Whether [`Self::let_go`] was called.
     #[must_use]
     pub fn is_let_go(&self) -> bool {
         self.0.let_go.is_cancelled()
     }
 
-    /// Waits until it may.
+    /// Waits until [`Self::let_go`] is called.
     pub async fn goes(&self) {
         self.0.let_go.cancelled().await;
     }
 
-    /// What it waits for, in words for a person; none: nothing.
+    /// Sets or clears the user-facing report of what the member is waiting for.
     pub fn wait(&self, trouble: Option<Trouble>) {
         *self.0.waits.lock().unwrap_or_else(PoisonError::into_inner) = trouble;
     }
 
-    /// What it waits for.
+    /// Returns what the member is waiting for, if anything.
     #[must_use]
     pub fn waits(&self) -> Option<Trouble> {
         self.0.waits.lock().unwrap_or_else(PoisonError::into_inner).clone()

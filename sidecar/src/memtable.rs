@@ -1,22 +1,22 @@
-//! How much of a store is in memory before it is written out: what fjall is told, seen to in time.
+//! Memtable rotation and write backpressure for fjall stores, to avoid hangs in fjall's own handling of both.
 
 use std::thread::sleep;
 use std::time::Duration;
 
 use fjall::{AbstractTree, Database, Keyspace, PersistMode};
 
-/// fjall holds up who writes once so many memtables, or runs of tables, wait for its worker, and a little before that it is done
-/// here.
+/// Backpressure thresholds for sealed memtables and level 0 runs. They are just below those at which fjall
+/// stalls writers itself.
 const MEMTABLES: usize = 3;
 const RUNS: usize = 26;
 const LOOK: Duration = Duration::from_millis(10);
 
-/// Has a keyspace begin another memtable where its own has more than `most` bytes, its `max_memtable_size`. To be called after
-/// commits.
+/// Rotates the keyspace's memtable if it exceeds `most` bytes, its `max_memtable_size`. Call this after each
+/// commit.
 ///
-/// fjall asks its worker for that at every commit from then on, in a queue of 1,000 messages, and the worker writes into that queue
-/// as it does it. One that was busy for so many commits waits for itself for ever (fjall's pull request 323), and nothing is
-/// written out any more. Done here at once, the queue stays short.
+/// Once a memtable is over the limit, fjall queues a rotation request on every commit. The queue holds 1,000
+/// messages, and the worker itself sends to it while rotating. A worker that was busy for that many commits
+/// deadlocks, and nothing is flushed again (fjall pull request 323). Rotating here keeps the queue short.
 pub(crate) fn bound(keyspace: &Keyspace, most: u64) -> fjall::Result<()> {
     if keyspace.tree.active_memtable().size() > most {
         keyspace.rotate_memtable()?;
@@ -24,12 +24,12 @@ pub(crate) fn bound(keyspace: &Keyspace, most: u64) -> fjall::Result<()> {
     Ok(())
 }
 
-/// Waits until a slow disk has come along with what was written to a keyspace. To be called before more is.
+/// Blocks until flushing and compaction have caught up with the keyspace. Call this before each write.
 ///
-/// A worker that met a full disk has ended, and fjall would wait for it for ever: here that is an error.
+/// Fails if the worker has stopped, for example on a full disk. fjall would wait for it forever.
 pub(crate) fn wait(db: &Database, keyspace: &Keyspace) -> fjall::Result<()> {
     while keyspace.tree.sealed_memtable_count() >= MEMTABLES || keyspace.tree.l0_run_count() >= RUNS {
-        // Says whether the worker has ended.
+        // This fails if the worker has stopped.
         db.persist(PersistMode::Buffer)?;
         sleep(LOOK);
     }
@@ -50,7 +50,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let db = Database::builder(&folder).worker_threads(1).open().unwrap();
         let rows = db.keyspace("rows", KeyspaceCreateOptions::default).unwrap();
-        // From now on no table can be written, as on a full disk.
+        // Make every table write fail, as on a full disk.
         for keyspace in std::fs::read_dir(folder.path().join("keyspaces")).unwrap() {
             std::fs::remove_dir_all(keyspace.unwrap().path().join("tables")).unwrap();
         }
@@ -64,7 +64,7 @@ mod tests {
             let failed = (0..100).find_map(|row| write(row).err());
             let _ = ended.send(failed.map(|error| error.to_string()));
         });
-        let failed = end.recv_timeout(Duration::from_secs(60)).expect("it does not end");
+        let failed = end.recv_timeout(Duration::from_secs(60)).expect("the writer must not hang");
         assert!(failed.is_some(), "nothing failed");
     }
 }

@@ -1,10 +1,12 @@
-//! Kafka as feed and mirror of a group: whoever leads takes proposals from one topic, and writes every entry to another.
+//! Connects a Raft group to Kafka: the leader ingests proposals from one topic and publishes every entry to
+//! another.
 //!
 //! ```text
-//!   topic of proposals ─▶ [feed] ─▶ ingest ─▶ lead: ordered … certain ─▶ publish ─▶ [decisions] ─▶ topic of decisions
+//!   proposals topic ─▶ ingest ─▶ leader: append … commit ─▶ publish ─▶ decisions topic
 //! ```
 //!
-//! The topics feed and mirror the order, they do not make it. Two ports, [`feed`] and [`decisions`]; a task for each.
+//! Raft alone determines the order. Each direction has a trait, in [`feed`] and [`decisions`], and its own
+//! task.
 
 pub mod decisions;
 pub mod feed;
@@ -15,24 +17,25 @@ pub mod publish;
 
 use std::time::Duration;
 
-/// Why a topic can't be read or written now. It is tried again: another document, or somebody else, may mend it.
+/// Why a topic cannot be read or written. Every error is retried, because a configuration change or an
+/// administrator may fix it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// Its brokers don't do it.
+    /// The brokers are unavailable or rejected the request.
     #[error("{0}")]
     Away(String),
-    /// Another one has taken over.
+    /// Another writer has taken over.
     #[error("{0}")]
     Fenced(String),
-    /// There is no such topic, or one of another incarnation.
+    /// The topic does not exist or was recreated.
     #[error("{0}")]
     Missing(String),
-    /// What was found there is not what this member has seen there, or another member.
+    /// The topic's contents are inconsistent with what the group has read or written.
     #[error("{0}")]
     Odd(String),
 }
 
-/// Between two attempts: longer and longer.
+/// Exponential backoff between retries.
 #[derive(Debug)]
 struct Pause(Duration);
 

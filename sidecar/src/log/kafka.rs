@@ -1,4 +1,7 @@
-//! The log on one Kafka topic of one partition: the broker orders, and nothing here is ever rebalanced.
+//! The Kafka backend: a log on a single-partition topic.
+//!
+//! The broker assigns the order. Readers assign the partition directly, so there are no consumer group
+//! rebalances.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -15,40 +18,42 @@ use super::{Batch, Error, Log, Mark, NewEntry, Reader, Stored};
 mod convert;
 mod fault;
 
-/// How long a question to the brokers may take.
+/// Timeout for admin requests to the brokers.
 const LIMIT: Duration = Duration::from_secs(5);
-/// What one batch holds at most.
+/// Size limits of one read batch.
 const BATCH_RECORDS: usize = 500;
 const BATCH_BYTES: usize = 1 << 20;
 
-/// Which topic it is, and as whom it is read.
+/// The topic and client settings of a Kafka log.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// The brokers.
+    /// How to connect to the brokers.
     pub connection: Connection,
     /// The engine's topic.
     pub topic: String,
-    /// Where positions are committed to, for people to see: `decree.<namespace>.<engine>.<pod>`.
+    /// The consumer group that offsets are committed to, for monitoring only:
+    /// `decree.<namespace>.<engine>.<pod>`.
     pub group: String,
-    /// Where is noted what the brokers refuse.
+    /// Records authentication, authorization and TLS failures.
     pub refusals: Refusals,
 }
 
-/// The log on a Kafka topic.
+/// A [`Log`] backed by a Kafka topic.
 #[derive(Debug)]
 pub struct KafkaLog {
     settings: Settings,
     admin: Admin,
     producer: Producer,
-    /// The topic's id as it was last asked for: readers read that one and no other.
+    /// The most recently fetched topic ID. Readers are pinned to it.
     id: Mutex<Option<String>>,
 }
 
 impl KafkaLog {
-    /// Connects in the background: succeeds with brokers away. Must be called in a runtime.
+    /// Creates the clients. They connect in the background, so this succeeds while the brokers are
+    /// unavailable. Must be called inside a Tokio runtime.
     ///
     /// # Errors
-    /// If the settings are not usable.
+    /// Fails if the settings are invalid.
     pub fn new(settings: Settings) -> Result<Self, Error> {
         let admin = Admin::open(&settings.connection, LIMIT).map_err(fault::error)?;
         let producer =
@@ -56,7 +61,7 @@ impl KafkaLog {
         Ok(Self { settings, admin, producer, id: Mutex::new(None) })
     }
 
-    /// The producer, for what else is written to the same brokers: a client costs threads and buffers.
+    /// Returns the producer so that other writers to the same brokers can share its threads and buffers.
     #[must_use]
     pub fn producer(&self) -> Producer {
         self.producer.clone()
@@ -70,7 +75,7 @@ impl KafkaLog {
         let topic = &self.settings.topic;
         let found = self.admin.topic(topic).await.map_err(fault::error)?;
         let found = found.ok_or_else(|| {
-            Error::Missing(format!("topic {topic} is not on {}", self.settings.connection.brokers()))
+            Error::Missing(format!("topic {topic} was not found on {}", self.settings.connection.brokers()))
         })?;
         *self.id.lock().unwrap_or_else(PoisonError::into_inner) = Some(found.id.clone());
         Ok(found.id)
@@ -82,13 +87,14 @@ impl Log for KafkaLog {
     async fn append(&self, entry: &NewEntry) -> Result<Position, Error> {
         let record = convert::to_kafka(entry.record()?);
         let sent = self.producer.send(&self.settings.topic, &record).await;
-        // Of an append that was not refused but failed, nobody knows whether it would have been.
+        // Other failures say nothing about permissions, so they leave the recorded state unchanged.
         match &sent {
             Ok(_) => self.settings.refusals.note(Way::Append, None),
             Err(error) => fault::refused(error, |why| self.settings.refusals.note(Way::Append, Some(why))),
         }
         let sent = sent.map_err(fault::error)?;
-        // Delivered: a broker that knew a repeat need not say where the first stands.
+        // The record was delivered, but a broker that deduplicated a retry may not return the original
+        // offset.
         convert::position(sent.offset).map_err(|error| Error::Unknown(error.to_string()))
     }
 
@@ -128,7 +134,7 @@ impl Log for KafkaLog {
 struct KafkaReader {
     reader: decree_kafka::Reader,
     refusals: Refusals,
-    /// The last commit failed.
+    /// Whether the last offset commit failed.
     fails: bool,
 }
 
@@ -142,14 +148,15 @@ impl Reader for KafkaReader {
         }
         let fetched = fetched.map_err(fault::error)?;
         let entries = fetched.records.into_iter().map(stored).collect::<Result<_, _>>()?;
-        // Behind an open transaction, whosever it is, there is more than may be read yet.
+        // An open transaction from any producer holds the last stable offset below the real end of the log.
         let end = fetched.end.map(|end| self.reader.head().map_or(end, |head| head.max(end)));
         let end = end.map(convert::position).transpose()?;
         Ok(Batch { entries, next: convert::position(fetched.next)?, end })
     }
 
     async fn commit(&mut self, next: Position) -> Result<(), Error> {
-        // Failures are told and successes are not; there is a second between two commits.
+        // Only failures are reported. Commits are a second apart, so no failure since the last one means
+        // success.
         if !std::mem::take(&mut self.fails) {
             self.refusals.note(Way::Commit, None);
         }

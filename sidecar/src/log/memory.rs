@@ -1,4 +1,4 @@
-//! The log in memory: the model of what a log promises, for tests.
+//! An in-memory log with fault injection. It is the reference model for tests.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,10 +12,10 @@ use tokio::sync::watch;
 
 use super::{Batch, Error, Log, Mark, NewEntry, Reader, Stored};
 
-/// How many entries a batch holds at most.
+/// Maximum number of entries per batch.
 const BATCH: usize = 500;
 
-/// A log that lives as long as the process.
+/// A [`Log`] held in process memory.
 #[derive(Clone, Debug)]
 pub struct MemoryLog {
     inner: Arc<Inner>,
@@ -24,23 +24,23 @@ pub struct MemoryLog {
 #[derive(Debug)]
 struct Inner {
     held: Mutex<Held>,
-    /// Counts appends, so that readers wake up.
+    /// Incremented on every change to wake readers.
     changed: watch::Sender<u64>,
     away: AtomicBool,
-    /// Whether each entry is ordered twice.
+    /// Whether each entry is appended twice.
     twice: AtomicBool,
 }
 
 #[derive(Debug, Default)]
 struct Held {
     life: u64,
-    /// The position of the first record still held.
+    /// The position of the oldest retained record.
     base: u64,
     records: Vec<(i64, Record)>,
     committed: Position,
-    /// It has what lies before this, and nobody says more.
+    /// When set, only entries before this position are readable and the head is unavailable.
     alone: Option<Position>,
-    /// The answers to so many more appends are lost.
+    /// The number of upcoming appends whose acknowledgment is lost.
     unanswered: usize,
 }
 
@@ -84,7 +84,7 @@ impl Default for MemoryLog {
 }
 
 impl MemoryLog {
-    /// An empty log.
+    /// Creates an empty log.
     #[must_use]
     pub fn new() -> Self {
         let inner = Inner {
@@ -96,7 +96,7 @@ impl MemoryLog {
         Self { inner: Arc::new(inner) }
     }
 
-    /// Appends a record as a stranger would, at a time.
+    /// Appends a raw record with the given log time, as an external producer would.
     pub fn append_record(&self, record: Record, log_time: i64) -> Position {
         let position = {
             let mut held = self.held();
@@ -107,7 +107,7 @@ impl MemoryLog {
         position
     }
 
-    /// Deletes the log and makes it again, empty.
+    /// Replaces the log with an empty one that has a new incarnation.
     pub fn recreate(&self) {
         {
             let mut held = self.held();
@@ -116,7 +116,8 @@ impl MemoryLog {
         self.inner.changed.send_modify(|count| *count += 1);
     }
 
-    /// Loses everything from a position on, as a log does whose leader was elected uncleanly. Gives it, with its log times.
+    /// Truncates the log at `from`, like an unclean leader election. Returns the lost records and their log
+    /// times.
     pub fn lose_end(&self, from: Position) -> Vec<(i64, Record)> {
         let mut held = self.held();
         let keep = from.0.saturating_sub(held.base) as usize;
@@ -130,24 +131,25 @@ impl MemoryLog {
         self.inner.changed.send_modify(|count| *count += 1);
     }
 
-    /// Leaves it with what lies before a position, as a member of a group that nobody leads for long; none: that is over.
+    /// Simulates a group member that has had no leader for a long time and holds only the entries before
+    /// `end`. `None` ends the simulation.
     pub fn set_alone(&self, end: Option<Position>) {
         self.held().alone = end;
         self.inner.changed.send_modify(|count| *count += 1);
     }
 
-    /// Loses the answers to so many appends, as an orderer does that ends behind them.
+    /// Loses the acknowledgments of the next `count` appends, like a backend that crashes after committing.
     pub fn lose_answers(&self, count: usize) {
         self.held().unanswered = count;
     }
 
-    /// From now on orders each entry twice and answers with the second place, as Kafka's client does that did not hear of the
-    /// first.
+    /// Appends every later entry twice and returns the second position, like a Kafka producer that retries
+    /// after a lost acknowledgment.
     pub fn order_twice(&self) {
         self.inner.twice.store(true, Ordering::SeqCst);
     }
 
-    /// What a reader committed last.
+    /// Returns the position that a reader last committed.
     #[must_use]
     pub fn committed(&self) -> Position {
         self.held().committed
@@ -159,7 +161,7 @@ impl MemoryLog {
 
     fn reach(&self) -> Result<MutexGuard<'_, Held>, Error> {
         if self.inner.away.load(Ordering::SeqCst) {
-            return Err(Error::Unreachable("it was told to be away".into()));
+            return Err(Error::Unreachable("simulated outage".into()));
         }
         Ok(self.held())
     }
@@ -179,7 +181,7 @@ impl Log for MemoryLog {
         let mut held = self.held();
         if held.unanswered > 0 {
             held.unanswered -= 1;
-            return Err(Error::Unknown("it was told to lose its answer".into()));
+            return Err(Error::Unknown("simulated loss of the acknowledgment".into()));
         }
         Ok(position)
     }
@@ -201,7 +203,7 @@ impl Log for MemoryLog {
     async fn head(&self) -> Result<Position, Error> {
         let held = self.reach()?;
         match held.alone {
-            Some(_) => Err(Error::Unreachable("it was left alone".into())),
+            Some(_) => Err(Error::Unreachable("simulated isolation".into())),
             None => Ok(held.head()),
         }
     }
@@ -217,7 +219,7 @@ impl Log for MemoryLog {
     async fn trim(&self, before: Position) -> Result<(), Error> {
         let mut held = self.reach()?;
         if before > held.head() {
-            return Err(Error::Invalid(format!("position {before} lies behind the log's end")));
+            return Err(Error::Invalid(format!("position {before} is past the end of the log")));
         }
         let drop = before.0.saturating_sub(held.base) as usize;
         held.records.drain(..drop);
@@ -256,7 +258,8 @@ impl Reader for MemoryReader {
         if !batch.entries.is_empty() {
             return Ok(batch);
         }
-        // A time-out is an empty batch; the sender lives as long as the log, which this reader holds.
+        // A timeout yields an empty batch. The sender cannot be dropped, because this reader keeps the log
+        // alive.
         let _ = tokio::time::timeout(wait, self.changed.changed()).await;
         self.batch()
     }

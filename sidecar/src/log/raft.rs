@@ -1,12 +1,13 @@
-//! The log among the sidecars themselves: a Raft group orders, and each member holds all of it.
+//! The Raft backend: the sidecars form a Raft group, and every member stores the whole log.
 //!
 //! ```text
-//!   append ─▶ gather ─▶ the leader: order ─▶ openraft ─▶ store, network ─▶ machine: committed, applied
-//!   head ───▶ gather ─▶ the leader: does a quorum say so?                         │
-//!   read ◀─────────────────── store ◀─────────────────────────────────────────────┘
+//!   append ─▶ batch ─▶ leader: sequence ─▶ openraft ─▶ storage, network ─▶ state machine: applied index
+//!   head ───▶ batch ─▶ leader: ReadIndex                                          │
+//!   read ◀─────────────────── storage ◀───────────────────────────────────────────┘
 //! ```
 //!
-//! A position is the incarnation's base plus the Raft index; what the log has of incarnations before has theirs.
+//! A position is the incarnation's base plus the Raft index. Entries inherited from earlier incarnations keep
+//! their original positions.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -71,30 +72,30 @@ use reader::GroupReader;
 use types::{LogId, Member, MemberId};
 use view::View;
 
-/// How long a trim may take.
+/// Timeout for a trim, and for catching up before reporting the earliest position.
 const TRIM: Duration = Duration::from_secs(10);
-/// An entry that counts only once it is published is waited for so long, behind its ordering. No shorter than most who propose
-/// wait: it would be ordered again.
+/// How long an append waits for its committed entry to be published, under `Published` durability. It must
+/// not be shorter than typical client timeouts, or the entry would be appended again.
 const PUBLISHED: Duration = Duration::from_secs(30);
-/// So many election timeouts may the leader's disk take for one write.
+/// The number of election timeouts that one disk write may take before the leader transfers leadership.
 const DISK: u32 = 2;
-/// How often it is looked whether openraft has ended.
+/// Interval between checks that openraft is still running.
 const LOOK: Duration = Duration::from_millis(500);
-/// A write to the log's disk that takes so long does not end any more: a new process may fare better.
+/// A disk write that takes this long is considered hung. Restarting the process may help.
 const STUCK: Duration = Duration::from_secs(60);
-/// How long openraft gets to end.
+/// Timeout for each step of shutdown.
 const CLOSE: Duration = Duration::from_secs(5);
 
-/// What a member needs to know.
+/// Raft timing settings.
 #[derive(Clone, Copy, Debug)]
 pub struct Settings {
-    /// A leader that is not heard for so long is replaced.
+    /// How long followers wait without hearing from the leader before they start an election.
     pub election_timeout: Duration,
-    /// How often it is heard.
+    /// Interval between the leader's heartbeats.
     pub heartbeat_interval: Duration,
 }
 
-/// The log of a group, at one of its members. A handle: the member lives until it is closed.
+/// A handle to the local member of a Raft group. The member runs until [`RaftLog::close`] is called.
 #[derive(Clone, Debug)]
 pub struct RaftLog {
     settings: Settings,
@@ -109,17 +110,19 @@ pub struct RaftLog {
 }
 
 impl RaftLog {
-    /// Opens this member, on a disk of which it is decided to which group it belongs. It does nothing until it is asked:
-    /// [`RaftLog::initialize`] begins a group, or the leader of one adds it. Must be called in a runtime.
+    /// Opens the member on a disk that is already assigned to a group. Must be called inside a Tokio runtime.
+    ///
+    /// A new member stays idle until [`RaftLog::initialize`] bootstraps the group or a leader adds it.
     ///
     /// # Errors
-    /// If the disk can't be used, or belongs to no group.
+    /// Fails if the disk is unusable or is not assigned to a group.
     pub async fn open(disk: &Disk, settings: Settings, ask: Arc<dyn Ask>) -> Result<Self, Error> {
         let Settings { election_timeout, heartbeat_interval } = settings;
         let unusable = |error: &dyn std::fmt::Display| Error::Invalid(error.to_string());
         let config =
             settings::openraft(election_timeout, heartbeat_interval).map_err(|why| unusable(&why))?;
-        let genesis = disk.genesis().cloned().ok_or_else(|| unusable(&"this disk belongs to no group"))?;
+        let genesis =
+            disk.genesis().cloned().ok_or_else(|| unusable(&"this disk is not assigned to a group"))?;
         let (places, hold) = (Places::default(), disk.hold().clone());
         let ask: Arc<dyn Ask> = Arc::new(Placed { ask, places: places.clone(), hold: hold.clone() });
         let (store, room) = (disk.store().clone(), disk.room().map_err(|e| unusable(&e))?);
@@ -170,104 +173,105 @@ impl RaftLog {
         Self { settings, local, appends, head, order, answers, alone, tasks, stop }
     }
 
-    /// This member's id: made with its disk.
+    /// Returns the member ID, which is generated when the disk is initialized.
     #[must_use]
     pub fn id(&self) -> MemberId {
         self.local.id()
     }
 
-    /// What it was opened with.
+    /// Returns the settings that the member was opened with.
     #[must_use]
     pub fn settings(&self) -> Settings {
         self.settings
     }
 
-    /// Whether this member's disk holds something of a group: entries, or a vote.
+    /// Whether the disk holds any Raft state: log entries or a vote.
     #[must_use]
     pub fn begun(&self) -> bool {
         self.local.store.begun()
     }
 
-    /// Answers another member.
+    /// Handles an RPC from another member.
     ///
     /// # Errors
-    /// As [`Answers::answer`].
+    /// See [`Answers::answer`].
     pub async fn answer(&self, letter: Letter) -> Result<Answer, ask::Error> {
         self.answers.answer(letter).await
     }
 
-    /// The group, as this member sees it.
+    /// Returns this member's view of the group.
     #[must_use]
     pub fn view(&self) -> View {
         view::view(&self.local)
     }
 
-    /// Whether this member's disk has room for proposals.
+    /// Checks that the disk has space for proposals.
     ///
     /// # Errors
-    /// If not: in words for a person.
+    /// Returns a user-facing explanation if it does not.
     pub fn room(&self) -> Result<(), String> {
         self.local.room.for_proposals()
     }
 
-    /// That this member's disk has no room any more, or soon won't have; none while it has.
+    /// Returns a warning if the disk is full or nearly full.
     #[must_use]
     pub fn fills_up(&self) -> Option<Trouble> {
         self.local.room.trouble()
     }
 
-    /// Waits until this member leads, for certain.
+    /// Waits until this member is the leader and a quorum has confirmed it.
     pub async fn lead(&self) -> Lead {
         Lead::of(&self.local, &self.order).await
     }
 
-    /// Begins the group with this member, found there; does nothing if that has been done.
+    /// Bootstraps the group with this member as its only voter. Does nothing if it is already initialized.
     ///
     /// # Errors
-    /// As [`membership::initialize`].
+    /// See [`membership::initialize`].
     pub async fn initialize(&self, member: Member) -> Result<(), membership::Error> {
         membership::initialize(&self.local, member).await
     }
 
-    /// At the leader: changes the membership, if it is still the one that was `seen`.
+    /// Changes the membership if the current configuration is still `seen`. Leader only.
     ///
     /// # Errors
-    /// As [`membership::change`].
+    /// See [`membership::change`].
     pub async fn change(&self, seen: Option<LogId>, change: Change) -> Result<(), membership::Error> {
         membership::change(&self.local, seen, change).await
     }
 
-    /// Where the operator says that others are found, where the log says something else.
+    /// Returns the address overrides that the operator has set for other members.
     #[must_use]
     pub fn places(&self) -> &Places {
         &self.local.places
     }
 
-    /// Does nothing in the group any more; what it has is on its disk when this returns, and stays as it is.
+    /// Freezes the member permanently. When this returns, its log is flushed to disk and no longer changes.
     ///
     /// # Errors
-    /// If the disk can't be written.
+    /// Fails if the disk cannot be written.
     pub async fn hold(&self) -> Result<(), Error> {
         self.local.hold.hold().await;
-        // What was handed to openraft before is in its log, or never will be.
+        // After this round trip, every earlier request to openraft is either in the log or never will be.
         let _ = self.local.raft.with_raft_state(|_| ()).await;
         self.local.store.flush().await.map_err(|error| Error::Invalid(error.to_string()))
     }
 
-    /// At the leader: lets another voter lead.
+    /// Transfers leadership to the given voter. Leader only.
     ///
     /// # Errors
-    /// As [`hand_over::to`].
+    /// See [`hand_over::to`].
     pub async fn hand_over_to(&self, to: MemberId) -> Result<(), membership::Error> {
         hand_over::to(&self.local, to).await
     }
 
-    /// Before this member ends: another one leads, if one can; gives whether this one no longer does.
+    /// Tries to transfer leadership to any voter before shutdown. Returns `true` if this member is no longer
+    /// the leader.
     pub async fn hand_over(&self, limit: Duration) -> bool {
         hand_over::to_any(&self.local, limit).await
     }
 
-    /// Whether this member votes, as far as it knows.
+    /// Whether this member is a voter in the latest configuration that it knows.
     #[must_use]
     pub fn votes(&self) -> bool {
         let metrics = self.local.raft.server_metrics();
@@ -275,20 +279,22 @@ impl RaftLog {
         metrics.membership_config.voter_ids().any(|voter| voter == self.id())
     }
 
-    /// Waits until the group does not need this member's vote any more. May be dropped.
+    /// Waits until this member has been removed from the voters. Cancel safe.
     pub async fn let_go(&self) {
         leave::let_go(&self.local).await;
     }
 
-    /// Looks for the next settings among what this member knows to be ordered; on the leader, among all that is.
+    /// Finds the next settings entry among the locally committed entries. On the leader, that is all
+    /// committed entries.
     ///
     /// # Errors
-    /// As [`scan::scan`].
+    /// See [`scan::scan`].
     pub async fn scan(&self, from: Option<Position>) -> Result<Scanned, Error> {
         scan::scan(&self.local, from).await
     }
 
-    /// Whether the agent of this pod may speak for a member: not for one that is known to be another's.
+    /// Whether `pod` may send RPCs as `member`. Returns `false` if the member is known to belong to another
+    /// pod.
     #[must_use]
     pub fn speaks_for(&self, pod: &str, member: MemberId) -> bool {
         let metrics = self.local.raft.metrics();
@@ -297,24 +303,25 @@ impl RaftLog {
         known.is_none_or(|known| self.local.places.now(member, known).agent == pod)
     }
 
-    /// Waits until this member can't go on: its disk failed, or openraft ended. The process must end then.
+    /// Waits for a fatal error, such as a disk failure or openraft stopping. The process must then exit.
     pub async fn failed(&self) -> String {
         let mut store = self.local.store.failed();
-        // These alone say it, and change with every entry; those of the server change seldom.
+        // Only the full metrics carry the running state, but they change with every entry. Wait on the server
+        // metrics, which rarely change.
         let (metrics, mut server) = (self.local.raft.metrics(), self.local.raft.server_metrics());
         let ended = async {
             let mut stuck: Option<Instant> = None;
             loop {
-                // Seen for a while, as this process may just have been woken.
+                // Require the stall to persist across checks, because the process may just have been resumed.
                 let stands = self.local.store.writing_for().is_some_and(|time| time >= STUCK);
                 stuck = stands.then(|| stuck.unwrap_or_else(Instant::now));
                 if stuck.is_some_and(|since| since.elapsed() >= LOOK) {
-                    return format!("a write to the disk of its log has not ended in {STUCK:?}");
+                    return format!("a write to the Raft log has not completed in {STUCK:?}");
                 }
                 let closed = matches!(timeout(LOOK, server.changed()).await, Ok(Err(_)));
                 match &metrics.borrow_watched().running_state {
                     Err(error) => return error.to_string(),
-                    Ok(()) if closed => return "it was closed".to_owned(),
+                    Ok(()) if closed => return "the member was closed".to_owned(),
                     Ok(()) => {}
                 }
             }
@@ -322,29 +329,32 @@ impl RaftLog {
         tokio::select! {
             biased;
             failed = store.wait_for(Option::is_some) => {
-                failed.ok().and_then(|error| error.clone()).map_or_else(|| "it was closed".into(), |e| e.to_string())
+                failed
+                    .ok()
+                    .and_then(|error| error.clone())
+                    .map_or_else(|| "the member was closed".into(), |e| e.to_string())
             }
             ended = ended => ended,
         }
     }
 
-    /// Ends this member; what is on its way may or may not be ordered.
+    /// Shuts down the member. In-flight appends may or may not be committed.
     pub async fn close(&self) {
         self.stop.cancel();
         self.tasks.close();
         let _ = timeout(CLOSE, self.tasks.wait()).await;
         if !matches!(timeout(CLOSE, self.local.raft.shutdown()).await, Ok(Ok(()))) {
-            tracing::warn!("the group's member did not end in time");
+            tracing::warn!("the Raft member did not shut down in time");
         }
-        // Whatever was handed to the disk is there, or the next start finds it missing.
+        // Best effort: writes that are not flushed in time are missing at the next start.
         let _ = timeout(CLOSE, self.local.store.flush()).await;
     }
 
-    /// Waits until this member knows that an entry is published.
+    /// Waits until this member learns that the entry at `index` is published.
     async fn published(&self, index: u64) -> Result<(), Error> {
         let mut readable = self.local.store.readable();
         let known = timeout(PUBLISHED, readable.wait_for(|readable| *readable > index)).await;
-        let why = || format!("it is ordered, and not yet published within {PUBLISHED:?}");
+        let why = || format!("the entry is committed but was not published within {PUBLISHED:?}");
         if known.is_ok_and(|known| known.is_ok()) { Ok(()) } else { Err(Error::Unknown(why())) }
     }
 
@@ -362,7 +372,10 @@ impl RaftLog {
             raft.trigger().snapshot().await.map_err(ended)?;
             let mut metrics = raft.metrics();
             while metrics.borrow_watched().snapshot < id {
-                metrics.changed().await.map_err(|_| Error::Unreachable("this member has ended".into()))?;
+                metrics
+                    .changed()
+                    .await
+                    .map_err(|_| Error::Unreachable("this member has shut down".into()))?;
             }
         }
         raft.trigger().purge_log(upto).await.map_err(ended)?;
@@ -396,12 +409,12 @@ impl Log for RaftLog {
         if let Some(first) = reader::first_of(&self.local, store.first()..seen).await? {
             return Ok(self.local.position(first));
         }
-        // Here is none; but there may be one that this member has yet to get.
+        // There is no entry locally, but this member may still be catching up.
         let head = self.head.next().await?;
         let waited = timeout(TRIM, readable.wait_for(|readable| *readable >= head)).await;
         let caught_up = waited.is_ok_and(|seen| seen.is_ok());
         if !caught_up {
-            return Err(Error::Unreachable("this member has yet to get the log".into()));
+            return Err(Error::Unreachable("this member has not caught up with the leader".into()));
         }
         let first = reader::first_of(&self.local, store.first()..head).await?;
         Ok(self.local.position(first.unwrap_or(head)))
@@ -432,11 +445,11 @@ impl Log for RaftLog {
         let index = self.local.index(before);
         if index > *self.local.store.readable().borrow() {
             return Err(Error::Invalid(format!(
-                "position {before} lies behind what this member has applied"
+                "position {before} is past this member's last applied entry"
             )));
         }
         timeout(TRIM, self.cut(index))
             .await
-            .unwrap_or_else(|_| Err(Error::Unreachable("the trim takes longer than it may".into())))
+            .unwrap_or_else(|_| Err(Error::Unreachable("the trim timed out".into())))
     }
 }

@@ -1,28 +1,29 @@
-//! What this agent is refused, or waits for, at present: each way by itself, until that way is open again.
+//! Tracks which of the agent's operations are currently rejected or blocked. Each is reported until it
+//! succeeds again.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use decree_wire::heartbeat::{Trouble, reason};
 
-/// What was refused.
+/// An operation that can be rejected or blocked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Way {
-    /// The connection itself.
+    /// Connecting to the backend.
     Connect,
-    /// Proposals.
+    /// Appending proposals.
     Append,
-    /// Saying to Kafka's tools how far this agent is.
+    /// Committing consumer offsets to Kafka.
     Commit,
-    /// Saying to the operator how this agent is.
+    /// Sending heartbeats to the operator.
     Heartbeat,
-    /// A certificate for peers that can't be used.
+    /// Loading the peer certificate.
     Identity,
-    /// A group that is not whole.
+    /// Waiting for the group to form.
     Group,
-    /// Taking proposals from a topic.
+    /// Ingesting from the proposals topic.
     Ingest,
-    /// Writing decisions to a topic.
+    /// Publishing to the decisions topic.
     Publish,
 }
 
@@ -38,18 +39,18 @@ impl Way {
     }
 }
 
-/// Shared by all that are refused.
+/// The currently blocked operations and their causes. Clones share the same state.
 #[derive(Clone, Debug, Default)]
 pub struct Refusals(Arc<Mutex<BTreeMap<Way, String>>>);
 
 impl Refusals {
-    /// This way was refused, and why; none: it was not.
+    /// Records why an operation is blocked, or clears it if `why` is `None`.
     pub fn note(&self, way: Way, why: Option<String>) {
         let mut refusals = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         match why {
             Some(why) => {
                 if refusals.get(&way) != Some(&why) {
-                    tracing::warn!(?way, %why, "refused, or waits");
+                    tracing::warn!(?way, %why, "an operation is rejected or blocked");
                 }
                 refusals.insert(way, why);
             }
@@ -57,12 +58,12 @@ impl Refusals {
         }
     }
 
-    /// Another connection stands: what was refused on the last one is no news of it.
+    /// Clears everything. Called after a reconnect, when failures on the old connection no longer apply.
     pub fn clear(&self) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).clear();
     }
 
-    /// All of them, in words for a person.
+    /// Returns a user-facing report for each blocked operation.
     #[must_use]
     pub fn troubles(&self) -> Vec<Trouble> {
         let refusals = self.0.lock().unwrap_or_else(PoisonError::into_inner);

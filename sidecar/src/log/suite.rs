@@ -1,4 +1,4 @@
-//! What every log must do: the conformance suite that each adapter passes, the real ones included.
+//! The conformance suite for [`Log`]. Every backend must pass it, including the production ones.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,25 +14,25 @@ use tokio::time::Instant;
 
 use super::{Error, Log, NewEntry, Stored};
 
-/// Makes logs for the suite.
+/// Creates logs for the suite.
 #[async_trait]
 pub trait Factory: Sync {
-    /// A new, empty log, of a name of its own.
+    /// Creates an empty log with a unique name.
     async fn create(&self) -> Arc<dyn Log>;
-    /// Deletes the log and makes it again under the same name; gives a log that sees it.
+    /// Deletes the log, recreates it under the same name, and returns a handle to the new one.
     async fn recreate(&self, log: Arc<dyn Log>) -> Arc<dyn Log>;
-    /// Appends a record as a client does that knows nothing of Decree.
+    /// Appends a raw record, as an external producer would.
     async fn plain(&self, log: &Arc<dyn Log>, record: Record) -> Position;
 }
 
-/// How long anything may take before the suite gives up.
+/// Timeout for each wait in the suite.
 const LIMIT: Duration = Duration::from_secs(30);
 const WAIT: Duration = Duration::from_millis(500);
 
-/// Runs every check, each on a log of its own.
+/// Runs every check, each on a new log.
 ///
 /// # Panics
-/// When a check fails.
+/// Panics if a check fails.
 pub async fn all(factory: &dyn Factory) {
     appends_are_read_in_order(factory).await;
     reading_begins_anywhere(factory).await;
@@ -84,7 +84,7 @@ async fn an_empty_log_is_caught_up(factory: &dyn Factory) {
         if batch.end.is_some_and(|end| batch.next >= end) {
             break;
         }
-        assert!(Instant::now() < deadline, "an empty log's reader never heard of the end: {batch:?}");
+        assert!(Instant::now() < deadline, "the reader of an empty log never caught up: {batch:?}");
     }
 }
 
@@ -101,7 +101,7 @@ async fn a_reader_follows(factory: &dyn Factory) {
                 assert_eq!(batch.next, at.next());
                 break;
             }
-            assert!(Instant::now() < deadline, "the entry at {at} never came");
+            assert!(Instant::now() < deadline, "the entry at {at} never arrived");
         }
     }
     reader.commit(Position(3)).await.expect("commit");
@@ -175,20 +175,20 @@ async fn what_was_trimmed_is_an_error(factory: &dyn Factory) {
     for n in 0..6 {
         positions.push(append(&log, n).await);
     }
-    // What a member is yet to get it can't trim.
+    // A member can only trim entries that it has received.
     read(&log, Position(0), 6).await;
     log.trim(positions[3]).await.expect("trim");
     assert_eq!(log.earliest().await.expect("earliest"), positions[3]);
     assert_eq!(number(&read(&log, positions[3], 3).await[0]), 3);
     let error = first_error(&log, positions[0]).await;
-    assert!(matches!(error, Error::Trimmed { .. }), "reading what was trimmed: {error:?}");
+    assert!(matches!(error, Error::Trimmed { .. }), "reading a trimmed position: {error:?}");
 }
 
 async fn what_lies_behind_the_end_is_an_error(factory: &dyn Factory) {
     let log = factory.create().await;
     let at = append(&log, 0).await;
     let error = first_error(&log, Position(at.0 + 10)).await;
-    assert!(matches!(error, Error::LostEnd { .. }), "reading behind the end: {error:?}");
+    assert!(matches!(error, Error::LostEnd { .. }), "reading past the end: {error:?}");
 }
 
 async fn an_incarnation_is_one_life(factory: &dyn Factory) {
@@ -200,7 +200,7 @@ async fn an_incarnation_is_one_life(factory: &dyn Factory) {
     let second = again.incarnation().await.expect("incarnation");
     assert_ne!(first, second);
     let head = again.head().await.expect("head");
-    assert_eq!(again.earliest().await.expect("earliest"), head, "nothing of the other life is in it");
+    assert_eq!(again.earliest().await.expect("earliest"), head, "a recreated log must be empty");
 }
 
 async fn marks_are_stable(factory: &dyn Factory) {
@@ -223,7 +223,7 @@ async fn read(log: &Arc<dyn Log>, from: Position, count: usize) -> Vec<Stored> {
     let mut read = Vec::new();
     let deadline = Instant::now() + LIMIT;
     while read.len() < count {
-        assert!(Instant::now() < deadline, "only {} of {count} entries came", read.len());
+        assert!(Instant::now() < deadline, "only {} of {count} entries arrived", read.len());
         read.extend(reader.next(WAIT).await.expect("next").entries);
     }
     assert_eq!(read.len(), count);
@@ -239,10 +239,12 @@ async fn first_error(log: &Arc<dyn Log>, from: Position) -> Error {
     loop {
         match reader.next(WAIT).await {
             Err(error) if !error.retryable() => return error,
-            Ok(batch) => assert!(batch.entries.is_empty(), "a reader went on from somewhere else: {batch:?}"),
+            Ok(batch) => {
+                assert!(batch.entries.is_empty(), "the reader resumed from another position: {batch:?}")
+            }
             Err(_) => {}
         }
-        assert!(Instant::now() < deadline, "reading from {from} is no error");
+        assert!(Instant::now() < deadline, "reading from {from} did not fail");
     }
 }
 

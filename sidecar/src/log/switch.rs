@@ -1,4 +1,5 @@
-//! A log whose connection is exchanged while it is in use: the document may name other brokers of the same log.
+//! A [`Log`] wrapper whose connection can be replaced at runtime, for when the sidecar configuration changes
+//! the broker addresses.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,19 +11,19 @@ use tokio::sync::watch;
 
 use super::{Batch, Error, Log, NewEntry, Reader};
 
-/// Passes everything on to the newest connection.
+/// Delegates every call to the current connection.
 #[derive(Debug)]
 pub struct Switch(watch::Sender<Arc<dyn Log>>);
 
 impl Switch {
-    /// Over this connection, for the time being.
+    /// Wraps the initial connection.
     #[must_use]
     pub fn new(log: Arc<dyn Log>) -> Self {
         Self(watch::Sender::new(log))
     }
 
-    /// Over another one from now on. The caller has made sure that it leads to the same log: a position of another
-    /// one would be taken for a position of this.
+    /// Replaces the connection. The caller must verify that it leads to the same log, or positions from
+    /// different logs would be mixed up.
     pub fn to(&self, log: Arc<dyn Log>) {
         self.0.send_replace(log);
     }
@@ -82,8 +83,8 @@ struct SwitchReader {
 #[async_trait]
 impl Reader for SwitchReader {
     async fn next(&mut self, wait: Duration) -> Result<Batch, Error> {
-        // A lost connection to the caller, who then checks the log as it always does, and reads anew.
-        let exchanged = || Error::Unreachable("its brokers have other addresses now".into());
+        // Report a lost connection, so that the caller revalidates the log as usual and opens a new reader.
+        let exchanged = || Error::Unreachable("the broker addresses changed".into());
         if self.newest.has_changed().unwrap_or(true) {
             return Err(exchanged());
         }

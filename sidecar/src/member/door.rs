@@ -1,4 +1,4 @@
-//! The operator's door: what it asks of this agent's member, a route each.
+//! The member management endpoints that the operator calls.
 
 use std::time::Duration;
 
@@ -27,9 +27,9 @@ use crate::log::raft::membership::Change;
 use crate::log::raft::types;
 use crate::log::{Log, NewEntry};
 
-/// The log opens within this once it is decided to which group it belongs.
+/// How long to wait for the log to open after the member is assigned to a group.
 const OPENS: Duration = Duration::from_secs(10);
-/// Whoever asks what was published waits so long for it, and asks again.
+/// How long a request waits for a scan of the decisions topic before the caller must retry.
 const SURVEYS: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Debug)]
@@ -40,7 +40,7 @@ struct Door {
 
 type Answer<T> = Result<T, Refused>;
 
-/// The routes.
+/// Returns the member management routes.
 pub fn router(seat: Seat, heard: Heard) -> Router {
     Router::new()
         .route(path::MEMBER, get(member))
@@ -72,28 +72,28 @@ async fn initialize(State(Door { seat, .. }): State<Door>, body: Bytes) -> Answe
     let Initialize { genesis, place } = read(&body)?;
     if genesis.first != seat.id() {
         let (first, own) = (genesis.first, seat.id());
-        return Err(Refused::conflict(format!("the group begins with member {first}, this is {own}")));
+        return Err(Refused::conflict(format!("the founding member is {first}, but this is member {own}")));
     }
     let has = |fork: &decree_wire::ancestor::Ancestor| fork.fork.is_some();
     if seat.genesis().is_none() && genesis.ancestors.iter().any(has) {
-        let why = "this incarnation begins with the log of one before it, and there is none here";
+        let why = "this incarnation continues an earlier log, which this member does not have";
         return Err(Refused::conflict(why));
     }
     seat.decide(genesis.into()).await?;
-    let log = seat.taken(OPENS).await.ok_or_else(|| Refused::unavailable("the log is being opened"))?;
+    let log = seat.taken(OPENS).await.ok_or_else(|| Refused::unavailable("the log is still opening"))?;
     Ok(log.initialize(found(place)).await?)
 }
 
 async fn join(State(Door { seat, .. }): State<Door>, body: Bytes) -> Answer<()> {
     let Join { genesis } = read(&body)?;
     seat.decide(genesis.into()).await?;
-    seat.taken(OPENS).await.map(drop).ok_or_else(|| Refused::unavailable("the log is being opened"))
+    seat.taken(OPENS).await.map(drop).ok_or_else(|| Refused::unavailable("the log is still opening"))
 }
 
 async fn places(State(door): State<Door>, body: Bytes) -> Answer<()> {
     let Places { incarnation, places } = read(&body)?;
     if door.seat.genesis().is_none_or(|own| own.incarnation != incarnation) {
-        return Err(Refused::conflict(format!("this member is not of incarnation {incarnation}")));
+        return Err(Refused::conflict(format!("this member does not belong to incarnation {incarnation}")));
     }
     door.log()?.places().tell(places.into_iter().map(|(id, place)| (id.0, found(place))).collect());
     Ok(())
@@ -112,7 +112,10 @@ async fn recover(State(Door { seat, .. }): State<Door>, body: Bytes) -> Answer<(
 async fn find(State(Door { seat, .. }): State<Door>, body: Bytes) -> Answer<Json<Found>> {
     let Find { topic } = read(&body)?;
     if let Some(own) = seat.genesis() {
-        return Err(Refused::conflict(format!("this member is of incarnation {}", own.incarnation)));
+        return Err(Refused::conflict(format!(
+            "this member already belongs to incarnation {}",
+            own.incarnation
+        )));
     }
     looked(seat.salvage().find(topic, SURVEYS).await)
 }
@@ -120,7 +123,10 @@ async fn find(State(Door { seat, .. }): State<Door>, body: Bytes) -> Answer<Json
 async fn survey(State(Door { seat, .. }): State<Door>, body: Bytes) -> Answer<Json<Surveyed>> {
     let Survey { genesis } = read(&body)?;
     if seat.salvage().restores().as_ref() == Some(&genesis.incarnation) {
-        return Err(Refused::conflict(format!("this member fetches the log of {}", genesis.incarnation)));
+        return Err(Refused::conflict(format!(
+            "this member is restoring the log for incarnation {}",
+            genesis.incarnation
+        )));
     }
     looked(seat.salvage().survey(genesis.into(), SURVEYS).await)
 }
@@ -129,7 +135,7 @@ fn looked<T>(outcome: Option<Result<T, String>>) -> Answer<Json<T>> {
     match outcome {
         Some(Ok(seen)) => Ok(Json(seen)),
         Some(Err(why)) => Err(Refused::unavailable(why)),
-        None => Err(Refused::unavailable("it is being looked at; ask again")),
+        None => Err(Refused::unavailable("the decisions topic is still being read; retry later")),
     }
 }
 
@@ -137,7 +143,7 @@ async fn restore(State(Door { seat, .. }): State<Door>, body: Bytes) -> Answer<(
     let Recover { genesis, place } = read(&body)?;
     if genesis.first != seat.id() {
         let (first, own) = (genesis.first, seat.id());
-        return Err(Refused::conflict(format!("that life begins with member {first}, this is {own}")));
+        return Err(Refused::conflict(format!("the founding member is {first}, but this is member {own}")));
     }
     let genesis = Genesis::from(genesis);
     match seat.genesis() {
@@ -145,7 +151,7 @@ async fn restore(State(Door { seat, .. }): State<Door>, body: Bytes) -> Answer<(
         Some(own) => {
             let before = genesis.ancestors.iter().any(|life| life.incarnation == own.incarnation);
             if !before || !seat.disk().hold().is_held() {
-                let why = format!("this member was not told to end in incarnation {}", own.incarnation);
+                let why = format!("this member was not frozen in incarnation {}", own.incarnation);
                 return Err(Refused::conflict(why));
             }
         }
@@ -202,10 +208,10 @@ async fn heartbeats(State(door): State<Door>) -> Answer<Json<Vec<Told>>> {
 
 impl Door {
     fn log(&self) -> Answer<&RaftLog> {
-        self.seat.log().ok_or_else(|| Refused::conflict("this member has no log of a group yet"))
+        self.seat.log().ok_or_else(|| Refused::conflict("this member has not joined a group yet"))
     }
 
-    /// The log of a member that leads, or thinks so.
+    /// Returns the log if this member considers itself the leader.
     fn led(&self) -> Answer<&RaftLog> {
         let log = self.log()?;
         let view = log.view();
@@ -214,11 +220,9 @@ impl Door {
 
     async fn change(&self, seen: LogId, change: Change) -> Answer<()> {
         let log = self.log()?;
-        let halved = log.view().voters.len() > 1 && change != Change::Settle;
-        if halved {
-            return Err(Refused::conflict(
-                "a change of the membership is under way, and has to be settled first",
-            ));
+        let joint = log.view().voters.len() > 1 && change != Change::Settle;
+        if joint {
+            return Err(Refused::conflict("a membership change is in progress and must be settled first"));
         }
         let at = types::LogId::new(types::CommittedLeaderId::new(seen.term), seen.index);
         Ok(log.change(Some(at), change).await?)
@@ -232,5 +236,5 @@ fn found(place: Place) -> types::Member {
 
 fn read<T: DeserializeOwned>(body: &[u8]) -> Answer<T> {
     serde_json::from_slice(body)
-        .map_err(|error| Refused(StatusCode::BAD_REQUEST, format!("read what is asked: {error}")))
+        .map_err(|error| Refused(StatusCode::BAD_REQUEST, format!("parse the request: {error}")))
 }

@@ -1,4 +1,5 @@
-//! What the operator is answered where its wish is not done: a status that says what may come of it, and words.
+//! Error responses of the member management endpoints. The status code tells the operator whether the request
+//! may have taken effect.
 
 use axum::response::{IntoResponse, Response};
 use decree_wire::group::MemberId;
@@ -7,7 +8,7 @@ use http::StatusCode;
 use crate::log;
 use crate::log::raft::membership;
 
-/// Not done, or nobody knows.
+/// The status code and message for a request that failed or whose outcome is unknown.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Refused(pub(super) StatusCode, pub(super) String);
 
@@ -18,21 +19,20 @@ impl IntoResponse for Refused {
 }
 
 impl Refused {
-    /// It makes no sense, or not any more; nothing was done.
+    /// The request is invalid or outdated, and had no effect.
     pub(super) fn conflict(why: impl Into<String>) -> Self {
         Self(StatusCode::CONFLICT, why.into())
     }
 
-    /// Not now; nothing was done.
+    /// The request cannot be served yet, and had no effect.
     pub(super) fn unavailable(why: impl Into<String>) -> Self {
         Self(StatusCode::SERVICE_UNAVAILABLE, why.into())
     }
 
-    /// Somebody else is to be asked.
+    /// The request must be sent to the leader.
     pub(super) fn not_leader(leader: Option<u64>) -> Self {
-        let who =
-            leader.map_or_else(|| "nobody that is known".into(), |id| format!("member {}", MemberId(id)));
-        Self(StatusCode::MISDIRECTED_REQUEST, format!("this member does not lead the group; {who} does"))
+        let who = leader.map_or_else(|| "unknown".into(), |id| format!("member {}", MemberId(id)));
+        Self(StatusCode::MISDIRECTED_REQUEST, format!("this member is not the leader; the leader is {who}"))
     }
 }
 

@@ -1,6 +1,8 @@
-//! What the operator asks of a member once its group has lost its quorum, and everything that was acknowledged is on the topic
-//! of decisions: to look what stands there, and to begin the next life with it. Or where nobody knows the group any more: to look
-//! whose log that is. The wishes, and how far they are.
+//! Tracks the operator's requests to restore a group from its decisions topic, and their results.
+//!
+//! After a quorum loss, if everything acknowledged is on the topic, the operator has a member survey the
+//! topic and then start a new incarnation from it. If no record of the group remains, it first asks which log
+//! the topic holds.
 
 use std::time::Duration;
 
@@ -12,24 +14,24 @@ use tokio::time::{Instant, timeout};
 use crate::log::raft::genesis::Genesis;
 use crate::log::raft::types::Member;
 
-/// What is not known for good is told as long as this after it was seen.
+/// How long a survey result that is not final stays valid.
 const FRESH: Duration = Duration::from_secs(10);
 
-/// A wish. Another one takes its place.
+/// A request from the operator. A new request replaces the pending one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Wish {
-    /// To look whose log stands on this topic.
+    /// Identify the log on this topic.
     Find(String),
-    /// To look what stands on the topic of the log that began so, and to end that life there.
+    /// Find how much of this incarnation's log is on the topic, and mark the incarnation as ended there.
     Survey(Genesis),
-    /// To fetch it, and to begin this life with it, found there.
+    /// Fetch the log and start this incarnation from it, with the member at the given address.
     Restore(Box<Genesis>, Member),
 }
 
-/// What a survey gave: or why it gave nothing, in words.
+/// A survey's result, or an error message.
 type Outcome = Result<Surveyed, String>;
 
-/// The wish, and what came of the last looks.
+/// The pending request and the latest results.
 #[derive(Debug, Default)]
 pub struct Salvage {
     wish: watch::Sender<Option<Wish>>,
@@ -38,8 +40,10 @@ pub struct Salvage {
 }
 
 impl Salvage {
-    /// Asks whose log stands on a topic, unless that is known or under way, and waits for it so long; none where it goes on. Told
-    /// once: who asks later wants to know what stands there then.
+    /// Requests identification of the log on a topic and waits up to `limit`. Returns `None` if that is still
+    /// in progress.
+    ///
+    /// Each result is returned only once, so that a later caller gets the topic's state at that time.
     pub async fn find(&self, topic: String, limit: Duration) -> Option<Result<Found, String>> {
         let mut found = self.found.subscribe();
         let done = |found: &Option<(String, Result<Found, String>)>| {
@@ -52,14 +56,16 @@ impl Salvage {
         self.found.send_replace(None).filter(|(of, _)| *of == topic).map(|(_, outcome)| outcome)
     }
 
-    /// A look at a topic has ended.
+    /// Records the result of a [`Wish::Find`] request.
     pub fn found(&self, topic: String, outcome: Result<Found, String>) {
         self.done(&Wish::Find(topic.clone()));
         self.found.send_replace(Some((topic, outcome)));
     }
 
-    /// Asks for a survey, unless it is done or under way, and waits for it so long; none where it goes on. What failed or was not
-    /// there is told once, and looked for again; what stands there for good is known for good.
+    /// Requests a survey and waits up to `limit`. Returns `None` if it is still in progress.
+    ///
+    /// A complete result is cached. An error or incomplete result is returned once, and the next call starts
+    /// a new survey.
     pub async fn survey(&self, genesis: Genesis, limit: Duration) -> Option<Outcome> {
         let mut surveyed = self.surveyed.subscribe();
         let is_final = |outcome: &Outcome| outcome.as_ref().is_ok_and(|surveyed| surveyed.whole);
@@ -78,12 +84,12 @@ impl Salvage {
         Some(outcome.clone())
     }
 
-    /// Asks for a log to be fetched; it goes on until it is done.
+    /// Requests a restore, which is retried until it succeeds.
     pub fn restore(&self, genesis: Genesis, member: Member) {
         self.wish(Wish::Restore(Box::new(genesis), member));
     }
 
-    /// The life for which the log is fetched.
+    /// Returns the incarnation that is being restored, if any.
     #[must_use]
     pub fn restores(&self) -> Option<Incarnation> {
         match &*self.wish.borrow() {
@@ -92,19 +98,19 @@ impl Salvage {
         }
     }
 
-    /// The wishes, for the one who fulfils them.
+    /// Watches the pending request, for the task that carries it out.
     #[must_use]
     pub fn wishes(&self) -> watch::Receiver<Option<Wish>> {
         self.wish.subscribe()
     }
 
-    /// A survey has ended.
+    /// Records the result of a [`Wish::Survey`] request.
     pub fn surveyed(&self, genesis: Genesis, outcome: Outcome) {
         self.done(&Wish::Survey(genesis.clone()));
         self.surveyed.send_replace(Some((genesis, outcome, Instant::now())));
     }
 
-    /// Nobody wishes it any more, unless the wish is another one by now.
+    /// Clears the pending request, unless another one has replaced it.
     fn done(&self, done: &Wish) {
         self.wish.send_if_modified(|wish| {
             let own = wish.as_ref() == Some(done);

@@ -1,4 +1,4 @@
-//! What this agent says of itself as a member, in the operator's words.
+//! Builds the member status that the sidecar reports to the operator.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::log::raft::genesis::Genesis;
 use crate::log::raft::view::{Seen, View};
 use crate::log::raft::{Settings, types};
 
-/// What is known now.
+/// Returns the local member's current status.
 pub(super) fn say(seat: &Seat) -> Member {
     let last = seat.disk().last();
     let blank = Member {

@@ -1,4 +1,4 @@
-//! The topic of decisions: a port.
+//! The traits for writing to the decisions topic.
 
 use std::fmt;
 
@@ -8,24 +8,26 @@ use decree_wire::position::Position;
 use super::Error;
 use crate::log::raft::lead::Certain;
 
-/// A topic that mirrors the log.
+/// A topic that the log is published to.
 #[async_trait]
 pub trait Decisions: Send + Sync + fmt::Debug {
-    /// Becomes the one that writes. Whoever wrote before MUST NOT change what is read there any more when this answers.
+    /// Becomes the topic's only writer. Once this returns, earlier writers MUST NOT be able to change what
+    /// consumers read.
     ///
-    /// MUST end within a limit of its own, or, where much has to be read back, once nothing comes of that for so long.
+    /// MUST enforce its own timeout. While reading back a lot of data, it may time out on inactivity instead.
     async fn take_over(&self) -> Result<Box<dyn Writer>, Error>;
 }
 
-/// Writes to a topic that was taken over. After an error it is of no use any more, and nobody knows what became of what
-/// it was given.
+/// A writer that has taken over the topic. After an error it must be discarded, and the outcome of the failed
+/// write is unknown.
 #[async_trait]
 pub trait Writer: Send + fmt::Debug {
-    /// The highest position that stood on the topic when it was taken over; none where there was no entry.
+    /// Returns the highest position that was on the topic at takeover, or `None` if it had no entries.
     fn last(&self) -> Option<Position>;
 
-    /// Writes entries behind what is there, in order. They are on the topic, and stay, when this answers.
+    /// Appends entries in order. They are durable when this returns.
     ///
-    /// MUST fail where something else than [`Writer::last`] says was on the topic. MUST end within a limit of its own.
+    /// MUST fail if the topic's contents turn out to differ from what [`Writer::last`] reported. MUST enforce
+    /// its own timeout.
     async fn write(&mut self, entries: &[Certain]) -> Result<(), Error>;
 }

@@ -1,4 +1,4 @@
-//! The topic of proposals: a port.
+//! The traits for reading the proposals topic.
 
 use std::fmt;
 use std::time::Duration;
@@ -9,33 +9,34 @@ use decree_wire::record::Record;
 use super::Error;
 use crate::log::raft::topics::Topics;
 
-/// A topic that anybody may propose on.
+/// A topic that external producers write proposals to.
 #[async_trait]
 pub trait Feed: Send + Sync + fmt::Debug {
-    /// Reads on from there; from the oldest record where nothing was read of this topic yet.
+    /// Opens a reader at the resume point in `topics`, or at the oldest record if nothing was ingested from
+    /// this topic.
     ///
-    /// MUST fail where it is seen that the topic does not go on there: one that has lost its end gives its offsets once more.
-    /// MUST end within a limit of its own.
+    /// MUST fail if it detects that the topic was truncated, because a truncated topic reuses offsets. MUST
+    /// enforce its own timeout.
     async fn open(&self, topics: &Topics) -> Result<Box<dyn Proposals>, Error>;
 }
 
-/// Reads a topic of proposals in order.
+/// Reads a proposals topic in order.
 #[async_trait]
 pub trait Proposals: Send + fmt::Debug {
-    /// What comes next; nothing where nothing came within `wait`.
+    /// Returns the next proposals, or none if nothing arrives within `wait`.
     ///
-    /// MUST give every record once and in order, and only those that stay. What was dropped from the topic before it was
-    /// read is passed over, and said in the log. MUST be safe to drop while it waits.
+    /// MUST return every committed record exactly once and in order, and no others. Records deleted before
+    /// they were read are skipped and logged. MUST be cancel safe.
     async fn next(&mut self, wait: Duration) -> Result<Vec<Proposal>, Error>;
 }
 
-/// A record of the topic.
+/// A record from the proposals topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Proposal {
-    /// The topic's id.
+    /// The topic ID.
     pub topic: String,
-    /// Where it stands.
+    /// The record's offset.
     pub offset: u64,
-    /// What it is.
+    /// The record's content.
     pub record: Record,
 }

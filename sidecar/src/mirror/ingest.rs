@@ -1,5 +1,6 @@
-//! Takes proposals from a topic while this member leads. Which were taken, the log itself says: see
-//! [`crate::log::raft::topics`].
+//! The leader's task that ingests proposals from a topic.
+//!
+//! Progress is stored in the log itself: see [`crate::log::raft::topics`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,14 +15,14 @@ use crate::log::raft::lead::Lead;
 use crate::log::raft::sealed::{Ingested, seal_ingested, seal_published};
 use crate::log::refusals::{Refusals, Way};
 
-/// So long nothing may come before it is looked whether all is still as it was.
+/// How long one poll waits for records.
 const WAIT: Duration = Duration::from_secs(1);
 
-/// Takes proposals whenever this member leads. May be dropped.
+/// Ingests proposals whenever this member is the leader. Cancel safe.
 pub async fn run(log: RaftLog, feed: Arc<dyn Feed>, refusals: Refusals) {
     loop {
         let lead = log.lead().await;
-        tracing::info!(?feed, "takes proposals from a topic");
+        tracing::info!(?feed, "ingesting from the proposals topic");
         tokio::select! {
             biased;
             () = lead.lost() => {}
@@ -32,10 +33,12 @@ pub async fn run(log: RaftLog, feed: Arc<dyn Feed>, refusals: Refusals) {
     }
 }
 
-/// Until what was handed on may or may not be ordered: then all that is ordered has to be certain before it goes on.
+/// Ingests until an append has an unknown outcome. The caller must then wait for all pending entries to
+/// commit before resuming.
 async fn take(lead: &Lead, feed: &dyn Feed, refusals: &Refusals) {
     let mut pause = Pause::new();
-    // What was handed on of another topic may not be committed yet, and would take the numbers of what comes now.
+    // Commit a no-op first. Uncommitted proposals from another topic would otherwise take the next sequence
+    // numbers.
     while !matches!(lead.say(seal_published(0)).await, Some(Proposed::Ordered(_))) {
         pause.take().await;
     }
@@ -48,7 +51,7 @@ async fn take(lead: &Lead, feed: &dyn Feed, refusals: &Refusals) {
     }
 }
 
-/// Reads on from where the log says that it was read to.
+/// Opens the topic at the resume point recorded in the log and ingests from there.
 async fn turn(lead: &Lead, feed: &dyn Feed, refusals: &Refusals, pause: &mut Pause) -> Result<(), Error> {
     let topics = lead.topics();
     let mut number = topics.taken;
@@ -74,7 +77,8 @@ fn seal(number: u64, Proposal { topic, offset, record }: &Proposal) -> Bytes {
     seal_ingested(&Ingested { number, topic: topic.clone(), offset: *offset }, record)
 }
 
-/// Orders them; false where not all are ordered for certain. What there is no room for has to wait: on the topic it is safe.
+/// Appends the proposals and returns whether all of them are known to be committed. Retries under
+/// backpressure, because they are safe on the topic meanwhile.
 async fn ordered(lead: &Lead, mut sealed: Vec<Bytes>, refusals: &Refusals) -> bool {
     let mut pause = Pause::new();
     loop {

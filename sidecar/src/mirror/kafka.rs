@@ -1,4 +1,4 @@
-//! The topics on Kafka.
+//! Kafka implementations of the proposals and decisions topics.
 
 use std::time::Duration;
 
@@ -14,30 +14,31 @@ mod mark;
 pub mod restored;
 mod tail;
 
-/// How long a question to the brokers may take.
+/// Timeout for requests to the brokers.
 const LIMIT: Duration = Duration::from_secs(5);
 
-/// A topic, and the way to it.
+/// A Kafka topic and its connection settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Topic {
-    /// The brokers.
+    /// How to connect to the brokers.
     pub connection: Connection,
-    /// Its name.
+    /// The topic name.
     pub name: String,
-    /// Its incarnation; none: whichever is found.
+    /// The expected topic ID. `None` accepts any.
     pub id: Option<String>,
 }
 
 impl Topic {
-    /// Asks for its id.
+    /// Fetches the topic ID and checks it against the expected one.
     async fn found(&self, admin: &Admin) -> Result<String, Error> {
         let Self { connection, name, id } = self;
         let found = admin.topic(name).await.map_err(away)?;
-        let found = found
-            .ok_or_else(|| Error::Missing(format!("topic {name} is not on {}", connection.brokers())))?;
+        let found = found.ok_or_else(|| {
+            Error::Missing(format!("topic {name} was not found on {}", connection.brokers()))
+        })?;
         match id {
             Some(id) if *id != found.id => Err(Error::Missing(format!(
-                "topic {name} was deleted and made again: its id is {}, and {id} is expected",
+                "topic {name} was deleted and recreated: its ID is {}, expected {id}",
                 found.id
             ))),
             _ => Ok(found.id),

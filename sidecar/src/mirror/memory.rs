@@ -1,4 +1,4 @@
-//! Topics in memory: the model of what the ports promise, for tests.
+//! In-memory proposals and decisions topics. They are the reference model for tests.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -15,11 +15,11 @@ use super::feed::{Feed, Proposal, Proposals};
 use crate::log::raft::lead::Certain;
 use crate::log::raft::topics::Topics;
 
-/// So much is read at once.
+/// Maximum number of records per read.
 const BATCH: usize = 7;
 const ID: &str = "memory";
 
-/// A topic of proposals. A handle.
+/// A handle to an in-memory proposals topic.
 #[derive(Clone, Debug)]
 pub struct MemoryFeed(Arc<watch::Sender<Vec<Record>>>);
 
@@ -30,13 +30,13 @@ impl Default for MemoryFeed {
 }
 
 impl MemoryFeed {
-    /// Appends; gives the offset.
+    /// Appends a record and returns its offset.
     pub fn append(&self, record: Record) -> u64 {
         self.0.send_modify(|records| records.push(record));
         self.count() - 1
     }
 
-    /// How many there are.
+    /// Returns the number of records.
     #[must_use]
     pub fn count(&self) -> u64 {
         self.0.borrow().len() as u64
@@ -73,7 +73,7 @@ impl Proposals for MemoryProposals {
     }
 }
 
-/// A topic of decisions. A handle.
+/// A handle to an in-memory decisions topic.
 #[derive(Clone, Debug, Default)]
 pub struct MemoryDecisions(Arc<Mutex<Held>>);
 
@@ -82,24 +82,24 @@ struct Held {
     epoch: u64,
     entries: Vec<Certain>,
     away: bool,
-    /// Every so many writes one fails, and nobody knows whether it was done.
+    /// If set to `n`, every `n`th write fails with an unknown outcome.
     shaky: Option<u64>,
     writes: u64,
 }
 
 impl MemoryDecisions {
-    /// Every so many writes one fails, of which each second one is done all the same.
+    /// Creates a topic on which one in `every` writes fails. Every second failed write still takes effect.
     #[must_use]
     pub fn shaky(every: u64) -> Self {
         Self(Arc::new(Mutex::new(Held { shaky: Some(every), ..Held::default() })))
     }
 
-    /// Whether it can't be reached.
+    /// Makes the topic unavailable, or available again.
     pub fn away(&self, away: bool) {
         self.held().away = away;
     }
 
-    /// All that is there.
+    /// Returns all published entries.
     #[must_use]
     pub fn entries(&self) -> Vec<Certain> {
         self.held().entries.clone()
@@ -111,7 +111,7 @@ impl MemoryDecisions {
 }
 
 fn away() -> Error {
-    Error::Away("the topic in memory is away".into())
+    Error::Away("the in-memory topic is unavailable".into())
 }
 
 #[async_trait]
@@ -141,11 +141,11 @@ impl Writer for MemoryWriter {
     }
 
     async fn write(&mut self, entries: &[Certain]) -> Result<(), Error> {
-        // As long as a transaction takes: more gathers meanwhile.
+        // Simulate transaction latency, so that entries accumulate into batches.
         tokio::time::sleep(Duration::from_millis(5)).await;
         let mut held = self.topic.held();
         if held.epoch != self.epoch {
-            return Err(Error::Fenced("another one has taken over".into()));
+            return Err(Error::Fenced("another writer has taken over".into()));
         }
         if held.away {
             return Err(away());
@@ -156,6 +156,6 @@ impl Writer for MemoryWriter {
         if !fails || (writes / held.shaky.unwrap_or(1)).is_multiple_of(2) {
             held.entries.extend(entries.iter().cloned());
         }
-        if fails { Err(Error::Away("nobody knows what became of it".into())) } else { Ok(()) }
+        if fails { Err(Error::Away("simulated write with an unknown outcome".into())) } else { Ok(()) }
     }
 }

@@ -1,4 +1,5 @@
-//! Writes every entry to a topic while this member leads, from where the topic ends.
+//! The leader's task that publishes every committed entry to the decisions topic, resuming from the topic's
+//! end.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -15,17 +16,17 @@ use crate::log::raft::lead::Lead;
 use crate::log::raft::sealed::seal_published;
 use crate::log::refusals::{Refusals, Way};
 
-/// What goes together, at most: all that has gathered, but bounded, as it is in memory twice.
+/// Size limits of one write. A batch is held in memory twice.
 const BYTES: usize = 2 << 20;
 const ENTRIES: u64 = 2000;
-/// So long nothing may come before it is looked whether all is still as it was.
+/// How long to wait for new entries before refreshing the status.
 const WAIT: Duration = Duration::from_secs(1);
 
-/// Writes whenever this member leads. May be dropped.
+/// Publishes whenever this member is the leader. Cancel safe.
 pub async fn run(log: RaftLog, decisions: Arc<dyn Decisions>, refusals: Refusals) {
     loop {
         let lead = log.lead().await;
-        tracing::info!(?decisions, "publishes to a topic");
+        tracing::info!(?decisions, "publishing to the decisions topic");
         tokio::select! {
             biased;
             () = lead.lost() => {}
@@ -36,14 +37,15 @@ pub async fn run(log: RaftLog, decisions: Arc<dyn Decisions>, refusals: Refusals
     }
 }
 
-/// Never ends by itself. A writer that failed is of no use: the next one takes over, and reads back what became of it.
+/// Publishes forever. A failed writer is replaced by a new one, which reads the topic to learn what was
+/// written.
 async fn publish(lead: &Lead, decisions: &dyn Decisions, refusals: &Refusals) {
     let mut pause = Pause::new();
     loop {
         let Err(error) = turn(lead, decisions, refusals, &mut pause).await;
         match &error {
-            // Whoever did so leads, or thought so a moment ago.
-            Error::Fenced(why) => tracing::info!(why, "another member publishes"),
+            // The other writer is the leader, or recently believed that it was.
+            Error::Fenced(why) => tracing::info!(why, "another member has taken over publishing"),
             Error::Away(why) | Error::Missing(why) | Error::Odd(why) => {
                 lead.mirrored().stalled(why.clone());
                 refusals.note(Way::Publish, Some(why.clone()));
@@ -53,20 +55,20 @@ async fn publish(lead: &Lead, decisions: &dyn Decisions, refusals: &Refusals) {
     }
 }
 
-/// Goes on behind what is on the topic, until it fails.
+/// Takes over the topic and publishes from its end until an error occurs.
 async fn turn(
     lead: &Lead,
     decisions: &dyn Decisions,
     refusals: &Refusals,
     pause: &mut Pause,
 ) -> Result<Infallible, Error> {
-    // One that was deposed and has not heard of it must not fence its successor.
+    // A leader that was deposed without knowing it must not fence its successor.
     if !lead.certainly().await {
-        return Err(Error::Fenced("no quorum confirms that this member leads".into()));
+        return Err(Error::Fenced("this member could not confirm its leadership".into()));
     }
     let mut writer = decisions.take_over().await?;
     let mut next = begin(lead, writer.as_ref())?;
-    // What was on the topic already all members are told as well, unless they know.
+    // Also announce entries that were already on the topic, unless the log records them as published.
     let mut news = next > lead.topics().published;
     let mut certain = lead.certain();
     loop {
@@ -80,40 +82,44 @@ async fn turn(
     }
 }
 
-/// Where to go on: behind the topic's end, or at the log's start. What the topic has lost is written again.
+/// Returns the index after the topic's last entry, or the start of the log. Entries that the topic has lost
+/// are published again.
 fn begin(lead: &Lead, writer: &dyn Writer) -> Result<u64, Error> {
     let next = writer.last().map_or(0, |last| lead.behind(last));
     if next > *lead.certain().borrow() {
         return Err(Error::Odd(format!(
-            "the topic of decisions goes further than the log of this group, of incarnation {}: it is another one's",
+            "the decisions topic is ahead of this group's log (incarnation {}), so it belongs to another group",
             lead.incarnation()
         )));
     }
     Ok(next)
 }
 
-/// Writes what is certain from `next` on; gives where to go on, and whether something was written: gaps are passed.
+/// Publishes a batch of committed entries from `next`. Returns the next index and whether anything was
+/// written, which is not the case if there were only gaps.
 async fn write(
     lead: &Lead,
     writer: &mut dyn Writer,
     next: u64,
     certain: &mut watch::Receiver<u64>,
 ) -> Result<(u64, bool), Error> {
-    // A time-out is no error; the sender lives as long as the store, which the lead holds.
+    // A timeout is not an error. The sender cannot be dropped, because `lead` keeps the store alive.
     let _ = timeout(WAIT, certain.wait_for(|certain| *certain > next)).await;
     let read = lead.read(next, ENTRIES, BYTES).await;
     let (entries, behind) =
-        read.map_err(|error| Error::Odd(format!("read what is to be published: {error}")))?;
+        read.map_err(|error| Error::Odd(format!("read the entries to publish: {error}")))?;
     if !entries.is_empty() {
         writer.write(&entries).await?;
     }
     Ok((behind, !entries.is_empty()))
 }
 
-/// Tells all members that everything before this index is published.
+/// Appends a marker that tells all members that everything before `next` is published.
 async fn say(lead: &Lead, next: u64) -> Result<(), Error> {
     match lead.say(seal_published(next)).await {
         Some(Proposed::Ordered(_)) => Ok(()),
-        other => Err(Error::Fenced(format!("the group did not take it that {next} is published: {other:?}"))),
+        other => {
+            Err(Error::Fenced(format!("cannot commit the published marker for index {next}: {other:?}")))
+        }
     }
 }

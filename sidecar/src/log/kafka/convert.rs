@@ -1,4 +1,4 @@
-//! Records and offsets as Kafka's client has them, and as the wire has them.
+//! Converts between Kafka records and offsets and their wire equivalents.
 
 use decree_kafka::{Header, NewRecord};
 use decree_wire::position::Position;
@@ -6,7 +6,7 @@ use decree_wire::record::Record;
 
 use crate::log::Error;
 
-// A record with more is void: it must be seen here to have more.
+// Oversized records are void. The Kafka client must use the same limits so that they are detected as such.
 const _: () = assert!(decree_kafka::MAX_HEADERS == decree_wire::record::MAX_HEADERS);
 const _: () = assert!(decree_kafka::MAX_VALUE == decree_wire::record::MAX_VALUE);
 
@@ -15,16 +15,16 @@ pub(super) fn to_kafka(record: Record) -> NewRecord {
     NewRecord { key: None, value: record.value, headers, timestamp: None }
 }
 
-/// The key decides nothing and is left behind.
+/// Drops the record key, which has no meaning in the log.
 pub(super) fn from_kafka(record: decree_kafka::Record) -> Record {
     let headers = record.headers.into_iter().map(|header| (header.name, header.value)).collect();
     Record { value: record.value, headers }
 }
 
 pub(super) fn position(offset: i64) -> Result<Position, Error> {
-    u64::try_from(offset).map(Position).map_err(|_| Error::Invalid(format!("{offset} is no offset")))
+    u64::try_from(offset).map(Position).map_err(|_| Error::Invalid(format!("invalid offset {offset}")))
 }
 
 pub(super) fn offset(position: Position) -> Result<i64, Error> {
-    i64::try_from(position.0).map_err(|_| Error::Invalid(format!("{position} is no offset")))
+    i64::try_from(position.0).map_err(|_| Error::Invalid(format!("invalid offset {position}")))
 }

@@ -1,4 +1,4 @@
-//! What Kafka's errors mean for a log.
+//! Maps Kafka client errors to log errors.
 
 use decree_kafka::Error as Kafka;
 use decree_wire::position::Position;
@@ -20,7 +20,7 @@ pub(super) fn error(error: Kafka) -> Error {
         Kafka::QueueFull { .. } => Error::Full,
         Kafka::TooLarge { .. } => Error::TooLarge(text),
         Kafka::TopicMissing { .. } => Error::Missing(text),
-        // A cut log is found out for certain when the last entry is read again.
+        // Truncation is confirmed later, when the last entry is read again.
         Kafka::TopicReplaced { .. } | Kafka::Truncated { .. } => Error::Replaced(text),
         Kafka::TopicExists { .. }
         | Kafka::GroupInUse { .. }
@@ -30,7 +30,7 @@ pub(super) fn error(error: Kafka) -> Error {
     }
 }
 
-/// Hands on what brokers refuse, which only a person can change.
+/// Calls `tell` for authentication, authorization and TLS errors, which need an administrator to fix.
 pub(super) fn refused(error: &Kafka, tell: impl FnOnce(String)) {
     if matches!(error, Kafka::Unauthorized { .. } | Kafka::Unauthenticated { .. } | Kafka::Untrusted { .. }) {
         tell(error.to_string());
@@ -44,7 +44,7 @@ fn out_of_range(asked: i64, low: i64, high: i64, text: String) -> Error {
     } else if asked > high {
         Error::LostEnd { asked: position(asked), end: position(high) }
     } else {
-        Error::Unreachable(text) // by now it is there: whoever said no was behind
+        Error::Unreachable(text) // The offset exists now, so the broker that rejected it was lagging.
     }
 }
 

@@ -1,4 +1,5 @@
-//! Whether a member is alone: since it began nobody was heard to lead its group, for clearly longer than elections take.
+//! Detects an isolated member: one that has not heard from a leader since startup, for much longer than an
+//! election takes.
 
 use std::time::Duration;
 
@@ -7,12 +8,12 @@ use tokio::time::Instant;
 
 use super::local::Local;
 
-/// An election may be repeated, where votes are split.
+/// The number of election timeouts to wait. Split votes can require several elections.
 const ELECTIONS: u32 = 5;
-/// Others may start a little later.
+/// Minimum wait, because other members may start slightly later.
 const LEAST: Duration = Duration::from_secs(10);
 
-/// Since when a member looks for a leader, and how long it may take to find one.
+/// Tracks how long a member has been waiting for its first leader.
 #[derive(Clone, Copy, Debug)]
 pub struct Alone {
     since: Instant,
@@ -20,14 +21,14 @@ pub struct Alone {
 }
 
 impl Alone {
-    /// Of one that begins now.
+    /// Starts the timer.
     #[must_use]
     pub fn new(election_timeout: Duration) -> Self {
         Self { since: Instant::now(), limit: LEAST.max(election_timeout * ELECTIONS) }
     }
 
-    /// Whether this member is: it belongs to its group, as far as its disk knows, and no leader has told it yet how far the log is
-    /// certain. Once one has, this is over for good: others are there, or were a moment ago.
+    /// Whether the member is isolated: its stored configuration includes it, the timer has expired, and no
+    /// leader has sent it a commit index yet. Once a leader has, this stays `false`.
     #[must_use]
     pub fn is(&self, local: &Local) -> bool {
         let heard = local.raft.data_metrics().borrow_watched().cluster_committed.is_some();

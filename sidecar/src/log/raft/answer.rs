@@ -1,4 +1,4 @@
-//! Answers what other members ask.
+//! Handles RPCs from other members.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -10,10 +10,10 @@ use super::local::Local;
 use super::order::Order;
 use super::types::Snapshot;
 
-/// A frame of more records is refused: each costs memory until it is ordered.
+/// Maximum number of records per forwarded batch. Each one stays in memory until it is committed.
 const RECORDS: usize = 4096;
 
-/// Answers for this member.
+/// The local member's RPC handler.
 #[derive(Clone, Debug)]
 pub struct Answers {
     local: Arc<Local>,
@@ -21,32 +21,32 @@ pub struct Answers {
 }
 
 impl Answers {
-    /// For this member.
+    /// Creates the handler.
     #[must_use]
     pub fn new(local: Arc<Local>, order: Arc<Order>) -> Self {
         Self { local, order }
     }
 
-    /// Answers a letter. Must be in a runtime, and may be dropped.
+    /// Handles one RPC. Cancel safe. Must be called inside a Tokio runtime.
     ///
     /// # Errors
-    /// If the letter is of another group, or meant for somebody else, or this member can't do what is asked.
+    /// Fails if the RPC is for another incarnation or member, or if this member cannot serve it.
     pub async fn answer(&self, letter: Letter) -> Result<Answer, Error> {
         let Letter { incarnation, from, to, question } = letter;
         let (own, id) = (&self.local.genesis.incarnation, self.local.id());
         if incarnation != own.0 {
             return Err(Error::Refused(format!(
-                "this member is of the group's incarnation {own}, the question is of {incarnation}"
+                "this member belongs to incarnation {own}, but the request is for {incarnation}"
             )));
         }
         if to != id {
             return Err(Error::Refused(format!("this is member {id}, not {to}")));
         }
-        // What is proposed has its own pass.
+        // Proposals take the freeze guard later, when they are appended.
         let proposes = matches!(question, Question::Propose(_));
         let pass = if proposes { None } else { self.local.hold.pass().await };
         if pass.is_none() && !proposes {
-            return Err(Error::Refused("this member does nothing in its group any more".into()));
+            return Err(Error::Refused("this member is frozen for recovery".into()));
         }
         let raft = &self.local.raft;
         Ok(match question {
@@ -66,7 +66,7 @@ impl Answers {
                 Answer::Transfer(raft.handle_transfer_leader(request).await.map_err(ended)?)
             }
             Question::Propose(records) if records.len() > RECORDS => {
-                return Err(Error::Refused(format!("more than {RECORDS} records at once")));
+                return Err(Error::Refused(format!("more than {RECORDS} records in one request")));
             }
             Question::Propose(records) => Answer::Propose(self.order.all(records).await),
             Question::Head => Answer::Head(head::here(&self.local, head::LIMIT).await),
@@ -75,7 +75,7 @@ impl Answers {
     }
 }
 
-/// openraft has ended, or does: what was asked may have been done before.
+/// Maps an openraft shutdown error. The request may already have taken effect.
 fn ended(error: impl Display) -> Error {
     Error::NoAnswer(error.to_string())
 }

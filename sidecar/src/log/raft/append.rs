@@ -1,9 +1,9 @@
-//! Appends at any member: what waits is gathered, and ordered by the leader, whoever that is.
+//! Batches appends on any member and routes them to the current leader.
 //!
 //! ```text
-//!   append ─▶ bounded queue ─▶ [gather] ─▶ frames, a few at a time ─▶ order here, or propose to the leader
-//!      ▲                                                                          │
-//!      └───────────── index, or why not ◀── again, if certainly not ordered ◀─────┘
+//!   append ─▶ bounded queue ─▶ batches, a few in flight ─▶ append locally, or forward to the leader
+//!      ▲                                                                   │
+//!      └──────── index or error ◀── retry if definitely not appended ◀─────┘
 //! ```
 
 use std::sync::Arc;
@@ -21,30 +21,30 @@ use super::order::{self, Order};
 use super::types::{Member, MemberId};
 use crate::log::Error;
 
-/// How many entries may wait, and how many KiB of them.
+/// Queue capacity, in entries and in KiB.
 const QUEUE: usize = 4096;
 const QUEUE_KIB: usize = 64 << 10;
-/// What goes in one frame, at most.
+/// Size limits of one batch, in entries and in bytes.
 const FRAME: usize = 1024;
 const FRAME_BYTES: usize = 1 << 20;
-/// So many frames are on their way at once.
+/// Maximum number of batches in flight.
 const FRAMES: usize = 8;
-/// So long a leader is looked for.
+/// How long an entry waits for a leader to accept it.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// The way to the leader and back, beyond what it takes itself.
+/// Allowance for the round trip to the leader, on top of the leader's own timeout.
 const WAY: Duration = Duration::from_secs(1);
 
-/// An entry that waits to be ordered.
+/// A queued entry.
 #[derive(Debug)]
 struct Waiting {
     record: Bytes,
-    /// If it was certainly not ordered by then, it won't be.
+    /// The deadline after which the entry is no longer retried.
     until: Instant,
     answer: oneshot::Sender<Result<u64, Error>>,
     _room: OwnedSemaphorePermit,
 }
 
-/// Appends.
+/// A handle for submitting appends.
 #[derive(Clone, Debug)]
 pub struct Handle {
     queue: mpsc::Sender<Waiting>,
@@ -52,10 +52,10 @@ pub struct Handle {
 }
 
 impl Handle {
-    /// Orders a record; gives its Raft index.
+    /// Appends a record and returns its Raft index once it is committed.
     ///
     /// # Errors
-    /// As [`crate::log::Log::append`] says.
+    /// See [`crate::log::Log::append`].
     pub async fn append(&self, record: Bytes) -> Result<u64, Error> {
         let kib = u32::try_from(record.len() / 1024 + 1).unwrap_or(u32::MAX);
         let room = self.room.clone().try_acquire_many_owned(kib).map_err(|_| Error::Full)?;
@@ -64,13 +64,15 @@ impl Handle {
         let waiting = Waiting { record, until, answer, _room: room };
         self.queue.try_send(waiting).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => Error::Full,
-            mpsc::error::TrySendError::Closed(_) => Error::Unreachable("this member has ended".into()),
+            mpsc::error::TrySendError::Closed(_) => Error::Unreachable("this member has shut down".into()),
         })?;
-        answered.await.unwrap_or_else(|_| Err(Error::Unknown("this member ended meanwhile".into())))
+        answered
+            .await
+            .unwrap_or_else(|_| Err(Error::Unknown("this member shut down during the append".into())))
     }
 }
 
-/// Gathers what waits.
+/// The task that groups queued entries into batches.
 #[derive(Debug)]
 pub struct Appends {
     local: Arc<Local>,
@@ -79,7 +81,7 @@ pub struct Appends {
 }
 
 impl Appends {
-    /// At this member.
+    /// Creates the task and its handle.
     #[must_use]
     pub fn new(local: Arc<Local>, order: Arc<Order>) -> (Self, Handle) {
         let (sender, queue) = mpsc::channel(QUEUE);
@@ -87,7 +89,7 @@ impl Appends {
         (Self { local, order, queue }, handle)
     }
 
-    /// Runs until `stop`; who waits then is told that nobody knows.
+    /// Runs until `stop` is canceled. Pending appends then fail with [`Error::Unknown`].
     pub async fn run(mut self, stop: CancellationToken) {
         let mut frames = JoinSet::new();
         loop {
@@ -120,26 +122,26 @@ impl Appends {
     }
 }
 
-/// Entries that go together.
+/// A batch of entries that are proposed together.
 struct Frame {
     local: Arc<Local>,
     order: Arc<Order>,
     waiting: Vec<Waiting>,
 }
 
-/// What became of a frame.
+/// The result of proposing a batch.
 enum Outcome {
-    /// One answer for each.
+    /// One result per entry.
     Answers(Vec<Proposed>),
-    /// None was ordered.
+    /// No entry was appended, so a retry is safe.
     NotOrdered(String),
-    /// Nobody knows.
+    /// The entries may or may not have been appended.
     Unknown(String),
 }
 
 impl Frame {
     async fn run(mut self) {
-        let mut why = String::from("nobody leads the group");
+        let mut why = String::from("the group has no leader");
         loop {
             let now = Instant::now();
             let (late, waiting) = std::mem::take(&mut self.waiting)
@@ -155,7 +157,7 @@ impl Frame {
             let outcome = match self.local.leader() {
                 Leader::Me => Outcome::Answers(self.order.all(records).await),
                 Leader::Other(id, member) => self.propose((id, &member), records).await,
-                Leader::Unknown => Outcome::NotOrdered("nobody leads the group".into()),
+                Leader::Unknown => Outcome::NotOrdered("the group has no leader".into()),
             };
             match outcome {
                 Outcome::Answers(answers) => self.answer(answers),
@@ -174,7 +176,7 @@ impl Frame {
         }
     }
 
-    /// Keeps those that are to be tried again.
+    /// Sends each result to its caller, and keeps the entries that need a retry.
     fn answer(&mut self, answers: Vec<Proposed>) {
         let waiting = std::mem::take(&mut self.waiting);
         for (waiting, proposed) in waiting.into_iter().zip(answers) {
@@ -188,7 +190,7 @@ impl Frame {
                     continue;
                 }
             };
-            // Who no longer waits has dropped its end.
+            // The caller may have stopped waiting.
             let _ = waiting.answer.send(result);
         }
     }
@@ -200,12 +202,12 @@ impl Frame {
             biased;
             answer = asked => answer,
             () = left(&self.local, to.0) => {
-                return Outcome::Unknown(format!("{} no longer leads, and has not answered", to.1.agent));
+                return Outcome::Unknown(format!("{} lost leadership before responding", to.1.agent));
             }
         };
         match answer {
             Ok(Answer::Propose(answers)) if answers.len() == count => Outcome::Answers(answers),
-            Ok(other) => Outcome::Unknown(format!("{} answered something else: {other:?}", to.1.agent)),
+            Ok(other) => Outcome::Unknown(format!("unexpected response from {}: {other:?}", to.1.agent)),
             Err(error @ (ask::Error::NotSent(_) | ask::Error::Refused(_))) => {
                 Outcome::NotOrdered(format!("{}: {error}", to.1.agent))
             }
@@ -216,11 +218,11 @@ impl Frame {
 
 fn give_up(late: Vec<Waiting>, why: &str) {
     for waiting in late {
-        let _ = waiting.answer.send(Err(Error::Unreachable(format!("{why}, for {PATIENCE:?}"))));
+        let _ = waiting.answer.send(Err(Error::Unreachable(format!("{why} (retried for {PATIENCE:?})"))));
     }
 }
 
-/// Waits until this member hears that another one leads, and a little longer for an answer on its way.
+/// Waits until another member becomes leader, plus a short grace period for an in-flight response.
 async fn left(local: &Local, leader: MemberId) {
     local.succeeded(leader).await;
     tokio::time::sleep(WAY / 10).await;

@@ -1,4 +1,4 @@
-//! What members ask of each other: a port.
+//! The RPC messages that members exchange, and the transport trait that carries them.
 
 use std::fmt;
 use std::time::Duration;
@@ -12,53 +12,53 @@ use super::types::{
     TransferResponse, Vote, VoteRequest, VoteResponse,
 };
 
-/// Reaches other members.
+/// Sends RPCs to other members.
 ///
-/// - MUST end within `limit`, and MUST be safe to drop.
-/// - Questions to one member MAY be under way at the same time, and MAY overtake each other.
-/// - MUST NOT ask twice: who asks decides whether a question may be repeated.
+/// - Calls MUST complete within `limit` and MUST be cancel safe.
+/// - Requests to the same member MAY be concurrent and MAY be reordered.
+/// - The transport MUST NOT retry. The caller decides whether a request is safe to repeat.
 #[async_trait]
 pub trait Ask: Send + Sync + fmt::Debug {
-    /// Asks the member at `to`.
+    /// Sends a request to `to` and returns the response.
     async fn ask(&self, to: &Member, letter: Letter, limit: Duration) -> Result<Answer, Error>;
 }
 
-/// A question with its greeting.
+/// A request with its addressing information.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Letter {
-    /// Of the group: one of another incarnation is refused.
+    /// The group's incarnation. The receiver rejects requests for any other.
     pub incarnation: String,
-    /// Who asks.
+    /// The sender.
     pub from: MemberId,
-    /// Who is meant: an address may have become another member's.
+    /// The intended receiver. It is checked because another member may have taken over the address.
     pub to: MemberId,
-    /// What.
+    /// The request.
     pub question: Question,
 }
 
-/// What is asked.
+/// An RPC request.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Question {
-    /// To vote.
+    /// The `RequestVote` RPC.
     Vote(VoteRequest),
-    /// Whether there would be a vote.
+    /// The pre-vote RPC: would the receiver grant its vote?
     PreVote(VoteRequest),
-    /// To take these entries; without any, that the leader lives.
+    /// The `AppendEntries` RPC. It is a heartbeat if it has no entries.
     Append(AppendRequest),
-    /// To take a thin snapshot instead of entries that are gone.
+    /// The `InstallSnapshot` RPC, with a metadata-only snapshot in place of purged entries.
     Snapshot(Vote, SnapshotMeta),
-    /// To lead.
+    /// A leadership transfer.
     Transfer(TransferRequest),
-    /// Of the leader: to order these records.
+    /// Forwards records to the leader to be appended.
     Propose(Vec<Bytes>),
-    /// Of the leader: how far the log goes, certainly.
+    /// Asks the leader for the end of the committed log (ReadIndex).
     Head,
-    /// Of the leader: whether who asks still belongs to the group's voters.
+    /// Asks the leader whether the sender is still a voter.
     Needed,
 }
 
 impl Question {
-    /// One word for paths, metrics and people.
+    /// Returns the name used in URL paths, metrics and logs.
     #[must_use]
     pub fn kind(&self) -> &'static str {
         match self {
@@ -74,51 +74,52 @@ impl Question {
     }
 }
 
-/// The answer to a question of the same name.
+/// The response to the [`Question`] variant of the same name.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Answer {
-    /// To [`Question::Vote`] and [`Question::PreVote`].
+    /// Response to [`Question::Vote`] and [`Question::PreVote`].
     Vote(VoteResponse),
-    /// To [`Question::Append`].
+    /// Response to [`Question::Append`].
     Append(AppendResponse),
-    /// To [`Question::Snapshot`].
+    /// Response to [`Question::Snapshot`].
     Snapshot(SnapshotResponse),
-    /// To [`Question::Transfer`].
+    /// Response to [`Question::Transfer`].
     Transfer(TransferResponse),
-    /// To [`Question::Propose`]: one for each record, in order.
+    /// Response to [`Question::Propose`]: one result per record, in order.
     Propose(Vec<Proposed>),
-    /// To [`Question::Head`]: the next index; none if this member can't say so now, because it does not lead.
+    /// Response to [`Question::Head`]: the next index, or `None` if the receiver cannot confirm its
+    /// leadership.
     Head(Option<u64>),
-    /// To [`Question::Needed`]; none if this member can't say so now, because it does not lead.
+    /// Response to [`Question::Needed`], or `None` if the receiver cannot confirm its leadership.
     Needed(Option<bool>),
 }
 
-/// What became of one record that was proposed.
+/// The result of proposing one record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Proposed {
-    /// It was ordered, at this index.
+    /// Committed at this index.
     Ordered(u64),
-    /// It was not ordered and won't be: this member does not lead, or not yet.
+    /// Not appended, because the receiver is not the leader, or not yet.
     NotLeader,
-    /// It was not ordered and won't be: there is no room.
+    /// Not appended, because the disk is full or publishing is blocked.
     NoRoom(String),
-    /// It was not ordered and won't be: too much waits already.
+    /// Not appended, because the backlog is too large.
     Full,
-    /// It may have been ordered.
+    /// The record may or may not have been committed.
     Unknown(String),
 }
 
-/// Why there is no answer.
+/// An RPC failure.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// The question was certainly not received.
-    #[error("the member can't be reached: {0}")]
+    /// The request was definitely not received.
+    #[error("the member is unreachable: {0}")]
     NotSent(String),
-    /// The question may have been received.
-    #[error("the member did not answer: {0}")]
+    /// The request may have been received.
+    #[error("the member did not respond: {0}")]
     NoAnswer(String),
-    /// The member does not take questions from this one, or of this kind; nothing was done.
-    #[error("the member refused: {0}")]
+    /// The member rejected the sender or the kind of request. The request had no effect.
+    #[error("the member rejected the request: {0}")]
     Refused(String),
 }
 

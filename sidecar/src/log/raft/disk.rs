@@ -1,4 +1,7 @@
-//! A member's disk: the member's id is made with it, and it belongs to one group, from the moment that this is decided.
+//! A member's data directory.
+//!
+//! The member ID is generated when the directory is initialized. Once assigned to a group, the directory
+//! belongs to that group only.
 
 use std::path::PathBuf;
 
@@ -14,7 +17,7 @@ use super::store::{self, Store};
 use super::types::{LogId, Member, MemberId};
 use crate::log::Error;
 
-/// A member's disk. A handle.
+/// A handle to a member's data directory.
 #[derive(Clone, Debug)]
 pub struct Disk {
     store: Store,
@@ -25,10 +28,10 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// Opens the disk in this folder; makes it where there is none.
+    /// Opens the data directory, creating it if needed, after carrying out any pending recovery step.
     ///
     /// # Errors
-    /// If the folder can't be used, or what is in it is damaged.
+    /// Fails if the directory is unusable or its contents are corrupt.
     pub async fn open(folder: PathBuf, measures: Measures) -> Result<Self, Error> {
         let unusable = |error: &dyn std::fmt::Display| Error::Invalid(error.to_string());
         let (at, synced) = (folder.clone(), measures.synced.clone());
@@ -45,34 +48,34 @@ impl Disk {
         Ok(Self { store, folder, allowance: None, measures, hold })
     }
 
-    /// The same disk, of which no more may be used than this.
+    /// Limits how much disk space the member may use.
     #[must_use]
     pub fn within(self, allowance: Option<Allowance>) -> Self {
         Self { allowance, ..self }
     }
 
-    /// The member's id: made with its disk.
+    /// Returns the member ID, which is generated when the disk is initialized.
     #[must_use]
     pub fn id(&self) -> MemberId {
         self.store.id()
     }
 
-    /// The group that it belongs to; none before that is decided.
+    /// Returns the genesis of the group that the disk is assigned to, if any.
     #[must_use]
     pub fn genesis(&self) -> Option<&Genesis> {
         self.store.genesis()
     }
 
-    /// Whether it holds something of a group: entries, or a vote.
+    /// Whether the disk holds any Raft state: log entries or a vote.
     #[must_use]
     pub fn begun(&self) -> bool {
         self.store.begun()
     }
 
-    /// Belongs to this group from now on. Durable when it returns; again is no error.
+    /// Durably assigns the disk to a group. Idempotent.
     ///
     /// # Errors
-    /// If it belongs to another one, or can't be written.
+    /// Fails if the disk belongs to another group or cannot be written.
     pub async fn adopt(&self, genesis: Genesis) -> Result<(), Error> {
         let adopted = self.store.adopt(genesis.clone()).await;
         let own = adopted.map_err(|error| Error::Invalid(error.to_string()))?;
@@ -80,35 +83,35 @@ impl Disk {
             return Ok(());
         }
         let (found, asked) = (&own.incarnation, &genesis.incarnation);
-        Err(Error::Replaced(format!("this disk is of incarnation {found}, the group of {asked}")))
+        Err(Error::Replaced(format!("this disk belongs to incarnation {found}, but the group is {asked}")))
     }
 
-    /// The last entry of its log.
+    /// Returns the ID of the last log entry.
     #[must_use]
     pub fn last(&self) -> Option<LogId> {
         self.store.last()
     }
 
-    /// Whether its member does anything in the group.
+    /// Returns the member's freeze state.
     #[must_use]
     pub fn hold(&self) -> &Hold {
         &self.hold
     }
 
-    /// Notes that its member does nothing in this life any more; whoever has its log open has seen to it. Durable when it
-    /// returns; again is no error.
+    /// Durably records that the member is frozen for the rest of this incarnation. Idempotent. If the log is
+    /// open, the caller must freeze it first.
     ///
     /// # Errors
-    /// If it is of another life, or can't be written.
+    /// Fails if the disk belongs to another incarnation or cannot be written.
     pub async fn note_held(&self, incarnation: &Incarnation) -> Result<(), Error> {
         let own = self.genesis().map(|own| &own.incarnation);
         if own != Some(incarnation) {
-            return Err(Error::Replaced(format!("this disk is not of incarnation {incarnation}")));
+            return Err(Error::Replaced(format!("this disk does not belong to incarnation {incarnation}")));
         }
         let held = Note::Held(incarnation.clone());
         self.note(|noted| match noted {
             None => Some(held),
-            // It was told more already.
+            // Keep the existing record, which is this step or a later one.
             Some(_) => None,
         })
         .await?;
@@ -116,31 +119,37 @@ impl Disk {
         Ok(())
     }
 
-    /// Notes that it begins the next life with its next start: with its log, where its member is the first, found there; else
-    /// without one, as another member. Durable when it returns; again is no error. Gives whether that start is still to come.
+    /// Durably schedules the switch to a new incarnation for the next start. Idempotent. Returns whether that
+    /// restart is still needed.
+    ///
+    /// The founding member keeps its log and uses the address in `member`. Every other member discards its
+    /// log and gets a new ID.
     ///
     /// # Errors
-    /// If it is of no life before that one, or is to begin with another log than it has, or was not held; or can't be written.
+    /// Fails if the disk's incarnation is not an ancestor of the new one, or if the disk cannot be written.
+    /// On the founding member, also fails if it is not frozen or its log does not end at the fork point.
     pub async fn note_next(&self, genesis: Genesis, member: Member) -> Result<bool, Error> {
-        let own =
-            self.genesis().cloned().ok_or_else(|| Error::Replaced("this disk is of no group".into()))?;
+        let own = self
+            .genesis()
+            .cloned()
+            .ok_or_else(|| Error::Replaced("this disk is not assigned to a group".into()))?;
         if own == genesis {
             return Ok(false);
         }
         let (of, next) = (&own.incarnation, &genesis.incarnation);
         if genesis.ancestors.iter().all(|ancestor| ancestor.incarnation != *of) {
-            let why = format!("this disk is of incarnation {of}, and {next} does not come after that");
+            let why = format!("this disk belongs to incarnation {of}, which is not an ancestor of {next}");
             return Err(Error::Replaced(why));
         }
         let first = genesis.first == Some(wire::MemberId(self.id()));
-        // Its last entry may be of a life before its own, where it was still getting the log.
+        // If the member was still catching up, its last entry may belong to an earlier incarnation.
         let last = self.last().map(|last| (last.index(), own.position(last.index())));
         let end = ancestor::last(&genesis.ancestors);
         if first && !self.hold.is_held() {
-            return Err(Error::Replaced(format!("this member was not told to end in incarnation {of}")));
+            return Err(Error::Replaced(format!("this member was not frozen in incarnation {of}")));
         }
         if first && end != last {
-            let why = format!("the log here ends at {last:?}, and {next} begins behind {end:?}");
+            let why = format!("the local log ends at {last:?}, but {next} starts after {end:?}");
             return Err(Error::Replaced(why));
         }
         let told = match first {
@@ -154,21 +163,23 @@ impl Disk {
         });
         match stands.await? == Some(again) {
             true => Ok(true),
-            false => Err(Error::Replaced("this disk is to begin another life with its next start".into())),
+            false => {
+                Err(Error::Replaced("this disk is already scheduled to start another incarnation".into()))
+            }
         }
     }
 
-    /// The folder in which a log is put together with which its member is to begin the next life.
+    /// Returns the staging directory in which a restored log is assembled for the next incarnation.
     #[must_use]
     pub fn aside(&self) -> PathBuf {
         self.folder.join(store::RESTORED)
     }
 
-    /// Notes that what was put together there is whole, and takes the place of its log with its next start. Durable when it
-    /// returns; again is no error.
+    /// Durably records that the staged log is complete and replaces the current log at the next start.
+    /// Idempotent.
     ///
     /// # Errors
-    /// If it is to begin another life already, or can't be written.
+    /// Fails if another incarnation is already scheduled or the disk cannot be written.
     pub async fn note_restored(&self) -> Result<(), Error> {
         let stands = self.note(|noted| match noted {
             None | Some(Note::Held(_)) => Some(Note::Restored),
@@ -176,11 +187,14 @@ impl Disk {
         });
         match stands.await? == Some(Note::Restored) {
             true => Ok(()),
-            false => Err(Error::Replaced("this disk is to begin another life with its next start".into())),
+            false => {
+                Err(Error::Replaced("this disk is already scheduled to start another incarnation".into()))
+            }
         }
     }
 
-    /// Notes what follows from what is noted, if anything does; gives what is noted then.
+    /// Replaces the recovery record with the result of `next`, unless that is `None`. Returns the record now
+    /// on disk.
     async fn note(
         &self,
         next: impl FnOnce(Option<Note>) -> Option<Note> + Send + 'static,
@@ -193,10 +207,10 @@ impl Disk {
             recovery::noted(&folder)
         });
         let noted = noting.await.map_err(|error| Error::Invalid(error.to_string()))?;
-        noted.map_err(|error| Error::Invalid(format!("note what becomes of the group's log: {error}")))
+        noted.map_err(|error| Error::Invalid(format!("write the recovery record: {error}")))
     }
 
-    /// The log on it.
+    /// Returns the log store.
     #[must_use]
     pub fn store(&self) -> &Store {
         &self.store
@@ -206,13 +220,13 @@ impl Disk {
         &self.measures
     }
 
-    /// Looks how full it is.
+    /// Opens the disk space monitor.
     pub(super) fn room(&self) -> std::io::Result<Room> {
         Room::open(&self.folder, self.allowance.clone())
     }
 }
 
-/// 52 bits of chance: exact in JSON, and never given twice in a group.
+/// Generates a random 52-bit ID: exact as a JSON number, and unique within a group in practice.
 fn new_id() -> MemberId {
     let bits = uuid::Uuid::new_v4().as_u64_pair().0;
     (bits >> 12).max(1)
@@ -234,7 +248,8 @@ mod tests {
         Incarnation(of.into())
     }
 
-    /// Of the second life, which began behind index 50 of the first; it has got the log up to there, and is held.
+    /// Returns a frozen disk of the second incarnation, which forked after index 50 of the first. Its log
+    /// ends at `last`.
     async fn held(folder: &Path, last: Option<u64>) -> (Disk, wire::Genesis) {
         let (first, durability) = (wire::MemberId(1), Durability::Quorum);
         let one = wire::Genesis {

@@ -1,49 +1,50 @@
-//! How a group began, as each of its members keeps it on its disk.
+//! The bootstrap parameters of a group, which every member stores on its disk.
 
 use decree_wire::ancestor::{self, Ancestor};
 use decree_wire::group::{self, Durability, MemberId};
 use decree_wire::position::{Incarnation, Position};
 use serde::{Deserialize, Serialize};
 
-/// How a group began. Never changed on a disk.
+/// The bootstrap parameters of one incarnation. They never change once stored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Genesis {
-    /// Which life of the group this is.
+    /// The ID of this epoch of the group.
     pub incarnation: Incarnation,
-    /// The position of Raft index 0, were it not an ancestor's. Positions of this life are above all of the lives before.
+    /// The offset from Raft index to position, except for entries inherited from an ancestor. This
+    /// incarnation's positions are above those of all earlier ones.
     pub base: Position,
-    /// Who began it; none where its members are written down, and decide that by themselves.
+    /// The founding member. `None` with static membership, where the members choose it themselves.
     pub first: Option<MemberId>,
-    /// When a proposer is answered.
+    /// When an append is acknowledged.
     pub durability: Durability,
-    /// The lives before this one, oldest first.
+    /// The earlier incarnations, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ancestors: Vec<Ancestor>,
 }
 
 impl Genesis {
-    /// Of a group whose members are written down.
+    /// Creates the genesis of a group with static membership.
     #[must_use]
     pub fn fixed(incarnation: Incarnation) -> Self {
         let (durability, ancestors) = (Durability::default(), Vec::new());
         Self { incarnation, base: Position(0), first: None, durability, ancestors }
     }
 
-    /// As the operator decided it; none where it did not.
+    /// Converts to the operator's representation. Returns `None` with static membership.
     #[must_use]
     pub fn decided(&self) -> Option<group::Genesis> {
         let Self { incarnation, base, first, durability, ancestors } = self.clone();
         Some(group::Genesis { incarnation, base, first: first?, durability, ancestors })
     }
 
-    /// The position of a Raft index.
+    /// Converts a Raft index to a position.
     #[must_use]
     pub fn position(&self, index: u64) -> Position {
         ancestor::position(self.base, &self.ancestors, index)
     }
 
-    /// The Raft index of a position: of one that was never given, that of the next.
+    /// Converts a position to a Raft index. A position that was never assigned maps to the next entry.
     #[must_use]
     pub fn index(&self, position: Position) -> u64 {
         ancestor::index(self.base, &self.ancestors, position)

@@ -1,4 +1,5 @@
-//! Another voter leads, before this one ends or because the operator says so.
+//! Leadership transfer: before shutdown, at the operator's request, or when the leader's disk is stalled or
+//! full.
 
 use std::time::Duration;
 
@@ -10,17 +11,18 @@ use super::membership::Error;
 use super::types::MemberId;
 use super::view::{View, view};
 
-/// How long one other member gets to take over.
+/// Timeout per target when several targets are tried.
 const TURN: Duration = Duration::from_secs(1);
-/// The same where it is this one or none.
+/// Timeout for a whole transfer.
 const LIMIT: Duration = Duration::from_secs(5);
-/// The longest that a leader without room waits before it asks again: by now others may have some.
+/// Maximum backoff between transfers away from a leader whose disk is full.
 const SELDOM: Duration = Duration::from_secs(600);
 
-/// If this member leads, lets this voter lead.
+/// Transfers leadership to the given voter.
 ///
 /// # Errors
-/// If this member does not lead, the other one does not vote, or it does not lead within a few seconds.
+/// Fails if this member is not the leader, the target is not a voter, or no other member takes over within a
+/// few seconds.
 pub async fn to(local: &Local, to: MemberId) -> Result<(), Error> {
     let View { leader, members, id, .. } = view(local);
     if local.leader() != Leader::Me {
@@ -30,23 +32,24 @@ pub async fn to(local: &Local, to: MemberId) -> Result<(), Error> {
         return Ok(());
     }
     if !members.iter().any(|seen| seen.id == to && seen.voter) {
-        return Err(Error::Refused(format!("member {to:016x} does not vote")));
+        return Err(Error::Refused(format!("member {to:016x} is not a voter")));
     }
     if turn(local, to, LIMIT).await {
         return Ok(());
     }
-    Err(Error::Unknown(format!("nobody else leads after {LIMIT:?}")))
+    Err(Error::Unknown(format!("no other member became leader within {LIMIT:?}")))
 }
 
-/// If this member leads, lets another one lead, the most advanced first; gives whether it no longer leads.
+/// Transfers leadership to any voter, most up-to-date first. Returns `true` if this member is no longer the
+/// leader.
 pub async fn to_any(local: &Local, limit: Duration) -> bool {
     to_one_of(local, heirs(local), limit).await
 }
 
-/// The same, the first of these that can.
-async fn to_one_of(local: &Local, heirs: Vec<MemberId>, limit: Duration) -> bool {
+/// Tries each target in order until one takes over.
+async fn to_one_of(local: &Local, targets: Vec<MemberId>, limit: Duration) -> bool {
     let until = Instant::now() + limit;
-    for to in heirs {
+    for to in targets {
         if local.leader() != Leader::Me || Instant::now() >= until {
             break;
         }
@@ -57,21 +60,26 @@ async fn to_one_of(local: &Local, heirs: Vec<MemberId>, limit: Duration) -> bool
     local.leader() != Leader::Me
 }
 
-/// Lets another one lead whenever this member does and its disk stands still for so long. The others order without that disk,
-/// but what is certain is known only behind it: until then no barrier passes, and nothing is published.
+/// Transfers leadership whenever a disk write on the leader stalls for `patience`.
+///
+/// The followers can commit without the leader's disk, but the leader treats an entry as committed only after
+/// its own write. Until then, read barriers and publishing are blocked.
 pub async fn where_the_disk_stands(local: &Local, patience: Duration) {
     loop {
         tokio::time::sleep(patience / 2).await;
         let stands = local.store.writing_for().filter(|time| *time >= patience);
         if let Some(time) = stands.filter(|_| local.leader() == Leader::Me) {
-            tracing::warn!(?time, "this member's disk stands still: another one is asked to lead");
+            tracing::warn!(?time, "the leader's disk is stalled; transferring leadership");
             to_any(local, LIMIT).await;
         }
     }
 }
 
-/// Lets another one lead where this member does and its disk has no room for proposals: those of the others may have some. Each
-/// time it waits twice as long, or members that are all full would pass the lead round without pause.
+/// Transfers leadership whenever the leader's disk has no space for proposals, because another voter's disk
+/// may.
+///
+/// The delay doubles after each attempt. Otherwise a group whose disks are all full would change leaders
+/// constantly.
 pub async fn where_the_disk_is_full(local: &Local) {
     let mut pause = LIMIT;
     loop {
@@ -79,8 +87,8 @@ pub async fn where_the_disk_is_full(local: &Local) {
         if local.room.for_proposals().is_ok() {
             pause = LIMIT;
         } else if local.leader() == Leader::Me {
-            tracing::warn!("this member's disk is full: another one is asked to lead");
-            // Round by id: two that are full would else pass the lead to each other alone.
+            tracing::warn!("the leader's disk is full; transferring leadership");
+            // Go round-robin by ID, or two full members could keep passing leadership back and forth.
             let mut ring = heirs(local);
             ring.sort_by_key(|id| (*id < local.id(), *id));
             to_one_of(local, ring, LIMIT).await;
@@ -89,7 +97,7 @@ pub async fn where_the_disk_is_full(local: &Local) {
     }
 }
 
-/// Whether another one leads within the limit.
+/// Starts a transfer and returns whether another member became leader within `limit`.
 async fn turn(local: &Local, to: MemberId, limit: Duration) -> bool {
     if local.raft.trigger().transfer_leader(to).await.is_err() {
         return true;
@@ -105,7 +113,7 @@ async fn turn(local: &Local, to: MemberId, limit: Duration) -> bool {
     timeout(limit, other).await.is_ok()
 }
 
-/// Who else votes: the most advanced first, and of those who was heard last.
+/// Returns the other voters, by highest match index and then by most recent contact.
 fn heirs(local: &Local) -> Vec<MemberId> {
     let mut others: Vec<_> =
         view(local).members.into_iter().filter(|seen| seen.voter && seen.id != local.id()).collect();

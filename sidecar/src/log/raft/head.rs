@@ -1,5 +1,6 @@
-//! How far the log goes, certainly: the leader asks a quorum whether it still leads. One question for all who ask at
-//! the same time.
+//! Finds the end of the committed log with the ReadIndex protocol, in which a quorum confirms the leader.
+//!
+//! Concurrent callers share one request.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,30 +15,30 @@ use super::local::{Leader, Local};
 use super::types::{Member, MemberId};
 use crate::log::Error;
 
-/// How many may wait for the next question.
+/// Maximum number of callers waiting for the next request.
 const QUEUE: usize = 4096;
-/// How long a leader is looked for that can say it, and how long one that leads may wait for its disk.
+/// Timeout for getting a read index, including finding the leader and waiting for its disk.
 pub const LIMIT: Duration = Duration::from_secs(5);
-/// How long a quorum may take to say that one leads.
+/// Timeout for a quorum to confirm leadership.
 const TURN: Duration = Duration::from_secs(1);
 
 type Waiter = oneshot::Sender<Result<u64, Error>>;
 
-/// Asks how far the log goes.
+/// A handle for requesting the head of the log.
 #[derive(Clone, Debug)]
 pub struct Handle(mpsc::Sender<Waiter>);
 
 impl Handle {
-    /// The index behind everything that was ordered before the call.
+    /// Returns an index above every entry that was committed before the call.
     ///
     /// # Errors
-    /// If no leader can say it.
+    /// Fails if no leader can confirm the index in time.
     pub async fn next(&self) -> Result<u64, Error> {
-        let ended = || Error::Unreachable("this member has ended".into());
+        let ended = || Error::Unreachable("this member has shut down".into());
         let (waiter, answer) = oneshot::channel();
         self.0.try_send(waiter).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => {
-                Error::Unreachable("too many ask where the log ends".into())
+                Error::Unreachable("too many pending requests for the head of the log".into())
             }
             mpsc::error::TrySendError::Closed(_) => ended(),
         })?;
@@ -45,8 +46,10 @@ impl Handle {
     }
 }
 
-/// Asks for all who wait. Who comes while a question is under way shares the next: the answer to that one may be older
-/// than what the newcomer has to see.
+/// The task that batches read index requests.
+///
+/// A caller that arrives while a request is in flight waits for the next one, because the in-flight response
+/// could be stale for that caller.
 #[derive(Debug)]
 pub struct Heads {
     local: Arc<Local>,
@@ -54,14 +57,14 @@ pub struct Heads {
 }
 
 impl Heads {
-    /// At this member.
+    /// Creates the task and its handle.
     #[must_use]
     pub fn new(local: Arc<Local>) -> (Self, Handle) {
         let (sender, queue) = mpsc::channel(QUEUE);
         (Self { local, queue }, Handle(sender))
     }
 
-    /// Runs until `stop`.
+    /// Runs until `stop` is canceled.
     pub async fn run(mut self, stop: CancellationToken) {
         let mut waiters = Vec::new();
         loop {
@@ -76,7 +79,7 @@ impl Heads {
                 result = self.ask() => result,
             };
             for waiter in waiters.drain(..) {
-                // One that gave up has dropped its end.
+                // The caller may have stopped waiting.
                 let _ = waiter.send(result.clone());
             }
         }
@@ -84,20 +87,20 @@ impl Heads {
 
     async fn ask(&self) -> Result<u64, Error> {
         let until = Instant::now() + LIMIT;
-        let mut why = String::from("nobody leads the group");
+        let mut why = String::from("the group has no leader");
         loop {
             let left = until.saturating_duration_since(Instant::now());
             if left.is_zero() {
-                return Err(Error::Unreachable(format!("{why}, for {LIMIT:?}")));
+                return Err(Error::Unreachable(format!("{why} (retried for {LIMIT:?})")));
             }
             match self.local.leader() {
                 Leader::Me => match here(&self.local, left).await {
                     Some(next) => return Ok(next),
-                    None => why = "this member may no longer lead".into(),
+                    None => why = "this member could not confirm its leadership".into(),
                 },
                 Leader::Other(id, member) => match self.other((id, &member), left).await {
                     Ok(Answer::Head(Some(next))) => return Ok(next),
-                    Ok(_) => why = format!("{} may no longer lead", member.agent),
+                    Ok(_) => why = format!("{} could not confirm its leadership", member.agent),
                     Err(error) => why = format!("{}: {error}", member.agent),
                 },
                 Leader::Unknown => {}
@@ -106,36 +109,39 @@ impl Heads {
         }
     }
 
-    /// Asks the leader for as long as it leads.
+    /// Asks a remote leader, and gives up early if the leader changes.
     async fn other(&self, leader: (MemberId, &Member), limit: Duration) -> Result<Answer, ask::Error> {
         tokio::select! {
             biased;
             answer = self.local.ask(leader, Question::Head, limit) => answer,
-            () = self.local.succeeded(leader.0) => Err(ask::Error::NoAnswer("another one leads by now".into())),
+            () = self.local.succeeded(leader.0) => Err(ask::Error::NoAnswer("the leader changed".into())),
         }
     }
 }
 
-/// What this member can say as the leader, within a limit; none if a quorum does not confirm that it is. Where entries count
-/// only once they are published, nobody was told of one that is not.
+/// Returns the head on the leader, or `None` if a quorum does not confirm its leadership within `limit`.
+///
+/// Under `Published` durability the head excludes unpublished entries, because none of them has been
+/// acknowledged.
 pub async fn here(local: &Local, limit: Duration) -> Option<u64> {
     let ordered = ordered(local, limit).await?;
     Some(if local.is_published() { *local.store.readable().borrow() } else { ordered })
 }
 
-/// The same of all that is ordered, published or not.
+/// Like [`here`], but includes committed entries that are not published yet.
 pub async fn ordered(local: &Local, limit: Duration) -> Option<u64> {
     let until = Instant::now() + limit;
-    // Never by lease: a clock that stands still would make it a lie.
+    // Never use a lease read: a paused clock would make it stale.
     let read = timeout(TURN, local.raft.get_read_linearizer(ReadPolicy::ReadIndex)).await.ok()?.ok()?;
     let next = read.read_log_id().index() + 1;
-    // A leader that was just elected counts its own first entry, and what another has left it: they may yet be lost,
-    // and what was told must not go back. The others don't wait for this disk, so it may be behind by some writes.
+    // A new leader's read index includes its own first entry and entries from earlier terms. Those can still
+    // be lost, and the head must never move backward, so wait until they are committed. The quorum does not
+    // wait for the local disk, which may be a few writes behind.
     let mut certain = local.store.certain();
     tokio::select! {
         biased;
         known = timeout_at(until, certain.wait_for(|certain| *certain >= next)) => known.ok()?.ok().map(|_| next),
-        // It may be waiting for what is lost.
+        // After a leader change, the awaited entries may never be committed.
         () = local.succeeded(local.id()) => None,
     }
 }

@@ -1,42 +1,44 @@
-//! Whether this member does anything in its group. Once it is held it neither asks nor answers nor orders, so that its log
-//! stays as it is: the group is to go on from what is left of it.
+//! Freezes a member for quorum recovery.
+//!
+//! A frozen member sends no RPCs, serves none and appends nothing. Its log stays unchanged, so that the group
+//! can be recovered from it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::sync::{RwLock, RwLockReadGuard};
 
-/// Held or not. Cheap to clone.
+/// A member's freeze state. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct Hold(Arc<Inner>);
 
 #[derive(Debug, Default)]
 struct Inner {
     held: AtomicBool,
-    /// Shared by what is under way.
+    /// Read-locked by every operation in progress.
     passes: RwLock<()>,
 }
 
-/// While it lives, nobody holds the member.
+/// A guard that keeps [`Hold::hold`] from completing until it is dropped.
 #[derive(Debug)]
 pub struct Pass<'a>(#[allow(dead_code)] RwLockReadGuard<'a, ()>);
 
 impl Hold {
-    /// To do something in the group; none if it is held.
+    /// Acquires a guard for one Raft operation. Returns `None` if the member is frozen.
     pub async fn pass(&self) -> Option<Pass<'_>> {
         let pass = Pass(self.0.passes.read().await);
         (!self.is_held()).then_some(pass)
     }
 
-    /// Whether it is held.
+    /// Whether the member is frozen.
     #[must_use]
     pub fn is_held(&self) -> bool {
         self.0.held.load(Ordering::SeqCst)
     }
 
-    /// For good, once what is under way has ended.
+    /// Freezes the member permanently and waits for operations in progress to finish.
     pub async fn hold(&self) {
-        // At once for who asks; the others end first.
+        // Reject new operations immediately, then drain the running ones.
         self.0.held.store(true, Ordering::SeqCst);
         drop(self.0.passes.write().await);
     }

@@ -1,4 +1,4 @@
-//! This member while it leads, for certain: what it orders by itself, and what is certain.
+//! The interface for tasks that run only on the leader: appending entries and reading committed ones.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ use super::topics::Topics;
 use super::types::Entry;
 use crate::log::Error;
 
-/// A lead, in one term.
+/// This member's leadership for one term.
 #[derive(Clone, Debug)]
 pub struct Lead {
     local: Arc<Local>,
@@ -27,23 +27,23 @@ pub struct Lead {
     term: u64,
 }
 
-/// An entry that is certain.
+/// A committed entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Certain {
-    /// Its position.
+    /// The entry's position.
     pub position: Position,
-    /// When it was ordered, in milliseconds since 1970.
+    /// When the entry was appended, in milliseconds since the Unix epoch.
     pub log_time: i64,
-    /// The term in which it was.
+    /// The term in which the entry was appended.
     pub term: u64,
-    /// What it is.
+    /// The entry's content.
     pub record: Record,
-    /// The topic's id and the offset, of a proposal that was taken from a topic.
+    /// The source topic ID and offset, if the entry was ingested from the proposals topic.
     pub proposal: Option<(String, u64)>,
 }
 
 impl Lead {
-    /// Waits until this member leads, and everything that any leader before it has ordered is certain and applied here.
+    /// Waits until this member is the leader and has committed and applied all entries from earlier terms.
     pub async fn of(local: &Arc<Local>, order: &Arc<Order>) -> Self {
         let mut metrics = local.raft.metrics();
         loop {
@@ -55,86 +55,89 @@ impl Lead {
             if lead.holds() {
                 local.glance().await;
             } else if metrics.changed().await.is_err() {
-                // openraft has ended: it never leads again.
+                // openraft has shut down, so this member never becomes leader again.
                 return std::future::pending().await;
             }
         }
     }
 
-    /// Waits until this member knows that it does not lead any more in this term.
+    /// Waits until this member learns that it is no longer the leader of this term.
     pub async fn lost(&self) {
         let mut metrics = self.local.raft.metrics();
         while self.holds() && metrics.changed().await.is_ok() {}
     }
 
-    /// Whether it leads, as far as it knows.
+    /// Whether this member still considers itself the leader of this term.
     #[must_use]
     pub fn holds(&self) -> bool {
         self.local.leader() == Leader::Me && self.local.metrics().current_term == self.term
     }
 
-    /// Waits until everything that is ordered is certain and applied here; false if a quorum does not say so.
+    /// Waits until every committed entry is applied locally. Returns `false` if a quorum does not confirm
+    /// leadership.
     pub async fn certainly(&self) -> bool {
         head::ordered(&self.local, head::LIMIT).await.is_some()
     }
 
-    /// Orders these, as [`sealed`] writes them; one answer for each.
+    /// Appends records encoded by [`sealed`] and returns one result per record.
     pub async fn order(&self, sealed: Vec<Bytes>) -> Vec<Proposed> {
         self.order.all(sealed).await
     }
 
-    /// Orders what this leader has to say, though no room is left for proposals.
+    /// Appends one of the leader's own bookkeeping entries, bypassing the limits on proposals.
     pub async fn say(&self, sealed: Bytes) -> Option<Proposed> {
         self.order.own(vec![sealed]).await.pop()
     }
 
-    /// What the applied entries say of topics.
+    /// Returns the ingest and publish progress recorded by the applied entries.
     #[must_use]
     pub fn topics(&self) -> Topics {
         self.local.store.topics()
     }
 
-    /// Whether entries count only once they are published.
+    /// Whether the group uses `Published` durability, where entries become visible only once published.
     #[must_use]
     pub fn waits(&self) -> bool {
         self.local.is_published()
     }
 
-    /// Where is noted how the topics do.
+    /// Returns the shared ingest and publish status.
     #[must_use]
     pub fn mirrored(&self) -> &Mirrored {
         &self.local.mirrored
     }
 
-    /// Which life of the group this is.
+    /// Returns the group's incarnation.
     #[must_use]
     pub fn incarnation(&self) -> &Incarnation {
         &self.local.genesis.incarnation
     }
 
-    /// The position of the first entry that this life of the group may have.
+    /// Returns the lowest position that this incarnation can assign.
     #[must_use]
     pub fn base(&self) -> Position {
         self.local.genesis.base
     }
 
-    /// The Raft index of the first entry behind a position, which may be one that only a life before this one has given.
+    /// Returns the Raft index of the first entry after `position`, which may belong to an earlier
+    /// incarnation.
     #[must_use]
     pub fn behind(&self, position: Position) -> u64 {
         let index = self.local.index(position);
         if self.local.position(index) <= position { index + 1 } else { index }
     }
 
-    /// Below this index everything is certain.
+    /// Watches the index below which all entries are committed.
     #[must_use]
     pub fn certain(&self) -> watch::Receiver<u64> {
         self.local.store.certain()
     }
 
-    /// The entries for readers from an index on, up to about so many bytes; and the index to go on from.
+    /// Reads up to `many` entries or about `bytes` bytes from index `from`. Returns the entries that are
+    /// visible to readers, and the next index to read.
     ///
     /// # Errors
-    /// If they were trimmed, or can't be read.
+    /// Fails if the entries were trimmed or cannot be read.
     pub async fn read(&self, from: u64, many: u64, bytes: usize) -> Result<(Vec<Certain>, u64), Error> {
         let (store, certain) = (&self.local.store, *self.certain().borrow());
         let end = certain.min(from.saturating_add(many));
@@ -152,7 +155,7 @@ impl Lead {
         Ok((entries.collect::<Result<_, _>>().map_err(|error| damaged(&error))?, next))
     }
 
-    /// None for a gap.
+    /// Decodes an entry. Returns `None` if readers see it as a gap.
     fn entry(&self, entry: Entry) -> Result<Option<Certain>, sealed::Error> {
         let (index, term) = (entry.log_id.index(), entry.log_id.committed_leader_id().term);
         let EntryPayload::Normal(proposal) = entry.payload else { return Ok(None) };

@@ -1,4 +1,7 @@
-//! A voter that is to end stays until somebody else votes in its place: who was removed is not told so by the log, and asks.
+//! Keeps a terminating voter running until it has been replaced.
+//!
+//! The leader stops replicating to a removed member, which may therefore never see its own removal in the
+//! log. It polls the other members instead.
 
 use std::time::Duration;
 
@@ -11,15 +14,16 @@ use super::head;
 use super::local::{Leader, Local};
 use super::types::{Member, MemberId};
 
-/// Between two looks.
+/// Interval between polls.
 const PACE: Duration = Duration::from_millis(500);
-/// How long one member may take to answer.
+/// Timeout for one member's response.
 const TURN: Duration = Duration::from_secs(1);
 
-/// Waits until this member does not vote any more, as far as it knows itself or as the leader says. May be dropped.
+/// Waits until the local configuration or the leader shows that this member is no longer a voter. Cancel
+/// safe.
 pub async fn let_go(local: &Local) {
     while voters(local, false).contains(&local.id()) {
-        // The leader as this member knows it may have been another one since it was removed.
+        // Ask every member, because the leader may have changed since this member was removed.
         let asked = others(local).into_iter().map(|(id, member)| async move {
             let answer = local.ask((id, &member), Question::Needed, TURN).await;
             matches!(answer, Ok(Answer::Needed(Some(false))))
@@ -31,7 +35,7 @@ pub async fn let_go(local: &Local) {
     }
 }
 
-/// What the leader says of a member's vote, for certain; none if this member does not lead.
+/// Returns whether `member` is still a voter, or `None` if this member cannot confirm that it is the leader.
 pub async fn needed(local: &Local, member: MemberId) -> Option<bool> {
     if local.leader() != Leader::Me {
         return None;
@@ -39,15 +43,15 @@ pub async fn needed(local: &Local, member: MemberId) -> Option<bool> {
     if voters(local, true).contains(&member) || voters(local, false).contains(&member) {
         return Some(true);
     }
-    // Who was deposed without a word still knows the voters of then.
+    // Confirm leadership first: a deposed leader may have a stale configuration.
     head::ordered(local, TURN).await.map(|_| false)
 }
 
-/// The voters as this member knows them; or those that it knows for certain.
-fn voters(local: &Local, certain: bool) -> Vec<MemberId> {
+/// Returns the voters of the committed configuration, or of the latest one.
+fn voters(local: &Local, committed: bool) -> Vec<MemberId> {
     let metrics = local.raft.server_metrics();
     let metrics = metrics.borrow_watched();
-    let known = if certain { &metrics.committed_membership_config } else { &metrics.membership_config };
+    let known = if committed { &metrics.committed_membership_config } else { &metrics.membership_config };
     known.voter_ids().collect()
 }
 

@@ -1,4 +1,4 @@
-//! This member: openraft, its store, and its way to the others.
+//! The local member's shared state: the openraft node, its storage and its transport.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,63 +18,63 @@ use super::room::Room;
 use super::store::Store;
 use super::types::{Member, MemberId, Metrics};
 
-/// How often it is looked again for a leader.
+/// Delay between polls, for example while waiting for a leader.
 const GLANCE: Duration = Duration::from_millis(10);
 
-/// This member.
+/// The local member's shared state.
 #[derive(Debug)]
 pub struct Local {
-    /// openraft.
+    /// The openraft node.
     pub raft: Raft,
-    /// The log on disk.
+    /// The on-disk log.
     pub store: Store,
-    /// How its group began.
+    /// The group's bootstrap parameters.
     pub genesis: Genesis,
-    /// The others.
+    /// The transport to other members.
     pub ask: Arc<dyn Ask>,
-    /// Whether the disk has room.
+    /// The disk space monitor.
     pub room: Room,
-    /// Where the next thin snapshot goes.
+    /// The last entry that the next snapshot covers.
     pub upto: Upto,
-    /// Where the others are found.
+    /// Address overrides for other members.
     pub places: Places,
-    /// Whether it does anything in its group.
+    /// The freeze state.
     pub hold: Hold,
-    /// How the topics do that feed and mirror the log.
+    /// The ingest and publish status.
     pub mirrored: Mirrored,
 }
 
-/// Who leads, as far as this member knows.
+/// The current leader, as far as this member knows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Leader {
-    /// This member; others may know better by now.
+    /// This member. It may have been deposed without knowing it yet.
     Me,
-    /// Another.
+    /// Another member.
     Other(MemberId, Member),
-    /// Nobody that is known.
+    /// No leader is known.
     Unknown,
 }
 
 impl Local {
-    /// Its id.
+    /// Returns the member ID.
     #[must_use]
     pub fn id(&self) -> MemberId {
         self.store.id()
     }
 
-    /// Whether an entry counts only once it is published.
+    /// Whether the group uses `Published` durability, where entries become visible only once published.
     #[must_use]
     pub fn is_published(&self) -> bool {
         self.genesis.durability == Durability::Published
     }
 
-    /// What openraft says of it and its group.
+    /// Returns a copy of openraft's current metrics.
     #[must_use]
     pub fn metrics(&self) -> Metrics {
         self.raft.metrics().borrow_watched().clone()
     }
 
-    /// Who leads.
+    /// Returns the current leader.
     #[must_use]
     pub fn leader(&self) -> Leader {
         let metrics = self.raft.metrics();
@@ -95,9 +95,9 @@ impl Local {
         }
     }
 
-    /// Waits until this member hears that another one leads than this.
+    /// Waits until this member learns of a leader other than `leader`.
     pub async fn succeeded(&self, leader: MemberId) {
-        // The others change with each entry, and would wake everybody for it.
+        // The full metrics change with every entry and would wake every waiter each time.
         let mut metrics = self.raft.server_metrics();
         loop {
             let other = metrics.borrow_watched().current_leader.is_some_and(|current| current != leader);
@@ -107,15 +107,15 @@ impl Local {
         }
     }
 
-    /// Waits a moment: who leads now may be another soon.
+    /// Sleeps briefly before the caller polls again.
     pub async fn glance(&self) {
         tokio::time::sleep(GLANCE).await;
     }
 
-    /// Asks another member.
+    /// Sends an RPC to another member.
     ///
     /// # Errors
-    /// As [`ask::Error`] lists.
+    /// See [`ask::Error`].
     pub async fn ask(
         &self,
         (to, member): (MemberId, &Member),
@@ -127,13 +127,13 @@ impl Local {
         self.ask.ask(member, letter, limit).await
     }
 
-    /// The position of a Raft index.
+    /// Converts a Raft index to a position.
     #[must_use]
     pub fn position(&self, index: u64) -> Position {
         self.genesis.position(index)
     }
 
-    /// The Raft index of a position: of one that was never given, that of the next.
+    /// Converts a position to a Raft index. A position that was never assigned maps to the next entry.
     #[must_use]
     pub fn index(&self, position: Position) -> u64 {
         self.genesis.index(position)

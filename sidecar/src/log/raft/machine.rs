@@ -1,5 +1,6 @@
-//! The thin state machine: it knows how far the log is applied, and the memberships. What entries say, replicas read
-//! from the log itself, each at its own pace.
+//! A minimal Raft state machine that tracks the last applied index, the membership and mirror progress.
+//!
+//! It does not execute commands. Each replica reads them from the log at its own pace.
 
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -12,18 +13,19 @@ use super::sealed::{self, Kind};
 use super::store::Store;
 use super::types::{Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
 
-/// So many entries are noted together at most. After a restore all there are are applied at once.
+/// Maximum number of entries recorded as applied in one step. After a restore, the whole log is applied in
+/// one call.
 const TOGETHER: usize = 1024;
 
-/// openraft on this state machine.
+/// The openraft node type for this state machine.
 pub type Raft = openraft::Raft<TypeConfig, Machine>;
 
-/// Up to where the next thin snapshot goes; everything, where nothing is said.
+/// The last entry that the next snapshot covers. If unset, the snapshot covers all applied entries.
 #[derive(Clone, Debug, Default)]
 pub struct Upto(Arc<Mutex<Option<LogId>>>);
 
 impl Upto {
-    /// Says it.
+    /// Sets or clears the bound.
     pub fn set(&self, upto: Option<LogId>) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = upto;
     }
@@ -33,7 +35,7 @@ impl Upto {
     }
 }
 
-/// Marks entries as applied, once they are committed.
+/// The state machine, which marks committed entries as applied.
 #[derive(Debug)]
 pub struct Machine {
     store: Store,
@@ -41,7 +43,7 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// Goes on where the store says.
+    /// Creates a state machine that resumes from the store's applied state.
     #[must_use]
     pub fn new(store: Store, upto: Upto) -> Self {
         Self { store, upto }
@@ -52,12 +54,12 @@ impl Machine {
         if count > 0 {
             self.store.set_applied(last, membership, sealed);
         }
-        // Who has appended an entry can read it.
+        // Respond last, so that a caller can read the entry that it appended.
         responders.into_iter().for_each(|responder| responder.send(()));
     }
 }
 
-/// Entries that are not noted yet.
+/// Applied entries that are not yet recorded in the store.
 #[derive(Default)]
 struct Passed {
     count: usize,
@@ -68,7 +70,7 @@ struct Passed {
 }
 
 impl Passed {
-    /// `all`: also those that say nothing of topics.
+    /// Adds an entry. With `all`, plain records are tracked in addition to mirror entries.
     fn take(&mut self, entry: Entry, all: bool) {
         self.count += 1;
         self.last = Some(entry.log_id);
@@ -79,7 +81,7 @@ impl Passed {
             EntryPayload::Normal(proposal) => match sealed::kind(&proposal.record) {
                 Ok(Kind::Record) if !all => {}
                 Ok(kind) => self.sealed.push((entry.log_id.index(), kind)),
-                // A gap for all that is counted here; who reads it is told why it can't be read.
+                // Treat it as a gap here. Readers get the decoding error.
                 Err(_) => {}
             },
             EntryPayload::Blank => {}
@@ -126,7 +128,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
     }
 }
 
-/// Makes a thin snapshot: it says only from where on the log is needed.
+/// Builds a metadata-only snapshot, which just marks where the retained log starts.
 #[derive(Debug)]
 pub struct Builder {
     store: Store,
@@ -143,7 +145,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
             Some(upto) => (Some(upto), self.store.membership_at(upto).await?),
         };
         let last_membership =
-            membership.ok_or_else(|| io::Error::other("the membership there is not known"))?;
+            membership.ok_or_else(|| io::Error::other("the membership at the snapshot index is unknown"))?;
         let meta = SnapshotMeta { last_log_id: last, last_membership };
         self.store.set_snapshot(meta.clone()).await?;
         Ok(Snapshot { meta, snapshot: () })

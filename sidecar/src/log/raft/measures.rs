@@ -1,4 +1,4 @@
-//! What is counted and measured of a member as it happens.
+//! Event-driven metrics of a Raft member.
 
 use openraft::async_runtime::WatchReceiver;
 use prometheus_client::metrics::counter::Counter;
@@ -6,20 +6,20 @@ use prometheus_client::metrics::histogram::Histogram;
 
 use super::machine::Raft;
 
-/// An fdatasync: from a tenth of a millisecond to ten seconds.
+/// Histogram buckets for `fdatasync` latency, from 0.1 ms to 10 s.
 const SECONDS: [f64; 12] =
     [0.000_1, 0.000_25, 0.000_5, 0.001, 0.002, 0.004, 0.008, 0.016, 0.064, 0.256, 1.0, 10.0];
 
-/// Cheap to clone.
+/// A member's metrics. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Measures {
-    /// How long the disk took to keep a write.
+    /// Disk sync latency.
     pub synced: Histogram,
-    /// Terms that were begun.
+    /// The number of new terms observed.
     pub elections: Counter,
-    /// How often another one led.
+    /// The number of leader changes observed.
     pub leaders: Counter,
-    /// Proposals of a topic that were acknowledged, and come to no application.
+    /// The number of proposals that Kafka acknowledged but that never reach an application.
     pub lost: Counter,
 }
 
@@ -31,7 +31,7 @@ impl Default for Measures {
 }
 
 impl Measures {
-    /// Counts elections and leaders until openraft ends.
+    /// Counts elections and leader changes until openraft shuts down.
     pub async fn count(self, raft: Raft) {
         let mut metrics = raft.server_metrics();
         let mut known = (0, None);

@@ -1,4 +1,4 @@
-//! Who belongs to the group: changed at the leader, one step at a time.
+//! Cluster membership changes, which the leader makes one at a time.
 
 use std::time::Duration;
 
@@ -10,92 +10,94 @@ use super::local::{Leader, Local};
 use super::types::{LogId, Member, MemberId, Members, TypeConfig};
 use super::view::{Seen, View, view};
 
-/// How long a change may take.
+/// Timeout for a membership change.
 const LIMIT: Duration = Duration::from_secs(10);
 
-/// A member that is so many entries behind the last certain one has caught up: it gets them faster than others come.
+/// A learner within this many entries of the commit index counts as caught up, because replication outpaces
+/// new appends.
 pub const CAUGHT_UP: u64 = 1000;
 
-/// One change.
+/// A membership change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// A member gets the log and does not vote; or it is found there from now on.
+    /// Adds a learner, or updates the address of an existing member.
     Add(MemberId, Member),
-    /// One that belongs to the group votes; who voted in its place does not any more, and still gets the log.
+    /// Promotes a learner to voter. The voter that it replaces, if any, becomes a learner.
     Promote {
-        /// Who.
+        /// The member to promote.
         id: MemberId,
-        /// In whose place.
+        /// The voter to demote.
         instead_of: Option<MemberId>,
     },
-    /// One does not vote any more.
+    /// Demotes or removes a member.
     Remove {
-        /// Who.
+        /// The member to demote or remove.
         id: MemberId,
-        /// Whether it still gets the log.
+        /// Whether it stays in the group as a learner.
         stays: bool,
     },
-    /// A change that was cut in half is made whole.
+    /// Completes an interrupted change by leaving joint consensus.
     Settle,
 }
 
-/// Why the membership was not changed.
+/// An error from a membership change or leadership transfer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// This member does not lead; perhaps it is known who does.
-    #[error("this member does not lead the group")]
+    /// This member is not the leader. Contains the leader's ID, if known.
+    #[error("this member is not the leader")]
     NotLeader(Option<MemberId>),
-    /// It makes no sense, or not now; nothing was done.
-    #[error("the group refused the change: {0}")]
+    /// The change is invalid or premature, and had no effect.
+    #[error("the group rejected the change: {0}")]
     Refused(String),
-    /// It may have been done.
-    #[error("nobody can say whether the change was made: {0}")]
+    /// The change may have taken effect.
+    #[error("the change may or may not have taken effect: {0}")]
     Unknown(String),
 }
 
-/// Begins the group, with this member alone, found there. Must be called for one member of a group, ever; again for that
-/// one, does nothing.
+/// Bootstraps the group with this member as its only voter.
+///
+/// Must only ever be called on one member of a group. Repeating the call on that member does nothing.
 ///
 /// # Errors
-/// If this member can't.
+/// Fails if openraft rejects the initialization.
 pub async fn initialize(local: &Local, member: Member) -> Result<(), Error> {
     let members = Members::from([(local.id(), member)]);
     match local.raft.initialize(members).await {
-        // It has a log, or has voted: it belongs to a group.
+        // `NotAllowed` means that the member has a log or a vote, so it is already in a group.
         Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
         Err(error) => Err(Error::Refused(error.to_string())),
     }
 }
 
-/// A change in openraft's words, and whether who does not vote any more stays.
+/// An openraft membership change, and whether removed voters are retained as learners.
 type Wanted = (ChangeMembers<MemberId, Member>, bool);
 
-/// Makes a change of the membership that was `seen`, or of the one that this member knows; of another one, it is refused.
-/// What is as it should be already is no error.
+/// Applies a membership change. If `seen` is given, it must identify the current configuration. A change that
+/// is already in effect succeeds.
 ///
 /// # Errors
-/// As [`Error`] lists.
+/// See [`Error`].
 pub async fn change(local: &Local, seen: Option<LogId>, change: Change) -> Result<(), Error> {
     let Some(_pass) = local.hold.pass().await else {
-        return Err(Error::Refused("this member does nothing in its group any more".into()));
+        return Err(Error::Refused("this member is frozen for recovery".into()));
     };
     let known = view(local);
     if local.leader() != Leader::Me {
         return Err(Error::NotLeader(known.leader));
     }
     if seen.is_some() && seen != known.at {
-        return Err(Error::Refused("the membership is another one by now".into()));
+        return Err(Error::Refused("the membership has changed since it was read".into()));
     }
     let Some((change, keep)) = wanted(change, &known).map_err(Error::Refused)? else { return Ok(()) };
     let still = Precondition::LastMembershipLogId { last_membership_log_id: known.at };
     match timeout(LIMIT, local.raft.change_membership_if(change, keep, [still])).await {
         Ok(Ok(_)) => Ok(()),
         Ok(Err(error)) => Err(refused(error)),
-        Err(_) => Err(Error::Unknown(format!("no quorum has agreed within {LIMIT:?}"))),
+        Err(_) => Err(Error::Unknown(format!("a quorum did not commit it within {LIMIT:?}"))),
     }
 }
 
-/// In openraft's words; none: it is so already. Or why not.
+/// Validates a change and translates it for openraft. Returns `None` if it is already in effect.
 fn wanted(change: Change, known: &View) -> Result<Option<Wanted>, String> {
     let of = |id: MemberId| known.members.iter().find(|seen| seen.id == id);
     let votes = |id: MemberId| known.voters.iter().any(|voters| voters.contains(&id));
@@ -112,13 +114,13 @@ fn wanted(change: Change, known: &View) -> Result<Option<Wanted>, String> {
             if !voter && behind > CAUGHT_UP {
                 let has = matched.unwrap_or_default();
                 return Err(format!(
-                    "member {id:016x} has {has} of {} entries, and has to catch up before it votes",
+                    "member {id:016x} has {has} of {} entries and must catch up before it can vote",
                     known.committed
                 ));
             }
             let mut voters = known.voters.last().cloned().unwrap_or_default();
             if let Some(leaver) = instead_of.filter(|leaver| *leaver != id && !voters.remove(leaver)) {
-                return Err(format!("member {leaver:016x} does not vote, so that nobody can take its place"));
+                return Err(format!("member {leaver:016x} is not a voter, so it cannot be replaced"));
             }
             voters.insert(id);
             (known.voters != [voters.clone()]).then_some((ChangeMembers::ReplaceAllVoters(voters), true))
@@ -127,7 +129,7 @@ fn wanted(change: Change, known: &View) -> Result<Option<Wanted>, String> {
         Change::Remove { id, stays } => {
             (of(id).is_some() && !stays).then(|| (ChangeMembers::RemoveNodes([id].into()), true))
         }
-        // None is added: what is left to do is done.
+        // Adding no voters makes openraft complete the pending joint configuration.
         Change::Settle => (known.voters.len() > 1).then(|| (ChangeMembers::AddVoterIds([].into()), true)),
     })
 }
@@ -157,7 +159,7 @@ mod tests {
         Member { agent: format!("a-{n}"), address: format!("h:{n}"), zone: String::new() }
     }
 
-    /// 1, 2 and 3 vote; 4 has the log and 5 does not.
+    /// Members 1, 2 and 3 are voters. Learner 4 has caught up and learner 5 has not.
     fn known(voters: &[&[u64]]) -> View {
         let matched = |n| if n == 5 { None } else { Some(5_000 - n * 100) };
         let seen = |n| Seen { id: n, member: member(n), voter: n < 4, matched: matched(n), seen: None };
@@ -191,7 +193,7 @@ mod tests {
         assert_eq!(promote(2, None), Ok(None), "it votes already");
         assert!(promote(5, None).unwrap_err().contains("catch up"));
         assert!(promote(6, None).unwrap_err().contains("does not belong"));
-        assert!(promote(4, Some(5)).unwrap_err().contains("does not vote"));
+        assert!(promote(4, Some(5)).unwrap_err().contains("is not a voter"));
         let far = View { committed: 5_601, ..known.clone() };
         assert_eq!(
             wanted(Change::Promote { id: 4, instead_of: None }, &far).unwrap_err().matches("4600").count(),

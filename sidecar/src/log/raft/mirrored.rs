@@ -1,41 +1,41 @@
-//! How the topics do that feed and mirror the log, as the leader knows it: for metrics, for people, and for proposers.
+//! The leader's ingest and publish status, used for metrics, status reports and admitting proposals.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// Shared by who feeds, who mirrors, and who asks. Cheap to clone.
+/// The status shared between the ingest task, the publish task and their observers. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct Mirrored(Arc<Mutex<State>>);
 
-/// What is known; of members that don't lead, nothing.
+/// A copy of the status. It is empty on members other than the leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct State {
-    /// Everything before this index is on the topic of decisions.
+    /// All entries before this index are on the decisions topic.
     pub published: Option<u64>,
-    /// So many proposals of the topic were taken.
+    /// The number of proposals ingested from the proposals topic.
     pub taken: Option<u64>,
-    /// Why nothing is published at present.
+    /// Why publishing is stalled, if it is.
     pub stalled: Option<String>,
 }
 
 impl Mirrored {
-    /// What is known now.
+    /// Returns the current status.
     #[must_use]
     pub fn now(&self) -> State {
         self.state().clone()
     }
 
-    /// Everything before this index is on the topic; none: this member does not publish any more.
+    /// Records publish progress and clears any stall. `None` means that this member stopped publishing.
     pub fn published(&self, index: Option<u64>) {
         let mut state = self.state();
         (state.published, state.stalled) = (index, None);
     }
 
-    /// So many proposals were taken; none: this member does not take any more.
+    /// Records ingest progress. `None` means that this member stopped ingesting.
     pub fn taken(&self, count: Option<u64>) {
         self.state().taken = count;
     }
 
-    /// Nothing is published until further notice.
+    /// Marks publishing as stalled until the next progress update.
     pub fn stalled(&self, why: String) {
         self.state().stalled = Some(why);
     }

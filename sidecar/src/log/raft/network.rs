@@ -1,4 +1,4 @@
-//! openraft's network over the port by which members ask each other.
+//! Implements openraft's network traits on top of the [`Ask`] transport.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,16 +17,17 @@ use super::types::{
     TransferRequest, TransferResponse, TypeConfig, Vote, VoteRequest, VoteResponse,
 };
 
-/// Makes a way to each member.
+/// Creates a client for each member.
 #[derive(Clone, Debug)]
 pub struct Network {
-    /// The group.
+    /// The group's incarnation.
     pub incarnation: String,
-    /// Who asks.
+    /// The local member's ID.
     pub from: MemberId,
-    /// How.
+    /// The transport.
     pub ask: Arc<dyn Ask>,
-    /// Entries may take so long: the other's disk may be slow, and to send them again makes it no faster.
+    /// Timeout for requests that carry entries. It is generous because resending does not help a slow
+    /// follower disk.
     pub patience: Duration,
 }
 
@@ -38,7 +39,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     }
 }
 
-/// The way to one member.
+/// The RPC client for one member.
 #[derive(Debug)]
 pub struct Way {
     network: Network,
@@ -53,13 +54,13 @@ impl Way {
         let Network { incarnation, from, ask, .. } = &self.network;
         let letter = Letter { incarnation: incarnation.clone(), from: *from, to: self.to, question };
         ask.ask(&self.member, letter, limit).await.map_err(|error| match &error {
-            // Only the first two are backed off from.
+            // openraft backs off only after `Unreachable`.
             Error::NotSent(_) | Error::Refused(_) => RPCError::Unreachable(Unreachable::new(&error)),
             Error::NoAnswer(_) => RPCError::Network(NetworkError::new(&error)),
         })
     }
 
-    /// Hands over entries, or what is committed, or both.
+    /// Sends an `AppendEntries` RPC with entries, a commit index, or both.
     async fn append(&self, request: AppendRequest, limit: Duration) -> Result<AppendResponse, Failed> {
         let limit = if request.entries.is_empty() { limit } else { self.network.patience };
         match self.ask(Question::Append(request), limit).await? {
@@ -69,12 +70,12 @@ impl Way {
     }
 
     fn odd(answer: &Answer) -> Failed {
-        let what = format!("an answer to another question came: {answer:?}");
+        let what = format!("unexpected response type: {answer:?}");
         RPCError::Unreachable(Unreachable::from_string(what))
     }
 }
 
-// An answer counts as long as openraft waits for it: its soft limits end a quarter earlier.
+// Use the hard TTL, which is how long openraft waits for a response. The soft TTL is a quarter shorter.
 impl RaftNetworkV2<TypeConfig> for Way {
     type SnapshotData = ();
 

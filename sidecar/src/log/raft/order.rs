@@ -1,4 +1,5 @@
-//! Orders entries on the leader: gives each the time, hands them to openraft together, and says what became of each.
+//! Appends entries on the leader: timestamps them, submits them to openraft as a batch, and reports each
+//! result.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -13,33 +14,33 @@ use super::ask::Proposed;
 use super::local::Local;
 use super::types::{Fatal, Proposal, TypeConfig};
 
-/// How long entries may take, from here to a quorum's disks and back.
+/// Timeout for replicating a batch to a quorum's disks.
 pub const LIMIT: Duration = Duration::from_secs(10);
 
-/// So much may be in the log that is not on this disk, or not certain. What a disk or a quorum does not take for long is
-/// refused here: it would be in memory, or fill the disk.
+/// Maximum bytes in the log that are unflushed or uncommitted. Beyond this, proposals are rejected so that a
+/// slow disk or quorum cannot exhaust memory or disk space.
 const BACKLOG: usize = 16 << 20;
 
-/// So many entries may wait to be published where proposers wait for that.
+/// Maximum number of unpublished entries under `Published` durability.
 const UNPUBLISHED: usize = 8192;
 
-/// Orders on this member, while it leads.
+/// Timestamps and appends entries while this member is the leader.
 #[derive(Debug)]
 pub struct Order {
     local: Arc<Local>,
-    /// The time of the last entry that was handed on. Held while entries are handed on, so that their times are in the
-    /// order in which they are.
+    /// The log time of the last submitted entry. The lock is held during submission so that log times never
+    /// decrease along the log.
     newest: Mutex<i64>,
 }
 
 impl Order {
-    /// On this member.
+    /// Creates the sequencer.
     #[must_use]
     pub fn new(local: Arc<Local>) -> Self {
         Self { local, newest: Mutex::new(0) }
     }
 
-    /// Orders these records; one answer for each, in order.
+    /// Appends proposals, subject to the disk and backlog limits. Returns one result per record, in order.
     pub async fn all(&self, records: Vec<Bytes>) -> Vec<Proposed> {
         if let Err(why) = self.local.room.for_proposals() {
             return vec![Proposed::NoRoom(why); records.len()];
@@ -53,34 +54,36 @@ impl Order {
         self.own(records).await
     }
 
-    /// The same of what the leader says itself, whatever waits: it helps those that wait.
+    /// Appends records without checking the limits. The leader's own entries need this, because they drain
+    /// the backlog.
     pub async fn own(&self, records: Vec<Bytes>) -> Vec<Proposed> {
         let count = records.len();
         let unknown = |why: &str| vec![Proposed::Unknown(why.to_owned()); count];
         match timeout(LIMIT, self.handed(records)).await {
             Ok(Ok(answers)) => answers,
-            Ok(Err(_)) => unknown("this member has ended"),
-            Err(_) => unknown(&format!("no quorum has had it on disk within {LIMIT:?}")),
+            Ok(Err(_)) => unknown("this member has shut down"),
+            Err(_) => unknown(&format!("a quorum did not persist it within {LIMIT:?}")),
         }
     }
 
-    /// Whether who proposes can be answered at all, where that waits until it is published.
+    /// Under `Published` durability, fails if publishing is stalled or too far behind to acknowledge a
+    /// proposal.
     fn may_be_published(&self) -> Result<(), String> {
         if !self.local.is_published() {
             return Ok(());
         }
         if let Some(why) = self.local.mirrored.now().stalled {
-            return Err(format!("nothing can be published at present: {why}"));
+            return Err(format!("publishing is stalled: {why}"));
         }
         match self.local.store.unpublished() {
-            waiting if waiting > UNPUBLISHED => Err(format!("{waiting} entries wait to be published")),
+            waiting if waiting > UNPUBLISHED => Err(format!("{waiting} entries are waiting to be published")),
             _ => Ok(()),
         }
     }
 
     async fn handed(&self, records: Vec<Bytes>) -> Result<Vec<Proposed>, Fatal> {
         let mut results = {
-            // Its log stays as it is.
+            // A frozen member's log must not change.
             let Some(_pass) = self.local.hold.pass().await else {
                 return Ok(vec![Proposed::NotLeader; records.len()]);
             };
@@ -103,17 +106,17 @@ impl Order {
 
 fn refused(error: ClientWriteError<TypeConfig>) -> Proposed {
     match error {
-        // It was not appended.
+        // The entry was not appended.
         ClientWriteError::ForwardToLeader(_) => Proposed::NotLeader,
-        // It was appended here, and another leader may have it, or not.
-        ClientWriteError::LogEntryDiscarded(_) => Proposed::Unknown("another member leads by now".into()),
+        // The entry was appended locally, and the new leader may or may not have it.
+        ClientWriteError::LogEntryDiscarded(_) => Proposed::Unknown("the leader changed".into()),
         error @ (ClientWriteError::ChangeMembershipError(_) | ClientWriteError::PreconditionFailed(_)) => {
             Proposed::Unknown(error.to_string())
         }
     }
 }
 
-/// The log time of the next entry: this member's clock, but never before what was given already.
+/// Returns the next entry's log time: the local clock, but never earlier than a time already assigned.
 fn later(now: i64, given: i64, in_log: i64) -> i64 {
     now.max(given).max(in_log)
 }

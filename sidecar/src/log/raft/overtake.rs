@@ -1,12 +1,14 @@
-//! A leader's requests to one member, one behind the other; but what is committed need not be said by itself, nor do entries
-//! wait for the answer to a request that only said that.
+//! Piggybacks commit index updates on the `AppendEntries` stream to one follower.
 //!
-//! openraft says it as soon as a quorum has an entry, which is just when a client that waited for it sends the next. Entries that
-//! follow within a moment say it as well, and each request costs both ends more than what is in it. But a client may also wait
-//! until who follows has applied the entry, and send nothing before: then a moment is all that is lost. So what came the last time
-//! decides.
+//! openraft sends an empty request to announce each new commit index. That is exactly when a client that was
+//! waiting sends its next command, whose request would carry the same commit index. A request costs both ends
+//! more than its contents do, so the empty one is delayed briefly and dropped if entries follow.
 //!
-//! Entries never overtake entries: they might come in another order than they were sent in.
+//! A client may instead wait for a follower to apply the entry before it sends more. The delay then only adds
+//! latency, so it is used only if entries followed quickly the previous time.
+//!
+//! Entries may be sent while an empty request is in flight. They are never sent while other entries are in
+//! flight, because the requests could be reordered.
 
 use std::pin::Pin;
 use std::time::Duration;
@@ -18,10 +20,10 @@ use tokio::time::{Instant, Sleep, sleep};
 
 use super::types::{AppendRequest, AppendResponse, AppendResult, LogId};
 
-/// So long what is committed waits for entries to go with. Who follows applies it so much later.
+/// How long a commit index update waits for entries to piggyback on. The follower applies that much later.
 const MOMENT: Duration = Duration::from_millis(1);
 
-/// One request with its answer.
+/// A response, with the log range of its request.
 struct Answered<E> {
     prev: Option<LogId>,
     last: Option<LogId>,
@@ -29,7 +31,7 @@ struct Answered<E> {
 }
 
 impl<E> Answered<E> {
-    /// What it says; and whether there is anything to say after it.
+    /// Returns the stream result and whether the stream can continue.
     fn result(self) -> (Result<AppendResult, E>, bool) {
         let Self { prev, last, answer } = self;
         match answer {
@@ -43,27 +45,28 @@ impl<E> Answered<E> {
     }
 }
 
-/// The requests of a stream, and those of them that are under way.
+/// The state of one replication stream.
 struct Overtake<'s, S, A, E> {
     requests: S,
-    /// There are none any more.
+    /// Whether `requests` is exhausted.
     ended: bool,
     ask: A,
     under_way: FuturesOrdered<BoxFuture<'s, Answered<E>>>,
-    /// The last one that was sent has entries.
+    /// Whether the last request sent carried entries.
     entries: bool,
-    /// One without entries, behind another one of the kind, or for a moment, as entries may follow that say the same.
+    /// An empty request that is waiting for an earlier empty request to complete, or for entries to supersede
+    /// it.
     held: Option<AppendRequest>,
-    /// Entries did follow soon, the last time.
+    /// Whether entries quickly followed the previous empty request.
     soon: bool,
-    /// When it goes without them.
+    /// Fires when the delayed request must be sent without entries.
     alone: Pin<Box<Sleep>>,
-    /// Behind the one without entries that is under way there was another, which ends at the same entry.
+    /// Whether the in-flight empty request was followed by another that ends at the same entry.
     doubled: bool,
 }
 
-/// Asks each of these; gives the answers in the order of the requests, up to the first that is not as it should be. One answer
-/// may stand for several requests.
+/// Sends the requests and yields the responses in request order, ending after the first one that is not a
+/// full success. One response may cover several requests.
 pub(super) fn answers<'s, A, F, E>(
     requests: impl Stream<Item = AppendRequest> + Send + Unpin + 's,
     ask: A,
@@ -117,8 +120,9 @@ where
             tokio::select! {
                 biased;
                 Some(answered) = self.under_way.next() => {
-                    // openraft knows answers by the entry at which they end: this one would pass for one to the later request, and a
-                    // barrier between them for one that a quorum has confirmed. The next answer stands for both.
+                    // openraft matches responses to requests by their last log ID. It would take this
+                    // response for the later request's, and wrongly treat a read barrier between the two as
+                    // confirmed by a quorum. Drop it, because the next response covers both.
                     let doubled = std::mem::take(&mut self.doubled);
                     if !(doubled && matches!(answered.answer, Ok(AppendResponse::Success))) {
                         return Some(answered);
@@ -170,7 +174,7 @@ mod tests {
 
     type Answer = Result<AppendResponse, &'static str>;
 
-    /// What was asked, each with the way to answer it.
+    /// A fake follower that holds one response sender per pending request.
     #[derive(Clone, Default)]
     struct Member(Arc<Mutex<Vec<oneshot::Sender<Answer>>>>);
 
@@ -188,7 +192,7 @@ mod tests {
         Some(LogId::new(CommittedLeaderId::new(1), index))
     }
 
-    /// With so many entries behind this index.
+    /// Builds a request with `entries` entries after index `prev`.
     fn request(prev: u64, entries: u64) -> AppendRequest {
         let entry = |index| Entry { log_id: id(index).unwrap(), payload: EntryPayload::Blank };
         AppendRequest {

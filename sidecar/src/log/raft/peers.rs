@@ -1,4 +1,4 @@
-//! Members ask each other over the peers' transport: a letter is a call, in a compact form whose version is in the path.
+//! Carries Raft RPCs over the peer transport, encoded with postcard and versioned by URL path.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,15 +17,15 @@ use super::types::Member;
 use crate::peers::client::Peers;
 use crate::peers::{self, Target};
 
-/// A change of any type that travels is another version: the form has no names in it.
+/// The path prefix. The encoding has no field names, so any change to a message type needs a new version.
 const VERSION: &str = "/raft/v1";
 
-/// Asks over kept connections.
+/// An [`Ask`] implementation that uses pooled peer connections.
 #[derive(Clone, Debug)]
 pub struct OverPeers(Peers);
 
 impl OverPeers {
-    /// Over these.
+    /// Wraps a peer client.
     #[must_use]
     pub fn new(peers: Peers) -> Self {
         Self(peers)
@@ -39,7 +39,8 @@ impl Ask for OverPeers {
         let body = postcard::to_stdvec(&letter).map_err(|error| Error::NotSent(error.to_string()))?;
         let target = Target { pod: to.agent.clone(), address: to.address.clone() };
         let answer = self.0.call(&target, &path, body.into(), limit).await.map_err(error)?;
-        postcard::from_bytes(&answer).map_err(|error| Error::NoAnswer(format!("it can't be read: {error}")))
+        postcard::from_bytes(&answer)
+            .map_err(|error| Error::NoAnswer(format!("decode the response: {error}")))
     }
 }
 
@@ -48,24 +49,24 @@ fn error(error: peers::Error) -> Error {
     match error {
         peers::Error::NotSent { .. } => Error::NotSent(text),
         peers::Error::NoAnswer { .. } => Error::NoAnswer(text),
-        // What fails at the other end may have failed half-way.
+        // After a server error, the request may have partly taken effect.
         peers::Error::Refused { status, .. } if status >= 500 => Error::NoAnswer(text),
         peers::Error::Refused { .. } => Error::Refused(text),
     }
 }
 
-/// Answers letters.
+/// The server side of Raft RPCs.
 #[async_trait]
 pub trait Answers: Send + Sync {
-    /// Answers one, of the agent of this pod; [`Error::Refused`] where nothing was done, and won't be.
+    /// Handles an RPC from the agent in `pod`. [`Error::Refused`] guarantees that the request has no effect.
     async fn answer(&self, pod: &str, letter: Letter) -> Result<Answer, Error>;
 }
 
-/// The door for letters.
+/// Returns the routes for Raft RPCs.
 pub fn router(answers: Arc<dyn Answers>) -> Router {
     Router::new()
         .route(&format!("{VERSION}/{{kind}}"), post(take))
-        // The transport has its own.
+        // The peer transport enforces its own body limit.
         .layer(DefaultBodyLimit::disable())
         .with_state(answers)
 }
@@ -76,10 +77,11 @@ async fn take(
     body: Bytes,
 ) -> Result<Vec<u8>, impl IntoResponse> {
     let refused = |text: String| (StatusCode::BAD_REQUEST, text);
-    let letter = postcard::from_bytes(&body).map_err(|error| refused(format!("read a letter: {error}")))?;
+    let letter =
+        postcard::from_bytes(&body).map_err(|error| refused(format!("decode the request: {error}")))?;
     match answers.answer(&peer.pod, letter).await {
         Ok(answer) => postcard::to_stdvec(&answer)
-            .map_err(|error| (StatusCode::INTERNAL_SERVER_ERROR, format!("write an answer: {error}"))),
+            .map_err(|error| (StatusCode::INTERNAL_SERVER_ERROR, format!("encode the response: {error}"))),
         Err(Error::Refused(why)) => Err((StatusCode::CONFLICT, why)),
         Err(error @ (Error::NotSent(_) | Error::NoAnswer(_))) => {
             Err((StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))

@@ -1,5 +1,7 @@
-//! Where other members are found: as the log says, or as the operator says beside it while nobody leads who could have the
-//! log say it. Never written down: a member that starts anew is told again.
+//! Resolves member addresses from the Raft configuration, with overrides from the operator.
+//!
+//! Overrides are needed when addresses change while there is no leader to commit the change. They are not
+//! persisted: the operator sends them again after a restart.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,18 +16,18 @@ use super::types::{Member, MemberId};
 
 type Known = Box<dyn Fn(MemberId) -> Option<Member> + Send + Sync>;
 
-/// Where they are. Cheap to clone.
+/// The address book of the group's members. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct Places(Arc<Inner>);
 
 #[derive(Default)]
 struct Inner {
     told: Mutex<BTreeMap<MemberId, Told>>,
-    /// As the newest membership has it.
+    /// Looks up a member in the latest configuration.
     known: OnceLock<Known>,
 }
 
-/// What holds as long as the log says of the member what it said then.
+/// An override, valid as long as the configuration still has the address that it replaces.
 #[derive(Clone, Debug)]
 struct Told {
     instead_of: Member,
@@ -39,12 +41,12 @@ impl fmt::Debug for Places {
 }
 
 impl Places {
-    /// What the newest membership says of a member is asked there.
+    /// Sets the function that looks up a member in the latest configuration.
     pub fn follow(&self, known: impl Fn(MemberId) -> Option<Member> + Send + Sync + 'static) {
         let _ = self.0.known.set(Box::new(known));
     }
 
-    /// Members are found there. Those that the log does not know, nobody asks.
+    /// Sets address overrides. Members that are not in the configuration are ignored.
     pub fn tell(&self, found: BTreeMap<MemberId, Member>) {
         for (id, found) in found {
             if let Some(instead_of) = self.logged(id) {
@@ -53,7 +55,7 @@ impl Places {
         }
     }
 
-    /// What was told, and holds.
+    /// Returns the overrides that are still valid.
     #[must_use]
     pub fn all(&self) -> BTreeMap<MemberId, Member> {
         let told = self.told().clone();
@@ -62,10 +64,10 @@ impl Places {
         told.into_iter().filter_map(holds).collect()
     }
 
-    /// Where a member is found now, of which it was `known` once that it is there.
+    /// Returns a member's current address, falling back to `known`.
     #[must_use]
     pub fn now(&self, id: MemberId, known: &Member) -> Member {
-        // openraft goes on with what it knew as it began to replicate.
+        // openraft keeps using the address that it had when replication started.
         let logged = self.logged(id).unwrap_or_else(|| known.clone());
         let told = self.told();
         let told = told.get(&id).filter(|told| told.instead_of == logged);
@@ -81,14 +83,14 @@ impl Places {
     }
 }
 
-/// Asks members where they are now, unless this one is held.
+/// A transport wrapper that resolves current addresses and sends nothing while the member is frozen.
 #[derive(Debug)]
 pub struct Placed {
-    /// The way there.
+    /// The underlying transport.
     pub ask: Arc<dyn Ask>,
-    /// Where they are.
+    /// The address book.
     pub places: Places,
-    /// Whether it asks.
+    /// The local member's freeze state.
     pub hold: Hold,
 }
 
@@ -96,7 +98,7 @@ pub struct Placed {
 impl Ask for Placed {
     async fn ask(&self, to: &Member, letter: Letter, limit: Duration) -> Result<Answer, Error> {
         if self.hold.is_held() {
-            return Err(Error::NotSent("this member does nothing in its group any more".into()));
+            return Err(Error::NotSent("this member is frozen for recovery".into()));
         }
         let to = self.places.now(letter.to, to);
         self.ask.ask(&to, letter, limit).await

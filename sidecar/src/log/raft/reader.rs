@@ -1,4 +1,4 @@
-//! Reads what is committed from this member's own disk; what openraft itself wrote there are gaps.
+//! Reads committed entries from the local disk. openraft's internal entries appear as gaps.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -21,13 +21,13 @@ use super::store;
 use super::types::{Entry, Proposal};
 use crate::log::{Batch, Error, Mark, Reader, Stored};
 
-/// What one batch holds at most.
+/// Size limits of one batch.
 const BATCH: u64 = 500;
 const BATCH_BYTES: usize = 1 << 20;
-/// Enough to see whether an entry is one of openraft's own.
+/// The read size for finding the first entry that is not internal to openraft.
 const GLIMPSE: usize = 4 << 10;
 
-/// Reads the log of this member.
+/// A [`Reader`] over the local member's log.
 #[derive(Debug)]
 pub struct GroupReader {
     local: Arc<Local>,
@@ -37,7 +37,7 @@ pub struct GroupReader {
 }
 
 impl GroupReader {
-    /// From this Raft index on.
+    /// Creates a reader that starts at Raft index `next`.
     #[must_use]
     pub fn new(local: Arc<Local>, head: head::Handle, next: u64) -> Self {
         let readable = local.store.readable();
@@ -52,7 +52,7 @@ impl GroupReader {
         if self.next < readable {
             let range = self.next..readable.min(self.next + BATCH);
             let read = self.local.store.read(range.clone(), BATCH_BYTES).await.map_err(damaged)?;
-            // A trim may have come in between: then there is nothing, or less.
+            // A concurrent trim may have shortened or emptied the result.
             check(&self.local, self.next)?;
             let next = range.start + read.len() as u64;
             batch.entries =
@@ -64,18 +64,19 @@ impl GroupReader {
         Ok(batch)
     }
 
-    /// The log's end, as the leader has told it.
+    /// Returns the end of the log as last reported by the leader.
     fn end(&self) -> Option<Position> {
         let metrics = self.local.raft.data_metrics();
         let committed = metrics.borrow_watched().cluster_committed?.index() + 1;
-        // Where readers wait until it is published, the log ends there for them, as far as this member has heard of it.
+        // Under `Published` durability, the log ends for readers at the last entry known to be published.
         let waits = self.local.is_published() && *self.local.store.certain().borrow() >= committed;
-        // Looked at behind what is certain: it is never older then.
+        // Read this after the committed index, so that it is at least as recent.
         let readable = *self.readable.borrow();
         Some(self.local.position(if waits { readable } else { readable.max(committed) }))
     }
 
-    /// This member's log ends before what is wanted: either it is behind, or the log has lost its end.
+    /// Checks a read position beyond the local log. Succeeds if this member is only lagging, and fails if the
+    /// position is past the leader's log too.
     async fn is_behind(&self) -> Result<(), Error> {
         if self.next <= self.local.store.next() {
             return Ok(());
@@ -95,11 +96,12 @@ impl Reader for GroupReader {
         self.is_behind().await?;
         let before = self.next;
         let batch = self.batch().await?;
-        // Gaps alone are news too: a barrier may wait for the last of them.
+        // Return progress even if it is only gaps, because a read barrier may be waiting for the last one.
         if self.next > before {
             return Ok(batch);
         }
-        // A time-out is an empty batch; the sender lives as long as the store, which this reader holds.
+        // A timeout yields an empty batch. The sender cannot be dropped, because this reader keeps the store
+        // alive.
         let _ = timeout(wait, self.readable.changed()).await;
         self.batch().await
     }
@@ -118,10 +120,10 @@ fn check(local: &Local, next: u64) -> Result<(), Error> {
     Ok(())
 }
 
-/// The first index of a range that holds an entry of ours.
+/// Returns the first index in `range` whose entry is visible to readers.
 ///
 /// # Errors
-/// If the disk can't be read.
+/// Fails if the disk cannot be read.
 pub async fn first_of(local: &Local, range: Range<u64>) -> Result<Option<u64>, Error> {
     let mut from = range.start;
     while from < range.end {
@@ -140,7 +142,8 @@ fn damaged(error: store::Error) -> Error {
     Error::Invalid(error.to_string())
 }
 
-/// Whether readers get the entry; one that can't be read they are told of.
+/// Whether the entry is visible to readers. An undecodable entry counts as visible, so that they get the
+/// error.
 fn is_ours(local: &Local, entry: &Entry) -> bool {
     let EntryPayload::Normal(proposal) = &entry.payload else { return false };
     match sealed::kind(&proposal.record) {
@@ -175,15 +178,17 @@ fn stored(local: &Local, entry: Entry) -> Option<Result<Stored, Error>> {
     }))
 }
 
-/// What a record of the topic of proposals is: it is known by where it stood there if it says nothing itself, and steers
-/// nobody, as whoever may propose may write there.
+/// Adapts a record from the proposals topic.
+///
+/// A command without an ID is identified by its topic and offset. Control entries become void, because any
+/// proposer can write to that topic.
 fn proposed(from: &Ingested, body: Body) -> Body {
     match body {
         Body::Command(command) if command.id.is_none() => {
             let source = Some(format!("kafka:{}/0", from.topic));
             Body::Command(Command { source, id: Some(from.offset.to_string()), ..command })
         }
-        Body::Control(_) => Body::Void("a control entry is no proposal".into()),
+        Body::Control(_) => Body::Void("control entries are not accepted from the proposals topic".into()),
         Body::Command(_) | Body::Void(_) => body,
     }
 }

@@ -1,5 +1,7 @@
-//! What a member was told of the end of its group's life, noted beside its store: it does nothing in it any more, and with its
-//! next start it begins the next one. Done before anything else opens the store, and again where that was cut short.
+//! The recovery record: a file next to the store that freezes the member or schedules a new incarnation.
+//!
+//! A scheduled step runs at the next start, before anything else opens the store. It is repeated if it was
+//! interrupted.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
@@ -15,24 +17,24 @@ use super::types::{Member, MemberId};
 const NAME: &str = "recovery";
 const ASIDE: &str = "recovery.new";
 
-/// What it was told last.
+/// The most recent recovery instruction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Note {
-    /// To do nothing in this life.
+    /// Stay frozen in this incarnation.
     Held(Incarnation),
-    /// To begin this life with the log that it has, alone, found there.
+    /// Start this incarnation from the existing log, as the only voter, at the given address.
     Begin(Box<Genesis>, Member),
-    /// To begin this life without a log, as another member.
+    /// Start this incarnation with an empty log and a new member ID.
     Renew(Box<Genesis>),
-    /// To begin the next life with the log that was put together beside its own.
+    /// Start the next incarnation from the staged, restored log.
     Restored,
 }
 
-/// What was noted.
+/// Reads the recovery record, if there is one.
 ///
 /// # Errors
-/// If it can't be read.
+/// Fails if the file cannot be read or parsed.
 pub fn noted(folder: &Path) -> io::Result<Option<Note>> {
     match fs::read(folder.join(NAME)) {
         Ok(bytes) => serde_json::from_slice(&bytes)
@@ -43,10 +45,10 @@ pub fn noted(folder: &Path) -> io::Result<Option<Note>> {
     }
 }
 
-/// Notes it, durably: whole, or what was noted before stands.
+/// Replaces the recovery record atomically and durably.
 ///
 /// # Errors
-/// If it can't be written.
+/// Fails if the file cannot be written.
 pub fn note(folder: &Path, note: &Note) -> io::Result<()> {
     let aside = folder.join(ASIDE);
     let mut file = File::create(&aside)?;
@@ -56,34 +58,34 @@ pub fn note(folder: &Path, note: &Note) -> io::Result<()> {
     sync(folder)
 }
 
-/// Does what was noted, as far as that is for a start; gives whether the member is held.
+/// Carries out the recorded step at startup. Returns whether the member is frozen.
 ///
 /// # Errors
-/// If the disk can't be used.
+/// Fails if the disk is unusable.
 pub fn carry_out(folder: &Path, new: impl FnOnce() -> MemberId) -> Result<bool, store::Error> {
     let failed = |error: io::Error| store::Error { attempt: "recover", detail: error.to_string() };
     let noted = noted(folder).map_err(failed)?;
     if noted != Some(Note::Restored) {
-        // Begun, and not whole: it is fetched anew.
+        // Discard an incomplete restore. It is fetched again.
         store::clear_restored(folder)?;
     }
     let Some(noted) = noted else { return Ok(false) };
     match noted {
         Note::Held(incarnation) => {
-            // It may have been of another life by now, where the note outlived what it spoke of.
+            // The record may be stale if the store has since moved to another incarnation.
             let own = Seed::open(&folder.join("log"), new)?.genesis()?;
             return Ok(own.is_some_and(|own| own.incarnation == incarnation));
         }
         Note::Begin(genesis, member) => {
-            tracing::warn!(incarnation = %genesis.incarnation, "begins the next life of the group, with the log of before");
+            tracing::warn!(incarnation = %genesis.incarnation, "starting a new group epoch from the existing log");
             Seed::open(&folder.join("log"), new)?.begin(&genesis, member)?;
         }
         Note::Renew(genesis) => {
-            tracing::warn!(incarnation = %genesis.incarnation, "gives up the log of before, for the next life of the group");
+            tracing::warn!(incarnation = %genesis.incarnation, "discarding the log to join a new group epoch");
             store::renew(folder, &genesis, new)?;
         }
         Note::Restored => {
-            tracing::warn!("begins the next life of the group, with what was published of the log");
+            tracing::warn!("starting a new group epoch from the log restored from the decisions topic");
             store::restore(folder)?;
         }
     }

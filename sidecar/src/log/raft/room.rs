@@ -1,5 +1,5 @@
-//! Whether the disk has room: proposals are refused before it is full, as a full one would end the member, and before that it
-//! is said.
+//! Disk watermarks. A full disk would crash the member, so it first warns and then rejects proposals while
+//! some space is still free.
 
 mod space;
 
@@ -13,17 +13,17 @@ use decree_wire::heartbeat::{Trouble, reason};
 
 pub use space::{Allowance, Space};
 
-/// So much of the disk is kept free, or this part of a small one.
+/// The space to keep free: `RESERVE` bytes, or the fraction given by the divisor below if that is less.
 const RESERVE: u64 = 128 << 20;
 const PART: u64 = 8;
-/// In such steps it is said how much is free: what is said becomes a condition, and each change of it a write.
+/// Reported free space is rounded down to steps, because each change to the message causes a status write.
 const STEPS: u64 = 64;
 const FINEST: u64 = 1 << 20;
 const COARSEST: u64 = 16 << 20;
-/// How often it is looked.
+/// Interval between free space checks.
 const PACE: Duration = Duration::from_secs(1);
 
-/// What was seen last.
+/// Monitors free disk space and holds the latest measurement.
 #[derive(Clone, Debug)]
 pub struct Room {
     folder: PathBuf,
@@ -33,10 +33,10 @@ pub struct Room {
 }
 
 impl Room {
-    /// Looks once.
+    /// Creates the monitor and takes the first measurement.
     ///
     /// # Errors
-    /// If the system does not say.
+    /// Fails if the file system cannot be queried.
     pub fn open(folder: &Path, allowance: Option<Allowance>) -> io::Result<Self> {
         let (free, size) = (Arc::default(), Arc::default());
         let room = Self { folder: folder.to_owned(), allowance: allowance.map(Arc::new), free, size };
@@ -44,22 +44,22 @@ impl Room {
         Ok(room)
     }
 
-    /// Goes on looking.
+    /// Measures free space periodically, forever.
     pub async fn watch(self) {
         loop {
             tokio::time::sleep(PACE).await;
             let room = self.clone();
-            // A network volume answers only once its server is back, and this thread does all that the group needs.
+            // A network volume can block until its server returns, and this thread also runs Raft.
             let _ = tokio::task::spawn_blocking(move || room.look()).await;
         }
     }
 
-    /// Looks now.
+    /// Takes a measurement. Blocks the calling thread.
     pub fn look(&self) {
         match self.seen() {
             Ok(space) => self.note(space),
             Err(error) => {
-                tracing::warn!(%error, folder = %self.folder.display(), "can't see how full the disk is")
+                tracing::warn!(%error, folder = %self.folder.display(), "cannot measure free disk space")
             }
         }
     }
@@ -78,30 +78,32 @@ impl Room {
         Space { free: self.free.load(Ordering::Relaxed), size: self.size.load(Ordering::Relaxed) }
     }
 
-    /// Whether new entries may be proposed.
+    /// Checks that there is enough space to accept proposals.
     ///
     /// # Errors
-    /// If not: in words for a person.
+    /// Returns a user-facing explanation if there is not.
     pub fn for_proposals(&self) -> Result<(), String> {
-        self.check((RESERVE, PART), "new entries")
+        self.check((RESERVE, PART), "New entries")
     }
 
-    /// Whether a leader's entries may be taken: these stop later, so that a group goes on as long as it can.
+    /// Checks that there is enough space to accept replicated entries. This watermark is lower than the one
+    /// for proposals, so that the group stays available as long as possible.
     ///
     /// # Errors
-    /// If not: in words for a person.
+    /// Returns a user-facing explanation if there is not.
     pub fn for_entries(&self) -> Result<(), String> {
-        self.check((RESERVE / 2, PART * 2), "entries of the leader")
+        self.check((RESERVE / 2, PART * 2), "Entries from the leader")
     }
 
-    /// That there is no room any more, or soon won't be: while there is twice as much as is kept free, a person has time.
+    /// Returns a warning if the disk is full or nearly full. Nearly full means twice the reserve or less,
+    /// which leaves an administrator time to act.
     #[must_use]
     pub fn trouble(&self) -> Option<Trouble> {
         let (reason, message) = match (self.for_proposals(), self.space().exceeds(RESERVE * 2, PART / 2)) {
             (Err(full), _) => (reason::VOLUME_FULL, full),
             (Ok(()), false) => {
                 let kept = RESERVE.min(self.space().size / PART);
-                let why = format!("new entries are refused once there are only {} MiB", kept >> 20);
+                let why = format!("New entries will be rejected when only {} MiB remain", kept >> 20);
                 (reason::VOLUME_NEARLY_FULL, self.told(&why))
             }
             (Ok(()), true) => return None,
@@ -113,7 +115,7 @@ impl Room {
         if self.space().exceeds(reserve, part) {
             return Ok(());
         }
-        Err(self.told(&format!("{what} are refused until there is more room")))
+        Err(self.told(&format!("{what} are rejected until more space is available")))
     }
 
     fn told(&self, why: &str) -> String {
@@ -121,13 +123,14 @@ impl Room {
         let (what, remedy) = match &self.allowance {
             Some(allowance) if size == allowance.bytes => (
                 "volume",
-                "the log is kept whole: a pod with a larger volume, or limit on disk space, can take this one's place",
+                "The log is never compacted, so replace this pod with one that has a larger volume or \
+                 ephemeral storage limit",
             ),
-            Some(_) | None => ("disk", "the log is kept whole: enlarge the volume, or free some of it"),
+            Some(_) | None => ("disk", "The log is never compacted, so enlarge the volume or free up space"),
         };
         let (folder, step) = (self.folder.display(), (size / STEPS).clamp(FINEST, COARSEST));
         let (free, size) = ((free - free % step) >> 20, size >> 20);
-        format!("the {what} of {folder} has {free} MiB left, of {size}: {why}; {remedy}")
+        format!("The {what} at {folder} has {free} MiB left of {size} MiB. {why}. {remedy}.")
     }
 }
 

@@ -1,4 +1,4 @@
-//! Looks for settings among what is certainly ordered, a bounded piece at a time: no replica is needed for it.
+//! Searches the committed log for settings entries in bounded steps, without needing a replica.
 
 use std::time::Duration;
 
@@ -16,26 +16,26 @@ use super::sealed::{self, Sealed};
 use super::types::Proposal;
 use crate::log::Error;
 
-/// One look goes through so much at most.
+/// Limits on one scan: entries, bytes and time.
 const ENTRIES: u64 = 20_000;
 const BYTES: usize = 4 << 20;
 const LIMIT: Duration = Duration::from_millis(500);
-/// How long the leader looks for what is ordered before: who asks waits a little longer.
+/// Timeout for the leader's read index. The caller's own timeout is slightly longer.
 const CERTAIN: Duration = Duration::from_secs(2);
-/// What is read at once.
+/// Bytes per read.
 const PIECE: usize = 256 << 10;
 
-/// Looks for the next settings from a position on. On the leader nothing that was ordered before is missed; elsewhere what
-/// this member has not heard of yet is.
+/// Finds the next settings entry at or after `from`. The leader sees everything committed before the call.
+/// Other members may miss recent entries.
 ///
 /// # Errors
-/// If the disk can't be read, or the leader can't say what is ordered.
+/// Fails if the disk cannot be read or the leader cannot confirm its leadership.
 pub async fn scan(local: &Local, from: Option<Position>) -> Result<Scanned, Error> {
     let damaged = |error: &dyn std::fmt::Display| Error::Invalid(error.to_string());
     let end = match local.leader() {
         Leader::Me => head::ordered(local, CERTAIN)
             .await
-            .ok_or_else(|| Error::Unreachable("no quorum confirms that this member leads".into()))?,
+            .ok_or_else(|| Error::Unreachable("this member could not confirm its leadership".into()))?,
         Leader::Other(..) | Leader::Unknown => *local.store.certain().borrow(),
     };
     let first = local.store.first();
@@ -45,7 +45,7 @@ pub async fn scan(local: &Local, from: Option<Position>) -> Result<Scanned, Erro
     while next < end.min(last) && bytes < BYTES && Instant::now() < until {
         let read = local.store.read(next..end.min(last), PIECE).await.map_err(|error| damaged(&error))?;
         if read.is_empty() {
-            // What was to be read was trimmed meanwhile.
+            // The range was trimmed during the scan.
             next = local.store.first().max(next + 1);
             continue;
         }
@@ -55,7 +55,7 @@ pub async fn scan(local: &Local, from: Option<Position>) -> Result<Scanned, Erro
             let EntryPayload::Normal(Proposal { record, .. }) = entry.payload else { continue };
             bytes += record.len();
             let position = local.position(index);
-            // No proposal of a topic is an entry of settings.
+            // Ingested proposals are never settings entries.
             let Sealed::Record(record) = sealed::open(record).map_err(|error| damaged(&error))? else {
                 continue;
             };

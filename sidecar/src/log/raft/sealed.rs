@@ -1,11 +1,15 @@
-//! What a group orders, as bytes: a record, written once by who proposes it, read by who applies it, untouched between; and
-//! what the leader says of the topics that feed and mirror the log, which is for members alone.
+//! The binary encoding of Raft entry payloads.
+//!
+//! A record is encoded once by the proposer and stays opaque until a reader decodes it. The leader also
+//! appends ingest and publish progress, which only members see.
 //!
 //! ```text
-//!   1 · record                                    record = value · number of headers · (name · value)…
-//!   2 · index u64                                 all numbers big endian, u32 where nothing else is said
-//!   3 · number u64 · offset u64 · topic · record  text = length, bytes     value = length + 1, bytes; 0: there is none
+//!   1 · record                                    record = value · header count · (name · value)…
+//!   2 · index u64                                 text   = length · bytes
+//!   3 · number u64 · offset u64 · topic · record  value  = length + 1 · bytes, or 0 if absent
 //! ```
+//!
+//! Integers are big-endian, and `u32` unless marked otherwise.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use decree_wire::record::Record;
@@ -15,45 +19,45 @@ const RECORD: u8 = 1;
 const PUBLISHED: u8 = 2;
 const INGESTED: u8 = 3;
 
-/// What was sealed.
+/// A decoded entry payload.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Sealed {
-    /// A record that a member proposed.
+    /// A record proposed by a member.
     Record(Record),
-    /// A record of the topic of proposals.
+    /// A record ingested from the proposals topic.
     Ingested(Ingested, Record),
-    /// Everything before this Raft index is on the topic of decisions.
+    /// A marker that all entries before this Raft index are on the decisions topic.
     Published(u64),
 }
 
-/// Where a record of the topic of proposals was found.
+/// The origin of a record ingested from the proposals topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ingested {
-    /// How many were ordered before it: one with another number is not taken.
+    /// The sequence number: how many proposals were ingested before it. An out-of-sequence record is dropped.
     pub number: u64,
-    /// The topic's id.
+    /// The topic ID.
     pub topic: String,
-    /// The record's offset there.
+    /// The record's offset in the topic.
     pub offset: u64,
 }
 
-/// What was sealed, without the record.
+/// An entry payload's type and metadata, without the record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// See [`Sealed::Record`].
     Record,
-    /// See [`Sealed::Ingested`]; and the record's [`sum`].
+    /// See [`Sealed::Ingested`]. Includes the record's [checksum](sum).
     Ingested(Ingested, u64),
     /// See [`Sealed::Published`].
     Published(u64),
 }
 
-/// Bytes that are no record of a format that this build knows.
+/// The payload is malformed or uses a format that this version does not support.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("read a record: {0}")]
+#[error("decode a record: {0}")]
 pub struct Error(String);
 
-/// Writes a record.
+/// Encodes a record.
 #[must_use]
 pub fn seal(record: &Record) -> Bytes {
     let mut out = BytesMut::with_capacity(1 + size(record));
@@ -62,7 +66,7 @@ pub fn seal(record: &Record) -> Bytes {
     out.freeze()
 }
 
-/// Writes a record of the topic of proposals.
+/// Encodes a record ingested from the proposals topic.
 #[must_use]
 pub fn seal_ingested(of: &Ingested, record: &Record) -> Bytes {
     let Ingested { number, topic, offset } = of;
@@ -75,7 +79,7 @@ pub fn seal_ingested(of: &Ingested, record: &Record) -> Bytes {
     out.freeze()
 }
 
-/// Writes that everything before this Raft index is on the topic of decisions.
+/// Encodes a marker that all entries before this Raft index are on the decisions topic.
 #[must_use]
 pub fn seal_published(index: u64) -> Bytes {
     let mut out = BytesMut::with_capacity(9);
@@ -84,7 +88,7 @@ pub fn seal_published(index: u64) -> Bytes {
     out.freeze()
 }
 
-/// By this a record is known again.
+/// Returns a record's XXH3 checksum, used to recognize it later.
 #[must_use]
 pub fn sum(record: &Record) -> u64 {
     let mut out = BytesMut::with_capacity(size(record));
@@ -92,29 +96,29 @@ pub fn sum(record: &Record) -> u64 {
     xxh3_64(&out)
 }
 
-/// Reads what was sealed; what a record holds shares the memory of `bytes`.
+/// Decodes a payload. The record's values share memory with `bytes`.
 ///
 /// # Errors
-/// If it is nothing that this build knows.
+/// Fails if the payload is malformed or its format is unsupported.
 pub fn open(mut bytes: Bytes) -> Result<Sealed, Error> {
     let sealed = match take_kind(&mut bytes)? {
         Kind::Record => Sealed::Record(take_record(&mut bytes)?),
         Kind::Ingested(of, _) => Sealed::Ingested(of, take_record(&mut bytes)?),
         Kind::Published(index) => Sealed::Published(index),
     };
-    if bytes.is_empty() { Ok(sealed) } else { Err(Error("it goes on behind its end".into())) }
+    if bytes.is_empty() { Ok(sealed) } else { Err(Error("unexpected trailing bytes".into())) }
 }
 
-/// What was sealed, without a look at the record.
+/// Decodes only the payload's type and metadata.
 ///
 /// # Errors
-/// If it is nothing that this build knows.
+/// Fails if the metadata is malformed or the format is unsupported.
 pub fn kind(bytes: &Bytes) -> Result<Kind, Error> {
     take_kind(&mut bytes.clone())
 }
 
 fn take_kind(bytes: &mut Bytes) -> Result<Kind, Error> {
-    match bytes.try_get_u8().map_err(|_| Error("it is empty".into()))? {
+    match bytes.try_get_u8().map_err(|_| Error("the payload is empty".into()))? {
         RECORD => Ok(Kind::Record),
         PUBLISHED => Ok(Kind::Published(long(bytes)?)),
         INGESTED => {
@@ -122,7 +126,7 @@ fn take_kind(bytes: &mut Bytes) -> Result<Kind, Error> {
             let of = Ingested { number, topic: take_text(bytes)?, offset };
             Ok(Kind::Ingested(of, xxh3_64(bytes)))
         }
-        other => Err(Error(format!("format {other} is not known to this build"))),
+        other => Err(Error(format!("format {other} is not supported by this version"))),
     }
 }
 
@@ -159,11 +163,11 @@ fn put_text(out: &mut BytesMut, text: &str) {
 fn take_text(bytes: &mut Bytes) -> Result<String, Error> {
     let length = number(bytes)?;
     let text = take(bytes, length)?;
-    Ok(std::str::from_utf8(&text).map_err(|_| Error("a name is no text".into()))?.to_owned())
+    Ok(std::str::from_utf8(&text).map_err(|_| Error("a name is not valid UTF-8".into()))?.to_owned())
 }
 
 fn long(bytes: &mut Bytes) -> Result<u64, Error> {
-    bytes.try_get_u64().map_err(|_| Error("it ends early".into()))
+    bytes.try_get_u64().map_err(|_| Error("the payload is truncated".into()))
 }
 
 fn length(of: usize) -> u32 {
@@ -181,12 +185,16 @@ fn put_value(out: &mut BytesMut, value: Option<&Bytes>) {
 }
 
 fn number(bytes: &mut Bytes) -> Result<usize, Error> {
-    let number = bytes.try_get_u32().map_err(|_| Error("it ends early".into()))?;
+    let number = bytes.try_get_u32().map_err(|_| Error("the payload is truncated".into()))?;
     usize::try_from(number).map_err(|error| Error(error.to_string()))
 }
 
 fn take(bytes: &mut Bytes, length: usize) -> Result<Bytes, Error> {
-    if bytes.len() < length { Err(Error("it ends early".into())) } else { Ok(bytes.split_to(length)) }
+    if bytes.len() < length {
+        Err(Error("the payload is truncated".into()))
+    } else {
+        Ok(bytes.split_to(length))
+    }
 }
 
 fn take_value(bytes: &mut Bytes) -> Result<Option<Bytes>, Error> {

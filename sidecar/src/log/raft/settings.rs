@@ -1,19 +1,20 @@
-//! How fast a group notices, and how much it does at once: openraft's settings from ours.
+//! Derives the openraft configuration from the group's timing settings.
 
 use std::time::Duration;
 
 use openraft::{Config, SnapshotPolicy};
 
-/// An election timeout is this long at least: below, a busy machine has elections all the time.
+/// Minimum election timeout. With less, a busy machine triggers constant elections.
 const SHORTEST: Duration = Duration::from_millis(200);
 
-/// openraft's settings for an election timeout.
+/// Builds the openraft configuration for an election timeout and heartbeat interval.
 ///
-/// openraft waits for the leader's lease, which is its longest timeout, and then for a timeout between its shortest and
-/// its longest. With these, a leader that dies is replaced after 1.1 to 1.5 times the timeout.
+/// An openraft follower waits for the leader lease, which equals the maximum timeout, and then for a random
+/// timeout between the minimum and the maximum. With these values, a failed leader is replaced after 1.1 to
+/// 1.5 times `election_timeout`.
 ///
 /// # Errors
-/// In words, if openraft does not take them.
+/// Returns openraft's message if it rejects the configuration.
 pub fn openraft(election_timeout: Duration, heartbeat_interval: Duration) -> Result<Config, String> {
     let timeout = election_timeout.max(SHORTEST);
     let heartbeat = heartbeat_interval.min(timeout / 5);
@@ -25,18 +26,19 @@ pub fn openraft(election_timeout: Duration, heartbeat_interval: Duration) -> Res
         heartbeat_interval: millis(heartbeat),
         install_snapshot_timeout: 5_000,
         max_payload_entries: 4_096,
-        // The log is kept whole until somebody says up to where it is not needed any more.
+        // Keep the whole log until it is trimmed explicitly.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,
         replication_lag_threshold: u64::MAX,
-        // A member that was away, and asks again and again, must not depose a leader that is well.
+        // Pre-vote keeps a member that returns from a partition from deposing a healthy leader.
         enable_pre_vote: Some(true),
-        // What a leader has submitted its followers may hold, and its clients have been told, before its own disk has it.
-        // Killed then, and leading again in its old term, it would give the same index of that term to another entry.
+        // Followers can commit an entry, and clients can see it acknowledged, before the leader's own disk
+        // has it. A leader that crashed then and resumed its old term would reuse that term and index for
+        // another entry.
         enable_leader_restore: Some(false),
         api_channel_size: Some(4_096),
-        // Ticks wait here while a disk stands still, some hundred a second where the heartbeat is short; where they fill it, openraft
-        // waits for itself.
+        // Ticks queue here while the disk is stalled, hundreds per second with a short heartbeat interval. If
+        // the channel fills up, openraft deadlocks.
         notification_channel_size: Some(65_536),
         state_machine_channel_size: Some(1_024),
         ..Config::default()

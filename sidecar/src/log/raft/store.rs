@@ -1,12 +1,12 @@
-//! The Raft log on disk, and with it the vote: what a member must not forget, whatever happens to it.
+//! Durable storage for the Raft log and the vote.
 //!
 //! ```text
-//!   openraft ─ append, vote, cut ─▶ [newest entries in memory] ─▶ bounded queue ─▶ one thread: a batch, an fdatasync
-//!      ▲                                     │                                          │ in order
-//!      └──────────── readers ◀───────────────┴── entries on disk          callbacks ◀───┘
+//!   openraft ─ append, vote, truncate ─▶ [in-memory tail] ─▶ bounded queue ─▶ writer thread: batch, fdatasync
+//!      ▲                                        │                                     │ in order
+//!      └──────────── readers ◀──────────────────┴── entries on disk     callbacks ◀───┘
 //! ```
 //!
-//! An entry can be read as soon as it is appended, and counts as kept once its callback was called.
+//! An entry is readable as soon as it is appended, and durable once its flush callback has run.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -49,16 +49,17 @@ pub use seed::{RESTORED, Seed, clear_restored, renew, restore};
 use shared::Shared;
 use writer::{Done, Write, Writer};
 
-/// How many writes may wait.
+/// Capacity of the write queue.
 const QUEUE: usize = 1024;
-/// A member that is far behind gets the log in pieces of this size, and applies it so.
+/// Bytes per read when a lagging member receives or applies the log.
 const PIECE: usize = 1 << 20;
-/// So many entries may be applied before that is written where nothing else is: who is killed begins again behind them.
+/// Maximum number of entries applied before the applied index is flushed on its own. This bounds how many are
+/// applied again after a crash.
 const UNNOTED: u64 = 64 << 10;
-/// So many entries are looked at together for a membership: each may have a megabyte.
+/// Entries per read when searching for a membership entry. Each can be a megabyte.
 const LOOK: u64 = 32;
 
-/// A handle; the store lives as long as there is one.
+/// A handle to the log store, which stays open until the last handle is dropped.
 #[derive(Clone)]
 pub struct Store {
     id: MemberId,
@@ -73,18 +74,18 @@ impl fmt::Debug for Store {
 }
 
 impl Store {
-    /// Opens the store in a folder; where there is none, makes it, of the member that `new` says. How long its disk takes is
-    /// told to `synced`.
+    /// Opens the store in `folder`, or creates it with the member ID that `new` returns. Sync latency is
+    /// recorded in `synced`.
     ///
     /// # Errors
-    /// If the folder can't be used, or what is in it is damaged.
+    /// Fails if the directory is unusable or its contents are corrupt.
     pub fn open(folder: &Path, synced: Histogram, new: impl FnOnce() -> MemberId) -> Result<Self, Error> {
         let io = Error::io("open");
         let (path, fresh) = (folder.join("log"), folder.join("log.new"));
         make(folder).map_err(&io)?;
         rows::clear(&fresh).map_err(&io)?;
         if !path.exists() {
-            // Made aside and renamed: a store that was killed while it was made is never opened.
+            // Create under a temporary name and rename, so that a partly created store is never opened.
             made::make(&fresh, new(), None)?;
             fs::rename(fresh, &path).map_err(&io)?;
             rows::sync(folder).map_err(&io)?;
@@ -94,17 +95,17 @@ impl Store {
         let rows = Rows::open(&path.join("store"))?;
         let damaged = |what: &str| Error {
             attempt: "open",
-            detail: format!("{what}; this member must be replaced by a new one, with an empty folder"),
+            detail: format!("{what}; replace this member with a new one that has an empty data directory"),
         };
-        let Meta { id } = rows.row(row::META)?.ok_or_else(|| damaged("it does not say whose it is"))?;
+        let Meta { id } = rows.row(row::META)?.ok_or_else(|| damaged("the member ID is missing"))?;
         let genesis: Option<Genesis> = rows.row(row::GENESIS)?;
         let writes: u64 = rows.row(row::WRITES)?.unwrap_or_default();
         if writes < marked {
-            return Err(damaged(&format!("it has lost {} of its {marked} writes", marked - writes)));
+            return Err(damaged(&format!("the store has lost {} of its {marked} writes", marked - writes)));
         }
         let state = left::left(&rows, genesis.as_ref())?;
         if genesis.is_none() && state.begun() {
-            return Err(damaged("it does not say of which group it is"));
+            return Err(damaged("the store has Raft state but is not assigned to a group"));
         }
         let first = state.first();
         let shared = Arc::new(Shared::new(rows, state, genesis));
@@ -124,88 +125,91 @@ impl Store {
         Ok(Self { id, shared, queue })
     }
 
-    /// The member whose it is.
+    /// Returns the ID of the member that owns the store.
     #[must_use]
     pub fn id(&self) -> MemberId {
         self.id
     }
 
-    /// The group that it is of; none before that is decided.
+    /// Returns the genesis of the group that the store is assigned to, if any.
     #[must_use]
     pub fn genesis(&self) -> Option<&Genesis> {
         self.shared.genesis.get()
     }
 
-    /// Decides of which group it is, unless that is decided; gives which one it is of then.
+    /// Assigns the store to a group unless it already has one. Returns the genesis in effect.
     ///
     /// # Errors
-    /// If it can't be written.
+    /// Fails if the write fails.
     pub async fn adopt(&self, genesis: Genesis) -> Result<&Genesis, Error> {
         if let Some(own) = self.genesis() {
             return Ok(own);
         }
         self.write(|done| Write::Genesis(genesis, done)).await?;
-        Ok(self.genesis().expect("invariant: it was written"))
+        Ok(self.genesis().expect("invariant: the genesis was just written"))
     }
 
-    /// Below this index everything is applied, and on this disk. Grows.
+    /// Watches the index below which all entries are committed, applied and on the local disk. It never
+    /// decreases.
     #[must_use]
     pub fn certain(&self) -> watch::Receiver<u64> {
         self.shared.certain.subscribe()
     }
 
-    /// Below this index readers may read: it is certain, and published where that is waited for. Grows.
+    /// Watches the index below which entries are visible to readers: committed and, if the durability mode
+    /// requires it, published. It never decreases.
     #[must_use]
     pub fn readable(&self) -> watch::Receiver<u64> {
         self.shared.readable.subscribe()
     }
 
-    /// Why the store failed, once it has: this member must end then.
+    /// Watches for a fatal storage error, after which the member must stop.
     #[must_use]
     pub fn failed(&self) -> watch::Receiver<Option<Error>> {
         self.shared.failed.subscribe()
     }
 
-    /// The log time of the newest proposal: that of the next must not be below.
+    /// Returns the newest proposal's log time, which is the lower bound for the next one.
     #[must_use]
     pub fn log_time(&self) -> i64 {
         self.shared.state().log_time
     }
 
-    /// So many bytes were appended that are not on this disk yet, or not certain yet.
+    /// Returns the number of appended bytes that are not yet flushed or not yet committed.
     #[must_use]
     pub fn backlog(&self) -> usize {
         self.shared.state().backlog()
     }
 
-    /// The first index that is held.
+    /// Returns the first retained index.
     #[must_use]
     pub fn first(&self) -> u64 {
         self.shared.state().first()
     }
 
-    /// The last entry that was appended.
+    /// Returns the ID of the last appended entry.
     #[must_use]
     pub fn last(&self) -> Option<LogId> {
         self.shared.state().last
     }
 
-    /// The index behind the last entry that is held.
+    /// Returns the index after the last entry.
     #[must_use]
     pub fn next(&self) -> u64 {
         self.shared.state().next()
     }
 
-    /// Whether anything of a group is held: entries, or a vote.
+    /// Whether the store holds any Raft state: log entries or a vote.
     #[must_use]
     pub fn begun(&self) -> bool {
         self.shared.state().begun()
     }
 
-    /// Entries of a range, as far as they are held, up to about so many bytes, but one at least.
+    /// Reads the retained entries in `range`, up to about `bytes` bytes. The size limit always admits one
+    /// entry.
     ///
     /// # Errors
-    /// If the disk can't be read, or is damaged.
+    /// Fails if the disk is unreadable or corrupt.
     pub async fn read(&self, range: Range<u64>, bytes: usize) -> Result<Vec<Entry>, Error> {
         let in_memory = self.shared.state().is_in_memory(&range);
         if in_memory {
@@ -216,15 +220,16 @@ impl Store {
         read.map_err(|error| Error { attempt: "read", detail: error.to_string() })?
     }
 
-    /// How far the log is applied, as far as it was noted, and the membership there.
+    /// Returns the last entry recorded as applied, and the membership at that entry.
     #[must_use]
     pub fn applied(&self) -> (Option<LogId>, StoredMembership) {
         let state = self.shared.state();
         (state.applied, state.membership.clone())
     }
 
-    /// Notes how far the log is applied, the last membership that was found on the way, and what was sealed there. It reaches
-    /// the disk with the next write, which is never far, and may be lost: it is found again.
+    /// Records the last applied entry, any new membership, and the payload kinds of the applied entries.
+    ///
+    /// This state is persisted with the next write. If a crash loses it, it is rebuilt from the log.
     pub fn set_applied(
         &self,
         last: Option<LogId>,
@@ -241,39 +246,40 @@ impl Store {
             state.is_unnoted(UNNOTED)
         });
         if unnoted {
-            // Nobody waits for it; and where the queue is full, there is a next write.
+            // No need to wait. If the queue is full, a queued write persists the state anyway.
             let _ = self.queue.try_send(Write::Flush(oneshot::channel().0));
         }
     }
 
-    /// Whether it matters where records stand that say nothing of topics: readers wait until they are published.
+    /// Whether readers wait for entries to be published, in which case plain records must be tracked too.
     #[must_use]
     pub fn waits(&self) -> bool {
         self.shared.state().unpublished.is_some()
     }
 
-    /// So many entries are applied and not known to be published, where that is waited for.
+    /// Returns the number of applied entries not known to be published. Always 0 unless durability is
+    /// `Published`.
     #[must_use]
     pub fn unpublished(&self) -> usize {
         self.shared.state().unpublished.as_ref().map_or(0, VecDeque::len)
     }
 
-    /// What the applied entries say of the topics that feed and mirror the log.
+    /// Returns the ingest and publish progress recorded by the applied entries.
     #[must_use]
     pub fn topics(&self) -> Topics {
         self.shared.state().topics.clone()
     }
 
-    /// Whether an applied entry is a proposal that was not in its turn.
+    /// Whether the applied entry at `index` is an ingested proposal that was dropped as out of sequence.
     #[must_use]
     pub fn is_dropped(&self, index: u64) -> bool {
         self.shared.state().topics.is_dropped(index)
     }
 
-    /// The membership that governed an entry that was applied. Unless it is the newest, it is looked for in the log.
+    /// Returns the membership in effect at an applied entry. Searches the log unless it is the latest one.
     ///
     /// # Errors
-    /// If the disk can't be read, or is damaged.
+    /// Fails if the disk is unreadable or corrupt.
     pub async fn membership_at(&self, at: LogId) -> Result<Option<StoredMembership>, Error> {
         let (_, newest) = self.applied();
         if *newest.log_id() <= Some(at) {
@@ -291,44 +297,44 @@ impl Store {
         Ok(self.snapshot().map(|meta| meta.last_membership))
     }
 
-    /// For how long the disk has been at one write; none where it rests.
+    /// Returns how long the current disk write has been running, or `None` if the writer is idle.
     #[must_use]
     pub fn writing_for(&self) -> Option<Duration> {
         self.shared.state().writing.map(|since| since.elapsed())
     }
 
-    /// The thin snapshot, if there is one.
+    /// Returns the snapshot metadata, if there is a snapshot.
     #[must_use]
     pub fn snapshot(&self) -> Option<SnapshotMeta> {
         self.shared.state().snapshot.clone()
     }
 
-    /// Keeps a thin snapshot.
+    /// Persists snapshot metadata.
     ///
     /// # Errors
-    /// If it can't be written.
+    /// Fails if the write fails.
     pub async fn set_snapshot(&self, meta: SnapshotMeta) -> Result<(), Error> {
         self.shared.state().snapshot = Some(meta.clone());
         self.write(|done| Write::Snapshot(meta, done)).await
     }
 
-    /// Waits until everything that was written so far is on the disk.
+    /// Waits until all earlier writes are durable.
     ///
     /// # Errors
-    /// If it can't be written.
+    /// Fails if a write fails.
     pub async fn flush(&self) -> Result<(), Error> {
         self.write(Write::Flush).await
     }
 
     async fn write(&self, write: impl FnOnce(Done) -> Write) -> Result<(), Error> {
-        let ended = || Error { attempt: "write", detail: "its writer has ended".into() };
+        let ended = || Error { attempt: "write", detail: "the writer thread has stopped".into() };
         let (done, written) = oneshot::channel();
         self.queue.send(write(done)).await.map_err(|_| ended())?;
         written.await.map_err(|_| ended())?
     }
 }
 
-/// Of an entry that changes it.
+/// Returns the membership that an entry sets, if any.
 fn membership(entry: Entry) -> Option<StoredMembership> {
     match entry.payload {
         EntryPayload::Membership(membership) => Some(StoredMembership::new(Some(entry.log_id), membership)),
@@ -336,7 +342,7 @@ fn membership(entry: Entry) -> Option<StoredMembership> {
     }
 }
 
-/// Makes the folder, so that it outlives the machine's power.
+/// Creates the directory and syncs its parent, so that it survives a power loss.
 fn make(folder: &Path) -> io::Result<()> {
     if folder.exists() {
         return Ok(());
@@ -360,7 +366,8 @@ fn indexes(range: &impl RangeBounds<u64>) -> Range<u64> {
 }
 
 impl RaftLogReader<TypeConfig> for Store {
-    /// What is to be applied: after a restore that is the whole log, which need not fit into memory.
+    /// Streams the entries to apply in chunks. After a restore that is the whole log, which may not fit in
+    /// memory.
     async fn entries_stream<RB: RangeBounds<u64> + Clone + fmt::Debug + OptionalSend>(
         &mut self,
         range: RB,
@@ -407,7 +414,7 @@ impl RaftLogStorage<TypeConfig> for Store {
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let vote = *vote;
-        // Readers must not see a vote that may yet be forgotten.
+        // Expose the vote only once it is durable.
         self.write(|done| Write::Vote(vote, done)).await?;
         self.shared.state().vote = Some(vote);
         Ok(())
@@ -434,7 +441,7 @@ impl RaftLogStorage<TypeConfig> for Store {
         }
         self.shared.update(|state| entries.into_iter().for_each(|entry| state.push(entry)));
         let queued = self.queue.send(Write::Append(rows, flushed)).await;
-        queued.map_err(|_| Error { attempt: "write", detail: "its writer has ended".into() }.into())
+        queued.map_err(|_| Error { attempt: "write", detail: "the writer thread has stopped".into() }.into())
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {

@@ -1,8 +1,8 @@
-//! What the log says of the topics that feed and mirror it. Pure: the same entries make the same of it, in every member.
+//! Ingest and publish progress, derived deterministically from the log on every member. No I/O.
 //!
-//! Each proposal that was taken from a topic says how many were before it. One that says another number was ordered by a
-//! leader that did not know better (it was deposed meanwhile, or asked twice): it is a gap, for everybody alike. So whatever
-//! leaders do, the proposals are in the log as they are on the topic: none twice, and none left out.
+//! Each ingested proposal carries a sequence number. An unexpected number means that a deposed leader
+//! appended it or a leader retried, and every member treats that entry as a gap. The log therefore contains
+//! the topic's proposals in order and exactly once, regardless of leader changes.
 
 use std::collections::BTreeSet;
 
@@ -10,44 +10,44 @@ use serde::{Deserialize, Serialize};
 
 use super::sealed::{Ingested, Kind};
 
-/// Of so many topics of proposals is known where they go on: of those that were taken from last.
+/// The number of most recently used proposals topics whose offsets are remembered.
 const REMEMBERED: usize = 64;
 
-/// Where a topic of proposals goes on.
+/// The resume point in a proposals topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Next {
-    /// The topic's id.
+    /// The topic ID.
     topic: String,
-    /// The next offset.
+    /// The next offset to ingest.
     offset: u64,
-    /// The sum of the record before; none where a build before has written this.
+    /// The checksum of the last ingested record. `None` if an older version wrote this state.
     #[serde(default)]
     sum: Option<u64>,
 }
 
-/// What the applied entries say.
+/// The ingest and publish progress recorded by the applied entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Topics {
-    /// How many proposals were taken.
+    /// The number of proposals ingested.
     pub taken: u64,
-    /// Behind the last one that was taken.
+    /// The resume point in the most recently used topic.
     next: Option<Next>,
-    /// Behind the last one of each other topic, the one that was taken from longest ago first: a group may go back to a topic.
+    /// The resume points in earlier topics, least recently used first. A group may switch back to one.
     #[serde(default)]
     before: Vec<Next>,
-    /// Everything before this index is on the topic of decisions.
+    /// All entries before this index are on the decisions topic.
     pub published: u64,
-    /// Where proposals stand that were not in their turn.
+    /// The indexes of proposals that were dropped as out of sequence.
     dropped: BTreeSet<u64>,
 }
 
 impl Topics {
-    /// Takes the next applied entry; gives whether it is one for readers.
+    /// Processes the next applied entry. Returns whether it is visible to readers.
     pub fn take(&mut self, index: u64, kind: Kind) -> bool {
         match kind {
             Kind::Record => true,
             Kind::Published(published) => {
-                // It says nothing of itself and of what comes behind it.
+                // A marker can only cover entries before itself.
                 self.published = self.published.max(published.min(index));
                 false
             }
@@ -73,13 +73,13 @@ impl Topics {
         self.next = Some(next);
     }
 
-    /// The next offset of the topic with this id; none if nothing was taken from it.
+    /// Returns the next offset for a topic ID, or `None` if nothing was ingested from that topic.
     #[must_use]
     pub fn next(&self, topic: &str) -> Option<u64> {
         self.of(topic).map(|next| next.offset)
     }
 
-    /// The [sum](super::sealed::sum) of the record that was taken last from the topic with this id; none where it is not known.
+    /// Returns the [checksum](super::sealed::sum) of the last record ingested from a topic ID, if known.
     #[must_use]
     pub fn last(&self, topic: &str) -> Option<u64> {
         self.of(topic)?.sum
@@ -89,7 +89,7 @@ impl Topics {
         self.before.iter().chain(&self.next).find(|next| next.topic == topic)
     }
 
-    /// Whether a proposal that is applied was not in its turn.
+    /// Whether the applied entry at `index` is a proposal that was dropped as out of sequence.
     #[must_use]
     pub fn is_dropped(&self, index: u64) -> bool {
         self.dropped.contains(&index)

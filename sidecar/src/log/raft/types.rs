@@ -1,4 +1,4 @@
-//! The one file that names openraft's types as a group has them.
+//! The openraft type configuration and aliases for the types derived from it.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,7 +8,7 @@ use openraft::alias;
 use serde::{Deserialize, Serialize};
 
 openraft::declare_raft_types!(
-    /// What a group orders, and what it knows of its members. One leader a term, at most.
+    /// The openraft type configuration. It uses standard Raft leader IDs, with at most one leader per term.
     pub TypeConfig:
         D = Proposal,
         R = (),
@@ -18,31 +18,32 @@ openraft::declare_raft_types!(
         LeaderId = openraft::impls::leader_id_std::LeaderId<Self::Term, Self::NodeId>,
 );
 
-/// A member's id: made with its disk, and gone with it.
+/// A member's ID. It is generated with the member's disk and lost with it.
 pub type MemberId = u64;
 
-/// Where a member is found, and what it shares a fate with.
+/// A member's address and failure domain.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// The agent: its pod's name.
+    /// The agent's pod name.
     pub agent: String,
-    /// `host:port` of its peers' port.
+    /// The `host:port` of the member's peer listener.
     pub address: String,
-    /// Members of one zone fail together: the Kubernetes node.
+    /// The failure domain, which is the Kubernetes node.
     pub zone: String,
 }
 
 /// All members of a group.
 pub type Members = BTreeMap<MemberId, Member>;
 
-/// An entry to be ordered: the leader's clock, and the record as [`super::sealed`] writes it.
+/// A log entry's payload: the leader's timestamp and a record encoded by [`super::sealed`].
 ///
-/// The record travels and is stored as bytes: only readers look into it.
+/// The record is replicated and stored as opaque bytes. Only readers decode it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Proposal {
-    /// The leader's clock as it appended, in milliseconds since 1970; never below that of an entry before.
+    /// The leader's clock at append time, in milliseconds since the Unix epoch. It never decreases along the
+    /// log.
     pub log_time: i64,
-    /// The record.
+    /// The encoded record.
     pub record: Bytes,
 }
 
@@ -52,44 +53,44 @@ impl fmt::Display for Proposal {
     }
 }
 
-/// Who may lead in a term.
+/// A term and the candidate voted for in it.
 pub type Vote = alias::VoteOf<TypeConfig>;
-/// A term, where the leader appended.
+/// The term of the leader that appended an entry.
 pub type CommittedLeaderId = alias::CommittedLeaderIdOf<TypeConfig>;
-/// Term and index.
+/// An entry's term and index.
 pub type LogId = alias::LogIdOf<TypeConfig>;
-/// What the Raft log holds at an index.
+/// A Raft log entry.
 pub type Entry = alias::EntryOf<TypeConfig>;
-/// A blank entry, a proposal or a membership.
+/// An entry's payload: blank, a proposal or a membership.
 pub type Payload = alias::PayloadOf<TypeConfig>;
-/// A membership, and where in the log it stands.
+/// A membership and the ID of the entry that set it.
 pub type StoredMembership = alias::StoredMembershipOf<TypeConfig>;
-/// What a thin snapshot says: up to where, and the membership there.
+/// Snapshot metadata: the last included entry and the membership at that entry.
 pub type SnapshotMeta = alias::SnapshotMetaOf<TypeConfig>;
-/// A thin snapshot: its meta is all of it.
+/// A snapshot, which consists of metadata only.
 pub type Snapshot = alias::SnapshotOf<TypeConfig, ()>;
-/// Called when a write has reached the disk.
+/// The callback for a write that has become durable.
 pub type Flushed = openraft::storage::IOFlushed<TypeConfig>;
-/// The first and the last of the log.
+/// The last purged entry and the last entry of the log.
 pub type LogState = openraft::LogState<TypeConfig>;
-/// What a member says of itself and its group.
+/// openraft's metrics for a member and its group.
 pub type Metrics = openraft::RaftMetrics<TypeConfig>;
 
-/// Asks for a vote, or whether there would be one.
+/// A `RequestVote` or pre-vote request.
 pub type VoteRequest = openraft::raft::VoteRequest<TypeConfig>;
-/// The answer.
+/// The response to a [`VoteRequest`].
 pub type VoteResponse = openraft::raft::VoteResponse<TypeConfig>;
-/// Hands over entries, or says that the leader lives.
+/// An `AppendEntries` request or heartbeat.
 pub type AppendRequest = openraft::raft::AppendEntriesRequest<TypeConfig>;
-/// The answer.
+/// The response to an [`AppendRequest`].
 pub type AppendResponse = openraft::raft::AppendEntriesResponse<TypeConfig>;
-/// What an answer says of the request: up to where the logs match, or why not.
+/// The result of an `AppendEntries` request: the last matching entry, or the reason for rejection.
 pub type AppendResult = openraft::raft::StreamAppendResult<TypeConfig>;
-/// The answer to a snapshot.
+/// The response to an `InstallSnapshot` request.
 pub type SnapshotResponse = openraft::raft::SnapshotResponse<TypeConfig>;
-/// Tells a member to lead.
+/// A leadership transfer request.
 pub type TransferRequest = openraft::raft::TransferLeaderRequest<TypeConfig>;
-/// The answer.
+/// The response to a [`TransferRequest`].
 pub type TransferResponse = openraft::raft::TransferLeaderResponse<TypeConfig>;
-/// openraft has ended on this member.
+/// The error that openraft returns once it has stopped.
 pub type Fatal = openraft::errors::Fatal<TypeConfig>;

@@ -1,4 +1,4 @@
-//! The group as one of its members sees it.
+//! A point-in-time view of the group from one member, built from openraft's metrics.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,59 +10,60 @@ use super::local::Local;
 use super::mirrored;
 use super::types::{LogId, Member, MemberId, Metrics};
 
-/// A group as one of its members sees it.
+/// One member's view of the group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct View {
-    /// Who sees it so.
+    /// The local member's ID.
     pub id: MemberId,
-    /// Its part.
+    /// The local member's role.
     pub role: Role,
-    /// Who leads.
+    /// The current leader, if known.
     pub leader: Option<MemberId>,
-    /// The term.
+    /// The current term.
     pub term: u64,
-    /// The last entry that is here.
+    /// The index of the last local entry.
     pub last: Option<u64>,
-    /// The index behind the last entry that is known to be committed.
+    /// The index after the last entry known to be committed.
     pub committed: u64,
-    /// The index behind the last entry that is applied here.
+    /// The index after the last locally applied entry.
     pub applied: u64,
-    /// Where the membership stands in the log: a change is of this one, or refused.
+    /// The log ID of the current membership, used as the precondition for changes.
     pub at: Option<LogId>,
-    /// Whether it is known to be committed.
+    /// Whether the current membership is known to be committed.
     pub settled: bool,
-    /// The voters; two sets while a change is under way.
+    /// The voter sets. There are two during joint consensus.
     pub voters: Vec<BTreeSet<MemberId>>,
-    /// All that belong to it.
+    /// All voters and learners.
     pub members: Vec<Seen>,
-    /// Of the leader: how long ago a quorum last agreed that it leads.
+    /// Leader only: the time since a quorum last acknowledged its leadership.
     pub quorum_seen: Option<Duration>,
-    /// Of the leader: how the topics do that feed and mirror the log.
+    /// Leader only: the ingest and publish status.
     pub mirrored: mirrored::State,
 }
 
-/// A member as the leader sees it; what only the leader knows is there on the leader alone.
+/// The status of one member. Replication progress is available only on the leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Seen {
-    /// Its id.
+    /// The member's ID.
     pub id: MemberId,
-    /// Where it is.
+    /// The member's address and zone.
     pub member: Member,
-    /// Whether it votes, in every majority that is needed.
+    /// Whether the member is in every voter set.
     pub voter: bool,
-    /// The index behind the last entry that it certainly has.
+    /// The index after the last entry known to be replicated to the member.
     pub matched: Option<u64>,
-    /// How long ago it answered last.
+    /// The time since the member last responded.
     pub seen: Option<Duration>,
 }
 
-/// The group as this member sees it.
+/// Builds the local member's view of the group.
 #[must_use]
 pub fn view(local: &Local) -> View {
     let metrics = local.metrics();
     let membership = &metrics.membership_config;
     let voters = membership.membership().get_joint_config();
-    // In a change that was cut in half, who is to vote does not yet in every majority: the change is to be made again.
+    // After an interrupted change, an incoming voter is in only one set. Report it as a non-voter so that the
+    // change is retried.
     let votes = |id: &MemberId| !voters.is_empty() && voters.iter().all(|voters| voters.contains(id));
     let next = |id: &Option<LogId>| id.map_or(0, |id| id.index() + 1);
     let members = membership.nodes().map(|(id, member)| {
@@ -105,7 +106,8 @@ fn role(metrics: &Metrics) -> Role {
     }
 }
 
-/// A leader that is a quorum by itself asks nobody.
+/// Returns the time since the last quorum acknowledgment. A sole voter is its own quorum, so its value is
+/// zero.
 fn quorum_seen(metrics: &Metrics) -> Option<Duration> {
     let voters = metrics.membership_config.membership().get_joint_config();
     if metrics.state != ServerState::Leader {

@@ -1,4 +1,4 @@
-//! Reads back what stands on a topic, for as long as more of it comes.
+//! Reads an offset range of a topic, with an inactivity timeout.
 
 use std::time::Duration;
 
@@ -8,13 +8,13 @@ use tokio::time::Instant;
 use super::{Topic, away};
 use crate::mirror::Error;
 
-/// How long nothing may come.
+/// How long the reader may make no progress before it fails.
 const SILENT: Duration = Duration::from_secs(20);
-/// What is read at once.
+/// Size limits of one fetch.
 const RECORDS: usize = 1000;
 const BYTES: usize = 1 << 20;
 
-/// A topic's records from one offset to another.
+/// A reader for a range of offsets.
 #[derive(Debug)]
 pub(super) struct Back {
     reader: Reader,
@@ -23,19 +23,21 @@ pub(super) struct Back {
 }
 
 impl Back {
-    /// From an offset up to another one at least.
+    /// Opens a reader that starts at `from` and reads at least up to `end`.
     pub(super) fn open(Topic { connection, name, .. }: &Topic, from: i64, end: i64) -> Result<Self, Error> {
         let reader = Reader::open(connection, ReaderSettings::new(name, from, &connection.client_id));
         Ok(Self { reader: reader.map_err(away)?, topic: name.clone(), end })
     }
 
-    /// The next ones; none at the end. Fails where nothing comes for long, and may be asked again.
+    /// Returns the next records, or `None` at the end. Fails on the inactivity timeout, after which it can be
+    /// called again.
     pub(super) async fn next(&mut self) -> Result<Option<Vec<Record>>, Error> {
         let (mut at, mut until) = (self.position(), Instant::now() + SILENT);
         while self.position() < self.end {
             match self.reader.next(RECORDS, BYTES, Duration::from_secs(1)).await {
                 Ok(fetched) if !fetched.records.is_empty() => return Ok(Some(fetched.records)),
-                // Markers, or what was aborted; or no broker is there, and it goes on by itself.
+                // Only transaction markers or aborted records, or an outage that the client recovers from by
+                // itself.
                 Ok(_) | Err(decree_kafka::Error::Unreachable { .. }) => {}
                 Err(error) => return Err(away(error)),
             }
@@ -43,14 +45,14 @@ impl Back {
                 (at, until) = (self.position(), Instant::now() + SILENT);
             } else if Instant::now() >= until {
                 let Self { topic, end, .. } = self;
-                let why = format!("topic {topic} shows nothing from offset {at} on, and goes to {end}");
+                let why = format!("reading topic {topic} stalled at offset {at} of {end}");
                 return Err(Error::Away(why));
             }
         }
         Ok(None)
     }
 
-    /// The offset that is read next.
+    /// Returns the next offset to read.
     pub(super) fn position(&self) -> i64 {
         self.reader.position()
     }

@@ -1,4 +1,7 @@
-//! The topic of decisions on Kafka: taken over by a transactional id, and read back before anything is written.
+//! The decisions topic on Kafka.
+//!
+//! A new writer fences the previous one through the transactional ID, and reads the end of the topic before
+//! it writes.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -16,39 +19,42 @@ use crate::log::raft::lead::Certain;
 use crate::mirror::Error;
 use crate::mirror::decisions::{Decisions, Writer};
 
-/// How long a transaction may take, each of its steps.
+/// Timeout for each step of a transaction.
 const WRITE: Duration = Duration::from_secs(10);
-/// So many records before the end are looked at first: markers and what was aborted hold none.
+/// The number of offsets initially read from the end. Transaction markers and aborted records use offsets
+/// too.
 const TAIL: i64 = 256;
 
-/// A topic of decisions.
+/// A decisions topic on Kafka.
 #[derive(Clone, Debug)]
 pub struct KafkaDecisions {
     topic: Topic,
     guarantee: Guarantee,
     genesis: Genesis,
-    /// The transactional ids of the lives before.
+    /// The transactional IDs of earlier incarnations.
     before: Vec<String>,
 }
 
 impl KafkaDecisions {
-    /// On this topic, of a log that began so.
+    /// Creates a handle for the incarnation that `genesis` describes.
     #[must_use]
     pub fn new(topic: Topic, guarantee: Guarantee, genesis: Genesis) -> Self {
         Self { topic, guarantee, genesis, before: Vec::new() }
     }
 
-    /// Whoever wrote there with one of these transactional ids is fenced before this life of the log begins there.
+    /// Sets the transactional IDs to fence before this incarnation first writes to the topic.
     #[must_use]
     pub fn after(self, before: Vec<String>) -> Self {
         Self { before, ..self }
     }
 
-    /// What of the log stands there, once nobody can write there in this life any more: whoever did is fenced, and whoever takes
-    /// over later finds the life's end. Again is no error. Ends where nothing comes of the topic for long.
+    /// Ends this incarnation on the topic and reports how much of its log is there. Idempotent.
+    ///
+    /// The current writer is fenced, and any later writer of this incarnation finds the end marker.
     ///
     /// # Errors
-    /// If the brokers don't do it.
+    /// Fails if the brokers are unavailable, reject a request or stop returning records, or if an unknown
+    /// incarnation wrote to the topic last.
     pub async fn survey(&self) -> Result<Surveyed, Error> {
         let Topic { connection, name, .. } = &self.topic;
         let admin = Admin::open(connection, LIMIT).map_err(away)?;
@@ -63,20 +69,25 @@ impl KafkaDecisions {
         if let Some(why) = found.stranger(&self.genesis) {
             return Err(self.refused(&why));
         }
-        // A group that has begun has published something: this is another topic than it wrote to.
+        // A started group has always published something, so this cannot be the topic that it wrote to.
         let Some(last) = found.last else { return Ok(Surveyed { last: None, whole: false }) };
-        // Also where it stands there: that a broker takes it shows that what it said before was all.
+        // Write the marker even if it exists. A successful write proves that the earlier read was complete.
         let mut writer = KafkaWriter { of: self.clone(), mirror, last: None, next: read, proven: false };
         writer.commit(&[mark::end(&self.genesis.incarnation, &self.genesis, last, now())]).await?;
-        tracing::warn!(topic = name, ?last, incarnation = %self.genesis.incarnation, "ended a life of the group on its topic");
+        tracing::warn!(
+            topic = name,
+            ?last,
+            incarnation = %self.genesis.incarnation,
+            "marked the group epoch as ended on the decisions topic"
+        );
         let last = Some(LogId { term: last.term, index: self.genesis.index(last.position) });
         Ok(Surveyed { last, whole: true })
     }
 
-    /// All entries from the topic's start on, each once and in order.
+    /// Opens a reader for all entries on the topic, in order and without duplicates.
     ///
     /// # Errors
-    /// If the brokers don't show them.
+    /// Fails if the topic cannot be read.
     pub async fn entries(&self) -> Result<Entries, Error> {
         let Topic { connection, name, .. } = &self.topic;
         let admin = Admin::open(connection, LIMIT).map_err(away)?;
@@ -86,7 +97,7 @@ impl KafkaDecisions {
         Ok(Entries { genesis: self.genesis.clone(), back, last: None })
     }
 
-    /// Reads from an offset up to another one at least; what is there, and where reading would go on.
+    /// Reads from `from` at least up to `to`. Returns a summary of the records and the next offset.
     async fn find(&self, from: i64, to: i64) -> Result<(Tail, i64), Error> {
         let (mut back, mut found) = (Back::open(&self.topic, from, to)?, Tail::default());
         while let Some(records) = back.next().await? {
@@ -95,7 +106,8 @@ impl KafkaDecisions {
         Ok((found, back.position()))
     }
 
-    /// What the topic's end says, and the offset behind all that was looked at.
+    /// Summarizes the end of the topic, reading further back as needed. Also returns the offset after the
+    /// last record read.
     async fn tail(&self, admin: &Admin) -> Result<(Tail, i64), Error> {
         let held = admin.watermarks(&self.topic.name).await.map_err(away)?;
         let mut tail = TAIL;
@@ -109,7 +121,8 @@ impl KafkaDecisions {
         }
     }
 
-    /// A leader of a life before may be cut off, and about to write: nobody there has told it that its life is over.
+    /// Fences earlier incarnations. A partitioned leader of one may not know that it has ended, and could
+    /// still write.
     async fn fence(&self) -> Result<(), Error> {
         let Topic { connection, name, .. } = &self.topic;
         for id in &self.before {
@@ -124,7 +137,7 @@ impl KafkaDecisions {
         Error::Odd(format!("topic {}: {why}", self.topic.name))
     }
 
-    /// What says that the lives before this one have ended, and that this one goes on behind that entry.
+    /// Returns end markers for all earlier incarnations, which state that this one continues after `last`.
     fn ends(&self, last: Place) -> impl Iterator<Item = NewRecord> {
         let ancestors = self.genesis.ancestors.iter();
         ancestors.map(move |of| mark::end(&of.incarnation, &self.genesis, last, now()))
@@ -136,20 +149,21 @@ fn now() -> i64 {
     i64::try_from(now).unwrap_or(i64::MAX)
 }
 
-/// The entries on a topic.
+/// A reader for the entries on a decisions topic.
 #[derive(Debug)]
 pub struct Entries {
     genesis: Genesis,
-    /// As far as was known when it was opened.
+    /// Reads up to the end offset at the time of opening.
     back: Back,
     last: Option<Position>,
 }
 
 impl Entries {
-    /// The next ones; none at the topic's end. Fails where nothing comes for long, and may be asked again.
+    /// Returns the next entries, or `None` at the end of the topic. After an inactivity timeout it can be
+    /// called again.
     ///
     /// # Errors
-    /// If the brokers don't show them, or they are none that a group can have written.
+    /// Fails if the topic cannot be read or contains a malformed entry.
     pub async fn next(&mut self) -> Result<Option<Vec<Certain>>, Error> {
         self.back.next().await?.map(|records| self.take(records)).transpose()
     }
@@ -186,12 +200,12 @@ impl Decisions for KafkaDecisions {
         let last = found.last.map(|place| place.position);
         let mut writer = KafkaWriter { of: self.clone(), mirror, last, next: end, proven: false };
         if !found.begun && !self.genesis.ancestors.is_empty() {
-            // Who finds the topic and nothing else of the group knows by this which life is the last, and what of those before has
-            // a place in its log.
+            // The markers let a reader that has only the topic determine the latest incarnation, and which
+            // earlier entries belong to its log.
             let last = found.last.unwrap_or(Place { position: Position(0), term: 0 });
             writer.commit(&self.ends(last).collect::<Vec<_>>()).await?;
         }
-        tracing::info!(topic = name, ?last, end, "took over the topic of decisions");
+        tracing::info!(topic = name, ?last, end, "took over the decisions topic");
         Ok(Box::new(writer))
     }
 }
@@ -201,26 +215,28 @@ struct KafkaWriter {
     of: KafkaDecisions,
     mirror: Mirror,
     last: Option<Position>,
-    /// What was read back, and what was written since, stands before this offset.
+    /// The offset after everything read at takeover or written since.
     next: i64,
-    /// A broker that is cut off from its peers may have said too little of what was there to read back.
+    /// Whether the read at takeover is known to be complete. A partitioned broker may have reported a stale
+    /// end offset.
     proven: bool,
 }
 
 impl KafkaWriter {
-    /// What was just written stands behind all that the brokers really have: between that and what was read back there
-    /// must be nothing. That a reader comes so far shows that it has seen all.
+    /// Verifies that the read at takeover was complete. A new record lands after everything that the brokers
+    /// really have, so there must be no entries between the end of that read and `first`.
     async fn prove(&self, first: Sent) -> Result<(), Error> {
         let name = &self.of.topic.name;
         if first.offset < 0 {
-            // A broker that knew a repeat need not say where the first stands.
+            // A broker that deduplicated a retry may not return the original offset.
             let unknown =
-                || Error::Away(format!("the brokers don't say where on topic {name} a record stands"));
+                || Error::Away(format!("the brokers did not return an offset for a record on topic {name}"));
             return if self.proven { Ok(()) } else { Err(unknown()) };
         }
         if first.offset < self.next {
-            // Producers know topics by name. What was written before is not there, and has to be written again first.
-            return Err(Error::Missing(format!("topic {name} was deleted and made again")));
+            // Producers address topics by name. The earlier entries are gone and must be published again
+            // first.
+            return Err(Error::Missing(format!("topic {name} was deleted and recreated")));
         }
         if self.proven {
             return Ok(());
@@ -228,19 +244,19 @@ impl KafkaWriter {
         match self.of.find(self.next, first.offset).await? {
             (found, _) if found.is_blank() => Ok(()),
             (found, _) => Err(Error::Odd(format!(
-                "topic {name} holds {found:?}, of which its broker did not know a moment ago"
+                "topic {name} has records that its broker did not report at takeover: {found:?}"
             ))),
         }
     }
 
     async fn commit(&mut self, records: &[NewRecord]) -> Result<(), Error> {
         let first = self.mirror.write(records).await.map_err(away)?;
-        // Where records may stand twice, what a broker did not know is written once more.
+        // At-least-once publishing needs no check: entries that a stale broker missed are just written again.
         let exactly_once = matches!(self.of.guarantee, Guarantee::ExactlyOnce(_));
         if let Some(first) = first.filter(|_| exactly_once)
             && let Err(error) = self.prove(first).await
         {
-            // Or else it is aborted by who comes next.
+            // If the abort fails, the next writer aborts the transaction.
             let _ = self.mirror.abort().await;
             return Err(error);
         }
@@ -265,7 +281,8 @@ impl Writer for KafkaWriter {
         let fork = genesis.ancestors.iter().filter_map(|ancestor| ancestor.fork).max();
         let of_before = entries.first().is_some_and(|entry| fork.is_some_and(|fork| entry.position <= fork));
         if let Some(Certain { position, term, .. }) = entries.last().filter(|_| of_before) {
-            // Whoever of a life before looks at the topic's end, and finds an entry of its own there, finds its life's end too.
+            // Repeat the end markers, so that an earlier incarnation that finds its own entry at the end of
+            // the topic also sees that it has ended.
             records.extend(self.of.ends(Place { position: *position, term: *term }));
         }
         self.commit(&records).await

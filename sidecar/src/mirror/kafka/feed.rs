@@ -1,4 +1,5 @@
-//! The topic of proposals on Kafka, read by hand from where the log says.
+//! The proposals topic on Kafka. The partition is assigned manually and read from the offset recorded in the
+//! log.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -16,36 +17,39 @@ use crate::log::raft::topics::Topics;
 use crate::mirror::Error;
 use crate::mirror::feed::{Feed, Proposal, Proposals};
 
-/// What one batch holds at most.
+/// Size limits of one batch.
 const BATCH_RECORDS: usize = 1000;
 const BATCH_BYTES: usize = 1 << 20;
-/// What a decision can carry beside its marks: a megabyte as brokers count it by default, and what headers can take more here.
+/// Maximum size of a published record before Decree's headers: the brokers' default 1 MB limit, plus a margin
+/// because header overhead is overestimated here.
 const DECISION_BYTES: usize = 1_100_000;
-/// The length of a header's name, and that of its value.
+/// Overhead per header, for the lengths of its name and value.
 const HEADER_BYTES: usize = 10;
-/// Decree's own behind a client's.
+/// The number of headers that Decree appends to a published record.
 const MARKS: usize = 5;
 
-/// A topic of proposals.
+/// A proposals topic on Kafka.
 #[derive(Debug)]
 pub struct KafkaFeed {
     topic: Topic,
-    /// Counts proposals that come to no application.
+    /// Counts proposals that never reach an application.
     lost: Counter,
-    /// Before this offset it was counted what was dropped.
+    /// The offset below which deleted proposals have been counted.
     counted: AtomicI64,
-    /// And what is too large: it is read again where it could not be ordered.
+    /// The offset below which oversized proposals have been counted. They are read again after a failed
+    /// append.
     measured: Arc<AtomicI64>,
 }
 
 impl KafkaFeed {
-    /// On this topic. `lost` counts its proposals that come to no application.
+    /// Creates a source for the topic. `lost` counts proposals that never reach an application.
     #[must_use]
     pub fn new(topic: Topic, lost: Counter) -> Self {
         Self { topic, lost, counted: AtomicI64::new(0), measured: Arc::default() }
     }
 
-    /// What stood between these offsets was dropped before it was taken. Counts it once, however often it is found.
+    /// Reports that the offsets in `from..to` were deleted before they were ingested. Each is counted only
+    /// once.
     fn dropped(&self, from: i64, to: i64) {
         let from = from.max(self.counted.fetch_max(to, Ordering::Relaxed));
         let Some(count) = u64::try_from(to - from).ok().filter(|count| *count > 0) else { return };
@@ -53,12 +57,13 @@ impl KafkaFeed {
             topic = self.topic.name,
             from,
             to,
-            "proposals were dropped from their topic before they were taken; make its retention longer"
+            "proposals were deleted before they were ingested; increase the topic's retention"
         );
         self.lost.inc_by(count);
     }
 
-    /// Where to read on: behind what the group has taken last, which must stand there still unless it was dropped meanwhile.
+    /// Returns the offset to resume from, after checking that the last ingested record is unchanged unless
+    /// retention deleted it.
     async fn behind(&self, topics: &Topics, id: &str, held: Watermarks) -> Result<i64, Error> {
         let Topic { connection, name, .. } = &self.topic;
         let Some(next) = topics.next(id) else { return Ok(held.low) };
@@ -67,7 +72,7 @@ impl KafkaFeed {
         goes_on(name, next, held.high)?;
         if let Some(taken) = topics.last(id).filter(|_| next > held.low) {
             let found = read_one(connection, name, next - 1, LIMIT).await.map_err(away)?;
-            // Where the topic is compacted there may be none.
+            // Compaction may have removed the record.
             found.map_or(Ok(()), |found| is_the_same(name, found, taken))?;
         }
         Ok(next.max(held.low))
@@ -89,29 +94,31 @@ impl Feed for KafkaFeed {
     }
 }
 
-/// Whether the topic holds all offsets before this one.
+/// Checks that the topic has not been truncated below `next`.
 fn goes_on(topic: &str, next: i64, end: i64) -> Result<(), Error> {
     let lost = next - end;
     if lost <= 0 {
         return Ok(());
     }
-    Err(cut(topic, &format!("goes up to offset {end}, and this group has taken {lost} offsets more")))
+    Err(cut(topic, &format!("ends at offset {end}, but this group has ingested {lost} offsets more")))
 }
 
-/// Compares what stands where something was taken with the sum of that.
+/// Checks a record against the checksum recorded when its offset was ingested.
 fn is_the_same(topic: &str, found: decree_kafka::Record, taken: u64) -> Result<(), Error> {
     let Proposal { offset, record, .. } = proposal(topic, found)?;
     if sum(&record) == taken {
         return Ok(());
     }
-    Err(cut(topic, &format!("holds something else at offset {offset} than this group has taken there")))
+    Err(cut(topic, &format!("has a different record at offset {offset} than this group ingested")))
 }
 
-/// Of what is written there now nobody can say which of it was taken: that is for a person.
+/// Builds the error for a truncated topic. It is unknown which of its records were ingested, so an
+/// administrator must intervene.
 fn cut(topic: &str, how: &str) -> Error {
     Error::Odd(format!(
-        "topic {topic} {how}: unless another broker knows better it has lost its end; name another topic in \
-         ingest.topic of the group, and propose there again what this one has got since"
+        "Topic {topic} {how}. Unless the broker is out of date, the topic was truncated. Set \
+         spec.ingest.topic of the ConsensusGroup to another topic and resend the proposals produced \
+         since the truncation."
     ))
 }
 
@@ -134,7 +141,7 @@ impl Proposals for KafkaProposals {
                 topic = self.id,
                 offset = record.offset,
                 size = size(record),
-                "a proposal is too large to be a decision, and is ordered as void"
+                "a proposal is too large to publish and is appended as a void entry"
             );
             self.lost.inc();
         }
@@ -144,7 +151,7 @@ impl Proposals for KafkaProposals {
 
 fn proposal(topic: &str, record: decree_kafka::Record) -> Result<Proposal, Error> {
     let offset = record.offset;
-    let offset = u64::try_from(offset).map_err(|_| Error::Odd(format!("{offset} is no offset")))?;
+    let offset = u64::try_from(offset).map_err(|_| Error::Odd(format!("invalid offset {offset}")))?;
     let record = if is_too_large(&record) {
         void()
     } else {
@@ -154,8 +161,8 @@ fn proposal(topic: &str, record: decree_kafka::Record) -> Result<Proposal, Error
     Ok(Proposal { topic: topic.to_owned(), offset, record })
 }
 
-/// Whether it can be no decision: once ordered it would have to be published, and all that comes behind it would wait for that for
-/// ever.
+/// Whether the record is too large to publish. If it were committed, it would block publishing of all later
+/// entries forever.
 fn is_too_large(record: &decree_kafka::Record) -> bool {
     size(record) > DECISION_BYTES || record.headers.len() > MAX_HEADERS - MARKS
 }
@@ -164,7 +171,7 @@ fn size(record: &decree_kafka::Record) -> usize {
     record.size() + HEADER_BYTES * record.headers.len()
 }
 
-/// In the place of a record that can't be ordered: no command, in every replica alike.
+/// Returns the placeholder for an oversized record, which every replica decodes as void.
 fn void() -> Record {
     let kind = (format!("{RECORD_PREFIX}{}", name::TYPE), Some(format!("{TYPE_RESERVED}too-large").into()));
     Record { value: None, headers: vec![kind] }
@@ -220,9 +227,9 @@ mod tests {
         };
         assert_eq!(goes_on("t", 100, 100), Ok(()));
         let short = why(goes_on("t", 100, 60));
-        assert!(short.contains("40 offsets more") && short.contains(" ingest.topic"), "{short}");
+        assert!(short.contains("40 offsets more") && short.contains(" spec.ingest.topic"), "{short}");
 
-        // It has grown again since, and the group knows what it has taken from its log alone.
+        // The topic has grown again since the truncation, so only the checksum in the log reveals it.
         let mut topics = Topics::default();
         for value in [vec![1], vec![0; 5 << 20]] {
             let Proposal { topic, offset, record } = proposal("t", found(value.clone(), 1)).unwrap();

@@ -1,8 +1,8 @@
-//! The lives of a group as its topic of decisions tells them, to who knows nothing else of it: a group that was deleted with
-//! all its pods, and made again.
+//! Reconstructs a group's incarnations from its decisions topic alone, for a group that was deleted with all
+//! its pods and then recreated.
 //!
 //! ```text
-//!   one one one · one has ended, by two · two two · two has ended, by three · …        entries, and who goes on behind them
+//!   entries of 1 · end marker (1, by 2) · entries of 2 · end marker (2, by 3) · …
 //! ```
 
 use decree_kafka::{Admin, Record};
@@ -17,10 +17,10 @@ use super::mark::{self, Said};
 use super::{LIMIT, Topic, away};
 use crate::mirror::Error;
 
-/// Whose log stands on a topic, as this engine of this cluster sees it. Reads all of it, and ends where nothing comes for long.
+/// Reads the whole topic and reports whether it holds the log of this engine in this cluster.
 ///
 /// # Errors
-/// If there is no such topic, or the brokers don't show it.
+/// Fails if the topic does not exist, cannot be read or stops returning records.
 pub async fn find(topic: &Topic, engine: &EngineName, cluster: &str) -> Result<Found, Error> {
     let admin = Admin::open(&topic.connection, LIMIT).map_err(away)?;
     topic.found(&admin).await?;
@@ -34,37 +34,37 @@ pub async fn find(topic: &Topic, engine: &EngineName, cluster: &str) -> Result<F
         }
     }
     let found = lives.found(engine, cluster);
-    tracing::info!(topic = topic.name, ?found, "looked whose log stands on a topic of decisions");
+    tracing::info!(topic = topic.name, ?found, "inspected the log on the decisions topic");
     Ok(found)
 }
 
-/// What was read.
+/// The history accumulated from the records read so far.
 #[derive(Debug, Default)]
 struct Lives {
-    /// Oldest first.
+    /// The incarnations, oldest first.
     lives: Vec<Life>,
-    /// The highest position that was ever given.
+    /// The highest position ever assigned.
     highest: Position,
-    /// The log's first settings, which say whose it is.
+    /// The log's first settings entry, which identifies its engine and cluster.
     settings: Option<Control>,
-    /// When proposers were answered, as the newest settings say it: older sidecars did not.
+    /// The durability mode according to the newest settings entry. Older sidecars did not record it.
     durability: Durability,
-    /// Somebody else than a group has written there.
+    /// Whether the topic has records that no group wrote.
     odd: bool,
 }
 
 #[derive(Debug)]
 struct Life {
     incarnation: Incarnation,
-    /// Its first and its last entry that have a place in the log.
+    /// The positions of its first and last entries that are still part of the log.
     entries: Option<(Position, Position)>,
 }
 
 impl Lives {
-    /// Takes the next record.
+    /// Processes the next record.
     ///
     /// # Errors
-    /// In words, if one log can't have all of this.
+    /// Returns a message if the records cannot all belong to one log.
     fn take(&mut self, record: &Record) -> Result<(), String> {
         match mark::said(record) {
             None => self.odd = true,
@@ -90,7 +90,7 @@ impl Lives {
         self.highest = self.highest.max(position);
         let last = self.lives.iter().filter_map(|life| Some(life.entries?.1)).max();
         if last >= Some(position) {
-            // It is there again.
+            // A duplicate.
             return Ok(());
         }
         if self.lives.iter().skip(at + 1).any(|later| later.entries.is_some()) {
@@ -134,17 +134,18 @@ impl Lives {
                 of.engine, of.cluster
             )),
             Some(Control::Unknown { reason, .. }) => {
-                other(format!("a log whose settings this version of Decree can't read ({reason})"))
+                other(format!("a log whose settings this version of Decree cannot read ({reason})"))
             }
             Some(Control::Barrier(_)) | None => {
-                other("a log without the settings that say whose it is".into())
+                other("a log without a settings entry that identifies its engine".into())
             }
         }
     }
 
-    /// The last life. Which of the Raft's indexes its entries had is not known, nor of use: they follow one another.
+    /// Returns the genesis of the latest incarnation. The original Raft indexes are unknown and not needed,
+    /// so each incarnation continues where the previous one ends.
     fn genesis(&self) -> Option<Genesis> {
-        // Index 0 is what begins a group.
+        // Index 0 is the group's bootstrap entry.
         let (mut base, mut next) = (0, 1);
         let lives = self.lives.iter().map(|life| {
             if let Some((first, last)) = life.entries {
@@ -158,7 +159,7 @@ impl Lives {
         let own = ancestors.pop()?;
         let base = match own.fork {
             Some(_) => own.base,
-            // What it may have given is not there.
+            // This incarnation may have assigned positions that never reached the topic.
             None => Position(ancestor::beyond(self.highest, &ancestors).0.saturating_sub(next)),
         };
         let Ancestor { incarnation, .. } = own;
@@ -167,7 +168,9 @@ impl Lives {
 }
 
 fn several(of: &Incarnation, position: Position) -> String {
-    format!("more than one log: position {position} of incarnation {of} follows on none before it")
+    format!(
+        "more than one log: position {position} of incarnation {of} does not continue the earlier entries"
+    )
 }
 
 #[cfg(test)]
@@ -200,7 +203,7 @@ mod tests {
         of.child(Incarnation(name.into()), MemberId(2), log, Position(known))
     }
 
-    /// A topic, as groups write it.
+    /// A simulated topic that groups write to.
     #[derive(Default)]
     struct Written(Lives, BTreeSet<Position>);
 
@@ -231,7 +234,8 @@ mod tests {
             self
         }
 
-        /// The last life; each entry of the log has an index of its own there, and is of the life that gave it.
+        /// Returns the reconstructed genesis, after checking that every entry has a distinct index and its
+        /// original incarnation.
         fn log(self, of: &Genesis) -> Genesis {
             let found = self.0.found(&name(), "c");
             let Found::Log { genesis, last } = found else { panic!("{found:?}") };
@@ -271,7 +275,7 @@ mod tests {
         let two = next(&one, "two", Some(60), 60);
         let three = next(&two, "three", Some(80), 0);
         let written = Written::default().settings(&one, 2).entries(&one, 3..50).ends(&two, Position(49));
-        // The topic was behind.
+        // Publishing was lagging when the first incarnation ended.
         let written = written.entries(&two, 50..70).ends(&two, two.position(69)).entries(&two, 70..81);
         let genesis = written.ends(&three, two.position(80)).entries(&three, 82..90).log(&three);
         assert_eq!(

@@ -1,10 +1,13 @@
-//! An entry as a record of the topic of decisions: as it is in the log, with headers that say where it stands there. And a
-//! record that ends a life of the group.
+//! The record format of the decisions topic.
+//!
+//! An entry is published unchanged, with extra headers that locate it in the log. An end marker closes an
+//! incarnation.
 //!
 //! ```text
-//!   entry   the record's own headers … · decree-position · decree-time · decree-term · decree-incarnation [· decree-proposal]
-//!           settings of a Published group: the same, and decree-durability
-//!   end     the same marks: the position behind which the log goes on, the life that says so; and behind them decree-ended
+//!   entry       original headers · decree-position · decree-time · decree-term · decree-incarnation
+//!               [· decree-proposal]
+//!   settings    the same, plus decree-durability in a group with Published durability
+//!   end marker  the same, plus decree-ended; the position is the last one kept, the incarnation is the writer's
 //! ```
 
 use decree_kafka::{Header, NewRecord, Record};
@@ -21,33 +24,33 @@ use serde_json::json;
 use crate::log::raft::genesis::Genesis;
 use crate::log::raft::lead::Certain;
 
-/// Stands on the settings of a group that counts nothing before it is published.
+/// The durability header value on the settings entries of a group with `Published` durability.
 const PUBLISHED: &str = "Published";
 
-/// Where an entry stands.
+/// An entry's position and term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Place {
     pub(super) position: Position,
     pub(super) term: u64,
 }
 
-/// What a record says of the lives of the group that wrote it.
+/// The meaning of a record, according to its headers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Said {
-    /// This life gave this position.
+    /// An entry, with the incarnation that assigned its position.
     Entry(Incarnation, Position),
-    /// A life has ended.
+    /// An end marker.
     End {
-        /// Which.
+        /// The incarnation that ended.
         of: Incarnation,
-        /// Who says so: the life itself as it was ended, or one that goes on in its place.
+        /// The incarnation that wrote the marker: the ended one itself, or a successor.
         by: Incarnation,
-        /// What stands behind this position by now has no place in the log any more.
+        /// Entries already on the topic after this position are no longer part of the log.
         last: Position,
     },
 }
 
-/// None of a record that is nobody's.
+/// Parses a record's headers. Returns `None` if no group wrote it.
 pub(super) fn said(record: &Record) -> Option<Said> {
     let position = text(record, header::POSITION)?.parse().ok().map(Position)?;
     let life = Incarnation(text(record, header::INCARNATION)?.to_owned());
@@ -57,7 +60,8 @@ pub(super) fn said(record: &Record) -> Option<Said> {
     })
 }
 
-/// The settings that an entry is, read or not; none: it is another one. No proposal of a topic is one.
+/// Decodes a settings entry, including one in an unknown format. Returns `None` for any other entry. Ingested
+/// proposals are never settings.
 pub(super) fn settings(found: &Record) -> Option<Control> {
     if !is_settings(&found.headers) {
         return None;
@@ -75,8 +79,8 @@ fn is_settings(headers: &[Header]) -> bool {
     kind == Some("settings") && last(headers, header::PROPOSAL).is_none()
 }
 
-/// When the proposers of the group that wrote these settings were answered. Before sidecars said so nobody can tell, and what was
-/// acknowledged may be missing on the topic.
+/// Returns the durability mode recorded on a settings entry. Older sidecars did not record it, so the default
+/// is `Quorum`: acknowledged entries may be missing from the topic.
 pub(super) fn durability(settings: &Record) -> Durability {
     match text(settings, header::DURABILITY) {
         Some(PUBLISHED) => Durability::Published,
@@ -84,7 +88,7 @@ pub(super) fn durability(settings: &Record) -> Durability {
     }
 }
 
-/// The record of an entry. Its incarnation is the life that gave the position, which may be one before this one.
+/// Encodes an entry, labeled with the incarnation that assigned its position. That may be an earlier one.
 pub(super) fn record(genesis: &Genesis, entry: &Certain) -> NewRecord {
     let mut written = marked(life(&genesis.incarnation, &genesis.ancestors, entry.position), entry);
     if genesis.durability == Durability::Published && is_settings(&written.headers) {
@@ -108,7 +112,7 @@ fn marked(of: &Incarnation, entry: &Certain) -> NewRecord {
     NewRecord { key: None, value: record.value.clone(), headers, timestamp: None }
 }
 
-/// Where the entry of a record stands in the log that began so; none for one that it does not have, or a record that is nobody's.
+/// Locates a record in the log that `genesis` describes. Returns `None` if it is not an entry of that log.
 pub(super) fn place(genesis: &Genesis, record: &Record) -> Option<Place> {
     if ended(record).is_some() {
         return None;
@@ -120,16 +124,16 @@ pub(super) fn place(genesis: &Genesis, record: &Record) -> Option<Place> {
     own.then_some(Place { position, term })
 }
 
-/// The entry that a record was made of; none for one that this log does not have.
+/// Decodes a record back into an entry. Returns `None` if it is not part of this log.
 ///
 /// # Errors
-/// If it is one that nobody can have written.
+/// Fails if Decree's headers are malformed.
 pub(super) fn entry(genesis: &Genesis, found: Record) -> Result<Option<Certain>, String> {
     let Some(Place { position, term }) = place(genesis, &found) else { return Ok(None) };
     let odd = |what: &str| format!("the record of position {position} at offset {}: {what}", found.offset);
     let time = text(&found, header::TIME).and_then(parse_time);
-    let log_time = time.ok_or_else(|| odd("it does not say when it was ordered"))?;
-    // Decree's are the last, and each is there once among them.
+    let log_time = time.ok_or_else(|| odd("the time header is missing or invalid"))?;
+    // Decree's headers come last, starting with the position, and each appears once there.
     let ours = found.headers.iter().rposition(|header| header.name == header::POSITION).unwrap_or_default();
     let marks = found.headers.get(ours..).unwrap_or_default();
     let proposal = match marks.iter().find(|mark| mark.name == header::PROPOSAL) {
@@ -137,7 +141,7 @@ pub(super) fn entry(genesis: &Genesis, found: Record) -> Result<Option<Certain>,
         Some(mark) => {
             let at = mark.value.as_deref().and_then(|value| std::str::from_utf8(value).ok());
             let at = at.and_then(|at| at.rsplit_once('/')).and_then(|(of, at)| Some((of, at.parse().ok()?)));
-            let (topic, offset) = at.ok_or_else(|| odd("it does not say of which proposal it was made"))?;
+            let (topic, offset) = at.ok_or_else(|| odd("the proposal header is invalid"))?;
             Some((topic.to_owned(), offset))
         }
     };
@@ -146,8 +150,10 @@ pub(super) fn entry(genesis: &Genesis, found: Record) -> Result<Option<Certain>,
     Ok(Some(Certain { position, log_time, term, record, proposal }))
 }
 
-/// Ends a life of this log for all who read, behind the last entry there that has a place in it: a control entry at that one's
-/// position, so that who drops what is not above the highest drops it, and nothing else.
+/// Builds the end marker for incarnation `of`.
+///
+/// The marker is a control entry that reuses the position of `last`, the last entry that is kept. A consumer
+/// that deduplicates by position therefore drops the marker and nothing else.
 pub(super) fn end(of: &Incarnation, genesis: &Genesis, last: Place, now: i64) -> NewRecord {
     let attribute = |name: &str, value: String| (format!("{RECORD_PREFIX}{name}"), Some(value.into()));
     let value = json!({"ended": of}).to_string();
@@ -163,13 +169,14 @@ pub(super) fn end(of: &Incarnation, genesis: &Genesis, last: Place, now: i64) ->
     written
 }
 
-/// Which life it ends; none: it is an entry, or nobody's. What a client wrote comes before Decree's marks.
+/// Returns the incarnation that the record ends, if it is an end marker. Only the last header counts, so a
+/// client cannot forge one.
 fn ended(record: &Record) -> Option<&str> {
     let mark = record.headers.last().filter(|header| header.name == header::ENDED)?;
     std::str::from_utf8(mark.value.as_deref()?).ok()
 }
 
-/// Whether it ends this life.
+/// Whether the record is an end marker for incarnation `of`.
 pub(super) fn ends(of: &Incarnation, record: &Record) -> bool {
     ended(record) == Some(&of.0)
 }
@@ -178,7 +185,7 @@ fn text<'a>(record: &'a Record, name: &str) -> Option<&'a str> {
     last(&record.headers, name)
 }
 
-/// Of several the last one is Decree's: a client's own headers come before.
+/// Returns the last header with this name. That one is Decree's, because client headers come first.
 fn last<'a>(headers: &'a [Header], name: &str) -> Option<&'a str> {
     let mark = headers.iter().rev().find(|header| header.name == name)?;
     std::str::from_utf8(mark.value.as_deref()?).ok()

@@ -1,10 +1,10 @@
-//! The topic of decisions as the log of a group's next life.
+//! Restores the log for a group's next incarnation from the decisions topic.
 //!
 //! ```text
-//!   the topic ─ entries ─▶ a store of its own ─ begin ─▶ whole
-//!
-//!   where the log had none for readers: that all before is published, or blanks
+//!   decisions topic ─ entries ─▶ staged store ─ begin ─▶ complete
 //! ```
+//!
+//! Indexes that held internal entries are filled with published markers or blank entries.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -22,16 +22,19 @@ use crate::log::raft::store::{self, Seed};
 use crate::log::raft::types::{CommittedLeaderId, Entry, LogId, Member, MemberId, Proposal};
 use crate::mirror::Error;
 
-/// Between two looks at a topic that is away.
+/// Delay between attempts to read an unavailable topic.
 const AGAIN: Duration = Duration::from_secs(1);
-/// So many of them in a row may show nothing: minutes where brokers are silent, seconds where they refuse.
+/// Maximum consecutive failed reads. That takes minutes if the brokers time out, and seconds if they reject
+/// the requests.
 const LOOKS: u32 = 10;
 
-/// Makes a store in this folder, of this member, in which the life that began so begins: with all that the topic holds of the
-/// lives before it, up to where they end. `far` is told how far it is. Whatever is in the folder goes.
+/// Builds the initial store of the incarnation `genesis` for member `id`, replacing anything in `folder`.
+///
+/// The store gets the topic's entries from earlier incarnations, up to the fork point. `far` is called with
+/// the current and the final position.
 ///
 /// # Errors
-/// If the topic does not hold all of it, or is away for long, or the folder can't be used.
+/// Fails if the topic is incomplete or stays unavailable, or if the directory is unusable.
 pub async fn restore(
     topic: &KafkaDecisions,
     (folder, id): (PathBuf, MemberId),
@@ -40,7 +43,7 @@ pub async fn restore(
     far: impl Fn(Option<Position>, Position),
 ) -> Result<(), Error> {
     let last = genesis.ancestors.iter().filter_map(|ancestor| ancestor.fork).max();
-    let last = last.ok_or_else(|| Error::Odd("nothing of the lives before lives on".into()))?;
+    let last = last.ok_or_else(|| Error::Odd("the new incarnation inherits no entries to restore".into()))?;
     let mut seed = blocking(move || Seed::anew(&folder, id)).await?;
     let mut found = topic.entries().await?;
     let (mut taken, mut at, mut time, mut looks) = (0, None, 0, 0);
@@ -60,26 +63,28 @@ pub async fn restore(
     }
     let published = published(genesis, seed.last(), time);
     seed = blocking(move || seed.append(published).map(|()| seed)).await?;
-    tracing::info!(%last, incarnation = %genesis.incarnation, "fetched the group's log");
+    tracing::info!(%last, incarnation = %genesis.incarnation, "restored the log from the decisions topic");
     let genesis = genesis.clone();
     blocking(move || seed.begin(&genesis, member)).await
 }
 
-/// What came; none where the topic is away, and is to be looked at again. Not for ever: who is told that it is away begins anew,
-/// and the document may name another way there by now. A client that was refused once is refused for as long as it lives.
+/// Returns `None` if the read should be retried.
+///
+/// Retries are limited so that the caller starts over with a new client. The sidecar configuration may have
+/// changed, and a client that was rejected once stays rejected.
 fn come<T>(found: Result<T, Error>, looks: &mut u32) -> Result<Option<T>, Error> {
     *looks = if found.is_ok() { 0 } else { *looks + 1 };
     match found {
         Err(Error::Away(why)) if *looks < LOOKS => {
-            tracing::warn!(why, "waits for the topic of decisions");
+            tracing::warn!(why, "waiting for the decisions topic");
             Ok(None)
         }
         found => found.map(Some),
     }
 }
 
-/// The entries as they stood in the log, behind `last`. Where that had some of its own between, it says again that all before is
-/// published: each member that gets the log remembers every entry until it hears so.
+/// Converts entries to the Raft entries that follow `last`, with a published marker in each gap. Members
+/// track every entry in memory until a marker covers it.
 fn behind(genesis: &Genesis, mut last: Option<LogId>, entries: Vec<Certain>, taken: &mut u64) -> Vec<Entry> {
     let mut log = Vec::with_capacity(entries.len());
     for entry in entries {
@@ -93,7 +98,8 @@ fn behind(genesis: &Genesis, mut last: Option<LogId>, entries: Vec<Certain>, tak
     log
 }
 
-/// Says to all who get the log that it is published, so that they can apply it at once.
+/// Returns a marker that everything up to `last` is published, so that members can apply it immediately. Only
+/// `Published` durability needs one.
 fn published(genesis: &Genesis, last: Option<LogId>, log_time: i64) -> Option<Entry> {
     let last = last?;
     let index = last.index() + 1;
@@ -103,7 +109,7 @@ fn published(genesis: &Genesis, last: Option<LogId>, log_time: i64) -> Option<En
         .then(|| Entry { log_id, payload: EntryPayload::Normal(Proposal { log_time, record }) })
 }
 
-/// As the entry stood in the log; `taken` counts the proposals that came from a topic.
+/// Rebuilds the Raft entry. `taken` counts ingested proposals and supplies their sequence numbers.
 fn logged(genesis: &Genesis, entry: Certain, taken: &mut u64) -> Entry {
     let Certain { position, log_time, term, record, proposal } = entry;
     let record = match proposal {
@@ -134,7 +140,7 @@ mod tests {
     use super::*;
     use crate::log::raft::sealed::{Kind, kind};
 
-    /// The indexes of what is made of a topic with gaps, and which of them say that all before is published.
+    /// Restores a topic with gaps. Returns all indexes, and those of the published markers.
     fn log(durability: Durability) -> (Vec<u64>, Vec<u64>) {
         let genesis = Genesis { durability, ..Genesis::fixed(Incarnation("i".into())) };
         let (mut log, mut taken) = (Vec::new(), 0);

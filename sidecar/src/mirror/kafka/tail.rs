@@ -1,5 +1,5 @@
-//! What the end of a topic of decisions says to the life of a group that is about to write there: where to go on, or why not
-//! to. Pure.
+//! Decides from the end of a decisions topic where an incarnation resumes publishing, or why it must not. No
+//! I/O.
 
 use decree_kafka::Record;
 use decree_wire::position::{Incarnation, Position};
@@ -7,23 +7,23 @@ use decree_wire::position::{Incarnation, Position};
 use super::mark::{self, Place, Said};
 use crate::log::raft::genesis::Genesis;
 
-/// What was read back.
+/// A summary of the records read from the end of the topic.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Tail {
-    /// The highest entry of the log.
+    /// The highest entry that belongs to this log.
     pub(super) last: Option<Place>,
-    /// The highest position, whether its entry has a place in the log or not.
+    /// The highest position of any entry, whether or not it belongs to this log.
     highest: Option<Position>,
-    /// The life that wrote last.
+    /// The incarnation that wrote last.
     by: Option<Incarnation>,
-    /// This life has written there, or said that it goes on there.
+    /// Whether this incarnation has written an entry or an end marker.
     pub(super) begun: bool,
-    /// This life has ended.
+    /// Whether the topic has an end marker for this incarnation.
     ended: bool,
 }
 
 impl Tail {
-    /// Takes the next record.
+    /// Processes the next record.
     pub(super) fn take(&mut self, genesis: &Genesis, record: &Record) {
         let Some(said) = mark::said(record) else { return };
         self.last = self.last.max(mark::place(genesis, record));
@@ -39,34 +39,35 @@ impl Tail {
         self.by = Some(by);
     }
 
-    /// Whether nobody wrote there.
+    /// Whether no record from any group was seen.
     pub(super) fn is_blank(&self) -> bool {
         self.by.is_none()
     }
 
-    /// Whether what stands before it says no more: where the log goes on is known, or that nothing of it stands there, or that
-    /// it is another one's.
+    /// Whether reading further back is unnecessary: the resume point is known, no earlier entries are
+    /// inherited, or the topic belongs to another group.
     pub(super) fn is_enough(&self, genesis: &Genesis) -> bool {
         let lives_on = genesis.ancestors.iter().any(|ancestor| ancestor.fork.is_some());
         self.last.is_some() || self.by.as_ref().is_some_and(|by| !lives_on || !knows(genesis, by))
     }
 
-    /// Whose the topic is, if not this group's; in words.
+    /// Returns an error message if the last writer is neither this incarnation nor an ancestor.
     pub(super) fn stranger(&self, genesis: &Genesis) -> Option<String> {
         let by = self.by.as_ref().filter(|by| !knows(genesis, by))?;
         Some(format!(
-            "incarnation {by} has written there last, of which this group, of {}, knows nothing: it goes on as that one by now, \
-             or the topic is another group's; then name another one in publish.topic of the group, or delete it if nobody \
-             needs it",
+            "the last writer was incarnation {by}, which this group (incarnation {}) does not know. Either \
+             that incarnation replaced this one, or the topic belongs to another group. In the second case, \
+             set spec.publish.topic of the ConsensusGroup to another topic, or delete this one if it is no \
+             longer needed.",
             genesis.incarnation
         ))
     }
 
-    /// Why this life may not write there; none: it may.
+    /// Returns why this incarnation must not write to the topic, or `None` if it may.
     pub(super) fn refuses(&self, genesis: &Genesis) -> Option<String> {
         if self.ended {
             return Some(format!(
-                "incarnation {} of this group has ended, as is written there: it lost its quorum, and goes on as another",
+                "incarnation {} of this group has ended. It lost its quorum and was replaced by a new one.",
                 genesis.incarnation
             ));
         }
@@ -74,8 +75,8 @@ impl Tail {
         self.stranger(genesis).or_else(|| {
             let highest = self.highest.filter(|highest| *highest >= next)?;
             Some(format!(
-                "it goes up to position {highest}, and this group would go on there from position {next}: name another topic \
-                 in publish.topic of the group"
+                "the highest position is {highest}, but this group would resume at position {next}. Set \
+                 spec.publish.topic of the ConsensusGroup to another topic."
             ))
         })
     }
@@ -103,13 +104,13 @@ mod tests {
         }
     }
 
-    /// The life after that one, with its log up to this index.
+    /// Returns the incarnation after `of`, which inherits its log up to index `last`.
     fn next(of: &group::Genesis, name: &str, last: Option<u64>) -> group::Genesis {
         let log = last.map(|last| (&of.incarnation, last));
         of.child(Incarnation(name.into()), MemberId(2), log, Position(100))
     }
 
-    /// As a life finds these entries of another one, and what that one said of an end.
+    /// Returns the summary that incarnation `of` builds from entries that `by` wrote at these positions.
     fn found(by: &group::Genesis, positions: &[u64], of: &group::Genesis) -> Tail {
         let (by, of) = (Genesis::from(by.clone()), Genesis::from(of.clone()));
         let mut tail = Tail::default();
@@ -147,7 +148,7 @@ mod tests {
         let (one, other) = (first("one"), first("other"));
         let tail = found(&other, &[3], &one);
         let own = Genesis::from(one.clone());
-        assert!(tail.is_enough(&own) && tail.refuses(&own).unwrap().contains(" publish.topic"));
+        assert!(tail.is_enough(&own) && tail.refuses(&own).unwrap().contains(" spec.publish.topic"));
         let two = next(&one, "two", Some(90));
         let end = mark::end(&one.incarnation, &two.into(), Place { position: Position(90), term: 1 }, 0);
         let mut tail = found(&one, &[90], &one);

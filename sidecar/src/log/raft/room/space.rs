@@ -1,60 +1,61 @@
-//! How much of a disk is free: what the file system says, and what the volume may hold if that is less.
+//! Measures free disk space, taking the volume's size limit into account.
 
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-/// What the system counts a file's blocks in.
+/// The unit of `st_blocks`, in bytes.
 const BLOCK: u64 = 512;
-/// So many files are looked at, and no more: a member has some hundreds.
+/// Maximum number of files to scan. A member normally has a few hundred.
 const FILES: usize = 100_000;
 
-/// What a volume may hold, whatever its disk could: the kubelet evicts a pod whose emptyDir exceeds its limit.
+/// A volume's size limit, regardless of the underlying disk. The kubelet evicts a pod whose emptyDir exceeds
+/// it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Allowance {
-    /// The volume's folder: everything in it counts.
+    /// The volume's root directory. Everything under it counts toward the limit.
     pub folder: PathBuf,
-    /// So much of it.
+    /// The limit in bytes.
     pub bytes: u64,
 }
 
-/// Bytes that are free, and that a disk has.
+/// Free and total disk space, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Space {
-    /// To be used by this process.
+    /// The space available to this process.
     pub free: u64,
-    /// At all.
+    /// The total capacity.
     pub size: u64,
 }
 
 impl Space {
-    /// Of the disk that a folder is on.
+    /// Measures the file system that contains `folder`.
     ///
     /// # Errors
-    /// If the system does not say.
+    /// Fails if the file system cannot be queried.
     pub fn of(folder: &Path) -> io::Result<Self> {
         let found = rustix::fs::statvfs(folder)?;
         let bytes = |blocks: u64| blocks.saturating_mul(found.f_frsize);
         Ok(Self { free: bytes(found.f_bavail), size: bytes(found.f_blocks) })
     }
 
-    /// What is left of it by an allowance.
+    /// Caps the free and total space by a volume's size limit.
     ///
     /// # Errors
-    /// If the system does not say how much is used.
+    /// Fails if the volume's usage cannot be measured.
     pub fn within(self, allowance: &Allowance) -> io::Result<Self> {
         let left = allowance.bytes.saturating_sub(used(&allowance.folder)?);
         Ok(Self { free: self.free.min(left), size: self.size.min(allowance.bytes) })
     }
 
-    /// Whether there is more than the reserve, or than this part of it on a small disk.
+    /// Whether the free space exceeds the smaller of `reserve` and `size / part`.
     #[must_use]
     pub fn exceeds(self, reserve: u64, part: u64) -> bool {
         self.free > reserve.min(self.size / part)
     }
 }
 
-/// What the files of a folder take of their disk, as the kubelet counts it.
+/// Returns the disk usage of a directory tree, counted the way the kubelet does.
 fn used(folder: &Path) -> io::Result<u64> {
     let (mut bytes, mut files) = (0_u64, 0);
     let mut folders = vec![folder.to_owned()];
@@ -78,8 +79,8 @@ fn used(folder: &Path) -> io::Result<u64> {
     Ok(bytes)
 }
 
-/// A folder or file that went meanwhile takes nothing any more, and one that this process may not look into is not its own: a
-/// file system's `lost+found`.
+/// Ignores paths that were deleted during the scan, and inaccessible ones such as `lost+found`, which do not
+/// belong to this process.
 fn there<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Ok(found) => Ok(Some(found)),

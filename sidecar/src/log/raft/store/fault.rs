@@ -1,17 +1,17 @@
-//! Why the store can't do what it has to.
+//! The error type of the log store.
 
-/// The store failed: nothing can be promised any more.
+/// A storage failure. The store can no longer guarantee durability.
 #[derive(Clone, Debug, thiserror::Error)]
-#[error("{attempt} the group's log: {detail}")]
+#[error("{attempt} the Raft log: {detail}")]
 pub struct Error {
-    /// What was attempted: open, read, write.
+    /// The operation that failed, such as `open`, `read` or `write`.
     pub attempt: &'static str,
-    /// What was in the way.
+    /// The cause.
     pub detail: String,
 }
 
 impl Error {
-    /// Of the system's kind.
+    /// Returns a converter for I/O errors from the given operation.
     pub(super) fn io(attempt: &'static str) -> impl Fn(std::io::Error) -> Self {
         move |error| Self { attempt, detail: error.to_string() }
     }

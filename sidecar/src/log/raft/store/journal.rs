@@ -1,12 +1,14 @@
-//! Looks through the store's journals before its library does, which takes the first byte that makes no sense for the
-//! end, or refuses them altogether.
+//! Validates and repairs fjall's write-ahead journals before fjall opens them.
 //!
-//! Each batch is on the disk before the next is begun. So at most the last one can be torn, by a machine that lost its
-//! power: it was never acknowledged, and is cut off. Anything else is damage, and no end.
+//! On its own, fjall either treats the first invalid byte as the end of a journal or refuses to open it.
 //!
-//! Nor need the last one be on the disk where it is whole: its writer may have ended before it was, or because the disk
-//! refused it. Linux goes on showing what a disk refused, and does not write it again (Rebello et al., "Can Applications
-//! Recover from fsync Failures?", USENIX ATC 2020). So it is written again before this member says that it has it.
+//! Each batch is synced before the next one starts, so a power loss can tear only the last batch. That batch
+//! was never acknowledged and is truncated. Invalid data anywhere else is corruption.
+//!
+//! An intact last batch may still not be durable: the writer may have crashed before the sync, or the sync
+//! may have failed. After a failed sync, Linux keeps serving the data from the page cache and does not write
+//! it again (Rebello et al., "Can Applications Recover from fsync Failures?", USENIX ATC 2020). The last
+//! batch is therefore rewritten before the member acknowledges it.
 //!
 //! ```text
 //!   batch   1 · count u32 · number u64    item…    3 · XXH3 of the items u64 · "FJL\x03"     little endian
@@ -31,10 +33,10 @@ const CLEAR: u8 = 4;
 const MAGIC: [u8; 4] = *b"FJL\x03";
 const ZEROS: [u8; 16 << 10] = [0; 16 << 10];
 
-/// Cuts off what was torn, and makes sure that the rest is on the disk.
+/// Truncates a torn final batch and makes the rest durable.
 ///
 /// # Errors
-/// If something else is damaged.
+/// Fails on any other corruption.
 pub(super) fn mend(store: &Path) -> std::result::Result<(), Error> {
     let mut journals = journals(store).map_err(Error::io("open"))?;
     let newest = journals.pop();
@@ -45,12 +47,12 @@ pub(super) fn mend(store: &Path) -> std::result::Result<(), Error> {
         match damage {
             None => {}
             Some(Damage { at, inner: false }) if newest => {
-                tracing::warn!(journal = %journal.display(), at, "cutting off a write that was torn");
+                tracing::warn!(journal = %journal.display(), at, "truncating a torn write");
                 cut(journal, at).map_err(Error::io("open"))?;
             }
             Some(Damage { at, .. }) => {
                 let detail = format!(
-                    "{} is damaged at byte {at}; this member must be replaced by a new one, with an empty folder",
+                    "{} is damaged at byte {at}; replace this member with a new one that has an empty data directory",
                     journal.display()
                 );
                 return Err(Error { attempt: "open", detail });
@@ -63,7 +65,7 @@ pub(super) fn mend(store: &Path) -> std::result::Result<(), Error> {
     Ok(())
 }
 
-/// The oldest first.
+/// Lists the journal files, oldest first.
 fn journals(store: &Path) -> Result<Vec<PathBuf>> {
     let mut journals = Vec::new();
     for file in fs::read_dir(store)? {
@@ -76,14 +78,14 @@ fn journals(store: &Path) -> Result<Vec<PathBuf>> {
     Ok(journals.into_iter().map(|(_, path)| path).collect())
 }
 
-/// Where a journal stops making sense, though something is written there.
+/// The location of invalid, nonzero data in a journal.
 struct Damage {
     at: u64,
-    /// A whole batch follows.
+    /// Whether a valid batch follows, which rules out a torn write.
     inner: bool,
 }
 
-/// Where its last whole batch stands, and what is wrong behind it.
+/// Returns the byte range of the last valid batch, and any damage after it.
 fn look(journal: &Path) -> Result<(Range<u64>, Option<Damage>)> {
     let mut input = BufReader::new(File::open(journal)?);
     let (mut last, mut at) = (0..0, 0);
@@ -103,7 +105,7 @@ fn look(journal: &Path) -> Result<(Range<u64>, Option<Damage>)> {
     Ok((last, Some(Damage { at, inner })))
 }
 
-/// How many bytes there are from here up to the last that is not zero: files are made longer than what is in them.
+/// Returns the number of bytes up to the last nonzero one. Journal files are preallocated with zeros.
 fn written(input: &mut impl Read) -> Result<u64> {
     let (mut read, mut written, mut piece) = (0, 0, ZEROS);
     loop {
@@ -111,7 +113,7 @@ fn written(input: &mut impl Read) -> Result<u64> {
         if count == 0 {
             return Ok(written);
         }
-        // Mostly there is nothing, for 64 MiB: compared at once, that is quick.
+        // Up to 64 MiB is usually all zeros, so compare whole chunks for speed.
         if piece[..count] != ZEROS[..count]
             && let Some(last) = piece[..count].iter().rposition(|byte| *byte != 0)
         {
@@ -135,7 +137,7 @@ fn write_again(journal: &Path, last: Range<u64>) -> Result<()> {
     file.sync_all()
 }
 
-/// The length of the batch that begins here; none if there is no whole one.
+/// Reads one batch and returns its length, or `None` if it is incomplete or invalid.
 fn batch(input: &mut impl Read) -> Option<u64> {
     let ([tag], count, _) = (take::<1>(input)?, u32::from_le_bytes(take(input)?), take::<8>(input)?);
     if tag != START {
@@ -169,7 +171,7 @@ fn item(input: &mut impl Read, hash: &mut Xxh3) -> Option<u64> {
     }
 }
 
-/// Feeds so many bytes to the hash; none if they are not there.
+/// Feeds `length` bytes to the hash. Returns `None` if the input ends first.
 fn hashed(input: &mut impl Read, mut length: u64, hash: &mut Xxh3) -> Option<()> {
     let mut piece = [0; 4 << 10];
     while length > 0 {

@@ -1,4 +1,4 @@
-//! What the last life has left: the log's ends, what was noted beside it, and which entries readers wait for.
+//! Loads the store's in-memory state at startup: the log bounds, the metadata and the unpublished entries.
 
 use std::collections::VecDeque;
 
@@ -13,13 +13,13 @@ use crate::log::raft::genesis::Genesis;
 use crate::log::raft::sealed::{self, Kind};
 use crate::log::raft::types::{LogId, StoredMembership};
 
-/// So much is read at once.
+/// Bytes per read.
 const PIECE: usize = 1 << 20;
 
-/// What the last life has left.
+/// Rebuilds the in-memory state from disk.
 pub(super) fn left(rows: &Rows, genesis: Option<&Genesis>) -> Result<State, Error> {
     let purged: Option<LogId> = rows.row(row::PURGED)?;
-    // Builds before had all that there ever were in this row.
+    // Older versions stored every past membership in this row.
     let mut memberships: Vec<StoredMembership> = rows.row(row::MEMBERSHIPS)?.unwrap_or_default();
     let applied: Option<LogId> = rows.row(row::APPLIED)?.flatten();
     let mut state = State {
@@ -55,7 +55,8 @@ pub(super) fn left(rows: &Rows, genesis: Option<&Genesis>) -> Result<State, Erro
     Ok(state)
 }
 
-/// The log time of the newest proposal: behind it are only blank entries and memberships, which are few.
+/// Returns the newest proposal's log time. The backward scan is short, because only a few blank and
+/// membership entries can follow it.
 fn newest_time(rows: &Rows, state: &State) -> Result<i64, Error> {
     for index in (state.first()..state.next()).rev() {
         for entry in rows.read(index, index + 1, |_| true)? {
@@ -67,7 +68,7 @@ fn newest_time(rows: &Rows, state: &State) -> Result<i64, Error> {
     Ok(0)
 }
 
-/// The entries that are applied and not known to be published.
+/// Returns the indexes of applied entries that are not known to be published.
 fn unpublished(rows: &Rows, state: &State) -> Result<VecDeque<u64>, Error> {
     let mut found = VecDeque::new();
     let applied = state.applied.map_or(0, |last| last.index() + 1);
@@ -81,7 +82,7 @@ fn unpublished(rows: &Rows, state: &State) -> Result<VecDeque<u64>, Error> {
             match sealed::kind(&proposal.record) {
                 Ok(Kind::Ingested(..)) if state.topics.is_dropped(index) => {}
                 Ok(Kind::Record | Kind::Ingested(..)) => found.push_back(index),
-                // What can't be read is told to who reads it.
+                // Readers get the error for an undecodable entry.
                 Ok(Kind::Published(_)) | Err(_) => {}
             }
         }

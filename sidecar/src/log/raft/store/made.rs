@@ -1,4 +1,4 @@
-//! How a store is made.
+//! Creates a new, empty store.
 
 use std::fs;
 use std::path::Path;
@@ -12,16 +12,16 @@ use super::rows::{self, Rows, row};
 use crate::log::raft::genesis::Genesis;
 use crate::log::raft::types::MemberId;
 
-/// Whose store it is: written when it is made, and never changed.
+/// The store's identity. It is written at creation and never changes.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct Meta {
-    /// The member: it belongs to this disk, and to nobody who comes after it.
+    /// The member ID. It is tied to this disk and never reused by a replacement.
     pub(super) id: MemberId,
 }
 
-/// Makes an empty store; of a group, where that is decided already.
+/// Creates an empty store, assigned to a group if `genesis` is given.
 pub(super) fn make(path: &Path, id: MemberId, genesis: Option<&Genesis>) -> Result<(), Error> {
-    let io = Error::io("make");
+    let io = Error::io("create");
     fs::create_dir_all(path).map_err(&io)?;
     let rows = Rows::open(&path.join("store"))?;
     let mut batch = rows.batch(PersistMode::SyncAll);

@@ -1,7 +1,7 @@
-//! How many writes have reached the disk, beside the store: by this it is seen when the store has lost some of them.
+//! A count of durable writes, kept in a separate file to detect a store that has lost some.
 //!
-//! A member that forgets what it has acknowledged breaks the promise of its group, so it must not go on. The file is
-//! also the lock: one process at a time has the store.
+//! A member that forgets acknowledged writes violates Raft's safety guarantees and must not start. The file
+//! is also the lock that limits the store to one process.
 
 use std::fs::{File, OpenOptions};
 use std::io::{Error, ErrorKind, Result};
@@ -10,15 +10,15 @@ use std::path::Path;
 
 use rustix::fs::{FlockOperation, flock};
 
-/// The number, twice: once with its bits turned over.
+/// The file size: the count followed by its bitwise complement.
 const SIZE: usize = 16;
 
-/// The file that holds it.
+/// The counter file.
 #[derive(Debug)]
 pub(super) struct Mark(File);
 
 impl Mark {
-    /// Made with the store, durably.
+    /// Creates the file with a count of zero and syncs it.
     pub(super) fn create(path: &Path) -> Result<Self> {
         let mark = Self(File::create(path)?);
         mark.set(0)?;
@@ -26,11 +26,11 @@ impl Mark {
         Ok(mark)
     }
 
-    /// Opens it for as long as it lives, and reads what it says.
+    /// Opens the file and returns it with the stored count. The file stays locked until it is dropped.
     pub(super) fn open(path: &Path) -> Result<(Self, u64)> {
         let file = OpenOptions::new().read(true).write(true).open(path)?;
         flock(&file, FlockOperation::NonBlockingLockExclusive)
-            .map_err(|error| Error::new(error.kind(), "it is locked by another process"))?;
+            .map_err(|error| Error::new(error.kind(), "the store is locked by another process"))?;
         let mut bytes = [0; SIZE];
         file.read_exact_at(&mut bytes, 0)?;
         let [number, turned] = [0, 8].map(|at| {
@@ -39,13 +39,13 @@ impl Mark {
             u64::from_be_bytes(half)
         });
         if number != !turned {
-            return Err(Error::new(ErrorKind::InvalidData, "the mark beside the store is damaged"));
+            return Err(Error::new(ErrorKind::InvalidData, "the store's write counter file is damaged"));
         }
         Ok((Self(file), number))
     }
 
-    /// So many writes are on the disk. Itself it need not reach the disk at once: an older number finds less, and
-    /// never too much.
+    /// Records the number of durable writes. No sync is needed: a stale count can miss a loss but never
+    /// reports a false one.
     pub(super) fn set(&self, number: u64) -> Result<()> {
         let mut bytes = [0; SIZE];
         bytes[..8].copy_from_slice(&number.to_be_bytes());

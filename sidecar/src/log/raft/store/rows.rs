@@ -1,4 +1,4 @@
-//! How the Raft log lies on disk: a keyspace of entries by index, and one of single rows.
+//! The on-disk layout of the Raft log: one fjall keyspace of entries by index, and one of metadata rows.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -14,21 +14,21 @@ use super::fault::Error;
 use crate::log::raft::types::{CommittedLeaderId, Entry, LogId, Payload, Proposal};
 use crate::memtable;
 
-/// Before each value.
+/// The format version that prefixes every value.
 const FORMAT: u8 = 1;
 const BLANK: u8 = 0;
 const PROPOSAL: u8 = 1;
 const MEMBERSHIP: u8 = 2;
 
-/// Small: the sidecar's whole budget is 20 MB.
+/// The block cache size. It is small because the sidecar's whole memory budget is 20 MB.
 const CACHE: u64 = 1 << 20;
 const ENTRIES_IN_MEMORY: u64 = 4 << 20;
-/// Every write changes a row or two: each time it is written out, that takes a dozen fsyncs.
+/// The metadata memtable size. Every write updates a row or two, and each flush costs about a dozen fsyncs.
 const STATE_IN_MEMORY: u64 = 1 << 20;
-/// The least that the library takes.
+/// The journal size limit, which is the smallest that fjall accepts.
 const JOURNAL: u64 = 64 << 20;
 
-/// The names of single rows.
+/// The keys of the metadata rows.
 pub(super) mod row {
     pub(in super::super) const META: &str = "meta";
     pub(in super::super) const GENESIS: &str = "genesis";
@@ -37,12 +37,12 @@ pub(super) mod row {
     pub(in super::super) const PURGED: &str = "purged";
     pub(in super::super) const APPLIED: &str = "applied";
     pub(in super::super) const MEMBERSHIPS: &str = "memberships";
-    /// What the applied entries say of the topics that feed and mirror the log.
+    /// The ingest and publish progress recorded by the applied entries.
     pub(in super::super) const TOPICS: &str = "topics";
     pub(in super::super) const SNAPSHOT: &str = "snapshot";
-    /// The newest log time, as it was when the log was purged.
+    /// The newest log time at the last purge.
     pub(in super::super) const LOG_TIME: &str = "log-time";
-    /// How many batches were written, as the mark says it.
+    /// The number of batches written, which is checked against the write counter file.
     pub(in super::super) const WRITES: &str = "writes";
 }
 
@@ -57,7 +57,7 @@ pub(super) fn failed(attempt: &'static str) -> impl Fn(fjall::Error) -> Error {
 }
 
 fn corrupt(what: &str) -> Error {
-    Error { attempt: "read", detail: format!("{what} can't be understood") }
+    Error { attempt: "read", detail: format!("cannot decode {what}") }
 }
 
 impl Rows {
@@ -68,9 +68,9 @@ impl Rows {
             .worker_threads(1)
             .open()
             .map_err(failed("open"))?;
-        // Compressed from the first file on: what is only appended to is moved from level to level, never rewritten.
-        // Nobody asks for an entry that is not there, so nothing is kept to answer that. What says where entries are is in pieces: whole
-        // ones of new files stay in memory for as long as the files are moved.
+        // Compress at every level, because append-only tables are moved between levels and never rewritten.
+        // Disable filters, because absent entries are never looked up. Partition the index blocks, because a
+        // new table's full index would stay in memory for as long as the table is only moved.
         let entries = || {
             KeyspaceCreateOptions::default()
                 .max_memtable_size(ENTRIES_IN_MEMORY)
@@ -98,7 +98,7 @@ impl Rows {
         }
     }
 
-    /// The first entry from `from` on, and the last of all.
+    /// Returns the first entry at or after `from`, and the last entry.
     pub(super) fn ends(&self, from: u64) -> Result<Option<(Entry, Entry)>, Error> {
         let Some(last) = self.entries.last_key_value() else { return Ok(None) };
         let last = entry(last)?;
@@ -106,13 +106,13 @@ impl Rows {
         Ok(first.map(|first| (first, last)))
     }
 
-    /// The indexes from `from` on, before `to`, some of them.
+    /// Returns up to `count` stored indexes in `from..to`.
     pub(super) fn indexes(&self, from: u64, to: u64, count: usize) -> Result<Vec<u64>, Error> {
         let keys = self.entries.range(from.to_be_bytes()..to.to_be_bytes()).take(count);
         keys.map(|key| index(&key.key().map_err(failed("read"))?)).collect()
     }
 
-    /// Entries from `from` on, before `to`, as long as `admits` says.
+    /// Reads the entries in `from..to` until `admits` returns `false`.
     pub(super) fn read(
         &self,
         from: u64,
@@ -135,7 +135,7 @@ impl Rows {
     }
 }
 
-/// Rows that are written together.
+/// An atomic write batch.
 pub(super) struct Batch<'a> {
     rows: &'a Rows,
     batch: OwnedWriteBatch,
@@ -165,7 +165,7 @@ impl Batch<'_> {
 
     pub(super) fn commit(self) -> Result<(), Error> {
         let Self { rows, batch, has_entries } = self;
-        // A vote does not wait for entries.
+        // A vote must not wait for the entries memtable to flush.
         let waited = if has_entries { memtable::wait(&rows.db, &rows.entries) } else { Ok(()) };
         let written = waited
             .and_then(|()| memtable::wait(&rows.db, &rows.state))
@@ -176,7 +176,7 @@ impl Batch<'_> {
     }
 }
 
-/// An entry as its row's value.
+/// Encodes an entry as a row value.
 pub(super) fn encode(entry: &Entry) -> Result<Vec<u8>, Error> {
     let size = match &entry.payload {
         EntryPayload::Normal(proposal) => proposal.record.len(),
@@ -231,12 +231,12 @@ fn decode(index: u64, value: &[u8]) -> Option<Entry> {
     Some(Entry { log_id: LogId::new(CommittedLeaderId::new(term), index), payload })
 }
 
-/// Makes what was made in a folder survive the machine.
+/// Syncs a directory so that changes to its entries survive a power loss.
 pub(super) fn sync(folder: &Path) -> std::io::Result<()> {
     File::open(folder)?.sync_all()
 }
 
-/// Removes what a start that was cut short has left.
+/// Removes a directory if it exists, such as one left by an interrupted start.
 pub(super) fn clear(path: &Path) -> std::io::Result<()> {
     match fs::remove_dir_all(path) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error),

@@ -1,8 +1,10 @@
-//! A store that is closed gets a log that others made, and one member that goes on with it alone: what a group's next life
-//! begins from. Nobody sees it before that is whole.
+//! Prepares a store offline as the starting point of a group's next incarnation.
+//!
+//! The store keeps its log or receives a restored one, and is then forced into a single-voter configuration.
+//! No other member sees it until that is complete.
 //!
 //! ```text
-//!   the log as it is, or as it is told ─ append ─▶ … last ─ begin ─▶ genesis · a membership of one · a vote below its next
+//!   existing or restored log ─ append ─▶ … last ─ begin ─▶ genesis · single-voter membership · vote in a new term
 //! ```
 
 use std::fmt;
@@ -23,19 +25,19 @@ use crate::log::raft::sealed;
 use crate::log::raft::topics::Topics;
 use crate::log::raft::types::{CommittedLeaderId, Entry, LogId, Member, MemberId, Members, Payload, Vote};
 
-/// Where a store is put together that [`restore`] puts in the place of the member's own.
+/// The directory in which a restored store is staged until [`restore`] installs it.
 pub const RESTORED: &str = "log.restored";
 
-/// A closed store. While it lives, no other process has it.
+/// A store opened offline, without Raft running. It holds the store's lock.
 pub struct Seed {
     rows: Rows,
-    /// Behind `rows`: the lock ends after what it guards.
+    /// Declared after `rows`, so that the lock is released after the database closes.
     mark: Mark,
     id: MemberId,
     writes: u64,
     last: Option<LogId>,
     vote: Option<Vote>,
-    /// What all of the log says of topics; none where some of it was never applied.
+    /// The ingest and publish progress of the whole log, or `None` if part of the log was never applied.
     topics: Option<Topics>,
 }
 
@@ -46,10 +48,10 @@ impl fmt::Debug for Seed {
 }
 
 impl Seed {
-    /// The store in this folder, which is the one of a member's disk; where there is none, one that no disk has yet is made.
+    /// Opens the store in `folder`, or creates one with the member ID that `new` returns.
     ///
     /// # Errors
-    /// If it can't be used, or is damaged.
+    /// Fails if the store is unusable or corrupt.
     pub fn open(folder: &Path, new: impl FnOnce() -> MemberId) -> Result<Self, Error> {
         let io = Error::io("open");
         if !folder.exists() {
@@ -59,11 +61,11 @@ impl Seed {
         journal::mend(&folder.join("store"))?;
         let rows = Rows::open(&folder.join("store"))?;
         let damaged = |detail: &str| Error { attempt: "open", detail: detail.to_owned() };
-        let Meta { id } = rows.row(row::META)?.ok_or_else(|| damaged("it does not say whose it is"))?;
+        let Meta { id } = rows.row(row::META)?.ok_or_else(|| damaged("the member ID is missing"))?;
         let writes: u64 = rows.row(row::WRITES)?.unwrap_or_default();
         if writes < marked {
             return Err(damaged(
-                "it has lost writes; this member must be replaced by a new one, with an empty folder",
+                "the store has lost writes; replace this member with a new one that has an empty data directory",
             ));
         }
         let state = left::left(&rows, None)?;
@@ -71,39 +73,40 @@ impl Seed {
         Ok(Self { rows, mark, id, writes, last: state.last, vote: state.vote, topics })
     }
 
-    /// An empty one of this member in this folder, in the place of whatever is there.
+    /// Creates an empty store for member `id`, replacing anything in `folder`.
     ///
     /// # Errors
-    /// If it can't be written.
+    /// Fails if the store cannot be written.
     pub fn anew(folder: &Path, id: MemberId) -> Result<Self, Error> {
         rows::clear(folder).map_err(Error::io("open"))?;
         Self::open(folder, || id)
     }
 
-    /// The member whose it is.
+    /// Returns the ID of the member that owns the store.
     #[must_use]
     pub fn id(&self) -> MemberId {
         self.id
     }
 
-    /// The last entry.
+    /// Returns the ID of the last entry.
     #[must_use]
     pub fn last(&self) -> Option<LogId> {
         self.last
     }
 
-    /// The group that it is of.
+    /// Returns the genesis of the group that the store is assigned to, if any.
     ///
     /// # Errors
-    /// If the disk can't be read.
+    /// Fails if the disk cannot be read.
     pub fn genesis(&self) -> Result<Option<Genesis>, Error> {
         self.rows.row(row::GENESIS)
     }
 
-    /// Appends entries that others made, in order. What lies between them, as openraft's own did, becomes blank.
+    /// Appends restored entries in order. Gaps, such as those left by openraft's internal entries, are filled
+    /// with blank entries.
     ///
     /// # Errors
-    /// If they are not in order, or can't be written.
+    /// Fails if the entries are out of order or cannot be written.
     pub fn append(&mut self, entries: impl IntoIterator<Item = Entry>) -> Result<(), Error> {
         let mut batch = self.rows.batch(PersistMode::SyncData);
         let (mut last, mut topics) = (self.last, self.topics.clone());
@@ -131,11 +134,11 @@ impl Seed {
         self.mark.set(self.writes).map_err(Error::io("write"))
     }
 
-    /// From now on it is of this group, and its member is the only one that there is, found there. Whole or not at all; again
-    /// is no error.
+    /// Assigns the store to a new incarnation, with this member as the only voter at the given address.
+    /// Atomic and idempotent.
     ///
     /// # Errors
-    /// If it can't be written.
+    /// Fails if the store cannot be written.
     pub fn begin(self, genesis: &Genesis, member: Member) -> Result<(), Error> {
         if self.genesis()?.is_some_and(|own| own == *genesis) {
             return Ok(());
@@ -144,20 +147,22 @@ impl Seed {
         batch.put(row::GENESIS, genesis)?;
         match self.last {
             Some(last) => {
-                // Above all terms that this member has seen: nobody else's entry is this one.
+                // Use a term above all that this member has seen, so that the log ID matches no other
+                // member's entry.
                 let seen =
                     self.vote.map_or(0, |vote| vote.leader_id.term).max(last.committed_leader_id().term);
                 let at = LogId::new(CommittedLeaderId::new(seen + 1), last.index() + 1);
                 put(&mut batch, &Entry { log_id: at, payload: alone(self.id, member)? })?;
                 batch.put(row::VOTE, &Vote::new(seen + 1, self.id))?;
-                // All before is certain. Else the first start would look through all of it, and apply it at once.
+                // Mark the earlier entries as committed and applied, or the first start would scan and apply
+                // them all.
                 if let Some(topics) = &self.topics {
                     batch.put(row::COMMITTED, &last)?;
                     batch.put(row::APPLIED, &last)?;
                     batch.put(row::TOPICS, topics)?;
                 }
             }
-            // It begins as one that was never asked.
+            // With an empty log, start as an uninitialized member.
             None => [row::VOTE, row::COMMITTED, row::APPLIED, row::MEMBERSHIPS, row::TOPICS, row::SNAPSHOT]
                 .into_iter()
                 .for_each(|key| batch.remove(key)),
@@ -184,13 +189,13 @@ fn counted(batch: &mut Batch<'_>, writes: u64) -> Result<u64, Error> {
     Ok(writes + 1)
 }
 
-/// Puts an empty store, of this group and of another member, in the place of the one at `path`. Where it is cut short, again
-/// goes on.
+/// Replaces the store in `folder` with an empty one that has a new member ID and the given genesis. If
+/// interrupted, calling it again completes the work.
 ///
 /// # Errors
-/// If it can't be written.
+/// Fails if the directory cannot be written.
 pub fn renew(folder: &Path, genesis: &Genesis, new: impl FnOnce() -> MemberId) -> Result<(), Error> {
-    let io = Error::io("renew");
+    let io = Error::io("reset");
     let [path, fresh, old] = ["log", "log.new", "log.old"].map(|name| folder.join(name));
     if !(old.exists() && path.exists()) {
         rows::clear(&fresh).map_err(&io)?;
@@ -205,19 +210,19 @@ pub fn renew(folder: &Path, genesis: &Genesis, new: impl FnOnce() -> MemberId) -
     rows::sync(folder).map_err(&io)
 }
 
-/// Throws away what was put together aside.
+/// Deletes the staged store, if any.
 ///
 /// # Errors
-/// If that can't be done.
+/// Fails if it cannot be deleted.
 pub fn clear_restored(folder: &Path) -> Result<(), Error> {
     rows::clear(&folder.join(RESTORED)).map_err(Error::io("restore"))
 }
 
-/// Puts the store that was put together aside, and is whole, in the place of the member's own. Where it is cut short, again goes
-/// on.
+/// Replaces the member's store with the completed staged one. If interrupted, calling it again completes the
+/// work.
 ///
 /// # Errors
-/// If it can't be written.
+/// Fails if the directory cannot be written.
 pub fn restore(folder: &Path) -> Result<(), Error> {
     let io = Error::io("restore");
     let [path, fresh, old] = ["log", RESTORED, "log.old"].map(|name| folder.join(name));

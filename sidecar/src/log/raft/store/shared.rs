@@ -1,5 +1,5 @@
-//! What the store's handles and its writer share: the log's ends and newest entries, and what else openraft asks for
-//! while it is being written.
+//! State shared by the store's handles and its writer thread: the log bounds, the newest entries, and the
+//! metadata that openraft reads while writes are pending.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -17,60 +17,61 @@ use crate::log::raft::sealed::Kind;
 use crate::log::raft::topics::Topics;
 use crate::log::raft::types::{Entry, LogId, SnapshotMeta, StoredMembership, Vote};
 
-/// What is known without the disk.
+/// The store's in-memory state.
 #[derive(Debug, Default)]
 pub(super) struct State {
     pub(super) vote: Option<Vote>,
     pub(super) committed: Option<LogId>,
     pub(super) purged: Option<LogId>,
     pub(super) last: Option<LogId>,
-    /// Where a log that was empty began: at 0, or wherever who appends says.
+    /// The index of the first entry appended to an empty log, which need not be 0.
     pub(super) begin: u64,
     pub(super) snapshot: Option<SnapshotMeta>,
-    /// The last entry that was applied.
+    /// The last applied entry.
     pub(super) applied: Option<LogId>,
-    /// The index behind what the disk knows to be applied, or is told soon.
+    /// The index after the last applied entry that is persisted or queued to be.
     pub(super) noted: u64,
-    /// The one that governs. Those before it are in the log alone: there is no end to them.
+    /// The latest applied membership. Earlier ones are kept only in the log, because their number is
+    /// unbounded.
     pub(super) membership: StoredMembership,
-    /// Counts changes of it.
+    /// The number of changes to `membership`.
     pub(super) membership_changes: u64,
-    /// What the applied entries say of the topics that feed and mirror the log.
+    /// The ingest and publish progress recorded by the applied entries.
     pub(super) topics: Topics,
-    /// Counts changes of it.
+    /// The number of changes to `topics`.
     pub(super) topic_changes: u64,
-    /// Where readers wait until entries are published: those that are applied, and not known to be. None: they don't wait.
+    /// The applied entries not known to be published. `None` unless durability is `Published`.
     pub(super) unpublished: Option<VecDeque<u64>>,
     pub(super) tail: Tail,
-    /// The index and the size of each entry that was appended and is not applied, and how much they are together.
+    /// The index and size of each appended entry that is not applied yet, followed by their total size.
     pub(super) waiting: VecDeque<(u64, usize)>,
     pub(super) waiting_bytes: usize,
-    /// The log time of the newest proposal ever seen: no later one is earlier.
+    /// The highest log time seen so far, which is the lower bound for later proposals.
     pub(super) log_time: i64,
-    /// Cuts of the log's end so far, and how many of them the disk has not seen yet.
+    /// The number of truncations so far, followed by how many of them are not on disk yet.
     pub(super) cuts: u64,
     pub(super) cutting: usize,
-    /// Since when the disk has been at what it is writing; none where it rests.
+    /// When the current disk write started, or `None` if the writer is idle.
     pub(super) writing: Option<Instant>,
 }
 
 impl State {
-    /// The index behind the last entry.
+    /// Returns the index after the last entry.
     pub(super) fn next(&self) -> u64 {
         self.last.map_or(0, |last| last.index() + 1)
     }
 
-    /// The first index that may be held.
+    /// Returns the lowest index that may be retained.
     pub(super) fn first(&self) -> u64 {
         self.purged.map_or(self.begin, |purged| purged.index() + 1)
     }
 
-    /// Whether anything of a group is held: entries, or a vote.
+    /// Whether there is any Raft state: log entries or a vote.
     pub(super) fn begun(&self) -> bool {
         self.next() > 0 || self.vote.is_some()
     }
 
-    /// Appends in memory.
+    /// Appends an entry in memory.
     pub(super) fn push(&mut self, entry: Entry) {
         if let EntryPayload::Normal(proposal) = &entry.payload {
             self.log_time = self.log_time.max(proposal.log_time);
@@ -85,7 +86,7 @@ impl State {
         self.tail.push(entry);
     }
 
-    /// The log is applied up to here.
+    /// Advances the last applied entry.
     pub(super) fn apply(&mut self, last: Option<LogId>) {
         self.applied = last;
         let next = last.map_or(0, |last| last.index() + 1);
@@ -94,7 +95,8 @@ impl State {
         }
     }
 
-    /// Whether so many entries are applied behind what the disk knows: then it is to be told.
+    /// Whether at least `many` entries were applied since the applied index was persisted. If so, the caller
+    /// must flush.
     pub(super) fn is_unnoted(&mut self, many: u64) -> bool {
         let applied = self.applied.map_or(0, |last| last.index() + 1);
         let far = applied.saturating_sub(self.noted) >= many;
@@ -104,7 +106,7 @@ impl State {
         far
     }
 
-    /// Takes an entry that is applied now.
+    /// Updates the ingest and publish progress for a newly applied entry.
     pub(super) fn take(&mut self, index: u64, kind: Kind) {
         if kind != Kind::Record {
             self.topic_changes += 1;
@@ -118,12 +120,12 @@ impl State {
         while unpublished.pop_front_if(|index| *index < published).is_some() {}
     }
 
-    /// So many bytes are in this log that are not on this disk, or not certain.
+    /// Returns the number of bytes that are not yet flushed or not yet committed.
     pub(super) fn backlog(&self) -> usize {
         self.waiting_bytes.max(self.tail.unflushed())
     }
 
-    /// Drops everything behind `last`; gives the index behind what was there.
+    /// Truncates the log after `last`. Returns the index after the previous last entry.
     pub(super) fn cut(&mut self, last: Option<LogId>) -> u64 {
         let (from, to) = (last.map_or(0, |last| last.index() + 1), self.next());
         if to > from {
@@ -138,42 +140,42 @@ impl State {
         to
     }
 
-    /// Drops everything up to here; the log may end before.
+    /// Purges all entries up to and including `upto`, which may be past the end of the log.
     pub(super) fn purge(&mut self, upto: LogId) {
         self.purged = self.purged.max(Some(upto));
         self.last = self.last.max(self.purged);
         self.tail.purge(self.first());
     }
 
-    /// Whether what is held of a range needs no disk.
+    /// Whether the retained part of `range` can be read from memory.
     pub(super) fn is_in_memory(&self, range: &Range<u64>) -> bool {
         range.start.max(self.first()) >= self.tail.start()
     }
 
-    /// Below this everything is applied, and on this disk.
+    /// Returns the index below which all entries are applied and on disk.
     fn certain(&self) -> u64 {
         let applied = self.applied.map_or(0, |last| last.index() + 1);
         applied.min(self.tail.on_disk())
     }
 
-    /// Below this readers may have it: it is certain, and published where that is waited for.
+    /// Returns the index below which entries are visible to readers: committed and, if required, published.
     fn readable(&self) -> u64 {
         let unpublished = self.unpublished.as_ref().and_then(|unpublished| unpublished.front().copied());
         self.certain().min(unpublished.unwrap_or(u64::MAX))
     }
 }
 
-/// Shared by all handles.
+/// The state shared by all handles and the writer.
 pub(super) struct Shared {
     pub(super) rows: Rows,
     state: Mutex<State>,
-    /// The group; set by the writer alone, once it is on the disk.
+    /// The group's genesis. Only the writer sets it, once it is durable.
     pub(super) genesis: OnceLock<Genesis>,
-    /// Below this everything is applied, and on this disk.
+    /// The index below which all entries are applied and on disk.
     pub(super) certain: watch::Sender<u64>,
-    /// Below this readers may read.
+    /// The index below which entries are visible to readers.
     pub(super) readable: watch::Sender<u64>,
-    /// Why the store failed, once it has.
+    /// The first fatal storage error, if any.
     pub(super) failed: watch::Sender<Option<Error>>,
 }
 
@@ -188,7 +190,7 @@ impl Shared {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Tells whoever waits for it that the store failed, and why it did so first.
+    /// Reports a fatal error to watchers. Only the first error is kept.
     pub(super) fn fail(&self, error: &Error) {
         self.failed.send_if_modified(|known| {
             let news = known.is_none();
@@ -197,14 +199,14 @@ impl Shared {
         });
     }
 
-    /// Changes what readers may read.
+    /// Changes the state and notifies watchers of the new committed and readable indexes.
     pub(super) fn update<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
         let (changed, certain, readable) = {
             let mut state = self.state();
             (change(&mut state), state.certain(), state.readable())
         };
-        // Never back: what was readable was committed. And in this order: whoever has seen that something is certain finds
-        // what could be read by then.
+        // The indexes never decrease, because anything readable was committed. Update `readable` first, so
+        // that a task that sees the new committed index also sees the matching readable one.
         for (watched, now) in [(&self.readable, readable), (&self.certain, certain)] {
             watched.send_if_modified(|known| {
                 let news = now > *known;
@@ -215,7 +217,7 @@ impl Shared {
         changed
     }
 
-    /// The entries of a range that are held, up to so many bytes but one at least.
+    /// Reads the retained entries in `range`, up to `bytes` bytes. The size limit always admits one entry.
     pub(super) fn read(&self, range: Range<u64>, bytes: usize) -> Result<Vec<Entry>, Error> {
         loop {
             let (from, to, cuts, rest) = {
@@ -228,7 +230,8 @@ impl Shared {
                 (from, tail, state.cuts, state.tail.range(tail..to, bytes))
             };
             let mut limit = Limit::new(bytes);
-            // To look for nothing there would wait for a disk that writes its tables, on the thread of all else.
+            // Skip the database for an empty range. Even that read could block the runtime thread behind a
+            // table flush.
             let mut found = if from == to {
                 Ok(Vec::new())
             } else {
@@ -237,7 +240,7 @@ impl Shared {
             {
                 let state = self.state();
                 if state.cuts != cuts || state.first() > from {
-                    // The log was cut at one of its ends meanwhile.
+                    // The log was truncated or purged during the read.
                     continue;
                 }
             }

@@ -1,4 +1,5 @@
-//! The newest entries in memory: those that are not yet on disk, and some more, which everybody reads next.
+//! An in-memory cache of the newest entries: all unflushed ones, plus recent ones that readers are likely to
+//! need next.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -7,39 +8,39 @@ use openraft::EntryPayload;
 
 use crate::log::raft::types::Entry;
 
-/// So many bytes of entries that are on disk stay in memory.
+/// The cache size in bytes above which flushed entries are evicted.
 const KEPT: usize = 1 << 20;
 
-/// Entries that follow each other, up to the log's end.
+/// Consecutive entries up to the end of the log.
 #[derive(Debug, Default)]
 pub(super) struct Tail {
     entries: VecDeque<Entry>,
-    /// The index of the first; where there is none, of the next one to come.
+    /// The index of the first entry, or of the next one if the cache is empty.
     start: u64,
-    /// Below this all are on disk.
+    /// The index below which all entries are on disk.
     flushed: u64,
     bytes: usize,
-    /// Of those, that are not yet on disk.
+    /// The part of `bytes` that is not on disk yet.
     unflushed: usize,
 }
 
 impl Tail {
-    /// Of a log that ends before `next`, all of it on disk.
+    /// Creates an empty cache for a fully flushed log whose next index is `next`.
     pub(super) fn new(next: u64) -> Self {
         Self { start: next, flushed: next, ..Self::default() }
     }
 
-    /// The first index that is here.
+    /// Returns the first cached index.
     pub(super) fn start(&self) -> u64 {
         self.start
     }
 
-    /// The index behind the last.
+    /// Returns the index after the last entry.
     pub(super) fn next(&self) -> u64 {
         self.start + self.entries.len() as u64
     }
 
-    /// Appends; an entry that does not follow the last one begins the tail anew, as a snapshot makes it.
+    /// Appends an entry. A nonconsecutive index, as after a snapshot, resets the cache.
     pub(super) fn push(&mut self, entry: Entry) {
         let index = entry.log_id.index();
         if index != self.next() {
@@ -50,7 +51,7 @@ impl Tail {
         self.entries.push_back(entry);
     }
 
-    /// Drops everything from `from` on.
+    /// Removes the entries at and after `from`.
     pub(super) fn truncate(&mut self, from: u64) {
         while self.next() > from
             && let Some(entry) = self.entries.pop_back()
@@ -62,7 +63,7 @@ impl Tail {
         self.flushed = self.flushed.min(from);
     }
 
-    /// Drops everything before `to`.
+    /// Removes the entries before `to`.
     pub(super) fn purge(&mut self, to: u64) {
         while self.start < to && self.pop() {}
         if self.entries.is_empty() && self.start < to {
@@ -70,12 +71,12 @@ impl Tail {
         }
     }
 
-    /// Below this all are on disk.
+    /// Returns the index below which all entries are on disk.
     pub(super) fn on_disk(&self) -> u64 {
         self.flushed
     }
 
-    /// Everything below `next` is on disk, and need not stay.
+    /// Marks the entries below `next` as flushed, and evicts any excess.
     pub(super) fn flushed(&mut self, next: u64) {
         let flushed = self.flushed.max(next.min(self.next()));
         let of = |index: u64| usize::try_from(index.saturating_sub(self.start)).unwrap_or(usize::MAX);
@@ -85,12 +86,13 @@ impl Tail {
         while self.bytes > KEPT && self.start < self.flushed && self.pop() {}
     }
 
-    /// So many bytes are here that are not on disk.
+    /// Returns the number of bytes not on disk yet.
     pub(super) fn unflushed(&self) -> usize {
         self.unflushed
     }
 
-    /// The entries of a range, up to so many bytes, but one at least; the range must begin here.
+    /// Returns the entries in `range`, up to `bytes` bytes but at least one. The range must start inside the
+    /// cache.
     pub(super) fn range(&self, range: Range<u64>, bytes: usize) -> Vec<Entry> {
         let skip = usize::try_from(range.start.saturating_sub(self.start)).unwrap_or(usize::MAX);
         let count = usize::try_from(range.end.saturating_sub(range.start)).unwrap_or(usize::MAX);
@@ -115,7 +117,7 @@ impl Tail {
     }
 }
 
-/// Admits entries up to so many bytes, but one at least.
+/// A byte budget that always admits the first entry.
 pub(super) struct Limit {
     left: usize,
     first: bool,
@@ -135,7 +137,7 @@ impl Limit {
     }
 }
 
-/// What an entry takes in memory, about.
+/// Returns an entry's approximate size in memory.
 pub(super) fn size(entry: &Entry) -> usize {
     let payload = match &entry.payload {
         EntryPayload::Normal(proposal) => proposal.record.len(),

@@ -1,4 +1,4 @@
-//! The one thread that writes: whatever waits goes to the disk together, in order, and then all is answered in order.
+//! The writer thread. It persists queued writes with group commit and acknowledges them in order.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,53 +16,53 @@ use super::shared::Shared;
 use crate::log::raft::genesis::Genesis;
 use crate::log::raft::types::{Flushed, LogId, SnapshotMeta, Vote};
 
-/// So much is written at once, at most.
+/// Limits on one group commit, in writes and in bytes.
 const GROUP: usize = 256;
 const GROUP_BYTES: usize = 4 << 20;
-/// So many entries are removed at once, at most: a trim of millions must not hold up votes.
+/// Maximum number of purged entries deleted per batch, so that a large trim does not delay votes.
 const SWEEP: usize = 4096;
 
-/// Answered when it is on the disk.
+/// Notified when a write is durable or has failed.
 pub(super) type Done = oneshot::Sender<Result<(), Error>>;
 
-/// What is to be written.
+/// A queued write.
 pub(super) enum Write {
-    /// Entries as rows, one behind the other.
+    /// Appends consecutive encoded entries.
     Append(Vec<(u64, Vec<u8>)>, Flushed),
     Vote(Vote, Done),
-    /// Of which group the store is: once in its life.
+    /// Assigns the store to a group. Only the first one takes effect.
     Genesis(Genesis, Done),
-    /// Entries from one index on, before the other, are to go.
+    /// Deletes the entries in the half-open index range.
     Cut(u64, u64, Done),
-    /// Everything up to here is to go.
+    /// Purges all entries up to and including this one.
     Purge(LogId, Done),
     Snapshot(SnapshotMeta, Done),
-    /// Nothing: answers when everything before is written.
+    /// Completes when all earlier writes are durable.
     Flush(Done),
 }
 
-/// The thread's own.
+/// The writer thread's state.
 pub(super) struct Writer {
     pub(super) shared: Arc<Shared>,
-    /// Behind `shared`: the lock ends after what it guards.
+    /// Declared after `shared`, so that the lock is released after the database closes.
     pub(super) mark: Mark,
-    /// How many batches were written.
+    /// The number of batches written.
     pub(super) writes: u64,
-    /// How many changes of the membership are on the disk.
+    /// The number of membership changes persisted.
     pub(super) membership_changes: u64,
-    /// And of what the log says of topics.
+    /// The number of ingest and publish progress changes persisted.
     pub(super) topic_changes: u64,
-    /// Below the first nothing is left of what was purged; below the second nothing is to be left.
+    /// The half-open range of purged indexes that are still to be deleted.
     pub(super) swept: (u64, u64),
-    /// How long the disk took.
+    /// Disk sync latency.
     pub(super) synced: Histogram,
     pub(super) queue: mpsc::Receiver<Write>,
 }
 
-/// What goes to the disk together.
+/// The writes of one group commit.
 #[derive(Default)]
 struct Group {
-    /// The last word on each index: a batch must not say two things of one row.
+    /// The final value for each index, because a batch must not write the same key twice.
     entries: BTreeMap<u64, Option<Vec<u8>>>,
     bytes: usize,
     vote: Option<Vote>,
@@ -70,9 +70,9 @@ struct Group {
     purge: Option<LogId>,
     snapshot: Option<SnapshotMeta>,
     cuts: usize,
-    /// The index behind the last entry, once this is written, if it says anything of it.
+    /// The index after the last entry once this group is written, if the group appends or truncates.
     next: Option<u64>,
-    /// In order.
+    /// The callbacks, in submission order.
     answers: Vec<Answer>,
 }
 
@@ -85,7 +85,7 @@ impl Answer {
     fn send(self, result: Result<(), Error>) {
         match self {
             Self::Flushed(flushed) => flushed.io_completed(result.map_err(std::io::Error::from)),
-            // Who no longer waits has dropped its end.
+            // The caller may have stopped waiting.
             Self::Done(done) => _ = done.send(result),
         }
     }
@@ -107,7 +107,7 @@ impl Group {
                 Answer::Done(done)
             }
             Write::Genesis(genesis, done) => {
-                // Who comes first decides.
+                // The first genesis wins.
                 self.genesis.get_or_insert(genesis);
                 Answer::Done(done)
             }
@@ -138,14 +138,14 @@ impl Group {
 impl Drop for Writer {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            let detail = "the thread that writes the group's log broke".to_owned();
+            let detail = "the writer thread panicked".to_owned();
             self.shared.fail(&Error { attempt: "write", detail });
         }
     }
 }
 
 impl Writer {
-    /// Runs until every handle is gone.
+    /// Runs until every store handle is dropped.
     pub(super) fn run(mut self) {
         while let Some(first) = self.next() {
             let mut group = Group::default();
@@ -160,21 +160,21 @@ impl Writer {
             let result = self.write(group);
             self.shared.state().writing = None;
             if let Err(error) = &result {
-                // What a disk has once refused to keep, nobody knows the state of: nothing is written any more.
-                // It is told before it is said: who hears of it ends the process, also where saying it fails.
+                // After a failed write the disk's state is unknown, so all later writes fail too. Signal the
+                // failure before logging it, so that the process exits even if logging fails.
                 self.shared.fail(error);
-                tracing::error!(%error, "the group's log can't be written; this member ends");
+                tracing::error!(%error, "cannot write the Raft log; this member is stopping");
             }
             answers.into_iter().for_each(|answer| answer.send(result.clone()));
         }
     }
 
-    /// The next write. Until it comes, and between one and the next, what was purged is removed piece by piece.
+    /// Returns the next write. Purged entries are deleted in batches between writes and while idle.
     fn next(&mut self) -> Option<Write> {
         while self.swept.0 < self.swept.1 && self.shared.failed.borrow().is_none() {
             if let Err(error) = self.sweep() {
-                // Nothing is lost by it; the next start goes on.
-                tracing::warn!(%error, "what was trimmed of the group's log is not removed");
+                // No data is lost, and the next start resumes the deletion.
+                tracing::warn!(%error, "cannot delete trimmed entries from the Raft log");
                 self.swept.1 = self.swept.0;
             }
             match self.queue.try_recv() {
@@ -201,7 +201,7 @@ impl Writer {
         }
         if let Some(purge) = &group.purge {
             batch.put(row::PURGED, purge)?;
-            // The entry that says it may be gone then.
+            // Save the log time, because the purge may remove the entry that carries it.
             batch.put(row::LOG_TIME, &self.shared.state().log_time)?;
         }
         if let Some(meta) = &group.snapshot {
@@ -234,11 +234,13 @@ impl Writer {
         Ok(())
     }
 
-    /// What need not be written at once, and so never by itself; but never ahead of the entries. Gives the index behind
-    /// the last entry that is on the disk after this, and how many changes of the membership and of topics are.
+    /// Adds the lazily persisted state to the batch, but never ahead of the entries that it refers to.
+    ///
+    /// Returns the values that hold after the batch: the index after the last durable entry, and the
+    /// persisted change counts for the membership and the topics.
     fn beside(&self, group: &Group, batch: &mut Batch<'_>) -> Result<(u64, u64, u64), Error> {
         let state = self.shared.state();
-        // An end that is still to be cut off does not count.
+        // Entries with a pending truncation do not count as durable.
         let settled = state.cutting == group.cuts;
         let next = group.next.filter(|_| settled).unwrap_or(state.tail.on_disk()).max(state.first());
         let on_disk = |id: Option<LogId>| id.is_some_and(|id| id.index() < next);
@@ -258,7 +260,7 @@ impl Writer {
         Ok((next, state.membership_changes, state.topic_changes))
     }
 
-    /// Removes some of the entries that were purged; where it is cut short, the next start goes on.
+    /// Deletes one batch of purged entries. If interrupted, the next start resumes the deletion.
     fn sweep(&mut self) -> Result<(), Error> {
         let (from, to) = self.swept;
         let gone = self.shared.rows.indexes(from, to, SWEEP)?;
