@@ -1,8 +1,9 @@
-//! The webhook's certificates: made once, renewed in time, served without a restart, and trusted by the API server.
+//! The webhook's TLS certificates: creation, renewal, hot reload, and the CA bundle that the API server
+//! trusts.
 //!
 //! ```text
-//!  custody: Secret ─▶ plan ─▶ authority ─▶ Secret ─▶ tls ─▶ the webhook's listener
-//!                                             └────▶ bundle ─▶ MutatingWebhookConfiguration
+//!  Secret ─▶ plan ─▶ sign ─▶ Secret ─▶ TLS configuration ─▶ webhook listener
+//!                               └────▶ caBundle ─▶ MutatingWebhookConfiguration
 //! ```
 
 pub mod authority;
@@ -35,71 +36,71 @@ use authority::Material;
 use custody::{Custody, LIMIT};
 use profile::Profile;
 
-/// How often it is asked what time has made due; that asks nobody.
+/// Interval between checks for a due renewal or rotation step. The check uses cached objects.
 const EVERY: Duration = Duration::from_secs(5);
-/// How soon after a failure.
+/// Delay before the next check after a failure.
 const RETRY: Duration = Duration::from_secs(2);
-/// A Secret that can't be watched for so long may hold what this operator does not serve.
+/// The operator becomes unready after the Secret's watch has been broken this long, because the certificate
+/// it serves may be outdated.
 const BLIND: Duration = Duration::from_secs(60);
 
-/// Where things are.
+/// Names of the operator's own Kubernetes objects.
 #[derive(Clone, Debug, clap::Args)]
 #[group(skip)]
 pub struct Config {
-    /// The operator's own namespace.
+    /// Namespace that the operator runs in.
     #[arg(long, env = "DECREE_OPERATOR_NAMESPACE", default_value = "decree")]
     pub operator_namespace: String,
-    /// The Service by which the API server reaches the webhook.
+    /// Service through which the API server reaches the webhook.
     #[arg(long, env = "DECREE_WEBHOOK_SERVICE", default_value = "decree-webhook")]
     pub webhook_service: String,
-    /// The Secret for the webhook's certificates; the chart makes it, empty.
+    /// Secret that stores the webhook's certificates. The chart creates it empty.
     #[arg(long, env = "DECREE_WEBHOOK_SECRET", default_value = "decree-webhook-tls")]
     pub webhook_secret: String,
-    /// The Secret for the authority of sidecars' certificates; the chart makes it, empty.
+    /// Secret that stores the CA for sidecar certificates. The chart creates it empty.
     #[arg(long, env = "DECREE_PEERS_SECRET", default_value = "decree-peers")]
     pub peers_secret: String,
-    /// The webhook's MutatingWebhookConfiguration.
+    /// Name of the webhook's MutatingWebhookConfiguration.
     #[arg(long, env = "DECREE_WEBHOOK_CONFIGURATION", default_value = "decree")]
     pub webhook_configuration: String,
 }
 
 impl Config {
-    /// `host:port` by which sidecars reach it.
+    /// The `host:port` at which sidecars reach the operator.
     #[must_use]
     pub fn address(&self) -> String {
         format!("{}.{}.svc:443", self.webhook_service, self.operator_namespace)
     }
 
-    /// What the API server calls the webhook.
+    /// The DNS names that the webhook's certificate must cover.
     fn names(&self) -> Vec<String> {
         let name = format!("{}.{}.svc", self.webhook_service, self.operator_namespace);
         vec![name.clone(), format!("{name}.cluster.local")]
     }
 }
 
-/// Why the certificates aren't as they should be.
+/// A failure to maintain the webhook's certificates.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The Secret does not hold them.
+    /// The certificates could not be read from or stored in the Secret.
     #[error(transparent)]
     Custody(#[from] custody::Error),
-    /// The configuration isn't there, or can't be written.
-    #[error("set the caBundle of the MutatingWebhookConfiguration {0}")]
+    /// The MutatingWebhookConfiguration could not be patched.
+    #[error("cannot set the caBundle of MutatingWebhookConfiguration {0}")]
     Bundle(String, #[source] kube::Error),
-    /// The configuration isn't there.
-    #[error(
-        "set the caBundle of the MutatingWebhookConfiguration {0}: there is none; install the chart again"
-    )]
+    /// The MutatingWebhookConfiguration does not exist.
+    #[error("MutatingWebhookConfiguration {0} does not exist; reinstall the chart with helm upgrade")]
     NoConfiguration(String),
-    /// The certificate can't be served.
+    /// The certificate cannot be served.
     #[error(transparent)]
     Tls(#[from] tls::Error),
-    /// The API server did not answer.
-    #[error("set the caBundle of the MutatingWebhookConfiguration {0}: no answer within {LIMIT:?}")]
+    /// The request to the API server timed out.
+    #[error("cannot set the caBundle of MutatingWebhookConfiguration {0}: no response within {LIMIT:?}")]
     TooSlow(String),
 }
 
-/// Keeps the certificates of one webhook: all operators serve them, the one that leads makes them.
+/// Maintains the webhook's certificates. Every operator replica serves them; only the leader creates and
+/// renews them.
 #[derive(Clone)]
 pub struct Keeper {
     client: Client,
@@ -115,20 +116,20 @@ impl fmt::Debug for Keeper {
     }
 }
 
-/// What was seen last.
+/// The most recently observed state.
 #[derive(Default)]
 struct Seen {
     secret: Option<Secret>,
     configuration: Option<MutatingWebhookConfiguration>,
-    /// Since when the Secret's watch is broken.
-    blind: Option<Instant>,
+    /// When the Secret's watch broke, if it is broken.
+    watch_broken_since: Option<Instant>,
     served: Option<Material>,
-    /// All that is to be trusted, and since when it is.
+    /// The required CA bundle, and when the webhook configuration was first seen to contain it.
     trusted: Option<(String, Instant)>,
 }
 
 impl Keeper {
-    /// Nothing happens yet. `gate` opens when the API server can use the webhook.
+    /// Performs no I/O. `gate` opens once the API server can call the webhook.
     #[must_use]
     pub fn new(client: Client, config: Config, leads: Leads, gate: Gate) -> Self {
         let (namespace, name) = (config.operator_namespace.clone(), config.webhook_secret.clone());
@@ -137,7 +138,7 @@ impl Keeper {
         Self { client, config, custody, leads, gate }
     }
 
-    /// What the webhook serves at first, made if need be; none if `stop` came before there was any.
+    /// Waits for the initial certificate, creating it if needed. Returns `None` if `stop` is cancelled first.
     pub async fn begin(&self, stop: &CancellationToken) -> Option<RustlsConfig> {
         loop {
             match self.first().await {
@@ -159,7 +160,7 @@ impl Keeper {
         Ok(material.map(|material| tls::server(&material)).transpose()?)
     }
 
-    /// Serves what the Secret holds until `stop`.
+    /// Watches the Secret and serves its current certificate until `stop` is cancelled.
     pub async fn run(self, serving: RustlsConfig, stop: CancellationToken) {
         let mut secrets = watch_object(self.custody.secrets(), self.custody.name()).default_backoff().boxed();
         let all: Api<MutatingWebhookConfiguration> = Api::all(self.client.clone());
@@ -174,12 +175,12 @@ impl Keeper {
                 Some(secret) = secrets.next() => seen.take_secret(secret),
                 Some(configuration) = configurations.next() => match configuration {
                     Ok(configuration) => seen.configuration = configuration,
-                    Err(error) => tracing::warn!(%error, "can't watch the webhook's configuration"),
+                    Err(error) => tracing::warn!(%error, "cannot watch the MutatingWebhookConfiguration"),
                 },
                 () = sleep(pause) => {}
             }
-            if seen.blind.is_some() {
-                // A watch that goes on after an error says nothing before the Secret changes.
+            if seen.watch_broken_since.is_some() {
+                // A watch that resumes after an error emits nothing until the Secret changes, so poll it.
                 match self.custody.stored().await {
                     Ok(secret) => seen.take_secret(Ok(Some(secret))),
                     Err(custody::Error::Gone(_)) => seen.take_secret(Ok(None)),
@@ -197,17 +198,18 @@ impl Keeper {
                     RETRY
                 }
             };
-            seen.judge(&self.gate);
+            seen.update_readiness(&self.gate);
         }
     }
 
     async fn keep(&self, serving: &RustlsConfig, seen: &mut Seen) -> Result<(), Error> {
         let secret = match seen.secret.clone() {
             Some(secret) => secret,
-            // It is gone, and whoever looks after the operator has to hear of it before what is served ends.
+            // A deleted Secret fails here, which warns the administrator before the served certificate
+            // expires.
             None => self.custody.stored().await?,
         };
-        // Of what this Secret asks for, and of nothing that was trusted before.
+        // Count only the time for which this Secret's bundle has been trusted, not an earlier bundle.
         let wanted = secret::read(&secret).map(|material| material.trusted());
         let trusted = seen.trusted.as_ref().filter(|(trusted, _)| Some(trusted) == wanted.as_ref());
         let trusted = trusted.map(|(_, since)| since.elapsed());
@@ -240,16 +242,16 @@ impl Seen {
         match secret {
             Ok(secret) => {
                 self.secret = secret;
-                self.blind = None;
+                self.watch_broken_since = None;
             }
             Err(error) => {
-                self.blind.get_or_insert_with(Instant::now);
-                tracing::warn!(%error, "can't watch the webhook's certificates");
+                self.watch_broken_since.get_or_insert_with(Instant::now);
+                tracing::warn!(%error, "cannot watch the webhook's certificate Secret");
             }
         }
     }
 
-    /// Since when the bundle holds all that this material asks for.
+    /// Tracks since when the `caBundle` has contained every CA of `material`.
     fn note_trust(&mut self, material: &Material) {
         let wanted = material.trusted();
         let holds = self.configuration.as_ref().is_some_and(|found| bundle::trusts(found, &wanted));
@@ -260,13 +262,15 @@ impl Seen {
         };
     }
 
-    /// Ready is who serves what the API server trusts, and would learn of it if that changed.
-    fn judge(&self, gate: &Gate) {
-        let sees = self.blind.is_none_or(|since| since.elapsed() < BLIND);
+    /// Updates readiness. A replica is ready if the API server trusts its certificate and it can observe
+    /// changes to the Secret.
+    fn update_readiness(&self, gate: &Gate) {
+        let sees = self.watch_broken_since.is_none_or(|since| since.elapsed() < BLIND);
         let trusted = self.served.as_ref().zip(self.configuration.as_ref());
         match trusted.is_some_and(|(served, found)| bundle::trusts(found, &served.ca)) {
             true if sees => gate.open(),
-            // A bundle that somebody removed is back in a moment, and no other operator would do better meanwhile.
+            // Leave readiness unchanged: a removed bundle is restored shortly, and affects all replicas
+            // alike.
             _ if sees => {}
             _ => gate.close(),
         }
@@ -275,5 +279,5 @@ impl Seen {
 
 fn report(error: &Error) {
     let cause = error.source().map(ToString::to_string);
-    tracing::warn!(%error, cause, "the webhook's certificates aren't as they should be");
+    tracing::warn!(%error, cause, "cannot maintain the webhook's certificates");
 }

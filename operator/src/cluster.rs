@@ -1,4 +1,4 @@
-//! Which cluster this is, and how it is asked.
+//! The Kubernetes API client and the cluster's identity.
 
 use std::time::Duration;
 
@@ -8,32 +8,33 @@ use kube::{Api, Client, Config, ResourceExt};
 use tower::limit::ConcurrencyLimitLayer;
 use tower::timeout::TimeoutLayer;
 
-/// Each request has a connection for itself, with buffers that stay for a minute and a half. More at once bring nothing: what waits
-/// is the API server.
+/// Maximum concurrent API requests. Each uses its own connection, whose buffers stay allocated for 90
+/// seconds. More would not help, because the API server is the bottleneck.
 const AT_ONCE: usize = 12;
-/// Connections to an API server that is gone without a word would else keep all turns.
+/// Without a timeout, requests to an API server that silently disappeared would occupy every slot.
 const LIMIT: Duration = Duration::from_secs(15);
 
-/// A client whose requests take turns. What must not wait for others, as a lease, takes another one.
+/// Builds a client with a concurrency limit and a request timeout. Requests that must not queue, such as
+/// lease renewals, need their own client.
 ///
 /// # Errors
-/// If nothing says where the API server is.
+/// Fails if no Kubernetes client configuration is found.
 pub async fn in_turns() -> Result<Client, kube::Error> {
     let config = Config::infer().await.map_err(kube::Error::InferConfig)?;
     let client = ClientBuilder::try_from(config)?.with_layer(&TimeoutLayer::new(LIMIT));
     Ok(client.with_layer(&ConcurrencyLimitLayer::new(AT_ONCE)).build())
 }
 
-/// The uid of the `kube-system` namespace: the nearest thing to a name that a cluster has.
+/// The UID of the `kube-system` namespace, used as the cluster's ID.
 ///
 /// # Errors
-/// If the API server does not say.
+/// Fails if the API request fails.
 pub async fn uid(client: &Client) -> Result<String, kube::Error> {
     let system = Api::<Namespace>::all(client.clone()).get("kube-system").await?;
     Ok(system.uid().unwrap_or_default())
 }
 
-/// A client of an API server that this router stands in for.
+/// A client for a fake API server implemented by `app`.
 #[cfg(test)]
 pub(crate) async fn client_of(app: axum::Router) -> Client {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();

@@ -1,4 +1,4 @@
-//! From the Secrets that an engine names to what Kafka's clients, and the agents' sidecars, take. Pure.
+//! Turns the Secrets that an engine references into Kafka connection settings and sidecar files. No I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,28 +10,29 @@ use decree_wire::document::{Mechanism, file};
 use crate::engine::problem::Problem;
 use crate::spec::{self, Access};
 
-/// What brokers log of the operator.
+/// The operator's Kafka client ID, as it appears in broker logs.
 pub const CLIENT: &str = "decree-operator";
 
-/// The keys of a Secret.
+/// A Secret's data, by key.
 pub type Data = BTreeMap<String, Vec<u8>>;
-/// Secrets by name; none where there is no such Secret.
+/// Secrets by name. The value is `None` if the Secret does not exist.
 pub type Secrets = BTreeMap<String, Option<Data>>;
 
-/// What the Secrets give, or what is wrong with them.
+/// The credentials resolved from an engine's Secrets, and any problems with them.
 #[derive(Clone, Debug)]
 pub struct Credentials {
-    /// The operator's way to the brokers; none where there are none.
+    /// The operator's Kafka connection, or `None` if the engine does not use Kafka.
     pub operator: Option<Result<Connection, Problem>>,
-    /// The agents' own; none where there is no telling them apart, or where it could not be had.
+    /// The agents' Kafka connection, or `None` if they have no identity of their own or their credentials are
+    /// unusable.
     pub agents: Option<Connection>,
-    /// What lies beside the sidecars' document; what could not be had is missing.
+    /// Files mounted next to the sidecar configuration. Files that could not be resolved are omitted.
     pub files: Data,
-    /// Why it is missing.
+    /// The reasons for omitted files.
     pub problems: Vec<Problem>,
 }
 
-/// Both ways to the brokers that a spec names.
+/// The agents' Kafka access settings, and the admin's if the spec has them.
 #[must_use]
 pub fn accesses(kafka: &Kafka) -> (Access, Option<Access>) {
     let agents = access(kafka.tls.as_ref(), kafka.sasl.as_ref());
@@ -56,7 +57,7 @@ fn mechanism(mechanism: kafka::Mechanism) -> Mechanism {
     }
 }
 
-/// Which Secrets a spec names.
+/// The names of all Secrets that `spec` references.
 #[must_use]
 pub fn names(spec: &DecisionEngineSpec) -> BTreeSet<String> {
     let (agents, admin) = spec.kafka.as_ref().map(accesses).unwrap_or_default();
@@ -70,7 +71,7 @@ pub fn names(spec: &DecisionEngineSpec) -> BTreeSet<String> {
     names
 }
 
-/// Everything at once; each part is there though another is missing.
+/// Resolves all credentials. A problem with one of them does not affect the others.
 #[must_use]
 pub fn of(spec: &DecisionEngineSpec, secrets: &Secrets) -> Credentials {
     let mut problems = Vec::new();
@@ -132,7 +133,7 @@ fn secured(access: &Access, field: &str, secrets: &Secrets) -> Result<Secured, P
     Ok((tls, sasl))
 }
 
-/// As the client of Kafka names it.
+/// Converts a SASL mechanism to the Kafka client's type.
 #[must_use]
 pub fn native(mechanism: Mechanism) -> decree_kafka::Mechanism {
     match mechanism {
@@ -156,7 +157,7 @@ fn files_of(tls: Option<&Tls>, sasl: Option<&Sasl>) -> Data {
     there.collect()
 }
 
-/// What belongs to a connection, or frames a body.
+/// Connection-level and body-framing headers, which the sidecar sets itself.
 const FRAMING: [&str; 10] = [
     "connection",
     "content-length",
@@ -170,7 +171,7 @@ const FRAMING: [&str; 10] = [
     "upgrade",
 ];
 
-/// A JSON object; names in a fixed order, so that the same Secret gives the same bytes.
+/// Encodes a Secret's headers as a JSON object. Keys are sorted, so the output is deterministic.
 fn deliver_headers(secret: &str, field: &str, secrets: &Secrets) -> Result<Vec<u8>, Problem> {
     let Some(Some(data)) = secrets.get(secret) else { return Err(absent(secret, field)) };
     let mut headers = BTreeMap::new();
@@ -178,7 +179,7 @@ fn deliver_headers(secret: &str, field: &str, secrets: &Secrets) -> Result<Vec<u
         let value = line(secret, key, text(secret, key, field, secrets)?)?;
         let own = key.to_ascii_lowercase();
         if FRAMING.contains(&own.as_str()) || own.starts_with("decree-") || own.starts_with("ce-") {
-            return Err(invalid(secret, key, "is a header that the sidecar itself sets"));
+            return Err(invalid(secret, key, "names a header that the sidecar sets itself"));
         }
         let fits = http::HeaderName::from_bytes(key.as_bytes()).is_ok()
             && http::HeaderValue::from_str(&value).is_ok();
@@ -186,7 +187,7 @@ fn deliver_headers(secret: &str, field: &str, secrets: &Secrets) -> Result<Vec<u
             return Err(invalid(
                 secret,
                 key,
-                "is no header: its name or its value has characters that HTTP does not take",
+                "is not a valid HTTP header: its name or value contains illegal characters",
             ));
         }
         headers.insert(key, value);
@@ -199,11 +200,11 @@ fn text(secret: &str, key: &str, field: &str, secrets: &Secrets) -> Result<Strin
     let bytes = data.get(key).filter(|bytes| !bytes.is_empty()).ok_or_else(|| {
         Problem::person(
             "SecretMissing",
-            format!("Secret {secret}, which {field} names, has no key {key}; add it to the Secret"),
+            format!("Secret {secret}, referenced by {field}, has no key {key}. Add the key to the Secret."),
         )
     })?;
     let text = String::from_utf8(bytes.clone()).ok().filter(|text| !text.contains('\0'));
-    text.ok_or_else(|| invalid(secret, key, "is no text"))
+    text.ok_or_else(|| invalid(secret, key, "is not UTF-8 text or contains a NUL byte"))
 }
 
 fn pem(secret: &str, key: &str, text: String) -> Result<String, Problem> {
@@ -215,25 +216,27 @@ fn pem(secret: &str, key: &str, text: String) -> Result<String, Problem> {
     }
 }
 
-/// `echo` without `-n` ends a password with a line break, which is then refused as a wrong one.
+/// Rejects line breaks. `echo` without `-n` appends one to a password, which then fails authentication.
 fn line(secret: &str, key: &str, text: String) -> Result<String, Problem> {
     let is_line = !text.contains(['\n', '\r']);
     if is_line {
         Ok(text)
     } else {
-        Err(invalid(secret, key, "has a line break in it, which would be part of it"))
+        Err(invalid(secret, key, "contains a line break, which would become part of the value"))
     }
 }
 
 fn absent(secret: &str, field: &str) -> Problem {
     Problem::person(
         "SecretMissing",
-        format!("Secret {secret}, which {field} names, does not exist in the engine's namespace; make it"),
+        format!(
+            "Secret {secret}, referenced by {field}, does not exist. Create it in the engine's namespace."
+        ),
     )
 }
 
 fn invalid(secret: &str, key: &str, why: &str) -> Problem {
-    Problem::person("SecretInvalid", format!("key {key} of Secret {secret} {why}; correct it"))
+    Problem::person("SecretInvalid", format!("Key {key} of Secret {secret} {why}. Correct the Secret."))
 }
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
-//! Bounds a port's connections: where all are taken, the one that has been silent for longest makes room.
+//! Limits a listener's connections. At the limit, a new connection evicts the one that has been idle longest.
 //!
 //! ```text
-//!  accept ─▶ Crowd ─ full? ─▶ the most silent ends     Member ─▶ TLS ─▶ HTTP
-//!              └──────────── looks at ────────────────▶ when it last said something
+//!  accept ─▶ limiter ─▶ tracked connection ─▶ TLS ─▶ HTTP
+//!               └─ at the limit: close the connection with the oldest read
 //! ```
 
 use std::collections::HashMap;
@@ -20,18 +20,18 @@ use futures::task::AtomicWaker;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Instant;
 
-/// A request's head is at most this; beyond it hyper answers 431.
+/// Maximum size of a request head. hyper responds to larger ones with 431.
 const HEAD_BYTES: u32 = 32 << 10;
-/// So long may a request's head take, and an HTTP/1 connection be idle: longer than between two scrapes.
+/// Timeout for reading a request head, and so for idle HTTP/1 connections. Longer than a scrape interval.
 const HEAD_LIMIT: Duration = Duration::from_secs(75);
-/// What one HTTP/2 connection may have sent before anybody reads it.
+/// HTTP/2 flow-control window: the unread bytes that one connection may buffer.
 const WINDOW: u32 = 256 << 10;
-/// And so many requests at once.
+/// Maximum concurrent requests per HTTP/2 connection.
 const STREAMS: u32 = 64;
-/// A client that does not answer is gone.
+/// Interval between HTTP/2 keep-alive pings. A client that does not respond is disconnected.
 const PING_EVERY: Duration = Duration::from_secs(30);
 
-/// The connections of one port. Clones share them.
+/// The connection limiter for one listener. Clones share state.
 #[derive(Clone, Debug)]
 pub struct Crowd {
     most: usize,
@@ -44,7 +44,7 @@ struct Members {
     present: HashMap<u64, Arc<Voice>>,
 }
 
-/// When a connection last said something, and whether it has to go.
+/// A connection's last read time and eviction flag.
 #[derive(Debug)]
 struct Voice {
     last: Mutex<Instant>,
@@ -53,29 +53,30 @@ struct Voice {
 }
 
 impl Crowd {
-    /// At most so many.
+    /// Creates a limiter that allows `most` connections.
     #[must_use]
     pub fn of(most: usize) -> Self {
         Self { most, members: Arc::default() }
     }
 
-    /// A stream that belongs to it until it is dropped.
+    /// Tracks `io` until the returned stream is dropped. At the limit, evicts the longest-idle connection.
     pub fn admit<I>(&self, io: I) -> Member<I> {
-        let voice = Arc::new(Voice {
+        let activity = Arc::new(Voice {
             last: Mutex::new(Instant::now()),
             ended: AtomicBool::new(false),
             reader: AtomicWaker::new(),
         });
         let mut members = self.members();
         while members.present.len() >= self.most {
-            let silent = members.present.iter().min_by_key(|(_, voice)| *voice.last()).map(|(id, _)| *id);
-            let Some(voice) = silent.and_then(|id| members.present.remove(&id)) else { break };
-            voice.end();
+            let silent =
+                members.present.iter().min_by_key(|(_, activity)| *activity.last()).map(|(id, _)| *id);
+            let Some(activity) = silent.and_then(|id| members.present.remove(&id)) else { break };
+            activity.end();
         }
         let id = members.next;
         members.next += 1;
-        members.present.insert(id, Arc::clone(&voice));
-        Member { io, id, voice, crowd: self.clone() }
+        members.present.insert(id, Arc::clone(&activity));
+        Member { io, id, activity, limiter: self.clone() }
     }
 
     fn members(&self) -> MutexGuard<'_, Members> {
@@ -95,7 +96,7 @@ impl Voice {
 
     fn check(&self) -> io::Result<()> {
         if self.ended.load(Ordering::SeqCst) {
-            return Err(io::Error::new(io::ErrorKind::ConnectionAborted, "made room for another"));
+            return Err(io::Error::new(io::ErrorKind::ConnectionAborted, "evicted at the connection limit"));
         }
         Ok(())
     }
@@ -111,18 +112,18 @@ impl<S> Accept<tokio::net::TcpStream, S> for Crowd {
     }
 }
 
-/// One connection.
+/// A tracked connection. Reads and writes fail once it is evicted.
 #[derive(Debug)]
 pub struct Member<I> {
     io: I,
     id: u64,
-    voice: Arc<Voice>,
-    crowd: Crowd,
+    activity: Arc<Voice>,
+    limiter: Crowd,
 }
 
 impl<I> Drop for Member<I> {
     fn drop(&mut self) {
-        self.crowd.members().present.remove(&self.id);
+        self.limiter.members().present.remove(&self.id);
     }
 }
 
@@ -132,11 +133,11 @@ impl<I: AsyncRead + Unpin> AsyncRead for Member<I> {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        self.voice.reader.register(cx.waker());
-        self.voice.check()?;
+        self.activity.reader.register(cx.waker());
+        self.activity.check()?;
         let read = Pin::new(&mut self.io).poll_read(cx, buf);
         if read.is_ready() {
-            *self.voice.last() = Instant::now();
+            *self.activity.last() = Instant::now();
         }
         read
     }
@@ -144,7 +145,7 @@ impl<I: AsyncRead + Unpin> AsyncRead for Member<I> {
 
 impl<I: AsyncWrite + Unpin> AsyncWrite for Member<I> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        self.voice.check()?;
+        self.activity.check()?;
         Pin::new(&mut self.io).poll_write(cx, buf)
     }
 
@@ -153,7 +154,7 @@ impl<I: AsyncWrite + Unpin> AsyncWrite for Member<I> {
         cx: &mut Context<'_>,
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.voice.check()?;
+        self.activity.check()?;
         Pin::new(&mut self.io).poll_write_vectored(cx, bufs)
     }
 
@@ -162,7 +163,7 @@ impl<I: AsyncWrite + Unpin> AsyncWrite for Member<I> {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.voice.check()?;
+        self.activity.check()?;
         Pin::new(&mut self.io).poll_flush(cx)
     }
 
@@ -171,7 +172,7 @@ impl<I: AsyncWrite + Unpin> AsyncWrite for Member<I> {
     }
 }
 
-/// What the clients of both ports have to keep to.
+/// Applies the HTTP limits shared by the webhook and health listeners.
 pub fn bound<A: axum_server::Address, B>(mut server: Server<A, B>) -> Server<A, B> {
     let builder = server.http_builder();
     builder.http1().header_read_timeout(HEAD_LIMIT).max_buf_size(HEAD_BYTES as usize).half_close(false);
@@ -194,24 +195,24 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_one_that_was_silent_for_longest_makes_room() {
-        let crowd = Crowd::of(2);
+        let limiter = Crowd::of(2);
         let (mut first_client, first) = duplex(64);
         let (_second_client, second) = duplex(64);
-        let mut first = crowd.admit(first);
+        let mut first = limiter.admit(first);
         tokio::time::advance(Duration::from_secs(1)).await;
-        let mut second = crowd.admit(second);
+        let mut second = limiter.admit(second);
         tokio::time::advance(Duration::from_secs(1)).await;
         first_client.write_all(b"x").await.unwrap();
         first.read_u8().await.unwrap();
         let waits = tokio::spawn(async move { second.read_u8().await });
         tokio::task::yield_now().await;
 
-        let third = crowd.admit(duplex(64).1);
+        let third = limiter.admit(duplex(64).1);
         let ended = waits.await.unwrap().unwrap_err();
         assert_eq!(ended.kind(), io::ErrorKind::ConnectionAborted, "also while it waits");
         first_client.write_all(b"y").await.unwrap();
         assert_eq!(first.read_u8().await.unwrap(), b'y');
         drop(third);
-        assert_eq!(crowd.members().present.len(), 1, "who leaves makes room too");
+        assert_eq!(limiter.members().present.len(), 1, "who leaves makes room too");
     }
 }

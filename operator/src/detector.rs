@@ -1,4 +1,4 @@
-//! Failure detection: what is heard of each agent, who is suspect, and what changed since.
+//! Failure detection: collects agent heartbeats, marks silent agents as suspect, and reports changes.
 
 pub mod digests;
 pub mod heartbeats;

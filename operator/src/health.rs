@@ -1,4 +1,4 @@
-//! `/livez`, `/readyz` and `/metrics`: what the kubelet and Prometheus ask.
+//! Serves `/livez` and `/readyz` for the kubelet, and `/metrics` for Prometheus.
 
 use std::net::{SocketAddr, TcpListener};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,16 +14,16 @@ use tokio_util::sync::CancellationToken;
 use crate::crowd::{self, Crowd};
 use crate::metrics::Metrics;
 
-/// The kubelet's probe and a few that scrape; of a crowd, those that are silent make room for them.
+/// Connection limit: enough for the kubelet and a few scrapers. Idle connections are evicted to admit them.
 const CONNECTIONS: usize = 64;
 
-/// What has to be up before the operator is ready. Clones share the gates.
+/// The operator's readiness gates. It is ready when all are open. Clones share the gates.
 #[derive(Clone, Debug, Default)]
 pub struct Readiness {
     gates: Arc<Mutex<Vec<Gate>>>,
 }
 
-/// One of the things that have to be up; closed at first.
+/// The readiness of one component. Initially closed.
 #[derive(Clone, Debug)]
 pub struct Gate {
     name: &'static str,
@@ -31,7 +31,7 @@ pub struct Gate {
 }
 
 impl Readiness {
-    /// A new gate; the operator isn't ready until it is opened.
+    /// Adds a gate. The operator is not ready until it is opened.
     #[must_use]
     pub fn gate(&self, name: &'static str) -> Gate {
         let gate = Gate { name, open: Arc::default() };
@@ -39,7 +39,7 @@ impl Readiness {
         gate
     }
 
-    /// The names of those that are closed.
+    /// The names of the closed gates.
     #[must_use]
     pub fn closed(&self) -> Vec<&'static str> {
         let gates = self.gates.lock().unwrap_or_else(PoisonError::into_inner);
@@ -48,37 +48,37 @@ impl Readiness {
 }
 
 impl Gate {
-    /// What it stands for is up.
+    /// Marks the component as ready.
     pub fn open(&self) {
         self.open.store(true, Ordering::Relaxed);
     }
 
-    /// It is up no more.
+    /// Marks the component as not ready.
     pub fn close(&self) {
         self.open.store(false, Ordering::Relaxed);
     }
 }
 
-/// Why nobody could be answered.
+/// A failure of the health listener.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The port is taken, say.
-    #[error("listen on {address} for probes and metrics")]
+    /// Binding failed, for example because the port is in use.
+    #[error("cannot listen on {address} for probes and metrics")]
     Listen {
-        /// Where.
+        /// The listen address.
         address: SocketAddr,
-        /// Why not.
+        /// The underlying error.
         source: std::io::Error,
     },
-    /// The listener broke.
-    #[error("answer probes and metrics")]
+    /// The listener failed while serving.
+    #[error("cannot serve probes and metrics")]
     Serve(#[source] std::io::Error),
 }
 
-/// Answers until `stop`.
+/// Serves the endpoints until `stop` is cancelled.
 ///
 /// # Errors
-/// If the address can't be listened on.
+/// Fails if `address` cannot be bound or the listener fails.
 pub async fn serve(
     address: SocketAddr,
     readiness: Readiness,

@@ -1,10 +1,12 @@
-//! Who sidecars are to each other: certificates that the operator issues to pods that show their token.
+//! Peer identity: the operator issues a certificate to each sidecar that presents its pod's service account
+//! token.
 //!
 //! ```text
-//!  sidecar ──HTTPS: token, signing request──▶ route ─▶ witness ──TokenReview, Pod──▶ API server
-//!                                               └────▶ issue ◀─ keeper ◀─ the authority's Secret
+//!  sidecar ──HTTPS: token, CSR──▶ endpoint ─▶ token reviewer ──TokenReview, Pod──▶ API server
+//!                                    └──────▶ signing ◀─ peer CA ◀─ Secret
 //! ```
-//! A key never leaves its pod, and what a certificate says of its pod is what the API server said a moment before.
+//! Private keys never leave their pods. A certificate's identity is checked with the API server just before
+//! signing.
 
 pub mod issue;
 pub mod keeper;

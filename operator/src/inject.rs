@@ -1,11 +1,11 @@
-//! Injection: from a labelled pod to the patch that makes it an agent, or to the reason why not.
+//! Sidecar injection: computes the patch that turns a labeled pod into an agent, or the reason to refuse it.
 //!
 //! ```text
-//!  pod ─▶ select ─▶ Injection ─▶ patch ◀─ container, volumes, ports, marks
-//!            │ └──▶ Skip, Refusal
-//!            └─ outlives, liveness, linger
+//!  pod ─▶ selection ─▶ injection ─▶ patch ◀─ container, volumes, ports, metadata
+//!            │ └─────▶ skip or refusal
+//!            └─ inspects volumes, the liveness probe and the preStop hook
 //! ```
-//! Everything here is pure; the webhook feeds and obeys it.
+//! No I/O. The webhook supplies the inputs and returns the result to the API server.
 
 pub mod container;
 pub mod injection;
@@ -33,29 +33,29 @@ use refusal::Refusal;
 use select::{Decision, Skip};
 use sidecar::Sidecar;
 
-/// What becomes of a pod.
+/// The admission result for a pod.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Answer {
-    /// It stays as it is.
+    /// The pod is admitted unchanged.
     Unchanged(Skip),
-    /// It may not be created.
+    /// The pod is rejected.
     Refused(Refusal),
-    /// It becomes an agent.
+    /// The sidecar is injected.
     Injected {
-        /// Of what.
+        /// The injection parameters.
         injection: Box<Injection>,
-        /// By this change.
+        /// The JSON patch to apply.
         patch: Patch,
     },
-    /// It is an agent, and another webhook changed since what its restart takes.
+    /// The pod is already injected, but another webhook has since changed how it must be restarted.
     Amended {
-        /// What says so.
+        /// The patch that updates the pod's injection status.
         patch: Patch,
     },
 }
 
 impl Answer {
-    /// One word for metrics and logs.
+    /// The label value for metrics and logs.
     #[must_use]
     pub fn reason(&self) -> &'static str {
         match self {
@@ -67,9 +67,9 @@ impl Answer {
     }
 }
 
-/// Decides about a pod that is to be created in `namespace`, whose engines are `engines`.
+/// Decides how to admit a new pod in `namespace`, given that namespace's `engines`.
 ///
-/// `installed` is the sidecar that the operator was installed with.
+/// `installed` holds the default sidecar settings from the operator's installation.
 pub fn answer<E: Borrow<DecisionEngine>>(
     pod: &Pod,
     namespace: &str,

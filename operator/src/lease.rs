@@ -1,4 +1,5 @@
-//! Which of several operators leads: the one that holds a Lease in the operator's namespace, after client-go's rules.
+//! Leader election among operator replicas, using a Lease in the operator's namespace and client-go's
+//! algorithm.
 
 pub mod record;
 
@@ -15,36 +16,37 @@ use tokio_util::sync::CancellationToken;
 
 use record::Observed;
 
-/// A leader that could not renew for so long leads no more: well before anybody else may take the Lease.
+/// The renew deadline. A leader that cannot renew for this long steps down, well before the Lease expires.
 pub const DEADLINE: Duration = Duration::from_secs(10);
-/// How often the leader renews and the others look. With up to a fifth more, so that they don't all come at once.
+/// Interval between attempts to acquire or renew the Lease, plus up to 20% jitter.
 const PERIOD: Duration = Duration::from_secs(2);
-/// One request: the client itself would try for much longer.
+/// Timeout for one attempt. The client's own retries would take much longer.
 const REQUEST_LIMIT: Duration = Duration::from_secs(5);
 
-/// Where the Lease is.
+/// Leader election settings.
 #[derive(Clone, Debug, clap::Args)]
 #[group(skip)]
 pub struct Config {
-    /// The Lease's name, in the operator's own namespace.
+    /// Name of the leader election Lease in the operator's namespace.
     #[arg(long, env = "DECREE_LEASE", default_value = "decree")]
     pub lease: String,
 }
 
-/// Whether this process leads. Clones share it.
+/// This process's leadership status. Clones share it.
 #[derive(Clone, Debug)]
 pub struct Leads {
     until: watch::Receiver<Option<Instant>>,
 }
 
 impl Leads {
-    /// Whether this process leads now. False as soon as the Lease could not be renewed in time, whoever is stuck.
+    /// Whether this process is the leader. Turns false at the renew deadline, even if the election task is
+    /// stuck.
     #[must_use]
     pub fn now(&self) -> bool {
         self.until.borrow().is_some_and(|until| Instant::now() < until)
     }
 
-    /// Ends when this process leads; never, where it never will.
+    /// Resolves when this process becomes the leader. Stays pending if the election ends first.
     pub async fn begun(&self) {
         let mut until = self.until.clone();
         if until.wait_for(Option::is_some).await.is_err() {
@@ -52,7 +54,7 @@ impl Leads {
         }
     }
 
-    /// Ends when this process does not lead, or no more.
+    /// Resolves as soon as this process is not the leader.
     pub async fn lost(&self) {
         loop {
             let until = *self.until.borrow();
@@ -64,15 +66,15 @@ impl Leads {
     }
 }
 
-/// Why the election ended.
+/// The reason the election ended.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// Somebody else may lead now.
-    #[error("the Lease {0} could not be renewed within {DEADLINE:?}: another operator may lead now")]
+    /// Leadership was lost.
+    #[error("lost Lease {0}: it was taken over or could not be renewed within {DEADLINE:?}")]
     Lost(String),
 }
 
-/// Seeks the Lease, and keeps it.
+/// Acquires and renews the Lease.
 pub struct Elector {
     api: Api<Lease>,
     name: String,
@@ -87,7 +89,7 @@ impl std::fmt::Debug for Elector {
 }
 
 impl Elector {
-    /// For the Lease of that name; `pod` is whom the others see holding it. Nothing happens before [`Elector::run`].
+    /// Creates an elector with `pod` as its holder identity. The election starts with [`Elector::run`].
     #[must_use]
     pub fn new(client: Client, namespace: &str, config: Config, pod: Option<&str>) -> (Self, Leads) {
         let (until, leads) = watch::channel(None);
@@ -96,10 +98,11 @@ impl Elector {
         (Self { api, name: config.lease, me, until }, Leads { until: leads })
     }
 
-    /// Seeks the Lease and keeps it until `stop`, then lets it go, so that the next one need not wait.
+    /// Acquires and renews the Lease until `stop` is cancelled. Then releases it, so that a successor need
+    /// not wait for it to expire.
     ///
     /// # Errors
-    /// If it was held and lost.
+    /// Fails if the Lease was held and then lost.
     pub async fn run(self, stop: CancellationToken) -> Result<(), Error> {
         let mut observed = None;
         loop {
@@ -111,37 +114,39 @@ impl Elector {
                 () = sleep(jittered(PERIOD)) => {}
             }
         }
-        self.let_go().await;
+        self.release().await;
         Ok(())
     }
 
-    /// One look; a leader that gets no answer is one no more when its time is over.
+    /// Makes one attempt to acquire or renew. A leader fails at its renew deadline even if the request is
+    /// still pending.
     async fn once(&self, observed: &mut Option<Observed>) -> Result<(), Error> {
         let begun = Instant::now();
         let tried = tokio::select! {
             biased;
             () = self.expired() => return Err(self.lost()),
-            tried = timeout(REQUEST_LIMIT, self.tried(observed)) => tried,
+            tried = timeout(REQUEST_LIMIT, self.try_acquire(observed)) => tried,
         };
         let led = self.until.borrow().is_some();
         match tried {
             Ok(Ok(true)) => {
-                // From before the request: what the others count from can only be later.
+                // Count from before the request, so that this deadline starts no later than other replicas'
+                // timers.
                 self.until.send_replace(Some(begun + DEADLINE));
                 if !led {
-                    tracing::info!(lease = self.name, me = self.me, "this operator leads");
+                    tracing::info!(lease = self.name, me = self.me, "became the leader");
                 }
             }
             Ok(Ok(false)) if led => return Err(self.lost()),
             Ok(Ok(false)) => {}
-            Ok(Err(error)) => tracing::warn!(lease = self.name, %error, "can't seek the Lease"),
-            Err(_) => tracing::warn!(lease = self.name, "can't seek the Lease: no answer in time"),
+            Ok(Err(error)) => tracing::warn!(lease = self.name, %error, "cannot acquire or renew the Lease"),
+            Err(_) => tracing::warn!(lease = self.name, "timed out acquiring or renewing the Lease"),
         }
         Ok(())
     }
 
-    /// Whether this process holds it now.
-    async fn tried(&self, observed: &mut Option<Observed>) -> Result<bool, kube::Error> {
+    /// Tries to acquire or renew the Lease, and returns whether this process holds it.
+    async fn try_acquire(&self, observed: &mut Option<Observed>) -> Result<bool, kube::Error> {
         let found = self.api.get_opt(&self.name).await?;
         let now = std::time::Instant::now();
         let seen = found.as_ref().map(|lease| lease.spec.clone().unwrap_or_default());
@@ -158,7 +163,8 @@ impl Elector {
         };
         match written {
             Ok(()) => Ok(true),
-            // Somebody was faster: the next look shows who. To a leader it is as good as no answer.
+            // Another candidate won the race. A leader instead treats a conflict as a failed request, and
+            // retries.
             Err(kube::Error::Api(status))
                 if self.until.borrow().is_none() && (status.is_conflict() || status.is_already_exists()) =>
             {
@@ -168,7 +174,7 @@ impl Elector {
         }
     }
 
-    /// With its resource version: of two writers one is told.
+    /// Updates with the resource version, so that one of two concurrent writers gets a conflict.
     async fn replace(&self, mut lease: Lease, spec: LeaseSpec) -> Result<(), kube::Error> {
         lease.spec = Some(spec);
         self.api.replace(&self.name, &PostParams::default(), &lease).await.map(drop)
@@ -187,7 +193,7 @@ impl Elector {
         Error::Lost(self.name.clone())
     }
 
-    async fn let_go(&self) {
+    async fn release(&self) {
         if self.until.send_replace(None).is_none() {
             return;
         }
@@ -200,17 +206,17 @@ impl Elector {
             }
         };
         match timeout(REQUEST_LIMIT, released).await {
-            Ok(Ok(())) => tracing::info!(lease = self.name, "let the Lease go"),
-            Ok(Err(error)) => tracing::warn!(lease = self.name, %error, "can't let the Lease go"),
-            Err(_) => tracing::warn!(lease = self.name, "can't let the Lease go: no answer in time"),
+            Ok(Ok(())) => tracing::info!(lease = self.name, "released the Lease"),
+            Ok(Err(error)) => tracing::warn!(lease = self.name, %error, "cannot release the Lease"),
+            Err(_) => tracing::warn!(lease = self.name, "timed out releasing the Lease"),
         }
     }
 }
 
-/// Takes the Lease from whoever has it, so that nobody leads from [`DEADLINE`] on, for `duration`.
+/// Forcibly takes the Lease for `duration`. The current leader steps down within [`DEADLINE`].
 ///
 /// # Errors
-/// If the API server does not take it.
+/// Fails if an API request fails.
 pub async fn seize(
     client: Client,
     namespace: &str,
@@ -231,7 +237,7 @@ pub async fn seize(
     }
 }
 
-/// Up to a fifth longer.
+/// Adds up to 20% to `period`.
 fn jittered(period: Duration) -> Duration {
     let dice = RandomState::new().hash_one(0_u8) % 200;
     period + period * u32::try_from(dice).unwrap_or(0) / 1000

@@ -1,4 +1,4 @@
-//! `decree-operator`: the command line.
+//! The `decree-operator` command line.
 
 use anyhow::Context;
 use clap::{Parser, Subcommand};
@@ -7,7 +7,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 use tracing_subscriber::EnvFilter;
 
-/// The operator of Decree.
+/// The Decree Kubernetes operator.
 #[derive(Debug, Parser)]
 #[command(version)]
 struct Arguments {
@@ -17,25 +17,26 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Runs the operator.
+    /// Run the operator.
     Run(Box<run::Config>),
-    /// Prints the custom resource definitions as YAML.
+    /// Print the CustomResourceDefinitions as YAML.
     Crds,
-    /// Lets every engine go, so that namespaces terminate without the operator. Topics, Secrets and agents stay.
+    /// Remove the operator's finalizers, so that namespaces can be deleted without it. Topics, Secrets and
+    /// agents are kept.
     Uninstall(Box<uninstall::Config>),
 }
 
 fn main() -> anyhow::Result<()> {
     match Arguments::parse().command {
         Command::Crds => print_crds(),
-        Command::Run(config) => start(|stop| run::run(*config, stop), "run the operator"),
-        Command::Uninstall(config) => start(|_| uninstall::uninstall(*config), "let the engines go"),
+        Command::Run(config) => start(|stop| run::run(*config, stop), "the operator failed"),
+        Command::Uninstall(config) => start(|_| uninstall::uninstall(*config), "uninstall failed"),
     }
 }
 
-#[allow(clippy::print_stdout)] // what was asked for
+#[allow(clippy::print_stdout)] // Printing is this command's purpose.
 fn print_crds() -> anyhow::Result<()> {
-    print!("{}", crds::yaml().context("print the custom resource definitions")?);
+    print!("{}", crds::yaml().context("cannot serialize the CustomResourceDefinitions")?);
     Ok(())
 }
 
@@ -48,18 +49,18 @@ where
     decree_kafka::share_heap();
     let filter = EnvFilter::builder().with_default_directive(tracing::Level::INFO.into()).from_env_lossy();
     tracing_subscriber::fmt().json().flatten_event(true).with_span_list(false).with_env_filter(filter).init();
-    // Two libraries ask rustls for the process' provider; neither may choose.
+    // Two dependencies use the process-wide rustls provider, so choose it explicitly.
     let installed = rustls::crypto::ring::default_provider().install_default();
     anyhow::ensure!(installed.is_ok(), "a TLS provider was installed before ring");
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()
         .build()
-        .context("start the runtime")?;
+        .context("cannot start the async runtime")?;
     runtime.block_on(async {
         let stop = CancellationToken::new();
-        let mut terminate = signal(SignalKind::terminate()).context("listen for SIGTERM")?;
-        let mut interrupt = signal(SignalKind::interrupt()).context("listen for SIGINT")?;
+        let mut terminate = signal(SignalKind::terminate()).context("cannot install the SIGTERM handler")?;
+        let mut interrupt = signal(SignalKind::interrupt()).context("cannot install the SIGINT handler")?;
         let running = work(stop.clone());
         tokio::pin!(running);
         tokio::select! {

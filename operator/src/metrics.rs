@@ -1,4 +1,4 @@
-//! The operator's metrics: every name, and only here.
+//! Defines all of the operator's Prometheus metrics.
 
 use std::sync::Arc;
 
@@ -9,14 +9,14 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 
-/// How something ended: one word of a fixed set, never free text.
+/// The `result` label. Values come from a fixed set and are never free text.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct Ended {
-    /// `ok`, or the reason.
+    /// `ok`, or a reason code.
     pub result: &'static str,
 }
 
-/// Handles to count with; clones share the counts.
+/// Handles to the metrics. Clones share the values.
 #[derive(Clone, Debug)]
 pub struct Metrics {
     registry: Arc<Registry>,
@@ -39,7 +39,7 @@ pub struct Metrics {
 }
 
 impl Metrics {
-    /// All registered, all zero.
+    /// Creates and registers all metrics.
     #[must_use]
     pub fn new() -> Self {
         let mut registry = Registry::default();
@@ -52,14 +52,22 @@ impl Metrics {
         let injections = Family::default();
         let identities = Family::default();
         let operator = registry.sub_registry_with_prefix("decree_operator");
-        operator.register("reconcile", "Reconciliations of engines", reconciles.clone());
-        operator.register("reconcile_seconds", "How long one took", reconcile_seconds.clone());
-        operator.register("engines", "Engines that are looked after", engines.clone());
-        operator.register("group_reconcile", "Reconciliations of groups", group_reconciles.clone());
-        operator.register("group_reconcile_seconds", "How long one took", group_reconcile_seconds.clone());
-        operator.register("groups", "Groups that are looked after", groups.clone());
-        operator.register("injections", "Pods that the webhook was asked about", injections.clone());
-        operator.register("identities", "Certificates that sidecars asked for", identities.clone());
+        operator.register("reconcile", "Engine reconciliations by result", reconciles.clone());
+        operator.register(
+            "reconcile_seconds",
+            "Duration of engine reconciliations",
+            reconcile_seconds.clone(),
+        );
+        operator.register("engines", "Number of watched engines", engines.clone());
+        operator.register("group_reconcile", "Group reconciliations by result", group_reconciles.clone());
+        operator.register(
+            "group_reconcile_seconds",
+            "Duration of group reconciliations",
+            group_reconcile_seconds.clone(),
+        );
+        operator.register("groups", "Number of watched groups", groups.clone());
+        operator.register("injections", "Pod admission requests by result", injections.clone());
+        operator.register("identities", "Sidecar certificate requests by result", identities.clone());
         Self {
             registry: Arc::new(registry),
             reconciles,
@@ -73,10 +81,10 @@ impl Metrics {
         }
     }
 
-    /// As Prometheus reads them.
+    /// Encodes the metrics in the OpenMetrics text format.
     ///
     /// # Errors
-    /// If a metric can't be written.
+    /// Fails if a metric cannot be encoded.
     pub fn text(&self) -> Result<String, std::fmt::Error> {
         let mut text = String::new();
         prometheus_client::encoding::text::encode(&mut text, &self.registry)?;

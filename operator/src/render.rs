@@ -1,4 +1,4 @@
-//! What an engine's objects and topics should be: pure, from a validated engine.
+//! Renders the desired Kubernetes objects and Kafka topics for a validated engine. No I/O.
 
 pub mod budget;
 pub mod document;
@@ -19,15 +19,15 @@ use serde_json::Value;
 
 use crate::spec::Engine;
 
-/// Metadata of an object that belongs to the engine and goes with it.
+/// Metadata for an object that the engine owns, and that is garbage collected with it.
 #[must_use]
 pub fn metadata(engine: &Engine, name: &str) -> ObjectMeta {
     let labels = BTreeMap::from([
         (labels::MANAGED_BY.to_owned(), labels::FIELD_MANAGER.to_owned()),
         (labels::ENGINE.to_owned(), engine.name.name.clone()),
     ]);
-    // It does not hold up the engine's deletion: where owner references are protected, the API server refuses those that do
-    // for half a minute after the engine's definition was installed.
+    // `blockOwnerDeletion` stays unset. Where owner reference permissions are enforced, the API server
+    // rejects it for 30 seconds after the CRD is installed.
     let owner = OwnerReference {
         api_version: DecisionEngine::api_version(&()).into_owned(),
         kind: DecisionEngine::kind(&()).into_owned(),
@@ -45,15 +45,15 @@ pub fn metadata(engine: &Engine, name: &str) -> ObjectMeta {
     }
 }
 
-/// Whether an object that exists was made for the engine of that name. By label, not by uid: an engine that was
-/// deleted and applied again goes on with its objects.
+/// Whether an object belongs to the engine named `engine`. Matches by label, not UID, so that a recreated
+/// engine adopts its predecessor's objects.
 #[must_use]
 pub fn is_of(meta: &ObjectMeta, engine: &str) -> bool {
     let label = |key: &str| meta.labels.as_ref().and_then(|labels| labels.get(key)).map(String::as_str);
     label(labels::MANAGED_BY) == Some(labels::FIELD_MANAGER) && label(labels::ENGINE) == Some(engine)
 }
 
-/// Whether `existing` is already as `desired` says, whatever else others have put there.
+/// Whether `existing` has every field of `desired`. Fields added by others are ignored.
 #[must_use]
 pub fn is_as<K: Serialize>(desired: &K, existing: &K) -> bool {
     match (serde_json::to_value(desired), serde_json::to_value(existing)) {

@@ -1,4 +1,4 @@
-//! The process on one page: what is watched, which tasks run, and in which order they stop.
+//! Wires up the operator process: its watches, controllers, background tasks and listeners.
 
 mod end;
 mod watches;
@@ -51,46 +51,46 @@ use crate::webhook;
 pub use end::Error;
 use end::{Ended, Ends, supervise};
 
-/// What the operator is told at its start.
+/// The operator's startup options.
 #[derive(Clone, Debug, clap::Args)]
 #[group(skip)]
 pub struct Config {
-    /// Look after this namespace only. Default: all.
+    /// Watch only this namespace. Default: all namespaces.
     #[arg(long, env = "DECREE_WATCH_NAMESPACE")]
     pub namespace: Option<String>,
-    /// The sidecar's image, where an engine names none.
+    /// Sidecar image for engines that do not specify one.
     #[arg(long, env = "DECREE_SIDECAR_IMAGE")]
     pub sidecar_image: String,
-    /// Where probes and metrics are answered: an address with its port, or a port alone.
+    /// Listen address for probes and metrics: IP:PORT, or PORT for all addresses.
     #[arg(long, env = "DECREE_HEALTH_ADDRESS", default_value_t = port::anywhere(8080), value_parser = address)]
     pub health_address: SocketAddr,
-    /// This operator's pod: who reports Events.
+    /// Name of the operator's pod, used in Events and as the Lease holder.
     #[arg(long, env = "DECREE_POD")]
     pub pod: Option<String>,
-    /// Who leads, where there are several operators.
+    /// Leader election options.
     #[command(flatten)]
     pub lease: lease::Config,
-    /// The webhook.
+    /// Webhook options.
     #[command(flatten)]
     pub webhook: webhook::Config,
 }
 
-/// A port alone is that of every address: which kinds there are only the process itself finds out.
+/// Parses an address. A bare port means all addresses, in the IP families available at runtime.
 fn address(text: &str) -> Result<SocketAddr, AddrParseError> {
     text.parse::<u16>().map(port::anywhere).or_else(|_| text.parse())
 }
 
-/// So many engines at once: one that waits for its Kafka must not hold up the others.
+/// Maximum concurrent reconciles, so that an engine waiting for Kafka does not block the others.
 const CONCURRENCY: u16 = 64;
-/// So many engines or groups may be waiting to be looked at; what comes then is found by the next look.
+/// Capacity of the reconcile trigger queues. The next periodic reconcile covers any dropped trigger.
 const TOUCHED: usize = 1024;
-/// What happens within this becomes one reconcile: a rollout touches many pods at once.
+/// Changes within this window cause a single reconcile. A rollout changes many pods at once.
 const DEBOUNCE: Duration = Duration::from_millis(100);
 
-/// Runs until `stop`.
+/// Runs the operator until `stop` is cancelled.
 ///
 /// # Errors
-/// If a task failed, or ended before it was told to.
+/// Fails if a task fails or exits before shutdown.
 pub async fn run(config: Config, stop: CancellationToken) -> Result<(), Error> {
     let Config { namespace, sidecar_image, health_address, pod, lease, webhook: webhook_config } = config;
     let client = Client::try_default().await?;
@@ -98,10 +98,10 @@ pub async fn run(config: Config, stop: CancellationToken) -> Result<(), Error> {
     let readiness = Readiness::default();
     let (watched, gate) = (readiness.gate("watches"), readiness.gate("webhook"));
     let ends = Ends::new(stop.clone());
-    let (mut tasks, mut doors) = (JoinSet::<Ended>::new(), JoinSet::<Ended>::new());
+    let (mut tasks, mut listeners) = (JoinSet::<Ended>::new(), JoinSet::<Ended>::new());
 
     let health = health::serve(health_address, readiness, metrics.clone(), ends.close.clone());
-    doors.spawn(async move { ("health", health.await.map_err(Into::into)) });
+    listeners.spawn(async move { ("health", health.await.map_err(Into::into)) });
 
     let own = &webhook_config.certs.operator_namespace;
     let (elector, leads) = Elector::new(client.clone(), own, lease, pod.as_deref());
@@ -213,12 +213,12 @@ pub async fn run(config: Config, stop: CancellationToken) -> Result<(), Error> {
     let routes = webhook::parting(routes, stop);
     let webhook =
         webhook::run(port::anywhere(webhook_config.webhook_port), routes, serving, ends.close.clone());
-    doors.spawn(async move { ("webhook", webhook.await.map_err(Into::into)) });
+    listeners.spawn(async move { ("webhook", webhook.await.map_err(Into::into)) });
 
-    supervise(tasks, doors, ends).await
+    supervise(tasks, listeners, ends).await
 }
 
-/// Reconciles engines when they, or what belongs to them, changed.
+/// Runs the engine controller.
 async fn control(
     watches: watches::EngineWatches,
     heard: impl Stream<Item = EngineName> + Send + 'static,
@@ -227,7 +227,7 @@ async fn control(
 ) {
     let heard = heard.map(|name| ObjectRef::new(&name.name).within(&name.namespace));
     let (engines, stream) = watches.engines;
-    // While another leads, what is seen fills the stores; when this one does, all is looked at.
+    // A standby replica only fills its caches. It reconciles everything when it becomes the leader.
     let (leads, stores) = (context.leads.clone(), context.stores.clone());
     let begun = futures::stream::once(async move { leads.begun().await });
     let controller = Controller::for_stream(stream, engines.clone())
@@ -268,12 +268,12 @@ async fn account(result: Reconciled, engines: &Store<DecisionEngine>, context: &
             namespace: gone.namespace.clone().unwrap_or_default(),
             name: gone.name.clone(),
         }),
-        Err(ControllerError::ReconcilerFailed(..)) | Ok(_) => {} // told by the error policy
-        Err(error) => tracing::warn!(%error, "the controller reports"),
+        Err(ControllerError::ReconcilerFailed(..)) | Ok(_) => {} // The error policy logs failures.
+        Err(error) => tracing::warn!(%error, "engine controller error"),
     }
 }
 
-/// Reconciles groups when they, an engine that names them, or one of its pods changed.
+/// Runs the group controller. A group is reconciled when it, its engine or one of its pods changes.
 async fn control_groups(
     (groups, stream): watches::Watch<ConsensusGroup>,
     touched: mpsc::Receiver<GroupName>,
@@ -297,8 +297,8 @@ async fn control_groups(
                     namespace: gone.namespace.clone().unwrap_or_default(),
                     name: gone.name.clone(),
                 }),
-                Err(ControllerError::ReconcilerFailed(..)) | Ok(_) => {} // told by the error policy
-                Err(error) => tracing::warn!(%error, "the controller of groups reports"),
+                Err(ControllerError::ReconcilerFailed(..)) | Ok(_) => {} // The error policy logs failures.
+                Err(error) => tracing::warn!(%error, "group controller error"),
             }
         })
         .await;
@@ -326,14 +326,14 @@ async fn keep_certificates(
     stop: CancellationToken,
 ) -> Ended {
     if let Some(serving) = keeper.begin(&stop).await {
-        // Where the webhook has ended, all do.
+        // Sending fails only if the webhook has exited, in which case the process is shutting down.
         let _ = served.send(serving.clone());
         keeper.run(serving, stop).await;
     }
     ("certificates", Ok(()))
 }
 
-/// Ready is who sees what happens, and goes on doing so.
+/// Opens `gate` once the watch caches have synced, and closes it at shutdown.
 async fn open_when_seen(stores: Stores, gate: Gate, stop: CancellationToken) -> Ended {
     let seen = async {
         if stores.seen().await {

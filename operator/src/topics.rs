@@ -1,4 +1,4 @@
-//! The port to a Kafka cluster's topics: what is there, making one, keeping its configuration, its settings entry.
+//! The interface for managing Kafka topics: lookup, creation, configuration and the log's settings entry.
 
 pub mod kafka;
 pub mod memory;
@@ -12,164 +12,167 @@ use async_trait::async_trait;
 use decree_kafka::{Connection, Right};
 use decree_wire::settings::Settings;
 
-/// Where clusters are found; one a process.
+/// Provides Kafka clients by connection. There is one per process.
 pub trait Clusters: Send + Sync + fmt::Debug {
-    /// The cluster that is reached so. MUST answer at once, with brokers away too; callers with the same connection
-    /// SHOULD share it.
+    /// The client for `connection`. Must return immediately, even if the brokers are unavailable. Callers
+    /// with equal connections should share a client.
     ///
     /// # Errors
-    /// If nothing can be reached so.
+    /// Fails if the connection settings are invalid.
     fn at(&self, connection: &Connection) -> Result<Arc<dyn Topics>, Error>;
 }
 
-/// The topics of one cluster.
+/// Topic operations on one Kafka cluster.
 ///
-/// Every call MUST end within about ten seconds and MUST NOT block its thread.
+/// Every call must finish within about ten seconds and must not block its thread.
 #[async_trait]
 pub trait Topics: Send + Sync + fmt::Debug {
-    /// How many brokers there are.
+    /// The number of brokers.
     async fn brokers(&self) -> Result<usize, Error>;
 
-    /// The topic of that name; `None` only if the cluster says that there is none.
+    /// Describes a topic. Returns `None` only if the cluster confirms that it does not exist.
     async fn topic(&self, name: &str) -> Result<Option<Topic>, Error>;
 
-    /// Makes a topic with exactly one partition, and answers when it can be written and read. MUST fail with
-    /// [`Error::Exists`] where there is one, and MUST NOT touch that. MUST NOT fail with an error that
-    /// [`made_nothing`](Error::made_nothing) once it made it; after any other it may be there.
+    /// Creates a topic with one partition, and returns once it is readable and writable.
+    ///
+    /// If the topic exists, this must fail with [`Error::Exists`] and leave it unchanged. Once the topic is
+    /// created, it must not return an error for which [`made_nothing`](Error::made_nothing) is true. After
+    /// any other error the topic may exist.
     async fn create(&self, name: &str, topic: &NewTopic) -> Result<Topic, Error>;
 
-    /// Sets these entries of the topic's configuration. MUST leave all others as they are.
+    /// Sets the given configuration entries. Must leave all others unchanged.
     async fn set_config(&self, name: &str, entries: &Config) -> Result<(), Error>;
 
-    /// Whether we have these rights to the topic. MUST fail with [`Error::Unauthorized`] where the cluster says that one is
-    /// missing, and name it; MUST NOT where it says nothing of rights.
+    /// Checks that the ACLs grant `rights` on the topic. Must fail with [`Error::Unauthorized`], naming the
+    /// operation, if the cluster reports one as denied. Must not do so if the cluster reports nothing about
+    /// ACLs.
     async fn may(&self, name: &str, rights: &[Right]) -> Result<(), Error>;
 
-    /// The first position that the topic still has: 0 while nothing was dropped.
+    /// The topic's first retained position. It is 0 if no records were deleted.
     async fn start(&self, name: &str) -> Result<u64, Error>;
 
-    /// Deletes the topic. MUST fail with [`Error::Replaced`] where it is of another incarnation, and leave that; one that
-    /// is gone is no error. `id` none: whatever incarnation it is of.
+    /// Deletes a topic. If `id` is given and differs from the topic's, this must fail with
+    /// [`Error::Replaced`] and keep the topic. A missing topic is not an error.
     async fn delete(&self, name: &str, id: Option<&str>) -> Result<(), Error>;
 
-    /// Looks for the first settings entry, from `from` on (none: from the start). MUST read this incarnation and no
-    /// other, and MUST answer [`Scan::Unfinished`] rather than read on without bounds.
+    /// Finds the first settings entry at or after `from` (default: the start). Must read only the topic with
+    /// ID `id`, and must return [`Scan::Unfinished`] instead of reading without bound.
     async fn scan(&self, name: &str, id: &str, from: Option<u64>) -> Result<Scan, Error>;
 
-    /// Appends a settings entry, and answers when it is ordered and durable. After an error it may be in the log
-    /// nevertheless: scan before appending again.
+    /// Appends a settings entry, and returns once it is ordered and durable. After an error the entry may
+    /// still be in the log, so scan before appending again.
     async fn append_settings(&self, name: &str, settings: &Settings) -> Result<(), Error>;
 
-    /// The consumer groups whose names begin so. SHOULD ask the brokers at most every few minutes, whoever asks.
+    /// The consumer groups whose names start with `prefix`. Should query the brokers at most every few
+    /// minutes, across all callers.
     async fn groups(&self, prefix: &str) -> Result<Vec<String>, Error>;
 
-    /// Those of these consumer groups that have committed a position in this topic.
+    /// The subset of `groups` that have a committed offset in `topic`.
     async fn committed(&self, groups: &[String], topic: &str) -> Result<Vec<String>, Error>;
 
-    /// Deletes consumer groups. MUST leave those that have members, and MUST NOT fail for them nor for those that are
-    /// gone.
+    /// Deletes consumer groups. Must skip, without failing, groups that have members or do not exist.
     async fn delete_groups(&self, groups: &[String]) -> Result<(), Error>;
 }
 
 /// A topic's configuration.
 pub type Config = BTreeMap<String, String>;
 
-/// A topic as the cluster knows it.
+/// A topic as described by the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Topic {
-    /// Its incarnation.
+    /// The topic ID, which identifies the log's incarnation.
     pub id: String,
-    /// How many partitions it has.
+    /// The number of partitions.
     pub partitions: i32,
-    /// Copies of partition 0.
+    /// The replication factor of partition 0.
     pub replication: i32,
-    /// What is in force, the brokers' defaults included.
+    /// The effective configuration, including broker defaults.
     pub config: Arc<Config>,
 }
 
-/// A topic to be made, with one partition.
+/// A single-partition topic to create.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewTopic {
-    /// Copies.
+    /// The replication factor.
     pub replication: i32,
-    /// What is set on it.
+    /// Topic-level configuration.
     pub config: Config,
 }
 
-/// What a look for the first settings entry gave.
+/// The result of scanning for the first settings entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Scan {
-    /// The first.
+    /// A settings entry was found.
     Settings {
-        /// Where it stands.
+        /// The entry's position.
         position: u64,
-        /// What it says.
+        /// The entry's content.
         settings: Box<Settings>,
     },
-    /// The first is of a form that this build does not know, and why.
+    /// The first settings entry has a format that this build cannot parse. Holds the parse error.
     Unreadable(String),
-    /// None up to the end.
+    /// The scan reached the end of the log without finding one.
     None {
-        /// Where the next entry will stand: 0, and nothing was ever written.
+        /// The position of the next entry. It is 0 if nothing was ever written.
         next: u64,
     },
-    /// None so far; go on later.
+    /// The scan ran out of time, and should be resumed later.
     Unfinished {
-        /// From here.
+        /// The position to resume from.
         next: u64,
-        /// As far as is known, to here.
+        /// The last known end of the log.
         end: u64,
     },
 }
 
-/// Why a cluster did not do what was asked.
+/// The reason a Kafka operation failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// No broker answers.
+    /// No broker responded.
     #[error("{0}")]
     Unreachable(String),
-    /// The brokers don't take our name and password, or our certificate.
+    /// The brokers rejected the SASL credentials or client certificate.
     #[error("{0}")]
     Unauthenticated(String),
-    /// We don't take theirs.
+    /// The brokers' certificate is not trusted.
     #[error("{0}")]
     Untrusted(String),
-    /// The brokers know us and don't allow it.
+    /// The ACLs deny the operation.
     #[error("{0}")]
     Unauthorized(String),
-    /// The Secrets that the spec names don't give what it takes.
+    /// The Secrets that the spec references are missing or invalid.
     #[error("{message}")]
     NoCredentials {
-        /// One word.
+        /// The condition reason.
         reason: &'static str,
-        /// What is missing.
+        /// What is wrong with the Secrets.
         message: String,
     },
-    /// No certificate or key that we are given to show.
+    /// The configured certificate or key cannot be used.
     #[error("{0}")]
     Unusable(String),
-    /// There is a topic of that name.
-    #[error("topic {0} exists already")]
+    /// The topic already exists.
+    #[error("topic {0} already exists")]
     Exists(String),
-    /// There is none.
+    /// The topic does not exist.
     #[error("topic {0} does not exist")]
     Missing(String),
-    /// It was deleted and made again.
-    #[error("topic {0} was deleted and made again")]
+    /// The topic was deleted and recreated.
+    #[error("topic {0} was deleted and recreated")]
     Replaced(String),
-    /// A consumer group has members.
+    /// The consumer group still has members.
     #[error("consumer group {0} has members")]
     InUse(String),
-    /// The cluster will never do this.
+    /// The cluster rejected the request as invalid. Retrying will not help.
     #[error("{0}")]
     Invalid(String),
-    /// Anything else.
+    /// Any other failure.
     #[error("{0}")]
     Failed(String),
 }
 
 impl Error {
-    /// Whether the same call can succeed later with nobody changing what is asked.
+    /// Whether the same call may succeed later.
     #[must_use]
     pub fn retryable(&self) -> bool {
         match self {
@@ -186,7 +189,7 @@ impl Error {
         }
     }
 
-    /// Whether other credentials would have helped.
+    /// Whether the failure is caused by credentials or TLS trust.
     #[must_use]
     pub fn refuses(&self) -> bool {
         matches!(
@@ -195,13 +198,13 @@ impl Error {
         )
     }
 
-    /// Whether a topic that was asked for was refused.
+    /// Whether a failed [`Topics::create`] definitely created no topic.
     #[must_use]
     pub fn made_nothing(&self) -> bool {
         matches!(self, Self::Exists(_) | Self::Unauthorized(_) | Self::Invalid(_))
     }
 
-    /// One word for conditions, Events and metrics.
+    /// The reason code for conditions, Events and metrics.
     #[must_use]
     pub fn reason(&self) -> &'static str {
         match self {

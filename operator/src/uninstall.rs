@@ -1,4 +1,4 @@
-//! What precedes an uninstallation: nobody leads any more, and no engine waits for an operator to go.
+//! Prepares for uninstallation: stops the leading operator and removes the finalizer from every engine.
 
 use std::time::Duration;
 
@@ -9,43 +9,44 @@ use kube::{Api, Client, ResourceExt};
 use crate::finalizers;
 use crate::lease;
 
-/// For so long after it nobody leads: the Deployment goes meanwhile. If it does not, all goes on as before.
+/// How long the Lease stays blocked afterward, giving time to delete the Deployment. If it is not deleted,
+/// the operator resumes.
 const UNLED: Duration = Duration::from_secs(20);
-/// For all of it.
+/// Timeout for the whole operation.
 const LIMIT: Duration = Duration::from_secs(120);
-/// So many engines are listed at once.
+/// Page size for listing engines.
 const PAGE: u32 = 200;
 
-/// Where things are.
+/// Options of the `uninstall` command.
 #[derive(Clone, Debug, clap::Args)]
 #[group(skip)]
 pub struct Config {
-    /// Let the engines of this namespace go only. Default: all.
+    /// Remove finalizers only from engines in this namespace. Default: all namespaces.
     #[arg(long, env = "DECREE_WATCH_NAMESPACE")]
     pub namespace: Option<String>,
-    /// The operator's own namespace.
+    /// Namespace that the operator runs in.
     #[arg(long, env = "DECREE_OPERATOR_NAMESPACE", default_value = "decree")]
     pub operator_namespace: String,
-    /// Who leads.
+    /// Leader election options.
     #[command(flatten)]
     pub lease: lease::Config,
 }
 
-/// Why engines may still wait for an operator.
+/// A failure after which some engines may still have the finalizer.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The API server said no.
-    #[error("let the engines go")]
+    /// An API request failed.
+    #[error("cannot remove the engines' finalizers")]
     Api(#[from] kube::Error),
-    /// It took too long.
-    #[error("let the engines go: no end within {LIMIT:?}")]
+    /// The operation timed out.
+    #[error("timed out after {LIMIT:?} while removing the engines' finalizers")]
     Late,
 }
 
-/// Takes the finalizer off every engine.
+/// Takes over the Lease and removes the finalizer from every engine.
 ///
 /// # Errors
-/// If the API server can't be asked, or does not take it.
+/// Fails if an API request fails or the operation times out.
 pub async fn uninstall(config: Config) -> Result<(), Error> {
     let work = async {
         let client = Client::try_default().await?;
@@ -53,7 +54,7 @@ pub async fn uninstall(config: Config) -> Result<(), Error> {
             lease::seize(client.clone(), &config.operator_namespace, &config.lease, duration).await
         };
         unled(LIMIT).await?;
-        // Who led may have renewed a moment ago, and be cut off since.
+        // The previous leader may have just renewed and then lost its connection. Wait out its deadline.
         tokio::time::sleep(lease::DEADLINE).await;
         let engines = match &config.namespace {
             Some(namespace) => Api::namespaced(client.clone(), namespace),
@@ -62,7 +63,7 @@ pub async fn uninstall(config: Config) -> Result<(), Error> {
         let mut page = ListParams::default().limit(PAGE);
         loop {
             let listed: kube::core::ObjectList<DecisionEngine> = match engines.list(&page).await {
-                // Their definition is gone, and all engines with it.
+                // The CRD is already deleted, so no engines remain.
                 Err(kube::Error::Api(status)) if status.code == 404 => return Ok(unled(UNLED).await?),
                 listed => listed?,
             };
@@ -85,11 +86,15 @@ async fn let_go(client: &Client, engine: &DecisionEngine) -> Result<(), kube::Er
     while let Some(patch) = found.as_ref().and_then(|engine| finalizers::patch(engine, false)) {
         match api.patch(&name, &PatchParams::default(), &Patch::Json::<()>(patch)).await {
             Ok(_) => {
-                tracing::info!(namespace, name, "the engine may go without its topics");
+                tracing::info!(
+                    namespace,
+                    name,
+                    "removed the finalizer; deleting the engine will keep its topics"
+                );
                 return Ok(());
             }
             Err(kube::Error::Api(status)) if status.code == 404 => return Ok(()),
-            // It was changed meanwhile, by whoever: look again.
+            // The engine was modified concurrently. Fetch it and retry.
             Err(kube::Error::Api(status)) if matches!(status.code, 409 | 422) => {
                 found = api.get_opt(&name).await?;
             }

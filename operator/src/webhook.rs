@@ -1,9 +1,10 @@
-//! The webhook: HTTPS for the API server, with certificates that change while it runs.
+//! The HTTPS server for the admission webhook and for sidecar certificate requests. Its certificate is
+//! reloaded without a restart.
 //!
 //! ```text
-//!  API server ──HTTPS──▶ review ──▶ inject (pure)
-//!                          └─ engines: the operator's cache      certs ─▶ the listener's certificate
-//!  sidecars ────HTTPS──▶ identity
+//!  API server ──HTTPS──▶ admission review ──▶ injection (no I/O)
+//!                          └─ reads the engine cache
+//!  sidecars ────HTTPS──▶ certificate issuance
 //! ```
 
 pub mod engines;
@@ -33,31 +34,31 @@ use crate::metrics::Metrics;
 use engines::Cached;
 use review::Reviewer;
 
-/// A client that connects has to say something within this.
+/// Timeout for the TLS handshake, and for a connection's first request.
 const HANDSHAKE: Duration = Duration::from_secs(5);
-/// The API servers hold one or two each; of a crowd, those that are silent make room for them.
+/// Connection limit. Each API server uses one or two, and idle connections are evicted to admit them.
 const CONNECTIONS: usize = 128;
-/// At the end, requests that are being answered get so long.
+/// How long in-flight requests may take at shutdown.
 const DRAIN: Duration = Duration::from_secs(5);
 
-/// What the webhook is told at its start.
+/// The webhook's startup options.
 #[derive(Clone, Debug, clap::Args)]
 #[group(skip)]
 pub struct Config {
-    /// The port on which the webhook listens.
+    /// Port that the webhook listens on.
     #[arg(long, env = "DECREE_WEBHOOK_LISTEN_PORT", default_value_t = 8443)]
     pub webhook_port: u16,
-    /// When nodes pull the sidecar's image.
+    /// Image pull policy for the sidecar.
     #[arg(long, env = "DECREE_SIDECAR_PULL_POLICY", default_value = "IfNotPresent")]
     pub sidecar_pull_policy: String,
-    /// The sidecar's requests and limits, where an engine names none, as JSON.
+    /// Sidecar resource requests and limits as JSON, for engines that do not specify them.
     #[arg(long, env = "DECREE_SIDECAR_RESOURCES", value_parser = resources)]
     pub sidecar_resources: Option<ResourceRequirements>,
-    /// The cluster gives each namespace users of its own and refuses all others, as OpenShift does: the sidecar's is left
-    /// to it.
+    /// Leave the sidecar's user ID unset. Use this if the cluster assigns user IDs per namespace and rejects
+    /// others, as OpenShift does.
     #[arg(long, env = "DECREE_CLUSTER_GIVES_USERS")]
     pub cluster_gives_users: bool,
-    /// Its certificates.
+    /// Certificate options.
     #[command(flatten)]
     pub certs: certs::Config,
 }
@@ -67,7 +68,7 @@ fn resources(text: &str) -> Result<ResourceRequirements, serde_json::Error> {
 }
 
 impl Config {
-    /// What is injected where an engine says nothing else.
+    /// The default sidecar settings, which an engine may override.
     #[must_use]
     pub fn sidecar(&self, image: String) -> Sidecar {
         let chosen = Sidecar::new(image);
@@ -81,28 +82,29 @@ impl Config {
     }
 }
 
-/// Why the webhook ended.
+/// A failure of the webhook listener.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The port is taken, say.
-    #[error("listen on {address} for the API server")]
+    /// Binding failed, for example because the port is in use.
+    #[error("cannot listen on {address} for the webhook")]
     Listen {
-        /// Where.
+        /// The listen address.
         address: SocketAddr,
-        /// Why not.
+        /// The underlying error.
         source: std::io::Error,
     },
-    /// The listener broke.
-    #[error("answer the API server")]
+    /// The listener failed while serving.
+    #[error("cannot serve the webhook")]
     Serve(#[source] std::io::Error),
 }
 
-/// What the API server asks; `engines` is filled by somebody else.
+/// The admission routes. The caller keeps the `engines` store up to date.
 pub fn reviews(sidecar: Sidecar, client: Client, engines: Store<DecisionEngine>, metrics: Metrics) -> Router {
     Reviewer::new(Arc::new(Cached::new(engines, client)), sidecar, metrics).routes()
 }
 
-/// `routes` that from `leaving` on keep no connection: who asks again comes to an operator that stays.
+/// Adds `Connection: close` to responses once `leaving` is cancelled, so that clients reconnect to another
+/// replica.
 pub fn parting(routes: Router, leaving: CancellationToken) -> Router {
     routes.layer(map_response(move |mut response: Response| {
         if leaving.is_cancelled() {
@@ -112,10 +114,11 @@ pub fn parting(routes: Router, leaving: CancellationToken) -> Router {
     }))
 }
 
-/// Serves `routes` until `stop`, with the certificates that somebody else keeps; not at all if there never are any.
+/// Waits for `certificates`, then serves `routes` until `stop` is cancelled. Returns without serving if the
+/// sender is dropped.
 ///
 /// # Errors
-/// If the address can't be listened on.
+/// Fails if `address` cannot be bound or the listener fails.
 pub async fn run(
     address: SocketAddr,
     routes: Router,
@@ -133,10 +136,10 @@ fn listen(address: SocketAddr) -> std::io::Result<TcpListener> {
     Ok(listener)
 }
 
-/// Answers `routes` over HTTPS until `stop`; what is being answered then is finished.
+/// Serves `routes` over HTTPS until `stop` is cancelled, then drains in-flight requests.
 ///
 /// # Errors
-/// If the listener broke.
+/// Fails if the listener fails.
 pub async fn serve(
     listener: TcpListener,
     certificates: RustlsConfig,

@@ -1,4 +1,4 @@
-//! Makes a certificate authority, and the operator's own certificate that it signs.
+//! Generates a certificate authority (CA) and the operator's leaf certificate.
 
 use std::fmt;
 use std::time::{Duration, SystemTime};
@@ -13,40 +13,43 @@ use super::profile::{Name, Profile};
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 const AUTHORITY_LIFE: Duration = Duration::from_secs(5 * 365 * DAY.as_secs());
 const OWN_LIFE: Duration = Duration::from_secs(90 * DAY.as_secs());
-/// A certificate is valid from a little before it is made: another's clock may be an hour behind, and then some.
+/// Certificates are backdated by this much, to tolerate a clock that is an hour or more behind.
 pub const SKEW: Duration = Duration::from_secs(2 * 60 * 60);
 
-/// An authority: its certificate and its key, in PEM.
+/// A CA certificate and its private key, in PEM.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Authority {
-    /// What is trusted.
+    /// The self-signed CA certificate.
     pub certificate: String,
-    /// What signs.
+    /// The signing key.
     pub key: String,
 }
 
-/// An authority and the certificate that it signed, all in PEM.
+/// A CA and the leaf certificate that it signed, in PEM.
 ///
-/// A new authority comes in three steps, so that nothing is ever served that isn't trusted: it is announced (`next`,
-/// trusted beside the one that signs), it signs (the old one is `previous`, and still trusted), the old one is retired.
+/// CA rotation takes three steps, so that an untrusted certificate is never served:
+///
+/// 1. Announce: the new CA (`next`) is trusted alongside the current one.
+/// 2. Swap: the new CA signs. The old one (`previous`) is still trusted.
+/// 3. Retire: the old CA is removed from the bundle.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Material {
-    /// The authority's certificate: what is trusted.
+    /// The current CA certificate.
     pub ca: String,
-    /// Its key.
+    /// The current CA's private key.
     pub ca_key: String,
-    /// The operator's own certificate.
+    /// The operator's leaf certificate.
     pub certificate: String,
-    /// Its key.
+    /// The leaf certificate's private key.
     pub key: String,
-    /// The authority that is to sign once everybody trusts it.
+    /// The CA that will sign once all clients trust it.
     pub next: Option<Authority>,
-    /// Those that signed what somebody may still show; their keys are gone.
+    /// Earlier CA certificates whose leaves may still be in use. Their keys are discarded.
     pub previous: String,
 }
 
 impl Material {
-    /// Whom the others have to trust: what is shown now, was a moment ago, and will be next.
+    /// The CA bundle that clients must trust: the current, next and previous CAs.
     #[must_use]
     pub fn trusted(&self) -> String {
         let next = self.next.as_ref().map_or("", |next| next.certificate.as_str());
@@ -66,38 +69,38 @@ impl fmt::Debug for Material {
     }
 }
 
-/// Why nothing was made.
+/// A failure to generate a certificate.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The library refused.
-    #[error("make a certificate")]
+    /// Key generation or signing failed.
+    #[error("cannot generate a certificate")]
     Generate(#[from] rcgen::Error),
-    /// The steps were taken in another order.
-    #[error("sign with a new authority: none was announced")]
+    /// A swap was attempted before a new CA was announced.
+    #[error("cannot switch to a new CA: none was announced")]
     Unannounced,
 }
 
-/// A new authority, and a certificate for what `profile` names.
+/// Generates a CA and a leaf certificate for the names in `profile`.
 ///
 /// # Errors
-/// If a name is none, or there is no randomness.
+/// Fails if a name is invalid or the random number generator fails.
 pub fn found(profile: &Profile, now: SystemTime) -> Result<Material, Error> {
     let Authority { certificate: ca, key: ca_key } = authority(profile, now)?;
     signed(ca, ca_key, profile, now)
 }
 
-/// The same, and an authority that is to sign next.
+/// Returns `of` with a newly generated next CA.
 ///
 /// # Errors
-/// If there is no randomness.
+/// Fails if the random number generator fails.
 pub fn announce(of: &Material, profile: &Profile, now: SystemTime) -> Result<Material, Error> {
     Ok(Material { next: Some(authority(profile, now)?), ..of.clone() })
 }
 
-/// The authority that was announced signs; those before it are trusted, and their keys are gone.
+/// Makes the announced CA the signer. Earlier CAs stay trusted, but their keys are discarded.
 ///
 /// # Errors
-/// If none was announced that can be read.
+/// Fails if no CA was announced or it cannot be parsed.
 pub fn swap(of: &Material, profile: &Profile, now: SystemTime) -> Result<Material, Error> {
     let Some(Authority { certificate: ca, key: ca_key }) = of.next.clone() else {
         return Err(Error::Unannounced);
@@ -106,13 +109,13 @@ pub fn swap(of: &Material, profile: &Profile, now: SystemTime) -> Result<Materia
     Ok(Material { previous, ..signed(ca, ca_key, profile, now)? })
 }
 
-/// Nothing is trusted any more but what signs.
+/// Removes the previous CAs from the bundle.
 #[must_use]
 pub fn retire(of: &Material) -> Material {
     Material { previous: String::new(), ..of.clone() }
 }
 
-/// When a certificate was made.
+/// A certificate's creation time, given its backdated `notBefore`.
 #[must_use]
 pub fn made(not_before: SystemTime) -> SystemTime {
     not_before + SKEW
@@ -134,18 +137,18 @@ fn signed(ca: String, ca_key: String, profile: &Profile, now: SystemTime) -> Res
     Ok(Material { ca, ca_key, certificate, key, next: None, previous: String::new() })
 }
 
-/// What signs.
+/// Parses a CA certificate and key for signing.
 ///
 /// # Errors
-/// If certificate or key can't be read.
+/// Fails if the certificate or key cannot be parsed.
 pub fn issuer(ca: &str, ca_key: &str) -> Result<Issuer<'static, KeyPair>, Error> {
     Ok(Issuer::from_ca_cert_pem(ca, KeyPair::from_pem(ca_key)?)?)
 }
 
-/// The same authority, and a new certificate for what `profile` names.
+/// Issues a new leaf certificate from the current CA for the names in `profile`.
 ///
 /// # Errors
-/// If the authority can't be read.
+/// Fails if the CA cannot be parsed.
 pub fn renew(of: &Material, profile: &Profile, now: SystemTime) -> Result<Material, Error> {
     let Material { certificate, key, .. } = signed(of.ca.clone(), of.ca_key.clone(), profile, now)?;
     Ok(Material { certificate, key, ..of.clone() })
@@ -165,7 +168,7 @@ fn own(
         })
     });
     own.subject_alt_names = names.collect::<Result<_, rcgen::Error>>()?;
-    // A common name holds 64 characters, which a Service's name may exceed; who connects looks at the others only.
+    // A Service name may exceed the common name's 64-character limit. Clients only check the SANs.
     own.distinguished_name.push(DnType::CommonName, profile.word);
     own.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     own.extended_key_usages = vec![profile.shown_as.clone()];
@@ -174,7 +177,7 @@ fn own(
     Ok((own.signed_by(&key, issuer)?.pem(), key.serialize_pem()))
 }
 
-/// From a little before now.
+/// Sets the validity period, from [`SKEW`] before `now` until `life` after it.
 pub fn lasting(params: &mut CertificateParams, now: SystemTime, life: Duration) {
     params.not_before = (now - SKEW).into();
     params.not_after = (now + life).into();

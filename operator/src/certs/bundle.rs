@@ -1,4 +1,4 @@
-//! The `caBundle` of the webhook's configuration: whom the API server trusts.
+//! Maintains the `caBundle` that the API server uses to verify the webhook.
 
 use decree_crds::labels;
 use k8s_openapi::ByteString;
@@ -7,10 +7,11 @@ use kube::api::{Patch, PatchParams};
 use kube::{Api, Client, ResourceExt};
 use serde_json::{Value, json};
 
-/// Sees to it that each webhook of the configuration trusts `authorities`, PEM behind PEM; says whether it had to.
+/// Sets the `caBundle` of every webhook in `configuration` to `authorities` (concatenated PEM). Returns
+/// whether a patch was needed.
 ///
 /// # Errors
-/// If the configuration can't be written.
+/// Fails if the configuration cannot be patched.
 pub async fn ensure(
     client: &Client,
     configuration: &MutatingWebhookConfiguration,
@@ -18,13 +19,13 @@ pub async fn ensure(
 ) -> Result<bool, kube::Error> {
     let Some(patch) = wanted(configuration, authorities) else { return Ok(false) };
     let api: Api<MutatingWebhookConfiguration> = Api::all(client.clone());
-    // A manager of its own that owns this one field: whoever applies the chart leaves it out, and no two fight over it.
+    // A dedicated field manager owns only this field. The chart omits it, so the two never conflict.
     let params = PatchParams::apply(labels::CA_FIELD_MANAGER).force();
     api.patch(&configuration.name_any(), &params, &Patch::Apply(patch)).await?;
     Ok(true)
 }
 
-/// Whether each webhook of the configuration trusts `authority`, perhaps among others.
+/// Whether the `caBundle` of every webhook in `configuration` contains `authority`.
 #[must_use]
 pub fn trusts(configuration: &MutatingWebhookConfiguration, authority: &str) -> bool {
     let webhooks = configuration.webhooks.as_deref().unwrap_or_default();
@@ -35,7 +36,7 @@ pub fn trusts(configuration: &MutatingWebhookConfiguration, authority: &str) -> 
     })
 }
 
-/// What to apply; none where all is as it should be.
+/// The server-side apply patch, or `None` if the bundle is up to date.
 fn wanted(configuration: &MutatingWebhookConfiguration, ca: &str) -> Option<Value> {
     let bundle = ByteString(ca.as_bytes().to_vec());
     let webhooks = configuration.webhooks.as_deref().unwrap_or_default();

@@ -1,4 +1,4 @@
-//! An authority in its Secret: the operators of one cluster share it there, and the one that leads makes what is due.
+//! Stores a CA in a Secret shared by all operator replicas. The leader performs renewals and rotations.
 
 use std::fmt;
 use std::time::{Duration, SystemTime};
@@ -14,27 +14,27 @@ use super::profile::Profile;
 use super::secret;
 use crate::lease::Leads;
 
-/// For one look: the client itself repeats requests for much longer.
+/// Timeout for one API request. The client's own retries would take much longer.
 pub const LIMIT: Duration = Duration::from_secs(15);
 
-/// Why the Secret does not hold what it should.
+/// A failure to read or update the certificate Secret.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The Secret isn't there, or can't be written.
-    #[error("keep certificates in the Secret {0}")]
+    /// The API request failed.
+    #[error("cannot read or update certificate Secret {0}")]
     Secret(String, #[source] kube::Error),
-    /// Somebody deleted the Secret.
-    #[error("keep certificates in the Secret {0}: there is none; install the chart again (helm upgrade)")]
+    /// The Secret was deleted.
+    #[error("certificate Secret {0} does not exist; reinstall the chart with helm upgrade")]
     Gone(String),
-    /// No certificate could be made.
+    /// Certificate generation failed.
     #[error(transparent)]
     Authority(#[from] authority::Error),
-    /// The API server did not answer.
-    #[error("keep certificates in the Secret {0}: no answer within {LIMIT:?}")]
+    /// The request to the API server timed out.
+    #[error("cannot read or update certificate Secret {0}: no response within {LIMIT:?}")]
     TooSlow(String),
 }
 
-/// Keeps one authority.
+/// A CA stored in a Secret.
 #[derive(Clone)]
 pub struct Custody {
     client: Client,
@@ -54,28 +54,28 @@ impl fmt::Debug for Custody {
 }
 
 impl Custody {
-    /// Of the Secret `name`, which somebody else has made.
+    /// Uses the existing Secret `name`. The operator never creates it.
     #[must_use]
     pub fn new(client: Client, namespace: String, name: String, profile: Profile, leads: Leads) -> Self {
         Self { client, namespace, name, profile, leads }
     }
 
-    /// The Secrets among which this one is.
+    /// The Secrets API for the Secret's namespace.
     #[must_use]
     pub fn secrets(&self) -> Api<Secret> {
         Api::namespaced(self.client.clone(), &self.namespace)
     }
 
-    /// Its name.
+    /// The Secret's name.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// The Secret as it is now.
+    /// Fetches the Secret from the API server.
     ///
     /// # Errors
-    /// If it isn't there, or nobody says.
+    /// Fails if the Secret does not exist, or the request fails or times out.
     pub async fn stored(&self) -> Result<Secret, Error> {
         let found = timeout(LIMIT, self.secrets().get(&self.name)).await;
         let found = found.map_err(|_| Error::TooSlow(self.name.clone()))?;
@@ -85,23 +85,25 @@ impl Custody {
         })
     }
 
-    /// What the Secret holds, after the one that leads has done what the plan asks for; none where another is about to.
-    /// `used` is what was held before, and `trusted` for how long all that is to be trusted has been.
+    /// Returns the Secret's certificates. The leader first performs any due renewal or rotation step.
+    ///
+    /// Returns `None` if another replica is about to write them. `used` is the material currently in use, and
+    /// `trusted` is how long the complete CA bundle has been trusted.
     ///
     /// # Errors
-    /// If nothing could be made or written.
+    /// Fails if certificates cannot be generated or stored.
     pub async fn provided(
         &self,
         stored: Secret,
         used: Option<&Material>,
         trusted: Option<Duration>,
     ) -> Result<Option<Material>, Error> {
-        // A Secret that somebody emptied is filled again with what is used: that is trusted.
+        // Refill an emptied Secret with the material in use, which clients already trust.
         let read = secret::read(&stored);
         let emptied = read.is_none();
         let Some(found) = read.or_else(|| used.cloned()) else {
             return if self.leads.now() {
-                self.written(stored, self.made(None, &Plan::Found("there is none"))?).await
+                self.write(stored, self.generate(None, &Plan::Found("no CA exists"))?).await
             } else {
                 Ok(None)
             };
@@ -112,25 +114,25 @@ impl Custody {
         let (now, asked) = (SystemTime::now(), secret::asks(&stored));
         let circumstances = Circumstances { profile: &self.profile, asked, trusted, now };
         match plan::plan(Some(&found), &circumstances) {
-            Plan::Keep if emptied => self.written(stored, found).await,
+            Plan::Keep if emptied => self.write(stored, found).await,
             Plan::Keep => Ok(Some(found)),
-            plan => self.written(stored, self.made(Some(&found), &plan)?).await,
+            plan => self.write(stored, self.generate(Some(&found), &plan)?).await,
         }
     }
 
-    fn made(&self, old: Option<&Material>, plan: &Plan) -> Result<Material, Error> {
-        tracing::info!(secret = self.name, ?plan, "certificates");
+    fn generate(&self, old: Option<&Material>, plan: &Plan) -> Result<Material, Error> {
+        tracing::info!(secret = self.name, ?plan, "updating certificates");
         Ok(plan.carried_out(old, &self.profile, SystemTime::now())?)
     }
 
-    /// The material, if it is in the Secret now.
-    async fn written(&self, stored: Secret, material: Material) -> Result<Option<Material>, Error> {
+    /// Writes `material` to the Secret. Returns `None` on a write conflict.
+    async fn write(&self, stored: Secret, material: Material) -> Result<Option<Material>, Error> {
         let (api, filled) = (self.secrets(), secret::filled(stored, &material));
         let parameters = PostParams::default();
         let replaced = timeout(LIMIT, api.replace(&self.name, &parameters, &filled));
         match replaced.await.map_err(|_| Error::TooSlow(self.name.clone()))? {
             Ok(_) => Ok(Some(material)),
-            // Somebody else wrote it meanwhile: the watch is about to tell.
+            // Another writer won. The watch will deliver its version.
             Err(kube::Error::Api(status)) if status.is_conflict() => Ok(None),
             Err(error) => Err(Error::Secret(self.name.clone(), error)),
         }

@@ -1,4 +1,4 @@
-//! Decides what is to be done about the certificates that were found: nothing, a new one, or the next authority.
+//! Decides whether to keep the certificates, renew the leaf certificate, or take a CA rotation step.
 
 use std::time::{Duration, SystemTime};
 
@@ -8,28 +8,28 @@ use x509_parser::prelude::{GeneralName, X509Certificate};
 use super::authority::{self, Material};
 use super::profile::{Name, Profile};
 
-/// What is to be done.
+/// The next action. A string payload is the reason, for logging.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Plan {
-    /// All is well.
+    /// No change is needed.
     Keep,
-    /// The authority signs a new certificate.
+    /// Issue a new leaf certificate from the current CA.
     Renew(&'static str),
-    /// A new authority, at once: there is nothing that could be served meanwhile.
+    /// Replace the CA immediately, because there is no usable certificate to serve during a rotation.
     Found(&'static str),
-    /// A new authority is made, to be trusted before it signs.
+    /// Generate a new CA and add it to the bundle. It does not sign yet.
     Announce(&'static str),
-    /// What was announced is trusted everywhere: it signs.
+    /// Start signing with the announced CA, which all clients now trust.
     Swap,
-    /// What was signed by the authorities before is served nowhere any more.
+    /// Remove the previous CAs, whose certificates are no longer in use.
     Retire,
 }
 
 impl Plan {
-    /// What there is once it is carried out on `old`, at the time of `now`.
+    /// Applies the plan to `old` at time `now`, and returns the new material.
     ///
     /// # Errors
-    /// If nothing could be made.
+    /// Fails if certificate generation fails.
     pub fn carried_out(
         &self,
         old: Option<&Material>,
@@ -47,48 +47,48 @@ impl Plan {
     }
 }
 
-/// What is known beside the certificates.
+/// Inputs to [`plan`] other than the certificates.
 #[derive(Clone, Copy, Debug)]
 pub struct Circumstances<'a> {
-    /// What the authority is for.
+    /// The CA's purpose and rotation timing.
     pub profile: &'a Profile,
-    /// A person asks for a new authority.
+    /// Whether an administrator requested a CA rotation.
     pub asked: bool,
-    /// For how long all that is to be trusted has been trusted by everybody; none: it is not.
+    /// How long all clients have trusted the complete CA bundle, or `None` if they do not yet.
     pub trusted: Option<Duration>,
-    /// The time.
+    /// The current time.
     pub now: SystemTime,
 }
 
-/// Decides for the certificates that were `found`.
+/// Chooses the next action for the stored certificates.
 #[must_use]
 pub fn plan(found: Option<&Material>, circumstances: &Circumstances<'_>) -> Plan {
     let &Circumstances { profile, now, .. } = circumstances;
-    let Some(material) = found else { return Plan::Found("there is none") };
-    let Some(ca) = pem(&material.ca) else { return Plan::Found("the authority can't be read") };
-    let Ok(ca) = ca.parse_x509() else { return Plan::Found("the authority can't be read") };
+    let Some(material) = found else { return Plan::Found("no CA exists") };
+    let Some(ca) = pem(&material.ca) else { return Plan::Found("the CA certificate is invalid") };
+    let Ok(ca) = ca.parse_x509() else { return Plan::Found("the CA certificate is invalid") };
     let authority = authority(material, &ca, circumstances);
     let signs = rcgen::KeyPair::from_pem(&material.ca_key).is_ok();
     let Some(certificate) = pem(&material.certificate) else {
-        return remade(signs, "the certificate can't be read");
+        return remade(signs, "the certificate is invalid");
     };
     let Ok(certificate) = certificate.parse_x509() else {
-        return remade(signs, "the certificate can't be read");
+        return remade(signs, "the certificate is invalid");
     };
     if rcgen::KeyPair::from_pem(&material.key).is_err() {
-        return remade(signs, "the certificate's key can't be read");
+        return remade(signs, "the certificate's key is invalid");
     }
     if certificate.verify_signature(Some(ca.public_key())).is_err() {
-        return remade(signs, "the certificate is not of this authority");
+        return remade(signs, "the certificate was not signed by this CA");
     }
     if !profile.names.iter().all(|name| is_for(&certificate, name)) {
-        return remade(signs, "the certificate is for other names");
+        return remade(signs, "the certificate does not cover the required names");
     }
     if let Some(plan) = authority {
         return plan;
     }
     if due(&certificate, now) && material.next.is_none() {
-        return remade(signs, "the certificate nears its end");
+        return remade(signs, "the certificate expires soon");
     }
     let made = authority::made(time(certificate.validity().not_before.timestamp()));
     if !material.previous.is_empty() && now >= made + profile.overlap {
@@ -97,12 +97,12 @@ pub fn plan(found: Option<&Material>, circumstances: &Circumstances<'_>) -> Plan
     Plan::Keep
 }
 
-/// What can be done about a certificate that must not be served.
+/// Replaces an unusable certificate: renews it if the CA can sign, and otherwise replaces the CA too.
 fn remade(signs: bool, why: &'static str) -> Plan {
     if signs { Plan::Renew(why) } else { Plan::Found(why) }
 }
 
-/// What is to be done about the authority, while its certificate is as good as any.
+/// The CA rotation step to take, if any. Assumes that the leaf certificate is usable.
 fn authority(
     material: &Material,
     ca: &X509Certificate<'_>,
@@ -112,21 +112,22 @@ fn authority(
     if let Some(next) = &material.next {
         let good = rcgen::KeyPair::from_pem(&next.key).is_ok() && pem(&next.certificate).is_some();
         if !good {
-            return Some(Plan::Announce("the one that was announced can't be read"));
+            return Some(Plan::Announce("the announced CA is invalid"));
         }
         let settled = trusted.is_some_and(|trusted| trusted >= profile.settle);
         return Some(if settled { Plan::Swap } else { Plan::Keep });
     }
     if rcgen::KeyPair::from_pem(&material.ca_key).is_err() {
-        return Some(Plan::Announce("the authority's key can't be read"));
+        return Some(Plan::Announce("the CA key is invalid"));
     }
     if due(ca, now) {
-        return Some(Plan::Announce("the authority nears its end"));
+        return Some(Plan::Announce("the CA expires soon"));
     }
-    asked.then_some(Plan::Announce("somebody asks for it"))
+    asked.then_some(Plan::Announce("rotation was requested"))
 }
 
-/// After two thirds of its life, so that a third remains for whatever keeps it from being renewed.
+/// Renewal is due after two thirds of the lifetime, which leaves a third to fix a failing renewal. A
+/// certificate that is not valid yet is also due.
 fn due(certificate: &X509Certificate<'_>, now: SystemTime) -> bool {
     let validity = certificate.validity();
     let (begin, end) = (time(validity.not_before.timestamp()), time(validity.not_after.timestamp()));
@@ -148,7 +149,7 @@ fn is_for(certificate: &X509Certificate<'_>, name: &Name) -> bool {
     })
 }
 
-/// When an authority was made that was announced; none where it can't be read.
+/// When the announced CA was created, or `None` if it is absent or invalid.
 #[must_use]
 pub fn announced(material: &Material) -> Option<SystemTime> {
     let next = pem(&material.next.as_ref()?.certificate)?;
@@ -210,13 +211,13 @@ mod tests {
         let at = |found: &Material, asked, trusted, now| {
             plan(Some(found), &Circumstances { profile: &profile(), asked, trusted, now })
         };
-        assert_eq!(at(&old, true, None, now()), Plan::Announce("somebody asks for it"));
+        assert_eq!(at(&old, true, None, now()), Plan::Announce("rotation was requested"));
         let announced = authority::announce(&old, &profile(), now()).unwrap();
         assert_eq!(announced.certificate, old.certificate, "nothing new is served yet");
         assert!(announced.trusted().contains(&old.ca));
         assert_eq!(super::announced(&announced), Some(now()));
         assert_eq!(at(&announced, true, None, now()), Plan::Keep, "it is not in the bundle");
-        assert_eq!(at(&announced, false, Some(SETTLE / 2), now()), Plan::Keep, "not everybody knows");
+        assert_eq!(at(&announced, false, Some(SETTLE / 2), now()), Plan::Keep, "it has not propagated yet");
         assert_eq!(at(&announced, false, Some(SETTLE), now()), Plan::Swap);
         let swapped = authority::swap(&announced, &profile(), now()).unwrap();
         assert_eq!(Some(&swapped.ca), announced.next.as_ref().map(|next| &next.certificate));
@@ -228,17 +229,17 @@ mod tests {
         assert_eq!(at(&retired, false, Some(SETTLE), now() + OVERLAP), Plan::Keep);
     }
 
-    /// Between two looks.
+    /// Time between two checks.
     const STEP: Duration = Duration::from_secs(OVERLAP.as_secs() / 3);
 
-    /// What outlives an operator: the Secret, and whom the API servers trust.
+    /// State that survives an operator restart: the Secret and the CA bundle.
     struct Cluster {
         secret: Secret,
         bundle: String,
         now: SystemTime,
     }
 
-    /// Where a leader is killed, in the look of that number.
+    /// The point within a check at which the leader is killed.
     #[derive(Clone, Copy, Debug, PartialEq)]
     enum Killed {
         BeforeSecret,
@@ -247,8 +248,8 @@ mod tests {
     }
 
     impl Cluster {
-        /// One look of a leader that has seen for so long that all is trusted; what it knows of that after it, or none
-        /// where it was killed.
+        /// Runs one check by a leader that has seen the bundle trusted for `trusted`. Returns the updated
+        /// duration, or `None` if the leader was killed.
         fn look(&mut self, trusted: Option<Duration>, killed: Option<Killed>) -> Option<Duration> {
             let found = secret::read(&self.secret).unwrap();
             let asked = secret::asks(&self.secret);
@@ -299,9 +300,9 @@ mod tests {
         let mut material = authority::found(&profile(), now()).unwrap();
         let later = now() + 4 * 365 * DAY;
         material = authority::renew(&material, &profile(), later).unwrap();
-        assert_eq!(planned(Some(&material), later), Plan::Announce("the authority nears its end"));
+        assert_eq!(planned(Some(&material), later), Plan::Announce("the CA expires soon"));
         material.ca_key = "torn".into();
-        assert_eq!(planned(Some(&material), later), Plan::Announce("the authority's key can't be read"));
+        assert_eq!(planned(Some(&material), later), Plan::Announce("the CA key is invalid"));
     }
 
     #[test]
@@ -317,7 +318,7 @@ mod tests {
         }
 
         let foreign = Material { certificate: other.certificate, key: other.key, ..good.clone() };
-        assert_eq!(planned(Some(&foreign), now()), Plan::Renew("the certificate is not of this authority"));
+        assert_eq!(planned(Some(&foreign), now()), Plan::Renew("the certificate was not signed by this CA"));
         let torn = Material { certificate: "-----BEGIN".to_owned(), ..good.clone() };
         assert!(matches!(planned(Some(&torn), now()), Plan::Renew(_)));
         let lost = Material { ca_key: String::new(), ..torn };

@@ -1,61 +1,62 @@
-//! What an authority is for: its certificates' names, their use, and how fast it may be replaced.
+//! Certificate profiles: subject names, key usage and CA rotation timing.
 
 use std::time::Duration;
 
 use rcgen::ExtendedKeyUsagePurpose;
 
 const HOUR: Duration = Duration::from_secs(60 * 60);
-/// A sidecar's certificate lives for so long: an operator that is away for a night stops nobody.
+/// Lifetime of a sidecar certificate. Long enough to survive an overnight operator outage.
 pub const PEER_LIFE: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// What the certificate beside an authority must be good for.
+/// A subject alternative name (SAN) of the leaf certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Name {
-    /// A host's.
+    /// A DNS name.
     Dns(String),
-    /// A peer's.
+    /// A URI that identifies a peer.
     Uri(String),
 }
 
-/// What an authority is for.
+/// The purpose and rotation timing of a CA.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Profile {
-    /// One word, which the certificates' subjects begin with.
+    /// Prefix of the certificates' common names.
     pub word: &'static str,
-    /// What the operator's own certificate is good for.
+    /// SANs of the operator's leaf certificate.
     pub names: Vec<Name>,
-    /// As whom it is shown.
+    /// The leaf certificate's extended key usage: server or client authentication.
     pub shown_as: ExtendedKeyUsagePurpose,
-    /// What was announced has to be trusted for so long before it signs: not everybody learns of it at once.
+    /// How long an announced CA must be trusted before it signs, so that it can reach all clients.
     pub settle: Duration,
-    /// For so long after a new authority began to sign, the old one stays trusted.
+    /// How long the old CA stays trusted after the new one starts signing.
     pub overlap: Duration,
 }
 
 impl Profile {
-    /// The webhook, under these names.
+    /// The profile for the webhook's server certificate, valid for `names`.
     #[must_use]
     pub fn webhook(names: impl IntoIterator<Item = String>) -> Self {
         Self {
             word: "decree-webhook",
             names: names.into_iter().map(Name::Dns).collect(),
             shown_as: ExtendedKeyUsagePurpose::ServerAuth,
-            // Several API servers learn of it one by one.
+            // Gives every API server time to load the new bundle.
             settle: Duration::from_secs(10),
-            // An operator that can't read the Secret is ready no more well before, so that nobody serves the old
-            // certificate then.
+            // A replica that cannot read the Secret becomes unready well before this, so the old certificate
+            // is out of service by then.
             overlap: Duration::from_secs(15 * 60),
         }
     }
 
-    /// The peers of a group, and the operator under this name.
+    /// The profile for the peer CA. `operator` is the URI in the operator's client certificate.
     #[must_use]
     pub fn peers(operator: String) -> Self {
         Self {
             word: "decree-peers",
             names: vec![Name::Uri(operator)],
             shown_as: ExtendedKeyUsagePurpose::ClientAuth,
-            // With every certificate a sidecar gets the authorities too: when all from before have ended, all know.
+            // Sidecars receive the CA bundle with each certificate, so all of them have the new bundle once
+            // the earlier certificates have expired.
             settle: PEER_LIFE.saturating_add(HOUR.saturating_mul(2)),
             overlap: PEER_LIFE.saturating_add(HOUR.saturating_mul(2)),
         }

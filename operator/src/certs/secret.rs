@@ -1,4 +1,4 @@
-//! The certificates as a Secret: the operators of one cluster share them there.
+//! Encodes certificates in the Secret that operator replicas share.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ const NEXT: &str = "next-ca.crt";
 const NEXT_KEY: &str = "next-ca.key";
 const PREVIOUS: &str = "previous-ca.crt";
 
-/// What the Secret holds; none where it was never filled, or not by us.
+/// Reads the certificates. Returns `None` if a required key is missing or is not UTF-8.
 #[must_use]
 pub fn read(secret: &Secret) -> Option<Material> {
     let data = secret.data.as_ref()?;
@@ -32,7 +32,7 @@ pub fn read(secret: &Secret) -> Option<Material> {
     })
 }
 
-/// Whether a person asks for a new authority.
+/// Whether the Secret's annotation requests a CA rotation.
 #[must_use]
 pub fn asks(secret: &Secret) -> bool {
     secret
@@ -42,8 +42,9 @@ pub fn asks(secret: &Secret) -> bool {
         .is_some_and(|annotations| annotations.contains_key(labels::ROTATE_CA))
 }
 
-/// The same Secret with this in it, and with what a person asked for answered; its resource version stays, so that of
-/// two writers one is told.
+/// Returns `secret` with `material` as its data. Clears the rotation request once a new CA is announced.
+///
+/// The resource version is kept, so that one of two concurrent writers gets a conflict.
 #[must_use]
 pub fn filled(mut secret: Secret, material: &Material) -> Secret {
     let Material { ca, ca_key, certificate, key, next, previous } = material;

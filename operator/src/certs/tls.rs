@@ -1,4 +1,4 @@
-//! The certificates as rustls takes them.
+//! Builds the webhook's rustls server configuration.
 
 use std::sync::Arc;
 
@@ -9,21 +9,21 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use super::authority::Material;
 
-/// Why these certificates can't be served.
+/// The reason a certificate cannot be served.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// No PEM.
-    #[error("read the webhook's certificate")]
+    /// The certificate or key is not valid PEM.
+    #[error("cannot parse the webhook's certificate")]
     Unreadable(#[from] pem::Error),
-    /// The key doesn't fit the certificate, say.
-    #[error("serve the webhook's certificate")]
+    /// rustls rejected the certificate, for example because the key does not match.
+    #[error("cannot serve the webhook's certificate")]
     Unusable(#[from] rustls::Error),
 }
 
-/// What to serve.
+/// Builds a server configuration for the leaf certificate of `material`.
 ///
 /// # Errors
-/// If certificate or key can't be read, or don't fit each other.
+/// Fails if the certificate or key cannot be parsed, or they do not match.
 pub fn server(material: &Material) -> Result<Arc<ServerConfig>, Error> {
     let chain =
         CertificateDer::pem_slice_iter(material.certificate.as_bytes()).collect::<Result<Vec<_>, _>>()?;

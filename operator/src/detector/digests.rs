@@ -1,14 +1,14 @@
-//! Whether agents of one class agree: digests compared wherever two were reported at one position. Pure.
+//! Detects divergence by comparing the digests that agents of one class report at the same position. No I/O.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use decree_wire::heartbeat::Digest;
 use decree_wire::position::{Incarnation, Position};
 
-/// So many of an agent's last digests are kept: agents report at the same multiples of positions, at different times.
+/// Digests kept per agent. Agents report at the same positions, but reach them at different times.
 const KEPT: usize = 16;
 
-/// An agent's last digests, of one incarnation of the log.
+/// An agent's most recent digests within one log incarnation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct History {
     incarnation: Option<Incarnation>,
@@ -16,7 +16,8 @@ pub struct History {
 }
 
 impl History {
-    /// Takes what the agent now says. An agent that was rebuilt says the same positions anew: the newest word counts.
+    /// Records a reported digest. It replaces an earlier one at the same position, because a rebuilt agent
+    /// reports positions again.
     pub fn note(&mut self, incarnation: Option<&Incarnation>, digest: Option<&Digest>) {
         if self.incarnation.as_ref() != incarnation {
             *self = Self { incarnation: incarnation.cloned(), last: VecDeque::new() };
@@ -31,7 +32,7 @@ impl History {
 }
 
 impl History {
-    /// Whether another digest is known at that place.
+    /// Whether a different digest is recorded for the same incarnation and position.
     #[must_use]
     pub fn contradicts(&self, incarnation: Option<&Incarnation>, digest: &Digest) -> bool {
         let other = |known: &Digest| known.position == digest.position && known.hash != digest.hash;
@@ -39,24 +40,24 @@ impl History {
     }
 }
 
-/// What a comparison of a class gave.
+/// The result of comparing the agents of a class.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Agreement {
-    /// No two agents reported at one position.
+    /// No two agents reported a digest at the same position.
     Unknown,
-    /// Wherever two could be compared, they agree.
+    /// All comparable digests match.
     Equal,
-    /// They differ.
+    /// At least two digests differ.
     Diverged {
-        /// The first position where they do, as far as is known.
+        /// The first position known to differ.
         position: Position,
-        /// Pods by digest; at least two groups.
+        /// Pod names grouped by digest. There are at least two groups.
         groups: Vec<(String, Vec<String>)>,
     },
 }
 
 impl Agreement {
-    /// One difference tells more than any agreement, and that more than nothing.
+    /// Whether `self` takes precedence over `other`: `Diverged` over `Equal`, and `Equal` over `Unknown`.
     #[must_use]
     pub fn tells_more_than(&self, other: &Self) -> bool {
         let weight = |agreement: &Self| match agreement {
@@ -67,7 +68,7 @@ impl Agreement {
         weight(self) > weight(other)
     }
 
-    /// The pods that differ; none where they don't.
+    /// The pods involved in a divergence. Empty if there is none.
     pub fn pods(&self) -> impl Iterator<Item = &String> {
         let groups = match self {
             Self::Diverged { groups, .. } => groups.as_slice(),

@@ -1,4 +1,5 @@
-//! Feeds the detectors: reads every engine's heartbeats topic, with one Kafka client for the same brokers and credentials.
+//! Reads every engine's heartbeats topic and feeds the failure detectors. Engines with the same brokers and
+//! credentials share one Kafka client.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -16,52 +17,53 @@ use crate::credentials::CLIENT;
 use super::suspect::{Detector, Expected, Summary, View};
 use crate::group::call::Agent;
 
-/// How much of a topic is fetched ahead: heartbeats are small, and only the newest matter.
+/// Prefetch limit per topic. Heartbeats are small, and only the newest matter.
 const QUEUE_KBYTES: u32 = 64;
-/// How often silence is looked for, and the list of topics compared.
+/// Interval between checks for silent agents and for changes to the set of topics.
 const TICK: Duration = Duration::from_millis(500);
-/// After a client could not be made.
+/// Delay before retrying after a Kafka client could not be created.
 const RETRY: Duration = Duration::from_secs(5);
 const BATCH: usize = 512;
-/// A topic that may not be read is tried again this much later.
+/// Delay before retrying a topic after an authorization error.
 const REFUSED_AGAIN: Duration = Duration::from_secs(10);
-/// And counts as such for so long after it was said.
+/// How long a topic is reported as unreadable after an authorization error.
 const DEAF_FOR: Duration = Duration::from_secs(30);
-/// A topic that falls silent for so long is listened to by a new client: librdkafka can lose a partition's leader for good, where
-/// there was none for a moment (its issue 5430). Where nobody speaks any more that happens once.
+/// The Kafka client is recreated after a topic has been silent this long. librdkafka can permanently lose
+/// track of a partition that was briefly leaderless (librdkafka issue 5430).
 const SILENT: Duration = Duration::from_secs(180);
-/// The same where nobody has spoken at all, though a sidecar runs.
+/// Like [`SILENT`], for a topic on which this client has received nothing although a sidecar is running.
 const MUTE: Duration = Duration::from_secs(600);
 
-/// What to follow for one engine.
+/// The heartbeat settings of one engine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Followed {
-    /// Where they speak.
+    /// Where heartbeats are read from.
     pub source: Source,
-    /// How often agents speak.
+    /// The interval at which agents send heartbeats.
     pub interval: Duration,
-    /// So many missed in a row is suspect.
+    /// Consecutive missed heartbeats after which an agent is suspect.
     pub misses: u32,
 }
 
-/// Where an engine's agents speak.
+/// Where an engine's heartbeats are read from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Source {
-    /// In a topic.
+    /// A Kafka topic.
     Topic {
-        /// The way to the brokers.
+        /// The Kafka connection settings.
         connection: Connection,
         /// The heartbeats topic.
         topic: String,
     },
-    /// To the leader of their group; none while nobody leads it.
+    /// The leader of the engine's group, or `None` while there is no leader.
     Leader(Option<Agent>),
 }
 
-/// What is heard of every engine. Clones share it; [`Heartbeats::run`] has to run for anything to be heard.
+/// The failure detectors of all engines. Clones share state. Topics are read only while [`Heartbeats::run`]
+/// is running.
 #[derive(Clone, Debug)]
 pub struct Heartbeats {
-    /// Boxed: half of a table's places are empty.
+    /// Boxed, because up to half of a hash table's slots are empty.
     engines: Arc<Mutex<HashMap<EngineName, Box<Engine>>>>,
     changed: mpsc::Sender<EngineName>,
 }
@@ -70,15 +72,15 @@ pub struct Heartbeats {
 struct Engine {
     followed: Followed,
     detector: Detector,
-    /// What was told last.
-    told: Summary,
-    /// Since when the topic can't be read, and why.
-    deaf: Option<(Instant, String)>,
+    /// The summary that was last reported.
+    reported: Summary,
+    /// The time and text of the latest authorization error for the topic.
+    read_error: Option<(Instant, String)>,
 }
 
 impl Engine {
-    /// Where its agents speak, if it has any: librdkafka takes kilobytes for each topic that it reads, and a broker is asked for
-    /// all of them each time.
+    /// The topic to read, if the engine has running agents. Other topics are left out, because librdkafka
+    /// allocates kilobytes per topic and includes every topic in each fetch.
     fn topic(&self) -> Option<(&Connection, &String)> {
         match &self.followed.source {
             Source::Topic { connection, topic } if self.detector.expects_any() => Some((connection, topic)),
@@ -88,22 +90,22 @@ impl Engine {
 }
 
 impl Heartbeats {
-    /// Engines of which something changed that a person should see at once are sent to the receiver.
+    /// Also returns a receiver that yields an engine's name whenever its [`Summary`] changes.
     #[must_use]
     pub fn new() -> (Self, mpsc::Receiver<EngineName>) {
         let (changed, receiver) = mpsc::channel(1024);
         (Self { engines: Arc::default(), changed }, receiver)
     }
 
-    /// From now on this engine's agents are listened to: these pods and no others.
+    /// Starts or updates monitoring of an engine. Only heartbeats from `pods` are accepted.
     pub fn follow(&self, name: &EngineName, followed: Followed, pods: Vec<Expected>, now: Instant) {
         let mut engines = self.engines();
         let engine = engines.entry(name.clone()).or_insert_with(|| {
             Box::new(Engine {
                 followed: followed.clone(),
                 detector: Detector::new(followed.interval, followed.misses),
-                told: Summary::default(),
-                deaf: None,
+                reported: Summary::default(),
+                read_error: None,
             })
         });
         if engine.followed != followed {
@@ -116,36 +118,37 @@ impl Heartbeats {
         engine.detector.expect(pods, now);
     }
 
-    /// The engine is gone.
+    /// Stops monitoring an engine.
     pub fn forget(&self, name: &EngineName) {
         self.engines().remove(name);
     }
 
-    /// What is known now; nothing where the engine isn't followed.
+    /// Returns the engine's current view and marks it as reported. The view is empty for an unmonitored
+    /// engine.
     #[must_use]
     pub fn view(&self, name: &EngineName, now: Instant) -> View {
         let mut engines = self.engines();
         let Some(engine) = engines.get_mut(name) else { return View::default() };
         let view = engine.detector.view(now);
-        engine.told = view.summary();
+        engine.reported = view.summary();
         view
     }
 
-    /// The same for who tells nobody else of it.
+    /// Like [`Self::view`], but does not mark the view as reported.
     #[must_use]
     pub fn glance(&self, name: &EngineName, now: Instant) -> View {
         self.engines().get(name).map(|engine| engine.detector.view(now)).unwrap_or_default()
     }
 
-    /// Why the engine's heartbeats can't be read; none where they can, or that is not known.
+    /// The reason the engine's heartbeats cannot be read, if one is known.
     #[must_use]
     pub fn deaf(&self, name: &EngineName, now: Instant) -> Option<String> {
         let engines = self.engines();
-        let (since, why) = engines.get(name)?.deaf.as_ref()?;
+        let (since, why) = engines.get(name)?.read_error.as_ref()?;
         (now.saturating_duration_since(*since) < DEAF_FOR).then(|| why.clone())
     }
 
-    /// Listens until `stop`; owns a task a cluster.
+    /// Reads heartbeats until `stop` is cancelled, with one task per Kafka connection.
     pub async fn run(&self, stop: CancellationToken) {
         let mut clusters = JoinSet::new();
         let mut running = BTreeSet::<Connection>::new();
@@ -158,8 +161,8 @@ impl Heartbeats {
                 Some(ended) = clusters.join_next() => match ended {
                     Ok(servers) => { running.remove(&servers); }
                     Err(error) => {
-                        // Which one is not known any more: all are started anew.
-                        tracing::error!(%error, "a reader of heartbeats failed");
+                        // The failed task's connection is unknown, so restart them all.
+                        tracing::error!(%error, "heartbeat reader task failed");
                         clusters.abort_all();
                         running.clear();
                     }
@@ -169,19 +172,19 @@ impl Heartbeats {
                         running.insert(servers.clone());
                         clusters.spawn(listen(self.clone(), servers.clone(), stop.clone()));
                     }
-                    self.tell(Instant::now());
+                    self.report_changes(Instant::now());
                 }
             }
         }
         while clusters.join_next().await.is_some() {}
     }
 
-    /// Sends on which engines changed. Where the queue is full they are told at the next tick.
-    fn tell(&self, now: Instant) {
+    /// Reports engines whose summary changed. If the channel is full, they are reported on a later tick.
+    fn report_changes(&self, now: Instant) {
         for (name, engine) in self.engines().iter_mut() {
             let summary = engine.detector.view(now).summary();
-            if summary != engine.told && self.changed.try_send(name.clone()).is_ok() {
-                engine.told = summary;
+            if summary != engine.reported && self.changed.try_send(name.clone()).is_ok() {
+                engine.reported = summary;
             }
         }
     }
@@ -195,7 +198,7 @@ impl Heartbeats {
             .collect()
     }
 
-    /// The leaders of engines' groups.
+    /// The group leader of every engine whose group has one.
     pub(super) fn leaders(&self) -> Vec<(EngineName, Agent)> {
         let engines = self.engines();
         let leaders = engines.iter().filter_map(|(name, engine)| match &engine.followed.source {
@@ -205,7 +208,7 @@ impl Heartbeats {
         leaders.collect()
     }
 
-    /// Which engines' agents speak in which topic. Two engines may name one by mistake.
+    /// The engines that use each topic. Two engines may share a topic by mistake.
     fn topics(&self, cluster: &Connection) -> BTreeMap<String, Vec<EngineName>> {
         let mut topics = BTreeMap::<_, Vec<_>>::new();
         for (name, engine) in self.engines().iter() {
@@ -218,7 +221,8 @@ impl Heartbeats {
         topics
     }
 
-    /// Nobody is heard there until a new client reads: that is no agent's silence.
+    /// Tells the detectors on this connection that the client is being replaced, so the gap does not count
+    /// against any agent.
     fn interrupt(&self, cluster: &Connection, now: Instant) {
         for engine in self.engines().values_mut() {
             if engine.topic().is_some_and(|(connection, _)| connection == cluster) {
@@ -227,11 +231,11 @@ impl Heartbeats {
         }
     }
 
-    fn cannot_hear(&self, names: &[EngineName], why: &str, now: Instant) {
+    fn record_read_error(&self, names: &[EngineName], why: &str, now: Instant) {
         let mut engines = self.engines();
         for name in names {
             if let Some(engine) = engines.get_mut(name) {
-                engine.deaf = Some((now, why.to_owned()));
+                engine.read_error = Some((now, why.to_owned()));
             }
         }
     }
@@ -240,7 +244,7 @@ impl Heartbeats {
         let mut engines = self.engines();
         for name in names {
             if let Some(engine) = engines.get_mut(name) {
-                engine.deaf = None;
+                engine.read_error = None;
                 engine.detector.hear(heartbeat.clone(), now);
             }
         }
@@ -251,12 +255,12 @@ impl Heartbeats {
     }
 }
 
-/// Reads one cluster's topics until no engine is there any more, or one has fallen silent: who began this begins anew.
+/// Reads one connection's topics until none is left or one goes silent. The caller restarts it if needed.
 async fn listen(heartbeats: Heartbeats, connection: Connection, stop: CancellationToken) -> Connection {
     let reader = match MultiReader::open(&connection, CLIENT, QUEUE_KBYTES) {
         Ok(reader) => reader,
         Err(error) => {
-            tracing::warn!(%error, "can't listen for heartbeats");
+            tracing::warn!(%error, "cannot create the Kafka client for heartbeats");
             pause(RETRY, &stop).await;
             return connection;
         }
@@ -264,27 +268,28 @@ async fn listen(heartbeats: Heartbeats, connection: Connection, stop: Cancellati
     heartbeats.interrupt(&connection, Instant::now());
     let mut reading = BTreeSet::new();
     let mut refused = BTreeSet::new();
-    let mut spoke = BTreeMap::new();
+    let mut last_seen = BTreeMap::new();
     let mut again = Instant::now();
     while !stop.is_cancelled() {
         let topics = heartbeats.topics(&connection);
         if topics.is_empty() {
             break;
         }
-        // librdkafka says once that a topic may not be read: begun anew it says so again, or reads.
+        // librdkafka reports an authorization error only once. Add the topic again to see whether it
+        // persists.
         if !refused.is_empty() && again.elapsed() >= REFUSED_AGAIN {
             again = Instant::now();
             reading.retain(|topic| !refused.contains(topic));
             refused.clear();
         }
-        spoke.retain(|topic, _| topics.contains_key(topic));
+        last_seen.retain(|topic, _| topics.contains_key(topic));
         let fallen_silent = |(_, (last, limit)): &(&String, &(Instant, Duration))| last.elapsed() >= *limit;
-        if let Some((topic, _)) = spoke.iter().find(fallen_silent) {
-            tracing::debug!(topic, "no agent speaks, listening anew");
+        if let Some((topic, _)) = last_seen.iter().find(fallen_silent) {
+            tracing::debug!(topic, "heartbeats topic is silent; recreating the Kafka client");
             break;
         }
         for topic in topics.keys().filter(|topic| !reading.contains(*topic)) {
-            spoke.insert(topic.clone(), (Instant::now(), MUTE));
+            last_seen.insert(topic.clone(), (Instant::now(), MUTE));
         }
         follow(&reader, &mut reading, &topics).await;
         let heard = tokio::select! {
@@ -296,13 +301,13 @@ async fn listen(heartbeats: Heartbeats, connection: Connection, stop: Cancellati
             Ok(heard) => {
                 for heard in heard {
                     if let Heard::Record { topic, .. } = &heard {
-                        spoke.insert(topic.clone(), (Instant::now(), SILENT));
+                        last_seen.insert(topic.clone(), (Instant::now(), SILENT));
                     }
                     refused.extend(take(&heartbeats, &topics, heard));
                 }
             }
             Err(error) => {
-                tracing::debug!(%error, "nobody can be heard");
+                tracing::debug!(%error, "cannot read heartbeats");
                 pause(TICK, &stop).await;
             }
         }
@@ -318,30 +323,30 @@ async fn follow(
     reading.retain(|topic| topics.contains_key(topic) || reader.remove(topic).is_err());
     for topic in topics.keys() {
         if !reading.contains(topic) {
-            // Old heartbeats say nothing: when one arrived decides, not what it says.
+            // Skip old heartbeats: liveness is based on arrival time.
             match reader.add(topic, Start::End).await {
                 Ok(()) => _ = reading.insert(topic.clone()),
-                Err(error) => tracing::warn!(%error, "can't listen for heartbeats"),
+                Err(error) => tracing::warn!(%error, "cannot subscribe to a heartbeats topic"),
             }
         }
     }
 }
 
-/// Takes what was heard; gives the topic that may not be read.
+/// Handles one reader event. Returns the topic if the event is an authorization error.
 fn take(heartbeats: &Heartbeats, topics: &BTreeMap<String, Vec<EngineName>>, heard: Heard) -> Option<String> {
     match heard {
         Heard::Record { topic, record } => {
             let names = topics.get(&topic).map(Vec::as_slice).unwrap_or_default();
             match Heartbeat::read(&record.value.unwrap_or_default()) {
                 Ok(heartbeat) => heartbeats.hear(names, &heartbeat, Instant::now()),
-                Err(error) => tracing::debug!(topic, %error, "a record that is no heartbeat"),
+                Err(error) => tracing::debug!(topic, %error, "ignoring an invalid heartbeat"),
             }
         }
         Heard::Failed { topic, error } => {
-            tracing::debug!(topic, %error, "a heartbeats topic can't be read");
+            tracing::debug!(topic, %error, "cannot read a heartbeats topic");
             if matches!(error, decree_kafka::Error::Unauthorized { .. }) {
                 let names = topics.get(&topic).map(Vec::as_slice).unwrap_or_default();
-                heartbeats.cannot_hear(names, &error.to_string(), Instant::now());
+                heartbeats.record_read_error(names, &error.to_string(), Instant::now());
                 return Some(topic);
             }
         }
@@ -416,7 +421,7 @@ mod tests {
             speak("a").await;
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
-        // Where this test itself stood still meanwhile, nobody was heard, and nobody is suspect for a moment.
+        // If the test itself stalled, no heartbeats arrived and no agent is suspect for a moment.
         while live("b") != Liveness::Suspect {
             assert!(Instant::now() < deadline, "the silent one is suspect");
             speak("a").await;

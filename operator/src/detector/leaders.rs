@@ -1,4 +1,4 @@
-//! Feeds the detectors of engines that a group orders for: asks each group's leader for the heartbeats that it has heard.
+//! Polls each group's leader for the heartbeats it has received, and feeds them to the failure detectors.
 
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
@@ -12,10 +12,10 @@ use tokio_util::sync::CancellationToken;
 use super::heartbeats::Heartbeats;
 use crate::group::call::{Agent, Calls};
 
-/// How often a leader is asked.
+/// Interval between polls of a leader.
 pub const EVERY: Duration = Duration::from_secs(1);
 
-/// Asks until `stop`. A leader that does not answer holds up no other.
+/// Polls until `stop` is cancelled. An unresponsive leader does not delay the others.
 pub async fn run(heartbeats: Heartbeats, calls: Calls, stop: CancellationToken) {
     let (mut asking, mut asked) = (HashSet::<EngineName>::new(), JoinSet::new());
     let mut tick = tokio::time::interval(EVERY);
@@ -27,8 +27,8 @@ pub async fn run(heartbeats: Heartbeats, calls: Calls, stop: CancellationToken) 
             Some(ended) = asked.join_next() => match ended {
                 Ok(name) => { asking.remove(&name); }
                 Err(error) => {
-                    // Which one is not known any more: all are asked anew.
-                    tracing::error!(%error, "a question for heartbeats failed");
+                    // The failed task's engine is unknown, so restart all polls.
+                    tracing::error!(%error, "heartbeat polling task failed");
                     asked.abort_all();
                     asking.clear();
                 }
@@ -54,12 +54,14 @@ async fn ask(name: EngineName, leader: Agent, heartbeats: Heartbeats, calls: Cal
                 }
             }
         }
-        Err(error) => tracing::debug!(engine = %name, %error, "the group's leader does not tell heartbeats"),
+        Err(error) => {
+            tracing::debug!(engine = %name, %error, "cannot fetch heartbeats from the group's leader")
+        }
     }
     name
 }
 
-/// What fits into a status, whoever said it.
+/// Passes a heartbeat through [`Heartbeat::read`], so that it fits into a status regardless of its sender.
 fn fitting(heartbeat: &Heartbeat) -> Option<Heartbeat> {
     Heartbeat::read(&serde_json::to_vec(heartbeat).ok()?).ok()
 }

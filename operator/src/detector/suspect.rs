@@ -1,4 +1,4 @@
-//! Who is suspect: the arrival of heartbeats against the clock. Pure: `now` is an argument.
+//! A timeout-based failure detector for one engine's agents. No I/O: the caller passes the time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -7,79 +7,80 @@ use decree_wire::heartbeat::{CallsFor, Heartbeat, State, Trouble, Withheld};
 
 use super::digests::{Agreement, History, compare};
 
-/// A trouble is told only once it has lasted so long: each start of a pod has some for a moment.
+/// A trouble is reported only after it has lasted this long. Every pod has transient ones at startup.
 const LASTING: Duration = Duration::from_secs(5);
 
-/// A pod that should be heard.
+/// A pod that is expected to send heartbeats.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Expected {
-    /// The pod's uid.
+    /// The pod's UID.
     pub uid: String,
-    /// Its name.
+    /// The pod's name.
     pub pod: String,
-    /// Its class, as far as the pod says.
+    /// The class according to the pod's metadata.
     pub class: String,
-    /// Its application's image, as the node knows it: another one may answer differently.
+    /// The application's image as reported by the node. Digests are not compared across images, whose
+    /// responses may differ.
     pub image: Option<String>,
-    /// Whether its sidecar's container runs: before that its silence means nothing.
+    /// Whether the sidecar container is running. No heartbeats are expected before that.
     pub runs: bool,
 }
 
-/// What has been heard of one engine's agents.
+/// Tracks the heartbeats of one engine's agents.
 #[derive(Clone, Debug)]
 pub struct Detector {
     limit: Duration,
-    /// Since when somebody has been heard without a gap; none: nobody is.
+    /// Start of the current period in which heartbeats from any agent arrived without a gap.
     audible_since: Option<Instant>,
     last_any: Option<Instant>,
     agents: BTreeMap<String, Agent>,
-    /// By class, the first difference that was seen, for as long as every pod that it names is there.
+    /// The first divergence seen in each class. Kept while all pods involved exist.
     diverged: BTreeMap<String, Differs>,
-    /// The last word of the one that had come farthest among those that are gone.
+    /// The last heartbeat of the removed agent that had the highest position.
     departed: Option<Heartbeat>,
 }
 
 #[derive(Clone, Debug)]
 struct Agent {
     expected: Expected,
-    /// Since when it should be heard.
+    /// When the sidecar was first seen running.
     runs_since: Option<Instant>,
     last: Option<(Instant, Heartbeat)>,
     digests: History,
-    /// Since when each reason has been among its troubles.
+    /// When each current trouble was first reported, by reason.
     troubled: BTreeMap<String, Instant>,
-    /// When somebody else began to say what is heard, if it was suspect then and has not been heard since.
+    /// When the heartbeat source changed, if the agent was suspect then and has sent nothing since.
     suspected: Option<Instant>,
 }
 
-/// Whether an agent is there, as far as can be known.
+/// The detector's assessment of an agent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Liveness {
-    /// Heard of in time.
+    /// Its last heartbeat is within the timeout.
     Live,
-    /// Silent while others were heard.
+    /// It timed out while heartbeats from other agents kept arriving.
     Suspect,
-    /// Nobody is heard, or it isn't yet due.
+    /// No agent's heartbeats are arriving, or this agent's are not due yet.
     Unknown,
 }
 
-/// What is known of an agent now.
+/// The current state of one agent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AgentView {
     /// The pod's name.
     pub pod: String,
-    /// Its class.
+    /// The agent's class.
     pub class: String,
-    /// Whether it is there.
+    /// Whether the agent is sending heartbeats.
     pub liveness: Liveness,
-    /// Its last heartbeat, however old.
+    /// The last heartbeat, regardless of its age.
     pub heartbeat: Option<Heartbeat>,
-    /// Troubles that lasted.
+    /// Troubles that have persisted long enough to report.
     pub lasting: Vec<Trouble>,
 }
 
 impl AgentView {
-    /// The trouble that halted it, if it is halted.
+    /// `Some` if the agent is halted, with the trouble that halted it if it reported one.
     #[must_use]
     pub fn halted(&self) -> Option<Option<&Trouble>> {
         let heartbeat = self.heartbeat.as_ref().filter(|heartbeat| heartbeat.state == State::Halted)?;
@@ -87,20 +88,21 @@ impl AgentView {
     }
 }
 
-/// What is known of an engine's agents now.
+/// The current state of an engine's agents.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct View {
-    /// By the pod's uid.
+    /// Agents by pod UID.
     pub agents: BTreeMap<String, AgentView>,
-    /// By class.
+    /// The digest comparison for each class.
     pub agreement: BTreeMap<String, Agreement>,
-    /// How long nothing has been heard of those that were never heard, by uid. Since this process listens.
+    /// For agents that never sent a heartbeat, how long this process has been waiting for one, by pod UID.
     pub unheard: BTreeMap<String, Duration>,
-    /// The last word of the one that had come farthest among those whose pods are gone. Since this process listens.
+    /// The last heartbeat of the removed agent that had the highest position. Covers only this process's
+    /// lifetime.
     pub departed: Option<Heartbeat>,
 }
 
-/// The part of a [`View`] that is written at once when it changes.
+/// The part of a [`View`] whose changes trigger an immediate status update.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Summary {
     suspect: BTreeSet<String>,
@@ -111,16 +113,16 @@ pub struct Summary {
     agreement: BTreeMap<String, Agreement>,
 }
 
-/// What agents of a class differed in, until one of them is gone.
+/// A divergence, remembered until one of its pods is removed.
 #[derive(Clone, Debug)]
 struct Differs {
-    /// Their pods' uids: the next pod of a StatefulSet has the same name.
+    /// Pod UIDs. Names would not do, because a StatefulSet reuses them.
     pods: BTreeSet<String>,
     found: Agreement,
 }
 
 impl Detector {
-    /// Nobody has been heard yet.
+    /// Creates a detector with no agents.
     #[must_use]
     pub fn new(interval: Duration, misses: u32) -> Self {
         let mut new = Self {
@@ -135,12 +137,13 @@ impl Detector {
         new
     }
 
-    /// How often agents speak, and how many words may be missed. Half a word more: a heartbeat travels for a moment.
+    /// Sets the timeout to `misses` intervals, plus half an interval for transit time.
     pub fn configure(&mut self, interval: Duration, misses: u32) {
         self.limit = interval * misses + interval / 2;
     }
 
-    /// From here on somebody else says what is heard: the silence in between is nobody's, and who was suspect stays so.
+    /// Records a change of heartbeat source. The gap does not count against any agent, and suspect agents
+    /// stay suspect.
     pub fn interrupt(&mut self, now: Instant) {
         for uid in self.view(now).summary().suspect {
             if let Some(agent) = self.agents.get_mut(&uid) {
@@ -150,13 +153,13 @@ impl Detector {
         self.last_any = None;
     }
 
-    /// Whether there is anybody to be heard.
+    /// Whether any agent's sidecar is running.
     #[must_use]
     pub fn expects_any(&self) -> bool {
         self.agents.values().any(|agent| agent.runs_since.is_some())
     }
 
-    /// Which pods there are: others are dropped.
+    /// Replaces the set of expected pods.
     pub fn expect(&mut self, pods: Vec<Expected>, now: Instant) {
         let mut before = std::mem::take(&mut self.agents);
         for expected in pods {
@@ -176,7 +179,7 @@ impl Detector {
             };
             self.agents.insert(expected.uid, agent);
         }
-        // Who never said how far it is must not take the place of one that did.
+        // An agent that never reported a position must not replace one that did.
         let last = before.into_values().filter_map(|gone| gone.last);
         for (_, said) in last.filter(|(_, said)| said.position.is_some()) {
             let farther =
@@ -188,14 +191,14 @@ impl Detector {
         self.diverged.retain(|_, differs| differs.pods.iter().all(|uid| self.agents.contains_key(uid)));
     }
 
-    /// Takes a heartbeat that came at `now`, or a while ago. That of a pod nobody knows is dropped: anybody may write to a
-    /// topic.
+    /// Records a heartbeat received at `now`, which may be in the past. Ignores unknown pods, because other
+    /// clients may write to the topic.
     pub fn hear(&mut self, heartbeat: Heartbeat, now: Instant) {
         let Some(agent) = self.agents.get_mut(&heartbeat.uid) else { return };
         if agent.last.as_ref().is_some_and(|(last, _)| *last > now) {
             return;
         }
-        // Who was silent while nobody could be heard isn't to blame: everybody's silence counts from here.
+        // After a gap in all heartbeats, every agent's timeout restarts here.
         if self.last_any.is_none_or(|last| now.saturating_duration_since(last) > self.limit) {
             self.audible_since = Some(now);
         }
@@ -208,9 +211,9 @@ impl Detector {
         let (uid, incarnation, digest) =
             (heartbeat.uid.clone(), heartbeat.incarnation.clone(), heartbeat.digest.clone());
         agent.last = Some((now, heartbeat));
-        // A leader tells what it heard last of one that has died, too.
+        // A leader also relays a dead agent's last heartbeat, so only a newer one clears suspicion.
         agent.suspected = agent.suspected.filter(|since| now <= *since);
-        // Only what has just come can differ anew: all are compared where somebody said something else there.
+        // Only the new digest can cause a new divergence. Run the full comparison only if it conflicts.
         let others = self.agents.iter().filter(|(other, _)| **other != uid);
         let differs = |digest| {
             others.into_iter().any(|(_, other)| other.digests.contradicts(incarnation.as_ref(), digest))
@@ -228,7 +231,7 @@ impl Detector {
         }
     }
 
-    /// What is known now.
+    /// The state of all agents at `now`.
     #[must_use]
     pub fn view(&self, now: Instant) -> View {
         let heard = |since: Instant| now.saturating_duration_since(since) <= self.limit;
@@ -249,7 +252,7 @@ impl Detector {
     fn agent(&self, agent: &Agent, audible: Option<Instant>, now: Instant) -> AgentView {
         let last = agent.last.as_ref().map(|(at, _)| *at);
         let heard = |since: Instant| now.saturating_duration_since(since) <= self.limit;
-        // Until others have been heard for long enough to say it anew.
+        // Earlier suspicion holds until the new source has been up long enough to confirm it.
         let still = |since: Instant| heard(since.max(audible.unwrap_or(since)));
         let liveness = match (last, audible, last.max(agent.runs_since)) {
             (Some(last), _, _) if heard(last) => Liveness::Live,
@@ -270,7 +273,7 @@ impl Detector {
         AgentView { pod, class, liveness, heartbeat, lasting }
     }
 
-    /// Agents that differed go on differing, though what showed it is no longer among their last digests.
+    /// The comparison for each class. A divergence persists after its digests have left the history.
     fn agreement(&self) -> BTreeMap<String, Agreement> {
         let mut agreement = self.compared();
         let lasting = self.diverged.iter().map(|(class, differs)| (class.clone(), differs.found.clone()));
@@ -281,7 +284,7 @@ impl Detector {
     fn compared(&self) -> BTreeMap<String, Agreement> {
         let mut alike: BTreeMap<_, Vec<(&str, &History)>> = BTreeMap::new();
         for agent in self.agents.values() {
-            // An agent's own word for its class: the pod's label may be absent.
+            // Prefer the class in the heartbeat, because the pod may lack the label.
             let class = agent.last.as_ref().map_or(&agent.expected.class, |(_, heartbeat)| &heartbeat.class);
             let key = (class, &agent.expected.image);
             alike.entry(key).or_default().push((&agent.expected.pod, &agent.digests));
@@ -299,7 +302,7 @@ impl Detector {
 }
 
 impl View {
-    /// What is written at once when it changes.
+    /// The part of the view whose changes trigger an immediate status update.
     #[must_use]
     pub fn summary(&self) -> Summary {
         let mut summary = Summary { agreement: self.agreement.clone(), ..Summary::default() };
@@ -323,7 +326,7 @@ impl View {
     }
 }
 
-/// A heartbeat of an agent that is well, for tests.
+/// A healthy agent's heartbeat, for tests.
 #[cfg(test)]
 pub(crate) fn example(uid: &str) -> Heartbeat {
     Heartbeat {
@@ -383,7 +386,7 @@ mod tests {
         detector.interrupt(late);
         detector.hear(heartbeat("a"), late);
         assert_eq!(liveness(&detector, late), [Liveness::Live, Liveness::Unknown]);
-        // What the leader before had heard is older than what is known.
+        // A stale heartbeat relayed by the previous leader is ignored.
         detector.hear(heartbeat("b"), late);
         detector.hear(heartbeat("b"), start);
         assert_eq!(liveness(&detector, late + SECOND), [Liveness::Live; 2]);
@@ -401,7 +404,7 @@ mod tests {
         (0..=4).for_each(|second| detector.hear(heartbeat("a"), start + SECOND * second));
         let suspect = [Liveness::Live, Liveness::Suspect];
         assert_eq!(liveness(&detector, start + SECOND * 4), suspect);
-        // Twice: the leader is gone, and there is another.
+        // Two interruptions: the leader is lost, then a new one is elected.
         detector.interrupt(start + SECOND * 4);
         detector.interrupt(start + SECOND * 5);
         assert_eq!(liveness(&detector, start + SECOND * 5), suspect);
@@ -440,7 +443,7 @@ mod tests {
         detector.hear(heartbeat("b"), start);
         let later = start + SECOND * 60;
         assert_eq!(liveness(&detector, later), [Liveness::Unknown; 2]);
-        // The first that is heard after an outage does not make the others suspect at once.
+        // The first heartbeat after an outage does not immediately make the other agents suspect.
         detector.hear(heartbeat("a"), later);
         assert_eq!(liveness(&detector, later), [Liveness::Live, Liveness::Unknown]);
         for second in 1..=4 {
@@ -508,14 +511,14 @@ mod tests {
         detector.hear(says("b", 1, "y"), start);
         let first = detector.view(start).agreement["opa"].clone();
         assert!(matches!(&first, Agreement::Diverged { position, .. } if position.0 == 1));
-        // Under load they seldom speak of one position, and what showed it leaves the last digests.
+        // Under load agents rarely report the same position, and the differing digests leave the history.
         for position in 2..100 {
             detector.hear(says(if position % 2 == 0 { "a" } else { "b" }, position, "z"), start);
         }
         assert_eq!(detector.view(start).agreement["opa"], first);
         detector.expect(vec![expected("a")], start);
         assert_eq!(detector.view(start).agreement["opa"], Agreement::Unknown);
-        // Another version of the application may answer what was before it in its own way.
+        // A different application version may respond differently to the same commands.
         let other = Expected { image: Some("two".into()), ..expected("c") };
         detector.expect(vec![expected("a"), expected("b"), other], start);
         for (uid, hash) in [("a", "x"), ("b", "x"), ("c", "y")] {

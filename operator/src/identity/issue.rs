@@ -1,4 +1,4 @@
-//! From a signing request and the name of a peer to its certificate. Pure.
+//! Signs a peer certificate from a certificate signing request (CSR). No I/O.
 
 use std::time::SystemTime;
 
@@ -12,28 +12,28 @@ use rcgen::{
 use crate::certs::authority::{self, Material};
 use crate::certs::profile::PEER_LIFE;
 
-/// A sidecar asks again after a third of a certificate's life: two thirds remain for whatever keeps it from getting one.
+/// Sidecars renew after a third of the certificate's lifetime, which leaves two thirds to outlast a failure.
 const RENEWALS: u32 = 3;
 
-/// Why there is no certificate.
+/// A failure to issue a certificate.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// What was sent.
-    #[error("read the signing request: {0}")]
+    /// The CSR is invalid.
+    #[error("invalid certificate signing request: {0}")]
     Request(#[source] rcgen::Error),
-    /// The authority.
+    /// The CA cannot be loaded.
     #[error(transparent)]
     Authority(#[from] authority::Error),
-    /// The library refused.
-    #[error("sign a certificate for {0}")]
+    /// Signing failed.
+    #[error("cannot sign a certificate for {0}")]
     Sign(Box<Peer>, #[source] rcgen::Error),
 }
 
-/// A certificate for `peer`, whatever the request says: of it only the public key counts, for which it proves that its
-/// author has the other half.
+/// Issues a certificate for `peer`. Only the public key is taken from the CSR, whose signature proves
+/// possession of the private key.
 ///
 /// # Errors
-/// If the request is none, or the authority can't sign.
+/// Fails if the CSR is invalid or the CA cannot sign.
 pub fn issue(authority: &Material, peer: &Peer, request: &str, now: SystemTime) -> Result<Issued, Error> {
     let request = CertificateSigningRequestParams::from_pem(request).map_err(Error::Request)?;
     let issuer = authority::issuer(&authority.ca, &authority.ca_key)?;
@@ -41,7 +41,7 @@ pub fn issue(authority: &Material, peer: &Peer, request: &str, now: SystemTime) 
     let mut params = CertificateParams::default();
     let name = peer.to_string().try_into().map_err(sign)?;
     params.subject_alt_names = vec![SanType::URI(name)];
-    // For people; a common name holds 64 characters, and no peer reads it.
+    // Informational only: peers ignore the common name, which is limited to 64 characters.
     params.distinguished_name.push(DnType::CommonName, peer.pod.chars().take(64).collect::<String>());
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages =

@@ -1,4 +1,5 @@
-//! The peers' authority, kept in its Secret: every operator issues with it, the one that leads makes and replaces it.
+//! Maintains the peer CA in its Secret. Every operator replica signs with it; only the leader creates and
+//! rotates it.
 
 use std::error::Error as _;
 use std::sync::Arc;
@@ -20,15 +21,15 @@ use crate::certs::{plan, profile::Profile, secret};
 use crate::cluster;
 use crate::lease::Leads;
 
-/// How often it is asked what time has made due; that asks nobody.
+/// Interval between checks for a due renewal or rotation step. The check uses the cached Secret.
 const EVERY: Duration = Duration::from_secs(60);
-/// How soon after a failure, at first and at most.
+/// Initial and maximum delay after a failure.
 const RETRY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
 
-/// The authority as it is now; none before it was read.
+/// The current peer CA, or `None` until it is loaded.
 pub type Authority = watch::Receiver<Option<Arc<Material>>>;
 
-/// Keeps it.
+/// Maintains the peer CA and publishes each new version.
 #[derive(Debug)]
 pub struct Keeper {
     custody: Custody,
@@ -36,7 +37,8 @@ pub struct Keeper {
 }
 
 impl Keeper {
-    /// Of the Secret `name` in `namespace`. Waits until it is known which cluster this is; none if `stop` came first.
+    /// Uses the Secret `name` in `namespace`. Retries until the cluster's UID is known, and returns `None` if
+    /// `stop` is cancelled first.
     pub async fn new(
         client: Client,
         namespace: String,
@@ -53,8 +55,8 @@ impl Keeper {
                     let custody = Custody::new(client, namespace, name, profile, leads);
                     return Some(Self { custody, told });
                 }
-                Ok(Err(error)) => tracing::warn!(%error, "can't read which cluster this is"),
-                Err(_) => tracing::warn!("no time to read which cluster this is"),
+                Ok(Err(error)) => tracing::warn!(%error, "cannot read the cluster UID"),
+                Err(_) => tracing::warn!("timed out reading the cluster UID"),
             }
             tokio::select! {
                 biased;
@@ -64,7 +66,7 @@ impl Keeper {
         }
     }
 
-    /// Keeps it until `stop`.
+    /// Watches and maintains the CA until `stop` is cancelled.
     pub async fn run(self, stop: CancellationToken) {
         let mut secrets = watch_object(self.custody.secrets(), self.custody.name()).default_backoff().boxed();
         let (mut seen, mut pause, mut failures): (Option<Secret>, _, _) = (None, EVERY, RETRY.0);
@@ -74,19 +76,20 @@ impl Keeper {
                 () = stop.cancelled() => return,
                 Some(secret) = secrets.next() => match secret {
                     Ok(secret) => seen = secret,
-                    Err(error) => tracing::warn!(%error, "can't watch the peers' authority"),
+                    Err(error) => tracing::warn!(%error, "cannot watch the peer CA Secret"),
                 },
                 () = sleep(pause) => {}
             }
             pause = match self.keep(seen.clone()).await {
                 Ok(()) => {
                     failures = RETRY.0;
-                    // Until one leads and makes it, no sidecar gets a certificate.
+                    // Check often until a leader creates the CA, because no certificates can be issued before
+                    // that.
                     if self.told.borrow().is_some() { EVERY } else { RETRY.0 }
                 }
                 Err(error) => {
                     let cause = error.source().map(ToString::to_string);
-                    tracing::warn!(%error, cause, "the peers' authority isn't as it should be");
+                    tracing::warn!(%error, cause, "cannot maintain the peer CA");
                     failures = (failures * 2).min(RETRY.1);
                     failures
                 }
@@ -97,7 +100,8 @@ impl Keeper {
     async fn keep(&self, secret: Option<Secret>) -> Result<(), custody::Error> {
         let secret = match secret {
             Some(secret) => secret,
-            // The chart makes it. Where it is gone nothing lasts that is issued: whoever looks after the operator has to hear of it.
+            // The chart creates the Secret. Without it the CA is not persisted, so fail to warn the
+            // administrator.
             None => self.custody.stored().await?,
         };
         let used = self.told.borrow().clone();
@@ -115,8 +119,9 @@ impl Keeper {
     }
 }
 
-/// Sidecars get the authorities with their certificates: what this Secret announces is known to those that asked since. What was
-/// used before may be an announcement that is older.
+/// How long the Secret's next CA has been distributed. Sidecars receive the CA bundle with each certificate.
+///
+/// This reads the Secret, because the material in use may hold an older announcement.
 fn trusted(stored: &Secret, now: SystemTime) -> Option<Duration> {
     now.duration_since(plan::announced(&secret::read(stored)?)?).ok()
 }

@@ -1,4 +1,4 @@
-//! `POST /identity`: a token and a signing request in, a certificate out.
+//! `POST /identity`: exchanges a pod's token and a certificate signing request for a certificate.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
@@ -19,21 +19,21 @@ use super::keeper::Authority;
 use super::witness::{Refusal, Witness};
 use crate::metrics::{Ended, Metrics};
 
-/// A request with a key of any kind is smaller.
+/// Maximum request body size. Enough for a CSR with any key type.
 const MAX_BODY: usize = 16 << 10;
-/// For one answer, and for the request's body: who asks has it at hand.
+/// Timeouts for the whole request and for reading its body, which clients have ready when they connect.
 const LIMIT: Duration = Duration::from_secs(8);
 const BODY_LIMIT: Duration = Duration::from_secs(1);
-/// So many are read at once, and so many asked about. Nobody waits in line: anybody may ask, and a line of strangers
-/// would fill the operator's memory and keep sidecars from their certificates. They ask again.
+/// Maximum concurrent body reads and token reviews. Excess requests are rejected, not queued: the endpoint is
+/// open to anyone, and a queue could exhaust memory and starve sidecars. Sidecars retry.
 const MAX_READ: usize = 64;
 const MAX_ASKED: usize = 16;
-/// A token is smaller.
+/// Maximum token size.
 const MAX_TOKEN: usize = 8 << 10;
-/// Refusals are told so often; all are counted.
+/// Minimum interval between logged refusals. Metrics count all of them.
 const QUIET: Duration = Duration::from_secs(5);
 
-/// What the handler needs.
+/// The state of the certificate endpoint.
 #[derive(Clone, Debug)]
 pub struct Issuer {
     witness: Arc<dyn Witness>,
@@ -41,27 +41,27 @@ pub struct Issuer {
     metrics: Metrics,
     readings: Arc<Semaphore>,
     turns: Arc<Semaphore>,
-    told: Arc<Mutex<Option<Instant>>>,
+    last_logged: Arc<Mutex<Option<Instant>>>,
 }
 
-/// Why there is no certificate.
+/// The reason a request gets no certificate.
 #[derive(Debug, thiserror::Error)]
 enum Error {
-    #[error("read the request's token: send it as `Authorization: Bearer`")]
+    #[error("missing or malformed token: send it as `Authorization: Bearer`")]
     NoToken,
-    #[error("read the request: it is larger than {MAX_BODY} bytes, or broke off")]
+    #[error("the request body is incomplete or larger than {MAX_BODY} bytes")]
     TooLarge,
-    #[error("read the request: {0}")]
+    #[error("invalid request body: {0}")]
     Unreadable(#[from] serde_json::Error),
     #[error(transparent)]
     Refused(#[from] Refusal),
-    #[error("the authority of peers is not there yet")]
+    #[error("the peer CA is not available yet")]
     NoAuthority,
     #[error(transparent)]
     Issue(#[from] issue::Error),
-    #[error("answer within {LIMIT:?}")]
+    #[error("the request timed out (limits: {BODY_LIMIT:?} for the body, {LIMIT:?} in total)")]
     TooSlow,
-    #[error("too many ask at once; ask again in a moment")]
+    #[error("too many concurrent requests; retry shortly")]
     Busy,
 }
 
@@ -100,15 +100,15 @@ impl Error {
 }
 
 impl Issuer {
-    /// Issues with the authority as it is at each request, to whom `witness` knows.
+    /// Creates an issuer that authenticates pods with `witness` and signs with the current CA.
     #[must_use]
     pub fn new(witness: Arc<dyn Witness>, authority: Authority, metrics: Metrics) -> Self {
         let turns = |many| Arc::new(Semaphore::new(many));
         let (readings, turns) = (turns(MAX_READ), turns(MAX_ASKED));
-        Self { witness, authority, metrics, readings, turns, told: Arc::default() }
+        Self { witness, authority, metrics, readings, turns, last_logged: Arc::default() }
     }
 
-    /// [`PATH`].
+    /// A router that serves [`PATH`].
     pub fn routes(self) -> Router {
         Router::new().route(PATH, post(answer)).with_state(self)
     }
@@ -130,9 +130,9 @@ impl Issuer {
         read.map_err(|_| Error::TooLarge)
     }
 
-    /// Whether a refusal may be told now: anybody may ask, as often as they like.
-    fn tells(&self, now: Instant) -> bool {
-        let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
+    /// Whether to log a refusal now. Logging is rate limited, because anyone can call the endpoint.
+    fn should_log(&self, now: Instant) -> bool {
+        let mut told = self.last_logged.lock().unwrap_or_else(PoisonError::into_inner);
         let tells = told.is_none_or(|told| now.duration_since(told) >= QUIET);
         if tells {
             *told = Some(now);
@@ -141,7 +141,7 @@ impl Issuer {
     }
 }
 
-/// What looks like a pod's token: three parts of base64.
+/// The bearer token, if it is within the size limit and has the three parts of a JWT.
 fn token(headers: &HeaderMap) -> Option<&str> {
     let token = headers.get(header::AUTHORIZATION)?.to_str().ok()?.strip_prefix("Bearer ")?;
     (token.len() <= MAX_TOKEN && token.split('.').count() == 3).then_some(token)
@@ -157,8 +157,8 @@ async fn answer(State(issuer): State<Issuer>, request: Request) -> Response {
             Json(issued).into_response()
         }
         Err(error) => {
-            if issuer.tells(Instant::now()) {
-                tracing::warn!(%error, reason = error.reason(), "issued no certificate");
+            if issuer.should_log(Instant::now()) {
+                tracing::warn!(%error, reason = error.reason(), "refused a certificate request");
             }
             (error.status(), format!("{error}\n")).into_response()
         }
@@ -175,7 +175,7 @@ mod tests {
     use crate::certs::authority;
     use crate::certs::profile::Profile;
 
-    /// Knows one token; that of a pod that is ending shows what the API server can't be made to say here.
+    /// A fake that accepts one token and treats another as belonging to a terminating pod.
     #[derive(Debug)]
     struct One;
 
@@ -185,7 +185,7 @@ mod tests {
             match token {
                 "a.good.token" => Ok("decree://c-1/shop/policy/opa-0/u-1".parse().unwrap()),
                 "an.ending.token" => Err(Refusal::Ending("shop/opa-0".into())),
-                _ => Err(Refusal::Unauthenticated("nobody knows it".into())),
+                _ => Err(Refusal::Unauthenticated("unknown token".into())),
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Which agent a token belongs to: a port, the API server behind it, and what is made of its answers.
+//! Resolves a service account token to an agent's identity, using a TokenReview and the agent's Pod.
 
 use std::fmt;
 use std::time::Duration;
@@ -17,43 +17,43 @@ use tokio::time::timeout;
 use crate::care::pods;
 use crate::cluster;
 
-/// For each question to the API server.
+/// Timeout for each API request.
 const LIMIT: Duration = Duration::from_secs(3);
-/// Kubernetes' own: whose token it is, in what TokenReview answers.
+/// The TokenReview `extra` key for the name of the pod that a token is bound to.
 const POD_NAME: &str = "authentication.kubernetes.io/pod-name";
-/// Kubernetes' own: the same.
+/// The TokenReview `extra` key for that pod's UID.
 const POD_UID: &str = "authentication.kubernetes.io/pod-uid";
-/// What the name of a service account begins with.
+/// Prefix of service account user names.
 const SERVICE_ACCOUNT: &str = "system:serviceaccount:";
 
-/// Why a token gets no certificate.
+/// The reason a token is refused.
 #[derive(Debug, thiserror::Error)]
 pub enum Refusal {
-    /// The API server does not know it.
-    #[error("the token is not good: {0}")]
+    /// The API server did not authenticate the token.
+    #[error("the token is invalid: {0}")]
     Unauthenticated(String),
-    /// It was made for another service.
+    /// The token has a different audience.
     #[error("the token is not for the audience {AUDIENCE}")]
     OtherAudience,
-    /// It belongs to no pod.
-    #[error("the token is bound to no pod: use the one that is projected into the sidecar's")]
+    /// The token is not bound to a pod.
+    #[error("the token is not bound to a pod: use the token projected into the sidecar container")]
     Unbound,
-    /// The pod is gone, or the name is another pod's now.
-    #[error("pod {0} with uid {1} is gone")]
+    /// The pod was deleted, has finished, or was replaced by one with the same name.
+    #[error("pod {0} with UID {1} has finished or no longer exists")]
     Gone(String, String),
-    /// The pod is going away.
-    #[error("pod {0} is ending")]
+    /// The pod is terminating.
+    #[error("pod {0} is terminating")]
     Ending(String),
-    /// It is a pod like any other.
-    #[error("pod {0} is no agent: it lacks the label {label} or the sidecar", label = labels::ENGINE)]
+    /// The pod is not an agent.
+    #[error("pod {0} is not an agent: it lacks the label {label} or the sidecar", label = labels::ENGINE)]
     NoAgent(String),
-    /// Nobody knows.
-    #[error("ask the API server about the token: {0}")]
+    /// An API request failed, so the token could not be checked.
+    #[error("cannot verify the token with the API server: {0}")]
     Unknown(String),
 }
 
 impl Refusal {
-    /// One word for metrics.
+    /// The metric label value.
     #[must_use]
     pub fn reason(&self) -> &'static str {
         match self {
@@ -68,15 +68,16 @@ impl Refusal {
     }
 }
 
-/// Says whose a token is.
+/// Resolves a token to an agent's identity.
 #[async_trait]
 pub trait Witness: Send + Sync + fmt::Debug {
-    /// The agent. MUST be one whose pod exists now, is not ending and is bound to the token; MUST NOT answer from memory.
-    /// MUST answer within seconds.
+    /// Returns the agent that `token` is bound to. Its pod must currently exist and not be terminating.
+    ///
+    /// Implementations must not cache results, and must return within seconds.
     async fn agent(&self, token: &str) -> Result<Peer, Refusal>;
 }
 
-/// The API server.
+/// Reviews tokens with the Kubernetes API server.
 pub struct Cluster {
     client: Client,
     uid: OnceCell<String>,
@@ -89,7 +90,7 @@ impl fmt::Debug for Cluster {
 }
 
 impl Cluster {
-    /// Over this client.
+    /// Creates a reviewer that uses `client`.
     #[must_use]
     pub fn new(client: Client) -> Self {
         Self { client, uid: OnceCell::new() }
@@ -114,11 +115,11 @@ impl Witness for Cluster {
 
 async fn asked<T>(question: impl Future<Output = kube::Result<T>>) -> Result<T, Refusal> {
     let answer = timeout(LIMIT, question).await;
-    let answer = answer.map_err(|_| Refusal::Unknown(format!("no answer within {LIMIT:?}")))?;
+    let answer = answer.map_err(|_| Refusal::Unknown(format!("no response within {LIMIT:?}")))?;
     answer.map_err(|error| Refusal::Unknown(error.to_string()))
 }
 
-/// Whose a token is, as the API server says.
+/// The pod that a token is bound to, according to the API server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Bearer {
     namespace: String,
@@ -129,9 +130,9 @@ struct Bearer {
 fn bearer(status: &TokenReviewStatus) -> Result<Bearer, Refusal> {
     if status.authenticated != Some(true) {
         let why = status.error.clone().filter(|why| !why.is_empty());
-        return Err(Refusal::Unauthenticated(why.unwrap_or_else(|| "nobody knows it".to_owned())));
+        return Err(Refusal::Unauthenticated(why.unwrap_or_else(|| "unknown token".to_owned())));
     }
-    // An API server that knows no audiences takes any token, and names none.
+    // An API server without audience support accepts a token for any audience, and returns no audiences.
     if !status.audiences.iter().flatten().any(|audience| audience == AUDIENCE) {
         return Err(Refusal::OtherAudience);
     }

@@ -1,4 +1,4 @@
-//! The sidecar's container, and where among the init containers it goes.
+//! Builds the sidecar container and chooses its position among the init containers.
 
 use decree_wire::pod::{self, env, path, port};
 use k8s_openapi::api::core::v1::{
@@ -11,17 +11,17 @@ use super::injection::Injection;
 use super::liveness::Guard;
 use super::volumes;
 
-/// Proxies of service meshes: where one is a native sidecar, traffic before it is up is refused.
+/// Service mesh proxies. If one runs as a native sidecar, the pod's traffic is refused until it has started.
 pub const MESH: [&str; 2] = ["istio-proxy", "linkerd-proxy"];
 
-/// The index among the init containers: behind a mesh's own native sidecar, else first.
+/// The sidecar's index among the init containers: after any mesh proxy, otherwise first.
 #[must_use]
 pub fn place(pod: &Pod) -> usize {
     let init = pod.spec.as_ref().and_then(|spec| spec.init_containers.as_deref()).unwrap_or_default();
     init.iter().rposition(|container| MESH.contains(&container.name.as_str())).map_or(0, |mesh| mesh + 1)
 }
 
-/// The container: a native sidecar that holds to the pod security standard `restricted`.
+/// Builds a native sidecar container that meets the `restricted` Pod Security Standard.
 #[must_use]
 pub fn container(injection: &Injection) -> Container {
     Container {
@@ -33,8 +33,9 @@ pub fn container(injection: &Injection) -> Container {
         ports: Some(ports(injection)),
         resources: Some(injection.sidecar.resources.clone()),
         startup_probe: Some(started()),
-        // Patient: where a mesh's proxy answers the kubelet, it may wait for the images of the containers before it. A restart
-        // then does no harm, and one that hangs is not to hang for long.
+        // The threshold is generous because a mesh proxy may serve this probe, and may still be waiting for
+        // earlier containers' images. A restart at that point is harmless, and a hung sidecar must not hang
+        // for long.
         liveness_probe: Some(Probe { failure_threshold: Some(6), ..probe("/livez", 10) }),
         readiness_probe: Some(Probe { failure_threshold: Some(2), ..probe("/readyz", 1) }),
         lifecycle: Some(Lifecycle { pre_stop: Some(pre_stop()), ..Lifecycle::default() }),
@@ -74,13 +75,13 @@ fn environment(injection: &Injection) -> Vec<EnvVar> {
         variables.push(literal(env::LINGER, &injection.linger.to_string()));
     }
     if let Guard::Sidecar { check: Some(check), .. } = &injection.guard {
-        let check = serde_json::to_string(check).expect("numbers and strings are JSON");
+        let check = serde_json::to_string(check).expect("a liveness check always serializes to JSON");
         variables.push(literal(env::LIVENESS, &check));
     }
     variables
 }
 
-/// As it is: the kubelet would put a variable's value in place of `$(NAME)`.
+/// A literal variable. Escapes `$`, because the kubelet would expand `$(NAME)`.
 fn literal(name: &str, value: &str) -> EnvVar {
     EnvVar { name: name.to_owned(), value: Some(value.replace('$', "$$")), value_from: None }
 }
@@ -100,13 +101,16 @@ fn exposed(name: &str, port: u16) -> ContainerPort {
     }
 }
 
-/// `/livez`, which asks for nothing outside of the process: the pod's start waits for this one alone. Asked by the program
-/// itself, since a mesh has its proxy answer the kubelet's requests, and that one may be among the containers that wait.
+/// The startup probe. It checks `/livez`, which has no external dependencies, because the pod's startup waits
+/// for it.
+///
+/// This is an exec probe: a mesh routes HTTP probes through its proxy, which may itself be waiting for this
+/// container.
 fn started() -> Probe {
     Probe {
         exec: Some(called(pod::ALIVE)),
         period_seconds: Some(1),
-        // The program waits for nearly as long.
+        // Slightly longer than the probe command's own timeout.
         timeout_seconds: Some(5),
         failure_threshold: Some(15),
         ..Probe::default()
@@ -126,12 +130,13 @@ fn probe(path: &str, period: i32) -> Probe {
     }
 }
 
-/// The drain begins here: SIGTERM comes last to a native sidecar, perhaps with two seconds left.
+/// Draining starts in `preStop`, because a native sidecar gets SIGTERM last, possibly with only two seconds
+/// left.
 fn pre_stop() -> LifecycleHandler {
     LifecycleHandler { exec: Some(called(pod::PRE_STOP)), ..LifecycleHandler::default() }
 }
 
-/// The program beside the one that runs, with this argument.
+/// Runs the sidecar binary as a second process with `argument`.
 fn called(argument: &str) -> ExecAction {
     ExecAction { command: Some(vec![path::PROGRAM.to_owned(), argument.to_owned()]) }
 }

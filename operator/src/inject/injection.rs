@@ -1,36 +1,36 @@
-//! What an agent is made of, once it is decided: all that the patch needs to know.
+//! The resolved parameters of a sidecar injection.
 
 use super::liveness::Guard;
 use super::pinned::Pinned;
 use super::sidecar::Sidecar;
 
-/// Everything that the patch needs to know.
+/// The inputs needed to build a pod's patch.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Injection {
     /// The engine's name.
     pub engine: String,
-    /// The class.
+    /// The agent class.
     pub class: String,
     /// The newest command version that this pod's application understands.
     pub version: u32,
-    /// The application's container.
+    /// The name of the application's container.
     pub application: String,
-    /// The application's port, where HTTP replication stands before it.
+    /// The application's port, if HTTP replication proxies it.
     pub replicated: Option<i32>,
-    /// Whether it is a member of a group, or may be.
+    /// Whether the pod is, or may become, a member of a group.
     pub member: bool,
-    /// The pod's `terminationGracePeriodSeconds`; none: Kubernetes' default.
+    /// The pod's `terminationGracePeriodSeconds`, or `None` for the Kubernetes default.
     pub grace: Option<u64>,
-    /// For how many seconds of the pod's end the application's own `preStop` keeps it serving.
+    /// Seconds for which the application's `preStop` hook keeps it serving during termination.
     pub linger: u64,
-    /// Who asks whether the application is alive.
+    /// How the application's liveness is probed.
     pub guard: Guard,
-    /// What of the spec holds until the pod is made anew.
+    /// Spec values that are fixed until the pod is recreated.
     pub pinned: Pinned,
-    /// The claim of the volume that the sidecar's state is on; none where that ends with the pod.
+    /// The PersistentVolumeClaim for the sidecar's state, or `None` if the state is deleted with the pod.
     pub claim: Option<String>,
-    /// How many bytes that state may take; none: as many as the disk of its volume has.
+    /// The size limit for that state in bytes, or `None` to use the volume's capacity.
     pub state_limit: Option<u64>,
-    /// What to inject.
+    /// The sidecar container's settings.
     pub sidecar: Sidecar,
 }

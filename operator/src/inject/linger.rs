@@ -1,10 +1,11 @@
-//! For how long an application's own `preStop` keeps it serving while its pod ends. Pure.
+//! Estimates how long an application's `preStop` hook keeps it serving during pod termination.
 
 use k8s_openapi::api::core::v1::{Container, LifecycleHandler};
 
-/// In seconds: a `sleep` of Kubernetes' own, or those of a command. The application's SIGTERM comes after.
+/// Seconds that the hook sleeps, in a `sleep` action or in `sleep` commands. The application gets SIGTERM
+/// afterward.
 ///
-/// People write it for load balancers that are slow to turn away from a pod: requests arrive until then.
+/// Such hooks give load balancers time to deregister the pod, so requests keep arriving during the sleep.
 pub(super) fn linger(application: &Container) -> u64 {
     let hook = application.lifecycle.as_ref().and_then(|lifecycle| lifecycle.pre_stop.as_ref());
     hook.map_or(0, slept)
@@ -15,7 +16,7 @@ fn slept(hook: &LifecycleHandler) -> u64 {
         return u64::try_from(sleep.seconds).unwrap_or(0);
     }
     let command = hook.exec.iter().flat_map(|exec| exec.command.iter().flatten());
-    // A shell's script is one word of it, with others inside.
+    // A shell script is a single argument, so split it into words.
     let ends = |c: char| c.is_whitespace() || ";&|()".contains(c);
     let words: Vec<&str> =
         command.flat_map(|word| word.split(ends)).filter(|word| !word.is_empty()).collect();

@@ -1,4 +1,5 @@
-//! The application's liveness probe, led through the sidecar where the kubelet can give the application an empty state.
+//! Routes the application's liveness probe through the sidecar, if a container restart clears the
+//! application's state.
 
 use decree_wire::pod::port;
 use decree_wire::probe::{self, Check, HttpGet, Liveness, Restart, Scheme, TcpSocket};
@@ -7,28 +8,28 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use super::outlives::Outliving;
 
-/// The sidecar answers from what it knows; only a node without any time for it makes it slow.
+/// Probe timeout in seconds. The sidecar responds from memory, so it is slow only on a CPU-starved node.
 const TIMEOUT: i32 = 2;
 
-/// What a restart of the application takes, and who asks whether it is alive.
+/// How the application's liveness is probed, which determines how it is restarted.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Guard {
-    /// The kubelet asks the sidecar, and restarts the container when it says so.
+    /// The kubelet probes the sidecar, which fails the probe to restart the application's container.
     Sidecar {
-        /// The container's probe from now on.
+        /// The replacement probe for the application's container.
         probe: Box<Probe>,
-        /// The user's own check, which the sidecar runs.
+        /// The user's original check, which the sidecar now runs.
         check: Option<Liveness>,
     },
-    /// The probe stays the user's: a restart of the container alone would not do.
+    /// The user's probe is left unchanged, because restarting only the container is impossible or not enough.
     User {
-        /// Why it would not.
+        /// The reason, as recorded on the pod.
         because: String,
     },
 }
 
 impl Guard {
-    /// What gives the application an empty state again.
+    /// The kind of restart that clears the application's state.
     #[must_use]
     pub fn restart(&self) -> Restart {
         match self {
@@ -38,7 +39,7 @@ impl Guard {
     }
 }
 
-/// Who asks whether `application` is alive. `outliving`: what it writes to and what its container leaves behind.
+/// Chooses how to probe `application`. `outliving` lists its writable volumes that survive a restart.
 #[must_use]
 pub fn guard(spec: &PodSpec, application: &Container, outliving: &Outliving) -> Guard {
     if let Some(because) = whole_pod(spec, application, outliving) {
@@ -49,14 +50,14 @@ pub fn guard(spec: &PodSpec, application: &Container, outliving: &Outliving) -> 
     Guard::Sidecar { probe: Box::new(led(own)), check }
 }
 
-/// Why the container alone can't be restarted into an empty state.
+/// The reason the whole pod must be replaced to clear the application's state, if there is one.
 fn whole_pod(spec: &PodSpec, application: &Container, outliving: &Outliving) -> Option<String> {
     let policy = |of: &Option<String>| of.clone().filter(|policy| policy != "Always");
     let never = match &application.restart_policy {
         Some(own) => {
             policy(&Some(own.clone())).map(|policy| format!("its container's restartPolicy is {policy}"))
         }
-        // Always is the default. With OnFailure a container that ends well at SIGTERM would not come back.
+        // The default is Always. With OnFailure, a container that exits cleanly on SIGTERM would not restart.
         None => policy(&spec.restart_policy).map(|policy| format!("the pod's restartPolicy is {policy}")),
     };
     let probe = application.liveness_probe.as_ref();
@@ -69,7 +70,7 @@ fn whole_pod(spec: &PodSpec, application: &Container, outliving: &Outliving) -> 
         .or_else(|| volume.map(|(name, kind)| format!("it writes to the volume {name} ({kind})")))
 }
 
-/// What `probe` asks, in numbers; none where the kubelet itself would find nothing to ask.
+/// Converts `probe` to a check with a numeric port. Returns `None` if the kubelet could not run it either.
 fn check(probe: &Probe, application: &Container) -> Option<Liveness> {
     let check = match (&probe.http_get, &probe.tcp_socket) {
         (Some(get), _) => Check::HttpGet(HttpGet {
@@ -85,7 +86,7 @@ fn check(probe: &Probe, application: &Container) -> Option<Liveness> {
         }),
         (None, None) => return None,
     };
-    // Zero means the default to the API server, too.
+    // The API server also treats zero as the default.
     let or = |value: Option<i32>, default: u32| {
         value.and_then(|value| u32::try_from(value).ok()).filter(|value| *value > 0).unwrap_or(default)
     };
@@ -98,7 +99,7 @@ fn check(probe: &Probe, application: &Container) -> Option<Liveness> {
     })
 }
 
-/// A port as the kubelet finds it: a name among the container's ports, or else a number in letters.
+/// Resolves a port as the kubelet does: a string is a container port's name, or else a number.
 fn number(port: &IntOrString, application: &Container) -> Option<u16> {
     let number = match port {
         IntOrString::Int(number) => *number,
@@ -111,7 +112,7 @@ fn number(port: &IntOrString, application: &Container) -> Option<u16> {
     u16::try_from(number).ok().filter(|number| *number > 0)
 }
 
-/// The kubelet's question to the sidecar. When to begin and how long to wait at the end stays the user's.
+/// The probe that targets the sidecar. It keeps the user's initial delay and termination grace period.
 fn led(own: Option<&Probe>) -> Probe {
     Probe {
         http_get: Some(HTTPGetAction {
@@ -128,7 +129,7 @@ fn led(own: Option<&Probe>) -> Probe {
     }
 }
 
-/// Whether a probe is the injection's: in a pod that was copied from an agent.
+/// Whether `probe` is an injected one, as in a pod copied from an agent.
 fn is_ours(probe: &Probe) -> bool {
     probe.http_get.as_ref().is_some_and(|get| {
         get.path.as_deref() == Some(probe::PATH) && get.port == IntOrString::Int(i32::from(port::HEALTH))

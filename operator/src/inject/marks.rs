@@ -1,4 +1,4 @@
-//! What the injection writes into a pod's labels and annotations, and reads there again.
+//! The labels and annotations that injection sets on a pod.
 
 use std::collections::BTreeMap;
 
@@ -14,33 +14,33 @@ use super::liveness::Guard;
 use super::pinned::Pinned;
 use super::volumes;
 
-/// The annotation `decree.dev/status`: what the injection did.
+/// The value of the `decree.dev/status` annotation, which records what was injected.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Status {
     /// The operator's version.
     pub operator: String,
-    /// The engine.
+    /// The engine's name.
     pub engine: String,
-    /// The class.
+    /// The agent class.
     pub class: String,
-    /// The application's container.
+    /// The name of the application's container.
     pub application: String,
-    /// The container that was added.
+    /// The name of the injected container.
     pub container: String,
-    /// Its image.
+    /// The sidecar's image.
     pub image: String,
-    /// The volumes that were added.
+    /// The names of the injected volumes.
     pub volumes: Vec<String>,
-    /// What gives the application an empty state again.
+    /// The kind of restart that clears the application's state.
     #[serde(default)]
     pub restart: Restart,
-    /// Why it takes the whole pod; none where the container alone is restarted.
+    /// The reason the whole pod must be replaced, or `None` if a container restart is enough.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub because: Option<String>,
-    /// What of the spec holds until the pod is made anew.
+    /// Spec values that are fixed until the pod is recreated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pinned: Option<Pinned>,
-    /// The claim of the volume that the sidecar's state is on; none where that ends with the pod.
+    /// The PersistentVolumeClaim for the sidecar's state, or `None` if the state is deleted with the pod.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub claim: Option<String>,
 }
@@ -83,13 +83,13 @@ impl Status {
         }
     }
 
-    /// As it stands in the annotation.
+    /// Serializes the annotation value.
     #[must_use]
     pub fn text(&self) -> String {
-        serde_json::to_string(self).expect("strings and numbers are JSON")
+        serde_json::to_string(self).expect("the injection status always serializes to JSON")
     }
 
-    /// What an injection said about this pod; none where there was none, or somebody wrote over it.
+    /// Parses the pod's annotation. Returns `None` if it is missing or invalid.
     #[must_use]
     pub fn of(pod: &Pod) -> Option<Self> {
         serde_json::from_str(pod.annotations().get(labels::STATUS)?).ok()
@@ -111,17 +111,19 @@ pub fn labels(pod: &Pod, injection: &Injection) -> BTreeMap<String, String> {
 pub fn annotations(pod: &Pod, injection: &Injection) -> BTreeMap<String, String> {
     let status = Status::new(injection).text();
     let present = pod.annotations();
-    // Without ours among them an autoscaler never removes the agent's node.
+    // The cluster autoscaler never removes a node whose pods have local volumes that are not listed here.
     let local = completed(present.get(labels::SAFE_TO_EVICT), &volumes::LOCAL);
     let mut set =
         BTreeMap::from([(labels::STATUS.to_owned(), status), (labels::SAFE_TO_EVICT.to_owned(), local)]);
     if injection.member {
-        // Mutual TLS of its own, which a mesh's would refuse; and the operator is in no mesh.
+        // Keep the peer port out of the mesh. It has its own mutual TLS, which a mesh proxy would reject, and
+        // the operator is not in the mesh.
         let peers = port::PEERS.to_string();
         set.extend(labels::MESH_EXCLUDES.map(|key| (key.to_owned(), completed(present.get(key), &[&peers]))));
     }
     if let Some(port) = injection.replicated {
-        // Who came in by the application's port comes in by the sidecar's now.
+        // Inbound traffic now arrives at the sidecar's port, so it needs the application port's mesh
+        // settings.
         let ours = port::REPLICATE.to_string();
         for key in labels::MESH_INBOUND {
             let list = set.get(key).or(present.get(key));
@@ -137,20 +139,20 @@ pub fn annotations(pod: &Pod, injection: &Injection) -> BTreeMap<String, String>
     set
 }
 
-/// What a comma-separated list names.
+/// The entries of a comma-separated list.
 fn listed(list: Option<&String>) -> impl Iterator<Item = &str> {
     let names = list.map(String::as_str).unwrap_or_default().split(',');
     names.map(str::trim).filter(|name| !name.is_empty())
 }
 
-/// Whether an entry, a port or a range of them, names this one.
+/// Whether `entry`, a port or port range, includes `port`.
 fn names(entry: &str, port: i32) -> bool {
     let (from, to) = entry.split_once('-').unwrap_or((entry, entry));
     let ends = (from.trim().parse::<i32>(), to.trim().parse::<i32>());
     matches!(ends, (Ok(from), Ok(to)) if (from..=to).contains(&port))
 }
 
-/// A comma-separated list with all of `ours` in it.
+/// Appends the missing entries of `ours` to a comma-separated list.
 fn completed(present: Option<&String>, ours: &[&str]) -> String {
     let mut names: Vec<_> = listed(present).collect();
     for own in ours {

@@ -1,4 +1,5 @@
-//! Which of the application's volumes outlive its container, or even its pod: what is on them is not empty in a new life.
+//! Finds the application's writable volumes that survive a container restart or pod deletion, and so could
+//! carry state into a new application instance.
 
 use std::collections::BTreeMap;
 
@@ -6,27 +7,27 @@ use k8s_openapi::api::core::v1::{Container, PodSpec, Volume};
 
 use super::volumes::NAMES;
 
-/// The volumes that the application's container can write to and whose content counts.
+/// The application's writable volumes, excluding scratch volumes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Outliving {
-    /// Gone with the pod: name and kind, as `cache` and `emptyDir`.
+    /// Volumes that are deleted with the pod. Maps name to kind, such as `cache` to `emptyDir`.
     pub container: BTreeMap<String, &'static str>,
-    /// Still there in the next pod: name and kind, as `data` and `persistentVolumeClaim`.
+    /// Volumes that outlive the pod. Maps name to kind, such as `data` to `persistentVolumeClaim`.
     pub pod: BTreeMap<String, &'static str>,
 }
 
-/// How long what is written to a volume stays there.
+/// The lifetime of data written to a volume.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Lives {
-    /// Nobody can write to it.
+    /// The volume is not writable.
     ReadOnly,
-    /// As long as the pod.
+    /// The data is deleted with the pod.
     WithPod(&'static str),
-    /// Longer than the pod, or nobody knows.
+    /// The data outlives the pod, or its lifetime is unknown.
     Beyond(&'static str),
 }
 
-/// What `application` writes to, but for the volumes named in `scratch` and the injection's own.
+/// Classifies the volumes that `application` can write to, except those in `scratch` and the injected ones.
 #[must_use]
 pub fn outliving(spec: &PodSpec, application: &Container, scratch: &[String]) -> Outliving {
     let mut found = Outliving::default();
@@ -34,7 +35,7 @@ pub fn outliving(spec: &PodSpec, application: &Container, scratch: &[String]) ->
         if scratch.iter().any(|scratch| scratch == name) || NAMES.contains(&name) {
             continue;
         }
-        // A name that is no volume's is refused by the API server.
+        // The API server rejects a mount of an undefined volume.
         let Some(volume) = spec.volumes.iter().flatten().find(|volume| volume.name == name) else { continue };
         match lives(volume) {
             Lives::ReadOnly => {}
@@ -45,7 +46,7 @@ pub fn outliving(spec: &PodSpec, application: &Container, scratch: &[String]) ->
     found
 }
 
-/// A block device has no read-only form of its own: only its claim has.
+/// Names of writable mounts and of all block devices. A device can be read-only only through its claim.
 fn writable(application: &Container) -> impl Iterator<Item = &str> {
     let mounts = application.volume_mounts.iter().flatten().filter(|mount| mount.read_only != Some(true));
     let devices = application.volume_devices.iter().flatten();
@@ -53,7 +54,7 @@ fn writable(application: &Container) -> impl Iterator<Item = &str> {
 }
 
 fn lives(volume: &Volume) -> Lives {
-    // Whole, so that a kind that Kubernetes adds is not forgotten.
+    // Destructure exhaustively, so that a new Kubernetes volume kind causes a compile error.
     let Volume {
         name: _,
         config_map,
@@ -95,7 +96,7 @@ fn lives(volume: &Volume) -> Lives {
     {
         return Lives::ReadOnly;
     }
-    // A generic ephemeral volume's claim belongs to the pod: a StatefulSet's next pod of that name gets a new one.
+    // A generic ephemeral volume's claim is owned by the pod, so a recreated StatefulSet pod gets a new one.
     let with_pod = [
         (empty_dir.is_some(), "emptyDir"),
         (ephemeral.is_some(), "ephemeral"),
@@ -104,7 +105,7 @@ fn lives(volume: &Volume) -> Lives {
     if let Some((_, kind)) = with_pod.into_iter().find(|(is, _)| *is) {
         return Lives::WithPod(kind);
     }
-    // An inline CSI volume is made for the pod, but what the driver mounts there may be a share that stays.
+    // An inline CSI volume is created per pod, but its driver may mount a persistent share.
     let beyond = [
         (aws_elastic_block_store.as_ref().map(|it| it.read_only), "awsElasticBlockStore"),
         (azure_disk.as_ref().map(|it| it.read_only), "azureDisk"),
@@ -133,7 +134,7 @@ fn lives(volume: &Volume) -> Lives {
     match found {
         Some((Some(true), _)) => Lives::ReadOnly,
         Some((_, kind)) => Lives::Beyond(kind),
-        None => Lives::Beyond("of a kind that this operator does not know"),
+        None => Lives::Beyond("unknown volume type"),
     }
 }
 

@@ -1,4 +1,5 @@
-//! Pod to JSON patch: field by field, so that those which this build doesn't know stay as they are.
+//! Builds the JSON patch for a pod. It edits individual fields, so fields unknown to this build are
+//! preserved.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +19,7 @@ use super::marks::Status;
 use super::sidecar::USER;
 use super::{marks, ports, volumes};
 
-/// The patch that makes `pod` the agent that `injection` describes.
+/// The patch that applies `injection` to `pod`.
 #[must_use]
 pub fn patch(pod: &Pod, injection: &Injection) -> Patch {
     let spec = pod.spec.as_ref();
@@ -26,7 +27,8 @@ pub fn patch(pod: &Pod, injection: &Injection) -> Patch {
 
     edit.insert_all(["metadata", "labels"], pod.metadata.labels.is_some(), marks::labels(pod, injection));
     if pod.labels().contains_key(labels::BARE) {
-        // From a template that was copied from such a pod: the budget is to keep this one.
+        // The template was copied from an uninjected pod. Remove the label so that the disruption budget
+        // covers this one.
         let path = PointerBuf::from_tokens(["metadata", "labels", labels::BARE]);
         edit.0.push(PatchOperation::Remove(RemoveOperation { path }));
     }
@@ -37,7 +39,7 @@ pub fn patch(pod: &Pod, injection: &Injection) -> Patch {
     let own = injection.sidecar.volume.as_deref();
     edit.append(&["spec", "volumes"], has_volumes, volumes::of_pod(&injection.engine, injection.member, own));
     if own.is_some() {
-        edit.owner_of_files(pod);
+        edit.set_fs_group(pod);
     }
     if injection.member {
         let has_gates = spec.is_some_and(|spec| spec.readiness_gates.is_some());
@@ -60,7 +62,8 @@ pub fn patch(pod: &Pod, injection: &Injection) -> Patch {
     Patch(edit.0)
 }
 
-/// The patch that has an agent's sidecar and annotation say what `status` says of the application's restart.
+/// The patch that updates an injected pod's status annotation and the sidecar's restart mode to match
+/// `status`.
 #[must_use]
 pub fn amend(pod: &Pod, status: &Status) -> Patch {
     let mut edit = Edit::default();
@@ -93,15 +96,15 @@ impl Edit {
                 self.add(&[at, &reference].concat(), port);
             }
         }
-        // Last: in place of the whole probe, whatever was changed in it above.
+        // Must come last, because it replaces the whole probe, including any port rewritten above.
         if let Guard::Sidecar { probe, .. } = &injection.guard {
             self.add(&[at, &["livenessProbe"]].concat(), probe);
         }
     }
 
-    /// The sidecar's group may write to the pod's volumes, unless somebody says which group may: a new volume is root's.
-    /// Where the cluster gives users it has said so by now.
-    fn owner_of_files(&mut self, pod: &Pod) {
+    /// Sets `fsGroup` unless it is already set, so that the sidecar can write to a new, root-owned volume. A
+    /// cluster that assigns user IDs has set it by now.
+    fn set_fs_group(&mut self, pod: &Pod) {
         let context = pod.spec.as_ref().and_then(|spec| spec.security_context.as_ref());
         match context {
             Some(context) if context.fs_group.is_some() => {}
@@ -110,13 +113,13 @@ impl Edit {
         }
     }
 
-    /// What is there already is replaced.
+    /// Adds a value, replacing an existing field.
     fn add(&mut self, path: &[&str], value: impl Serialize) {
         let path = PointerBuf::from_tokens(path.iter().copied());
         self.0.push(PatchOperation::Add(AddOperation { path, value: json!(value) }));
     }
 
-    /// At a list's end; the list is made where there is none.
+    /// Appends to a list, creating the list if needed.
     fn append(&mut self, list: &[&str], exists: bool, values: Vec<impl Serialize>) {
         if !exists {
             return self.add(list, values);
@@ -126,7 +129,7 @@ impl Edit {
         }
     }
 
-    /// Into a map; the map is made where there is none.
+    /// Inserts into a map, creating the map if needed.
     fn insert_all<const N: usize>(&mut self, map: [&str; N], exists: bool, set: BTreeMap<String, String>) {
         if !exists && !set.is_empty() {
             return self.add(&map, set);

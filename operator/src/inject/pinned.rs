@@ -1,4 +1,5 @@
-//! What of the spec an agent keeps until its pod is made anew: written at injection, compared afterwards. Pure.
+//! Spec values that are fixed at injection. Comparing them with the current spec shows which pods must be
+//! recreated.
 
 use decree_crds::engine::agents::Agent;
 use k8s_openapi::api::core::v1::ResourceRequirements;
@@ -6,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::sidecar::Sidecar;
 
-/// As it was when the pod was made; part of the annotation `decree.dev/status`.
+/// Spec values at the time the pod was created. Stored in the `decree.dev/status` annotation.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Pinned {
     /// `app.port`.
@@ -18,19 +19,19 @@ pub struct Pinned {
     /// `apply.path`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub path: Option<String>,
-    /// `app.scratch`, in order.
+    /// `app.scratch`, sorted.
     pub scratch: Vec<String>,
     /// The sidecar's image.
     pub image: String,
     /// The sidecar's requests and limits.
     pub resources: ResourceRequirements,
-    /// The volume that its state is on.
+    /// The volume for the sidecar's state.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub volume: Option<String>,
 }
 
 impl Pinned {
-    /// What an injection now gives a pod whose application is in `container`.
+    /// The values that injection would now pin for a pod whose application runs in `container`.
     #[must_use]
     pub fn new(agent: &Agent, container: &str, sidecar: &Sidecar) -> Self {
         let mut scratch = agent.app.scratch.clone();
@@ -47,14 +48,14 @@ impl Pinned {
         }
     }
 
-    /// The fields of the spec by which two differ, as a person finds them there.
+    /// The spec field names whose values differ between `self` and `other`.
     #[must_use]
     pub fn differs(&self, other: &Self) -> Vec<&'static str> {
         let fields = [
             ("app.port", self.port != other.port),
             ("app.container", self.container != other.container),
             ("replicate or apply", self.mode != other.mode),
-            // A pod that was made before this was written down says none.
+            // Pods injected before the path was recorded have none.
             ("apply.path", self.mode == other.mode && self.path.is_some() && self.path != other.path),
             ("app.scratch", self.scratch != other.scratch),
             ("sidecar.image", self.image != other.image),

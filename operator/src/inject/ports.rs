@@ -1,10 +1,11 @@
-//! Ports by name: those that led to the application lead to the sidecar afterwards, and its own probes still to it.
+//! Redirects the application's named ports and host ports to the sidecar, while its probes and hooks keep
+//! targeting the application.
 
 use k8s_openapi::api::core::v1::{Container, ContainerPort, HTTPGetAction, TCPSocketAction};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
-/// Which of the application's port entries get the sidecar's number: those by which traffic comes from outside, by name
-/// (a Service, a policy) or through the node (`hostPort`). By an entry with neither nothing is routed.
+/// The container port entries to redirect to the sidecar: TCP entries for `port` that have a name (used by
+/// Services and policies) or a `hostPort`. Other entries do not affect routing.
 pub fn moved(application: &Container, port: i32) -> impl Iterator<Item = (usize, &ContainerPort)> {
     let ports = application.ports.iter().flatten().enumerate();
     ports.filter(move |(_, entry)| {
@@ -14,7 +15,8 @@ pub fn moved(application: &Container, port: i32) -> impl Iterator<Item = (usize,
     })
 }
 
-/// Where, inside the application's container, a probe or a hook names a port that is moved: each is to get the number.
+/// JSON paths, relative to the container, of probes and hooks that refer to a redirected port by name. Each
+/// must be rewritten to the port number.
 #[must_use]
 pub fn references(application: &Container, port: i32) -> Vec<Vec<&'static str>> {
     let mut found = Found { application, port, paths: Vec::new() };

@@ -1,9 +1,12 @@
-//! How many bytes a quantity of Kubernetes is. By hand, since the crates that read them don't read all: `kube_quantity` 0.9 knows
-//! neither E nor Ei, and takes a mere suffix for nothing.
+//! Parses Kubernetes quantities as byte counts.
+//!
+//! Existing crates are incomplete: `kube_quantity` 0.9 lacks the `E` and `Ei` suffixes, and parses a bare
+//! suffix as zero.
 
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
-/// In bytes, of which a part does not count; none where it is no quantity, which the API server lets nobody write.
+/// The quantity in bytes, rounded down. Returns `None` for an invalid quantity, which the API server would
+/// reject.
 pub(super) fn bytes(quantity: &Quantity) -> Option<u64> {
     let text = quantity.0.as_str();
     let suffix = text.trim_start_matches(|c: char| c.is_ascii_digit() || "+-.".contains(c));
@@ -27,7 +30,7 @@ pub(super) fn bytes(quantity: &Quantity) -> Option<u64> {
         "Ei" => 1024_f64.powi(6),
         exponent => format!("1{exponent}").parse().ok()?,
     };
-    // Exact up to 8 PiB. What is below nothing is nothing, and what is too much the most there is.
+    // Exact up to 8 PiB. The cast saturates at 0 and `u64::MAX`.
     Some((number * unit) as u64)
 }
 

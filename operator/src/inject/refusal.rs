@@ -1,177 +1,195 @@
-//! Why a pod can't become an agent, with the remedy; the person who creates the pod reads this.
+//! Admission refusals. Each message tells the pod's creator what is wrong and how to fix it.
 
 use std::collections::BTreeMap;
 
 use decree_crds::labels;
 use decree_wire::pod;
 
-/// Why a pod can't become an agent.
+/// The reason a pod cannot be injected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// The label names no engine of the namespace.
+    /// The pod's label names an engine that does not exist in the namespace.
     #[error(
-        "no DecisionEngine named {wanted:?} in namespace {namespace:?}, where {}; correct the pod's label {}, or create that DecisionEngine first",
+        "DecisionEngine {wanted:?} does not exist in namespace {namespace:?} ({}). Correct the pod's {} \
+         label, or create the DecisionEngine first.",
         present(.engines), labels::ENGINE
     )]
     UnknownEngine {
-        /// What the label says.
+        /// The label's value.
         wanted: String,
-        /// Where it was looked for.
+        /// The pod's namespace.
         namespace: String,
-        /// Those that there are.
+        /// The engines in that namespace.
         engines: Vec<String>,
     },
-    /// The engine has several classes, and the pod names none.
+    /// The engine has several classes, and the pod has no class label.
     #[error(
-        "DecisionEngine {engine:?} has several classes: {}; add the label {} with one of them to the pod template",
+        "DecisionEngine {engine:?} has several classes: {}. Set the label {} on the pod template to one of \
+         them.",
         .classes.join(", "), labels::CLASS
     )]
     MissingClass {
-        /// The engine.
+        /// The engine's name.
         engine: String,
-        /// Its classes.
+        /// The engine's classes.
         classes: Vec<String>,
     },
-    /// The label names no class of the engine.
+    /// The pod's label names a class that the engine does not have.
     #[error(
-        "DecisionEngine {engine:?} has no class {wanted:?}, its classes are: {}; correct the pod's label {}, or add the class to the agents of a new DecisionEngine",
+        "DecisionEngine {engine:?} has no class {wanted:?} (available: {}). Correct the pod's {} label, or \
+         create a new DecisionEngine that lists the class in spec.agents.",
         .classes.join(", "), labels::CLASS
     )]
     UnknownClass {
-        /// The engine.
+        /// The engine's name.
         engine: String,
-        /// What the label says.
+        /// The label's value.
         wanted: String,
-        /// Its classes.
+        /// The engine's classes.
         classes: Vec<String>,
     },
-    /// Several containers, and the engine says nothing.
+    /// The pod has several containers, and the class does not name the application's.
     #[error(
-        "the pod has several containers ({}), and class {class:?} of DecisionEngine {engine:?} does not say which is the application; set agents[].app.container in the DecisionEngine to one of them",
+        "The pod has several containers ({}), and class {class:?} of DecisionEngine {engine:?} does not \
+         specify which one is the application. Set agents[].app.container in the DecisionEngine.",
         .containers.join(", ")
     )]
     ContainerNotNamed {
-        /// The engine.
+        /// The engine's name.
         engine: String,
-        /// The class.
+        /// The agent class.
         class: String,
         /// The pod's containers.
         containers: Vec<String>,
     },
-    /// The container that the engine names isn't there.
+    /// The pod lacks the container that the class names.
     #[error(
-        "class {class:?} of DecisionEngine {engine:?} names the container {wanted:?}, and the pod has only: {}; rename the pod's container, or correct agents[].app.container in the DecisionEngine",
+        "Class {class:?} of DecisionEngine {engine:?} expects container {wanted:?}, but the pod has only: \
+         {}. Rename the container, or correct agents[].app.container in the DecisionEngine.",
         .containers.join(", ")
     )]
     NoSuchContainer {
-        /// The engine.
+        /// The engine's name.
         engine: String,
-        /// The class.
+        /// The agent class.
         class: String,
-        /// What the engine names.
+        /// The container that the class names.
         wanted: String,
         /// The pod's containers.
         containers: Vec<String>,
     },
-    /// The pod has no network of its own.
+    /// The pod uses the host network.
     #[error(
-        "the pod has hostNetwork: true, where the sidecar's ports {} to {} would be the node's, and two agents on one node would collide; remove hostNetwork from the pod template",
+        "The pod sets hostNetwork: true, so the sidecar's ports {} to {} would conflict between agents on \
+         the same node. Remove hostNetwork from the pod template.",
         pod::port::API,
         pod::port::PEERS
     )]
     HostNetwork,
-    /// Nobody but its node's kubelet can change the pod.
+    /// The pod is a static pod, which admission webhooks cannot change.
     #[error(
-        "the pod is a static one, which its node runs as the file there says, without a sidecar; run it by a Deployment or a StatefulSet, or remove the label {} from the file",
+        "The sidecar cannot be injected into a static pod. Use a Deployment or StatefulSet, or remove the \
+         label {} from the pod's manifest file.",
         labels::ENGINE
     )]
     StaticPod,
-    /// The sidecar runs on Linux.
-    #[error("the pod is for Windows nodes, and there is no sidecar for them; run it on Linux nodes")]
+    /// The pod targets Windows nodes.
+    #[error("The pod targets Windows nodes, which the sidecar does not support. Run it on Linux nodes.")]
     Windows,
-    /// What the application keeps there nobody could know.
+    /// The application can write to a volume that outlives the pod.
     #[error(
-        "the container {container:?} writes to what outlives its pod ({}), and nobody could know which commands are in what it finds there; mount it with readOnly: true, or name the volume in agents[].app.scratch of DecisionEngine {engine:?} if its content does not matter, or keep that state in memory or in an emptyDir: the log rebuilds it",
+        "Container {container:?} can write to storage that outlives the pod ({}), so a new pod could start \
+         with unknown state. Mount it with readOnly: true, or keep the state in memory or an emptyDir, where \
+         the log rebuilds it. If its content does not matter, list the volume in agents[].app.scratch of \
+         DecisionEngine {engine:?}.",
         listed(.volumes)
     )]
     OutlivingVolume {
         /// The application's container.
         container: String,
-        /// The engine.
+        /// The engine's name.
         engine: String,
         /// The volumes' names and kinds.
         volumes: BTreeMap<String, &'static str>,
     },
-    /// A container listens where the sidecar does.
+    /// A container declares one of the sidecar's ports.
     #[error(
-        "the container {container:?} declares port {port}, and ports {} to {} are the sidecar's; let it listen on another port",
+        "Container {container:?} declares port {port}, but ports {} to {} are reserved for the sidecar. Use \
+         another port.",
         pod::port::API,
         pod::port::PEERS
     )]
     PortTaken {
-        /// The container.
+        /// The container's name.
         container: String,
-        /// The port.
+        /// The conflicting port.
         port: i32,
     },
-    /// A container has the sidecar's name and isn't it.
+    /// Another container has the sidecar's name.
     #[error(
-        "the pod already has a container named {:?} that is not this engine's sidecar; rename it, or, if the pod was copied from an injected one, begin with the template that that one came from: the injection changes more than it adds",
+        "The pod already has a container named {:?} that is not this engine's sidecar. Rename it. If you \
+         copied an injected pod, start from its original template, because injection also changes existing \
+         fields.",
         pod::CONTAINER
     )]
     ContainerTaken,
-    /// A volume has the name of one of the sidecar's.
+    /// A volume has the name of an injected volume.
     #[error(
-        "the pod already has a volume named {volume:?}, which is the sidecar's; rename it, or, if the pod was copied from an injected one, remove it: the injection adds it"
+        "Volume {volume:?} has a name reserved for the sidecar. Rename it, or remove it if you \
+         copied an injected pod."
     )]
     VolumeTaken {
-        /// The volume.
+        /// The volume's name.
         volume: String,
     },
-    /// The volume for the sidecar's state is not there.
+    /// The pod lacks the volume named for the sidecar's state.
     #[error(
-        "spec.sidecar.volume of DecisionEngine {engine:?} names {volume:?}, and the pod has no volume of that name; add it to the volumeClaimTemplates of the StatefulSet, or to the pod template's volumes"
+        "The pod has no volume {volume:?}, which spec.sidecar.volume of DecisionEngine {engine:?} requires. \
+         Add it to the StatefulSet's volumeClaimTemplates or to the pod template's volumes."
     )]
     SidecarVolumeMissing {
-        /// The engine.
+        /// The engine's name.
         engine: String,
-        /// The volume.
+        /// The volume's name.
         volume: String,
     },
     /// The volume for the sidecar's state is mounted by another container.
     #[error(
-        "spec.sidecar.volume of DecisionEngine {engine:?} names {volume:?}, which the container {container:?} mounts; the sidecar needs a volume of its own, so give it another one"
+        "Container {container:?} mounts volume {volume:?}, which spec.sidecar.volume of DecisionEngine \
+         {engine:?} reserves for the sidecar. Give the sidecar a dedicated volume."
     )]
     SidecarVolumeShared {
-        /// The engine.
+        /// The engine's name.
         engine: String,
-        /// The volume.
+        /// The volume's name.
         volume: String,
-        /// Who mounts it.
+        /// The container that mounts it.
         container: String,
     },
-    /// Something else is mounted where the socket's folder goes.
+    /// The application has a mount at the directory of the sidecar's socket.
     #[error(
-        "the container {container:?} mounts something at {}, where the sidecar's socket goes; mount it elsewhere",
+        "Container {container:?} mounts a volume at {}, which is reserved for the sidecar's socket. Mount \
+         it elsewhere.",
         pod::path::RUN
     )]
     MountTaken {
-        /// The container.
+        /// The container's name.
         container: String,
     },
-    /// The version is no version.
+    /// The version annotation is not a positive integer.
     #[error(
-        "the annotation {} is {value:?}, and must be an integer of at least 1, as \"2\": the newest command version that its application understands",
+        "The annotation {} is {value:?}, but must be an integer of at least 1, such as \"2\". Set it to the \
+         newest command version that the application supports.",
         labels::VERSION
     )]
     InvalidVersion {
-        /// What the annotation says.
+        /// The annotation's value.
         value: String,
     },
 }
 
 impl Refusal {
-    /// One word for metrics, logs and the audit.
+    /// The reason code for metrics, logs and audit annotations.
     #[must_use]
     pub fn reason(&self) -> &'static str {
         match self {
@@ -202,8 +220,7 @@ fn listed(volumes: &BTreeMap<String, &'static str>) -> String {
 
 fn present(engines: &[String]) -> String {
     match engines {
-        [] => "there is none".to_owned(),
-        [only] => format!("there is only {only}"),
-        several => format!("there are: {}", several.join(", ")),
+        [] => "it has no engines".to_owned(),
+        several => format!("available: {}", several.join(", ")),
     }
 }

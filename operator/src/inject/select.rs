@@ -1,4 +1,4 @@
-//! Which engine and class a pod belongs to, if any, and which of its containers is the application.
+//! Selects a pod's engine, class and application container, and checks that the pod can be injected.
 
 use std::borrow::Borrow;
 
@@ -20,30 +20,30 @@ use super::refusal::Refusal;
 use super::sidecar::{Sidecar, USER, disk_for_state, limits_disk, with_disk};
 use super::volumes;
 
-/// What is to be done with a pod.
+/// The action to take for a pod.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Decision {
-    /// Nothing.
+    /// Admit the pod unchanged.
     Skip(Skip),
-    /// It may not be created.
+    /// Reject the pod.
     Refuse(Refusal),
-    /// It becomes an agent.
+    /// Inject the sidecar.
     Inject(Box<Injection>),
-    /// It is one, and what was said of its restart holds no longer: this does.
+    /// The pod is already injected, but its restart mode is outdated. Replace its status with this one.
     Amend(Box<Status>),
 }
 
-/// Why a pod is left as it is.
+/// The reason a pod is left unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Skip {
-    /// It does not ask for an engine.
+    /// The pod has no engine label.
     NotLabelled,
-    /// It has its sidecar; the webhook was only called again.
+    /// The pod already has its sidecar: the webhook was reinvoked.
     AlreadyInjected,
 }
 
 impl Skip {
-    /// One word for metrics and logs.
+    /// The label value for metrics and logs.
     #[must_use]
     pub fn reason(self) -> &'static str {
         match self {
@@ -53,7 +53,7 @@ impl Skip {
     }
 }
 
-/// Decides about a pod that is to be created in `namespace`, whose engines are `engines`.
+/// Chooses the action for a new pod in `namespace`, given that namespace's `engines`.
 pub fn select<E: Borrow<DecisionEngine>>(
     pod: &Pod,
     namespace: &str,
@@ -87,12 +87,13 @@ fn of_engine(pod: &Pod, engine: &DecisionEngine, installed: &Sidecar) -> Result<
     let pinned = Pinned::new(agent, &application.name, &sidecar);
     own_volume(&spec, engine, sidecar.volume.as_deref())?;
     if spec.resources.is_some() && engine.spec.sidecar.resources.is_none() {
-        // The whole pod's hold for the sidecar too; with some of its own beside them the pod could be invalid.
+        // Pod-level resources cover the sidecar too. Adding container-level ones could make the pod invalid.
         sidecar.resources = ResourceRequirements::default();
     }
     let state_limit = state_limit(&spec, &mut sidecar);
     if spec.security_context.as_ref().and_then(|context| context.run_as_user) == Some(0) {
-        // Root would be the sidecar's too; and where the cluster gives users, this pod may have any.
+        // Do not let the sidecar inherit root. A pod that may run as root may use any UID, even if the
+        // cluster assigns them.
         sidecar.user = Some(USER);
     }
     Ok(Decision::Inject(Box::new(Injection {
@@ -102,7 +103,7 @@ fn of_engine(pod: &Pod, engine: &DecisionEngine, installed: &Sidecar) -> Result<
         application: application.name.clone(),
         replicated: agent.replicate.is_some().then_some(agent.app.port),
         member: engine.spec.consensus_group.is_some(),
-        // Kubernetes takes a negative one for one second.
+        // Kubernetes treats a negative value as one second.
         grace: spec.termination_grace_period_seconds.map(|seconds| u64::try_from(seconds).unwrap_or(1)),
         linger: linger(application),
         guard: guard(&spec, application, &kept(&spec, application, engine, agent)?),
@@ -113,7 +114,7 @@ fn of_engine(pod: &Pod, engine: &DecisionEngine, installed: &Sidecar) -> Result<
     })))
 }
 
-/// The volume for the sidecar's state is there, and nobody else's.
+/// Checks that the volume for the sidecar's state exists and that no other container mounts it.
 fn own_volume(spec: &PodSpec, engine: &DecisionEngine, volume: Option<&str>) -> Result<(), Refusal> {
     let Some(volume) = volume else { return Ok(()) };
     let (engine, volume) = (engine.name_any(), volume.to_owned());
@@ -132,8 +133,10 @@ fn own_volume(spec: &PodSpec, engine: &DecisionEngine, volume: Option<&str>) -> 
     }
 }
 
-/// How many bytes the sidecar's state may take; none: as many as the disk of its volume has. Where the pod is held to some disk
-/// space, the sidecar gets as much of its own, unless somebody chose how much it gets.
+/// The size limit for the sidecar's state in bytes, or `None` to use the volume's capacity.
+///
+/// If any container has an ephemeral storage limit, this also gives the sidecar one that fits its state,
+/// unless one is configured.
 fn state_limit(spec: &PodSpec, sidecar: &mut Sidecar) -> Option<u64> {
     let volume = volumes::state_limit(spec, sidecar.volume.as_deref())?;
     if all_containers(spec).any(limits_disk) {
@@ -142,7 +145,7 @@ fn state_limit(spec: &PodSpec, sidecar: &mut Sidecar) -> Option<u64> {
     Some(disk_for_state(&sidecar.resources).map_or(volume, |left| left.min(volume)))
 }
 
-/// Another webhook may have changed the pod since the injection: given the application a volume, say.
+/// Rechecks an injected pod, because another webhook may have changed it, for example by adding a volume.
 fn again(
     spec: &PodSpec,
     engine: &DecisionEngine,
@@ -163,7 +166,7 @@ fn again(
     })
 }
 
-/// What the application's container leaves behind; nothing may outlive the pod.
+/// The application's volumes that survive a container restart. Refuses the pod if any outlives the pod.
 fn kept(
     spec: &PodSpec,
     application: &Container,
@@ -201,7 +204,7 @@ fn application<'a>(
     engine: &DecisionEngine,
     agent: &Agent,
 ) -> Result<&'a Container, Refusal> {
-    // A mesh's proxy is never the application, whether it is a native sidecar or not.
+    // A mesh proxy is never the application, whether or not it is a native sidecar.
     let candidates: Vec<_> =
         spec.containers.iter().filter(|container| !MESH.contains(&container.name.as_str())).collect();
     let (engine, class) = (engine.name_any(), agent.class.clone());
@@ -222,7 +225,7 @@ fn application<'a>(
 }
 
 fn of_linux(pod: &Pod, spec: &PodSpec) -> Result<(), Refusal> {
-    // Its kubelet runs it as its file says; what the API server is told is only a picture of it.
+    // The kubelet runs a static pod from its manifest file. The API server only sees a mirror pod.
     if pod.annotations().contains_key(labels::MIRROR) {
         return Err(Refusal::StaticPod);
     }

@@ -1,4 +1,4 @@
-//! The sidecar's image and resources: those that the operator was installed with, overlaid by the engine's.
+//! The sidecar's image and resources: installation defaults, overridden per engine.
 
 use std::collections::BTreeMap;
 
@@ -8,46 +8,46 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
 use super::quantity::bytes;
 
-/// What can be chosen about the injected container.
+/// The configurable settings of the injected container.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Sidecar {
-    /// Its image.
+    /// The container image.
     pub image: String,
-    /// When a node pulls it.
+    /// The image pull policy.
     pub pull_policy: String,
-    /// Its requests and limits.
+    /// Resource requests and limits.
     pub resources: ResourceRequirements,
-    /// The volume of the pod that its state is on; none: one that ends with the pod.
+    /// The pod volume for the sidecar's state, or `None` for an injected `emptyDir`.
     pub volume: Option<String>,
-    /// The user and the group that it runs as; none: the cluster gives it one.
+    /// The UID and GID to run as, or `None` to let the cluster assign them.
     pub user: Option<i64>,
 }
 
-/// The user and group of the image.
+/// The UID and GID of the sidecar image.
 pub const USER: i64 = 65_532;
 
-/// The resource that the kubelet counts a pod's emptyDirs, logs and containers' own files as.
+/// The resource under which the kubelet accounts for `emptyDir` volumes, logs and writable container layers.
 const DISK: &str = "ephemeral-storage";
 const MIB: u64 = 1 << 20;
-/// What the sidecar's output may take beside its state.
+/// Disk space reserved for the sidecar's log output.
 const OUTPUT: u64 = 64 * MIB;
 
 impl Sidecar {
-    /// An image with the pull policy and the resources that nobody chose.
+    /// Settings for `image` with the default pull policy and resources.
     #[must_use]
     pub fn new(image: impl Into<String>) -> Self {
         let (pull_policy, resources) = ("IfNotPresent".to_owned(), default_resources());
         Self { image: image.into(), pull_policy, resources, volume: None, user: Some(USER) }
     }
 
-    /// What an engine's pods get: its own choice where it made one.
+    /// Applies an engine's overrides to these settings.
     #[must_use]
     pub fn overlaid(&self, spec: &Spec) -> Self {
         let Spec { image, resources, volume } = spec;
         Self {
             image: image.clone().filter(|image| !image.is_empty()).unwrap_or_else(|| self.image.clone()),
             pull_policy: self.pull_policy.clone(),
-            // As a whole: an engine's request beside a default limit could exceed it, and the pod would be invalid.
+            // Replace as a whole: an engine's request could exceed a default limit, making the pod invalid.
             resources: resources
                 .clone()
                 .filter(|own| *own != ResourceRequirements::default())
@@ -58,9 +58,10 @@ impl Sidecar {
     }
 }
 
-/// Disk space for so many bytes of the sidecar's state, and for its output beside that. The kubelet holds a whole pod to the sum
-/// of the limits that its containers have: where one has a limit, ours must be in it, or the log that grows would have the pod
-/// evicted.
+/// Adds an ephemeral storage request and limit for `state` bytes plus log output. Existing values are kept.
+///
+/// The kubelet limits a pod to the sum of its containers' limits. If another container has one and the
+/// sidecar does not, the growing log would get the pod evicted.
 pub fn with_disk(resources: &mut ResourceRequirements, state: u64) {
     let chosen = |all: &Option<BTreeMap<String, Quantity>>| bytes(all.as_ref()?.get(DISK)?);
     let (limit, request) = (chosen(&resources.limits), chosen(&resources.requests));
@@ -68,30 +69,31 @@ pub fn with_disk(resources: &mut ResourceRequirements, state: u64) {
         let value = || Quantity(format!("{}Mi", bytes.div_ceil(MIB)));
         all.get_or_insert_default().entry(DISK.to_owned()).or_insert_with(value);
     };
-    // A request above the limit makes the pod invalid, whichever of them somebody chose.
+    // A request above the limit makes the pod invalid, whichever of the two the user set.
     entry(&mut resources.limits, state.saturating_add(OUTPUT).max(request.unwrap_or(0)));
     if limit.is_none_or(|limit| limit >= OUTPUT) {
-        // Or else it would be as much as the limit.
+        // Without this, the request would default to the limit.
         entry(&mut resources.requests, OUTPUT);
     }
 }
 
-/// How many bytes the sidecar's own limit on disk space leaves for its state; none: it has no such limit.
+/// The bytes that the sidecar's ephemeral storage limit leaves for its state, or `None` if it has no limit.
 #[must_use]
 pub fn disk_for_state(resources: &ResourceRequirements) -> Option<u64> {
     let limit = bytes(resources.limits.as_ref()?.get(DISK)?)?;
-    // Of a small one half.
+    // The state gets at least half of a small limit.
     Some(limit.saturating_sub(OUTPUT).max(limit / 2))
 }
 
-/// Whether a container has a limit on that.
+/// Whether `container` has an ephemeral storage limit.
 #[must_use]
 pub fn limits_disk(container: &Container) -> bool {
     let limits = container.resources.as_ref().and_then(|resources| resources.limits.as_ref());
     limits.is_some_and(|limits| limits.contains_key(DISK))
 }
 
-/// Requests and limits for everything: a ResourceQuota refuses containers that lack any of them.
+/// Sets requests and limits for both CPU and memory, because a ResourceQuota rejects containers that lack
+/// them.
 fn default_resources() -> ResourceRequirements {
     ResourceRequirements {
         requests: Some(quantities(&[("cpu", "20m"), ("memory", "40Mi")])),

@@ -1,4 +1,5 @@
-//! The sidecar's volumes: the engine's Secret, its own state, the folder of the Unix socket, a member's token and its identity.
+//! The injected volumes: configuration Secret, sidecar state, Unix socket directory, and a group member's
+//! token and certificate.
 
 use decree_crds::labels;
 use decree_wire::issuance::AUDIENCE;
@@ -14,34 +15,38 @@ use super::quantity::bytes;
 const DOCUMENT: &str = "decree-document";
 const STATE: &str = "decree-state";
 const RUN: &str = "decree-run";
-/// On the node's disk: a member whose node was restarted is known to the others as before, whether an operator is there or not.
+/// Disk-backed, so that a member keeps its certificate across a node restart even while the operator is
+/// unavailable.
 const IDENTITY: &str = "decree-identity";
 
 const TOKEN: &str = "decree-token";
-/// The kubelet renews the token when four fifths of this are over.
+/// The token's lifetime. The kubelet renews it after 80% of this.
 const TOKEN_SECONDS: i64 = 3600;
 
-/// The names of all of them.
+/// The names of all injected volumes.
 pub const NAMES: [&str; 5] = [DOCUMENT, STATE, RUN, TOKEN, IDENTITY];
 
-/// Those that a cluster autoscaler would keep a node for: what is in them is rebuilt from the log, or issued anew.
+/// Local volumes that would block cluster autoscaler scale-down. They are safe to evict: their content is
+/// rebuilt from the log or reissued.
 pub const LOCAL: [&str; 3] = [STATE, RUN, IDENTITY];
 
-/// What the sidecar's own state may take of a node's disk: as a quantity, and in bytes.
+/// The default size limit for the sidecar's state, as a quantity and in bytes.
 const STATE_LIMIT: (&str, u64) = ("1Gi", 1 << 30);
 
-/// How many bytes of the sidecar's state its volume may hold, before the kubelet evicts the pod; none: as many as the volume's
-/// disk. `own`: the volume that the pod has for it.
+/// The bytes that the state volume may hold before the kubelet evicts the pod, or `None` if only the volume's
+/// capacity limits it. `own` is the user's volume for the state, if any.
 #[must_use]
 pub fn state_limit(spec: &PodSpec, own: Option<&str>) -> Option<u64> {
     let Some(own) = own else { return Some(STATE_LIMIT.1) };
     let volume = spec.volumes.iter().flatten().find(|known| known.name == own)?;
     let stated = volume.empty_dir.as_ref()?.size_limit.as_ref().and_then(bytes);
-    // Without a limit, which is what nothing means too, it would grow until the node's disk is short, and all members' at once.
+    // An absent or zero limit means unlimited. The state would then fill the nodes' disks, on all members at
+    // once.
     Some(stated.filter(|bytes| *bytes > 0).unwrap_or(STATE_LIMIT.1))
 }
 
-/// The pod's further volumes; `member` of a group, or not; `own`: the volume that it has for the sidecar's state.
+/// The volumes to add to the pod. `member` is whether it belongs to a group, and `own` is the user's volume
+/// for the sidecar's state.
 #[must_use]
 pub fn of_pod(engine: &str, member: bool, own: Option<&str>) -> Vec<Volume> {
     let secret = SecretVolumeSource {
@@ -55,7 +60,7 @@ pub fn of_pod(engine: &str, member: bool, own: Option<&str>) -> Vec<Volume> {
     volumes.into_iter().flatten().collect()
 }
 
-/// By this the operator knows who asks for a certificate.
+/// The projected token with which the sidecar authenticates its certificate requests.
 fn token() -> Volume {
     let token = ServiceAccountTokenProjection {
         audience: Some(AUDIENCE.to_owned()),
@@ -67,12 +72,13 @@ fn token() -> Volume {
     Volume { name: TOKEN.to_owned(), projected: Some(projected), ..Volume::default() }
 }
 
-/// The token's folder, and its name there.
+/// The token's directory and file name.
 fn place() -> (&'static str, &'static str) {
-    path::TOKEN.rsplit_once('/').expect("the path of the token has a folder")
+    path::TOKEN.rsplit_once('/').expect("the token path includes a directory")
 }
 
-/// What the sidecar mounts. The Secret as a whole folder: with a subPath it would never be refreshed.
+/// The sidecar's mounts. The Secret is mounted as a directory, because `subPath` mounts never receive
+/// updates.
 #[must_use]
 pub fn of_sidecar(member: bool, own: Option<&str>) -> Vec<VolumeMount> {
     let token = VolumeMount { read_only: Some(true), ..mount(TOKEN, place().0) };
@@ -82,14 +88,15 @@ pub fn of_sidecar(member: bool, own: Option<&str>) -> Vec<VolumeMount> {
     [document, state, mount(RUN, path::RUN)].into_iter().chain(of_member).collect()
 }
 
-/// The claim behind a volume of the pod; none where it ends with the pod, or nobody knows.
+/// The name of the PersistentVolumeClaim behind `volume`, or `None` if it is not backed by one.
 #[must_use]
 pub fn claim(spec: &PodSpec, volume: &str) -> Option<String> {
     let volume = spec.volumes.iter().flatten().find(|known| known.name == volume)?;
     volume.persistent_volume_claim.as_ref().map(|claim| claim.claim_name.clone())
 }
 
-/// What the application mounts: the folder, since the socket in it is made anew with each sidecar.
+/// The application's mount. It covers the directory, because the socket is recreated each time the sidecar
+/// starts.
 #[must_use]
 pub fn of_application() -> VolumeMount {
     mount(RUN, path::RUN)

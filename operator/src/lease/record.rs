@@ -1,4 +1,4 @@
-//! Decides what to do about the Lease as it was found: take it, keep it, or wait for its end. Pure.
+//! Decides whether to acquire, renew or wait for a Lease. No I/O.
 
 use std::time::{Duration, Instant};
 
@@ -6,11 +6,11 @@ use k8s_openapi::api::coordination::v1::LeaseSpec;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
 use k8s_openapi::jiff::Timestamp;
 
-/// How long whoever leads holds the Lease. A holder that has not renewed for so long holds no more. Counted from when *this* process saw the last renewal: the
-/// clocks of two nodes need not agree.
+/// The lease duration. It is measured from when this process observed the last renewal, so node clocks need
+/// not agree.
 pub const DURATION: Duration = Duration::from_secs(15);
 
-/// What was seen of the Lease, and since when it is as it is.
+/// An observed Lease, and when it was last seen to change.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Observed {
     spec: LeaseSpec,
@@ -18,7 +18,7 @@ pub struct Observed {
 }
 
 impl Observed {
-    /// What is seen now; the time stays while nothing changes.
+    /// Records an observation. The timestamp is kept if the Lease is unchanged.
     #[must_use]
     pub fn next(before: Option<Self>, spec: LeaseSpec, now: Instant) -> Self {
         match before {
@@ -28,7 +28,7 @@ impl Observed {
     }
 }
 
-/// What to write; none while somebody else holds it.
+/// The spec that acquires or renews the Lease, or `None` while another process holds it.
 #[must_use]
 pub fn claim(observed: Option<&Observed>, me: &str, now: Instant, time: Timestamp) -> Option<LeaseSpec> {
     let holder = observed.and_then(|observed| observed.spec.holder_identity.as_deref()).unwrap_or_default();
@@ -53,7 +53,8 @@ pub fn claim(observed: Option<&Observed>, me: &str, now: Instant, time: Timestam
     })
 }
 
-/// What to write so that nobody leads for `duration`, whoever leads now: they see that the Lease is another's.
+/// The spec that takes the Lease from any holder for `duration`. The holder steps down when it sees the
+/// change.
 #[must_use]
 pub fn seize(before: Option<&LeaseSpec>, me: &str, duration: Duration, time: Timestamp) -> LeaseSpec {
     LeaseSpec {
@@ -66,7 +67,7 @@ pub fn seize(before: Option<&LeaseSpec>, me: &str, duration: Duration, time: Tim
     }
 }
 
-/// What to write to let go; none where it is not held by `me`.
+/// The spec that releases the Lease, or `None` if `me` does not hold it.
 #[must_use]
 pub fn release(spec: &LeaseSpec, me: &str, time: Timestamp) -> Option<LeaseSpec> {
     (spec.holder_identity.as_deref() == Some(me)).then(|| LeaseSpec {
@@ -105,7 +106,7 @@ mod tests {
         let observed = seen(held.clone(), now);
         let almost = now + DURATION - Duration::from_millis(1);
         assert_eq!(claim(Some(&observed), "b", almost, TIME), None);
-        // The same again is no renewal, whatever its times say.
+        // An unchanged record is not a renewal, regardless of its timestamps.
         let again = Observed::next(Some(observed.clone()), held.clone(), almost);
         assert!(claim(Some(&again), "b", now + DURATION, TIME).is_some());
         let renewed = LeaseSpec { renew_time: Some(MicroTime(Timestamp::from_second(1).unwrap())), ..held };

@@ -1,4 +1,4 @@
-//! The PodDisruptionBudgets: whoever drains nodes takes as many agents at a time as the order can spare.
+//! Renders PodDisruptionBudgets, which limit a node drain to as many agents as the backend can spare.
 
 use std::collections::BTreeMap;
 
@@ -12,13 +12,13 @@ use crate::care::pods::selector;
 use crate::care::spared::Spared;
 use crate::spec::{Class, Engine};
 
-/// Agents that are not ready may go whatever the budget says.
+/// The eviction policy that lets unready pods be evicted regardless of the budget.
 const ALWAYS: &str = "AlwaysAllow";
 
-/// Of a class, where Kafka orders: one at a time. Agents that are not ready may always go: there is no quorum that they
-/// belong to, and one that waits for its eviction would otherwise hold up a drain for ever.
+/// The budget for one class with the Kafka backend: one agent at a time. Unready agents can always be
+/// evicted, because there is no quorum to protect and they would otherwise block a drain forever.
 ///
-/// `pods` as for [`of_group`].
+/// See [`of_group`] for `pods`.
 #[must_use]
 pub fn of_class(engine: &Engine, class: &Class, pods: Option<usize>) -> PodDisruptionBudget {
     let stay = pods.map(|pods| number(pods.saturating_sub(1)));
@@ -34,13 +34,14 @@ pub fn of_class(engine: &Engine, class: &Class, pods: Option<usize>) -> PodDisru
     }
 }
 
-/// Of a group's engine: all its agents are members, and so many of them can be spared at a time. One that is not ready may
-/// hold what another has lost: it goes only while the others are there, unless the log does not go with it.
+/// The budget for an engine with a group, all of whose agents are members. An unready member may hold entries
+/// that another has lost, so it can be evicted only while the budget is met, unless its log outlives the pod.
 ///
-/// `pods` is how many there are, where Kubernetes can't say how many there should be: it then wants to know how many must stay.
+/// `pods` is the current pod count, given if Kubernetes cannot determine the expected count. The budget must
+/// then use `minAvailable`.
 #[must_use]
 pub fn of_group(engine: &Engine, spared: Spared, pods: Option<usize>) -> PodDisruptionBudget {
-    // A member whose pod is about to be made again counts, too.
+    // Also count members whose pods are about to be recreated.
     let stay = pods.map(|pods| number(pods.max(spared.members).saturating_sub(spared.agents)));
     let unready = if spared.unready { ALWAYS } else { "IfHealthyBudget" };
     let label = (labels::ENGINE.to_owned(), engine.name.name.clone());
@@ -68,7 +69,7 @@ fn number(number: usize) -> IntOrString {
     IntOrString::Int(i32::try_from(number).unwrap_or(i32::MAX))
 }
 
-/// The same budget, while one that is not ready goes whoever else is: Kubernetes looks at what this says at each eviction.
+/// A copy of `budget` that always allows evicting unready pods. Kubernetes reads the policy on each eviction.
 #[must_use]
 pub fn lifted(budget: &PodDisruptionBudget) -> PodDisruptionBudget {
     let mut lifted = budget.clone();

@@ -1,4 +1,4 @@
-//! The sidecars' document.
+//! Renders the sidecar configuration.
 
 use std::time::Duration;
 
@@ -8,16 +8,16 @@ use decree_wire::document::{Class, ClientCertificate, Document, Kafka, Sasl, Tls
 
 use crate::spec::{self, Engine};
 
-/// The log that the sidecars are to follow.
+/// The log that the sidecars apply.
 #[derive(Clone, Debug)]
 pub enum Log {
-    /// The engine's topic, with its id; without it they wait for it.
+    /// The engine's Kafka topic and its topic ID. Sidecars wait until the ID is known.
     Topic(Option<String>),
-    /// The log of a group.
+    /// A consensus group's log.
     Group(Box<Group>),
 }
 
-/// What the sidecars of an engine are told, but for commands that are given up.
+/// Renders an engine's sidecar configuration, without skipped commands.
 #[must_use]
 pub fn document(engine: &Engine, cluster: &str, log: Log) -> Document {
     let Engine {
@@ -47,7 +47,7 @@ pub fn document(engine: &Engine, cluster: &str, log: Log) -> Document {
     }
 }
 
-/// The brokers, and the topics that are there where they order.
+/// The Kafka settings. Topic names are set only if Kafka is the backend (`orders`).
 fn topics(kafka: &spec::Kafka, topic_id: Option<String>, orders: bool) -> Kafka {
     let topic = |name: &String| if orders { name.clone() } else { String::new() };
     Kafka {

@@ -1,8 +1,8 @@
-//! Which pods are gone whose certificates may still be valid: peers refuse who shows one. Pure.
+//! Tracks deleted pods whose certificates may still be valid, so that peers can reject them. No I/O.
 //!
-//! A deleted pod leaves nothing that could be asked for. So the Secret with the document remembers, in an annotation, which
-//! pods there were when it was written, and since when others are missing: whoever looks next, also an operator that was
-//! away meanwhile, sees who has gone.
+//! A deleted pod cannot be queried, so an annotation on the configuration Secret records which pods existed
+//! and when others disappeared. The next reconcile finds deletions by comparison, even after an operator
+//! outage.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,38 +17,40 @@ use serde::{Deserialize, Serialize};
 use crate::care::pods;
 use crate::certs::profile::PEER_LIFE;
 
-/// Longer than any certificate of a pod that has gone is valid, by any clock that peers may have.
+/// How long a deleted pod is remembered: the certificate lifetime plus an allowance for clock skew.
 const REMEMBERED: Duration = PEER_LIFE.saturating_add(Duration::from_secs(2 * 60 * 60));
-/// So many are remembered, those that went last: what all pods mount has a limit. More in a day are pods that hardly lived.
+/// Maximum deleted pods to remember, newest first, because a Secret's size is limited. This is exceeded only
+/// if pods are very short-lived.
 const MOST_GONE: usize = 1000;
-/// So many that are there: an object's annotations have a limit, too.
+/// Maximum live pods to remember, because the size of annotations is limited too.
 const MOST_THERE: usize = 3000;
 
-/// What is remembered of an engine's pods, by uid.
+/// An engine's live and recently deleted pods, by UID.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pods {
-    /// Those that are there.
+    /// Live pods.
     there: BTreeSet<String>,
-    /// Those that are not there any more, and since when that is known, in seconds of Unix time.
+    /// Deleted or finished pods, with the Unix time in seconds at which that was noticed.
     gone: BTreeMap<String, i64>,
 }
 
 impl Pods {
-    /// What the Secret remembers; nothing where it can't be read.
+    /// Reads the Secret's annotation. The result is empty if it is missing or invalid.
     #[must_use]
     pub fn remembered(secret: Option<&Secret>) -> Self {
         let text = secret.and_then(|secret| secret.annotations().get(labels::CERTIFIED));
         text.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
     }
 
-    /// Whether one that was there is not among these: a watch may be behind, and who is told that a pod is gone refuses it.
+    /// Whether a recorded live pod is absent from `all`. Confirm that before recording it: the watch cache
+    /// may be stale, and peers reject pods listed as deleted.
     #[must_use]
     pub fn misses(&self, all: &[Arc<Pod>]) -> bool {
         let there: BTreeSet<String> = all.iter().filter_map(|pod| pod.uid()).collect();
         !self.there.is_subset(&there)
     }
 
-    /// What is to be remembered now that these pods are there.
+    /// The updated record, given that `all` are the current pods.
     #[must_use]
     pub fn after(self, all: &[Arc<Pod>], now: Timestamp) -> Self {
         let now = now.as_second();
@@ -57,7 +59,7 @@ impl Pods {
         let since = |uid: String| (uid, now);
         let mut gone: BTreeMap<String, i64> = self.there.into_iter().map(since).chain(self.gone).collect();
         let limit = i64::try_from(REMEMBERED.as_secs()).unwrap_or(i64::MAX);
-        // A uid is never given again: who is there now was missed by a look that was behind.
+        // UIDs are never reused, so a pod that reappears was only missing from a stale list.
         gone.retain(|uid, since| !there.contains(uid) && now.saturating_sub(*since) < limit);
         let mut newest: Vec<(i64, String)> = gone.into_iter().map(|(uid, since)| (since, uid)).collect();
         newest.sort_unstable_by(|a, b| b.cmp(a));
@@ -68,17 +70,17 @@ impl Pods {
         }
     }
 
-    /// Whom peers are to refuse.
+    /// The UIDs that peers must reject.
     #[must_use]
     pub fn gone(&self) -> Vec<String> {
         self.gone.keys().cloned().collect()
     }
 
-    /// As it stands in the annotation; none where there is nothing to remember.
+    /// The annotation value, or `None` if the record is empty.
     #[must_use]
     pub fn text(&self) -> Option<String> {
         let is_empty = self.there.is_empty() && self.gone.is_empty();
-        (!is_empty).then(|| serde_json::to_string(self).expect("strings and numbers are JSON"))
+        (!is_empty).then(|| serde_json::to_string(self).expect("the pod record always serializes to JSON"))
     }
 }
 
@@ -97,7 +99,7 @@ mod tests {
         names.iter().map(|name| Arc::new(example(name, true))).collect()
     }
 
-    /// As another operator reads it.
+    /// Round-trips through the annotation, as another operator replica would read it.
     fn read(pods: &Pods) -> Pods {
         let mut secret = Secret::default();
         secret.annotations_mut().extend(pods.text().map(|text| (labels::CERTIFIED.to_owned(), text)));

@@ -1,4 +1,4 @@
-//! What the sidecars' document says of the group that orders. Pure.
+//! Renders the consensus group section of the sidecar configuration.
 
 use std::time::Duration;
 
@@ -8,8 +8,8 @@ use decree_wire::document::group::{Group, Issuer};
 use decree_wire::group::Genesis;
 use decree_wire::member::Timings;
 
-/// The group of that name. Before its genesis is known sidecars wait until they are told of it; `issuer` is where they get
-/// their certificates, and `authorities` vouch for these.
+/// The configuration for group `name`. Sidecars wait until `genesis` is set. `issuer` is the address that
+/// issues their certificates, and `authorities` is the CA bundle that verifies those.
 #[must_use]
 pub fn group(
     name: &str,
@@ -34,7 +34,7 @@ pub fn group(
     }
 }
 
-/// What members are begun with.
+/// The Raft timings that members start with.
 #[must_use]
 pub fn timings(spec: &ConsensusGroupSpec) -> Timings {
     Timings {

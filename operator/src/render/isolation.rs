@@ -1,4 +1,4 @@
-//! The NetworkPolicy that closes the application's own port: who can't reach it can't go around the log.
+//! Renders the NetworkPolicy that blocks the application's own port, so that clients cannot bypass the log.
 
 use std::collections::BTreeSet;
 
@@ -12,8 +12,8 @@ use super::metadata;
 use crate::care::pods::selector;
 use crate::spec::{Class, Engine};
 
-/// The policy, which closes the class's port and `others`. Policies only allow: so it allows every port but these. The
-/// kubelet's probes come from the node, which no policy keeps out.
+/// A policy that blocks the class's port and `others`. NetworkPolicies can only allow traffic, so it allows
+/// all other ports. Kubelet probes come from the node and are not affected.
 #[must_use]
 pub fn isolation(engine: &Engine, class: &Class, others: &BTreeSet<u16>) -> NetworkPolicy {
     let last = u16::MAX;

@@ -1,4 +1,4 @@
-//! The Secret that carries the document to the sidecars.
+//! Renders the Secret that delivers the sidecar configuration.
 
 use decree_crds::labels;
 use decree_wire::document::skips::Skips;
@@ -11,10 +11,11 @@ use super::{is_of, metadata};
 use crate::credentials::Data;
 use crate::spec::Engine;
 
-/// The Secret, with the files that the document names; the same bytes for the same document, so that applying it twice changes nothing.
+/// The Secret with the configuration and the files it references. The output is deterministic, so reapplying
+/// it changes nothing.
 ///
 /// # Errors
-/// If the document has no JSON form.
+/// Fails if the configuration cannot be serialized.
 pub fn secret(engine: &Engine, document: &Document, files: &Data) -> Result<Secret, serde_json::Error> {
     let document = (FILE.to_owned(), ByteString(serde_json::to_vec(document)?));
     let files = files.iter().map(|(name, bytes)| (name.clone(), ByteString(bytes.clone())));
@@ -26,14 +27,15 @@ pub fn secret(engine: &Engine, document: &Document, files: &Data) -> Result<Secr
     })
 }
 
-/// The part of a document that says which commands are given up.
+/// The part of the sidecar configuration that lists skipped commands.
 #[derive(Default, Deserialize)]
 struct Told {
     #[serde(default)]
     skips: Skips,
 }
 
-/// What the sidecars of the engine of that name are told of commands that are given up, as its Secret has it.
+/// The skipped commands in the Secret of `engine`. Empty if the Secret is missing, invalid or not the
+/// engine's.
 #[must_use]
 pub fn skips(engine: &str, secret: Option<&Secret>) -> Skips {
     let secret = secret.filter(|secret| is_of(&secret.metadata, engine));

@@ -1,4 +1,4 @@
-//! The Service that leads to a class' sidecars.
+//! Renders the Service that routes to a class's sidecars.
 
 use decree_crds::labels;
 use decree_wire::pod::port;
@@ -28,7 +28,7 @@ pub fn service(engine: &Engine, class: &Class) -> Option<Service> {
                 app_protocol: Some("http".into()),
                 ..ServicePort::default()
             }]),
-            publish_not_ready_addresses: None, // false, which the API server leaves out
+            publish_not_ready_addresses: None, // Means false, which the API server omits.
             ..ServiceSpec::default()
         }),
         status: None,

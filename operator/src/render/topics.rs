@@ -1,4 +1,4 @@
-//! The engine's topics as they should be, and what of their configuration has to be put back.
+//! The desired configuration of an engine's Kafka topics, and drift detection.
 
 use std::collections::BTreeMap;
 
@@ -8,15 +8,15 @@ use crate::topics::{NewTopic, Topic};
 const HOUR: &str = "3600000";
 const WEEK: &str = "604800000";
 const IN_SYNC: &str = "min.insync.replicas";
-/// What brokers take by default.
+/// Kafka's default `max.message.bytes`.
 const PROPOSAL_BYTES: &str = "1048588";
-/// As much more as what is written beside a record can take.
+/// The proposal limit plus room for the metadata that a decision adds.
 const DECISION_BYTES: &str = "1114112";
-/// The broker takes off what a client compressed, and `max.message.bytes` bounds what readers get: a megabyte of gzip may
-/// be a gigabyte in the memory of every agent.
+/// Makes the broker decompress records, so that `max.message.bytes` bounds what consumers receive. A megabyte
+/// of gzip could otherwise expand to a gigabyte in every agent.
 const PLAIN: (&str, &str) = ("compression.type", "uncompressed");
 
-/// The log: nothing in it may be dropped, lost or reordered.
+/// The log topic. Its records must never be deleted, lost or reordered.
 #[must_use]
 pub fn log(kafka: &Kafka) -> NewTopic {
     let mut config = entries([(IN_SYNC, in_sync(kafka.replication)), PLAIN]);
@@ -31,14 +31,14 @@ pub fn log(kafka: &Kafka) -> NewTopic {
     NewTopic { replication: kafka.replication, config }
 }
 
-/// Heartbeats: old ones are of no use.
+/// The heartbeats topic. Retention is short, because old heartbeats are useless.
 #[must_use]
 pub fn heartbeats(kafka: &Kafka) -> NewTopic {
     let config = entries([("cleanup.policy", "delete"), ("retention.ms", HOUR), ("segment.ms", HOUR), PLAIN]);
     NewTopic { replication: kafka.replication, config }
 }
 
-/// The topic of decisions: as a log, and with room for what is written beside each record.
+/// The decisions topic: configured like the log, with room for each record's metadata.
 #[must_use]
 pub fn decisions(kafka: &Kafka) -> NewTopic {
     let NewTopic { replication, mut config } = log(kafka);
@@ -46,7 +46,7 @@ pub fn decisions(kafka: &Kafka) -> NewTopic {
     NewTopic { replication, config }
 }
 
-/// The topic of proposals, where it is made: its retention is its user's business afterwards.
+/// The proposals topic at creation. The user may change its retention afterward.
 #[must_use]
 pub fn proposals(kafka: &Kafka) -> NewTopic {
     let NewTopic { replication, mut config } = kept_proposals(kafka);
@@ -54,7 +54,8 @@ pub fn proposals(kafka: &Kafka) -> NewTopic {
     NewTopic { replication, config }
 }
 
-/// What is kept of it: a proposal that was acknowledged must be there until it is taken, and fit into a decision.
+/// The enforced settings of the proposals topic. An acknowledged proposal must survive until it is ingested,
+/// and must fit into a decision.
 #[must_use]
 pub fn kept_proposals(kafka: &Kafka) -> NewTopic {
     let config = entries([
@@ -66,13 +67,13 @@ pub fn kept_proposals(kafka: &Kafka) -> NewTopic {
     NewTopic { replication: kafka.replication, config }
 }
 
-/// Records that are written with fewer copies than this can be lost with one broker.
+/// The default `min.insync.replicas`. With fewer than two, losing one broker can lose acknowledged records.
 fn in_sync(replication: i32) -> &'static str {
     if replication == 1 { "1" } else { "2" }
 }
 
-/// What of a topic has to be put back. It may have other copies than the spec names, which nobody moves: how many of these have to
-/// be in sync goes by those that there are.
+/// The settings of `topic` that must be corrected. The default `min.insync.replicas` follows the topic's
+/// actual replication factor, which may differ from the spec because the operator does not reassign replicas.
 #[must_use]
 pub fn astray(kafka: &Kafka, wanted: &NewTopic, topic: &Topic) -> BTreeMap<String, String> {
     let mut config = wanted.config.clone();
@@ -82,7 +83,8 @@ pub fn astray(kafka: &Kafka, wanted: &NewTopic, topic: &Topic) -> BTreeMap<Strin
     drift(&config, &topic.config)
 }
 
-/// All that the topics above set, whatever the user adds: more of what brokers say of a topic need not be remembered.
+/// Every setting that the operator itself configures. Other settings need not be cached unless the user sets
+/// them.
 const OWN: [&str; 9] = [
     "cleanup.policy",
     "compression.type",
@@ -95,13 +97,13 @@ const OWN: [&str; 9] = [
     "unclean.leader.election.enable",
 ];
 
-/// Whether one of the topics above may set this, beside what the user says.
+/// Whether the operator itself configures `key` on any topic.
 #[must_use]
 pub fn is_own(key: &str) -> bool {
     OWN.contains(&key)
 }
 
-/// Entries that are not as they should be.
+/// The entries of `desired` that are missing or different in `existing`.
 #[must_use]
 pub fn drift(
     desired: &BTreeMap<String, String>,

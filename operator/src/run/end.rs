@@ -1,4 +1,5 @@
-//! How the process ends: what reconciles at once, then the Lease, and the doors when nobody comes to them any more.
+//! Task supervision and ordered shutdown: stop the controllers, release the Lease, and close the listeners
+//! after a drain delay.
 
 use std::time::Duration;
 
@@ -6,61 +7,62 @@ use tokio::task::{JoinError, JoinSet};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-/// Why the operator ended. Every task runs until the process is told to stop: one that ends early ends the process, so
-/// that the kubelet sees it and starts it anew.
+/// The reason the operator exited. Every task must run until shutdown. If one exits early, so does the
+/// process, and the kubelet restarts it.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// No kubeconfig and no service account, say.
-    #[error("find the API server")]
+    /// No Kubernetes client could be built, for example without a kubeconfig or service account.
+    #[error("cannot configure the Kubernetes client")]
     Cluster(#[from] kube::Error),
     /// A task failed.
     #[error("task {task} failed")]
     Task {
-        /// Which.
+        /// The task's name.
         task: &'static str,
-        /// Why.
+        /// The task's error.
         source: Box<dyn std::error::Error + Send + Sync>,
     },
-    /// A task ended that never should.
-    #[error("task {0} ended")]
+    /// A task exited before shutdown.
+    #[error("task {0} exited unexpectedly")]
     Ended(&'static str),
 }
 
-/// A task's name, and how it ended.
+/// A task's name and result.
 pub(super) type Ended = (&'static str, Result<(), Box<dyn std::error::Error + Send + Sync>>);
 
-/// How long tasks may take to finish what they are doing.
+/// How long shutdown waits for tasks to finish.
 const STOP_LIMIT: Duration = Duration::from_secs(15);
-/// Nodes go on sending the API server's questions here until they have heard that this pod ends; a labelled pod whose
-/// question is not answered is refused.
+/// How long the listeners stay open after shutdown begins. Nodes keep routing admission requests here until
+/// the endpoint's removal reaches them, and an unanswered request rejects a labeled pod.
 const HEARD: Duration = Duration::from_secs(5);
 
-/// What tells tasks to end.
+/// The cancellation tokens for each shutdown phase.
 #[derive(Clone, Debug)]
 pub(super) struct Ends {
-    /// Those that reconcile and write.
+    /// Stops the tasks that reconcile and write.
     pub(super) stop: CancellationToken,
-    /// The one that holds the Lease, when nothing here writes any more: nobody else may before.
+    /// Releases the Lease. Cancelled only after all writers have stopped, so that two operators never write
+    /// at once.
     pub(super) release: CancellationToken,
-    /// The doors.
+    /// Closes the listeners.
     pub(super) close: CancellationToken,
 }
 
 impl Ends {
-    /// All begin with `stop`.
+    /// Shutdown begins when `stop` is cancelled.
     pub(super) fn new(stop: CancellationToken) -> Self {
         Self { stop, release: CancellationToken::new(), close: CancellationToken::new() }
     }
 }
 
-/// Waits until the process is told to stop or some task ends, and ends the others in their order. `tasks` are those that
-/// write and the one that holds the Lease.
+/// Waits for shutdown or for any task to exit, then stops the rest in order. `tasks` holds the writers and
+/// the Lease task.
 ///
 /// # Errors
-/// If a task ended before it was told to.
+/// Fails if a task exits before shutdown.
 pub(super) async fn supervise(
     mut tasks: JoinSet<Ended>,
-    mut doors: JoinSet<Ended>,
+    mut listeners: JoinSet<Ended>,
     ends: Ends,
 ) -> Result<(), Error> {
     let Ends { stop, release, close } = ends;
@@ -68,7 +70,7 @@ pub(super) async fn supervise(
         biased;
         () = stop.cancelled() => Ok(()),
         ended = tasks.join_next() => Err(judged(ended)),
-        ended = doors.join_next() => Err(judged(ended)),
+        ended = listeners.join_next() => Err(judged(ended)),
     };
     stop.cancel();
     let written = async {
@@ -81,11 +83,11 @@ pub(super) async fn supervise(
             sleep(HEARD).await;
         }
         close.cancel();
-        while doors.join_next().await.is_some() {}
+        while listeners.join_next().await.is_some() {}
     };
     if timeout(STOP_LIMIT, async { tokio::join!(written, answered) }).await.is_err() {
-        // The Lease is not let go while one still writes: nobody shall take over what is still going on here.
-        tracing::warn!("some task did not stop within {STOP_LIMIT:?}");
+        // If a writer is still running, the Lease is not released, so that no other replica takes over early.
+        tracing::warn!("some tasks did not stop within {STOP_LIMIT:?}");
     }
     first
 }
@@ -105,25 +107,25 @@ mod tests {
 
     use super::*;
 
-    /// Tasks and a door that end when they are told to, one a second later.
+    /// Two tasks and a listener that exit when cancelled. The writer takes one second to do so.
     fn running(ends: &Ends) -> [JoinSet<Ended>; 2] {
         let told = |token: CancellationToken, later| async move {
             token.cancelled().await;
             sleep(Duration::from_secs(later)).await;
             ("told", Ok(()))
         };
-        let [mut tasks, mut doors] = [JoinSet::new(), JoinSet::new()];
+        let [mut tasks, mut listeners] = [JoinSet::new(), JoinSet::new()];
         tasks.spawn(told(ends.stop.clone(), 1));
         tasks.spawn(told(ends.release.clone(), 0));
-        doors.spawn(told(ends.close.clone(), 0));
-        [tasks, doors]
+        listeners.spawn(told(ends.close.clone(), 0));
+        [tasks, listeners]
     }
 
     #[tokio::test(start_paused = true)]
     async fn the_lease_goes_at_once_and_the_doors_stay_open_until_nobody_comes() {
         let ends = Ends::new(CancellationToken::new());
-        let [tasks, doors] = running(&ends);
-        let ended = tokio::spawn(supervise(tasks, doors, ends.clone()));
+        let [tasks, listeners] = running(&ends);
+        let ended = tokio::spawn(supervise(tasks, listeners, ends.clone()));
         let begun = Instant::now();
         ends.stop.cancel();
         ends.release.cancelled().await;
@@ -136,10 +138,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_task_that_ends_early_ends_all_without_a_farewell() {
         let ends = Ends::new(CancellationToken::new());
-        let [mut tasks, doors] = running(&ends);
+        let [mut tasks, listeners] = running(&ends);
         tasks.spawn(async { ("early", Ok(())) });
         let begun = Instant::now();
-        let error = supervise(tasks, doors, ends).await.unwrap_err();
+        let error = supervise(tasks, listeners, ends).await.unwrap_err();
         assert!(matches!(error, Error::Ended("early")), "{error}");
         assert_eq!(begun.elapsed(), Duration::from_secs(1));
     }

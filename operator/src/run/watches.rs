@@ -1,4 +1,4 @@
-//! The watches: what is kept in memory, how little of it, and what sets off a reconcile.
+//! Kubernetes watches: what is cached, how objects are trimmed to save memory, and what triggers a reconcile.
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;
@@ -22,12 +22,12 @@ use crate::engine::context::Stores;
 use crate::group::bond::group_of;
 use crate::group::notes::GroupName;
 
-/// Below the 240 s after which idle load balancers cut a watch.
+/// Watch timeout. Below the 240 s after which load balancers drop an idle connection.
 const WATCH_SECONDS: u32 = 200;
 
 pub(super) type Watch<K> = (Store<K>, BoxStream<'static, Result<K, watcher::Error>>);
 
-/// What is watched. A stream fills its store while it is polled.
+/// All watches. Each stream updates its store while it is polled.
 pub(super) struct Watches {
     pub(super) engines: Watch<DecisionEngine>,
     pub(super) groups: Watch<ConsensusGroup>,
@@ -38,7 +38,7 @@ pub(super) struct Watches {
 }
 
 impl Watches {
-    /// The groups' own, and the others, which tell `touch` which groups are to be looked at.
+    /// Splits off the group watch. The engine and pod watches also send each affected group to `touch`.
     pub(super) fn divided(
         self,
         engines: &Store<DecisionEngine>,
@@ -64,7 +64,7 @@ impl Watches {
     }
 }
 
-/// What sets off a reconcile of engines.
+/// The watches that trigger engine reconciles.
 pub(super) struct EngineWatches {
     pub(super) engines: Watch<DecisionEngine>,
     pub(super) pods: Watch<Pod>,
@@ -73,20 +73,21 @@ pub(super) struct EngineWatches {
     pub(super) policies: Watch<NetworkPolicy>,
 }
 
-/// Where too many wait already, the group is looked at in its own time.
+/// Queues a reconcile of the engine's group. If the queue is full, the group waits for its periodic
+/// reconcile.
 fn tell(engine: Option<&DecisionEngine>, touch: &mpsc::Sender<GroupName>) {
     let Some((engine, group)) = engine.and_then(|engine| Some((engine, group_of(engine)?))) else { return };
     let name = GroupName { namespace: engine.namespace().unwrap_or_default(), name: group.to_owned() };
     if touch.try_send(name).is_err() {
-        tracing::debug!("many groups wait to be looked at");
+        tracing::debug!("the group reconcile queue is full");
     }
 }
 
-/// Watches that begin when they are polled.
+/// Creates the watches. They start when first polled.
 pub(super) fn begin(client: &Client, namespace: Option<&str>) -> Watches {
     let every = || watcher::Config::default().timeout(WATCH_SECONDS);
     let (engines, stream) = watch::<DecisionEngine>(client, namespace, every(), ours);
-    // Our own status changes neither.
+    // Ignore the operator's own status updates, which change neither generation nor annotations.
     let changed = predicates::generation.combine(predicates::annotations);
     let stream = stream.predicate_filter(changed, PredicateConfig::default()).boxed();
     let (groups, group_stream) = watch::<ConsensusGroup>(client, namespace, every(), ours);
@@ -146,25 +147,26 @@ where
     (store, logged(stream).boxed())
 }
 
-/// A broken watch tries again by itself; passed on, its errors would slow down all the others.
+/// Logs and drops watch errors. The watcher retries by itself, and passing errors to the controller would
+/// back off all its other watches.
 fn logged<K: Send>(
     stream: impl Stream<Item = Result<K, watcher::Error>> + Send,
 ) -> impl Stream<Item = Result<K, watcher::Error>> + Send {
     stream.filter_map(async |item| match item {
         Ok(object) => Some(Ok(object)),
         Err(error) => {
-            tracing::warn!(%error, kind = std::any::type_name::<K>(), "a watch broke");
+            tracing::warn!(%error, kind = std::any::type_name::<K>(), "watch failed; retrying");
             None
         }
     })
 }
 
-/// Without what kubectl and others note on it for themselves: kubectl all of what was applied.
+/// Keeps only Decree's annotations. Others can be large: kubectl stores the whole applied manifest in one.
 fn ours<K: Resource>(object: &mut K) {
     object.annotations_mut().retain(|key, _| key.starts_with(labels::PREFIX));
 }
 
-/// What is somebody else's is kept with less in it.
+/// Applies `slim` to objects that Decree does not manage, and drops their annotations.
 fn foreign<K: Resource>(slim: impl Fn(&mut K)) -> impl FnMut(&mut K) {
     move |object| {
         if guard::engine_of(object.meta()).is_none() {
@@ -174,7 +176,7 @@ fn foreign<K: Resource>(slim: impl Fn(&mut K)) -> impl FnMut(&mut K) {
     }
 }
 
-/// Of a budget: what it selects, and of Decree's own how many pods there are to be.
+/// Trims a budget. Only Decree's own budgets keep the pod counts in their status.
 fn counted(budget: &mut PodDisruptionBudget) {
     foreign(|budget: &mut PodDisruptionBudget| budget.status = None)(budget);
     if let Some(status) = &mut budget.status {
@@ -182,8 +184,8 @@ fn counted(budget: &mut PodDisruptionBudget) {
     }
 }
 
-/// Of a pod: its name, labels, owner and state, what the injection did, what its deletion costs, its node, and which
-/// containers it has with which ports.
+/// Trims a pod to its metadata, status, node, and container names and ports. The only annotations kept are
+/// the injection status and the deletion cost.
 fn slim(pod: &mut Pod) {
     pod.annotations_mut().retain(|key, _| key == labels::STATUS || key == labels::POD_DELETION_COST);
     if let Some(spec) = pod.spec.take() {
@@ -199,14 +201,14 @@ fn slim(pod: &mut Pod) {
     }
 }
 
-/// Which engine a pod is an agent of.
+/// The engine that a pod's label names.
 pub(super) fn engine_of(pod: Pod) -> Option<ObjectRef<DecisionEngine>> {
     let engine = pod.labels().get(labels::ENGINE)?;
     Some(ObjectRef::new(engine).within(&pod.namespace()?))
 }
 
-/// Which engines something is about: the one that it was made for; or, where it is somebody else's, those whose pods it
-/// selects, and those of its namespace that name such a one in a condition.
+/// Maps an object to the engines to reconcile. A managed object maps to its owner. Any other maps to the
+/// engines whose pods it selects, and to those in its namespace that have `condition`.
 pub(super) fn touched<K: Resource>(
     stores: Stores,
     condition: &'static str,

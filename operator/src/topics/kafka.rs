@@ -1,4 +1,5 @@
-//! Topics on Kafka: one admin client for all engines with the same brokers and credentials.
+//! Manages topics on a real Kafka cluster. Engines with the same brokers and credentials share one admin
+//! client.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -19,22 +20,22 @@ use crate::credentials::CLIENT;
 
 use super::{Clusters, Config, Error, NewTopic, Scan, Topic, Topics};
 
-/// A request to the brokers ends within this.
+/// Timeout for one broker request.
 const REQUEST_LIMIT: Duration = Duration::from_secs(5);
-/// After this a cluster that did not answer is asked again; until then everybody gets the same answer at once, so that
-/// a thousand engines on a broken cluster don't occupy every worker.
+/// How long an "unreachable" error is cached. Calls fail fast meanwhile, so that many engines on a broken
+/// cluster do not occupy every worker.
 pub const UNREACHABLE_FOR: Duration = Duration::from_secs(2);
-/// A new topic has to be visible with a leader within this.
+/// Timeout for a new topic to become visible and have a leader.
 const VISIBLE_WITHIN: Duration = Duration::from_secs(10);
-/// One look for a settings entry ends after this.
+/// Time limit for one scan for a settings entry.
 const SCAN_LIMIT: Duration = Duration::from_secs(4);
-/// The list of consumer groups is good for so long: all engines of a cluster ask for it.
+/// How long the list of consumer groups is cached. Every engine on the cluster needs it.
 const GROUPS_FOR: Duration = Duration::from_secs(240);
-/// How much is fetched ahead in a scan, and how much is looked at in one go.
+/// A scan's prefetch size and batch size.
 const SCAN_KBYTES: u32 = 1024;
 const SCAN_RECORDS: usize = 500;
 
-/// Every cluster that an engine names.
+/// The clients of all Kafka clusters in use, by connection.
 #[derive(Debug, Default)]
 pub struct KafkaClusters {
     open: Mutex<HashMap<Connection, Weak<KafkaTopics>>>,
@@ -55,27 +56,27 @@ impl Clusters for KafkaClusters {
     }
 }
 
-/// The topics of one cluster.
+/// Topic operations on one Kafka cluster.
 #[derive(Debug)]
 pub struct KafkaTopics {
     connection: Connection,
     admin: Admin,
     unreachable: Mutex<Option<(Instant, Error)>>,
-    /// Decree's own consumer groups, as they were listed last.
+    /// The cached list of Decree's consumer groups, and when it was fetched.
     groups: tokio::sync::Mutex<Option<(Instant, Vec<String>)>>,
 }
 
 impl KafkaTopics {
-    /// Connects in the background.
+    /// Creates the admin client, which connects in the background.
     ///
     /// # Errors
-    /// If these can't be bootstrap servers.
+    /// Fails if the connection settings are invalid.
     pub fn open(connection: Connection) -> Result<Self, Error> {
         let admin = Admin::open(&connection, REQUEST_LIMIT)?;
         Ok(Self { connection, admin, unreachable: Mutex::default(), groups: tokio::sync::Mutex::default() })
     }
 
-    /// Runs `call`, unless the cluster was found unreachable a moment ago.
+    /// Runs `call`, or fails fast if the cluster was recently unreachable.
     async fn ask<T>(&self, call: impl Future<Output = decree_kafka::Result<T>>) -> Result<T, Error> {
         let recent = self.unreachable.lock().unwrap_or_else(PoisonError::into_inner).clone();
         if let Some((since, error)) = recent
@@ -92,18 +93,21 @@ impl KafkaTopics {
         answer
     }
 
-    /// The topic, and whether it has a leader. Brokers hear of a new topic at different times, and one that is cut off
-    /// from the controllers never does: so their "there is none" is no news, and only the controller's is believed.
+    /// The topic, and whether it has a leader.
+    ///
+    /// Brokers learn of a new topic at different times, and a broker cut off from the controllers never does.
+    /// A topic therefore counts as absent only if the controller confirms it.
     async fn found(&self, name: &str) -> Result<Option<(Topic, bool)>, Error> {
         let Some(found) = self.ask(self.admin.topic(name)).await? else {
             return match self.ask(self.admin.is_topic_taken(name)).await {
                 Ok(true) => Err(Error::Missing(name.to_owned())),
-                // Who may not make the topic can't ask either; the caller asks again before it believes that.
+                // This check needs the Create ACL. Without it, the caller checks again before trusting the
+                // result.
                 Ok(false) | Err(Error::Unauthorized(_)) => Ok(None),
                 Err(error) => Err(error),
             };
         };
-        // Another broker may answer this: `Missing` then says that they don't agree yet.
+        // A different broker may serve this request. `Missing` then means that metadata is still propagating.
         let config = self.ask(self.admin.topic_config(name)).await?;
         let config: Config =
             config.into_iter().filter_map(|(key, entry)| entry.value.map(|value| (key, value))).collect();
@@ -117,12 +121,12 @@ impl KafkaTopics {
         loop {
             match self.found(name).await {
                 Ok(Some((topic, true))) => return Ok(topic),
-                Ok(Some((_, false)) | None) | Err(Error::Missing(_)) => {} // brokers hear of it one by one
+                Ok(Some((_, false)) | None) | Err(Error::Missing(_)) => {} // Metadata is still propagating.
                 Err(error) => return Err(error),
             }
             if Instant::now() >= deadline {
                 return Err(Error::Failed(format!(
-                    "create topic {name}: it has no leader after {VISIBLE_WITHIN:?}"
+                    "topic {name} was created but has no leader after {VISIBLE_WITHIN:?}"
                 )));
             }
             tokio::time::sleep(Duration::from_millis(200)).await;
@@ -181,9 +185,9 @@ impl Topics for KafkaTopics {
         let NewTopic { replication, config } = topic.clone();
         let new = decree_kafka::NewTopic { partitions: 1, replication, config };
         self.ask(self.admin.create_topic(name, &new)).await?;
-        // A right that is missing from here on does not say that there is none.
+        // The topic exists now, so a later authorization error must not imply that nothing was created.
         self.visible(name).await.map_err(|error| match error.made_nothing() {
-            true => Error::Failed(format!("look at topic {name}, which was made: {error}")),
+            true => Error::Failed(format!("topic {name} was created but cannot be described: {error}")),
             false => error,
         })
     }
@@ -203,7 +207,7 @@ impl Topics for KafkaTopics {
 
     async fn delete(&self, name: &str, id: Option<&str>) -> Result<(), Error> {
         match self.ask(self.admin.topic(name)).await? {
-            // One broker's word; the controller's is the one that counts (see `found`).
+            // One broker's metadata may be stale. Confirm with the controller.
             None => match self.ask(self.admin.is_topic_taken(name)).await {
                 Ok(true) => Err(Error::Missing(name.to_owned())),
                 Ok(false) | Err(Error::Unauthorized(_)) => Ok(()),
@@ -222,7 +226,7 @@ impl Topics for KafkaTopics {
         let offset = |offset: i64| u64::try_from(offset).unwrap_or(0);
         let (low, high) = (offset(marks.low), offset(marks.high));
         let from = from.unwrap_or(low).max(low);
-        // Watermarks don't say of which incarnation they are: an empty log is a claim that must hold for this one.
+        // Watermarks carry no topic ID, so verify it before reporting that there is nothing to read.
         if from >= high {
             return match self.ask(self.admin.topic(name)).await? {
                 Some(topic) if topic.id == id => Ok(Scan::None { next: high }),
@@ -234,11 +238,12 @@ impl Topics for KafkaTopics {
     }
 
     async fn append_settings(&self, name: &str, settings: &Settings) -> Result<(), Error> {
-        let failed = |detail: String| Error::Failed(format!("append a settings entry to {name}: {detail}"));
+        let failed =
+            |detail: String| Error::Failed(format!("cannot append a settings entry to {name}: {detail}"));
         let Record { value, headers } = record::encode_control(&Control::Settings(settings.clone()))
             .map_err(|error| failed(error.to_string()))?;
         let headers = headers.into_iter().map(|(name, value)| Header { name, value }).collect();
-        // A producer of its own: this happens once in a log's life, and a handle costs threads.
+        // Use a temporary producer: this happens once per log epoch, and a producer costs threads.
         let producer = Producer::open(
             &self.connection,
             &ProducerSettings { delivery_limit: REQUEST_LIMIT, queue_records: 10, queue_kbytes: 1024 },
@@ -248,7 +253,7 @@ impl Topics for KafkaTopics {
     }
 
     async fn groups(&self, prefix: &str) -> Result<Vec<String>, Error> {
-        // Asked for by one at a time: the others find the answer.
+        // Hold the lock during the request, so that concurrent callers reuse its result.
         let mut known = self.groups.lock().await;
         if known.as_ref().is_none_or(|(since, _)| since.elapsed() >= GROUPS_FOR) {
             let mut listed = self.ask(self.admin.groups()).await?;
@@ -289,7 +294,7 @@ impl From<decree_kafka::Error> for Error {
         use decree_kafka::Error as Kafka;
         let text = error.to_string();
         match error {
-            // To a person a silent broker is as away as one that refuses the connection.
+            // To the user, a timeout and a refused connection both mean that Kafka is unavailable.
             Kafka::Unreachable { .. } | Kafka::Timeout { .. } => Self::Unreachable(text),
             Kafka::Unauthenticated { .. } => Self::Unauthenticated(text),
             Kafka::Untrusted { .. } => Self::Untrusted(text),
@@ -336,7 +341,7 @@ mod tests {
         let run = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap().as_nanos();
         suite::all(&topics, &format!("operator-suite-{run}")).await;
         for name in suite::names(&format!("operator-suite-{run}")) {
-            topics.delete(&name, None).await.unwrap(); // the suite deleted one
+            topics.delete(&name, None).await.unwrap(); // The suite already deleted one of them.
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Topics in memory: for tests, with what a person or an outage can do to them from outside.
+//! An in-memory implementation of [`Topics`] with fault injection, for tests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -9,7 +9,7 @@ use decree_wire::settings::Settings;
 
 use super::{Error, NewTopic, Scan, Topic, Topics};
 
-/// A cluster that forgets all at the end of the test.
+/// A fake Kafka cluster.
 #[derive(Debug, Default)]
 pub struct MemoryTopics {
     state: Mutex<State>,
@@ -21,37 +21,37 @@ struct State {
     away: bool,
     mute: bool,
     topics: BTreeMap<String, (Topic, Vec<Option<Settings>>)>,
-    /// What a person took from us.
+    /// Denied operations, by topic.
     forbidden: BTreeSet<(String, Right)>,
-    /// The topic that it committed in, and whether it has members.
+    /// For each consumer group, the topic it committed an offset in and whether it has members.
     groups: BTreeMap<String, (String, bool)>,
 }
 
 impl MemoryTopics {
-    /// From now on nothing answers, or everything does again.
+    /// Starts or ends a simulated outage.
     pub fn set_away(&self, away: bool) {
         self.state().away = away;
     }
 
-    /// From now on a topic that is asked for is made, and nobody hears of it; or they do again.
+    /// While set, creating a topic succeeds but its response is lost.
     pub fn set_mute(&self, mute: bool) {
         self.state().mute = mute;
     }
 
-    /// From now on we don't have this right to the topic, or have it again.
+    /// Denies or allows `right` on a topic.
     pub fn set_forbidden(&self, name: &str, right: Right, forbidden: bool) {
         let (mut state, right) = (self.state(), (name.to_owned(), right));
         _ = if forbidden { state.forbidden.insert(right) } else { state.forbidden.remove(&right) };
     }
 
-    /// A plain client appends a command.
+    /// Appends a command, as an external producer would.
     pub fn append_command(&self, name: &str) {
         if let Some((_, records)) = self.state().topics.get_mut(name) {
             records.push(None);
         }
     }
 
-    /// Somebody commits a position in this topic, as a member of the group or not.
+    /// Commits an offset for `group` in `topic`. `member` is whether the group has members.
     pub fn commit(&self, group: &str, topic: &str, member: bool) {
         self.state().groups.insert(group.to_owned(), (topic.to_owned(), member));
     }
@@ -62,7 +62,11 @@ impl MemoryTopics {
 
     fn answering(&self) -> Result<MutexGuard<'_, State>, Error> {
         let state = self.state();
-        if state.away { Err(Error::Unreachable("ask memory: it is away".into())) } else { Ok(state) }
+        if state.away {
+            Err(Error::Unreachable("the in-memory cluster is unavailable".into()))
+        } else {
+            Ok(state)
+        }
     }
 }
 
@@ -91,7 +95,7 @@ impl Topics for MemoryTopics {
         let topic = Topic { id, partitions: 1, replication, config: config.into() };
         state.topics.insert(name.to_owned(), (topic.clone(), Vec::new()));
         if state.mute {
-            Err(Error::Unreachable(format!("create topic {name}: no answer")))
+            Err(Error::Unreachable(format!("create topic {name}: no response")))
         } else {
             Ok(topic)
         }

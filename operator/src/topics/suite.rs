@@ -1,5 +1,5 @@
-//! What every adapter of the topics port does alike, as assertions.
-#![allow(clippy::unwrap_used, clippy::missing_panics_doc, clippy::panic)] // it is a test, wherever it is compiled
+//! The conformance suite for implementations of [`Topics`].
+#![allow(clippy::unwrap_used, clippy::missing_panics_doc, clippy::panic)] // Test code, though not `cfg(test)`.
 
 use std::collections::BTreeMap;
 
@@ -9,13 +9,13 @@ use decree_wire::settings::{Dedup, Settings};
 
 use super::{Error, NewTopic, Scan, Topic, Topics};
 
-/// The topics that [`all`] makes; none may exist before.
+/// The topics that [`all`] creates. They must not exist beforehand.
 #[must_use]
 pub fn names(prefix: &str) -> [String; 2] {
     ["config", "settings"].map(|name| format!("{prefix}-{name}"))
 }
 
-/// Runs every promise against an adapter. Panics at the first that is broken.
+/// Runs the whole suite against `topics`. Panics at the first violation.
 pub async fn all(topics: &dyn Topics, prefix: &str) {
     let [config, settings] = names(prefix);
     assert!(topics.brokers().await.unwrap() >= 1);
@@ -37,7 +37,7 @@ async fn a_topic_is_made_once_and_configured(topics: &dyn Topics, name: &str) {
     assert_eq!(missing, Err(Error::Missing(name.to_owned())));
     let made = made(topics, name).await;
     assert_eq!((made.partitions, made.replication), (1, 1));
-    agreed(async || topics.topic(name).await, &Ok(Some(made))).await; // described as it was made
+    agreed(async || topics.topic(name).await, &Ok(Some(made))).await;
     agreed(async || topics.may(name, &[Right::Read, Right::Write]).await, &Ok(())).await;
     let again = topics.create(name, &new()).await;
     assert_eq!(again, Err(Error::Exists(name.to_owned())), "a topic is never made twice");
@@ -50,12 +50,12 @@ async fn a_topic_is_made_once_and_configured(topics: &dyn Topics, name: &str) {
     assert_eq!(config.get("retention.bytes").map(String::as_str), Some("12345"), "others stay");
 }
 
-/// Brokers hear of a topic and of its configuration one by one: what all will say in the end is waited for.
+/// Waits until `ask` consistently returns `wanted`, because metadata reaches brokers at different times.
 async fn agreed<T: PartialEq + std::fmt::Debug>(
     ask: impl AsyncFn() -> Result<T, Error>,
     wanted: &Result<T, Error>,
 ) {
-    // So often in a row that every broker was asked.
+    // Require enough consecutive matches to have reached every broker.
     let mut alike = 0;
     for _ in 0..200 {
         alike = if ask().await == *wanted { alike + 1 } else { 0 };

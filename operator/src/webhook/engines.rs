@@ -1,4 +1,4 @@
-//! Where the webhook finds a namespace's engines: the port, and the operator's cache behind it.
+//! Looks up a namespace's engines for the webhook, from the operator's cache or the API server.
 
 use std::fmt;
 use std::sync::Arc;
@@ -10,31 +10,31 @@ use kube::runtime::reflector::{ObjectRef, Store};
 use kube::{Api, Client, ResourceExt};
 use tokio::time::timeout;
 
-/// For the cache to be filled, and for one look at the API server itself.
+/// Timeout for the cache to sync, and for one API request.
 const LIMIT: Duration = Duration::from_secs(3);
-/// Of several that wait for a cache kube wakes only the one that asked last: so each asks again.
+/// Interval for polling the cache's readiness. kube wakes only the most recent of several waiters.
 const ASK_AGAIN: Duration = Duration::from_millis(100);
 
-/// Why nobody knows the engines.
+/// A failure to look up engines.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The operator has only just started.
-    #[error("find the namespace's engines: they have not been listed yet")]
+    /// The cache has not synced yet, because the operator has just started.
+    #[error("the operator has not loaded the DecisionEngines yet; retry shortly")]
     NotListed,
-    /// The API server did not answer.
-    #[error("find the engine at the API server")]
+    /// The API request failed or timed out.
+    #[error("cannot get the DecisionEngine from the API server")]
     Unreachable(#[source] Option<kube::Error>),
 }
 
-/// Finds engines.
+/// A source of engines.
 #[async_trait]
 pub trait Engines: Send + Sync + fmt::Debug {
-    /// The engines of `namespace`. The one named `wanted` MUST be among them if it exists at the time of the call, also
-    /// if it was created a moment ago; the others MAY be a little out of date. MUST answer within seconds.
+    /// The engines in `namespace`. The result must include `wanted` if it exists, even if it was only just
+    /// created. Other engines may be slightly stale. Must return within seconds.
     async fn of_namespace(&self, namespace: &str, wanted: &str) -> Result<Vec<Arc<DecisionEngine>>, Error>;
 }
 
-/// The operator's cache, and the API server for what the cache doesn't know yet.
+/// Reads the operator's cache, and falls back to the API server on a miss.
 #[derive(Clone)]
 pub struct Cached {
     store: Store<DecisionEngine>,
@@ -42,13 +42,13 @@ pub struct Cached {
 }
 
 impl Cached {
-    /// Over a cache that somebody else fills.
+    /// The caller keeps `store` up to date.
     #[must_use]
     pub fn new(store: Store<DecisionEngine>, client: Client) -> Self {
         Self { store, client }
     }
 
-    /// Waits until all engines are known; false if nobody lists them any more.
+    /// Waits for the cache to sync. Returns false if its writer was dropped.
     async fn listed(&self) -> bool {
         loop {
             if let Ok(ready) = timeout(ASK_AGAIN, self.store.wait_until_ready()).await {
@@ -71,8 +71,8 @@ impl Engines for Cached {
             return Err(Error::NotListed);
         }
         let mut engines = self.store.state_filter(|engine| engine.namespace().as_deref() == Some(namespace));
-        // Engine and workload are often applied in one go, faster than a watch tells of it; a pod that is refused for
-        // that waits for its controller's back-off.
+        // An engine and its workload are often applied together, faster than the watch delivers the engine.
+        // Refusing the pod would delay it by its controller's backoff.
         let cached = self.store.get(&ObjectRef::new(wanted).within(namespace)).is_some();
         if !cached && !wanted.is_empty() {
             engines.extend(self.asked(namespace, wanted).await?.map(Arc::new));
@@ -95,7 +95,7 @@ mod tests {
 
     fn cached() -> (Cached, reflector::store::Writer<DecisionEngine>) {
         let (store, writer) = reflector::store();
-        // Nobody listens there: what is asked of the API server fails at once.
+        // Nothing listens on this port, so API requests fail immediately.
         let nowhere = kube::Config::new("http://127.0.0.1:1".parse().unwrap());
         (Cached::new(store, Client::try_from(nowhere).unwrap()), writer)
     }

@@ -1,4 +1,4 @@
-//! From the API server's question to its answer: thin, the decision is the injection's.
+//! The `AdmissionReview` handler. It enforces request limits and delegates the decision to injection.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,18 +21,19 @@ use crate::inject::sidecar::Sidecar;
 use crate::inject::{self, Answer};
 use crate::metrics::{Ended, Metrics};
 
-/// A pod is at most a few hundred kilobytes; the API server itself takes 3 MiB.
+/// Maximum request body size. Pods are at most a few hundred kilobytes, and the API server's own limit is 3
+/// MiB.
 const MAX_BODY: usize = 4 << 20;
-/// Below the configuration's own time-out, so that the API server hears why.
+/// Request timeout. Below the webhook configuration's timeout, so that the API server receives the reason.
 const LIMIT: Duration = Duration::from_secs(8);
-/// For the question's body: who asks has it at hand.
+/// Timeout for reading the body, which the API server has ready when it connects.
 const BODY_LIMIT: Duration = Duration::from_secs(2);
-/// So much of all questions together is in memory before it is their turn. Anybody in the cluster may ask.
+/// Maximum bytes buffered across all requests. Any client in the cluster can call the endpoint.
 const MAX_HELD: usize = 48 << 20;
-/// At once; more wait within [`LIMIT`].
+/// Maximum concurrent reviews. Other requests wait for up to [`LIMIT`].
 const MAX_CONCURRENT: usize = 16;
 
-/// What the handler needs.
+/// The state of the admission handler.
 #[derive(Clone, Debug)]
 pub struct Reviewer {
     engines: Arc<dyn Engines>,
@@ -42,21 +43,21 @@ pub struct Reviewer {
     held: Arc<Semaphore>,
 }
 
-/// Why a question could not be answered: the API server refuses the pod, and its controller tries again.
+/// A failure to process a review. The API server rejects the pod, and the pod's controller retries.
 #[derive(Debug, thiserror::Error)]
 enum Error {
-    #[error("read the admission review: {0}")]
+    #[error("invalid admission review: {0}")]
     Unreadable(String),
     #[error(transparent)]
     Engines(#[from] super::engines::Error),
-    #[error("write the patch")]
+    #[error("cannot serialize the patch")]
     Patch(#[from] kube::core::admission::SerializePatchError),
-    #[error("read the admission review: it is larger than {MAX_BODY} bytes, or broke off")]
+    #[error("the admission review is incomplete or larger than {MAX_BODY} bytes")]
     TooLarge,
-    #[error("answer within {LIMIT:?}")]
+    #[error("the admission review timed out after {LIMIT:?}")]
     TooSlow,
-    #[error("read the admission review: it did not come within {BODY_LIMIT:?}")]
-    Dribbles,
+    #[error("the admission review's body did not arrive within {BODY_LIMIT:?}")]
+    BodyTimeout,
 }
 
 impl Error {
@@ -65,7 +66,7 @@ impl Error {
             Self::Unreadable(_) => StatusCode::BAD_REQUEST,
             Self::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
             Self::Patch(_) => StatusCode::INTERNAL_SERVER_ERROR,
-            Self::Dribbles => StatusCode::REQUEST_TIMEOUT,
+            Self::BodyTimeout => StatusCode::REQUEST_TIMEOUT,
             Self::Engines(_) | Self::TooSlow => StatusCode::SERVICE_UNAVAILABLE,
         }
     }
@@ -76,13 +77,13 @@ impl Error {
             Self::Engines(_) => "EnginesUnknown",
             Self::Patch(_) => "PatchFailed",
             Self::TooLarge => "TooLarge",
-            Self::TooSlow | Self::Dribbles => "TooSlow",
+            Self::TooSlow | Self::BodyTimeout => "TooSlow",
         }
     }
 }
 
 impl Reviewer {
-    /// Answers with the engines that `engines` finds; `sidecar` is what the operator was installed with.
+    /// Creates a handler. `sidecar` holds the installation's default sidecar settings.
     #[must_use]
     pub fn new(engines: Arc<dyn Engines>, sidecar: Sidecar, metrics: Metrics) -> Self {
         let turns = Arc::new(Semaphore::new(MAX_CONCURRENT));
@@ -90,7 +91,7 @@ impl Reviewer {
         Self { engines, sidecar: Arc::new(sidecar), metrics, turns, held }
     }
 
-    /// `POST /inject`.
+    /// A router that serves `POST /inject`.
     pub fn routes(self) -> Router {
         Router::new().route("/inject", post(inject)).with_state(self)
     }
@@ -99,8 +100,9 @@ impl Reviewer {
         self.metrics.injections.get_or_create(&Ended { result }).inc();
     }
 
-    /// What has come of a body counts, not what is announced of it: a stranger who says little keeps nobody waiting, and one
-    /// who says much and stops gives up his place before those who came after him.
+    /// Reads the body, charging the memory budget for bytes received instead of the declared length. A client
+    /// that sends little blocks nobody, and one that sends much and stalls times out before later requests
+    /// do.
     async fn read(&self, body: Body) -> Result<(Vec<u8>, Option<SemaphorePermit<'_>>), Error> {
         let (mut read, mut held) = (Vec::new(), None::<SemaphorePermit<'_>>);
         let mut pieces = body.into_data_stream();
@@ -127,7 +129,7 @@ impl Reviewer {
         let request: AdmissionRequest<Pod> = review.try_into().map_err(|error| unreadable(&error))?;
         let response = AdmissionResponse::from(&request);
         let Some(pod) = &request.object else { return Ok(response) };
-        // A pod that is created seldom says its namespace; the request always does.
+        // A new pod often omits its namespace, but the request always has it.
         let namespace = request.namespace.as_deref().unwrap_or_default();
         let engines = match pod.labels().get(labels::ENGINE) {
             Some(wanted) => self.engines.of_namespace(namespace, wanted).await?,
@@ -145,7 +147,7 @@ impl Reviewer {
             pod = name,
             result = answer.reason(),
             dry_run = request.dry_run,
-            "reviewed"
+            "reviewed a pod"
         );
         if !request.dry_run {
             self.count(answer.reason());
@@ -168,14 +170,14 @@ fn refused(response: AdmissionResponse, message: &str) -> AdmissionResponse {
 async fn inject(State(reviewer): State<Reviewer>, request: Request) -> Response {
     let answered = timeout(LIMIT, async {
         let read = timeout(BODY_LIMIT, reviewer.read(request.into_body())).await;
-        let (body, _held) = read.map_err(|_| Error::Dribbles)??;
+        let (body, _held) = read.map_err(|_| Error::BodyTimeout)??;
         let _turn = reviewer.turns.acquire().await.expect("the semaphore is never closed");
         reviewer.review(&body).await
     });
     match answered.await.unwrap_or(Err(Error::TooSlow)) {
         Ok(response) => Json(response.into_review()).into_response(),
         Err(error) => {
-            tracing::warn!(%error, "could not answer the API server");
+            tracing::warn!(%error, "cannot process an admission review");
             reviewer.count(error.reason());
             (error.status(), format!("{error}\n")).into_response()
         }
