@@ -1,4 +1,4 @@
-//! The reconcile of one engine, on one page: fetch, validate, plan, apply, status.
+//! The `DecisionEngine` reconciler: fetch, validate, plan, apply, remediate, then write the status.
 
 pub mod apply;
 pub mod aside;
@@ -36,29 +36,30 @@ use self::plan::Plan;
 use self::problem::Problem;
 use crate::metrics::Ended;
 
-/// A new topic has to be looked at before its log can begin, and so on: so many rounds a reconcile at most.
+/// Maximum rounds per reconcile. Provisioning takes several: for example, a new topic must be inspected
+/// before its first settings entry is appended.
 const ROUNDS: usize = 6;
-/// A round's limit: whatever hangs, hangs no longer than this, and only this engine.
+/// Timeout for one round, so that a hung call delays only this engine and only for this long.
 const LIMIT: Duration = Duration::from_secs(60);
-/// After a reconcile that could not even write the status.
+/// Requeue delay after a reconcile that failed with an [`Error`].
 const RETRY: Duration = Duration::from_secs(10);
 
-/// Why a reconcile could not be finished: nothing is known, or nothing can be written. The rest is in the status.
+/// A failure that aborts a reconcile. All other failures are reported as conditions.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// Nothing is known.
-    #[error("look at engine {0}")]
+    /// The engine's state could not be read.
+    #[error("failed to fetch the state of engine {0}")]
     Fetch(EngineName, #[source] Box<fetch::Error>),
-    /// Nothing can be written.
-    #[error("write the status of engine {0}")]
+    /// The status or the finalizer could not be written.
+    #[error("failed to write the status of engine {0}")]
     Status(EngineName, #[source] Box<apply::Error>),
-    /// Something hangs.
-    #[error("reconcile engine {0}: no end within {LIMIT:?}")]
+    /// A round timed out.
+    #[error("reconcile of engine {0} timed out after {LIMIT:?}")]
     Late(EngineName),
 }
 
 impl Error {
-    /// One word for metrics.
+    /// The CamelCase reason used in metrics and in the `Ready` condition.
     #[must_use]
     pub fn reason(&self) -> &'static str {
         match self {
@@ -69,16 +70,16 @@ impl Error {
     }
 }
 
-/// Brings one engine a step nearer to what is wanted of it, and says how far it is.
+/// Moves one engine toward its desired state and updates its status.
 ///
 /// # Errors
-/// If the API server can't be read or written.
+/// Fails if the API server cannot be read or written, or if a round times out.
 pub async fn reconcile(object: Arc<DecisionEngine>, context: Arc<Context>) -> Result<Action, Error> {
     let begun = Instant::now();
     let name = name_of(object.as_ref());
     let result = tokio::select! {
         biased;
-        // Another operator acts, or is about to.
+        // Leadership was lost: another operator replica is taking over.
         () = context.leads.lost() => return Ok(Action::await_change()),
         result = looked_at(&object, &name, &context) => result,
     };
@@ -105,7 +106,7 @@ async fn looked_at(object: &DecisionEngine, name: &EngineName, context: &Context
         let next = rounds(name, context).await;
         match &next {
             Ok(_) => context.notes.finished(name),
-            // Most pass by themselves.
+            // Most failures are transient, so report only the second in a row.
             Err(error) if context.notes.fails_again(name) => tell(name, error, context).await,
             Err(_) => {}
         }
@@ -119,15 +120,15 @@ async fn looked_at(object: &DecisionEngine, name: &EngineName, context: &Context
     }
 }
 
-/// Says in the status that the engine can't be looked at, if that can be written.
+/// Reports a failed reconcile in the `Ready` condition, on a best-effort basis.
 async fn tell(name: &EngineName, error: &Error, context: &Context) {
     let message = causes(error).pop().map_or_else(|| error.to_string(), |cause| format!("{error}: {cause}"));
     if let Err(error) = Box::pin(aside::fail(name, error.reason(), message, context)).await {
-        tracing::debug!(engine = %name, %error, "its status does not say why");
+        tracing::debug!(engine = %name, %error, "failed to report the reconcile error in the status");
     }
 }
 
-/// The outermost first.
+/// The error's source chain, outermost first.
 fn causes(error: &Error) -> Vec<String> {
     let causes = std::iter::successors(std::error::Error::source(error), |error| error.source());
     causes.map(ToString::to_string).collect()
@@ -144,15 +145,15 @@ async fn rounds(name: &EngineName, context: &Context) -> Result<Next, Error> {
     Ok(Next::Again)
 }
 
-/// What comes after a round.
+/// What to do after a round.
 enum Next {
-    /// The engine does not exist any more, or nothing is done to it until it changes.
+    /// The engine is gone, or needs no work until it changes.
     Gone,
-    /// What was done has to be looked at.
+    /// Run another round to observe the changes just made.
     Again,
-    /// It is set aside, and looked at again after this.
+    /// The engine is paused or being deleted. Requeue after this delay.
     Later(Duration),
-    /// Nothing more can be done for now.
+    /// No further progress is possible for now.
     Done { problem: Option<&'static str>, agents: bool, again: Option<Duration> },
 }
 
@@ -176,14 +177,14 @@ async fn round(name: &EngineName, context: &Context) -> Result<Next, Error> {
         }
         Err(problem) => {
             if let Err(error) = trust::renew(name, &fetched.object, context).await {
-                tracing::warn!(engine = %name, %error, "its sidecars may trust an old issuer of certificates");
+                tracing::warn!(engine = %name, %error, "failed to refresh the sidecars' issuer CA bundle");
             }
             (refused(&fetched, problem), apply::Applied::default())
         }
     };
     plan.alerts.append(&mut tended.alerts);
     let problems = [plan.problems.as_slice(), &applied.problems].concat();
-    let waiting = applied.look_again.then_some("the log is being made");
+    let waiting = applied.look_again.then_some("Provisioning the log.");
     let waiting = waiting.or(applied.waiting).or(plan.waiting);
     let outcome = Outcome { plan, applied, tended, problems, waiting };
     write(name, &fetched, &outcome, context).await?;
@@ -200,7 +201,7 @@ struct Outcome {
 
 impl Outcome {
     fn next(&self, fetched: &Fetched, name: &EngineName, context: &Context) -> Next {
-        // Where it is not due yet, others have their turn at asking Kafka.
+        // If the next Kafka poll is not due yet, yield to other engines.
         let due = context.notes.is_due(name, Instant::now());
         if due && self.waiting.is_some() && self.applied.problems.is_empty() {
             return Next::Again;
@@ -215,14 +216,14 @@ impl Outcome {
     }
 }
 
-/// Of an engine that can't be, only what is remembered is known.
+/// The plan for an invalid spec: no actions, and the log identity carried over from the status.
 fn refused(fetched: &Fetched, problem: Problem) -> Plan {
     let status = fetched.object.status.as_ref();
     let (topic, log) = status.map(|status| (status.topic.clone(), status.log.clone())).unwrap_or_default();
     Plan { problems: vec![problem], topic, log, ..Plan::default() }
 }
 
-/// Writes the status if it differs, and tells what changed.
+/// Writes the status if it changed, and publishes Events.
 async fn write(
     name: &EngineName,
     fetched: &Fetched,
@@ -262,13 +263,13 @@ async fn write(
     let mut notes = if passing { vec![] } else { explain::changes(&fetched.object, previous, &status) };
     notes.extend(explain::deeds(&fetched.object, outcome.applied.told.clone()));
     notes.extend(outcome.tended.notes.clone());
-    notes.extend(explain::pods(&fetched.pods, &fetched.view));
+    notes.extend(explain::pod_warnings(Some(&fetched.object), &fetched.pods, &fetched.view));
     context.events.tell(notes).await;
     Ok(())
 }
 
-/// Whether a status is true for a moment only and says nothing new: work on an engine that is ready, or the first looks
-/// of an operator that was started anew, and has not heard its agents yet.
+/// Whether the new status is transient and not worth writing. That covers routine work on a ready engine, and
+/// the first reconciles after an operator restart, before any heartbeat has arrived.
 fn passes(
     fetched: &Fetched,
     outcome: &Outcome,
@@ -291,16 +292,16 @@ fn passes(
         })
 }
 
-/// When to try again after an error.
+/// The controller's error policy: logs the error and requeues after a fixed delay.
 #[must_use]
-#[allow(clippy::needless_pass_by_value)] // as the controller calls it
+#[allow(clippy::needless_pass_by_value)] // the controller dictates this signature
 pub fn on_error(object: Arc<DecisionEngine>, error: &Error, _: Arc<Context>) -> Action {
     let cause = causes(error).join(": ");
     tracing::warn!(engine = %name_of(object.as_ref()), %error, cause, "reconcile failed");
     Action::requeue(RETRY)
 }
 
-/// Namespace and name.
+/// The object's namespace and name.
 #[must_use]
 pub fn name_of<K: Resource>(object: &K) -> EngineName {
     EngineName { namespace: object.namespace().unwrap_or_default(), name: object.name_any() }

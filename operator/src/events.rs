@@ -1,4 +1,4 @@
-//! Events: what a person should know, on the engine and on its pods, told once and not at each reconcile.
+//! Publishes Kubernetes Events, deduplicated so that they are not repeated on every reconcile.
 
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -9,39 +9,40 @@ use k8s_openapi::api::core::v1::ObjectReference;
 use kube::Client;
 use kube::runtime::events::{Event, EventType, Recorder, Reporter};
 
-/// The same trouble of the same object is told again after this, if it still holds.
+/// How long a duplicate Event is suppressed.
 const AGAIN: Duration = Duration::from_secs(600);
-/// A slow API server must not hold up a reconcile for the sake of an Event.
+/// Timeout for writing an Event, so that a slow API server does not stall a reconcile.
 const LIMIT: Duration = Duration::from_secs(3);
-/// What an Event's note may hold, in bytes.
+/// Length in bytes at which an Event's message is truncated.
 const NOTE: usize = 1000;
 const CONTROLLER: &str = "decree-operator";
 
-/// Something to be told.
+/// An Event to publish.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Note {
-    /// On which object.
+    /// The object that the Event is about.
     pub about: ObjectReference,
-    /// Something is wrong; else something was done.
+    /// Whether the type is `Warning` (a problem) or `Normal` (an action taken).
     pub warning: bool,
-    /// One CamelCase word.
+    /// A CamelCase reason.
     pub reason: String,
-    /// What it is, which field to look at, what to do.
+    /// What happened, which field is involved and what to do.
     pub message: String,
 }
 
-/// Writes Events. Clones share the memory of what was told.
+/// Publishes Events. Clones share the deduplication state.
 #[derive(Clone)]
 pub struct Events {
     client: Client,
     reporter: Reporter,
     recorder: Recorder,
-    told: Arc<Mutex<Told>>,
+    published: Arc<Mutex<Told>>,
 }
 
 type Told = HashMap<Key, Instant>;
 
-/// A hash of what was told. With the words themselves a thousand new engines would hold three megabytes for ten minutes.
+/// A hash of a published Event. Keeping the full text for a thousand new engines would hold 3 MB for ten
+/// minutes.
 type Key = u64;
 
 impl std::fmt::Debug for Events {
@@ -51,27 +52,28 @@ impl std::fmt::Debug for Events {
 }
 
 impl Events {
-    /// Reported by this pod, if its name is known.
+    /// Creates a publisher that names `pod`, if known, as the reporting instance.
     #[must_use]
     pub fn new(client: Client, pod: Option<String>) -> Self {
         let reporter = Reporter { controller: CONTROLLER.into(), instance: pod };
         let recorder = Recorder::new(client.clone(), reporter.clone());
-        Self { client, reporter, recorder, told: Arc::default() }
+        Self { client, reporter, recorder, published: Arc::default() }
     }
 
-    /// Tells what was not told lately. An Event that can't be written is logged, and tried again with the next look.
+    /// Publishes the Events that were not published recently. A failed write is logged, and is retried if the
+    /// next reconcile produces the Event again.
     pub async fn tell(&self, notes: Vec<Note>) {
         let now = Instant::now();
         for note in notes {
             let key = key(&note);
-            let due = due(&mut self.told.lock().unwrap_or_else(PoisonError::into_inner), key, now);
+            let due = due(&mut self.published.lock().unwrap_or_else(PoisonError::into_inner), key, now);
             if due && !self.publish(note).await {
-                self.told.lock().unwrap_or_else(PoisonError::into_inner).remove(&key);
+                self.published.lock().unwrap_or_else(PoisonError::into_inner).remove(&key);
             }
         }
     }
 
-    /// Whether it was written.
+    /// Returns `false` if the write should be retried.
     async fn publish(&self, note: Note) -> bool {
         let Note { about, warning, reason, message } = note;
         let event = Event {
@@ -81,37 +83,39 @@ impl Events {
             note: Some(shortened(message)),
             secondary: None,
         };
-        // A recorder makes Events of one reason one, with the first one's words; two deeds are two.
-        let deed = (!warning).then(|| Recorder::new(self.client.clone(), self.reporter.clone()));
-        let recorder = deed.as_ref().unwrap_or(&self.recorder);
+        // A recorder merges Events with the same reason into a series that keeps the first message. Use a
+        // fresh one for Normal Events, so that each action is reported.
+        let fresh = (!warning).then(|| Recorder::new(self.client.clone(), self.reporter.clone()));
+        let recorder = fresh.as_ref().unwrap_or(&self.recorder);
         match tokio::time::timeout(LIMIT, recorder.publish(&event, &about)).await {
             Ok(Ok(())) => return true,
-            // Kubernetes takes no new object there; conditions say the same.
+            // A terminating namespace accepts no new objects. The conditions carry the same information.
             Ok(Err(error)) if is_ending(&error) => return true,
-            Ok(Err(error)) => tracing::warn!(%error, reason = event.reason, "can't write an Event"),
-            Err(_) => tracing::warn!(reason = event.reason, "no time to write an Event"),
+            Ok(Err(error)) => tracing::warn!(%error, reason = event.reason, "failed to write an Event"),
+            Err(_) => tracing::warn!(reason = event.reason, "timed out writing an Event"),
         }
         false
     }
 }
 
-/// Whether the namespace in which it would be is going away.
+/// Whether the request failed because the namespace is terminating.
 fn is_ending(error: &kube::Error) -> bool {
     let kube::Error::Api(status) = error else { return false };
     let causes = status.details.iter().flat_map(|details| &details.causes);
     causes.into_iter().any(|cause| cause.reason == "NamespaceTerminating")
 }
 
-fn due(told: &mut Told, key: Key, now: Instant) -> bool {
-    told.retain(|_, at| now.saturating_duration_since(*at) < AGAIN);
-    let is_new = !told.contains_key(&key);
+fn due(published: &mut Told, key: Key, now: Instant) -> bool {
+    published.retain(|_, at| now.saturating_duration_since(*at) < AGAIN);
+    let is_new = !published.contains_key(&key);
     if is_new {
-        told.insert(key, now);
+        published.insert(key, now);
     }
     is_new
 }
 
-/// Of the object, the reason, and of what was done all of it. The message of what is wrong may hold numbers that change.
+/// The deduplication key: the object, the reason and, for Normal Events, the message. A warning's message is
+/// left out because it may contain changing numbers.
 fn key(note: &Note) -> Key {
     let Note { about, warning, reason, message } = note;
     let mut hasher = DefaultHasher::new();
@@ -139,21 +143,24 @@ mod tests {
 
     #[test]
     fn the_same_is_told_once_and_again_after_a_while() {
-        let (mut told, now) = (Told::new(), Instant::now());
-        assert!(due(&mut told, key(&note("a", "X")), now));
-        assert!(!due(&mut told, key(&note("a", "X")), now + AGAIN / 2));
-        assert!(due(&mut told, key(&note("a", "X")), now + AGAIN), "though it was asked about meanwhile");
-        assert!(due(&mut told, key(&note("a", "Y")), now));
-        assert!(due(&mut told, key(&note("b", "X")), now));
-        assert!(due(&mut told, key(&note("b", "X")), now + AGAIN * 2));
-        assert_eq!(told.len(), 1, "what is old is forgotten");
+        let (mut published, now) = (Told::new(), Instant::now());
+        assert!(due(&mut published, key(&note("a", "X")), now));
+        assert!(!due(&mut published, key(&note("a", "X")), now + AGAIN / 2));
+        assert!(
+            due(&mut published, key(&note("a", "X")), now + AGAIN),
+            "though it was asked about meanwhile"
+        );
+        assert!(due(&mut published, key(&note("a", "Y")), now));
+        assert!(due(&mut published, key(&note("b", "X")), now));
+        assert!(due(&mut published, key(&note("b", "X")), now + AGAIN * 2));
+        assert_eq!(published.len(), 1, "what is old is forgotten");
     }
 
     #[test]
     fn each_deed_is_told_and_a_trouble_once_whatever_its_numbers() {
-        let (mut told, now) = (Told::new(), Instant::now());
+        let (mut published, now) = (Told::new(), Instant::now());
         let says = |warning, message: &str| Note { warning, message: message.into(), ..note("a", "X") };
-        let mut is_due = |note: Note| due(&mut told, key(&note), now);
+        let mut is_due = |note: Note| due(&mut published, key(&note), now);
         assert!(is_due(says(false, "one joined")) && is_due(says(false, "another joined")));
         assert!(!is_due(says(false, "one joined")));
         assert!(is_due(says(true, "5 s behind")) && !is_due(says(true, "6 s behind")));

@@ -1,11 +1,12 @@
-//! The engine's finalizer, put on and taken off without touching those of others. Pure.
+//! Builds the JSON patch that adds or removes the engine's finalizer without affecting others. No I/O.
 
 use decree_crds::{DecisionEngine, labels};
 use json_patch::Patch;
 use kube::ResourceExt;
 use serde_json::json;
 
-/// What to write; none where it is as it should be. It fails where the engine was changed meanwhile.
+/// Returns the patch, or `None` if no change is needed. The patch tests the resource version, so it fails if
+/// the engine has changed since it was read.
 #[must_use]
 pub fn patch(object: &DecisionEngine, add: bool) -> Option<Patch> {
     let finalizers = object.finalizers();

@@ -1,4 +1,4 @@
-//! A validated engine: what every step after `validate` reads instead of the raw spec.
+//! The validated form of an engine's spec, which every step after validation uses.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,81 +7,81 @@ use decree_wire::document::{Mechanism, Mode};
 use decree_wire::position::EngineName;
 use decree_wire::settings::{ClassSettings, Dedup, Settings};
 
-/// An engine that can be provisioned.
+/// An engine whose spec is valid.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Engine {
     /// Namespace and name.
     pub name: EngineName,
-    /// `metadata.uid`: what owns the engine's objects.
+    /// `metadata.uid`, used in owner references.
     pub uid: String,
-    /// What makes its order.
+    /// The ordering backend.
     pub order: Order,
-    /// The brokers of the topics that feed and mirror a group, where one orders and the engine names them.
+    /// Kafka settings for a group's proposals and decisions topics. Set only on the Raft backend.
     pub mirrors: Option<Box<Kafka>>,
-    /// The command version that agents may propose; none: versions decide nothing.
+    /// The command version that agents may propose. `None` disables versioning.
     pub version: Option<u32>,
-    /// At least one, names unique.
+    /// The agent classes: at least one, with unique names.
     pub classes: Vec<Class>,
-    /// How often each sidecar says where it is.
+    /// Interval between a sidecar's heartbeats.
     pub heartbeat: Duration,
-    /// So many missed in a row, and an agent is suspect.
+    /// Number of consecutive missed heartbeats after which an agent is suspect.
     pub suspect_after: u32,
-    /// So many agents of a class may be away at once when one is evicted.
+    /// Maximum number of agents per class that may be unavailable during an eviction.
     pub max_unavailable: usize,
 }
 
-/// What makes an engine's order.
+/// The backend that orders an engine's commands.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Order {
-    /// The broker of one partition.
+    /// A single Kafka partition.
     Kafka(Box<Kafka>),
-    /// A quorum of the agents: the `ConsensusGroup` of this name.
+    /// Raft among the agents, configured by the `ConsensusGroup` with this name.
     Group(String),
 }
 
-/// The engine's topics.
+/// An engine's Kafka settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Kafka {
-    /// `host:port`, at least one.
+    /// Bootstrap servers as `host:port`. Never empty.
     pub servers: Vec<String>,
-    /// How the agents come in.
+    /// The agents' credentials.
     pub access: Access,
-    /// How the operator comes in, where that is another way.
+    /// The operator's credentials, if it has its own.
     pub admin: Option<Access>,
-    /// Copies of each topic.
+    /// The replication factor of each topic.
     pub replication: i32,
-    /// The log's name.
+    /// The log topic's name.
     pub topic: String,
     /// The heartbeats topic's name.
     pub heartbeats: String,
-    /// The user's own settings of the log.
+    /// User-provided configuration of the log topic.
     pub config: BTreeMap<String, String>,
-    /// A topic that exists and is no engine's may become the log.
+    /// Whether an existing topic that belongs to no engine may become the log.
     pub adopt: bool,
-    /// The topics that were made go with the engine.
+    /// Whether topics that the operator created are deleted with the engine.
     pub delete: bool,
 }
 
-/// Where the credentials for Kafka are: names of Secrets, nothing secret.
+/// References to the Secrets with Kafka credentials. Holds no secret data.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Access {
-    /// Encryption.
+    /// TLS settings.
     pub tls: Option<Tls>,
-    /// The mechanism, and the Secret with name and password.
+    /// The SASL mechanism, and the Secret with the username and password.
     pub sasl: Option<(Mechanism, String)>,
 }
 
-/// Where certificates are.
+/// References to the Secrets with TLS certificates.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tls {
-    /// Secret and key of the authorities that are trusted.
+    /// The Secret name and key of the CA bundle.
     pub ca: Option<(String, String)>,
-    /// The Secret of our own certificate.
+    /// The Secret with the client certificate.
     pub client: Option<String>,
 }
 
 impl Access {
-    /// Whether it says who comes in.
+    /// Whether the client authenticates, with SASL or a client certificate.
     #[must_use]
     pub fn has_name(&self) -> bool {
         self.sasl.is_some() || self.tls.as_ref().is_some_and(|tls| tls.client.is_some())
@@ -91,39 +91,39 @@ impl Access {
 /// An agent class.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Class {
-    /// Its name.
+    /// The class name.
     pub name: String,
     /// The application's port.
     pub port: u16,
-    /// The path that says that the application is well.
+    /// The path of the application's health check.
     pub health_path: Option<String>,
-    /// When an agent without an answer is overdue.
+    /// How long the application may take to respond before the agent is overdue.
     pub overdue_after: Duration,
     /// How commands reach the application.
     pub mode: Mode,
-    /// The Secret with the headers that deliveries get.
+    /// The Secret with extra headers to add to each delivery.
     pub deliver_headers: Option<String>,
-    /// The Service that leads to the class' sidecars.
+    /// The Service in front of the class's sidecars.
     pub service: Option<Service>,
-    /// Whether the application's own port is closed to everything outside of the pod.
+    /// Whether the application's port is closed to traffic from outside the pod.
     pub isolate: bool,
-    /// What halts all its agents is given up, and waits for no person.
+    /// Whether a command that halts all of the class's agents is skipped automatically.
     pub skips: bool,
-    /// What goes into the log's settings entry.
+    /// The class's part of the log's settings entry.
     pub settings: ClassSettings,
 }
 
 /// The Service of a class.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Service {
-    /// Its name.
+    /// The Service name.
     pub name: String,
-    /// Its port.
+    /// The Service port.
     pub port: u16,
 }
 
 impl Engine {
-    /// Its brokers; none where a group orders, and nothing feeds or mirrors it.
+    /// The Kafka settings. `None` for a Raft engine without `spec.kafka`.
     #[must_use]
     pub fn kafka(&self) -> Option<&Kafka> {
         match &self.order {
@@ -132,7 +132,7 @@ impl Engine {
         }
     }
 
-    /// What the log's settings entry says but for the version, which the agents have a say in.
+    /// The settings entry for this spec. The version is left unset, because it depends on the agents.
     #[must_use]
     pub fn settings(&self, cluster: &str) -> Settings {
         Settings {
@@ -145,7 +145,7 @@ impl Engine {
     }
 }
 
-/// Topics for tests.
+/// Example Kafka settings for tests.
 #[cfg(test)]
 #[must_use]
 pub(crate) fn example_kafka() -> Kafka {
@@ -162,7 +162,7 @@ pub(crate) fn example_kafka() -> Kafka {
     }
 }
 
-/// An engine for tests.
+/// An example engine for tests.
 #[cfg(test)]
 #[must_use]
 pub(crate) fn example() -> Engine {

@@ -1,4 +1,5 @@
-//! Step 4: carries out the plan, each action by itself, and says what came of it. Also writes the status.
+//! Reconcile step 4: executes the plan's actions and collects the results. Also holds the API server writes
+//! for the engine's status and finalizer.
 
 mod making;
 
@@ -32,34 +33,34 @@ use crate::inject::marks::Status;
 use crate::spec::{Engine, Kafka, Order};
 use crate::topics;
 
-/// One request to the API server: the client itself would try for an hour.
+/// Timeout for one API server request. The client on its own would keep trying for an hour.
 const REQUEST_LIMIT: Duration = Duration::from_secs(15);
-/// Until a group's new leader is known.
+/// Requeue delay while a group's new leader is not known yet.
 const SOON: Duration = Duration::from_secs(1);
 
-/// What came of a plan.
+/// The result of executing a plan.
 #[derive(Debug, Default)]
 pub struct Applied {
-    /// What went wrong.
+    /// Actions that failed.
     pub problems: Vec<Problem>,
-    /// The log that was made just now.
+    /// The log topic, if this round created it.
     pub made: Option<TopicStatus>,
-    /// Topics were changed: look at them again.
+    /// Whether topics or the log changed and must be fetched again.
     pub look_again: bool,
-    /// What a person should know: reason and message.
+    /// Reason and message of each Event to publish.
     pub told: Vec<(&'static str, String)>,
-    /// What is waited for.
+    /// What the engine is waiting for.
     pub waiting: Option<&'static str>,
-    /// When to come back, if that is sooner than usual.
+    /// A requeue delay, if one shorter than the default is needed.
     pub again: Option<Duration>,
 }
 
-/// Carries out the plan. An action that fails hinders only those that need the same thing.
+/// Executes the plan. A failed action blocks only later actions that depend on the same service.
 pub async fn apply(engine: &Engine, plan: &Plan, fetched: &Fetched, context: &Context) -> Applied {
     if let Some(followed) = &plan.follow {
         let expected: Vec<Expected> = agents(&fetched.pods).map(|pod| expected(engine, pod)).collect();
         if expected.is_empty() && fetched.view == View::default() {
-            // Nobody is there to be heard, nor is anything known of who was.
+            // There are no agents to monitor and no state about earlier ones.
             context.heartbeats.forget(&engine.name);
         } else {
             context.heartbeats.follow(&engine.name, followed.clone(), expected, Instant::now());
@@ -98,14 +99,14 @@ pub async fn apply(engine: &Engine, plan: &Plan, fetched: &Fetched, context: &Co
                 (Order::Kafka(_), _, Some(of)) | (Order::Group(_), true, Some(of)) if kafka.is_ok() => {
                     kafka = topic((engine, of), plan, action, context, &mut applied).await;
                 }
-                (Order::Kafka(_) | Order::Group(_), ..) => {} // it failed a moment ago
+                (Order::Kafka(_) | Order::Group(_), ..) => {} // an earlier call to this backend failed
             },
         }
     }
     match leader {
-        // Another member leads by now, and the group says a moment later which.
+        // Leadership has moved. The group's status will name the new leader shortly.
         Err(call::Error::Refused { status: 421, .. }) => {
-            (applied.again, applied.waiting) = (Some(SOON), Some("the group has another leader"));
+            (applied.again, applied.waiting) = (Some(SOON), Some("Waiting for the group's new leader."));
         }
         Err(error) => applied.problems.push(asked(&error)),
         Ok(()) => {}
@@ -119,20 +120,21 @@ pub async fn apply(engine: &Engine, plan: &Plan, fetched: &Fetched, context: &Co
     applied
 }
 
-/// Has kubelets bring agents what the Secret says now. What fails comes by itself, a minute or two later.
+/// Prompts kubelets to refresh the agents' mounted Secret now. Failures are harmless: the kubelet's periodic
+/// sync does the same within a minute or two.
 async fn hurry(engine: &Engine, fetched: &Fetched, context: &Context) {
     let asked = agents(&fetched.pods).map(|pod| async move {
         let (name, uid) = (pod.name_any(), pod.uid().unwrap_or_default());
         let asked = context.evictor.hurry(&engine.name.namespace, &name, &uid, fetched.now).await;
         if let Err(error) = asked {
-            tracing::debug!(pod = name, %error, "it reads its document later");
+            tracing::debug!(pod = name, %error, "failed to trigger an early configuration refresh");
         }
     });
     join_all(asked).await;
 }
 
-/// Before other settings are appended the status no longer says which are in force: a spec that goes back meanwhile would pass for
-/// that, and what was appended would stay in force.
+/// Marks the settings recorded in the status as in doubt before new ones are appended. Otherwise, if the spec
+/// were reverted in between, it would match the status while the appended entry stayed in effect.
 async fn doubt(engine: &Engine, plan: &Plan, fetched: &Fetched, context: &Context) -> Result<(), Problem> {
     if !plan.actions.iter().any(|action| matches!(action, Action::AppendSettings(_))) {
         return Ok(());
@@ -148,10 +150,10 @@ async fn doubt(engine: &Engine, plan: &Plan, fetched: &Fetched, context: &Contex
         return Ok(());
     }
     let written = status(&engine.name, &fetched.object, &doubted, context).await;
-    written.map_err(|error| Problem::time("ApplyFailed", format!("write the status of the engine: {error}")))
+    written.map_err(|error| Problem::time("ApplyFailed", format!("Failed to write the status: {error}")))
 }
 
-/// Whether it is done at the brokers, whatever orders.
+/// Whether the action goes to Kafka regardless of the engine's backend.
 fn is_of_topics(action: &Action) -> bool {
     matches!(action, Action::CreateLog(_) | Action::CreateTopic(..) | Action::SetConfig(..))
 }
@@ -169,24 +171,24 @@ async fn topic(
     context: &Context,
     applied: &mut Applied,
 ) -> Result<(), topics::Error> {
-    let Some(connection) = &plan.connection else { return Ok(()) }; // then nothing was found, and nothing planned
+    let Some(connection) = &plan.connection else { return Ok(()) }; // no Kafka actions were planned
     if matches!(action, Action::AppendSettings(_)) && context.notes.is_unread(&engine.name, Instant::now()) {
-        // It is looked for again, and soon.
+        // The previous entry is not readable yet. Scan for it again soon instead of appending another.
         context.notes.appended(&engine.name);
         context.notes.unsettled(&engine.name, Instant::now());
         return Ok(());
     }
     let cluster = context.clusters.at(connection)?;
     let log = &kafka.topic;
-    // A reverted setting is looked at with the next resync: a broker that spells a value in its own way would otherwise
-    // be asked for ever.
+    // A reverted setting is not checked until the next resync. Otherwise a broker that normalizes the value
+    // would cause an endless loop.
     applied.look_again |= !matches!(action, Action::SetConfig(..));
     match action {
         Action::CreateLog(new) => {
             let asked = Asked::new(connection, plan.topic.as_ref());
             let wanted = (log.as_str(), new);
             let made = making::make(&engine.name, wanted, asked, cluster.as_ref(), &context.notes).await?;
-            applied.told.push(("TopicCreated", format!("made topic {log} with id {}", made.id)));
+            applied.told.push(("TopicCreated", format!("Created topic {log} with ID {}.", made.id)));
             let (name, id) = (log.clone(), made.id);
             applied.made = Some(TopicStatus { name, id, created: true, ..TopicStatus::default() });
         }
@@ -196,15 +198,15 @@ async fn topic(
         Action::SetConfig(name, entries) => {
             cluster.set_config(name, entries).await?;
             let entries: Vec<String> = entries.iter().map(|(key, value)| format!("{key}={value}")).collect();
-            let message = format!("put back {} of topic {name}", entries.join(", "));
+            let message = format!("Restored {} on topic {name}.", entries.join(", "));
             applied.told.push(("TopicConfigReverted", message));
         }
         Action::AppendSettings(settings) => {
-            // Also where nobody knows whether it arrived: then it is looked for.
+            // Record this first: the append may succeed even if the call fails, so the log must be rescanned.
             context.notes.appended(&engine.name);
             cluster.append_settings(log, settings).await?;
             context.notes.has_appended(&engine.name, Instant::now());
-            applied.told.push(("SettingsAppended", format!("appended a settings entry to topic {log}")));
+            applied.told.push(("SettingsAppended", format!("Appended a settings entry to topic {log}.")));
         }
         Action::ReadSettings { id, from } => {
             let found = cluster.scan(log, id, Some(*from)).await?;
@@ -219,7 +221,7 @@ async fn topic(
     Ok(())
 }
 
-/// The same of a group's log, which its leader reads and appends to.
+/// Executes a log action on the Raft backend, through the group's leader.
 async fn log(
     (engine, group): (&Engine, &str),
     leader: Option<&Agent>,
@@ -227,7 +229,7 @@ async fn log(
     context: &Context,
     applied: &mut Applied,
 ) -> Result<(), call::Error> {
-    let Some(leader) = leader else { return Ok(()) }; // then nothing was planned
+    let Some(leader) = leader else { return Ok(()) }; // no log actions were planned
     let scan = async |from: Option<u64>| {
         let asked = member::Scan { from: from.map(Position) };
         context.calls.post::<_, Scanned>(leader, path::SCAN, &asked).await.map(ledger::scan)
@@ -240,14 +242,14 @@ async fn log(
             context.notes.has_read(&engine.name, id, scan(Some(*from)).await?);
         }
         Action::AppendSettings(settings) => {
-            // Also where nobody knows whether it arrived: then it is looked for.
+            // Record this first: the append may succeed even if the call fails, so the log must be rescanned.
             context.notes.appended(&engine.name);
             let Ordered { position } = context.calls.post(leader, path::SETTINGS, settings.as_ref()).await?;
             let told =
-                format!("appended a settings entry to the log of group {group}, at position {position}");
+                format!("Appended a settings entry to the log of group {group} at position {position}.");
             applied.told.push(("SettingsAppended", told));
         }
-        _ => return Ok(()), // Kafka's
+        _ => return Ok(()), // not a Raft log action
     }
     applied.look_again = true;
     Ok(())
@@ -256,16 +258,14 @@ async fn log(
 fn asked(error: &call::Error) -> Problem {
     Problem::time(
         "LeaderUnreachable",
-        format!(
-            "the group's leader did not do what it was asked ({error}); it is asked again, or another one is"
-        ),
+        format!("A request to the group's leader failed: {error}. The operator will retry."),
     )
 }
 
-/// Writes an object.
+/// Writes an object with server-side apply.
 ///
 /// # Errors
-/// If the API server does not take it.
+/// Returns a condition message if the request fails.
 pub(super) async fn put<K>(engine: &EngineName, object: &K, context: &Context) -> Result<(), String>
 where
     K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>
@@ -279,13 +279,13 @@ where
     let request = async {
         api.patch(&name, &PatchParams::apply(labels::FIELD_MANAGER).force(), &Patch::Apply(object)).await
     };
-    limited(request).await.map_err(|error| format!("write {} {name}: {error}", K::kind(&())))
+    limited(request).await.map_err(|error| format!("Failed to write {} {name}: {error}", K::kind(&())))
 }
 
-/// Deletes this object and no other of its name. One that is gone is no error.
+/// Deletes an object, with its UID as a precondition. Succeeds if it is already gone.
 ///
 /// # Errors
-/// If the API server does not do it.
+/// Returns a condition message if the request fails.
 pub(super) async fn delete<K>(
     engine: &EngineName,
     name: &str,
@@ -302,19 +302,19 @@ where
     let only = Preconditions { uid: Some(uid.to_owned()), resource_version: None };
     let parameters = DeleteParams { preconditions: Some(only), ..DeleteParams::default() };
     match limited(async { api.delete(name, &parameters).await }).await {
-        Err(error) if !error.is_gone() => Err(format!("delete {} {name}: {error}", K::kind(&()))),
+        Err(error) if !error.is_gone() => Err(format!("Failed to delete {} {name}: {error}", K::kind(&()))),
         Ok(()) | Err(_) => Ok(()),
     }
 }
 
-/// Why a request failed.
+/// A failed API server request.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The API server said no, or nothing.
+    /// The API server rejected the request or was unreachable.
     #[error(transparent)]
     Api(#[from] kube::Error),
-    /// It took too long.
-    #[error("no answer from the API server within {REQUEST_LIMIT:?}")]
+    /// The request timed out.
+    #[error("the API server did not respond within {REQUEST_LIMIT:?}")]
     Late,
 }
 
@@ -329,20 +329,20 @@ async fn limited<T>(request: impl Future<Output = kube::Result<T>>) -> Result<()
     answer.map(drop).map_err(Error::from)
 }
 
-/// The engine as it is now; none if it is gone.
+/// Reads the engine from the API server, bypassing the watch cache. Returns `None` if it is gone.
 ///
 /// # Errors
-/// If the API server can't be asked.
+/// Fails if the request fails or times out.
 pub(super) async fn object(engine: &EngineName, context: &Context) -> Result<Option<DecisionEngine>, Error> {
     let api = Api::<DecisionEngine>::namespaced(context.client.clone(), &engine.namespace);
     let answer = tokio::time::timeout(REQUEST_LIMIT, api.get_opt(&engine.name)).await;
     answer.map_err(|_| Error::Late)?.map_err(Error::from)
 }
 
-/// Adds or removes the engine's finalizer. An engine that is gone is no error.
+/// Adds or removes the engine's finalizer. Succeeds if the engine is gone.
 ///
 /// # Errors
-/// If the API server does not take it.
+/// Fails if the request fails or times out.
 pub(super) async fn finalizer(
     name: &EngineName,
     object: &DecisionEngine,
@@ -363,10 +363,11 @@ pub(super) async fn finalizer(
     }
 }
 
-/// Writes the status of this object, not of one that was made in its place meanwhile: that has another log.
+/// Writes the engine's status. Does nothing if the engine was recreated under the same name in the meantime,
+/// because the new one has a different log.
 ///
 /// # Errors
-/// If the API server does not take it. An engine that is gone is no error.
+/// Fails if the request fails or times out. Succeeds if the engine is gone.
 pub async fn status(
     engine: &EngineName,
     of: &DecisionEngine,

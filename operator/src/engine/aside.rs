@@ -1,4 +1,4 @@
-//! Engines that are not reconciled: those that are being deleted, that a person has paused, or that can't be looked at.
+//! Finalization, pause and failure reporting: the paths on which an engine is not fully reconciled.
 
 use std::time::{Duration, Instant};
 
@@ -20,54 +20,55 @@ use crate::events::Note;
 use crate::topics;
 use crate::topics::kafka::UNREACHABLE_FOR;
 
-/// Topics that can't be deleted within this stay: a namespace always terminates.
+/// How long topic deletion is retried. After that the topics are left behind, so that a namespace can always
+/// terminate.
 const DEADLINE: SignedDuration = SignedDuration::from_secs(120);
-/// Between two tries.
+/// Delay between topic deletion attempts.
 const AGAIN: Duration = Duration::from_secs(5);
-/// So often it is looked whether the sidecars of a paused engine trust who issues their certificates now.
+/// Interval between CA bundle checks for a paused engine.
 const TRUST: Duration = Duration::from_secs(600);
-/// One try.
+/// Timeout for one deletion attempt.
 const LIMIT: Duration = Duration::from_secs(30);
-/// Of that, to find which consumer groups go with the log.
+/// The part of an attempt that may be spent finding the log's consumer groups.
 const GROUPS_LIMIT: Duration = Duration::from_secs(10);
 
-/// What becomes of an engine's finalizer.
+/// What to do about an engine's finalizer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// It is as it should be.
+    /// No change is needed.
     Stay,
-    /// The engine's topics are to go with it: it must not go before them.
+    /// Add the finalizer, because the topics must be deleted before the engine.
     Hold,
-    /// Nothing is to be done before the engine may go.
+    /// Remove the finalizer. There is nothing to clean up.
     LetGo,
-    /// The topics go first.
+    /// Delete the topics, then remove the finalizer.
     DeleteTopics {
-        /// The log.
+        /// The log topic.
         topic: String,
-        /// This incarnation and no other.
+        /// Its topic ID. A recreated topic of the same name is not deleted.
         id: String,
     },
-    /// The log was there before this engine, and stays.
+    /// Keep the log topic, because this engine did not create it.
     Spare {
-        /// The log.
+        /// The log topic.
         topic: String,
     },
-    /// A group orders, whose log lives on: the topics that feed and mirror it stay.
+    /// Keep the proposals and decisions topics, because the group's log outlives the engine.
     SpareMirrors,
-    /// A person has paused the engine: nothing of it is deleted but itself.
+    /// Keep the topics, because the engine was deleted while paused.
     Keep {
-        /// The log.
+        /// The log topic.
         topic: String,
     },
 }
 
-/// Whether a person wants the engine left as it is.
+/// Whether the engine has the pause annotation.
 #[must_use]
 pub fn is_paused(object: &DecisionEngine) -> bool {
     object.annotations().get(labels::PAUSED).is_some_and(|value| value == "true")
 }
 
-/// Decides.
+/// Chooses the finalizer step from the deletion policy and the engine's state.
 #[must_use]
 pub fn step(object: &DecisionEngine) -> Step {
     let held = object.finalizers().iter().any(|finalizer| finalizer == labels::FINALIZER);
@@ -83,7 +84,7 @@ pub fn step(object: &DecisionEngine) -> Step {
     match object.status.as_ref().and_then(|status| status.topic.clone()) {
         _ if !held => Step::Stay,
         Some(topic) if delete && !topic.created => Step::Spare { topic: topic.name },
-        // Not held until the pause ends: a namespace always terminates.
+        // Do not wait for the pause to end: a namespace must always be able to terminate.
         Some(topic) if delete && is_paused(object) => Step::Keep { topic: topic.name },
         Some(topic) if delete => Step::DeleteTopics { topic: topic.name, id: topic.id },
         None if delete && object.spec.consensus_group.is_some() => Step::SpareMirrors,
@@ -91,17 +92,18 @@ pub fn step(object: &DecisionEngine) -> Step {
     }
 }
 
-/// Whether what could not be deleted by now stays: so long after the first try, since nobody may have been there before.
+/// Whether the deadline for deleting the topics has passed. It runs from the first attempt, not from the
+/// deletion timestamp, because the operator may have been down.
 fn gives_up(object: &DecisionEngine, now: Timestamp) -> bool {
     let mut conditions = object.status.iter().flat_map(|status| &status.conditions);
     let tried = conditions.find(|condition| condition.type_ == "Deleting");
     tried.is_some_and(|tried| now.duration_since(tried.last_transition_time.0) >= DEADLINE)
 }
 
-/// Sees to it that the finalizer of an engine that is not being deleted is there, or not, as its policy says.
+/// Adds or removes the finalizer of a live engine to match its deletion policy.
 ///
 /// # Errors
-/// If the API server does not take it.
+/// Fails if the finalizer cannot be written.
 pub async fn hold(name: &EngineName, object: &DecisionEngine, context: &Context) -> Result<(), apply::Error> {
     match step(object) {
         Step::Hold => apply::finalizer(name, object, true, context).await,
@@ -114,10 +116,11 @@ pub async fn hold(name: &EngineName, object: &DecisionEngine, context: &Context)
     }
 }
 
-/// Deletes what goes with an engine that is being deleted, and lets it go. When to come back, if there is more to do.
+/// Finalizes an engine: deletes its topics if the policy requires it, then removes the finalizer. Returns a
+/// requeue delay if work remains.
 ///
 /// # Errors
-/// If the API server does not take it.
+/// Fails if the status or the finalizer cannot be written.
 pub async fn leave(
     name: &EngineName,
     object: &DecisionEngine,
@@ -133,44 +136,47 @@ pub async fn leave(
         Step::Stay | Step::Hold => return Ok(None),
         Step::LetGo => None,
         Step::Spare { topic } => Some(left(format!(
-            "topic {topic} was there before this engine and stays, with {}: only what an engine made itself goes with it; delete \
-             them with Kafka's own tools if nobody needs them",
+            "Topics {topic} and {} were kept because the log topic existed before this engine. Delete them \
+             with Kafka's tools if you no longer need them.",
             labels::heartbeats_topic(&topic)
         ))),
         Step::SpareMirrors => {
-            // It is for what is said alone, and must not keep the engine.
+            // The Secret is needed only for the Event, so a failed read must not block deletion.
             let secret = context.documents.of(&context.client, name, false, Instant::now()).await;
             let secret = secret.ok().flatten();
             let topics = secret.as_ref().map(mirrors).unwrap_or_default();
             (!topics.is_empty()).then(|| {
                 left(format!(
-                    "what fed and mirrored the group of this engine stays, whatever its deletionPolicy, as the group may go on with \
-                     it: {}; delete that with Kafka's own tools once no pod of the group runs, if nobody needs it",
+                    "The group's topics were kept regardless of deletionPolicy, because it may still use \
+                     them: {}. If you no longer need them, delete them with Kafka's tools after all of the \
+                     group's pods have stopped.",
                     topics.join(", ")
                 ))
             })
         }
         Step::Keep { topic } => Some(left(format!(
-            "this engine was deleted while it was paused ({}), so topic {topic} stays, with {}, whatever its deletionPolicy; an \
-             engine of the same name goes on with them, or delete them with Kafka's own tools",
-            labels::PAUSED,
-            labels::heartbeats_topic(&topic)
+            "Topics {topic} and {} were kept regardless of deletionPolicy, because the engine was deleted \
+             while paused ({}). Recreate the engine under the same name to reuse them, or delete them with \
+             Kafka's tools.",
+            labels::heartbeats_topic(&topic),
+            labels::PAUSED
         ))),
         Step::DeleteTopics { topic, id } => {
             let deleted = tokio::time::timeout(LIMIT, delete(name, object, &topic, &id, context)).await;
             let deleted = deleted.unwrap_or_else(|_| {
-                Err(topics::Error::Unreachable(format!("delete topic {topic}: no end within {LIMIT:?}")))
+                Err(topics::Error::Unreachable(format!("deleting topic {topic} timed out after {LIMIT:?}")))
             });
-            // Somebody made another of that name: it is not this engine's, nor is what stands beside it.
+            // Someone recreated the topic. Neither it nor its heartbeats topic belongs to this engine.
             let replaced = matches!(deleted, Err(topics::Error::Replaced(_)));
             match deleted.err().filter(|_| !replaced) {
                 Some(error) if gives_up(object, Timestamp::now()) => Some(left(format!(
-                    "the topics of this engine could not be deleted within {} s and stay: {error}; delete them with Kafka's own tools",
+                    "The engine's topics could not be deleted within {} s and were left behind: {error}. \
+                     Delete them with Kafka's tools.",
                     DEADLINE.as_secs()
                 ))),
                 Some(error) => {
                     let message = format!(
-                        "the topics are to be deleted first: {error}; it is tried for {} s",
+                        "Failed to delete the engine's topics: {error}. The operator retries for up to {} s.",
                         DEADLINE.as_secs()
                     );
                     mark(name, object, ("Deleting", "True", "Deleting"), message, context).await?;
@@ -183,10 +189,11 @@ pub async fn leave(
                     message: match replaced {
                         true => {
                             format!(
-                                "topic {topic} with id {id} is gone already, and another of that name stays"
+                                "Topic {topic} with ID {id} was already deleted. A newer topic with the same \
+                                 name was kept."
                             )
                         }
-                        false => format!("deleted topic {topic} with id {id}"),
+                        false => format!("Deleted topic {topic} with ID {id}."),
                     },
                 }),
             }
@@ -197,17 +204,17 @@ pub async fn leave(
     Ok(None)
 }
 
-/// The topics that feed and mirror a group, as its sidecars were told of them last.
+/// Describes the group's proposals and decisions topics, as last written to the sidecar configuration.
 fn mirrors(secret: &Secret) -> Vec<String> {
     let document = secret.data.as_ref().and_then(|data| data.get(FILE));
     let document = document.and_then(|document| serde_json::from_slice::<Document>(&document.0).ok());
     let Some(group) = document.and_then(|document| document.group) else { return vec![] };
-    let proposals = group.ingest.map(|ingest| format!("topic {} of proposals", ingest.topic));
-    let decisions = group.publish.map(|publish| format!("topic {} of decisions", publish.topic));
+    let proposals = group.ingest.map(|ingest| format!("proposals topic {}", ingest.topic));
+    let decisions = group.publish.map(|publish| format!("decisions topic {}", publish.topic));
     proposals.into_iter().chain(decisions).collect()
 }
 
-/// The log, its heartbeats, and the groups in which agents committed.
+/// Deletes the log topic, the heartbeats topic and the agents' consumer groups.
 async fn delete(
     name: &EngineName,
     object: &DecisionEngine,
@@ -217,22 +224,27 @@ async fn delete(
 ) -> Result<(), topics::Error> {
     let names = credentials::names(&object.spec);
     let secrets = context.secrets.of(&context.client, &name.namespace, names, false).await;
-    let secrets = secrets.map_err(|error| topics::Error::Failed(format!("read its Secrets: {error}")))?;
+    let secrets = secrets
+        .map_err(|error| topics::Error::Failed(format!("failed to read the Kafka credentials: {error}")))?;
     let cluster = match credentials::of(&object.spec, &secrets).operator {
         None => return Ok(()),
         Some(Ok(connection)) => context.clusters.at(&connection)?,
-        // Of a namespace that ends the Secrets may be gone before the engine: who was let in before still is.
+        // In a terminating namespace the Secrets may be deleted before the engine. Fall back to the cached
+        // client, which is still authenticated.
         Some(Err(problem)) => context
             .notes
             .cluster(name)
             .ok_or(topics::Error::NoCredentials { reason: problem.reason, message: problem.message })?,
     };
-    // Before the topic goes, which tells them from those of an engine of that name on another cluster.
+    // Find the groups before deleting the topic. Their offsets on it distinguish them from the groups of an
+    // engine with the same name on another cluster.
     let groups = async { cluster.committed(&cluster.groups(&groups::prefix(name)).await?, topic).await };
     let groups = tokio::time::timeout(GROUPS_LIMIT, groups).await;
-    let groups = groups.unwrap_or_else(|_| Err(topics::Error::Unreachable("its consumer groups".into())));
+    let groups = groups
+        .unwrap_or_else(|_| Err(topics::Error::Unreachable("listing consumer groups timed out".into())));
     if matches!(groups, Err(topics::Error::Unreachable(_))) {
-        // The broker that keeps them may be silent alone; until then all of them pass for it.
+        // Possibly only the group coordinator is down. The client treats all brokers as unreachable for this
+        // long, so wait it out.
         tokio::time::sleep(UNREACHABLE_FOR).await;
     }
     cluster.delete(topic, Some(id)).await?;
@@ -242,40 +254,42 @@ async fn delete(
         Err(error) => Err(error),
     };
     if let Err(error) = deleted {
-        // They do no harm, and Kafka forgets them by itself.
-        tracing::warn!(engine = %name, %error, "its consumer groups stay");
+        // Leftover groups are harmless, and Kafka expires them.
+        tracing::warn!(engine = %name, %error, "failed to delete the engine's consumer groups");
     }
     Ok(())
 }
 
-/// Says that the engine is paused, and leaves all else as it is.
+/// Sets the `Paused` condition and changes nothing else.
 ///
 /// # Errors
-/// If the API server does not take the status.
+/// Fails if the status cannot be written.
 pub async fn pause(
     name: &EngineName,
     object: &DecisionEngine,
     context: &Context,
 ) -> Result<(), apply::Error> {
     let message = format!(
-        "the annotation {} is set: nothing of this engine is written, created, deleted or evicted, and its other conditions \
-         are those of before; remove the annotation to go on",
+        "Reconciliation is paused: the operator writes, deletes and evicts nothing for this engine, and the \
+         other conditions may be stale. To resume, run: kubectl -n {} annotate decisionengine {} {}-",
+        name.namespace,
+        name.name,
         labels::PAUSED
     );
     mark(name, object, ("Paused", "True", "Paused"), message, context).await
 }
 
-/// Says that the engine is not ready, since too little can be known of it, and leaves all else as it is.
+/// Sets `Ready` to `False` after a failed reconcile and changes nothing else.
 ///
 /// # Errors
-/// If the API server can't be asked, or does not take the status.
+/// Fails if the engine cannot be read or its status cannot be written.
 pub async fn fail(
     name: &EngineName,
     reason: &str,
     message: String,
     context: &Context,
 ) -> Result<(), apply::Error> {
-    // Not from the watch: a status from before our own last write would forget the log.
+    // Bypass the watch cache: a status older than our last write could lose the log's identity.
     let Some(object) = apply::object(name, context).await? else { return Ok(()) };
     mark(name, &object, ("Ready", "False", reason), message, context).await
 }
@@ -283,7 +297,7 @@ pub async fn fail(
 /// A condition's type, status and reason.
 type Told<'a> = (&'a str, &'a str, &'a str);
 
-/// Puts a condition beside those that are there, in place of the one of its type.
+/// Sets one condition, replacing any of the same type and keeping the others.
 async fn mark(
     name: &EngineName,
     object: &DecisionEngine,
@@ -323,10 +337,10 @@ fn with(
     status
 }
 
-/// Looks at an engine that is set aside; none if it is gone.
+/// Reconciles an engine that is paused or being deleted. Returns a requeue delay if one is needed.
 ///
 /// # Errors
-/// If the API server can't be asked, or does not take what is written.
+/// Fails if a request to the API server fails.
 pub async fn look(name: &EngineName, context: &Context) -> Result<Option<Duration>, apply::Error> {
     let Some(object) = apply::object(name, context).await? else {
         context.forget(name);
@@ -336,7 +350,7 @@ pub async fn look(name: &EngineName, context: &Context) -> Result<Option<Duratio
         context.heartbeats.forget(name);
         return leave(name, &object, context).await;
     }
-    // What Kafka said before, and what the Secret was, is old when this ends.
+    // The cached Kafka response and Secret will be stale by the time the pause ends.
     context.documents.forget(name);
     context.notes.unsettled(name, Instant::now());
     pause(name, &object, context).await?;
@@ -419,9 +433,9 @@ mod tests {
         };
         assert_eq!(named(&group), [""; 0]);
         group.ingest = Some(Ingest { topic: "p".into(), topic_id: None });
-        assert_eq!(named(&group), ["topic p of proposals"]);
+        assert_eq!(named(&group), ["proposals topic p"]);
         group.publish = Some(Publish { topic: "d".into(), topic_id: None, guarantee: Guarantee::default() });
-        assert_eq!(named(&group), ["topic p of proposals", "topic d of decisions"]);
+        assert_eq!(named(&group), ["proposals topic p", "decisions topic d"]);
     }
 
     #[test]
@@ -455,7 +469,7 @@ mod tests {
         assert!(paused.conditions.contains(&previous.conditions[0]));
         assert_eq!(paused.observed_generation, previous.observed_generation, "nobody has looked at the spec");
         assert_eq!(with(&paused, told, "p".into(), Some(2), at(9)), paused);
-        // Nor does one that can't be looked at lose what else is known.
+        // Reporting a failed reconcile also keeps the other conditions.
         let failed = with(&paused, ("Ready", "False", "FetchFailed"), "f".into(), Some(2), at(7));
         assert_eq!(failed.conditions.len(), 2);
         assert_eq!(failed.conditions[0], paused.conditions[0]);

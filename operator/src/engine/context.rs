@@ -1,4 +1,4 @@
-//! What every reconcile is given: the ports, and what the process remembers.
+//! State shared by all reconciles: clients, watch stores and in-memory caches.
 
 use std::hash::Hash;
 use std::sync::Arc;
@@ -28,63 +28,63 @@ use crate::lease::Leads;
 use crate::metrics::Metrics;
 use crate::topics::Clusters;
 
-/// How often it is asked whether a store is filled.
+/// Interval between checks that a store has synced.
 const ASK_AGAIN: Duration = Duration::from_millis(100);
 
-/// Made once, where the process is wired.
+/// The reconcilers' shared context, built once at startup.
 pub struct Context {
-    /// The API server.
+    /// The Kubernetes API client.
     pub client: Client,
-    /// What the watches have seen.
+    /// The watch caches.
     pub stores: Stores,
-    /// Kafka.
+    /// Provides Kafka clients.
     pub clusters: Arc<dyn Clusters>,
-    /// What is heard of agents.
+    /// The agents' heartbeats.
     pub heartbeats: Heartbeats,
-    /// Where Events go.
+    /// Publishes Events.
     pub events: Events,
-    /// What is counted.
+    /// The operator's metrics.
     pub metrics: Metrics,
-    /// Evictions.
+    /// Evicts pods.
     pub evictor: Evictor,
-    /// The sidecar that the operator was installed with.
+    /// The sidecar settings that the operator was installed with.
     pub installed: Sidecar,
-    /// Whether this operator is the one that acts.
+    /// Whether this operator replica holds the leader lease.
     pub leads: Leads,
-    /// The Secrets that engines name.
+    /// Cache of the Secrets that engine specs reference.
     pub secrets: Secrets,
-    /// The Secrets with their documents.
+    /// Cache of the sidecar configuration Secrets.
     pub documents: Documents,
-    /// What is remembered of each engine.
+    /// Per-engine reconcile cache.
     pub notes: Notes,
-    /// What the brokers say of the agents' own credentials.
+    /// Checks the agents' Kafka credentials and ACLs.
     pub rights: Rights,
-    /// Where its own certificates are, and the Service by which sidecars reach it.
+    /// Location of the operator's certificates, and the Service through which sidecars reach it.
     pub certs: certs::Config,
-    /// Calls to sidecars.
+    /// Client for requests to sidecars.
     pub calls: Calls,
-    /// What is remembered of each group.
+    /// Per-group reconcile cache.
     pub group_notes: GroupNotes,
-    /// Engines whose group changed.
+    /// Triggers a reconcile of an engine whose group changed.
     pub engines_due: mpsc::Sender<EngineName>,
-    /// The uid of the `kube-system` namespace, once it is known.
+    /// The UID of the `kube-system` namespace, which identifies the cluster. Fetched on first use.
     pub cluster: OnceCell<String>,
 }
 
-/// What the watches have seen.
+/// The reflector stores that the watches fill.
 #[derive(Clone)]
 pub struct Stores {
-    /// Every engine.
+    /// All engines.
     pub engines: Store<DecisionEngine>,
-    /// Every group.
+    /// All groups.
     pub groups: Store<ConsensusGroup>,
     /// Pods with the engine label.
     pub pods: Store<Pod>,
-    /// Services, of those that are not Decree's where they lead.
+    /// Services. For those that Decree does not manage, only their targets are kept.
     pub services: Store<Service>,
-    /// PodDisruptionBudgets, of those that are not Decree's what they select.
+    /// PodDisruptionBudgets. For those that Decree does not manage, only their selectors are kept.
     pub budgets: Store<PodDisruptionBudget>,
-    /// NetworkPolicies, of those that are not Decree's what they select.
+    /// NetworkPolicies. For those that Decree does not manage, only their selectors are kept.
     pub policies: Store<NetworkPolicy>,
 }
 
@@ -101,7 +101,7 @@ impl std::fmt::Debug for Stores {
 }
 
 impl Stores {
-    /// Waits until each watch has seen all that there is; false if one ended.
+    /// Waits for every store's initial sync. Returns `false` if a watch ended.
     pub async fn seen(&self) -> bool {
         let Self { engines, groups, pods, services, budgets, policies } = self;
         let kinds = futures::join!(seen(engines), seen(groups));
@@ -111,7 +111,7 @@ impl Stores {
     }
 }
 
-/// Of several tasks that wait for a store kube wakes only the one that asked last: so each asks again.
+/// Waits for one store's initial sync. This polls because kube wakes only the most recent of several waiters.
 async fn seen<K>(store: &Store<K>) -> bool
 where
     K: Lookup + Clone + 'static,
@@ -125,14 +125,14 @@ where
 }
 
 impl Context {
-    /// Has an engine looked at. Where too many wait already, it is in its own time.
+    /// Requests a reconcile of the engine. If the queue is full, the engine waits for its next periodic one.
     pub fn nudge(&self, name: EngineName) {
         if self.engines_due.try_send(name).is_err() {
-            tracing::debug!("many engines wait to be looked at");
+            tracing::debug!("reconcile queue is full; dropping the trigger");
         }
     }
 
-    /// The engine was deleted: what is remembered of it goes, its topics stay.
+    /// Drops all cached state of a deleted engine. Its topics are not affected.
     pub fn forget(&self, name: &EngineName) {
         self.notes.forget(name);
         self.rights.forget(name);

@@ -1,5 +1,7 @@
-//! The Secrets with engines' documents as they were last read: the operator alone writes them, so at rest nobody asks for
-//! them. To watch even its own Secrets it would need the right to list everybody's.
+//! Cache of each engine's sidecar configuration Secret.
+//!
+//! Only the operator writes these Secrets, so an idle engine rarely needs to read its own again. A watch is
+//! not an option: it would require RBAC permission to list all Secrets.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -13,12 +15,12 @@ use kube::{Api, Client};
 use crate::care::pods;
 use crate::render;
 
-/// What was read is believed for so long. Who runs has what it needs of it already.
+/// Cache TTL while no pod is waiting. Running pods have already mounted the Secret.
 const BELIEVED: Duration = Duration::from_hours(6);
-/// And for so long while a pod is not ready, which may need it to start.
+/// Cache TTL while a pod is not ready and may need the Secret to start.
 const NEEDED: Duration = Duration::from_secs(10);
 
-/// What was read lately.
+/// Recently read sidecar configuration Secrets, by engine.
 #[derive(Debug, Default)]
 pub struct Documents {
     read: Mutex<HashMap<EngineName, Read>>,
@@ -27,15 +29,16 @@ pub struct Documents {
 #[derive(Debug)]
 struct Read {
     at: Instant,
-    /// The Secret as JSON: half of what it takes with its fields apart.
+    /// The Secret as JSON, which takes half the memory of the parsed struct.
     json: Box<[u8]>,
 }
 
 impl Documents {
-    /// The object that has the name of the engine's Secret, whoever made it; `needed` where a pod waits for it.
+    /// Returns the Secret with the engine's Secret name, whoever owns it. Set `needed` if a pod may be
+    /// waiting for it, which shortens the TTL.
     ///
     /// # Errors
-    /// If the API server does not say whether there is one.
+    /// Fails if the Secret cannot be read. A missing Secret is `None`.
     pub async fn of(
         &self,
         client: &Client,
@@ -48,7 +51,7 @@ impl Documents {
         }
         let api = Api::<Secret>::namespaced(client.clone(), &name.namespace);
         let mut secret = api.get_opt(&labels::document_secret(&name.name)).await?;
-        // Somebody else's may be gone at any time, and is in the way until then.
+        // Do not cache a foreign Secret: it blocks the engine, and may be deleted at any time.
         if let Some(secret) = secret.as_mut().filter(|secret| render::is_of(&secret.metadata, &name.name)) {
             secret.metadata.managed_fields = None;
             let json = serde_json::to_vec(secret).map_err(kube::Error::SerdeError)?;
@@ -59,7 +62,7 @@ impl Documents {
         Ok(secret)
     }
 
-    /// It was written, or may be another one: it is read again before it is needed again.
+    /// Invalidates the entry, because the Secret was written or may have changed.
     pub fn forget(&self, name: &EngineName) {
         self.all().remove(name);
     }
@@ -77,8 +80,8 @@ impl Documents {
     }
 }
 
-/// Whether a pod may be about to mount the Secret: it is there to stay, and not ready. One that starts is; and so is one
-/// that runs on a node that lost its power, which mounts all anew.
+/// Whether any pod may be about to mount the Secret, meaning that it is neither ready nor terminating nor
+/// finished. That covers starting pods, and pods that remount their volumes after a node reboot.
 #[must_use]
 pub fn is_needed(pods: &[Arc<Pod>]) -> bool {
     let waits = |pod: &Arc<Pod>| {
@@ -100,7 +103,7 @@ mod tests {
     use crate::care::pods::example;
     use crate::cluster::client_of;
 
-    /// An API server that has one Secret, made by `whom`, and how often it was asked for it.
+    /// A mock API server with one Secret managed by `whom`, and its request counter.
     async fn api_server(whom: &'static str) -> (Client, Arc<AtomicUsize>) {
         let asked = Arc::new(AtomicUsize::new(0));
         let counted = Arc::clone(&asked);

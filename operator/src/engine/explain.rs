@@ -1,4 +1,4 @@
-//! What to tell in Events: what changed on the engine, and why a pod is not a good agent. Pure.
+//! Builds Events for status changes on an engine and for problems with its pods. No I/O.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,11 +14,11 @@ use super::plan::agents;
 use crate::detector::suspect::{AgentView, View};
 use crate::events::Note;
 
-/// An agent is given so long to be heard for the first time.
+/// How long an agent may take to send its first heartbeat.
 const HEARD_WITHIN: Duration = Duration::from_secs(30);
 const USUAL: [&str; 3] = ["Ready", "Reconciling", "Stalled"];
 
-/// Conditions that became true, and commands that were given up.
+/// Events for conditions that became true and for newly skipped commands.
 #[must_use]
 pub fn changes(
     object: &DecisionEngine,
@@ -46,12 +46,12 @@ pub fn changes(
         about: object.object_ref(&()),
         warning: false,
         reason: "CommandSkipped".into(),
-        message: format!("the command at position {} is given up: no agent applies it", of.position),
+        message: format!("The command at position {} was skipped. No agent will apply it.", of.position),
     });
     news.chain(skipped).collect()
 }
 
-/// What was done.
+/// Normal Events for the actions that the operator took.
 #[must_use]
 pub fn deeds(object: &DecisionEngine, told: Vec<(&'static str, String)>) -> Vec<Note> {
     let note = |(reason, message): (&str, String)| Note {
@@ -63,13 +63,20 @@ pub fn deeds(object: &DecisionEngine, told: Vec<(&'static str, String)>) -> Vec<
     told.into_iter().map(note).collect()
 }
 
-/// Why pods are not good agents: in the agent's own words, or without any, from the pod.
+/// Warning Events for unhealthy pods, from the agent's heartbeat or, without one, from the pod itself.
+///
+/// The advice in them is not specific to a backend.
 #[must_use]
 pub fn pods(pods: &[Arc<Pod>], view: &View) -> Vec<Note> {
+    pod_warnings(None, pods, view)
+}
+
+/// Like [`pods()`], but with advice for the backend of `engine`, if given.
+pub(crate) fn pod_warnings(engine: Option<&DecisionEngine>, pods: &[Arc<Pod>], view: &View) -> Vec<Note> {
     agents(pods)
         .flat_map(|pod| {
             let uid = pod.uid().unwrap_or_default();
-            why(pod, view.agents.get(&uid), view.unheard.get(&uid)).into_iter().map(
+            why(engine, pod, view.agents.get(&uid), view.unheard.get(&uid)).into_iter().map(
                 |Trouble { reason, message }| Note {
                     about: pod.object_ref(&()),
                     warning: true,
@@ -81,15 +88,21 @@ pub fn pods(pods: &[Arc<Pod>], view: &View) -> Vec<Note> {
         .collect()
 }
 
-fn why(pod: &Pod, agent: Option<&AgentView>, unheard: Option<&Duration>) -> Vec<Trouble> {
+fn why(
+    engine: Option<&DecisionEngine>,
+    pod: &Pod,
+    agent: Option<&AgentView>,
+    unheard: Option<&Duration>,
+) -> Vec<Trouble> {
+    let (namespace, name) = (pod.namespace().unwrap_or_default(), pod.name_any());
     let trouble = |reason: &str, message: String| vec![Trouble { reason: reason.into(), message }];
     if !crate::care::pods::is_injected(pod) {
         return trouble(
             "NotInjected",
             format!(
-                "the pod has the label {} and no container {}: it was made while the webhook was not there, or labelled \
-                 afterwards; delete the pod, so that its controller makes it anew from a template with the label (one \
-                 that another webhook adds comes too late)",
+                "The pod has the label {} but no {} container: it was created while the webhook was \
+                 unavailable, or labeled later. Make sure the label is in the pod template, then run: \
+                 kubectl -n {namespace} delete pod {name}",
                 decree_crds::labels::ENGINE,
                 pod::CONTAINER
             ),
@@ -97,20 +110,28 @@ fn why(pod: &Pod, agent: Option<&AgentView>, unheard: Option<&Duration>) -> Vec<
     }
     let heartbeat = agent.and_then(|agent| agent.heartbeat.as_ref());
     match (agent, heartbeat) {
-        // Also of an agent that is ready: one whose application is overdue stays so.
+        // Report these for ready agents too: an agent stays ready while its application is overdue.
         (Some(agent), Some(_)) => agent.lasting.clone(),
         _ if unheard.is_some_and(|time| *time > HEARD_WITHIN) => trouble(
             "NotHeard",
             format!(
-                "no heartbeat of this agent has come in {} s; see `kubectl -n {} logs {} -c {}`, and whether the pod \
-                 reaches what orders: spec.kafka.bootstrapServers of its engine, or port 7073 of the other agents",
+                "No heartbeat has arrived from this agent in {} s. Check that the pod can reach {}, and read \
+                 the sidecar's log: kubectl -n {namespace} logs {name} -c {}",
                 HEARD_WITHIN.as_secs(),
-                pod.namespace().unwrap_or_default(),
-                pod.name_any(),
+                backend_endpoint(engine),
                 pod::CONTAINER
             ),
         ),
         _ => vec![],
+    }
+}
+
+/// Describes what an agent must be able to reach for its heartbeats to arrive.
+fn backend_endpoint(engine: Option<&DecisionEngine>) -> String {
+    match engine.map(|engine| engine.spec.consensus_group.is_some()) {
+        Some(true) => format!("the other agents on port {}", pod::port::PEERS),
+        Some(false) => "the brokers in the engine's spec.kafka.bootstrapServers".into(),
+        None => "the engine's backend".into(),
     }
 }
 
@@ -191,5 +212,37 @@ mod tests {
         assert!(reasons(&injected, None).is_empty(), "nobody has listened yet");
         assert!(reasons(&injected, Some(10)).is_empty(), "it has just started");
         assert_eq!(reasons(&injected, Some(60)), ["NotHeard"]);
+    }
+
+    /// The message of the only warning for a pod that has sent no heartbeat for a minute.
+    fn warning(engine: &DecisionEngine, init_containers: &serde_json::Value) -> String {
+        let pod = json!({
+            "metadata": {"name": "opa-1", "namespace": "shop", "uid": "p"},
+            "spec": {"containers": [], "initContainers": init_containers},
+        });
+        let all = [Arc::new(serde_json::from_value::<Pod>(pod).unwrap())];
+        let unheard = [("p".to_owned(), Duration::from_secs(60))].into_iter().collect();
+        let notes = pod_warnings(Some(engine), &all, &View { unheard, ..View::default() });
+        let [note] = notes.as_slice() else { panic!("expected one warning, got {notes:?}") };
+        note.message.clone()
+    }
+
+    #[test]
+    fn advice_for_missing_heartbeats_fits_the_backend() {
+        let (mut engine, sidecar) = (engine(), json!([{"name": "decree"}]));
+        let kafka = warning(&engine, &sidecar);
+        assert!(kafka.contains("spec.kafka.bootstrapServers") && !kafka.contains("7073"), "{kafka}");
+        // A Raft engine can also have `spec.kafka`, for its proposals and decisions topics.
+        engine.spec.consensus_group = serde_json::from_value(json!({"name": "policy"})).unwrap();
+        let raft = warning(&engine, &sidecar);
+        assert!(raft.contains("port 7073") && !raft.contains("spec.kafka"), "{raft}");
+    }
+
+    #[test]
+    fn commands_name_the_pod_and_its_namespace() {
+        let silent = warning(&engine(), &json!([{"name": "decree"}]));
+        assert!(silent.ends_with("kubectl -n shop logs opa-1 -c decree"), "{silent}");
+        let uninjected = warning(&engine(), &json!([]));
+        assert!(uninjected.ends_with("kubectl -n shop delete pod opa-1"), "{uninjected}");
     }
 }

@@ -1,4 +1,4 @@
-//! Step 1: everything that the other steps need to know, from the API server, Kafka and the heartbeats.
+//! Reconcile step 1: gathers the observed state from the API server, Kafka and the agents' heartbeats.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,76 +25,77 @@ use crate::evictor;
 use crate::render::{self, gone};
 use crate::topics::{self, Clusters, Scan, Topics};
 
-/// Kafka's part of a reconcile.
+/// Timeout for inspecting an engine's topics.
 const KAFKA_LIMIT: Duration = Duration::from_secs(20);
-/// A topic that is remembered and not there is asked for so often before it counts as lost: brokers learn of a new one
-/// at different times.
+/// Number of retries before a missing log topic that the status records counts as lost. Metadata for a new
+/// topic reaches the brokers at different times.
 const ASK_AGAIN: u32 = 4;
 
-/// What is known of an engine.
+/// The observed state of an engine.
 #[derive(Debug)]
 pub struct Fetched {
-    /// The resource itself, not older than our own last write.
+    /// The resource, at least as recent as our last write to it.
     pub object: DecisionEngine,
-    /// The uid of `kube-system`.
+    /// The UID of `kube-system`, which identifies the cluster.
     pub cluster: String,
-    /// Its pods.
+    /// The engine's pods.
     pub pods: Vec<Arc<Pod>>,
-    /// The object that has the name of its Secret, whoever made it.
+    /// The Secret with the name of the sidecar configuration Secret, whoever owns it.
     pub secret: Option<Secret>,
-    /// Services that Decree made for it, and those that have a name that it wants.
+    /// Services that Decree created for the engine, and any others with a name that the spec asks for.
     pub services: Vec<Arc<Service>>,
-    /// What the Secrets give that it names.
+    /// Credentials from the Secrets that the spec references.
     pub credentials: Credentials,
-    /// What the brokers refuse those who come in with the agents' own, as far as is known.
+    /// The last error from checking the agents' Kafka credentials and ACLs, if any.
     pub refusal: Option<topics::Error>,
-    /// Its topics; none where Kafka has not been asked yet, because what needs no Kafka comes first, and other engines do.
+    /// The engine's topics. `None` if Kafka has not been queried yet: work that does not need Kafka comes
+    /// first, and queries are subject to a concurrency limit.
     pub topics: Option<Answer>,
-    /// Whether it asked for its log where there was none, and its status does not have it yet.
+    /// Whether the operator requested creation of the log topic and the status does not record it yet.
     pub asked: bool,
-    /// Its group; none where Kafka orders.
+    /// The engine's group. `None` on the Kafka backend.
     pub group: Option<Ledger>,
-    /// What is heard of its agents.
+    /// The failure detector's view of the agents.
     pub view: View,
-    /// Why nothing can be heard.
+    /// Why heartbeats cannot be received, if that is the case.
     pub deaf: Option<String>,
-    /// How far its log was read for settings entries.
+    /// Progress of the log scan for settings entries.
     pub read: Option<Read>,
-    /// When all this was so.
+    /// When this state was observed.
     pub now: Timestamp,
 }
 
-/// Why an engine could not be looked at.
+/// A failure to fetch an engine's state.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The API server did not answer well.
-    #[error("read {what} of {engine}")]
+    /// An API server request failed.
+    #[error("failed to read {what} for engine {engine}")]
     Api {
-        /// What.
+        /// What was being read.
         what: &'static str,
-        /// Whose.
+        /// The engine being reconciled.
         engine: EngineName,
-        /// Why not.
+        /// The client's error.
         source: kube::Error,
     },
-    /// Its pods were not listed, of which the watch misses some.
-    #[error("list the pods of {0}")]
+    /// Listing the pods directly, bypassing the watch cache, failed.
+    #[error("failed to list the pods of engine {0}")]
     Pods(EngineName, #[source] evictor::Error),
     /// A watch ended.
-    #[error("wait for the watches of engines, pods and Services")]
+    #[error("a watch ended before its initial sync")]
     Watch,
 }
 
-/// Everything; none if the engine is gone.
+/// Fetches the engine's observed state. Returns `None` if the engine is gone.
 ///
 /// # Errors
-/// If the API server can't be read. Kafka's errors are part of the answer.
+/// Fails if the API server cannot be read. Kafka errors are returned in [`Fetched::topics`] instead.
 pub async fn fetch(name: &EngineName, context: &Context) -> Result<Option<Fetched>, Error> {
     let api = |what, source| Error::Api { what, engine: name.clone(), source };
     if !context.stores.seen().await {
         return Err(Error::Watch);
     }
-    let object = engine(name, context).await.map_err(|error| api("the engine", error))?;
+    let object = engine(name, context).await.map_err(|error| api("the DecisionEngine", error))?;
     let Some(object) = object else { return Ok(None) };
     let cluster = cluster(context).await.map_err(|error| api("the namespace kube-system", error))?;
     let services = services(name, &object, context).await.map_err(|error| api("the Services", error))?;
@@ -117,7 +118,7 @@ pub async fn fetch(name: &EngineName, context: &Context) -> Result<Option<Fetche
     let anew = first || refused;
     let secrets =
         context.secrets.of(&context.client, &name.namespace, credentials::names(&object.spec), anew);
-    let secrets = secrets.await.map_err(|error| api("a Secret that the spec names", error))?;
+    let secrets = secrets.await.map_err(|error| api("a referenced Secret", error))?;
     let mut credentials = credentials::of(&object.spec, &secrets);
     let group = object.spec.consensus_group.as_ref();
     let mut group = group.map(|group| ledger::ledger(name, &group.name, &pods, context));
@@ -138,7 +139,8 @@ pub async fn fetch(name: &EngineName, context: &Context) -> Result<Option<Fetche
         Some(Err(_)) | None => false,
     };
     if let Some(group) = &mut group {
-        // Where Kafka is asked, or would be but for a Secret that the next look names, that look is due at once.
+        // If Kafka is in use, or may be once the next round has read the Secrets, that round is due
+        // immediately.
         let asks = credentials.operator.as_ref().is_some_and(|connection| connection.is_ok() || first);
         if !asks {
             context.notes.rests(name, now);
@@ -173,15 +175,16 @@ pub async fn fetch(name: &EngineName, context: &Context) -> Result<Option<Fetche
     }))
 }
 
-/// Whether a pod that the watch has not shown would be missed: peers refuse one that seems to be gone, and a command is given up
-/// once all pods have said that they have not applied it.
+/// Whether the pod list must be complete, so that the watch cache will not do. Peers reject a member whose
+/// pod appears to be gone, and a command is skipped only after every pod has reported that it has not applied
+/// it.
 fn needs_all(object: &DecisionEngine, secret: Option<&Secret>, pods: &[Arc<Pod>]) -> bool {
     let withheld = render::secret::skips(&object.name_any(), secret).withheld;
     withheld.is_some_and(|withheld| !withheld.released)
         || object.spec.consensus_group.is_some() && gone::Pods::remembered(secret).misses(pods)
 }
 
-/// From the watch, unless that is behind our own last write: at rest nobody is asked.
+/// Reads the engine from the watch cache, or from the API server if the cache is behind our last write.
 async fn engine(name: &EngineName, context: &Context) -> Result<Option<DecisionEngine>, kube::Error> {
     let seen = context.stores.engines.get(&ObjectRef::new(&name.name).within(&name.namespace));
     let current = |engine: &Arc<DecisionEngine>| {
@@ -221,7 +224,8 @@ async fn services(
     Ok(services)
 }
 
-/// What Kafka says, or said last; none where it was not this engine's turn yet.
+/// Returns the state of the engine's topics, from Kafka or from the cache. Returns `None` if nothing is
+/// cached and the concurrency limit defers the query.
 async fn topics(
     name: &EngineName,
     (object, group): (&DecisionEngine, Option<&Ledger>),
@@ -233,7 +237,7 @@ async fn topics(
     notes.connects(name, connection);
     let mirrored: Option<Vec<String>> =
         group.map(|group| mirror::wanted(name, group).names().map(str::to_owned).collect());
-    // A group that names other topics now is looked at anew.
+    // The cached response is stale if the group now names other topics.
     let known = |found: &Found| mirrored.iter().flatten().all(|topic| found.mirrored.contains_key(topic));
     let fresh = notes.fresh(name, now).filter(|answer| answer.as_ref().map_or(true, known));
     if fresh.is_some() {
@@ -253,7 +257,8 @@ async fn topics(
                 }
             };
             let looked = tokio::time::timeout(KAFKA_LIMIT, look).await;
-            let late = || topics::Error::Unreachable(format!("look at topics: no end in {KAFKA_LIMIT:?}"));
+            let late =
+                || topics::Error::Unreachable(format!("inspecting topics timed out after {KAFKA_LIMIT:?}"));
             let own = object.spec.kafka.as_ref().map(|kafka| &kafka.topic.config);
             let wanted =
                 |key: &str| render::topics::is_own(key) || own.is_some_and(|own| own.contains_key(key));
@@ -284,11 +289,11 @@ async fn look(name: &EngineName, object: &DecisionEngine, notes: &Notes, cluster
             let scan = match notes.scanned(name, &log.id) {
                 Some(scan @ (Scan::Settings { .. } | Scan::Unreadable(_))) => scan,
                 Some(Scan::Unfinished { next, .. }) => cluster.scan(&topic, &log.id, Some(next)).await?,
-                // A log with several partitions has no order: nothing in it is looked at.
+                // A topic with several partitions has no total order, so it is not scanned.
                 None | Some(Scan::None { .. }) if log.partitions != 1 => Scan::None { next: 1 },
                 None | Some(Scan::None { .. }) => cluster.scan(&topic, &log.id, None).await?,
             };
-            // A scan begins at the start, and says nothing of what was dropped.
+            // A scan starts at the earliest retained record, so it does not reveal trimming.
             if log.partitions == 1 {
                 start = cluster.start(&topic).await?;
             }
@@ -299,7 +304,7 @@ async fn look(name: &EngineName, object: &DecisionEngine, notes: &Notes, cluster
     Ok(Found { brokers, start, log, heartbeats, mirrored: BTreeMap::new() })
 }
 
-/// The topics that feed and mirror a group.
+/// Inspects a group's proposals and decisions topics.
 async fn look_beside(topics: &[String], cluster: &dyn Topics) -> Answer {
     let brokers = cluster.brokers().await?;
     let mut mirrored = BTreeMap::new();
@@ -325,7 +330,7 @@ mod tests {
     use crate::topics::memory::MemoryTopics;
     use crate::topics::{Error, NewTopic, Topic};
 
-    /// Never answers: what a network that swallows packets does, and a real broker can't be made to.
+    /// Never responds, like a network that drops packets. A real broker cannot be made to do this.
     #[derive(Debug)]
     struct Hanging;
 
@@ -421,7 +426,8 @@ mod tests {
         the_last_is_answered_at_once(engines, &Notes::default()).await;
     }
 
-    /// Each with credentials of its own, and behind them all one whose Kafka is well.
+    /// Queues one healthy engine behind `engines`, each with its own credentials, and checks that it is not
+    /// delayed.
     async fn the_last_is_answered_at_once(mut engines: Vec<(EngineName, DecisionEngine)>, notes: &Notes) {
         const WORKERS: usize = 64;
         engines.push(engine("good", "good:1"));

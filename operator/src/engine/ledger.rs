@@ -1,4 +1,4 @@
-//! The group that orders for an engine, as it is known now: bound to it or not, begun or not, and who leads it.
+//! The observed state of an engine's `ConsensusGroup`: its binding, its genesis and its leader.
 
 use std::sync::Arc;
 
@@ -20,27 +20,27 @@ use crate::group::genesis;
 use crate::render;
 use crate::topics::Scan;
 
-/// What is known of it.
+/// An engine's view of its group.
 #[derive(Clone, Debug, Default)]
 pub struct Ledger {
-    /// The resource; none where there is none of that name.
+    /// The `ConsensusGroup`, if it exists.
     pub object: Option<Arc<ConsensusGroup>>,
-    /// How it begins or began; none before that is decided.
+    /// The group's genesis, once it has been chosen.
     pub decided: Option<Genesis>,
-    /// The same; none before it has a member: until then that may still change.
+    /// The genesis, once the group has a member. Until then it can still change.
     pub begun: Option<Genesis>,
-    /// Who leads it.
+    /// The current leader.
     pub leader: Option<Agent>,
-    /// What its log begins with, as far as it was read.
+    /// The result so far of scanning the log for its first settings entry.
     pub first: Option<Scan>,
-    /// Where sidecars get their certificates.
+    /// The address at which sidecars request their certificates.
     pub issuer: String,
-    /// The authorities that vouch for these, as PEM; none before there is one.
+    /// The PEM CA bundle for peer certificates, once a CA exists.
     pub authorities: Option<String>,
 }
 
 impl Ledger {
-    /// What the sidecars are told of it.
+    /// Renders the group section of the sidecar configuration.
     #[must_use]
     pub fn document(&self, name: &str) -> Group {
         let none = ConsensusGroupSpec::default();
@@ -49,7 +49,7 @@ impl Ledger {
     }
 }
 
-/// Everything that is known of the group of that name.
+/// Collects the state of the named group from the watch and reconcile caches.
 pub fn ledger(engine: &EngineName, group: &str, pods: &[Arc<Pod>], context: &Context) -> Ledger {
     let object = context.stores.groups.get(&ObjectRef::new(group).within(&engine.namespace));
     let none = ConsensusGroupStatus::default();
@@ -63,19 +63,19 @@ pub fn ledger(engine: &EngineName, group: &str, pods: &[Arc<Pod>], context: &Con
     Ledger { decided, begun, leader, first, issuer: context.certs.address(), authorities: None, object }
 }
 
-/// Who vouches for whom, as PEM; none before there is an authority.
+/// PEM CA bundles. Each is `None` until its CA exists.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Authorities {
-    /// For this operator, where sidecars ask for certificates.
+    /// Verifies the operator's endpoint at which sidecars request certificates.
     pub issuer: Option<String>,
-    /// For what it issues to them.
+    /// Verifies the peer certificates that the operator issues to sidecars.
     pub peers: Option<String>,
 }
 
-/// The authorities as their Secrets have them.
+/// Reads the CA bundles from their Secrets.
 ///
 /// # Errors
-/// If the API server does not say.
+/// Fails if a Secret cannot be read.
 pub async fn authorities(context: &Context) -> Result<Authorities, kube::Error> {
     let certs::Config { operator_namespace, webhook_secret, peers_secret, .. } = &context.certs;
     let names = [webhook_secret.clone(), peers_secret.clone()].into();
@@ -88,7 +88,7 @@ pub async fn authorities(context: &Context) -> Result<Authorities, kube::Error> 
     Ok(Authorities { issuer: trusted(webhook_secret), peers: trusted(peers_secret) })
 }
 
-/// What a member says of its log, as Kafka says it of a topic.
+/// Converts a member's scan response to the type that the Kafka backend uses.
 #[must_use]
 pub fn scan(scanned: Scanned) -> Scan {
     match scanned {

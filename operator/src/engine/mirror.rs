@@ -1,4 +1,4 @@
-//! Which topics feed and mirror the group that orders for an engine. Pure.
+//! Determines the proposals and decisions topics of an engine's group. No I/O.
 
 use decree_crds::labels;
 use decree_wire::document::group as wire;
@@ -8,26 +8,27 @@ use decree_wire::position::EngineName;
 use super::ledger::Ledger;
 use crate::group::topics;
 
-/// The topics, as the group's spec and its genesis have them.
+/// A group's Kafka topics, according to its spec and its genesis.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Mirror {
-    /// Where proposals are taken from.
+    /// The topic from which proposals are ingested.
     pub proposals: Option<String>,
-    /// Where decisions are written to.
+    /// The topic to which decisions are published, and the delivery guarantee.
     pub decisions: Option<(String, wire::Guarantee)>,
-    /// The group has seen that the topic of decisions is its own, and is decided to begin.
+    /// Whether the group has a genesis, which implies that it has verified that the decisions topic is its
+    /// own.
     pub decided: bool,
 }
 
 impl Mirror {
-    /// Their names.
+    /// The names of the configured topics.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         let decisions = self.decisions.as_ref().map(|(topic, _)| topic.as_str());
         self.proposals.as_deref().into_iter().chain(decisions)
     }
 }
 
-/// What is wanted of the engine's group.
+/// The topics that the engine's group needs.
 #[must_use]
 pub fn wanted(engine: &EngineName, group: &Ledger) -> Mirror {
     let EngineName { namespace, name } = engine;
@@ -37,7 +38,7 @@ pub fn wanted(engine: &EngineName, group: &Ledger) -> Mirror {
         .ingest
         .as_ref()
         .map(|ingest| ingest.topic.clone().unwrap_or_else(|| labels::proposals_topic(namespace, name)));
-    // A life that is known by its topic alone is still to be read from there.
+    // An epoch that survives only in the decisions topic must still be restored from there.
     let lived =
         |genesis: &&Genesis| genesis.first != MemberId::NOBODY || genesis.durability == Durability::Published;
     let durability = group.decided.as_ref().filter(lived).map(|genesis| genesis.durability);

@@ -1,4 +1,4 @@
-//! What this process remembers of each engine between reconciles: all of it can be lost without harm.
+//! Per-engine state cached between reconciles. It lives in memory only and is safe to lose.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -13,42 +13,42 @@ use super::turns::{Brokers, Permits, Turns};
 use crate::care::memory::Memory;
 use crate::topics::{self, Config, Scan, Topic, Topics};
 
-/// A provisioned engine's topics are looked at so often.
+/// Interval between topic checks for a provisioned engine.
 const SETTLED: Duration = Duration::from_secs(60);
-/// Something that a person has to mend: so often.
+/// Interval between checks while the engine has a problem.
 const UNSETTLED: Duration = Duration::from_secs(10);
-/// The longest wait after a failure.
+/// Maximum backoff after a failed Kafka query.
 const LONGEST: Duration = Duration::from_secs(30);
-/// A status that is true for a moment only is written where that moment is longer.
+/// How long a transient status is suppressed. It is written if it lasts longer.
 const PASSES: Duration = Duration::from_secs(30);
-/// For so long no other settings entry follows one that nobody has read.
+/// How long an appended but unread settings entry blocks the next append.
 const UNREAD: Duration = Duration::from_secs(60);
-/// Numbers in the status are written at most so often.
+/// Minimum interval between status updates of fast-changing numbers, such as head and lag.
 const NUMBERS: Duration = Duration::from_secs(30);
 
-/// The engine's topics, as they were found.
+/// The observed state of an engine's topics.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Found {
-    /// How many brokers the cluster has.
+    /// Number of brokers in the cluster.
     pub brokers: usize,
-    /// The first position that the log still has.
+    /// The earliest position that the log retains.
     pub start: u64,
-    /// The log, and what it begins with.
+    /// The log topic, and the result of scanning it for its first settings entry.
     pub log: Option<(Topic, Scan)>,
     /// The heartbeats topic.
     pub heartbeats: Option<Topic>,
-    /// The topics that feed and mirror a group, by name; none where there is no such topic.
+    /// A group's proposals and decisions topics, by name. `None` for a topic that does not exist.
     pub mirrored: BTreeMap<String, Option<Topic>>,
 }
 
 impl Found {
-    /// Whether a topic is not there.
+    /// Whether any topic is missing.
     fn lacks(&self) -> bool {
         self.log.is_none() || self.heartbeats.is_none() || self.mirrored.values().any(Option::is_none)
     }
 
-    /// Without the configuration that nobody looks at: brokers say forty entries of each topic, and this is kept of every
-    /// engine.
+    /// Drops topic configuration that is not `wanted`. Brokers report about forty entries per topic, and this
+    /// value is cached for every engine.
     #[must_use]
     pub fn slim(mut self, wanted: impl Fn(&str) -> bool) -> Self {
         for topic in self.topics() {
@@ -63,16 +63,16 @@ impl Found {
     }
 }
 
-/// How far the log was read for settings entries behind the one that is remembered, and what was found.
+/// Progress of a scan for settings entries, starting from the one that the status records.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Read {
-    /// The last one.
+    /// The last entry found, and its position.
     pub last: Option<(u64, Box<Settings>)>,
-    /// Where to go on.
+    /// The position at which to resume.
     pub next: u64,
-    /// Whether that was the log's end.
+    /// Whether the scan reached the end of the log.
     pub end: bool,
-    /// One is of a form that this build does not know, and why.
+    /// The parse error, if an entry has a format that this build does not support.
     pub unreadable: Option<String>,
 }
 
@@ -90,16 +90,16 @@ impl Read {
     }
 }
 
-/// A log that was asked for where there was none: the brokers may have made it, and nobody heard of that.
+/// A request to create the log topic. The brokers may have created it even if no response arrived.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Asked {
     servers: Vec<String>,
-    /// What the status remembered then: once it remembers another log, this one's story is over.
+    /// The topic ID in the status at the time. The request is obsolete once the status records another.
     remembered: Option<String>,
 }
 
 impl Asked {
-    /// Of these brokers, by an engine whose status remembers this log.
+    /// A request to these brokers by an engine whose status records `remembered`.
     #[must_use]
     pub fn new(connection: &Connection, remembered: Option<&TopicStatus>) -> Self {
         let servers = connection.bootstrap_servers.clone();
@@ -107,37 +107,38 @@ impl Asked {
     }
 }
 
-/// What Kafka said last.
+/// The result of inspecting an engine's topics.
 pub type Answer = Result<Found, topics::Error>;
 
-/// Who finds all turns taken comes back after this.
+/// Retry delay when the concurrency limit is reached.
 const NEXT_TURN: Duration = Duration::from_secs(2);
 
-/// Whether an engine may ask its Kafka now.
+/// Whether an engine may query Kafka now.
 #[derive(Debug)]
 pub enum Turn {
-    /// It may; until this is dropped.
+    /// It may, for as long as it holds these permits.
     Ask(Permits),
-    /// Too many others wait for theirs; this is what it was answered last, if it was.
+    /// The concurrency limit is reached. Holds the last response, if any.
     Later(Option<Answer>),
 }
 
-/// Notes on every engine. They are boxed: half of a table's places are empty.
+/// The reconcile cache for all engines. Entries are boxed because about half of a hash table's slots are
+/// empty.
 #[derive(Debug, Default)]
 pub struct Notes {
     turns: Turns,
     engines: Mutex<HashMap<EngineName, Box<Engine>>>,
-    /// Apart from the others: what was evicted lately, another generation of the spec doesn't undo.
+    /// Kept separately because eviction history must survive a new spec generation.
     care: Mutex<HashMap<EngineName, Box<Memory>>>,
     configs: Configs,
 }
 
-/// Configurations that topics have: most have one of a few, and a thousand copies of it would be two megabytes.
+/// Interns topic configurations. Most topics share one of a few, and a thousand copies would take 2 MB.
 #[derive(Debug, Default)]
 struct Configs(Mutex<Vec<Arc<Config>>>);
 
 impl Configs {
-    /// The one that is kept of all that are the same.
+    /// Returns the shared instance that equals `config`.
     fn one(&self, config: &Arc<Config>) -> Arc<Config> {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(known) = all.iter().find(|known| *known == config) {
@@ -151,7 +152,7 @@ impl Configs {
 
 #[derive(Debug, Default)]
 struct Engine {
-    /// Uid and generation: the next ones are looked at anew.
+    /// The UID and generation that this entry describes. A change resets the entry.
     of: (String, i64),
     connection: Option<Connection>,
     brokers: Option<Arc<Brokers>>,
@@ -160,24 +161,25 @@ struct Engine {
     next: Option<Instant>,
     failures: u32,
     numbers: Option<Instant>,
-    /// Whether its last reconcile could not be finished.
+    /// Whether the last reconcile failed.
     failed: bool,
-    /// Since when its status has been one that passes.
+    /// When the status became transient.
     passes: Option<Instant>,
-    /// What our last write of it made of its resource version.
+    /// The resource version that our last write produced.
     written: Option<u64>,
-    /// Of this incarnation of the log.
+    /// The settings scan, and the log epoch that it belongs to.
     read: Option<(String, Read)>,
-    /// What a group's log of this incarnation begins with, as far as it was read.
+    /// The scan for a group's first settings entry, and the log epoch that it belongs to.
     first: Option<(String, Scan)>,
-    /// When a settings entry was appended that nobody has read yet.
+    /// When a settings entry was appended that has not been read back yet.
     unread: Option<Instant>,
-    /// The log that was asked for last. Lost, it would count as somebody else's, and stay when the engine goes.
+    /// The last request to create the log topic. If this is lost, the topic counts as preexisting and is not
+    /// deleted with the engine.
     asked: Option<Asked>,
 }
 
 impl Notes {
-    /// Whether the engine may ask its Kafka now.
+    /// Tries to acquire permits for a Kafka query.
     pub fn turn(&self, name: &EngineName, now: Instant) -> Turn {
         let mut engines = self.engines();
         let engine = engines.entry(name.clone()).or_default();
@@ -186,46 +188,46 @@ impl Notes {
             return Turn::Ask(permits);
         }
         match brokers.silence().filter(|_| engine.failures == 0) {
-            // What they did not say to others, they would not say to this one.
+            // These brokers did not respond to other engines, so assume the same for this one.
             Some(silence) => engine.answered(Err(silence), now),
             None => engine.next = Some(now + NEXT_TURN),
         }
         Turn::Later(engine.answer.clone())
     }
 
-    /// Whether this generation of the engine is met for the first time.
+    /// Returns whether this UID and generation are new, and resets the entry if so.
     pub fn first_sight(&self, name: &EngineName, of: &(String, i64)) -> bool {
         let mut engines = self.engines();
         let engine = engines.entry(name.clone()).or_default();
         if engine.of == *of {
             return false;
         }
-        // The cluster stays open until the next question, in case that it is the same one.
+        // Keep the client open until the next query, which probably goes to the same cluster.
         **engine = Engine {
             of: of.clone(),
             brokers: engine.brokers.take(),
             cluster: engine.cluster.take(),
             written: engine.written,
-            // A spec that changes does not undo what was asked for; another engine of that name has asked for nothing.
+            // A create request survives a spec change, but does not carry over to a recreated engine.
             asked: engine.asked.take().filter(|_| engine.of.0 == of.0),
             ..Engine::default()
         };
         true
     }
 
-    /// A reconcile could not be finished; whether the one before it could not either.
+    /// Records a failed reconcile, and returns whether the previous one also failed.
     pub fn fails_again(&self, name: &EngineName) -> bool {
         std::mem::replace(&mut self.engines().entry(name.clone()).or_default().failed, true)
     }
 
-    /// A reconcile was finished.
+    /// Records a successful reconcile.
     pub fn finished(&self, name: &EngineName) {
         if let Some(engine) = self.engines().get_mut(name) {
             engine.failed = false;
         }
     }
 
-    /// How the engine's brokers are reached; another way than before has no answer yet.
+    /// Records the engine's Kafka connection settings. A change makes the next query due immediately.
     pub fn connects(&self, name: &EngineName, connection: &Connection) {
         let mut engines = self.engines();
         let engine = engines.entry(name.clone()).or_default();
@@ -238,14 +240,14 @@ impl Notes {
         }
     }
 
-    /// Whether Kafka took our credentials for wrong, so that they should be looked at again.
+    /// Whether Kafka rejected the operator's credentials, in which case they should be read again.
     pub fn refused(&self, name: &EngineName) -> bool {
         let engines = self.engines();
         let answer = engines.get(name).and_then(|engine| engine.answer.as_ref());
         matches!(answer, Some(Err(error)) if error.refuses())
     }
 
-    /// What Kafka said, if it need not be asked again yet.
+    /// The cached Kafka response, unless the next query is due.
     pub fn fresh(&self, name: &EngineName, now: Instant) -> Option<Answer> {
         let engines = self.engines();
         let engine = engines.get(name)?;
@@ -253,7 +255,8 @@ impl Notes {
         engine.answer.clone().filter(|_| fresh)
     }
 
-    /// What the log was found to begin with: that never changes for an incarnation.
+    /// The cached scan for the first settings entry of this topic ID. That entry never changes within an
+    /// epoch.
     pub fn scanned(&self, name: &EngineName, id: &str) -> Option<Scan> {
         match self.engines().get(name)?.answer.as_ref()? {
             Ok(Found { log: Some((topic, scan)), .. }) if topic.id == id => Some(scan.clone()),
@@ -261,49 +264,50 @@ impl Notes {
         }
     }
 
-    /// Whether what the watch has seen is not older than our own last write. Versions of one object are numbers that grow.
+    /// Whether `version` is at least as recent as our last write. Relies on an object's resource versions
+    /// being increasing integers.
     pub fn is_current(&self, name: &EngineName, version: &str) -> bool {
         let written = self.engines().get(name).and_then(|engine| engine.written);
         written.is_none_or(|written| version.parse::<u64>().is_ok_and(|version| version >= written))
     }
 
-    /// The engine was written, and has this resource version now.
+    /// Records the resource version that a write to the engine produced.
     pub fn wrote(&self, name: &EngineName, version: &str) {
         if let Some(engine) = self.engines().get_mut(name) {
-            // One that is no number is never reached: then the API server is asked each time.
+            // A non-numeric version never counts as current, so every read goes to the API server.
             engine.written = Some(version.parse().unwrap_or(u64::MAX));
         }
     }
 
-    /// What a group's log of this incarnation begins with, as far as it was read.
+    /// The scan so far for the first settings entry of a group's log in epoch `id`.
     pub fn first(&self, name: &EngineName, id: &str) -> Option<Scan> {
         let engines = self.engines();
         let (of, first) = engines.get(name)?.first.as_ref()?;
         (of == id).then(|| first.clone())
     }
 
-    /// A group's log was read from its start on.
+    /// Records a scan for the first settings entry of a group's log.
     pub fn has_first(&self, name: &EngineName, id: &str, first: Scan) {
         if let Some(engine) = self.engines().get_mut(name) {
             engine.first = Some((id.to_owned(), first));
         }
     }
 
-    /// Nothing is asked of Kafka, since a group orders: the next look is due in its own time.
+    /// Schedules the next periodic check for a Raft engine that does not query Kafka.
     pub fn rests(&self, name: &EngineName, now: Instant) {
         if let Some(engine) = self.engines().get_mut(name) {
             engine.next = engine.next.filter(|next| *next > now).or(Some(now + SETTLED));
         }
     }
 
-    /// How far the log of this incarnation was read.
+    /// Progress of the settings scan in epoch `id`.
     pub fn read(&self, name: &EngineName, id: &str) -> Option<Read> {
         let engines = self.engines();
         let (of, read) = engines.get(name)?.read.as_ref()?;
         (of == id).then(|| read.clone())
     }
 
-    /// More of the log was read.
+    /// Advances the settings scan.
     pub fn has_read(&self, name: &EngineName, id: &str, scan: Scan) {
         if let Some(engine) = self.engines().get_mut(name) {
             engine.unread = engine.unread.filter(|_| !matches!(scan, Scan::Settings { .. }));
@@ -314,21 +318,21 @@ impl Notes {
         }
     }
 
-    /// Whether a settings entry was appended a moment ago that nobody has read: it may stay so behind somebody's open transaction,
-    /// and another would be appended at each look.
+    /// Whether a recently appended settings entry has not been read back yet. Another producer's open
+    /// transaction can hide it, and without this check every reconcile would append a duplicate.
     pub fn is_unread(&self, name: &EngineName, now: Instant) -> bool {
         let unread = self.engines().get(name).and_then(|engine| engine.unread);
         unread.is_some_and(|since| now.saturating_duration_since(since) < UNREAD)
     }
 
-    /// A settings entry is in the log for certain.
+    /// Records that the brokers acknowledged a settings entry.
     pub fn has_appended(&self, name: &EngineName, now: Instant) {
         if let Some(engine) = self.engines().get_mut(name) {
             engine.unread = Some(now);
         }
     }
 
-    /// A settings entry was appended: it stands behind what was read.
+    /// Records that a settings entry may have been appended, so the scan has not reached the end of the log.
     pub fn appended(&self, name: &EngineName) {
         let mut engines = self.engines();
         let Some(engine) = engines.get_mut(name) else { return };
@@ -338,26 +342,26 @@ impl Notes {
         engine.first = engine.first.take().filter(|(_, first)| matches!(first, Scan::Settings { .. }));
     }
 
-    /// A log is about to be asked for.
+    /// Records that the log topic is about to be created.
     pub fn asks(&self, name: &EngineName, asked: Asked) {
         if let Some(engine) = self.engines().get_mut(name) {
             engine.asked = Some(asked);
         }
     }
 
-    /// It was not made.
+    /// Clears the create request after it definitely failed.
     pub fn asked_in_vain(&self, name: &EngineName) {
         if let Some(engine) = self.engines().get_mut(name) {
             engine.asked = None;
         }
     }
 
-    /// Whether a log was asked for so that may have been made.
+    /// Whether this create request was sent and may have succeeded.
     pub fn has_asked(&self, name: &EngineName, asked: &Asked) -> bool {
         self.engines().get(name).is_some_and(|engine| engine.asked.as_ref() == Some(asked))
     }
 
-    /// Takes an answer.
+    /// Caches a Kafka response and schedules the next query.
     pub fn answered(
         &self,
         name: &EngineName,
@@ -377,8 +381,10 @@ impl Notes {
         engine.answered(answer, now);
     }
 
-    /// The topics were changed: they are looked at again at once. That one is missing holds no more: where the next look waits
-    /// for its turn, or is not answered, the topic that was just made would pass for lost.
+    /// Makes the next query due immediately after the topics were changed.
+    ///
+    /// Also drops a cached response in which a topic is missing. Otherwise a newly created topic would appear
+    /// lost if the next query is deferred or fails.
     pub fn changed(&self, name: &EngineName) {
         if let Some(engine) = self.engines().get_mut(name) {
             engine.next = None;
@@ -386,42 +392,43 @@ impl Notes {
         }
     }
 
-    /// A person has to mend something: a look at it is due sooner.
+    /// Brings the next check forward because the engine has a problem.
     pub fn unsettled(&self, name: &EngineName, now: Instant) {
         if let Some(engine) = self.engines().get_mut(name) {
-            // Also where nothing was asked at all: an engine without credentials must not come back at once for ever.
+            // Set a time even if Kafka was never queried, or an engine without credentials would requeue in a
+            // tight loop.
             let soon = now + UNSETTLED;
             engine.next = Some(engine.next.filter(|next| *next > now).map_or(soon, |next| next.min(soon)));
         }
     }
 
-    /// Whether there is anything to ask Kafka now.
+    /// Whether the next Kafka query is due.
     pub fn is_due(&self, name: &EngineName, now: Instant) -> bool {
         let next = self.engines().get(name).and_then(|engine| engine.next);
         next.is_none_or(|next| next <= now)
     }
 
-    /// When to come back, if nothing happens sooner.
+    /// The delay until the next periodic reconcile.
     pub fn due(&self, name: &EngineName, agents: bool, now: Instant) -> Duration {
         let next = self.engines().get(name).and_then(|engine| engine.next);
         let due = next.map_or(Duration::ZERO, |next| next.saturating_duration_since(now));
         due.min(if agents { NUMBERS } else { SETTLED }).max(Duration::from_millis(100))
     }
 
-    /// Whether numbers may be written now.
+    /// Whether the fast-changing numbers in the status may be updated.
     pub fn numbers_due(&self, name: &EngineName, now: Instant) -> bool {
         let last = self.engines().get(name).and_then(|engine| engine.numbers);
         last.is_none_or(|last| now.saturating_duration_since(last) >= NUMBERS)
     }
 
-    /// Numbers have been written.
+    /// Records that the fast-changing numbers were written.
     pub fn numbers_written(&self, name: &EngineName, now: Instant) {
         if let Some(engine) = self.engines().get_mut(name) {
             engine.numbers = Some(now);
         }
     }
 
-    /// Whether a status that is true for a moment may still be kept back: not where that moment lasts.
+    /// Whether to suppress a transient status. Returns `false` once it has lasted too long.
     pub fn keeps_back(&self, name: &EngineName, passes: bool, now: Instant) -> bool {
         let mut engines = self.engines();
         let Some(engine) = engines.get_mut(name) else { return passes };
@@ -429,18 +436,18 @@ impl Notes {
         engine.passes.is_some_and(|since| now.saturating_duration_since(since) < PASSES)
     }
 
-    /// What is remembered of the engine's evictions.
+    /// Runs `with` on the engine's remediation state.
     pub fn care<T>(&self, name: &EngineName, with: impl FnOnce(&mut Memory) -> T) -> T {
         let mut care = self.care.lock().unwrap_or_else(PoisonError::into_inner);
         with(care.entry(name.clone()).or_default())
     }
 
-    /// The cluster that was asked last.
+    /// The Kafka client that the engine used last.
     pub fn cluster(&self, name: &EngineName) -> Option<Arc<dyn Topics>> {
         self.engines().get(name)?.cluster.clone()
     }
 
-    /// The engine is gone.
+    /// Drops all state of a deleted engine.
     pub fn forget(&self, name: &EngineName) {
         self.engines().remove(name);
         self.care.lock().unwrap_or_else(PoisonError::into_inner).remove(name);
@@ -452,8 +459,8 @@ impl Notes {
 }
 
 impl Engine {
-    /// After failures in a row the next question comes later and later. The first silence after a good answer changes
-    /// nothing: one broker of several that restarts is no outage, and the next question goes to another.
+    /// Stores a response, with exponential backoff on consecutive failures. The first timeout after a success
+    /// keeps the cached response: one restarting broker is not an outage, and the next query goes to another.
     fn answered(&mut self, answer: Answer, now: Instant) {
         self.failures = if answer.is_ok() { 0 } else { self.failures.saturating_add(1) };
         self.next = Some(now + pause(&answer, self.failures));

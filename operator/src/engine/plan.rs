@@ -1,4 +1,4 @@
-//! Step 3: from what is wanted and what is there, what to do. Pure.
+//! Reconcile step 3: compares the desired and observed state and plans the actions. No I/O.
 
 pub mod copies;
 pub mod group;
@@ -42,76 +42,76 @@ use crate::render::{self, gone};
 use crate::spec::{Engine, Kafka, Order};
 use crate::topics::{NewTopic, Topic};
 
-/// One thing to do.
+/// A change or log read for the apply step to execute.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Action {
-    /// Write the Secret with the document.
+    /// Write the sidecar configuration Secret.
     ApplySecret(Box<Secret>),
-    /// Have agents read the Secret at once.
+    /// Prompt kubelets to refresh the mounted Secret immediately.
     Hurry,
     /// Write a Service.
     ApplyService(Box<Service>),
-    /// Delete a Service that the spec no longer has.
+    /// Delete a Service that is no longer in the spec.
     DeleteService {
-        /// Its name.
+        /// The Service's name.
         name: String,
-        /// This one and no other of that name.
+        /// Its UID, used as a precondition.
         uid: String,
     },
-    /// Make the log.
+    /// Create the log topic.
     CreateLog(NewTopic),
-    /// Make another topic.
+    /// Create a heartbeats, proposals or decisions topic.
     CreateTopic(String, NewTopic),
-    /// Put back a topic's configuration.
+    /// Revert drift in a topic's configuration.
     SetConfig(String, BTreeMap<String, String>),
-    /// Begin the log, or change what governs it from here on.
+    /// Append a settings entry, which initializes the log or changes its settings from that position on.
     AppendSettings(Box<Settings>),
-    /// Read the log for settings entries.
+    /// Scan the log for later settings entries.
     ReadSettings {
-        /// Of this incarnation.
+        /// The log epoch.
         id: String,
-        /// From here.
+        /// The position to start at.
         from: u64,
     },
-    /// Read a group's log for the settings entry that it begins with.
+    /// Scan a group's log for its first settings entry.
     FindSettings {
-        /// Of this incarnation.
+        /// The log epoch.
         id: String,
-        /// From here; none: from its start.
+        /// The position to start at, or `None` for the start of the log.
         from: Option<u64>,
     },
 }
 
-/// What to do, in order, and what is known already.
+/// The actions for one round, and the findings that go into the status.
 #[derive(Debug, Default, PartialEq)]
 pub struct Plan {
-    /// What needs no Kafka first.
+    /// The actions in execution order. Those that do not need the backend come first.
     pub actions: Vec<Action>,
     /// Why the engine is not ready.
     pub problems: Vec<Problem>,
-    /// What a person should know all the same.
+    /// Warnings that do not affect readiness.
     pub alerts: Vec<Alert>,
-    /// The log that is this engine's, as the status shall remember it.
+    /// The log topic to record in the status (Kafka backend).
     pub topic: Option<TopicStatus>,
-    /// The group's log, likewise.
+    /// The group's log to record in the status (Raft backend).
     pub log: Option<LogStatus>,
-    /// Commands that are given up; none: as before.
+    /// Skipped commands. `None` keeps the previous value.
     pub skipped: Option<Vec<PlaceStatus>>,
-    /// How far any agent was ever heard to have come; none: as before.
+    /// The highest position that any agent has ever reported. `None` keeps the previous value.
     pub passed: Option<PlaceStatus>,
-    /// Who leads the group.
+    /// The group's leader.
     pub leader: Option<Agent>,
-    /// Which heartbeats to listen to.
+    /// The heartbeat source to subscribe to.
     pub follow: Option<Followed>,
-    /// The operator's way to the brokers.
+    /// The operator's Kafka connection settings.
     pub connection: Option<Connection>,
-    /// What is to be asked with the agents' own credentials.
+    /// The ACL check to run with the agents' credentials.
     pub rights: Option<Question>,
-    /// Kafka has not been asked, or has not said enough.
+    /// A progress message, set while more information is needed from Kafka.
     pub waiting: Option<&'static str>,
 }
 
-/// What to do for an engine.
+/// Plans one round for an engine.
 #[must_use]
 pub fn plan(engine: &Engine, fetched: &Fetched) -> Plan {
     let mut plan = Plan::default();
@@ -119,7 +119,8 @@ pub fn plan(engine: &Engine, fetched: &Fetched) -> Plan {
     let source = match &engine.order {
         Order::Kafka(kafka) => of_kafka(engine, kafka, fetched, &mut plan, &mut order),
         Order::Group(name) => {
-            // Before the log: where nothing counts that is not published, its settings need the topic.
+            // Topics come first: with `Published` durability, the settings entry cannot commit without the
+            // decisions topic.
             mirror = of_mirror(engine, fetched, &mut plan, &mut order);
             of_group(engine, name, fetched, &mut plan, &mut order);
             Some(Source::Leader(plan.leader.clone()))
@@ -133,7 +134,7 @@ pub fn plan(engine: &Engine, fetched: &Fetched) -> Plan {
     plan.follow = source.map(|source| {
         let interval = match &source {
             Source::Topic { .. } => engine.heartbeat,
-            // However often agents speak to it: in between nothing is heard.
+            // The operator polls the leader, so heartbeats cannot arrive faster than the poll interval.
             Source::Leader(_) => engine.heartbeat.max(leaders::EVERY),
         };
         Followed { source, interval, misses: engine.suspect_after }
@@ -141,7 +142,7 @@ pub fn plan(engine: &Engine, fetched: &Fetched) -> Plan {
     plan
 }
 
-/// What Kafka has to do; where its heartbeats are heard.
+/// Plans for the Kafka backend and returns the heartbeat source.
 fn of_kafka(
     engine: &Engine,
     kafka: &Kafka,
@@ -152,7 +153,7 @@ fn of_kafka(
     plan.topic = fetched.object.status.as_ref().and_then(|status| status.topic.clone());
     plan.connection = fetched.credentials.operator.as_ref().and_then(|way| way.as_ref().ok().cloned());
     match &fetched.topics {
-        None => plan.waiting = Some("Kafka is being asked for the topics"),
+        None => plan.waiting = Some("Fetching topic metadata from Kafka."),
         Some(Err(error)) => plan.problems.push(Problem::kafka(error, &kafka.servers)),
         Some(Ok(found)) => topics((engine, kafka), fetched, found, plan, actions),
     }
@@ -161,7 +162,7 @@ fn of_kafka(
     connection.map(|connection| Source::Topic { connection, topic: kafka.heartbeats.clone() })
 }
 
-/// What the group's leader has to do.
+/// Plans for the Raft backend. The actions go to the group's leader.
 fn of_group(engine: &Engine, name: &str, fetched: &Fetched, plan: &mut Plan, actions: &mut Vec<Action>) {
     plan.log = fetched.object.status.as_ref().and_then(|status| status.log.clone());
     let none = Ledger::default();
@@ -174,7 +175,7 @@ fn of_group(engine: &Engine, name: &str, fetched: &Fetched, plan: &mut Plan, act
     plan.leader.clone_from(&ledger.leader);
     let Some(begun) = &ledger.begun else { return };
     let id = begun.incarnation.0.clone();
-    // Of another incarnation nothing is remembered.
+    // Discard settings recorded for another epoch.
     let settings = plan.log.take().filter(|log| log.incarnation == id).and_then(|log| log.settings);
     let settings = match verdict {
         group::Verdict::Settled(position, first) => {
@@ -193,7 +194,7 @@ fn of_group(engine: &Engine, name: &str, fetched: &Fetched, plan: &mut Plan, act
     plan.log = Some(LogStatus { incarnation: id, settings });
 }
 
-/// What the topics need that feed and mirror a group; which they are.
+/// Plans a group's proposals and decisions topics, and returns which they are.
 fn of_mirror(engine: &Engine, fetched: &Fetched, plan: &mut Plan, actions: &mut Vec<Action>) -> Mirror {
     let (Some(kafka), Some(group)) = (engine.kafka(), &fetched.group) else { return Mirror::default() };
     let mirror = wanted(&engine.name, group);
@@ -237,15 +238,17 @@ fn topics(
         Some(topic) => {
             let wanted = render::topics::heartbeats(of);
             let drift = render::topics::drift(&wanted.config, &topic.config);
-            // Made by this engine it was made so: what differs before there is a log of ours is somebody else's.
+            // This engine would have created the topic with the desired configuration. If it differs before
+            // the engine has a log, the topic belongs to someone else.
             let ours =
                 plan.topic.is_some() || matches!(verdict, log::Verdict::Ours { settings: Some(_), .. });
             if topic.partitions != 1 || (!ours && !drift.is_empty()) {
                 plan.problems.push(Problem::person(
                     "TopicConflict",
                     format!(
-                        "topic {} exists and is not of this engine, which would keep its heartbeats there and drop what \
-                         is older than an hour; delete it, or make the engine anew with another spec.kafka.topic.name",
+                        "Topic {} is needed for heartbeats, but it exists and does not belong to this \
+                         engine. Using it would delete its records after one hour. Delete the topic, or \
+                         recreate the engine with a different spec.kafka.topic.name.",
                         of.heartbeats
                     ),
                 ));
@@ -256,9 +259,9 @@ fn topics(
     }
     match verdict {
         log::Verdict::Absent => kafka.push(Action::CreateLog(wanted)),
-        log::Verdict::Reading(_) => plan.waiting = Some("the topic is being read for its settings entry"),
+        log::Verdict::Reading(_) => plan.waiting = Some("Scanning the log topic for its settings entry."),
         log::Verdict::Refused(problem) => {
-            // What made it lose its beginning would go on with the rest.
+            // Still revert drift: the retention setting that trimmed the log would keep trimming it.
             let ours = |log: &Topic| plan.topic.as_ref().is_some_and(|topic| topic.id == log.id);
             if let Some((log, _)) =
                 found.log.as_ref().filter(|(log, _)| problem.reason == "LogTrimmed" && ours(log))
@@ -286,7 +289,7 @@ fn topics(
     }
 }
 
-/// What the log's settings are, and what they should be; gives what is to be remembered of them.
+/// Reconciles the log's effective settings with the spec, and returns what to record in the status.
 fn in_force(
     engine: &Engine,
     fetched: &Fetched,
@@ -297,12 +300,12 @@ fn in_force(
 ) -> Option<SettingsStatus> {
     let read = fetched.read.as_ref();
     let known = version::known(remembered.as_ref(), read);
-    // Who follows the log understands what stands in it already.
+    // If the log already has a version, every agent that follows it supports versions.
     let level = outdated::level(&fetched.view, &fetched.pods).max(known.map_or(0, |_| VERSION_LEVEL));
     let (version, alert) = version::next(engine, fetched, level, known);
     let wanted = Settings { version, ..engine.settings(&first.1.cluster) };
     let step = settings::step(&wanted, first, remembered.as_ref(), read);
-    // Before it is read nobody knows which version the log has.
+    // The log's version is unknown until the scan finishes.
     plan.alerts.extend(alert.filter(|_| !matches!(step, Step::Read(_))));
     match step {
         Step::Settled => {}
@@ -324,7 +327,8 @@ fn keep(of: &Kafka, name: &str, wanted: &NewTopic, topic: &Topic, kafka: &mut Ve
     }
 }
 
-/// What is wrong with the agents' credentials; the operator's own were told with what Kafka answered.
+/// Reports problems with the agents' credentials. Those with the operator's were already reported as a Kafka
+/// error.
 fn credentials(engine: &Engine, fetched: &Fetched, plan: &mut Plan) {
     let told =
         |plan: &Plan, problem: &Problem| plan.problems.iter().any(|each| each.message == problem.message);
@@ -336,8 +340,8 @@ fn credentials(engine: &Engine, fetched: &Fetched, plan: &mut Plan) {
     if engine.kafka().is_some_and(|kafka| kafka.admin.is_none() && kafka.access.has_name()) {
         plan.alerts.push(Alert {
             reason: "AdminCredentialsShared",
-            message: "spec.kafka.admin is not set, so the operator makes topics with the agents' credentials, and every \
-                      pod of the engine could delete them; give the operator credentials of its own there"
+            message: "The operator manages topics with the agents' credentials, so any of the engine's \
+                      pods could delete them. Give the operator its own credentials in spec.kafka.admin."
                 .into(),
         });
     }
@@ -357,7 +361,7 @@ fn secret(engine: &Engine, fetched: &Fetched, mirror: &Mirror, plan: &mut Plan) 
         }
         _ => (Log::Topic(plan.topic.as_ref().map(|topic| topic.id.clone())), None),
     };
-    // Under the cluster's name that the log knows, also while Kafka is away.
+    // Use the cluster UID recorded in the log, even while Kafka is unavailable.
     let began = plan.topic.as_ref().and_then(|topic| topic.cluster.as_ref());
     let document = render::document::document(engine, began.unwrap_or(&fetched.cluster), log);
     let told = render::secret::skips(&engine.name.name, fetched.secret.as_ref());
@@ -365,8 +369,8 @@ fn secret(engine: &Engine, fetched: &Fetched, mirror: &Mirror, plan: &mut Plan) 
     let mut desired = match render::secret::secret(engine, &document, &files(&document, fetched)) {
         Ok(desired) => desired,
         Err(error) => {
-            plan.problems
-                .push(Problem::person("InvalidSpec", format!("write the sidecars' document: {error}")));
+            let message = format!("Failed to render the sidecar configuration: {error}");
+            plan.problems.push(Problem::person("InvalidSpec", message));
             return;
         }
     };
@@ -375,7 +379,7 @@ fn secret(engine: &Engine, fetched: &Fetched, mirror: &Mirror, plan: &mut Plan) 
     let before = fetched.secret.as_ref().and_then(|secret| secret.metadata.owner_references.as_deref());
     let owners = desired.metadata.owner_references.get_or_insert_default();
     owners.extend(keepers(&fetched.pods));
-    // As they stand: the API server keeps their order.
+    // Keep the existing order, as the API server does, so that the comparison below is stable.
     owners.sort_by_key(|owner| {
         before.and_then(|before| before.iter().position(|old| old.uid == owner.uid)).unwrap_or(usize::MAX)
     });
@@ -386,13 +390,13 @@ fn secret(engine: &Engine, fetched: &Fetched, mirror: &Mirror, plan: &mut Plan) 
         Some(existing) if render::is_as(&desired, existing) => {}
         Some(_) | None => {
             plan.actions.push(Action::ApplySecret(Box::new(desired)));
-            // They stand still for it.
+            // Agents are blocked until they see the new skip state.
             plan.actions.extend((document.skips != told).then_some(Action::Hurry));
         }
     }
 }
 
-/// Which commands are given up, and what a person should know of that.
+/// Plans the next skip state and adds its warnings to the plan.
 fn skips(engine: &Engine, fetched: &Fetched, told: &Skips, plan: &mut Plan) -> Skips {
     let topic = plan.topic.as_ref().map(|topic| Incarnation(topic.id.clone()));
     let begun = fetched.group.as_ref().and_then(|group| group.begun.as_ref());
@@ -407,7 +411,8 @@ fn skips(engine: &Engine, fetched: &Fetched, told: &Skips, plan: &mut Plan) -> S
     skips
 }
 
-/// What lies beside the document: what cannot be had now stays as it was.
+/// The files stored next to the sidecar configuration. A file whose source is unavailable keeps its previous
+/// content.
 fn files(document: &Document, fetched: &Fetched) -> Data {
     let written = fetched.secret.as_ref().and_then(|secret| secret.data.as_ref());
     let file = |name: &String| {
@@ -417,8 +422,9 @@ fn files(document: &Document, fetched: &Fetched) -> Data {
     document.files().filter_map(file).collect()
 }
 
-/// Who else owns the Secret: it stays while one of them is there, so that agents of an engine that was deleted can start
-/// again. Not each pod, or every pod would be a write.
+/// Additional owners of the Secret. They keep it from being garbage collected, so that agents can restart
+/// after their engine is deleted. Controllers are preferred to pods, because otherwise each new pod would
+/// cause a write.
 fn keepers(pods: &[Arc<Pod>]) -> Vec<OwnerReference> {
     let mut owners = BTreeMap::new();
     for pod in agents(pods) {
@@ -456,13 +462,16 @@ fn services(engine: &Engine, fetched: &Fetched, plan: &mut Plan) {
 
 fn conflict(kind: &str, name: &str) -> String {
     let field = match kind {
-        "Service" => "or choose another replicate.service.name",
-        _ => "or give the engine another name",
+        "Service" => "choose a different replicate.service.name",
+        _ => "recreate the engine under a different name",
     };
-    format!("{kind} {name} exists and is not this engine's; delete it, {field}; it is left as it is")
+    format!(
+        "{kind} {name} exists and does not belong to this engine, so it was not changed. Delete it, or \
+         {field}."
+    )
 }
 
-/// Pods that count as agents: not ending, not ended.
+/// The pods that count as agents: those that are neither terminating nor finished.
 pub fn agents(pods: &[Arc<Pod>]) -> impl Iterator<Item = &Pod> {
     pods.iter().map(AsRef::as_ref).filter(|pod| {
         let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
@@ -531,7 +540,7 @@ mod tests {
         Found { brokers: 3, start: 0, log: Some((log, settings)), heartbeats, mirrored: BTreeMap::new() }
     }
 
-    /// One word an action.
+    /// Summarizes each action in a word.
     pub(super) fn deeds(plan: &Plan) -> Vec<&'static str> {
         let word = |action: &Action| match action {
             Action::ApplySecret(_) => "secret",
@@ -548,7 +557,7 @@ mod tests {
         plan.actions.iter().map(word).collect()
     }
 
-    /// What the API server holds after the plan.
+    /// The observed state after the plan's API server writes.
     fn carried_out(plan: &Plan, mut fetched: Fetched) -> Fetched {
         for action in &plan.actions {
             match action {
@@ -580,7 +589,7 @@ mod tests {
 
         let mut found = provisioned();
         found.log.as_mut().unwrap().1 = Scan::None { next: 0 };
-        // Nobody heard that it was made.
+        // The response to the create request was lost.
         let state = Fetched { topics: Some(Ok(found)), asked: true, ..carried_out(&made, state) };
         let begun = plan(&example(), &state);
         assert!(begun.topic.as_ref().is_some_and(|topic| topic.created), "{:?}", begun.topic);
@@ -610,7 +619,7 @@ mod tests {
         let document = Document::read(&secret.data.as_ref().unwrap()[FILE].0).unwrap();
         assert_eq!(document.cluster, "lost");
 
-        // An operator that has just started, before and after it has asked Kafka.
+        // A restarted operator, before and after its first Kafka query.
         let mut later = carried_out(&adopted, state);
         later.object.status =
             Some(DecisionEngineStatus { topic: adopted.topic, ..DecisionEngineStatus::default() });

@@ -1,79 +1,82 @@
-//! Why an engine is not ready, and what a person should know though it is.
+//! Problems, which keep an engine or group from being ready, and warnings, which do not.
 
 use crate::topics;
 
-/// Something that keeps an engine from being provisioned.
+/// A failure that keeps an engine from being provisioned.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
-    /// One CamelCase word: the condition's type, the reason of `Ready`, the Event, the metric.
+    /// A CamelCase name, used as the condition type, the reason of `Ready`, the Event reason and a metric
+    /// label.
     pub reason: &'static str,
-    /// What is wrong and what to do. Stable from try to try, or each would be a write.
+    /// What happened and what to do. Must be stable across retries, or each retry would write the status.
     pub message: String,
-    /// What it takes.
+    /// How the problem gets resolved.
     pub cure: Cure,
 }
 
-/// What is wrong with a spec, fault after fault.
+/// Collects the validation errors of a spec.
 #[derive(Debug, Default)]
 pub struct Faults(Vec<String>);
 
 impl Faults {
-    /// Adds one, unless it is `fine`.
+    /// Adds the error `fault` unless `fine` is true.
     pub fn unless(&mut self, fine: bool, fault: impl Into<String>) {
         if !fine {
             self.0.push(fault.into());
         }
     }
 
-    /// All in one text; none where there is none.
+    /// Joins all errors into one message. Returns `None` if there are none.
     #[must_use]
     pub fn all(self) -> Option<String> {
         (!self.0.is_empty()).then(|| self.0.join("; "))
     }
 }
 
-/// What a problem waits for.
+/// How a problem gets resolved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cure {
-    /// A person: `Stalled`. It is looked at again all the same, and heals when it is mended.
+    /// An administrator must act. Reported as `Stalled`. The operator keeps checking and recovers once the
+    /// cause is fixed.
     Person,
-    /// Time, or something that comes back: `Reconciling`.
+    /// It may resolve on its own. Reported as `Reconciling`.
     Time,
 }
 
-/// Something about a provisioned engine: a condition that is present while it is true.
+/// A warning about a provisioned engine, reported as a condition that is present only while it applies.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Alert {
     /// The condition's type.
     pub reason: &'static str,
-    /// What it is and what to do.
+    /// What happened and what to do.
     pub message: String,
 }
 
 impl Alert {
-    /// What the brokers say to the agents' own credentials; none where it is not about these.
+    /// The warning for a failed check of the agents' Kafka credentials. Returns `None` if the error is
+    /// unrelated to them.
     #[must_use]
     pub fn agents(error: &topics::Error) -> Option<Self> {
-        let shut = "what spec.kafka gives the agents does not let them in";
+        let prefix = "Agents cannot connect to Kafka";
         let message = match error {
             topics::Error::Unreachable(_) => format!(
-                "{shut}: no broker answers them; see that the brokers run, and that spec.kafka.tls and spec.kafka.sasl are \
-                 what their listener wants"
+                "{prefix}: no broker responds. Check that the brokers are running and that spec.kafka.tls \
+                 and spec.kafka.sasl match their listener."
             ),
             topics::Error::Unauthenticated(why) => format!(
-                "{shut}: {why}; correct the Secrets that spec.kafka.sasl and spec.kafka.tls name, or what the brokers know \
-                 of them"
+                "{prefix}: {why}. Check that the Secrets in spec.kafka.sasl and spec.kafka.tls hold \
+                 credentials that the brokers accept."
             ),
             topics::Error::Untrusted(why) => {
-                format!("{shut}: {why}; name the authority that signed them in spec.kafka.tls.caSecret")
+                format!("{prefix}: {why}. Set spec.kafka.tls.caSecret to the brokers' CA.")
             }
             topics::Error::Unusable(why) => {
-                format!("{shut}: {why}; correct the Secrets that spec.kafka.tls names")
+                format!("{prefix}: {why}. Fix the Secrets in spec.kafka.tls.")
             }
             topics::Error::Unauthorized(why) => {
                 format!(
-                    "agents need a right: {why}; allow it to their principal, see the table of rights in \
-                     sidecar/kafka/README.md"
+                    "The agents are missing a Kafka ACL: {why}. Grant it to their principal (see \
+                     docs/how-to/kafka.md)."
                 )
             }
             topics::Error::NoCredentials { .. }
@@ -89,38 +92,46 @@ impl Alert {
 }
 
 impl Problem {
-    /// One that a person has to mend.
+    /// A problem that an administrator must fix.
     #[must_use]
     pub fn person(reason: &'static str, message: String) -> Self {
         Self { reason, message, cure: Cure::Person }
     }
 
-    /// One that can go away by itself.
+    /// A problem that may resolve on its own.
     #[must_use]
     pub fn time(reason: &'static str, message: String) -> Self {
         Self { reason, message, cure: Cure::Time }
     }
 
-    /// A question to Kafka that got no good answer.
+    /// The problem for a failed Kafka request by the operator.
     #[must_use]
     pub fn kafka(error: &topics::Error, servers: &[String]) -> Self {
         let message = match error {
             topics::Error::Unreachable(_) => {
                 let servers = servers.join(", ");
                 format!(
-                    "no broker of spec.kafka.bootstrapServers ({servers}) can be reached from the operator; see that \
-                     they run, that the names are right and that no NetworkPolicy is in the way"
+                    "The operator cannot reach any broker in spec.kafka.bootstrapServers ({servers}). Check \
+                     that the brokers are running, the addresses are correct and no NetworkPolicy blocks \
+                     them."
                 )
             }
             topics::Error::Unauthenticated(why) => {
-                format!("{why}; correct the Secrets that spec.kafka names, or what the brokers know of them")
+                format!(
+                    "The operator cannot authenticate to Kafka: {why}. Check that the Secrets in spec.kafka \
+                     hold credentials that the brokers accept."
+                )
             }
             topics::Error::Untrusted(why) => {
-                format!("{why}; name the authority that signed them in spec.kafka.tls.caSecret")
+                format!(
+                    "The operator cannot connect to Kafka: {why}. Set spec.kafka.tls.caSecret to the \
+                     brokers' CA."
+                )
             }
             topics::Error::Unauthorized(why) => {
                 format!(
-                    "{why}; allow it to the operator's principal, see the table of rights in sidecar/kafka/README.md"
+                    "The operator is missing a Kafka ACL: {why}. Grant it to the operator's principal (see \
+                     docs/how-to/kafka.md)."
                 )
             }
             error => error.to_string(),

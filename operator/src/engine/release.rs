@@ -1,4 +1,5 @@
-//! Lets one agent go: of a group another one leads before, and its word counts more than how many pods are ready.
+//! Evicts one agent. On the Raft backend this transfers leadership first, and lets the group's own view of
+//! its quorum override a disruption budget that only counts ready pods.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,21 +21,22 @@ use crate::group::others;
 use crate::render::budget::lifted;
 use crate::spec::Engine;
 
-/// What is known of a group for the sake of one of its agents.
+/// The group state needed to evict one of its agents.
 #[derive(Debug)]
 pub(super) struct Group<'a> {
-    /// Its engine's pods, as they are now.
+    /// An up-to-date list of the engine's pods.
     pub(super) all: &'a [Arc<Pod>],
-    /// Decree's own budget over them, as it should be; none where a user's own is there.
+    /// The desired state of Decree's PodDisruptionBudget. `None` if the user provides their own.
     pub(super) budget: Option<PodDisruptionBudget>,
     /// `spec.electionTimeout`.
     pub(super) election_timeout: Duration,
 }
 
-/// Evicts a pod, of an engine that Kafka orders for or of a `group`; gives who was asked to lead in its place.
+/// Evicts a pod. `group` is `None` on the Kafka backend. Returns the leadership transfer target, if there was
+/// a transfer.
 ///
 /// # Errors
-/// If it was not evicted.
+/// Fails if the pod was not evicted.
 pub(super) async fn release(
     engine: &Engine,
     group: Option<&Group<'_>>,
@@ -45,7 +47,8 @@ pub(super) async fn release(
     let evict = async || context.evictor.evict(&engine.name.namespace, &name, &uid).await;
     let Some(group) = group else { return evict().await.map(|()| None) };
     if !pods::is_injected(pod) {
-        // The budget keeps the group's members, of which it is none: as few as they are at first, it would never let it go.
+        // The budget protects group members, and this pod is not one. With few members at first, the budget
+        // would block it forever.
         context.evictor.mark_bare(&engine.name.namespace, &name, &uid).await?;
         return evict().await.map(|()| None);
     }
@@ -55,32 +58,33 @@ pub(super) async fn release(
         Some(_) | None => None,
     };
     let refused = match evict().await {
-        // Of one that is ready the budget is right: somebody is served by it.
+        // The budget is overridden only for unready pods, because a ready one is serving clients.
         Err(refused @ Error::Budget(_)) if !pods::is_ready(pod) => refused,
         evicted => return evicted.map(|()| yielded),
     };
     let (Some((id, leader)), Some(budget)) = (member, &group.budget) else { return Err(refused) };
     let is_ending = |name: &str| group.all.iter().any(|pod| pod.name_any() == name && pods::is_ending(pod));
     others::suffice(&leader, id, group.election_timeout, is_ending).map_err(Error::Needed)?;
-    // In this moment a drain may take another one that is not ready, too: a voter that ends serves until it is replaced, or its
-    // grace is over.
-    tracing::info!(engine = %engine.name, pod = name, "its group can do without it: the budget lets it go");
+    // While the budget is lifted, a drain may evict another unready pod too. A terminating voter keeps
+    // serving until it is replaced or its grace period ends.
+    tracing::info!(engine = %engine.name, pod = name, "group can spare the pod; lifting the budget");
     let evicted = match apply::put(&engine.name, &lifted(budget), context).await {
         Ok(()) => evict().await,
         Err(error) => {
-            tracing::warn!(error, engine = %engine.name, "the budget can't be lifted for one eviction");
+            tracing::warn!(error, engine = %engine.name, "failed to lift the disruption budget");
             Err(refused)
         }
     };
-    // At once, whatever came of it. Where this fails or the operator ends before it, the next look at the engine finds that the
-    // budget is not as it should be.
+    // Restore the budget immediately, whatever the result. If this fails or the operator exits first, the
+    // next reconcile restores it.
     if let Err(error) = apply::put(&engine.name, budget, context).await {
-        tracing::warn!(error, engine = %engine.name, "the budget that was lifted for one eviction is put back later");
+        tracing::warn!(error, engine = %engine.name, "failed to restore the disruption budget; will retry");
     }
     evicted.map(|()| yielded)
 }
 
-/// The member that lives in this pod, and what the leader of its group says: or itself, where it knows of none that answers.
+/// Returns the ID of the pod's member and the leader's view of the group. Falls back to the member's own view
+/// if no leader responds.
 async fn member(
     engine: &Engine,
     all: &[Arc<Pod>],
@@ -102,14 +106,14 @@ async fn member(
     Some((id, leader.unwrap_or(own)))
 }
 
-/// Before the pod that leads the group goes, another member leads: what is proposed then waits for no election. One that
-/// does not do it in time goes all the same; it tries again by itself as it ends.
+/// Transfers leadership away from a pod before its eviction, so that proposals do not wait for an election.
+/// The eviction proceeds even if this fails, and the sidecar tries again during shutdown.
 async fn hand_over(engine: &Engine, pod: &Pod, member: &Member, context: &Context) -> Option<MemberId> {
     let (agent, to) = (agent(pod, &engine.name.name)?, heir(member)?);
     match context.calls.post::<_, IgnoredAny>(&agent, path::HAND_OVER, &HandOver { to }).await {
         Ok(_) => Some(to),
         Err(error) => {
-            tracing::info!(%error, engine = %engine.name, "a pod that is to be evicted goes on leading its group");
+            tracing::info!(%error, engine = %engine.name, "leadership transfer before eviction failed");
             None
         }
     }

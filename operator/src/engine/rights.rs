@@ -1,5 +1,7 @@
-//! Whether agents can do what they have to with their own credentials: asked beside all reconciles, anew when something
-//! changed, and else seldom.
+//! Verifies that the agents' Kafka credentials work and have the required ACLs.
+//!
+//! Checks run in the background, outside of reconciles: immediately when the credentials or topics change,
+//! and periodically otherwise.
 
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -18,35 +20,37 @@ use crate::care::backoff::Backoff;
 use crate::detector::suspect::{Liveness, View};
 use crate::topics::{self, Clusters, Topics};
 
-/// What was good is asked again after this: rights can be taken away.
+/// Interval between checks after a success. ACLs can be revoked.
 const SETTLED: Duration = Duration::from_secs(600);
-/// While agents are not well.
+/// Interval between checks while agents are unhealthy.
 const DOUBTED: Duration = Duration::from_secs(60);
-/// What a person has to mend, and what is in doubt since a moment ago.
+/// Interval after a failed check, or when agents have just become unhealthy.
 const SOON: Duration = Duration::from_secs(10);
-/// So many questions at once: each takes a client of Kafka's of its own, which is closed behind it.
+/// Maximum concurrent checks. Each opens its own Kafka client and closes it afterward.
 const AT_ONCE: usize = 4;
-/// So many wait; who finds no room comes back.
+/// Queue capacity. An engine that finds the queue full retries later.
 const WAITING: usize = 64;
-/// A way that is new takes its time on busy brokers, which hear of a new topic one by one: silence is believed when it lasts.
+/// Attempts before brokers count as unreachable. A new connection to busy brokers can be slow, and they learn
+/// of a new topic at different times.
 const TRIES: u32 = 3;
 const BETWEEN_TRIES: Duration = Duration::from_secs(3);
 
-/// What agents have to do, and how they come in.
+/// An ACL check: the agents' credentials and the permissions that they need.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Question {
-    /// The agents' way to the brokers.
+    /// The agents' Kafka connection settings.
     pub connection: Connection,
-    /// Topics that are there, and the rights to each.
+    /// Existing topics, each with the required permissions.
     pub needs: Vec<(String, Vec<Right>)>,
 }
 
-/// What the brokers said.
+/// The result of a check.
 type Answer = Result<(), topics::Error>;
-/// A question, and whose.
+/// A queued check and its engine.
 pub type Asked = (EngineName, Question);
 
-/// What is known of every engine. Clones share it; [`Rights::run`] has to run for anything to be answered.
+/// Schedules ACL checks and caches their results. Clones share state. Checks execute only while
+/// [`Rights::run`] is running.
 #[derive(Clone, Debug)]
 pub struct Rights {
     engines: Arc<Mutex<HashMap<EngineName, Known>>>,
@@ -55,27 +59,27 @@ pub struct Rights {
 
 #[derive(Debug)]
 struct Known {
-    /// The question's hash: there are certificates in it, and there may be a thousand engines.
+    /// A hash of the check. The check itself contains certificates, too large to keep for a thousand engines.
     of: u64,
-    /// Whether agents were not well when it was asked.
+    /// Whether agents were unhealthy when the check was queued.
     doubted: bool,
-    /// When it was answered; none while it is being asked.
+    /// When the check finished. `None` while it is pending.
     since: Option<Instant>,
-    /// What was said last, also to the question before.
+    /// The latest result, which may belong to the previous check.
     answer: Answer,
-    /// How long it rests, where the brokers were silent.
+    /// The backoff while the brokers are unreachable.
     silence: Option<Backoff>,
 }
 
 impl Rights {
-    /// Questions are sent to the receiver.
+    /// Returns the checker and the receiver to pass to [`Rights::run`].
     #[must_use]
     pub fn new() -> (Self, mpsc::Receiver<Asked>) {
         let (questions, receiver) = mpsc::channel(WAITING);
         (Self { engines: Arc::default(), questions }, receiver)
     }
 
-    /// Has this asked if it is due. When to come back, if that is sooner than usual.
+    /// Queues the check if it is due. Returns a requeue delay if one shorter than the default is needed.
     pub fn ask(
         &self,
         name: &EngineName,
@@ -94,23 +98,23 @@ impl Rights {
             return refused.then_some(SOON);
         }
         let Some(known) = known else { return Some(SOON) };
-        // A doubt that comes again is a new one.
+        // Clear the flag on recovery, so that a relapse triggers an early check again.
         known.doubted &= doubted || known.silence.is_some();
         (due || known.answer.is_err()).then_some(SOON)
     }
 
-    /// What the brokers refuse the engine's agents, as far as is known.
+    /// The error from the engine's latest check, if it failed.
     #[must_use]
     pub fn refusal(&self, name: &EngineName) -> Option<topics::Error> {
         self.engines().get(name)?.answer.clone().err()
     }
 
-    /// The engine is gone, or its agents have no credentials of which there is anything to ask.
+    /// Drops the state of an engine that is gone or whose agents have no credentials to check.
     pub fn forget(&self, name: &EngineName) {
         self.engines().remove(name);
     }
 
-    /// Asks until `stop`; sends on which engines there is news of.
+    /// Runs queued checks until `stop`, and sends an engine's name to `changed` when its result changes.
     pub async fn run(
         &self,
         questions: mpsc::Receiver<Asked>,
@@ -126,21 +130,21 @@ impl Rights {
         while let Some((name, of, answer)) = answers.next().await {
             let news = self.answered(&name, of, answer, Instant::now());
             if news && changed.try_send(name).is_err() {
-                tracing::debug!("many engines wait to be looked at");
+                tracing::debug!("reconcile queue is full; dropping the trigger");
             }
         }
     }
 
-    /// How often the engine's question is tried before silence is believed: at once, where it was silence before.
+    /// The number of attempts for the engine's check: only one if the brokers were already unreachable.
     fn tries(&self, name: &EngineName) -> u32 {
         let silence = self.engines().get(name).and_then(|known| known.silence);
         if silence.is_some() { 1 } else { TRIES }
     }
 
-    /// Takes an answer; whether it is news.
+    /// Stores a result and returns whether it changed.
     fn answered(&self, name: &EngineName, of: u64, answer: Answer, now: Instant) -> bool {
         let mut engines = self.engines();
-        // Of a question that was replaced by another one nobody wants the answer.
+        // Ignore the result of a superseded check.
         let Some(known) = engines.get_mut(name).filter(|known| known.of == of) else { return false };
         known.since = Some(now);
         let silent = matches!(answer, Err(topics::Error::Unreachable(_)));
@@ -164,7 +168,8 @@ impl Known {
             (Ok(()), true, true) => DOUBTED,
             (Ok(()), false, _) => SETTLED,
         };
-        // A silence holds a turn that others need. Agents that are well again say that it is over.
+        // Back off from unreachable brokers, because those checks occupy slots that others need. Agents that
+        // recover show that the outage is over.
         let over = self.doubted && !doubted;
         let rests = !over && self.silence.is_some_and(|silence| silence.left(now).is_some());
         let waited = self.since.is_some_and(|since| now.saturating_duration_since(since) >= wait);
@@ -172,7 +177,8 @@ impl Known {
     }
 }
 
-/// Each broker says a refusal in words of its own, with times in them. Which right is missing is the same everywhere.
+/// Compares results by reason, because error texts vary by broker and include timings. The text for a missing
+/// ACL is stable, so it is compared in full.
 fn is_same(one: &Answer, other: &Answer) -> bool {
     match (one, other) {
         (Err(one), Err(other)) => {
@@ -189,7 +195,7 @@ fn mark(question: &Question) -> u64 {
     hasher.finish()
 }
 
-/// Whether agents are there of which nothing is heard, or nothing good.
+/// Whether any agent is not live or reports a persistent problem.
 #[must_use]
 pub fn doubted(view: &View) -> bool {
     view.agents.values().any(|agent| agent.liveness != Liveness::Live || !agent.lasting.is_empty())
@@ -201,7 +207,7 @@ async fn answer(question: &Question, mut tries: u32, clusters: &dyn Clusters) ->
         match all(question, cluster.as_ref()).await {
             Err(topics::Error::Unreachable(_) | topics::Error::Missing(_)) if tries > 1 => tries -= 1,
             Err(error) if Alert::agents(&error).is_none() => {
-                tracing::debug!(%error, "the brokers don't say what agents may do");
+                tracing::debug!(%error, "ACL check for the agents was inconclusive");
                 return Ok(());
             }
             answer => return answer,
@@ -234,7 +240,8 @@ mod tests {
         Question { connection, needs: vec![("t".into(), vec![Right::Read, Right::Write])] }
     }
 
-    /// Asks at each of these seconds, and answers at once; which of them were due.
+    /// Requests a check at each of these seconds and completes it immediately. Returns the seconds at which
+    /// one was due.
     fn due(
         rights: &Rights,
         asked: &mut mpsc::Receiver<Asked>,

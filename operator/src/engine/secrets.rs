@@ -1,4 +1,5 @@
-//! The Secrets that engines name, read one by one: to watch them the operator would need the right to list them all.
+//! Cache of the Secrets that engines reference. They are read individually, because a watch would require
+//! RBAC permission to list all Secrets.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Mutex, PoisonError};
@@ -9,26 +10,26 @@ use kube::{Api, Client};
 
 use crate::credentials::{self, Data};
 
-/// What was read is believed for so long.
+/// How long a cached Secret is used.
 const BELIEVED: Duration = Duration::from_secs(55);
-/// What nobody asked for in so long is forgotten.
+/// Entries that have not been refreshed for this long are evicted.
 const FORGOTTEN: Duration = Duration::from_secs(600);
 
-/// When a Secret was read, and what was there.
+/// When a Secret was read, and its data if it existed.
 type Read = (Instant, Option<Data>);
 
-/// What was read lately.
+/// Recently read Secrets.
 #[derive(Debug, Default)]
 pub struct Secrets {
-    /// By namespace and name.
+    /// Keyed by namespace and name.
     read: Mutex<HashMap<(String, String), Read>>,
 }
 
 impl Secrets {
-    /// These Secrets of a namespace; `anew` where it is doubted that what is remembered still holds.
+    /// Returns the named Secrets of a namespace. Set `anew` to bypass the cache.
     ///
     /// # Errors
-    /// If the API server does not say whether there is one.
+    /// Fails if a Secret cannot be read. A missing Secret is not an error.
     pub async fn of(
         &self,
         client: &Client,
@@ -58,7 +59,7 @@ impl Secrets {
     fn remembered(&self, key: &(String, String)) -> Option<Option<Data>> {
         let read = self.read.lock().unwrap_or_else(PoisonError::into_inner);
         let (at, data) = read.get(key)?;
-        // What is missing, or empty, is being made, perhaps.
+        // Treat a missing or empty Secret as a cache miss, because it may be about to be created or filled.
         let data = data.as_ref().filter(|data| !data.is_empty() && at.elapsed() < BELIEVED);
         data.map(|data| Some(data.clone()))
     }

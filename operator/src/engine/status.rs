@@ -1,4 +1,5 @@
-//! Step 5: the status, from what is known, whatever failed. Pure: `now` is an argument.
+//! Reconcile step 5: builds the status from whatever is known, even if earlier steps failed. No I/O: the
+//! current time is an input.
 
 mod agents;
 
@@ -22,52 +23,54 @@ const STALLED: &str = "Stalled";
 const PROVISIONED: &str = "Provisioned";
 const PROVISIONING: &str = "Provisioning";
 
-/// What a status is built from.
+/// The inputs to the status.
 #[derive(Debug)]
 pub struct Facts<'a> {
-    /// What stands there now.
+    /// The current status.
     pub previous: Option<&'a DecisionEngineStatus>,
-    /// The generation that was looked at.
+    /// The generation that was reconciled.
     pub generation: Option<i64>,
     /// Why the engine is not ready.
     pub problems: &'a [Problem],
-    /// What a person should know all the same.
+    /// Warnings that do not affect readiness.
     pub alerts: &'a [Alert],
-    /// What is still being done.
+    /// A message for work still in progress.
     pub waiting: Option<&'static str>,
-    /// What makes the order, in a word.
+    /// The backend: `kafka` or `raft`.
     pub order: &'static str,
-    /// The log that is the engine's.
+    /// The log topic (Kafka backend).
     pub topic: Option<TopicStatus>,
-    /// The same of a group.
+    /// The group's log (Raft backend).
     pub log: Option<LogStatus>,
-    /// Its pods.
+    /// The engine's pods.
     pub pods: &'a [Arc<Pod>],
-    /// What is heard of them.
+    /// The failure detector's view of the agents.
     pub view: &'a View,
-    /// Agents that are halted though they can't know it, by uid, and why.
+    /// Agents that the operator considers halted by a poison command, by pod UID, with the cause. Their
+    /// sidecars cannot tell, because the attempts span several pods.
     pub poisoned: &'a BTreeMap<String, Trouble>,
-    /// What was tried in one pod after the other; none: as before.
+    /// Delivery attempts counted across successive pods. `None` keeps the previous value.
     pub attempts: Option<&'a [AttemptsStatus]>,
-    /// Commands that are given up; none: as before.
+    /// Skipped commands. `None` keeps the previous value.
     pub skipped: Option<&'a [PlaceStatus]>,
-    /// How far any agent was ever heard to have come; none: as before.
+    /// The highest position that any agent has ever reported. `None` keeps the previous value.
     pub passed: Option<&'a PlaceStatus>,
-    /// Whether numbers may change: at most every 30 s.
+    /// Whether fast-changing numbers may be updated, which happens at most every 30 s.
     pub numbers: bool,
     /// The time for `lastTransitionTime`.
     pub now: Timestamp,
 }
 
-/// The status as it should be.
+/// Builds the engine's status.
 #[must_use]
 pub fn status(facts: &Facts<'_>) -> DecisionEngineStatus {
-    let heard = agents::agents(facts.pods, facts.view, facts.poisoned);
+    let heard = agents::agents(facts.pods, facts.view, facts.poisoned, facts.order == "kafka");
     let none = DecisionEngineStatus::default();
     let previous = facts.previous.unwrap_or(&none);
     let mut counted = heard.agents;
     let (mut head, mut lag) = (heard.head.or(previous.head), heard.lag);
-    // With nobody left both say how far the log went: by that a group knows that its topic of decisions lacks the end.
+    // With no agents left, `head` and `slowest` keep their last values. A group uses them to detect that its
+    // decisions topic is missing the end of the log.
     let slowest = previous.agents.as_ref().and_then(|agents| agents.slowest.clone());
     counted.slowest = counted.slowest.filter(|_| facts.numbers).or(slowest);
     let before = previous.passed.as_ref();
@@ -90,7 +93,7 @@ pub fn status(facts: &Facts<'_>) -> DecisionEngineStatus {
         digests: Some(heard.digests),
         attempts: facts.attempts.unwrap_or(&previous.attempts).to_vec(),
         skipped: facts.skipped.unwrap_or(&previous.skipped).to_vec(),
-        // At once where nothing is remembered: until then the whole log counts.
+        // Write the first value immediately: until one is recorded, the whole log counts as passed.
         passed: facts.passed.filter(|_| facts.numbers || before.is_none()).or(before).cloned(),
     }
 }
@@ -101,8 +104,9 @@ fn conditions(facts: &Facts<'_>, previous: &DecisionEngineStatus, heard: &[Alert
         conditions.push(condition(facts, previous, type_, status, reason, message));
     };
     let messages = || {
-        let all: Vec<&str> = facts.problems.iter().map(|problem| problem.message.as_str()).collect();
-        all.join("; ")
+        let mut all = String::new();
+        facts.problems.iter().for_each(|problem| append_message(&mut all, &problem.message));
+        all
     };
     let stalled = facts.problems.iter().find(|problem| problem.cure == Cure::Person);
     match (stalled.or(facts.problems.first()), facts.waiting) {
@@ -111,7 +115,7 @@ fn conditions(facts: &Facts<'_>, previous: &DecisionEngineStatus, heard: &[Alert
             let type_ = if stalled.is_some() { STALLED } else { RECONCILING };
             put(type_, true, problem.reason, messages());
         }
-        // What is done to a provisioned engine does not make it less so.
+        // Work in progress does not make a provisioned engine unready.
         (None, Some(waiting)) => {
             let was = previous.conditions.iter().find(|c| c.type_ == READY && c.status == "True");
             match was {
@@ -121,7 +125,7 @@ fn conditions(facts: &Facts<'_>, previous: &DecisionEngineStatus, heard: &[Alert
             put(RECONCILING, true, PROVISIONING, waiting.into());
         }
         (None, None) => {
-            let message = "the log, its settings entry, the sidecars' document and the Services are in place";
+            let message = "The log, its settings, the sidecar configuration and the Services are ready.";
             put(READY, true, PROVISIONED, message.into());
         }
     }
@@ -131,16 +135,25 @@ fn conditions(facts: &Facts<'_>, previous: &DecisionEngineStatus, heard: &[Alert
     for alert in facts.alerts.iter().chain(heard) {
         put(alert.reason, true, alert.reason, alert.message.clone());
     }
-    // A type may stand there once: two problems of one kind were joined by `Ready` already.
+    // Each condition type may appear only once, so merge the messages of duplicates.
     conditions.sort_by(|a, b| a.type_.cmp(&b.type_));
     conditions.dedup_by(|later, first| {
         let same = later.type_ == first.type_;
         if same {
-            first.message = format!("{}; {}", first.message, later.message);
+            append_message(&mut first.message, &later.message);
         }
         same
     });
     conditions
+}
+
+/// Appends `next` to a condition message. A semicolon separates the two unless `message` ends in a full stop,
+/// so that a trailing command stays distinct from the text after it.
+fn append_message(message: &mut String, next: &str) {
+    if !message.is_empty() {
+        message.push_str(if message.ends_with('.') { " " } else { "; " });
+    }
+    message.push_str(next);
 }
 
 fn condition(
@@ -163,13 +176,13 @@ fn condition(
     }
 }
 
-/// Whether the engine is provisioned, as this status has it.
+/// Whether the status has `Ready=True`.
 #[must_use]
 pub fn is_ready(status: &DecisionEngineStatus) -> bool {
     status.conditions.iter().any(|c| c.type_ == READY && c.status == "True")
 }
 
-/// Whether all that is new of an engine that was ready, and at rest, is that something is no longer said.
+/// Whether the engine was ready and idle, and the new status removes condition types without adding any.
 #[must_use]
 pub fn forgets(previous: &DecisionEngineStatus, status: &DecisionEngineStatus) -> bool {
     let has = |status: &DecisionEngineStatus, type_: &str| status.conditions.iter().any(|c| c.type_ == type_);
@@ -210,6 +223,17 @@ mod tests {
 
     fn brief(status: &DecisionEngineStatus) -> Vec<(&str, &str, &str)> {
         status.conditions.iter().map(|c| (c.type_.as_str(), c.status.as_str(), c.reason.as_str())).collect()
+    }
+
+    #[test]
+    fn joined_messages_keep_sentences_and_commands_apart() {
+        let problems =
+            ["First.", "Run: kubectl get pods", "Last."].map(|text| Problem::time("X", text.into()));
+        let status = status(&Facts { problems: &problems, ..facts(None, &View::default()) });
+        assert_eq!(status.conditions.len(), 3);
+        for condition in &status.conditions {
+            assert_eq!(condition.message, "First. Run: kubectl get pods; Last.");
+        }
     }
 
     #[test]

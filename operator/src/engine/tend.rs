@@ -1,4 +1,5 @@
-//! Between apply and status: care for agents that run. Looks, has [`crate::care`] decide, and obeys.
+//! Remediation, which runs between the apply and status steps. It maintains disruption budgets and
+//! NetworkPolicies, runs the evictions that [`crate::care`] selects, and deletes orphaned consumer groups.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -32,27 +33,28 @@ use crate::render;
 use crate::spec::Engine;
 use crate::topics::{self, Topics};
 
-/// What another look is put off for, where the one before an eviction showed something else than the watch.
+/// Requeue delay when the pod list read just before an eviction disagrees with the watch cache.
 const SOON: Duration = Duration::from_secs(1);
 
-/// What came of it.
+/// The result of a remediation pass.
 #[derive(Debug, Default)]
 pub struct Tended {
-    /// What a person should know of the engine.
+    /// Warnings to report as conditions.
     pub alerts: Vec<Alert>,
-    /// What was done, and why something was not.
+    /// Events for actions that were taken or blocked.
     pub notes: Vec<Note>,
-    /// What could not be written.
+    /// Writes that failed.
     pub problems: Vec<Problem>,
-    /// When there is something to do, if nothing happens sooner.
+    /// The delay until the next remediation action is due.
     pub again: Option<Duration>,
-    /// Agents that are halted though they can't know it, by uid, and why.
+    /// Agents that the operator considers halted by a poison command, by pod UID, with the cause. Their
+    /// sidecars cannot tell, because the attempts span several pods.
     pub poisoned: BTreeMap<String, Trouble>,
-    /// What was tried in one pod after the other; none where nobody looked.
+    /// Delivery attempts counted across successive pods. `None` if remediation did not run.
     pub attempts: Option<Vec<AttemptsStatus>>,
 }
 
-/// Cares for one engine's agents: one step, everything is looked at anew after it.
+/// Runs one remediation pass. It evicts at most one pod, and the next pass starts from fresh state.
 pub async fn tend(engine: &Engine, fetched: &Fetched, context: &Context) -> Tended {
     let mut tended = Tended::default();
     let budgets = of_namespace(&context.stores.budgets, engine);
@@ -68,7 +70,7 @@ pub async fn tend(engine: &Engine, fetched: &Fetched, context: &Context) -> Tend
     tended
 }
 
-/// What its group says that a person should know who looks at the engine alone.
+/// Copies the group's conditions that also matter to someone who only looks at the engine.
 fn of_group(fetched: &Fetched) -> Vec<Alert> {
     let object = fetched.group.as_ref().and_then(|ledger| ledger.object.as_ref());
     let conditions = object.and_then(|object| object.status.as_ref()).map(|status| &status.conditions);
@@ -115,14 +117,14 @@ async fn guard(
     tended.alerts.extend(guards.alerts);
 }
 
-/// What the engine's group can do without; none where Kafka orders.
+/// How many members the engine's group can spare. `None` on the Kafka backend.
 fn spared(fetched: &Fetched) -> Option<Spared> {
     let object = fetched.group.as_ref()?.object.as_deref();
     let ending = fetched.pods.iter().filter(|pod| pods::is_ending(pod)).map(|pod| pod.name_any()).collect();
     Some(Spared::of(object, fetched.object.spec.kafka.is_some(), &ending))
 }
 
-/// What is known of the engine's group for the sake of one of its agents; none where Kafka orders.
+/// The group state needed for an eviction. `None` on the Kafka backend.
 fn group<'a>(
     engine: &Engine,
     fetched: &Fetched,
@@ -134,7 +136,7 @@ fn group<'a>(
     let own = budgets.iter().find(|own| {
         own.metadata.name == budget.metadata.name && render::is_of(own.meta(), &engine.name.name)
     });
-    // This one and no other: where it is gone for the sake of a user's own, none is made.
+    // Pin the UID, so that a budget that was removed in favor of the user's own is not recreated.
     let budget = own.map(|own| {
         budget.metadata.uid = own.uid();
         budget
@@ -142,7 +144,7 @@ fn group<'a>(
     Some(release::Group { all, budget, election_timeout: object.spec.election_timeout.into() })
 }
 
-/// Evicts the next pod that has to be made anew, if one may go.
+/// Evicts the next pod that needs replacing, if an eviction is allowed.
 async fn replace(
     engine: &Engine,
     fetched: &Fetched,
@@ -205,7 +207,7 @@ fn decided(
         memory.attempts.resume(counted, all.iter().filter_map(|pod| pod.uid()), now);
         let mut causes = called(&fetched.view);
         let mut poisoned = memory.attempts.poisoned(engine, &fetched.view, now);
-        // What is given up kills no successor.
+        // A skipped command cannot crash the replacement pod.
         poisoned.retain(|uid, _| !skip::doubts_skipped(fetched, uid));
         causes.retain(|uid, _| !poisoned.contains_key(uid));
         let topic = status.and_then(|status| Some(status.topic.as_ref()?.id.as_str()));
@@ -219,7 +221,8 @@ fn decided(
     })
 }
 
-/// Evicts, if it is still right by what the API server has now; nothing where that says otherwise.
+/// Evicts the pod if a fresh pod list from the API server confirms the decision. Returns `None` if it does
+/// not.
 async fn evict(
     engine: &Engine,
     fetched: &Fetched,
@@ -235,7 +238,7 @@ async fn evict(
     bare::would_be_injected(pod, &fetched.object, &context.installed)?;
     if next.cause.bare {
         let injects = context.evictor.injects().await;
-        injects.map_err(|why| format!("it stays until it is shown that injection works: {why}"))?;
+        injects.map_err(|why| format!("eviction is deferred until sidecar injection works: {why}"))?;
     }
     let group = group(engine, fetched, &all, &budgets);
     let yielded = match release(engine, group.as_ref(), pod, context).await {
@@ -243,7 +246,7 @@ async fn evict(
         Err(evictor::Error::Gone) => return Ok(None),
         Err(error) => return Err(error.to_string()),
     };
-    tracing::info!(engine = %engine.name, pod = next.pod, why = next.cause.why, "evicted");
+    tracing::info!(engine = %engine.name, pod = next.pod, why = next.cause.why, "evicted pod");
     let there: BTreeSet<String> = all.iter().filter_map(|pod| pod.uid()).collect();
     context.notes.care(&engine.name, |memory| {
         memory.evicted(&next.uid, &next.owner, Instant::now());
@@ -257,21 +260,21 @@ async fn evict(
             memory.awaits(&next.uid, Awaited { pod, owner, class, there });
         }
     });
-    let first = yielded.map_or_else(String::new, |to| format!(", after member {to} was asked to lead"));
+    let first = yielded.map_or_else(String::new, |to| format!(" after a leadership transfer to member {to}"));
     Ok(Some(Note {
         about: pod.object_ref(&()),
         warning: true,
         reason: "Evicted".into(),
         message: format!(
-            "evicted by Decree{first}, so that its controller makes it anew: {}",
+            "Pod evicted by Decree{first}, so that its controller recreates it. Cause: {}",
             next.cause.why
         ),
     }))
 }
 
 fn said(out: &Outstanding) -> String {
-    let hindrance = out.hindrance.as_deref().unwrap_or("it is being evicted");
-    format!("it calls for its eviction ({}): {hindrance}", out.cause.why)
+    let hindrance = out.hindrance.as_deref().unwrap_or("in progress");
+    format!("Eviction required ({}): {hindrance}", out.cause.why)
 }
 
 fn evictions(outstanding: &[Outstanding]) -> Option<Alert> {
@@ -293,22 +296,24 @@ fn without_sidecar(all: &[Arc<Pod>], outstanding: &[Outstanding]) -> Option<Aler
         .filter(|out| out.cause.bare)
         .filter_map(|out| Some(format!("{}: {}", out.pod, out.hindrance.as_ref()?)))
         .collect();
-    let hindrances: String = hindrances.iter().take(3).map(|hindrance| format!("; {hindrance}")).collect();
+    let hindrances: Vec<&str> = hindrances.iter().take(3).map(String::as_str).collect();
+    let hindrances = match hindrances.as_slice() {
+        [] => String::new(),
+        some => format!(" Not evicted yet: {}", some.join("; ")),
+    };
     (!names.is_empty()).then(|| Alert {
         reason: "BareAgents",
         message: format!(
-            "labelled pods without a sidecar, which get no command and are not counted as ready: {}; they were made while the \
-             webhook was not there, or labelled afterwards: delete them, so that their controllers make them anew from a \
-             template with the label (Decree does so itself with one of each controller, and with the others once that \
-             helped); the label has to stand in the pod template, as one that another webhook adds comes too \
-             late{hindrances}",
+            "These pods have the engine label but no sidecar, so they receive no commands and do not count \
+             as ready: {}. Make sure the label is in the pod template, then delete them so that they are \
+             recreated.{hindrances}",
             pods::named(names.iter().map(String::as_str))
         ),
     })
 }
 
-/// Deletes consumer groups of pods that are gone: of those whose end was seen at once, of others when the groups are
-/// listed now and then.
+/// Deletes the consumer groups of pods that are gone: immediately if the operator saw the pod go, and
+/// otherwise at the next periodic listing.
 async fn clean(engine: &Engine, fetched: &Fetched, context: &Context, tended: &mut Tended) {
     let log = fetched.object.status.as_ref().and_then(|status| status.topic.as_ref());
     let (Some(log), Some(cluster)) = (log, context.notes.cluster(&engine.name)) else { return };
@@ -320,27 +325,26 @@ async fn clean(engine: &Engine, fetched: &Fetched, context: &Context, tended: &m
         context.notes.care(name, |memory| (memory.gone(&fetched.pods), memory.groups_due(Instant::now())));
     let there = list.then(|| fetched.pods.iter().map(|pod| pod.name_any()).collect());
     let deleted = groups_of_gone_pods(name, &log.name, &gone, there, cluster.as_ref()).await;
-    // What fails is tried again with the next look, but not for ever: the next list finds what is left.
+    // Retry a failure on each reconcile until the next listing, which finds any leftovers.
     if deleted.is_ok() || list {
         context.notes.care(name, |memory| memory.cleaned(&gone));
     }
     match deleted {
         Ok(groups) if groups.is_empty() => {}
         Ok(groups) => {
-            tracing::info!(engine = %name, ?groups, "deleted consumer groups of pods that are gone")
+            tracing::info!(engine = %name, ?groups, "deleted orphaned consumer groups")
         }
         Err(error) => tended.notes.push(Note {
             about: fetched.object.object_ref(&()),
             warning: true,
             reason: "GroupsNotDeleted".into(),
-            message: format!(
-                "consumer groups of pods that are gone are not deleted, and do no harm: {error}"
-            ),
+            message: format!("Failed to delete orphaned consumer groups, which are harmless: {error}"),
         }),
     }
 }
 
-/// `there`: the names of all pods, where the groups are to be listed.
+/// Deletes the consumer groups of the `gone` pods. If `there` holds the names of all current pods, also lists
+/// the groups and deletes any other orphans.
 async fn groups_of_gone_pods(
     name: &EngineName,
     log: &str,
@@ -353,7 +357,8 @@ async fn groups_of_gone_pods(
     if let Some(there) = there {
         groups.extend(groups::orphaned(name, &cluster.groups(&groups::prefix(name)).await?, &there));
     }
-    // An engine of that name on another cluster has a log of its own. What never committed, Kafka forgets by itself.
+    // Keep only groups with offsets on this log, because an engine with the same name on another cluster has
+    // its own. Kafka expires groups that never committed.
     let groups = cluster.committed(&groups, log).await?;
     if !groups.is_empty() {
         cluster.delete_groups(&groups).await?;

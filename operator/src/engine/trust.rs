@@ -1,5 +1,7 @@
-//! Whom sidecars trust to issue their certificates, of engines whose Secret is left as it is otherwise: paused ones, and those
-//! whose spec can't be carried out. Their group goes on ordering, and would end with its certificates, within a day.
+//! Keeps the issuer CA bundle current for paused engines and engines with an invalid spec.
+//!
+//! The operator does not otherwise update their Secret. Their group keeps running, but with a stale bundle
+//! the sidecars could not renew their certificates, and it would stop within a day.
 
 use std::time::Instant;
 
@@ -17,10 +19,11 @@ use super::context::Context;
 use super::ledger::{self, Authorities};
 use crate::render;
 
-/// Writes the issuer's authorities where others stand; whether this engine's sidecars need any.
+/// Updates the issuer CA bundle in the engine's Secret if it is outdated. Returns whether the engine uses
+/// one.
 ///
 /// # Errors
-/// If the API server does not say what they are, or does not take them.
+/// Fails if the Secrets cannot be read or the patch is rejected.
 pub async fn renew(
     name: &EngineName,
     object: &DecisionEngine,
@@ -37,7 +40,7 @@ pub async fn renew(
         let written = api.patch(&secret, &PatchParams::default(), &Patch::Merge(patch)).await;
         context.documents.forget(name);
         written?;
-        tracing::info!(engine = %name, "told its sidecars of the issuer's new authority, and nothing else");
+        tracing::info!(engine = %name, "updated the sidecars' issuer CA bundle");
     }
     Ok(true)
 }

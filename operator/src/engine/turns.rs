@@ -1,5 +1,7 @@
-//! Whose turn it is to ask Kafka: those that wait for an answer that does not come must not hold every worker, or one
-//! cluster's outage would delay the engines of all the others.
+//! Concurrency limits for Kafka queries.
+//!
+//! Queries to unresponsive brokers must not occupy every reconcile worker, or an outage of one Kafka cluster
+//! would delay the engines of all others.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -9,41 +11,41 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::topics;
 
-/// So many engines at once may ask a Kafka that did not answer them last time.
+/// Maximum concurrent queries by engines whose last query failed.
 const FAILED: usize = 16;
-/// So many others at once may ask brokers that have answered nobody yet, or were silent last time.
+/// Maximum concurrent queries by other engines to brokers that are untested or were last unreachable.
 const DOUBTFUL: usize = 16;
-/// Of these so many may ask the same ones: what those say is said to all.
+/// How many of those may go to the same brokers. The result is shared among their engines.
 const ALIKE: usize = 4;
 
-/// The right to ask until it is dropped.
+/// Permission to query Kafka, released on drop.
 pub type Permits = Vec<OwnedSemaphorePermit>;
 
-/// Every turn there is.
+/// The concurrency limiter for all engines.
 #[derive(Debug)]
 pub struct Turns {
     failed: Arc<Semaphore>,
     doubtful: Arc<Semaphore>,
-    /// By their addresses, as long as an engine names them.
+    /// Keyed by bootstrap servers. An entry lives as long as an engine references it.
     brokers: Mutex<HashMap<Vec<String>, Weak<Brokers>>>,
 }
 
-/// The brokers of one Kafka, whoever asks them, and with whatever credentials.
+/// The reachability of one Kafka cluster, shared by all engines regardless of their credentials.
 #[derive(Debug)]
 pub struct Brokers {
     turns: Arc<Semaphore>,
-    said: Mutex<Said>,
+    reachability: Mutex<Said>,
 }
 
-/// What came of the last question that anybody had.
+/// The result of the last query by any engine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Said {
-    /// Nobody had one since the operator's start.
-    Nothing,
-    /// An answer, be it a refusal.
-    Something,
-    /// They were silent.
-    Silence(topics::Error),
+    /// There has been no query since the operator started.
+    Untested,
+    /// The brokers responded, possibly with an error.
+    Responded,
+    /// The brokers did not respond.
+    Unreachable(topics::Error),
 }
 
 impl Default for Turns {
@@ -54,7 +56,7 @@ impl Default for Turns {
 }
 
 impl Turns {
-    /// The brokers that are reached so.
+    /// The shared state for the connection's bootstrap servers.
     pub fn brokers(&self, connection: &Connection) -> Arc<Brokers> {
         let mut servers = connection.bootstrap_servers.clone();
         servers.sort_unstable();
@@ -63,42 +65,42 @@ impl Turns {
             return brokers;
         }
         known.retain(|_, brokers| brokers.strong_count() > 0);
-        let (turns, said) = (Arc::new(Semaphore::new(ALIKE)), Mutex::new(Said::Nothing));
-        let brokers = Arc::new(Brokers { turns, said });
+        let (turns, reachability) = (Arc::new(Semaphore::new(ALIKE)), Mutex::new(Said::Untested));
+        let brokers = Arc::new(Brokers { turns, reachability });
         known.insert(servers, Arc::downgrade(&brokers));
         brokers
     }
 
-    /// Whether an engine may ask these brokers now; `failed` if they did not answer it last time.
+    /// Tries to acquire permits to query these brokers. Set `failed` if the engine's last query failed.
     pub fn take(&self, brokers: &Brokers, failed: bool) -> Option<Permits> {
         let permits = |of: &[&Arc<Semaphore>]| {
             of.iter().map(|turns| Arc::clone(turns).try_acquire_owned().ok()).collect::<Option<Permits>>()
         };
-        match (failed, &*brokers.said()) {
+        match (failed, &*brokers.reachability()) {
             (true, _) => permits(&[&self.failed]),
-            (false, Said::Something) => permits(&[]),
-            (false, Said::Nothing | Said::Silence(_)) => permits(&[&brokers.turns, &self.doubtful]),
+            (false, Said::Responded) => permits(&[]),
+            (false, Said::Untested | Said::Unreachable(_)) => permits(&[&brokers.turns, &self.doubtful]),
         }
     }
 }
 
 impl Brokers {
-    /// They were asked, and this is why there was no answer; none if there was one.
+    /// Records a query's result: the error if the brokers were unreachable, or `None` if they responded.
     pub fn answered(&self, silence: Option<&topics::Error>) {
-        *self.said() = silence.map_or(Said::Something, |error| Said::Silence(error.clone()));
+        *self.reachability() = silence.map_or(Said::Responded, |error| Said::Unreachable(error.clone()));
     }
 
-    /// Why there was no answer last time.
+    /// The error from the last query, if the brokers were unreachable.
     #[must_use]
     pub fn silence(&self) -> Option<topics::Error> {
-        match &*self.said() {
-            Said::Silence(error) => Some(error.clone()),
-            Said::Nothing | Said::Something => None,
+        match &*self.reachability() {
+            Said::Unreachable(error) => Some(error.clone()),
+            Said::Untested | Said::Responded => None,
         }
     }
 
-    fn said(&self) -> MutexGuard<'_, Said> {
-        self.said.lock().unwrap_or_else(PoisonError::into_inner)
+    fn reachability(&self) -> MutexGuard<'_, Said> {
+        self.reachability.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

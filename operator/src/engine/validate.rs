@@ -1,4 +1,5 @@
-//! Step 2: the raw spec becomes an engine that can be provisioned, or all its faults are named together. Pure.
+//! Reconcile step 2: converts the raw spec into a validated engine, or reports all of its errors at once. No
+//! I/O.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,33 +17,33 @@ use super::problem::{Faults, Problem};
 use crate::credentials;
 use crate::spec::{Class, Engine, Kafka, Order, Service};
 
-/// What Kafka takes for a topic's name.
+/// Kafka's maximum topic name length.
 const TOPIC_LENGTH: usize = 249;
-/// As much as producers send together.
+/// The producers' batch size, and therefore the minimum for `max.message.bytes`.
 const MIN_BATCH: usize = 1 << 20;
 
-/// The engine, or why it can't be one. The API server's rules say most of this sooner; an operator that is newer or
-/// older than the definition must not trust them.
+/// Validates the spec. The CRD's rules catch most errors earlier, but the operator cannot rely on them
+/// because the installed CRD may be older or newer.
 ///
 /// # Errors
-/// Every fault that was found, in one message.
+/// Returns one `InvalidSpec` problem that lists every error.
 pub fn validate(object: &DecisionEngine) -> Result<Engine, Problem> {
     let mut faults = Faults::default();
     let namespace = object.metadata.namespace.clone().unwrap_or_default();
     let name = object.metadata.name.clone().unwrap_or_default();
     let spec = &object.spec;
     let classes: Vec<Class> = spec.agents.iter().filter_map(|agent| class(agent, &mut faults)).collect();
-    faults.unless(!spec.agents.is_empty(), "spec.agents is empty; name one class at least");
+    faults.unless(!spec.agents.is_empty(), "spec.agents must have at least one class");
     unique(classes.iter().map(|class| &class.name), "spec.agents[].class", &mut faults);
     let services = classes.iter().filter_map(|class| class.service.as_ref()).map(|service| &service.name);
     unique(services, "spec.agents[].replicate.service.name", &mut faults);
     let heartbeat = Duration::from(spec.failure_detection.heartbeat);
     faults.unless(
         !spec.failure_detection.heartbeat.is_negative() && heartbeat >= Duration::from_millis(100),
-        "spec.failureDetection.heartbeat must be 100ms or more",
+        "spec.failureDetection.heartbeat must be at least 100ms",
     );
     let (order, mirrors) = order(object, &namespace, &name, &mut faults);
-    faults.unless(spec.version.is_none_or(|version| version >= 1), "spec.version must be 1 or more");
+    faults.unless(spec.version.is_none_or(|version| version >= 1), "spec.version must be at least 1");
     let engine = Engine {
         order,
         mirrors,
@@ -57,7 +58,8 @@ pub fn validate(object: &DecisionEngine) -> Result<Engine, Problem> {
     faults.all().map_or(Ok(engine), |faults| Err(Problem::person("InvalidSpec", faults)))
 }
 
-/// What orders, and the brokers beside a group; what stands there where nothing does is never used.
+/// Returns the backend and, for a group, its Kafka settings. If the spec has no backend, this records an
+/// error and returns a placeholder that is never used.
 fn order(
     object: &DecisionEngine,
     namespace: &str,
@@ -68,18 +70,18 @@ fn order(
     let Some(group) = group else {
         faults.unless(
             kafka.is_some(),
-            "one of spec.kafka and spec.consensusGroup is needed; set spec.consensusGroup.name, or spec.kafka.bootstrapServers",
+            "a backend is required: set spec.consensusGroup.name or spec.kafka.bootstrapServers",
         );
         let kafka = kafka.map(|spec| Order::Kafka(Box::new(topics(spec, namespace, name, faults))));
         return (kafka.unwrap_or(Order::Group(String::new())), None);
     };
-    faults.unless(!group.name.is_empty(), "spec.consensusGroup.name is empty; name a ConsensusGroup");
+    faults.unless(!group.name.is_empty(), "spec.consensusGroup.name must not be empty");
     let mirrors = kafka.map(|spec| {
         let log = &spec.topic;
         faults.unless(
             log.name.is_none() && !log.adopt && log.config.is_empty(),
-            "spec.kafka.topic is the log that Kafka orders, and spec.consensusGroup orders; remove spec.kafka.topic, and name \
-             the topics that feed and mirror the group in spec.ingest and spec.publish of the ConsensusGroup",
+            "spec.kafka.topic must not be set with spec.consensusGroup: remove it, and name the group's \
+             topics in spec.ingest and spec.publish of the ConsensusGroup",
         );
         Box::new(topics(spec, namespace, name, faults))
     });
@@ -88,30 +90,28 @@ fn order(
 
 fn topics(kafka: &kafka::Kafka, namespace: &str, name: &str, faults: &mut Faults) -> Kafka {
     let replication = kafka.replication_factor;
-    faults.unless(!kafka.bootstrap_servers.is_empty(), "spec.kafka.bootstrapServers is empty");
-    faults.unless(replication >= 1, "spec.kafka.replicationFactor must be 1 or more");
+    faults.unless(!kafka.bootstrap_servers.is_empty(), "spec.kafka.bootstrapServers must not be empty");
+    faults.unless(replication >= 1, "spec.kafka.replicationFactor must be at least 1");
     let topic = kafka.topic.name.clone().unwrap_or_else(|| labels::default_topic(namespace, name));
     let heartbeats = labels::heartbeats_topic(&topic);
     faults.unless(
         heartbeats.len() <= TOPIC_LENGTH && !topic.chars().all(|c| c == '.'),
-        "spec.kafka.topic.name is no name that Kafka takes, with .heartbeats behind it; choose a shorter one",
+        "spec.kafka.topic.name must be a valid Kafka topic name of at most 249 characters, including the \
+         .heartbeats suffix",
     );
     faults.unless(
         !topic.ends_with(&labels::heartbeats_topic("")),
-        "spec.kafka.topic.name ends with .heartbeats, which is how the topics of heartbeats are called; choose another",
+        "spec.kafka.topic.name must not end in .heartbeats, which is reserved for heartbeats topics",
     );
     let in_sync = kafka.topic.config.get("min.insync.replicas").map(|value| value.parse::<i32>());
     faults.unless(
         in_sync.is_none_or(|value| value.is_ok_and(|value| (1..=replication).contains(&value))),
-        "spec.kafka.topic.config[min.insync.replicas] must be from 1 to replicationFactor, or nothing could be written",
+        "spec.kafka.topic.config[min.insync.replicas] must be between 1 and replicationFactor",
     );
     let largest = kafka.topic.config.get("max.message.bytes").map(|value| value.parse::<usize>());
     faults.unless(
         largest.is_none_or(|value| value.is_ok_and(|value| (MIN_BATCH..=MAX_VALUE).contains(&value))),
-        format!(
-            "spec.kafka.topic.config[max.message.bytes] must be from {MIN_BATCH} to {MAX_VALUE}: small commands travel together, \
-             and are refused together; agents hold what they fetch in memory, and take a larger command for void"
-        ),
+        format!("spec.kafka.topic.config[max.message.bytes] must be between {MIN_BATCH} and {MAX_VALUE}"),
     );
     let (servers, config) = (kafka.bootstrap_servers.clone(), kafka.topic.config.clone());
     let (access, admin) = credentials::accesses(kafka);
@@ -120,14 +120,14 @@ fn topics(kafka: &kafka::Kafka, namespace: &str, name: &str, faults: &mut Faults
             .is_some_and(|access| access.tls.is_none() && matches!(access.sasl, Some((Mechanism::Plain, _))));
         faults.unless(
             !open,
-            format!("{field}.sasl.mechanism PLAIN sends the password itself; set {field}.tls too"),
+            format!("{field}.sasl.mechanism PLAIN sends the password in clear text: set {field}.tls too"),
         );
     }
     let (adopt, delete) = (kafka.topic.adopt, kafka.deletion_policy == DeletionPolicy::Delete);
     faults.unless(
         !(adopt && delete),
-        "spec.kafka.deletionPolicy Delete does not go with topic.adopt: a topic that Decree did not make is never deleted; \
-         use Retain",
+        "spec.kafka.deletionPolicy must be Retain with topic.adopt, because Decree never deletes a topic \
+         that it did not create",
     );
     Kafka { servers, access, admin, replication, topic, heartbeats, config, adopt, delete }
 }
@@ -138,7 +138,7 @@ fn class(agent: &Agent, faults: &mut Faults) -> Option<Class> {
     let number = u16::try_from(app.port).unwrap_or(0);
     faults.unless(
         number != 0 && !port::ALL.contains(&number),
-        format!("spec.agents[{name}].app.port must be a port, and none of the sidecar's own (7070 to 7073)"),
+        format!("spec.agents[{name}].app.port must be a valid port other than the sidecar's (7070 to 7073)"),
     );
     faults.unless(
         !app.overdue_after.is_negative(),
@@ -169,7 +169,7 @@ fn class(agent: &Agent, faults: &mut Faults) -> Option<Class> {
     });
     faults.unless(
         service.as_ref().is_none_or(|service| service.port != 0),
-        format!("spec.agents[{name}].replicate.service.port must be a port"),
+        format!("spec.agents[{name}].replicate.service.port must be a valid port"),
     );
     Some(Class {
         name: name.clone(),
@@ -185,7 +185,7 @@ fn class(agent: &Agent, faults: &mut Faults) -> Option<Class> {
     })
 }
 
-/// What every replica of the class has to do alike.
+/// The settings that must be identical on every replica of the class.
 fn settings(agent: &Agent) -> ClassSettings {
     let rules = agent.replicate.as_ref().map_or(&[][..], |replicate| &replicate.rules);
     let idempotent_rules = rules.iter().map(|rule| IdempotentRule {
@@ -216,7 +216,7 @@ fn digest(digest: Digest) -> DigestOf {
 fn unique<'a>(names: impl Iterator<Item = &'a String>, field: &str, faults: &mut Faults) {
     let mut seen = BTreeSet::new();
     for name in names {
-        faults.unless(seen.insert(name), format!("{field} {name} is there twice; names must differ"));
+        faults.unless(seen.insert(name), format!("{field} must be unique, but {name} is repeated"));
     }
 }
 
@@ -257,8 +257,8 @@ agents:
         assert_eq!(mirrored.order, Order::Group("policy".into()));
         assert_eq!(mirrored.kafka().unwrap().servers, ["a:1"]);
         let log = valid(&format!("{both}, topic: {{name: t}}}}")).unwrap_err();
-        assert!(log.message.contains("spec.kafka.topic is the log"), "{}", log.message);
-        assert!(valid("").unwrap_err().message.contains("is needed"));
+        assert!(log.message.contains("spec.kafka.topic must not be set"), "{}", log.message);
+        assert!(valid("").unwrap_err().message.contains("a backend is required"));
     }
 
     #[test]
@@ -278,7 +278,7 @@ agents:
             "min.insync.replicas",
             "max.message.bytes",
             "a].app.port",
-            "class a is there twice",
+            "class must be unique, but a is repeated",
             "exactly one of",
         ] {
             assert!(problem.message.contains(part), "{part} in {}", problem.message);

@@ -1,14 +1,14 @@
-//! Makes a log so that it is known whose it is, also where the brokers make it and nobody hears of that.
+//! Creates the log topic so that its ownership is known even if the brokers' response is lost.
 
 use decree_wire::position::EngineName;
 
 use crate::engine::notes::{Asked, Notes};
 use crate::topics::{Error, NewTopic, Topic, Topics};
 
-/// Makes the log that is not there. That is noted before: the answer may never come.
+/// Creates the log topic. The request is recorded first, because the response may never arrive.
 ///
 /// # Errors
-/// As [`Topics::create`].
+/// Same as [`Topics::create`].
 pub(super) async fn make(
     engine: &EngineName,
     (log, new): (&str, &NewTopic),
@@ -18,7 +18,7 @@ pub(super) async fn make(
 ) -> Result<Topic, Error> {
     notes.asks(engine, asked);
     let made = cluster.create(log, new).await;
-    // One that is there nevertheless, or is there later, is somebody else's.
+    // Creation definitely failed, so any topic of this name, now or later, belongs to someone else.
     if made.as_ref().is_err_and(Error::made_nothing) {
         notes.asked_in_vain(engine);
     }

@@ -1,10 +1,10 @@
-//! How many copies a topic has, and how many brokers there are for them. Pure.
+//! Checks the replication factor against the broker count and existing topics. No I/O.
 
 use crate::engine::problem::{Alert, Problem};
 use crate::spec::Kafka;
 use crate::topics::Topic;
 
-/// Whether there are too few brokers for a topic's copies.
+/// Reports a problem if there are fewer brokers than the replication factor.
 #[must_use]
 pub fn too_few(kafka: &Kafka, brokers: usize) -> Option<Problem> {
     let replication = usize::try_from(kafka.replication).unwrap_or(usize::MAX);
@@ -12,21 +12,22 @@ pub fn too_few(kafka: &Kafka, brokers: usize) -> Option<Problem> {
         Problem::time(
             "InsufficientBrokers",
             format!(
-                "spec.kafka.replicationFactor is {replication} and the cluster has {brokers} brokers; add brokers, or set \
-                 spec.kafka.replicationFactor to {brokers} or less: topics that are not there yet are made so"
+                "spec.kafka.replicationFactor is {replication}, but the Kafka cluster has {brokers} \
+                 broker(s). Add brokers, or set spec.kafka.replicationFactor to {brokers} or less."
             ),
         )
     })
 }
 
-/// Whether a topic has another number of copies than the spec says.
+/// Warns if a topic's replication factor differs from the spec.
 #[must_use]
 pub fn drift(kafka: &Kafka, name: &str, topic: &Topic) -> Option<Alert> {
     (topic.replication != kafka.replication).then(|| Alert {
         reason: "ReplicationDrift",
         message: format!(
-            "spec.kafka.replicationFactor is {} and topic {name} has {} copies; Decree does not move them: use Kafka's \
-             reassignment tool, or set the field to what the topic has",
+            "spec.kafka.replicationFactor is {}, but topic {name} has {} replica(s). The operator does not \
+             reassign replicas. Use Kafka's partition reassignment tool, or set the field to match the \
+             topic.",
             kafka.replication, topic.replication
         ),
     })

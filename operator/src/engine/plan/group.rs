@@ -1,4 +1,4 @@
-//! Whether the group that an engine names is its own and well, and what its log begins with. Pure.
+//! Checks that an engine's group is bound to it and ready, and that the group's log belongs to it. No I/O.
 
 use decree_crds::ConsensusGroup;
 use decree_wire::settings::Settings;
@@ -9,29 +9,31 @@ use crate::engine::problem::Problem;
 use crate::spec::Engine;
 use crate::topics::Scan;
 
-/// What the group is to the engine.
+/// The state of the group from the engine's point of view.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// There is none, or it is left as it is.
+    /// The group is missing or cannot be used.
     Refused(Problem),
-    /// The engine's: it has no member yet, or nobody leads it now.
+    /// The group is bound to the engine, but has no members yet or no leader.
     Unled,
-    /// Nobody knows yet what its log begins with: it is to be read from here, or from its start.
+    /// The first settings entry is not known yet. Scan from this position, or from the start.
     Reading(Option<u64>),
-    /// Its log has no settings entry.
+    /// The log has no settings entry.
     Unsettled,
-    /// Its log begins with these, at this position.
+    /// The position and content of the log's first settings entry.
     Settled(u64, Box<Settings>),
 }
 
-/// Judges the group of that name.
+/// Classifies the named group.
 #[must_use]
 pub fn judge(engine: &Engine, cluster: &str, name: &str, ledger: &Ledger) -> Verdict {
     let Some(object) = &ledger.object else {
         return Verdict::Refused(Problem::time(
             "GroupMissing",
             format!(
-                "there is no ConsensusGroup {name} in this namespace, which spec.consensusGroup names; apply one of that name"
+                "ConsensusGroup {name}, named in spec.consensusGroup, does not exist. Create it in namespace \
+                 {}.",
+                engine.name.namespace
             ),
         ));
     };
@@ -47,7 +49,9 @@ pub fn judge(engine: &Engine, cluster: &str, name: &str, ledger: &Ledger) -> Ver
         Some(Scan::None { .. }) => Verdict::Unsettled,
         Some(Scan::Unreadable(why)) => Verdict::Refused(Problem::person(
             "SettingsUnreadable",
-            format!("the settings entry of group {name}'s log can't be read ({why}); upgrade the operator"),
+            format!(
+                "Cannot parse the settings entry in the log of group {name}: {why}. Upgrade the operator."
+            ),
         )),
         Some(Scan::Settings { position, settings })
             if settings.engine == engine.name && settings.cluster == cluster =>
@@ -57,15 +61,15 @@ pub fn judge(engine: &Engine, cluster: &str, name: &str, ledger: &Ledger) -> Ver
         Some(Scan::Settings { settings, .. }) => Verdict::Refused(Problem::person(
             "GroupInUse",
             format!(
-                "the log of group {name} is that of engine {} on the cluster whose kube-system has uid {}; make a new engine \
-                 with another ConsensusGroup",
+                "The log of group {name} belongs to engine {} on the cluster with kube-system UID {}. Create \
+                 a new engine with a different ConsensusGroup.",
                 settings.engine, settings.cluster
             ),
         )),
     }
 }
 
-/// A group orders for one engine.
+/// Reports a problem unless the group is bound to this engine. A group serves only one engine.
 fn unbound(engine: &Engine, name: &str, group: &ConsensusGroup) -> Option<Problem> {
     let bound = group.status.as_ref().and_then(|status| status.engine.as_ref());
     match bound {
@@ -73,16 +77,18 @@ fn unbound(engine: &Engine, name: &str, group: &ConsensusGroup) -> Option<Proble
         Some(bound) if bound.name != engine.name.name => Some(Problem::person(
             "GroupInUse",
             format!(
-                "ConsensusGroup {name} orders for engine {}, and a group orders for one engine; make another group and a new \
-                 engine that names it",
+                "ConsensusGroup {name} is bound to engine {}, and a group serves only one engine. Create \
+                 another group and a new engine that references it.",
                 bound.name
             ),
         )),
-        // Of this name, and made anew; or nobody's yet.
+        // The group is unbound, or still bound to an earlier engine with the same name.
         Some(_) | None => Some(Problem::time(
             "GroupNotBound",
             format!(
-                "ConsensusGroup {name} is not bound to this engine yet; see its conditions if that lasts"
+                "ConsensusGroup {name} is not bound to this engine yet. If this persists, check its \
+                 conditions: kubectl -n {} describe consensusgroup {name}",
+                engine.name.namespace
             ),
         )),
     }
@@ -93,7 +99,7 @@ fn unwell(group: &ConsensusGroup) -> Option<Problem> {
     (ready.status != "True").then(|| {
         Problem::time(
             "GroupNotReady",
-            format!("ConsensusGroup {} is not ready: {} ({})", group.name_any(), ready.message, ready.reason),
+            format!("ConsensusGroup {} is not ready ({}): {}", group.name_any(), ready.reason, ready.message),
         )
     })
 }
@@ -130,7 +136,7 @@ mod tests {
         })
     }
 
-    /// As the group and its log are.
+    /// Observed state with this group status and settings scan.
     fn of(status: Option<Value>, first: Option<Scan>) -> Fetched {
         let group = status.map(|status| {
             let group = json!({"apiVersion": "decree.dev/v1alpha1", "kind": "ConsensusGroup",
@@ -188,8 +194,10 @@ mod tests {
         let missing = planned(None, None);
         assert_eq!(deeds(&missing), ["secret", "service"]);
         assert_eq!(reason(&missing), Some("GroupMissing"));
-        assert!(missing.problems[0].message.contains("apply one"));
-        assert_eq!(reason(&planned(Some(json!({})), None)), Some("GroupNotBound"));
+        assert!(missing.problems[0].message.contains("Create it in namespace shop."));
+        let unbound = planned(Some(json!({})), None);
+        assert_eq!(reason(&unbound), Some("GroupNotBound"));
+        assert!(unbound.problems[0].message.ends_with("kubectl -n shop describe consensusgroup policy"));
         let taken = planned(Some(begun("another", true)), None);
         assert_eq!(reason(&taken), Some("GroupInUse"));
         assert!(taken.leader.is_none(), "and it is asked nothing");

@@ -1,4 +1,4 @@
-//! Whose log is this: the engine's own, somebody else's, or one that was lost. Pure.
+//! Decides whether the log topic belongs to the engine, belongs to someone else, or was lost. No I/O.
 
 use decree_crds::engine::status::TopicStatus;
 use decree_crds::labels;
@@ -9,40 +9,40 @@ use crate::engine::problem::Problem;
 use crate::spec::Kafka;
 use crate::topics::{Scan, Topic};
 
-/// What the topic is to the engine.
+/// The state of the log topic from the engine's point of view.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// There is none, and there never was.
+    /// The topic does not exist and should be created.
     Absent,
-    /// Nobody knows yet: it has been read so far.
+    /// Undecided: the scan has only reached this position.
     Reading(u64),
-    /// It is left as it is.
+    /// The topic is lost or cannot be used.
     Refused(Problem),
-    /// The engine's log.
+    /// The topic is the engine's log.
     Ours {
-        /// To be remembered.
+        /// What to record in the status.
         topic: TopicStatus,
-        /// Where what it begins with stands, and what that is; none before it was written.
+        /// The position and content of the first settings entry, if one has been written.
         settings: Option<(u64, Box<Settings>)>,
     },
 }
 
-/// What is known of the topic.
+/// The inputs to the ownership decision.
 #[derive(Clone, Copy, Debug)]
 pub struct Known<'a> {
-    /// What the status says.
+    /// The topic recorded in the status.
     pub remembered: Option<&'a TopicStatus>,
-    /// What Kafka says.
+    /// The topic found in Kafka, and its settings scan.
     pub found: Option<&'a (Topic, Scan)>,
-    /// The first position that the log still has.
+    /// The earliest position that the log retains.
     pub start: u64,
-    /// The log that a person gave up.
+    /// The topic ID or cluster UID whose loss an administrator accepted by annotation.
     pub accepted: Option<&'a str>,
-    /// Whether this engine asked for a topic where there was none.
+    /// Whether this engine requested the topic's creation.
     pub asked: bool,
 }
 
-/// Judges the topic by its incarnation, and where none is remembered, by what stands in it.
+/// Classifies the topic by its ID or, if the status records none, by its contents.
 #[must_use]
 pub fn judge(engine: &EngineName, kafka: &Kafka, cluster: &str, known: &Known<'_>) -> Verdict {
     let name = &kafka.topic;
@@ -57,8 +57,9 @@ pub fn judge(engine: &EngineName, kafka: &Kafka, cluster: &str, known: &Known<'_
         (Some(remembered), None) if given_up(remembered) => return Verdict::Absent,
         (Some(remembered), None) => return Verdict::Refused(lost(engine, remembered)),
         (Some(remembered), Some((topic, scan))) if remembered.id != topic.id => {
-            // Only the id that is given up counts: the word stays in the annotation, and must not speak of a later log. It has
-            // room for one: who gives up the cluster that began this log has chosen it over what is remembered.
+            // The annotation must name the old ID, because it stays on the engine and must not approve a
+            // later replacement. It holds only one value, so naming the cluster that started the found log
+            // also counts as choosing that log over the recorded one.
             if !given_up(remembered) && !chosen(remembered, scan) {
                 return Verdict::Refused(replaced(engine, remembered, topic));
             }
@@ -68,14 +69,14 @@ pub fn judge(engine: &EngineName, kafka: &Kafka, cluster: &str, known: &Known<'_
     };
     if topic.partitions != 1 {
         return conflict(format!(
-            "topic {name} has {} partitions, and only one keeps an order; delete the topic, or name another in \
-             spec.kafka.topic.name of a new engine",
+            "Topic {name} has {} partitions, but a total order requires exactly one. Delete the topic, or \
+             recreate the engine with a different spec.kafka.topic.name.",
             topic.partitions
         ));
     }
-    // What a person put in the place of the old log is taken as it is.
+    // An accepted replacement for the old log is adopted with whatever records it has.
     let adopts = kafka.adopt || known.remembered.is_some();
-    // What the status knows it took once, it goes on with whatever the spec says now.
+    // Once the status records an adoption, it holds regardless of the current spec.
     let continues = |of: &str| {
         let given_up = kafka.adopt && known.accepted == Some(of);
         of == cluster || given_up || remembered.is_some_and(|topic| topic.cluster.as_deref() == Some(of))
@@ -100,30 +101,31 @@ pub fn judge(engine: &EngineName, kafka: &Kafka, cluster: &str, known: &Known<'_
             ours(Some((*position, settings.clone())), known.asked)
         }
         Scan::Settings { settings, .. } if settings.engine == *engine => conflict(format!(
-            "topic {name} is the log of this engine on another cluster, whose kube-system has uid {}. If that, or another one that \
-             has taken the log from it, is still there, name another topic in spec.kafka.topic.name of a new engine: each would \
-             apply the other's commands. If they and all their agents are gone for good, or it was this cluster that took the \
-             log, set spec.kafka.topic.adopt: true, and give it up: {}",
+            "Topic {name} is the log of an engine with this name on another cluster (kube-system UID {}). If \
+             that cluster or a successor still uses it, recreate this engine with a different \
+             spec.kafka.topic.name. If they and all their agents are permanently gone, or this cluster is \
+             the successor, set spec.kafka.topic.adopt: true and run: {}",
             settings.cluster,
             accept(engine, &settings.cluster)
         )),
         Scan::Settings { settings, .. } => conflict(format!(
-            "topic {name} is the log of engine {} on the cluster whose kube-system has uid {}; name another topic in \
-             spec.kafka.topic.name of a new engine",
+            "Topic {name} is the log of engine {} on the cluster with kube-system UID {}. Recreate this \
+             engine with a different spec.kafka.topic.name.",
             settings.engine, settings.cluster
         )),
         Scan::Unreadable(reason) => Verdict::Refused(Problem::person(
             "SettingsUnreadable",
-            format!("the settings entry of topic {name} can't be read ({reason}); upgrade the operator"),
+            format!("Cannot parse the settings entry in topic {name}: {reason}. Upgrade the operator."),
         )),
-        // Made by us a moment ago, by an operator that ended before it could say so, or by somebody for us.
+        // An empty topic was just created by this operator, by one that exited before writing the status, or
+        // in advance by an administrator.
         Scan::None { next: 0 } => ours(None, known.asked),
-        // A plain producer was quicker than the settings entry, or somebody's topic is to become the log.
+        // A plain producer wrote before the settings entry, or an existing topic is being adopted.
         Scan::None { .. } if adopts => ours(None, false),
         Scan::None { .. } => conflict(format!(
-            "topic {name} has records and no settings entry of this engine, so it is somebody else's; set \
-             spec.kafka.topic.adopt: true if they are to be this engine's commands, name another topic in \
-             spec.kafka.topic.name of a new engine, or delete the topic if nobody needs it"
+            "Topic {name} has records but no settings entry for this engine. To apply them as commands, set \
+             spec.kafka.topic.adopt: true. Otherwise recreate the engine with a different \
+             spec.kafka.topic.name, or delete the topic if it is not needed."
         )),
     }
 }
@@ -137,8 +139,8 @@ fn lost(engine: &EngineName, remembered: &TopicStatus) -> Problem {
     Problem::person(
         "LogLost",
         format!(
-            "topic {name} (id {id}) is gone, and with it every command that only it held; it is not made again by itself. \
-             If it is really lost, accept an empty log, from which every agent is built anew: {}",
+            "Topic {name} (ID {id}) and its commands no longer exist, and the operator does not recreate it \
+             automatically. To accept the loss and rebuild every agent from an empty log, run: {}",
             accept(engine, id)
         ),
     )
@@ -149,15 +151,17 @@ fn replaced(engine: &EngineName, remembered: &TopicStatus, topic: &Topic) -> Pro
     Problem::person(
         "LogReplaced",
         format!(
-            "topic {name} was deleted and made again: its id was {id} and is {new}; agents don't go on with another log. If \
-             the old one is really lost, accept the new one, from whose start every agent is built anew: {}",
+            "Topic {name} was deleted and recreated (ID {id}, now {new}), and agents do not switch logs \
+             automatically. To accept the loss of the old log and rebuild every agent from the new one, run: \
+             {}",
             accept(engine, id),
             new = topic.id
         ),
     )
 }
 
-/// The command with which a person gives up the log with that id. That of an earlier one may still stand in the annotation.
+/// The command that accepts the loss of log `id`. It overwrites, because the annotation may still hold an
+/// earlier ID.
 fn accept(EngineName { namespace, name }: &EngineName, id: &str) -> String {
     let key = labels::ACCEPT_NEW_LOG;
     format!("kubectl -n {namespace} annotate decisionengine {name} --overwrite {key}={id}")
@@ -167,21 +171,21 @@ fn trimmed(name: &str, start: u64) -> Problem {
     Problem::person(
         "LogTrimmed",
         format!(
-            "topic {name} begins at position {start}: what stood before was dropped, and without it no agent can be built. \
-             Agents that have applied it go on, new ones can't begin; find out who trimmed the topic (retention, \
-             kafka-delete-records), and make a new engine"
+            "Topic {name} was trimmed and now starts at position {start}. Agents past that position keep \
+             running, but new agents cannot replay the log. Find what trimmed it (retention settings or \
+             kafka-delete-records), then create a new engine."
         ),
     )
 }
 
-/// Of a topic that is to become the log.
+/// The problem for a trimmed topic that is not the engine's log yet.
 fn cut(name: &str, start: u64) -> Problem {
     Problem::person(
         "LogTrimmed",
         format!(
-            "topic {name} begins at position {start}: what stood before was dropped, and a log has to keep all from its first \
-             position on. Copy the records that it still has to a new topic, and name that in spec.kafka.topic.name of a new \
-             engine, or let a new engine make an empty one"
+            "Topic {name} cannot become the log because it was trimmed and starts at position {start}. Copy \
+             the records to a new topic and set spec.kafka.topic.name to it in a new engine, or let a new \
+             engine create an empty topic."
         ),
     )
 }
@@ -308,7 +312,7 @@ mod tests {
             matches!(&taken, Verdict::Ours { topic, settings: None } if topic.id == "two" && !topic.created),
             "{taken:?}"
         );
-        // The word of then, still in the annotation, says nothing of the log that came after.
+        // The annotation approves a replacement only if it names the old log.
         assert_eq!(reason(judged(Some("two"), Some(&strange))), "LogReplaced");
         let mut other = example().settings("cluster");
         other.engine.name = "other".into();
@@ -345,7 +349,7 @@ mod tests {
         let Verdict::Refused(refused) = judge(&engine, &kafka, "cluster", &known) else {
             panic!("that cluster may be there");
         };
-        let told = ["uid lost", "gone for good", "topic.adopt: true"];
+        let told = ["UID lost", "permanently gone", "topic.adopt: true"];
         assert!(told.iter().all(|part| refused.message.contains(part)), "{}", refused.message);
         kafka.adopt = true;
         assert_eq!(reason(judge(&engine, &kafka, "cluster", &known)), "TopicConflict", "nobody gave it up");

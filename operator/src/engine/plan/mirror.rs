@@ -1,4 +1,5 @@
-//! The topics that feed and mirror a group: made, kept as they have to be, and told to the sidecars. Pure.
+//! Plans a group's proposals and decisions topics: creation, drift correction and their entries in the
+//! sidecar configuration. No I/O.
 
 use std::collections::BTreeMap;
 
@@ -14,29 +15,29 @@ use crate::render;
 use crate::spec::Kafka;
 use crate::topics::{NewTopic, Topic};
 
-/// What is to be done about a topic.
+/// A change to one topic.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Step {
-    /// It is made.
+    /// Create the topic.
     Make(NewTopic),
-    /// These entries of its configuration are put back.
+    /// Restore these configuration entries.
     PutBack(BTreeMap<String, String>),
 }
 
-/// What Kafka has to do for a group.
+/// The plan for a group's topics.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Steps {
-    /// A topic, and what is to be done about it.
+    /// The changes, each with its topic's name.
     pub steps: Vec<(String, Step)>,
-    /// What is in the way.
+    /// Problems that keep the engine from being ready.
     pub problems: Vec<Problem>,
-    /// What a person should know all the same.
+    /// Warnings that do not affect readiness.
     pub alerts: Vec<Alert>,
-    /// Kafka has not said enough.
+    /// A progress message, set while more information is needed from Kafka.
     pub waiting: Option<&'static str>,
 }
 
-/// Decides.
+/// Plans the changes to a group's topics.
 #[must_use]
 pub fn steps(kafka: &Kafka, mirror: &Mirror, fetched: &Fetched) -> Steps {
     let mut steps = Steps::default();
@@ -49,14 +50,15 @@ pub fn steps(kafka: &Kafka, mirror: &Mirror, fetched: &Fetched) -> Steps {
         steps.problems.push(Problem::person(
             "TopicConflict",
             format!(
-                "the ConsensusGroup takes proposals from topic {decisions} and writes its decisions there, so that every \
-                 decision would be proposed again; name two topics in its spec.ingest.topic and spec.publish.topic"
+                "The ConsensusGroup uses topic {decisions} for both proposals and decisions, so every \
+                 decision would be proposed again. Set its spec.ingest.topic and spec.publish.topic to \
+                 different topics."
             ),
         ));
         return steps;
     }
     match &fetched.topics {
-        None => steps.waiting = Some("Kafka is being asked for the topics"),
+        None => steps.waiting = Some("Fetching topic metadata from Kafka."),
         Some(Err(error)) => steps.problems.push(Problem::kafka(error, &kafka.servers)),
         Some(Ok(found)) => {
             if let Some(name) = &mirror.proposals {
@@ -66,7 +68,8 @@ pub fn steps(kafka: &Kafka, mirror: &Mirror, fetched: &Fetched) -> Steps {
             if let Some((name, _)) = &mirror.decisions {
                 let kept = render::topics::decisions(kafka);
                 let is_there = matches!(found.mirrored.get(name), Some(Some(topic)) if topic.partitions == 1);
-                // Until then it may be somebody else's, who needs it as it is.
+                // Until the group has a genesis, an existing topic may belong to someone else, so leave its
+                // configuration alone.
                 if mirror.decided || !is_there {
                     steps.topic(kafka, name, (kept.clone(), &kept), found);
                 }
@@ -79,7 +82,7 @@ pub fn steps(kafka: &Kafka, mirror: &Mirror, fetched: &Fetched) -> Steps {
 impl Steps {
     fn topic(&mut self, kafka: &Kafka, name: &str, (new, kept): (NewTopic, &NewTopic), found: &Found) {
         match found.mirrored.get(name) {
-            None => self.waiting = Some("Kafka is being asked for the topics"),
+            None => self.waiting = Some("Fetching topic metadata from Kafka."),
             Some(None) => match copies::too_few(kafka, found.brokers) {
                 Some(problem) => self.problems.push(problem),
                 None => self.steps.push((name.to_owned(), Step::Make(new))),
@@ -92,8 +95,8 @@ impl Steps {
         if topic.partitions != 1 {
             let (many, reason) = (topic.partitions, "TopicConflict");
             let why = format!(
-                "topic {name} has {many} partitions, and only one keeps an order; delete it, or name another topic in the \
-                 ConsensusGroup"
+                "Topic {name} has {many} partitions, but a total order requires exactly one. Delete it, or \
+                 name a different topic in the ConsensusGroup."
             );
             self.problems.push(Problem::person(reason, why));
             return;
@@ -106,7 +109,8 @@ impl Steps {
     }
 }
 
-/// What the sidecars are told: topics that are there. While Kafka does not say so, what they were told before.
+/// The ingest and publish sections of the sidecar configuration. They name only topics that exist, and keep
+/// their previous values while Kafka's state is unknown.
 #[must_use]
 pub fn told(mirror: &Mirror, fetched: &Fetched) -> (Option<Ingest>, Option<Publish>) {
     let found = fetched.topics.as_ref().and_then(|answer| answer.as_ref().ok());

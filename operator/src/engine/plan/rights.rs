@@ -1,4 +1,4 @@
-//! What agents have to be allowed to do with the topics that are there. Pure.
+//! Determines the Kafka ACLs that agents need on the engine's existing topics. No I/O.
 
 use decree_kafka::Right;
 
@@ -7,7 +7,7 @@ use crate::engine::mirror::Mirror;
 use crate::engine::rights::Question;
 use crate::spec::{Engine, Order};
 
-/// What is to be asked with the agents' own credentials; none while there is nothing to ask about.
+/// The ACL check to run with the agents' credentials, or `None` if there is nothing to check yet.
 #[must_use]
 pub fn question(engine: &Engine, mirror: &Mirror, fetched: &Fetched) -> Option<Question> {
     let connection = fetched.credentials.agents.clone()?;

@@ -1,4 +1,4 @@
-//! Which settings entry is in force at the log's end, and whether another has to follow it. Pure.
+//! Finds the settings in effect at the end of the log and decides whether to append new ones. No I/O.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
@@ -8,26 +8,26 @@ use decree_wire::settings::Settings;
 use crate::engine::notes::Read;
 use crate::engine::problem::Problem;
 
-/// What is to be done about the settings.
+/// The next step for the log's settings.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Step {
-    /// What is in force is what the spec says.
+    /// The effective settings match the spec.
     Settled,
-    /// The same, and the status does not say so yet.
+    /// The effective settings match the spec, but the status does not record that yet.
     Remember(SettingsStatus),
-    /// Nobody knows what is in force: the log is read from here.
+    /// The effective settings are unknown. Scan the log from this position.
     Read(u64),
-    /// The spec says something else than what is in force.
+    /// The spec differs from the effective settings.
     Append,
-    /// The log says something that can't be followed.
+    /// The log has an unreadable or foreign settings entry.
     Refused(Problem),
 }
 
-/// Decides. `first` is the settings entry that the log began with, `remembered` what the status says is in force, `read`
-/// how far the log was read behind that.
+/// Chooses the next step. `first` is the log's first settings entry, `remembered` is the effective entry
+/// according to the status, and `read` is the progress of the scan from there.
 ///
-/// An entry that was appended by an operator that ended before it could write the status is found by reading, and not
-/// appended again.
+/// If an operator appended an entry and exited before writing the status, the scan finds that entry, so it is
+/// not appended twice.
 #[must_use]
 pub fn step(
     wanted: &Settings,
@@ -39,13 +39,14 @@ pub fn step(
     if remembered.is_some_and(|remembered| remembered.hash == hash) {
         return Step::Settled;
     }
-    // What is remembered is read again: a build that words or hashes it otherwise finds it to be the same.
+    // Include the recorded entry in the scan, so that a build that serializes or hashes it differently still
+    // finds it unchanged.
     let behind = remembered.map_or(first.0 + 1, |remembered| u64::try_from(remembered.position).unwrap_or(0));
     let Some(read) = read else { return Step::Read(behind) };
     if let Some(reason) = &read.unreadable {
         return Step::Refused(Problem::person(
             "SettingsUnreadable",
-            format!("a settings entry of the log can't be read ({reason}); upgrade the operator"),
+            format!("Cannot parse a settings entry in the log: {reason}. Upgrade the operator."),
         ));
     }
     if !read.end {
@@ -73,14 +74,14 @@ fn foreign(position: u64, settings: &Settings) -> Problem {
     Problem::person(
         "TopicConflict",
         format!(
-            "engine {} of the cluster whose kube-system has uid {} wrote a settings entry at position {position} of this \
-             engine's log; see that no two engines name one topic, and make a new engine",
+            "Engine {} on the cluster with kube-system UID {} wrote a settings entry at position {position} \
+             of this engine's log. Make sure that no two engines share a log, then create a new engine.",
             settings.engine, settings.cluster
         ),
     )
 }
 
-/// Of what a settings entry says. That of another build may differ: then the log is read once more.
+/// Hashes the settings. The hash may differ between builds, which only costs one more scan.
 fn hash(settings: &Settings) -> String {
     let mut hasher = DefaultHasher::new();
     serde_json::to_string(settings).unwrap_or_default().hash(&mut hasher);
@@ -126,19 +127,19 @@ mod tests {
         let before = remembered(step(&first, (0, &first), None, Some(&read(None, 1, true))));
         assert_eq!(step(&wanted, (0, &first), Some(&before), None), Step::Read(0));
         assert_eq!(step(&wanted, (0, &first), Some(&before), Some(&read(None, 9, true))), Step::Append);
-        // The spec goes back before anybody has seen it.
+        // The spec is reverted before the appended entry has been read back.
         let doubted = before.clone().doubted();
         assert_eq!(step(&first, (0, &first), Some(&doubted), None), Step::Read(0));
         assert_eq!(
             step(&first, (0, &first), Some(&doubted), Some(&read(Some((9, 3)), 10, true))),
             Step::Append
         );
-        // The operator appended it and ended: the next one finds it.
+        // The operator exited after appending, and its successor finds the entry.
         let found = read(Some((9, 3)), 10, true);
         let after = remembered(step(&wanted, (0, &first), Some(&before), Some(&found)));
         assert_eq!(after.position, 9);
         assert_eq!(step(&wanted, (0, &first), Some(&after), Some(&found)), Step::Settled);
-        // And back again, which is another entry.
+        // Reverting the spec now needs another entry.
         let behind = read(None, 12, true);
         assert_eq!(step(&first, (0, &first), Some(&after), Some(&behind)), Step::Append);
     }

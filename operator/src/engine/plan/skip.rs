@@ -1,5 +1,9 @@
-//! Which command is given up. A person wants that, or the engine says so of all that halt a class; then nobody is given it any more;
-//! and once every agent has said that it has not applied it, none ever does. Pure.
+//! Plans the skipping of poison commands. No I/O.
+//!
+//! 1. An administrator requests a skip by annotation, or `app.onPoison` requests it for a command that halts
+//!    a whole class.
+//! 2. The command is held: no agent delivers it any more.
+//! 3. Once every agent has reported that it has not applied the command, it is skipped permanently.
 
 mod itself;
 mod log;
@@ -20,22 +24,22 @@ use crate::engine::fetch::Fetched;
 use crate::engine::problem::Alert;
 use crate::spec::{Engine, Order};
 
-/// What follows.
+/// The result of one planning step.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Next {
-    /// What agents are told from now on.
+    /// The skip state to write to the sidecar configuration.
     pub skips: Skips,
-    /// What a person should know of it.
+    /// Warnings to report as conditions.
     pub alerts: Vec<Alert>,
 }
 
-/// As the engine's status remembers what is given up.
+/// The skipped commands, in the form that the status records.
 #[must_use]
 pub fn remembered(skips: &Skips) -> Vec<PlaceStatus> {
     skips.skipped.iter().map(status).collect()
 }
 
-/// The same of one place.
+/// Converts a log position to its status form.
 #[must_use]
 pub fn status(Place { log, position }: &Place) -> PlaceStatus {
     PlaceStatus { log: log.0.clone(), position: i64::try_from(position.0).unwrap_or(i64::MAX) }
@@ -46,14 +50,14 @@ fn place(PlaceStatus { log, position }: &PlaceStatus) -> Place {
     Place { log: Incarnation(log.clone()), position }
 }
 
-/// How far any agent was ever heard to have come in this log. Of one that is new to the engine all that stands in it counts: agents
-/// of an engine before this one may have applied it.
+/// The highest position that any agent has ever reported in this log. If the log is new to the engine, all of
+/// its existing entries count, because an earlier engine's agents may have applied them.
 #[must_use]
 pub fn passed(fetched: &Fetched, log: Log<'_>) -> Option<Place> {
     let before = fetched.object.status.as_ref().and_then(|status| status.passed.as_ref()).map(place);
     let before = before.filter(|before| log.has(&before.log)).map(|before| before.position);
     let said = fetched.view.agents.values().filter_map(|agent| agent.heartbeat.as_ref());
-    // The status is behind, and all pods may go at once.
+    // Include departed agents: the status lags, and all pods can be deleted at once.
     let said = said.chain(&fetched.view.departed).filter(|said| log.is_of(said));
     let came = said.filter_map(|said| match before {
         Some(_) => said.position,
@@ -62,7 +66,7 @@ pub fn passed(fetched: &Fetched, log: Log<'_>) -> Option<Place> {
     came.chain(before).max().map(|position| log.place(position))
 }
 
-/// Whether what an agent is in doubt of was given up.
+/// Whether the command that this agent is in doubt about has been skipped.
 #[must_use]
 pub fn doubts_skipped(fetched: &Fetched, uid: &str) -> bool {
     let said = fetched.view.agents.get(uid).and_then(|agent| agent.heartbeat.as_ref());
@@ -74,30 +78,31 @@ pub fn doubts_skipped(fetched: &Fetched, uid: &str) -> bool {
     doubt.is_some_and(|(own, position)| skips.skips(ancestor::life(own, ancestors, position), position))
 }
 
-/// Takes the next step from what agents are `told`. `log`: none as long as it is not known.
+/// Computes the next skip state from `told`, the state in the current sidecar configuration. `log` is `None`
+/// while the log's identity is unknown.
 #[must_use]
 pub fn next(engine: &Engine, fetched: &Fetched, told: &Skips, log: Option<Log<'_>>) -> Next {
     let mut skips = told.clone();
     recall(&mut skips, fetched);
     let Some(log) = log else { return Next { skips, alerts: vec![] } };
-    let word = fetched.object.annotations().get(labels::SKIP).map(|word| word.trim());
-    let named = word.and_then(|word| word.parse().ok()).map(Position);
+    let annotation = fetched.object.annotations().get(labels::SKIP).map(|value| value.trim());
+    let named = annotation.and_then(|value| value.parse().ok()).map(Position);
     forget(&mut skips, log, named);
     let is_over = |position: &Position| skips.skipped.iter().any(|place| place.position == *position);
     let held = skips.withheld.as_ref().filter(|withheld| !withheld.released);
-    // What a person wants is over once they take it back.
+    // Only an automatic hold sustains itself. A manual one ends when the annotation is removed.
     let of_itself = held.filter(|withheld| withheld.of_itself).map(|withheld| withheld.place.position);
     let held = held.map(|withheld| withheld.place.position);
-    // Pods that were made since it is withheld stand before it, and have not tried it.
+    // Pods created since the hold began wait at the command without having attempted it.
     let is_met = |position: &Position| held == Some(*position) || stands(fetched, log, *position);
-    let wish = named.filter(|position| !is_over(position));
+    let request = named.filter(|position| !is_over(position));
     let passed = passed(fetched, log).map(|passed| passed.position);
     let itself = || by_itself(engine, fetched, log, passed, of_itself).filter(|position| !is_over(position));
-    let wish_met = wish.filter(is_met);
-    let wanted = wish_met.or_else(itself);
+    let request_met = request.filter(is_met);
+    let wanted = request_met.or_else(itself);
 
-    let mut alerts: Vec<Alert> = word.and_then(|word| misread(word, named)).into_iter().collect();
-    alerts.extend(wish.filter(|position| !is_met(position)).map(unmet));
+    let mut alerts: Vec<Alert> = annotation.and_then(|value| misread(value, named)).into_iter().collect();
+    alerts.extend(request.filter(|position| !is_met(position)).map(unmet));
     let old = named
         .filter(|at| is_over(at) && !skips.skipped.contains(&log.place(*at)) && stands(fetched, log, *at));
     alerts.extend(old.map(outdated));
@@ -108,13 +113,14 @@ pub fn next(engine: &Engine, fetched: &Fetched, told: &Skips, log: Option<Log<'_
     let before = skips.withheld.take();
     if wanted.is_some() && skips.skipped.len() >= MOST {
         alerts.push(refused(format!(
-            "{MOST} commands of this log were given up, and no more can be: mend the application, or make a new engine"
+            "This log has reached the limit of {MOST} skipped commands. Fix the application, or create a new \
+             engine."
         )));
     } else if let Some(place) = wanted.map(|position| log.place(position)) {
         let before = before.filter(|withheld| withheld.place == place);
         match step(engine, fetched, log, before, &place) {
-            Step::Withhold(withheld, alert) => {
-                let of_itself = withheld.of_itself || wish_met.is_none();
+            Step::Hold(withheld, alert) => {
+                let of_itself = withheld.of_itself || request_met.is_none();
                 skips.withheld = Some(Withheld { of_itself, ..withheld });
                 alerts.push(alert);
             }
@@ -124,7 +130,7 @@ pub fn next(engine: &Engine, fetched: &Fetched, told: &Skips, log: Option<Log<'_
     Next { skips, alerts }
 }
 
-/// Adds what the status remembers: somebody may have deleted the Secret.
+/// Merges in the skips recorded in the status, in case the Secret was deleted.
 fn recall(skips: &mut Skips, fetched: &Fetched) {
     for place in fetched.object.status.iter().flat_map(|status| &status.skipped).map(place) {
         if !skips.skipped.contains(&place) {
@@ -133,8 +139,8 @@ fn recall(skips: &mut Skips, fetched: &Fetched) {
     }
 }
 
-/// What was said of a log that is gone is over with it. It is remembered for as long as the annotation says it: that must not speak
-/// of the log in its place.
+/// Drops the skip state of a log that no longer exists. An entry is kept while the annotation still names its
+/// position, so that the stale annotation does not apply to the replacement log.
 fn forget(skips: &mut Skips, log: Log<'_>, named: Option<Position>) {
     let is_there = |place: &Place| *place == log.place(place.position);
     let lost = skips.withheld.take_if(|withheld| !is_there(&withheld.place));
@@ -142,15 +148,15 @@ fn forget(skips: &mut Skips, log: Log<'_>, named: Option<Position>) {
     skips.skipped.retain(|place| is_there(place) || named == Some(place.position));
 }
 
-/// What becomes of a command that is to be given up.
+/// The next state of a command that is to be skipped.
 enum Step {
-    /// Nobody is given it, until all have answered.
-    Withhold(Withheld, Alert),
-    /// It is given up.
+    /// Hold the command until every agent has responded.
+    Hold(Withheld, Alert),
+    /// Skip it permanently.
     Skip,
 }
 
-/// `before`: what was asked of it before.
+/// Advances the skip protocol for one command. `before` is its existing hold, if any.
 fn step(engine: &Engine, fetched: &Fetched, log: Log<'_>, before: Option<Withheld>, place: &Place) -> Step {
     let position = place.position;
     let now = fetched.now.as_millisecond();
@@ -161,36 +167,39 @@ fn step(engine: &Engine, fetched: &Fetched, log: Log<'_>, before: Option<Withhel
     let Answers { applied, missing, .. } = &answers;
     match (applied.as_slice(), is_held, missing.as_slice()) {
         ([], true, []) => Step::Skip,
-        ([], true, missing) => Step::Withhold(withheld, pending(position, missing)),
-        // Nobody was asked yet; or who had applied it is gone, and the others were free to apply it meanwhile.
-        ([], false, missing) => Step::Withhold(asks(), pending(position, missing)),
-        _ => Step::Withhold(Withheld { released: true, ..withheld }, has_applied(engine, position, &answers)),
+        ([], true, missing) => Step::Hold(withheld, pending(position, missing)),
+        // Start a new hold. Either there was none, or it was released and the agents that had applied the
+        // command are gone. The others may have applied it since, so their old responses do not count.
+        ([], false, missing) => Step::Hold(asks(), pending(position, missing)),
+        _ => Step::Hold(Withheld { released: true, ..withheld }, has_applied(engine, position, &answers)),
     }
 }
 
-/// What agents have answered, by the names of their pods.
+/// Pod names, grouped by their response to a hold.
 #[derive(Default)]
 struct Answers {
     applied: Vec<String>,
-    /// Who has not applied it.
-    spared: Vec<String>,
+    /// Pods that have not applied the command.
+    not_applied: Vec<String>,
     missing: Vec<String>,
 }
 
-/// Of every pod that may run an agent, also one that is ending: until it is gone it may apply something. One that no node has yet
-/// reads what is withheld before it applies anything.
+/// Collects the response of every pod that may be running an agent. Terminating pods count, because they can
+/// apply commands until they are gone. Unscheduled pods do not, because they will see the hold before they
+/// apply anything.
 fn answers(fetched: &Fetched, log: Log<'_>, withheld: &Withheld) -> Answers {
     let mut answers = Answers::default();
     let may_run = |pod: &Pod| pods::is_injected(pod) && !pods::has_ended(pod) && !pods::is_unscheduled(pod);
     for pod in fetched.pods.iter().filter(|pod| may_run(pod)) {
         let agent = pod.metadata.uid.as_ref().and_then(|uid| fetched.view.agents.get(uid));
         let said = agent.and_then(|agent| agent.heartbeat.as_ref());
-        // What one has applied of a log that is gone is another command.
+        // The same position in a replaced log is a different command.
         let elsewhere = said.is_some_and(|said| log.is_left_by(said));
         let answer = said.and_then(|said| said.withheld);
         match answer.filter(|said| said.asked == withheld.asked && said.position == withheld.place.position) {
-            Some(said) if !said.applied || elsewhere => answers.spared.push(pod.name_any()),
-            // What one that is ending has applied goes with it, and its successor must not be given it meanwhile.
+            Some(said) if !said.applied || elsewhere => answers.not_applied.push(pod.name_any()),
+            // A terminating pod's state disappears with it. Count it as missing, so that the hold stays in
+            // place for its replacement.
             Some(_) if !pods::is_ending(pod) => answers.applied.push(pod.name_any()),
             Some(_) | None => answers.missing.push(pod.name_any()),
         }
@@ -198,13 +207,13 @@ fn answers(fetched: &Fetched, log: Log<'_>, withheld: &Withheld) -> Answers {
     answers
 }
 
-/// Whether an agent can't go on for the command there.
+/// Whether any agent is blocked on the command at `position`.
 fn stands(fetched: &Fetched, log: Log<'_>, position: Position) -> bool {
     let mut said = fetched.view.agents.values().filter_map(|agent| log.of(agent));
     said.any(|said| [said.poisoned, said.in_doubt].contains(&Some(position)))
 }
 
-/// The first command that halts an agent.
+/// The lowest position at which an agent is halted.
 fn halts(fetched: &Fetched, log: Log<'_>) -> Option<Position> {
     let halted = fetched.view.agents.values().filter(|agent| agent.halted().is_some());
     halted.filter_map(|agent| log.of(agent)?.poisoned).min()
@@ -214,49 +223,50 @@ fn refused(message: String) -> Alert {
     Alert { reason: "SkipRefused", message }
 }
 
-fn misread(word: &str, named: Option<Position>) -> Option<Alert> {
+fn misread(value: &str, named: Option<Position>) -> Option<Alert> {
     named.is_none().then(|| {
         refused(format!(
-            "the annotation {} says {:?}, which is no position; AgentHalted names the one at which agents stand",
+            "The annotation {} has the value {:?}, which is not a log position. Use the position shown in \
+             the AgentHalted condition.",
             labels::SKIP,
-            shown(word)
+            shown(value)
         ))
     })
 }
 
 fn unmet(position: Position) -> Alert {
     refused(format!(
-        "no agent stands before the command at position {position}, and it is not given up; AgentHalted names the position where \
-         some do; else remove the annotation {}",
+        "The command at position {position} was not skipped because no agent is blocked on it. Use the \
+         position shown in the AgentHalted condition, or remove the annotation {}.",
         labels::SKIP
     ))
 }
 
 fn outdated(position: Position) -> Alert {
     refused(format!(
-        "the annotation {} was set for position {position} of a log that is gone; if it is to hold for this one, remove it, and set \
-         it again a moment later",
+        "The annotation {} was set for position {position} of a log that no longer exists. To apply it to \
+         the current log, remove it, wait a moment, and set it again.",
         labels::SKIP
     ))
 }
 
 fn has_applied(engine: &Engine, position: Position, answers: &Answers) -> Alert {
-    let Answers { applied, spared, missing } = answers;
-    let without = spared.len() * 2 > applied.len() + spared.len() + missing.len();
+    let Answers { applied, not_applied, missing } = answers;
+    let without = not_applied.len() * 2 > applied.len() + not_applied.len() + missing.len();
     let remedy = match &engine.order {
         Order::Group(group) if !without => {
-            format!("; don't delete these pods: group {group} may lose its log with them")
+            format!(". Do not delete these pods: group {group} could lose its log with them.")
         }
         _ => format!(
-            "; or give up what only these pods know: kubectl -n {} delete pod {}; those that come in their place stand before it, \
-             too, and then it is given up",
+            ". Alternatively, to discard the state that only these pods have and let the skip proceed, run: \
+             kubectl -n {} delete pod {}",
             engine.name.namespace,
             applied.join(" ")
         ),
     };
     refused(format!(
-        "the command at position {position} is not given up, since it was applied by {names}; the others may apply it as well. \
-         Mend the application, and remove the annotation {}{remedy}",
+        "The command at position {position} was not skipped because {names} already applied it, and other \
+         agents may now apply it too. Fix the application and remove the annotation {}{remedy}",
         labels::SKIP,
         names = pods::named(applied.iter().map(String::as_str)),
     ))
@@ -270,9 +280,10 @@ fn pending(position: Position, missing: &[String]) -> Alert {
     Alert {
         reason: "SkipPending",
         message: format!(
-            "no agent is given the command at position {position} any more, and it is given up once each has said that it has not \
-             applied it: waits for {whom}. One that can't say so holds this up until its pod is gone: restart those that \
-             SidecarsOutdated names, and delete those that don't run (with --force where their node is gone for good)"
+            "The command at position {position} is held and will be skipped once every agent confirms that \
+             it has not applied it. Waiting for {whom}. If this persists, restart the pods listed in \
+             SidecarsOutdated and delete pods that are not running (with --force if their node is \
+             permanently gone)."
         ),
     }
 }
@@ -292,9 +303,9 @@ mod tests {
     use crate::detector::suspect::{self, AgentView, Liveness};
     use crate::spec::{Class, example};
 
-    const DEADLY: Position = Position(7);
+    const POISON: Position = Position(7);
 
-    /// An engine, what its agents say, and what they are told.
+    /// An engine, its agents' heartbeats and the current skip state.
     struct World {
         engine: Engine,
         fetched: Fetched,
@@ -303,7 +314,7 @@ mod tests {
     }
 
     impl World {
-        /// Agents that all stand before the deadly command.
+        /// Starts with every agent halted at the poison command.
         fn new(names: &[&str]) -> Self {
             let log = Incarnation("one".into());
             let mut world = Self { engine: example(), fetched: fetched(None), told: Skips::default(), log };
@@ -315,7 +326,7 @@ mod tests {
             let pod = pods::example(name, false);
             let uid = pod.metadata.uid.clone().unwrap();
             let log = Some(self.log.clone());
-            let halted = Heartbeat { state: State::Halted, poisoned: Some(DEADLY), ..suspect::example(&uid) };
+            let halted = Heartbeat { state: State::Halted, poisoned: Some(POISON), ..suspect::example(&uid) };
             let said = Heartbeat { incarnation: log, ..halted };
             let (class, liveness) = (said.class.clone(), Liveness::Live);
             let agent =
@@ -343,7 +354,7 @@ mod tests {
             self.said(name).withheld = Some(heartbeat::Withheld { position: place.position, asked, applied });
         }
 
-        /// The next look, a second later; the reasons of what is said but for how to give up.
+        /// Plans again one second later, and returns the warning reasons other than `AgentHalted`.
         fn look(&mut self) -> Vec<&'static str> {
             let second = self.fetched.now.as_second() + 1;
             self.fetched.now = Timestamp::from_second(second).unwrap();
@@ -357,11 +368,11 @@ mod tests {
         }
 
         fn is_withheld(&self) -> bool {
-            self.told.holds_back(&self.log, DEADLY) && !self.is_skipped()
+            self.told.holds_back(&self.log, POISON) && !self.is_skipped()
         }
 
         fn is_skipped(&self) -> bool {
-            self.told.skips(&self.log, DEADLY)
+            self.told.skips(&self.log, POISON)
         }
     }
 
@@ -405,7 +416,7 @@ mod tests {
         let ends = Some(Time(world.fetched.now));
         Arc::make_mut(&mut world.fetched.pods[1]).metadata.deletion_timestamp = ends;
         for _ in 0..2 {
-            // Before its successor begins.
+            // The hold resumes before the replacement pod starts.
             assert_eq!((world.look(), world.is_withheld()), (vec!["SkipPending"], true));
             world.answers("b", true);
         }
@@ -440,7 +451,7 @@ mod tests {
         world.said("b").poisoned = None;
         world.wants("7");
         assert_eq!((world.look(), world.is_withheld()), (vec!["SkipPending"], true));
-        world.said("a").poisoned = None; // its pod was made anew, and is given nothing
+        world.said("a").poisoned = None; // its pod was recreated and the command is held
         world.fetched.object.annotations_mut().clear();
         assert!(world.look().is_empty() && world.told.is_empty());
     }
@@ -448,17 +459,17 @@ mod tests {
     #[test]
     fn nobody_is_told_to_delete_the_pods_that_hold_a_groups_log() {
         let mut engine = example();
-        let said = |engine: &Engine, [applied, spared, missing]: [&[&str]; 3]| {
-            let [applied, spared, missing] =
-                [applied, spared, missing].map(|pods| pods.iter().map(|pod| (*pod).to_owned()).collect());
-            has_applied(engine, DEADLY, &Answers { applied, spared, missing }).message
+        let said = |engine: &Engine, [applied, not_applied, missing]: [&[&str]; 3]| {
+            let [applied, not_applied, missing] = [applied, not_applied, missing]
+                .map(|pods| pods.iter().map(|pod| (*pod).to_owned()).collect());
+            has_applied(engine, POISON, &Answers { applied, not_applied, missing }).message
         };
-        assert!(said(&engine, [&["a", "b"], &["c"], &[]]).contains("delete pod a b;"));
+        assert!(said(&engine, [&["a", "b"], &["c"], &[]]).ends_with("kubectl -n shop delete pod a b"));
         engine.order = Order::Group("voters".into());
         for few in [[&["a", "b"][..], &["c"], &[]], [&["a"], &["b"], &["c"]], [&["a"], &[], &[]]] {
             assert!(!said(&engine, few).contains("delete pod"), "{few:?}");
         }
-        assert!(said(&engine, [&["a"], &["b", "c"], &[]]).contains("delete pod a;"));
+        assert!(said(&engine, [&["a"], &["b", "c"], &[]]).ends_with("kubectl -n shop delete pod a"));
     }
 
     #[test]
@@ -478,7 +489,7 @@ mod tests {
                 (vec![], false),
                 "{answered}: it stands in the old one"
             );
-            // Built anew it begins with the new one, and what stands there now halts it as well.
+            // The rebuilt agent follows the new log and halts at the same position.
             world.engine.classes[0].skips = false;
             world.said("a").incarnation = Some(world.log.clone());
             assert_eq!((world.look(), world.is_withheld()), (vec!["SkipRefused"], false), "{answered}");
@@ -512,9 +523,9 @@ mod tests {
         world.engine.classes[0].skips = true;
         world.said("b").poisoned = None;
         assert!(world.look().is_empty() && world.told.is_empty(), "one goes on");
-        world.said("b").poisoned = Some(DEADLY);
+        world.said("b").poisoned = Some(POISON);
         assert_eq!((world.look(), world.is_withheld()), (vec!["SkipPending"], true));
-        world.said("b").poisoned = None; // its pod was made anew meanwhile
+        world.said("b").poisoned = None; // its pod was recreated in the meantime
         assert_eq!((world.look(), world.is_withheld()), (vec!["SkipPending"], true));
         world.fetched.view.agents.values_mut().for_each(|agent| agent.liveness = Liveness::Unknown);
         assert_eq!((world.look(), world.is_withheld()), (vec!["SkipPending"], true), "nobody is heard");
@@ -547,7 +558,7 @@ mod tests {
             (vec!["SkipPending"], true)
         );
 
-        // All that had come past it are gone, and those in their place have no journal of it.
+        // Every agent that passed the command is gone, and the replacements have no journal of it.
         let mut world = World::new(&["a"]);
         world.engine.classes[0].skips = true;
         let passed = Some(PlaceStatus { log: "one".into(), position: 1 });
@@ -557,7 +568,7 @@ mod tests {
         world.fetched.view.departed = Some(gone);
         assert!(world.look().is_empty() && world.told.is_empty(), "its client was told so");
 
-        // What one class has applied, and halts the other, is not asked about instead of what is new.
+        // A command that one class applied and that halts the other does not block skipping a newer one.
         let mut world = World::new(&["a", "b"]);
         let other = Class { name: "ml".into(), skips: true, ..world.engine.classes[0].clone() };
         world.engine.classes = vec![Class { skips: true, ..world.engine.classes[0].clone() }, other];

@@ -1,4 +1,4 @@
-//! Which version the log's settings should say, and for whom a higher one waits. Pure.
+//! Decides the command version in the log's settings, and reports what blocks an increase. No I/O.
 
 use decree_crds::engine::status::SettingsStatus;
 use decree_wire::heartbeat::Heartbeat;
@@ -12,10 +12,11 @@ use crate::engine::notes::Read;
 use crate::engine::problem::Alert;
 use crate::spec::{Class, Engine};
 
-/// Every agent understands it.
+/// The version that every agent supports.
 const LOWEST: u32 = 1;
 
-/// The highest version that the log says, as far as it was read: a status that went with its engine says none.
+/// The highest version known to be in the log. The scan is consulted too, because a recreated engine has lost
+/// its status.
 #[must_use]
 pub fn known(remembered: Option<&SettingsStatus>, read: Option<&Read>) -> Option<u32> {
     let remembered = remembered.and_then(|settings| u32::try_from(settings.version?).ok());
@@ -23,12 +24,12 @@ pub fn known(remembered: Option<&SettingsStatus>, read: Option<&Read>) -> Option
     remembered.max(read)
 }
 
-/// The version that the log should have, where it has `known`, and what a person should know of it. `level`: what every sidecar
-/// understands.
+/// Returns the version that the log should have, and a warning if it differs from the spec. `known` is the
+/// log's current version, and `level` is the protocol level that every sidecar supports.
 ///
-/// A log begins without one: its agents are yet to come, and what stands in it before the first barrier is of any version.
-/// It never falls. It rises once every class can go on without the agents that do not understand it, since these stand still
-/// from there on.
+/// A new log has no version, because it has no agents yet. Entries before the first version barrier may be of
+/// any version. The version never decreases. It increases once every class can run without the agents that do
+/// not support it, because those stop at the barrier.
 #[must_use]
 pub fn next(
     engine: &Engine,
@@ -43,7 +44,7 @@ pub fn next(
     let Some(wanted) = engine.version else { return (known, None) };
     match waits_for(engine, fetched, level, wanted) {
         None => (Some(wanted), None),
-        // Before any is heard the agents are yet to come.
+        // Do not warn before the first heartbeat: the agents may not exist yet.
         Some(whom) => (known, heard(fetched).next().map(|_| pending(wanted, &whom))),
     }
 }
@@ -53,9 +54,9 @@ fn behind(wanted: Option<u32>, known: u32) -> Alert {
     Alert {
         reason: "VersionBehindLog",
         message: format!(
-            "spec.version is {wanted}, and the log's version is {known} and never falls: agents whose pods say less than that in \
-             the annotation decree.dev/version stand still; run an application that understands {known}, and set spec.version \
-             to it"
+            "spec.version is {wanted}, but the log is at version {known} and cannot be downgraded. Agents \
+             with a lower decree.dev/version annotation stop applying commands. Deploy an application that \
+             supports version {known} and set spec.version to {known}."
         ),
     }
 }
@@ -63,38 +64,35 @@ fn behind(wanted: Option<u32>, known: u32) -> Alert {
 fn pending(wanted: u32, whom: &str) -> Alert {
     Alert {
         reason: "VersionPending",
-        message: format!("the log's version is not {wanted} yet, as spec.version says: it waits for {whom}"),
+        message: format!("The log has not reached spec.version {wanted} yet. Waiting for {whom}."),
     }
 }
 
-/// Who is missing, in words; none where nobody is.
+/// Describes what blocks the version increase, or returns `None` if nothing does.
 fn waits_for(engine: &Engine, fetched: &Fetched, level: u32, wanted: u32) -> Option<String> {
     if level < VERSION_LEVEL {
         return Some(
-            "agents to be heard whose sidecars all know of versions; restart the pods that the condition SidecarsOutdated names, \
-             and see why others, if any, were never heard of"
+            "heartbeats showing that all sidecars support versions. Restart the pods listed in \
+             SidecarsOutdated, and check any pods that have never sent a heartbeat"
                 .into(),
         );
     }
     let classes = engine.classes.iter().filter(|_| wanted > LOWEST);
     let few: Vec<String> = classes.filter_map(|class| few(engine, class, fetched, wanted)).collect();
     (!few.is_empty()).then(|| {
-        format!(
-            "ready agents whose pods say {wanted} or more in the annotation decree.dev/version: {}",
-            few.join(", ")
-        )
+        format!("ready agents with a decree.dev/version annotation of {wanted} or higher: {}", few.join(", "))
     })
 }
 
-/// How many of the class understand the version, where those are too few to go on alone.
+/// Describes the shortfall if too few agents of the class support the version.
 fn few(engine: &Engine, class: &Class, fetched: &Fetched, wanted: u32) -> Option<String> {
     let there = fetched.pods.iter().filter(|pod| !pods::is_ending(pod) && !pods::has_ended(pod));
     let agents: Vec<_> =
         there.filter(|pod| pods::is_injected(pod) && pods::class(pod, engine) == Some(class)).collect();
     let able = agents.iter().filter(|pod| understands(pod, &fetched.view, wanted)).count();
-    // As many may be away as for an eviction.
+    // Tolerate as many unavailable agents as an eviction does.
     let needed = agents.len().saturating_sub(engine.max_unavailable).max(1);
-    (able < needed).then(|| format!("class {} has {able}, and needs {needed}", class.name))
+    (able < needed).then(|| format!("class {} has {able} of {needed} needed", class.name))
 }
 
 fn heard(fetched: &Fetched) -> impl Iterator<Item = &Heartbeat> {
@@ -125,7 +123,7 @@ mod tests {
         Engine { version, ..example() }
     }
 
-    /// Agents that are ready, whose applications understand these versions.
+    /// Ready agents whose applications support these versions.
     fn agents(versions: &[u32]) -> Fetched {
         let mut all = fetched(None);
         for (number, version) in versions.iter().enumerate() {
@@ -144,7 +142,7 @@ mod tests {
         all
     }
 
-    /// The version that follows, and the reason of what is said.
+    /// The next version and the warning's reason.
     fn after(
         wanted: Option<u32>,
         known: Option<u32>,

@@ -1,4 +1,4 @@
-//! The agents' part of the status: counted from pods, judged from heartbeats.
+//! The agents' part of the status: counts from the pods, health from the heartbeats.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::detector::suspect::{AgentView, Liveness, View};
 use crate::engine::plan;
 use crate::engine::problem::Alert;
 
-/// What is known of an engine's agents.
+/// The status fields and warnings derived from an engine's agents.
 pub(super) struct Heard {
     pub(super) agents: AgentsStatus,
     pub(super) head: Option<i64>,
@@ -23,7 +23,13 @@ pub(super) struct Heard {
     pub(super) alerts: Vec<Alert>,
 }
 
-pub(super) fn agents(all: &[Arc<Pod>], view: &View, poisoned: &BTreeMap<String, Trouble>) -> Heard {
+/// Summarizes the agents. `on_kafka` selects advice for the Kafka backend.
+pub(super) fn agents(
+    all: &[Arc<Pod>],
+    view: &View,
+    poisoned: &BTreeMap<String, Trouble>,
+    on_kafka: bool,
+) -> Heard {
     let pods: BTreeMap<String, &Pod> =
         plan::agents(all).map(|pod| (pod.uid().unwrap_or_default(), pod)).collect();
     let views: Vec<&AgentView> =
@@ -38,7 +44,7 @@ pub(super) fn agents(all: &[Arc<Pod>], view: &View, poisoned: &BTreeMap<String, 
     let suspect: Vec<&AgentView> =
         views.iter().copied().filter(|agent| agent.liveness == Liveness::Suspect).collect();
     let those = view.agents.iter().filter(|(uid, _)| pods.contains_key(*uid));
-    // What the operator counted comes first: the sidecar knows of its own attempts only.
+    // The operator's attempt count takes precedence, because a sidecar knows only its own attempts.
     let why = |uid: &String, agent: &AgentView| match poisoned.get(uid) {
         Some(trouble) => Some(Some(trouble.clone())),
         None => agent.halted().map(Option::<&Trouble>::cloned),
@@ -63,7 +69,7 @@ pub(super) fn agents(all: &[Arc<Pod>], view: &View, poisoned: &BTreeMap<String, 
             .into_iter()
             .chain(halts(&halted))
             .chain(overdue(&views))
-            .chain(trimmed(&views))
+            .chain(trimmed(&views, on_kafka))
             .chain(not_deterministic(&views))
             .chain(refused(&views))
             .chain(diverged)
@@ -81,7 +87,7 @@ fn suspects(suspect: &[&AgentView]) -> Option<Alert> {
     (!suspect.is_empty()).then(|| Alert {
         reason: "AgentSuspect",
         message: format!(
-            "not heard of while others are: {}; see the pods and their nodes",
+            "No heartbeats from {}, although other agents are reporting. Check these pods and their nodes.",
             pods::named(suspect.iter().map(|agent| agent.pod.as_str()))
         ),
     })
@@ -90,18 +96,19 @@ fn suspects(suspect: &[&AgentView]) -> Option<Alert> {
 fn halts(halted: &[(&str, Option<Trouble>)]) -> Option<Alert> {
     let say = |(pod, why): &(&str, Option<Trouble>)| {
         let said = |trouble: &Trouble| format!("{}: {}", trouble.reason, trouble.message);
-        format!("{pod} ({})", why.as_ref().map_or_else(|| "it does not say why".into(), said))
+        format!("{pod} ({})", why.as_ref().map_or_else(|| "no reason reported".into(), said))
     };
     (!halted.is_empty()).then(|| Alert {
         reason: "AgentHalted",
         message: format!(
-            "halted: {}",
+            "Halted agents: {}.",
             pods::named(halted.iter().map(say).collect::<Vec<_>>().iter().map(String::as_str))
         ),
     })
 }
 
-/// An application that neither deals with a command nor refuses it for good holds up all that stands behind it.
+/// Warns about applications that neither process nor permanently reject a command, which blocks all later
+/// ones.
 fn overdue(views: &[&AgentView]) -> Option<Alert> {
     let says = |agent: &&AgentView| {
         let why = agent.lasting.iter().find(|trouble| trouble.reason == reason::APPLICATION_OVERDUE)?;
@@ -110,30 +117,33 @@ fn overdue(views: &[&AgentView]) -> Option<Alert> {
     let overdue: Vec<String> = views.iter().filter_map(says).collect();
     (!overdue.is_empty()).then(|| Alert {
         reason: "AgentOverdue",
-        message: format!("overdue: {}", pods::named(overdue.iter().map(String::as_str))),
+        message: format!("Overdue agents: {}.", pods::named(overdue.iter().map(String::as_str))),
     })
 }
 
-/// The log lacks what these agents need next: a halted one, or one that starts and would need the log's start.
-fn trimmed(views: &[&AgentView]) -> Option<Alert> {
+/// Warns about agents whose next entry was trimmed from the log: halted ones, or new ones that need its
+/// start.
+fn trimmed(views: &[&AgentView], on_kafka: bool) -> Option<Alert> {
     let trimmed = |agent: &&AgentView| {
         let mut troubles = agent.heartbeat.iter().flat_map(|heartbeat| &heartbeat.troubles);
         let why = troubles.find(|trouble| trouble.reason == "LogTrimmed")?;
         Some(format!("{} ({})", agent.pod, why.message))
     };
     let trimmed: Vec<String> = views.iter().filter_map(trimmed).collect();
+    let kafka_advice = " To prevent trimming, keep retention.ms and retention.bytes at -1 and do not run \
+                        kafka-delete-records.";
     (!trimmed.is_empty()).then(|| Alert {
         reason: "LogTrimmed",
         message: format!(
-            "the log was trimmed past what agents need, and they don't go on behind the gap: {}; agents that follow go on. \
-             Keep the topic from being trimmed (retention.ms and retention.bytes -1, no kafka-delete-records); new pods need \
-             a new engine",
-            pods::named(trimmed.iter().map(String::as_str))
+            "The log no longer has the entries that these agents need: {}. Agents that are caught up keep \
+             running, but new pods need a new engine.{}",
+            pods::named(trimmed.iter().map(String::as_str)),
+            if on_kafka { kafka_advice } else { "" }
         ),
     })
 }
 
-/// An application that was rebuilt and answered otherwise than before differs from itself.
+/// Warns about applications whose outcomes during replay differ from their original ones.
 fn not_deterministic(views: &[&AgentView]) -> Option<Alert> {
     let says = |agent: &&AgentView| {
         let mut troubles = agent.heartbeat.iter().flat_map(|heartbeat| &heartbeat.troubles);
@@ -144,17 +154,17 @@ fn not_deterministic(views: &[&AgentView]) -> Option<Alert> {
     (!those.is_empty()).then(|| Alert {
         reason: "Diverged",
         message: format!(
-            "agents that were rebuilt differ from what they were: {}",
+            "These agents produced different outcomes after a rebuild: {}.",
             pods::named(those.iter().map(String::as_str))
         ),
     })
 }
 
-/// What the brokers refuse to agents that are heard all the same.
+/// Warns about live agents whose requests Kafka rejects.
 fn refused(views: &[&AgentView]) -> Option<Alert> {
     let says = |agent: &&AgentView| {
         let why = agent.lasting.iter().find(|trouble| trouble.reason == reason::KAFKA_REFUSES)?;
-        // In brackets stand a broker's own words, which differ from try to try.
+        // Drop the broker's own text in parentheses, which changes between attempts.
         let brief = why.message.split(" (").next().unwrap_or_default();
         Some(format!("{} ({brief})", agent.pod))
     };
@@ -163,8 +173,8 @@ fn refused(views: &[&AgentView]) -> Option<Alert> {
     (!those.is_empty()).then(|| Alert {
         reason: reason::KAFKA_REFUSES,
         message: format!(
-            "the brokers refuse something to agents that run, and what they have goes on: {}; see the table of \
-             rights in sidecar/kafka/README.md, and the Secrets that spec.kafka names",
+            "Kafka is rejecting requests from running agents: {}. Check their ACLs and the Secrets in \
+             spec.kafka (see docs/how-to/kafka.md).",
             pods::named(those.iter().map(String::as_str))
         ),
     })
@@ -179,10 +189,10 @@ fn diverged(class: &str, agreement: &Agreement) -> Option<Alert> {
     Some(Alert {
         reason: "Diverged",
         message: format!(
-            "agents of class {class} gave different outcomes at or before position {position}: {}; the application is not \
-             deterministic, or its state was changed past the log. If only its answers differ (a time, a random id), make a new \
-             engine with agents[].digest Status or None: a change in this one does not mend what was compared. If its state \
-             differs, let it use decree-time and decree-seed; if it was changed past the log, restart the pods",
+            "Agents of class {class} produced different outcomes at or before position {position}: {}. If \
+             only the responses differ (timestamps, random IDs), create a new engine with agents[].digest \
+             set to Status or None. If the state differs, make the application use decree-time and \
+             decree-seed, or restart the pods if it was modified outside the log.",
             groups.join(", ")
         ),
     })
@@ -267,6 +277,7 @@ mod tests {
             &[pod("a", true)],
             &View { agents: [(uid, differs)].into(), ..View::default() },
             &BTreeMap::new(),
+            true,
         );
         assert_eq!(heard.alerts[0].reason, "Diverged");
         assert!(heard.alerts[0].message.contains("opa-a (it did not give"), "{}", heard.alerts[0].message);
@@ -280,7 +291,7 @@ mod tests {
         let silent = AgentView { liveness: Liveness::Suspect, ..refused.clone() };
         let alerts = |agent: AgentView| {
             let view = View { agents: [(uid.clone(), agent)].into(), ..View::default() };
-            agents(&[pod("a", true)], &view, &BTreeMap::new()).alerts
+            agents(&[pod("a", true)], &view, &BTreeMap::new(), true).alerts
         };
         let told = alerts(refused);
         assert_eq!(told[0].reason, "KafkaRefuses");
@@ -295,7 +306,7 @@ mod tests {
             agents: [agent("a", Liveness::Live, 9, 250), agent("b", Liveness::Suspect, 1, 9000)].into(),
             ..View::default()
         };
-        let heard = agents(&pods, &view, &BTreeMap::new());
+        let heard = agents(&pods, &view, &BTreeMap::new(), true);
         assert_eq!(heard.agents.summary, "1/2");
         assert_eq!(heard.agents.suspect, 1);
         assert_eq!(heard.agents.slowest.unwrap().position, 9);
@@ -312,10 +323,14 @@ mod tests {
         behind.heartbeat.as_mut().unwrap().troubles = vec![why];
         let other = agent("b", Liveness::Live, 9, 0);
         let view = View { agents: [(uid, behind), other].into(), ..View::default() };
-        let heard = agents(&[pod("a", false), pod("b", true)], &view, &BTreeMap::new());
-        let [alert] = &heard.alerts[..] else { panic!("one alert, not {:?}", heard.alerts) };
-        assert_eq!(alert.reason, "LogTrimmed");
-        assert!(alert.message.contains("opa-a (it begins at 9)") && !alert.message.contains("opa-b"));
+        let (pods, poisoned) = ([pod("a", false), pod("b", true)], BTreeMap::new());
+        for on_kafka in [true, false] {
+            let heard = agents(&pods, &view, &poisoned, on_kafka);
+            let [alert] = &heard.alerts[..] else { panic!("one alert, not {:?}", heard.alerts) };
+            assert_eq!(alert.reason, "LogTrimmed");
+            assert!(alert.message.contains("opa-a (it begins at 9)") && !alert.message.contains("opa-b"));
+            assert_eq!(alert.message.contains("retention.ms"), on_kafka, "{}", alert.message);
+        }
     }
 
     #[test]
@@ -328,9 +343,10 @@ mod tests {
             &[pod("a", false)],
             &View { agents: [(uid, halted)].into(), ..View::default() },
             &BTreeMap::new(),
+            true,
         );
         assert_eq!(heard.agents.halted, 1);
-        assert_eq!(heard.alerts[0].message, "halted: opa-a (InDoubt: restart the pod)");
+        assert_eq!(heard.alerts[0].message, "Halted agents: opa-a (InDoubt: restart the pod).");
     }
 
     #[test]
@@ -342,27 +358,27 @@ mod tests {
         let heard = |overdue: &AgentView| {
             let both = [(uid.clone(), overdue.clone()), agent("b", Liveness::Live, 9, 0)].into();
             let view = View { agents: both, ..View::default() };
-            agents(&[pod("a", false), pod("b", true)], &view, &BTreeMap::new()).alerts
+            agents(&[pod("a", false), pod("b", true)], &view, &BTreeMap::new(), true).alerts
         };
         assert!(heard(&overdue).is_empty(), "a moment ago");
         overdue.lasting = vec![why];
         let alerts = heard(&overdue);
         let [alert] = &alerts[..] else { panic!("one alert, not {alerts:?}") };
         let told = (alert.reason, alert.message.as_str());
-        assert_eq!(told, ("AgentOverdue", "overdue: opa-a (position 5, it answered 429)"));
+        assert_eq!(told, ("AgentOverdue", "Overdue agents: opa-a (position 5, it answered 429)."));
     }
 
     #[test]
     fn one_whose_predecessors_died_of_the_same_command_is_halted_too() {
         let view = View { agents: [agent("a", Liveness::Live, 4, 0)].into(), ..View::default() };
         let why = Trouble { reason: "Poisoned".into(), message: "position 5".into() };
-        let heard = agents(&[pod("a", false)], &view, &[("a".into(), why.clone())].into());
+        let heard = agents(&[pod("a", false)], &view, &[("a".into(), why.clone())].into(), true);
         assert_eq!(heard.agents.halted, 1);
         assert_eq!(
             (heard.alerts[0].reason, heard.alerts[0].message.as_str()),
-            ("AgentHalted", "halted: opa-a (Poisoned: position 5)")
+            ("AgentHalted", "Halted agents: opa-a (Poisoned: position 5).")
         );
-        assert_eq!(agents(&[], &view, &[("a".into(), why)].into()).agents.halted, 0, "it is gone");
+        assert_eq!(agents(&[], &view, &[("a".into(), why)].into(), true).agents.halted, 0, "it is gone");
     }
 
     #[test]
@@ -372,10 +388,11 @@ mod tests {
             ("one".into(), Agreement::Equal),
             ("two".into(), Agreement::Diverged { position: Position(7), groups }),
         ];
-        let heard = agents(&[], &View { agreement: agreement.into(), ..View::default() }, &BTreeMap::new());
+        let heard =
+            agents(&[], &View { agreement: agreement.into(), ..View::default() }, &BTreeMap::new(), true);
         assert_eq!(heard.digests, Digests::Diverged);
         assert!(heard.alerts[0].message.contains("class two"));
         assert!(heard.alerts[0].message.contains("x has aaaaaaaa, y has b"));
-        assert!(heard.alerts[0].message.contains("make a new engine with agents[].digest"));
+        assert!(heard.alerts[0].message.contains("create a new engine with agents[].digest"));
     }
 }

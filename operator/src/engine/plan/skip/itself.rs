@@ -1,4 +1,4 @@
-//! Which command the engine gives up by itself, where `app.onPoison` says so. Pure.
+//! Selects the command to skip automatically for classes with `app.onPoison: Skip`. No I/O.
 
 use std::collections::BTreeSet;
 
@@ -11,9 +11,11 @@ use crate::spec::{Class, Engine};
 
 use super::log::Log;
 
-/// The command before which every live agent of a class stands; or the one that is `held` back already, also while nobody is heard.
-/// None where a class stands that waits for a person, and none of those that an agent has `passed`: who has no journal of that any
-/// more would say that it has not applied it.
+/// Returns the command that blocks every live agent of a class, or the one that is already `held`, even while
+/// no heartbeats arrive.
+///
+/// A command is not selected if it also blocks a class that requires a manual skip. Nor is one that any agent
+/// has `passed`: an agent that has since lost its journal would wrongly report that it never applied it.
 pub(super) fn by_itself(
     engine: &Engine,
     fetched: &Fetched,
@@ -26,7 +28,7 @@ pub(super) fn by_itself(
     let skips = |agent: &AgentView| class(agent).is_some_and(|class| class.skips);
     let at = |agent: &AgentView| before(agent, log, class(agent)?, attempts);
     let agents = || fetched.view.agents.values();
-    // Who still follows a log that is gone has no say in this one.
+    // Ignore agents that still follow a replaced log.
     let here = |agent: &AgentView| !agent.heartbeat.as_ref().is_some_and(|said| log.is_left_by(said));
     let live = || agents().filter(|agent| agent.liveness == Liveness::Live && here(agent));
     let is_new = |position: &Position| Some(*position) > passed;
@@ -45,7 +47,7 @@ pub(super) fn by_itself(
     held.filter(is_new).filter(stays).or_else(|| positions.into_iter().filter(is_new).find(all))
 }
 
-/// The command that halts an agent, or the one that one pod after the other has died of.
+/// The command that halts the agent, or that has used up its attempts across successive pods.
 fn before(agent: &AgentView, log: Log<'_>, class: &Class, attempts: &[AttemptsStatus]) -> Option<Position> {
     let said = log.of(agent)?;
     let most = i64::from(class.settings.max_attempts);

@@ -1,4 +1,4 @@
-//! Whose positions are meant.
+//! Log identity for skip decisions: which epoch a position belongs to.
 
 use decree_wire::ancestor::{self, Ancestor};
 use decree_wire::document::skips::Place;
@@ -7,12 +7,12 @@ use decree_wire::position::{Incarnation, Position};
 
 use crate::detector::suspect::AgentView;
 
-/// The log's life, and those before it.
+/// A log's current epoch and its predecessors.
 #[derive(Clone, Copy, Debug)]
 pub struct Log<'a> {
-    /// The one that is followed.
+    /// The current epoch.
     pub own: &'a Incarnation,
-    /// Of a group's log.
+    /// Earlier epochs. Only a group's log has any.
     pub ancestors: &'a [Ancestor],
 }
 
@@ -21,12 +21,12 @@ impl Log<'_> {
         Place { log: ancestor::life(self.own, self.ancestors, position).clone(), position }
     }
 
-    /// Whether it is one of these lives: none gives a position again that one before it gave.
+    /// Whether `life` is one of this log's epochs. An epoch never reuses a predecessor's positions.
     pub(super) fn has(self, life: &Incarnation) -> bool {
         self.own == life || self.ancestors.iter().any(|before| before.incarnation == *life)
     }
 
-    /// What an agent said of this log: its position in one that is gone is another command's here.
+    /// The agent's heartbeat, if it refers to this log. A position in a replaced log is a different command.
     pub(super) fn of(self, agent: &AgentView) -> Option<&Heartbeat> {
         agent.heartbeat.as_ref().filter(|said| self.is_of(said))
     }
@@ -35,7 +35,7 @@ impl Log<'_> {
         said.incarnation.as_ref().is_some_and(|life| self.has(life))
     }
 
-    /// Whether it speaks of another log.
+    /// Whether the heartbeat refers to a different log.
     pub(super) fn is_left_by(self, said: &Heartbeat) -> bool {
         said.incarnation.as_ref().is_some_and(|life| !self.has(life))
     }
