@@ -1,4 +1,4 @@
-//! The application: a port. It is sent one delivery at a time and knows nothing of logs.
+//! The interface to the application. It receives one delivery at a time and is unaware of the log.
 
 use std::fmt;
 use std::time::Duration;
@@ -12,70 +12,75 @@ pub mod end;
 pub mod http;
 pub mod scripted;
 
-/// The application beside this sidecar.
+/// Client for the application that runs in this sidecar's pod.
 #[async_trait]
 pub trait App: Send + Sync + fmt::Debug {
-    /// Makes sure that a connection stands over which the next delivery goes.
+    /// Ensures that a connection is open for the next delivery.
     ///
-    /// MUST answer [`Connected::Fresh`] whenever the connection is another one than before: it may lead to another life
-    /// of the application. MUST NOT keep a connection that was idle for more than a second.
+    /// MUST return [`Connected::Fresh`] whenever the connection has changed, because it may lead to a new
+    /// application instance. MUST NOT reuse a connection that was idle for more than a second.
     ///
-    /// MUST ask for the application's health before it connects after a rest, and answer [`Connected::Silent`] where that got no
-    /// answer.
+    /// MUST run the health check before reconnecting after an idle period, and return [`Connected::Silent`]
+    /// if the check times out.
     async fn connect(&self) -> Result<Connected, Unwell>;
 
-    /// Gives the connection up: the next [`App::connect`] makes another one.
+    /// Closes the connection. The next [`App::connect`] opens a new one.
     async fn disconnect(&self);
 
-    /// Delivers over the connection that [`App::connect`] made, and waits as long as that connection lives.
+    /// Sends a delivery over the connection opened by [`App::connect`] and waits for as long as it stays
+    /// open.
     ///
-    /// MUST NOT use another one, and MUST NOT answer [`End::NotConnected`] once a byte of the request was written.
-    /// Callers MUST NOT run two at a time. Dropping it leaves the delivery in doubt.
+    /// MUST NOT use another connection, and MUST NOT return [`End::NotConnected`] once any byte of the
+    /// request has been written. Callers MUST NOT run two deliveries concurrently. Dropping the future leaves
+    /// the delivery in doubt.
     async fn deliver(&self, delivery: &Delivery<'_>) -> Result<Outcome, End>;
 
-    /// Whether the application says that it is well, within a limit.
+    /// Runs the application's health check, with a timeout.
     ///
-    /// It may serve one connection at a time: MUST give up the one for deliveries if that rests and keeps the question waiting.
+    /// The application may serve only one connection at a time, so implementations MUST close an idle
+    /// delivery connection that blocks the check.
     async fn healthy(&self) -> Result<(), Unwell>;
 
-    /// Whether deliveries bring credentials, which the application and this sidecar may learn at different times.
+    /// Whether deliveries carry credentials. The application and the sidecar may see a rotation at different
+    /// times.
     fn has_credentials(&self) -> bool {
         false
     }
 
-    /// Takes up the credentials of before their last change, or again those of after it. Whether there are such: an application
-    /// that runs may know the others alone.
+    /// Toggles between the current and the previous credentials, since a running application may accept only
+    /// one of them. Returns `false` if there are no previous credentials.
     fn swap_credentials(&self) -> bool {
         false
     }
 
-    /// No answer to a delivery for so long, and the agent is reported overdue. The delivery goes on.
+    /// How long a delivery may wait for a response before the agent is reported overdue. The delivery
+    /// continues.
     fn overdue_after(&self) -> Duration;
 }
 
-/// Which connection it is.
+/// Whether [`App::connect`] reused the connection or opened a new one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Connected {
-    /// The one that the last delivery went over.
+    /// The connection of the previous delivery was reused.
     Kept,
-    /// A new one.
+    /// A new connection.
     Fresh,
-    /// A new one, to an application that left its health check unanswered: it is busy, or not well.
+    /// A new connection to an application whose health check timed out. It is busy or unhealthy.
     Silent(Unwell),
 }
 
-/// A command on its way to the application.
+/// A command to deliver to the application.
 #[derive(Clone, Copy, Debug)]
 pub struct Delivery<'a> {
-    /// What is delivered.
+    /// The command.
     pub command: &'a Command,
-    /// Which command it is.
+    /// The command's identity.
     pub identity: &'a Identity,
-    /// Where and when it stands in the log.
+    /// The command's position and timestamp in the log.
     pub place: Place<'a>,
 }
 
-/// The application's answer.
+/// The application's response to a delivery.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outcome {
     /// HTTP status.
@@ -84,12 +89,12 @@ pub struct Outcome {
     pub headers: Vec<(String, Bytes)>,
     /// The body; empty if it was omitted.
     pub body: Bytes,
-    /// Present where the body was too large to be kept: the same in every agent whose answers are the same.
+    /// Set if the body was too large to store. Identical responses yield the same value on every agent.
     pub omitted: Option<Omitted>,
 }
 
 impl Outcome {
-    /// How many bytes of memory or disk it takes, more or less.
+    /// Approximate size in memory or on disk, in bytes.
     #[must_use]
     pub fn size(&self) -> u64 {
         let headers: usize = self.headers.iter().map(|(name, value)| name.len() + value.len()).sum();
@@ -97,55 +102,53 @@ impl Outcome {
     }
 }
 
-/// What is known of a body that was not kept.
+/// Length and hash of a response body that was too large to store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Omitted {
-    /// How long it was.
+    /// Length of the body.
     pub bytes: u64,
-    /// What it was.
+    /// SHA-256 of the body.
     pub sha256: [u8; 32],
 }
 
-/// How a delivery ended without an answer.
+/// A delivery that ended without a response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum End {
-    /// Not a byte of the request was written: nothing was delivered.
-    #[error("the application's connection was gone before the request: {0}")]
+    /// No byte of the request was written, so nothing was delivered.
+    #[error("the connection to the application closed before the request was sent: {0}")]
     NotConnected(String),
-    /// The connection was lost after the request's first byte: the application may have acted on it.
-    #[error("the connection was lost after the request's first byte: {0}")]
+    /// The connection was lost after sending began. The application may have processed the request.
+    #[error("the connection was lost while the request was in flight: {0}")]
     Lost(String),
 }
 
-/// Why an application can't be delivered to.
+/// Why the application cannot take deliveries.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unwell {
-    /// Its port accepts no connection.
-    #[error(
-        "nothing accepts a connection on port {port} ({detail}); check agents[].app.port and the application's log"
-    )]
+    /// The application's port refuses connections.
+    #[error("cannot connect to port {port} ({detail}); check agents[].app.port and the application's log")]
     Unreachable {
         /// `agents[].app.port`.
         port: u16,
-        /// What was seen.
+        /// The connection error.
         detail: String,
     },
-    /// It says that it is not well.
+    /// The health check failed.
     #[error("the application is not healthy: {detail}; check agents[].app.health and the application's log")]
     Unhealthy {
-        /// What was seen.
+        /// How the check failed.
         detail: String,
     },
-    /// It says nothing: it is not well, or busy.
+    /// The health check timed out. The application is unhealthy or busy.
     #[error("the application is not healthy: {detail}; check agents[].app.health and the application's log")]
     Silent {
-        /// What was waited for.
+        /// The operation that timed out.
         detail: String,
     },
 }
 
 impl Unwell {
-    /// One word for Events and metrics.
+    /// The reason used in Events and metrics.
     #[must_use]
     pub fn reason(&self) -> &'static str {
         match self {

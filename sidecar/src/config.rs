@@ -1,4 +1,4 @@
-//! What belongs to this pod (flags and environment) and where the engine's document is found.
+//! Command-line flags and environment variables: per-pod settings, file paths and listen addresses.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -10,61 +10,65 @@ use decree_wire::probe::{Liveness, Restart};
 pub mod credentials;
 pub mod document;
 
-/// What this process is told at its start and never changes.
+/// Settings that are fixed at process start.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Config {
-    /// What belongs to the pod.
+    /// Per-pod settings.
     #[command(flatten)]
     pub pod: Pod,
-    /// Where things are on this machine.
+    /// File paths and listen addresses.
     #[command(flatten)]
     pub places: Places,
 }
 
-/// What belongs to the pod; set at injection.
+/// Per-pod settings, set at injection.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Pod {
     /// The pod's name.
     #[arg(long = "pod", env = env::POD)]
     pub name: String,
-    /// The pod's uid.
+    /// The pod's UID.
     #[arg(long = "pod-uid", env = env::UID, default_value = "")]
     pub uid: String,
     /// The pod's namespace.
     #[arg(long, env = env::NAMESPACE, default_value = "default")]
     pub namespace: String,
-    /// The agent class; may be left out where the engine has one.
+    /// The agent class. Optional if the engine has only one.
     #[arg(long, env = env::CLASS)]
     pub class: Option<String>,
-    /// The application's port, as it was when the pod was made; none: as the engine's document has it.
+    /// The application's port, fixed at pod creation. Defaults to the port in the sidecar configuration.
     #[arg(long, env = env::APP_PORT)]
     pub app_port: Option<u16>,
-    /// Beside that port: where commands are POSTed to the application; none: requests are repeated as they were.
+    /// With `--app-port`, the path to which commands are POSTed. If unset, requests are replayed verbatim.
     #[arg(long, env = env::APPLY_PATH)]
     pub apply_path: Option<String>,
     /// The newest command version that this pod's application understands.
     #[arg(long = "command-version", env = env::VERSION, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     pub version: u32,
-    /// What gives the application an empty state again: the container's restart, or the pod's.
+    /// What is restarted to reset the application's state: its container or the whole pod.
     #[arg(long, env = env::RESTART, default_value_t = Restart::default())]
     pub restart: Restart,
-    /// The user's own liveness check, as JSON; none where the user has none.
+    /// The application container's original liveness probe as JSON, if it has one.
     #[arg(long, env = env::LIVENESS)]
     pub liveness: Option<Liveness>,
-    /// The pod's `terminationGracePeriodSeconds`: a member of a group goes on voting for nearly as long.
+    /// The pod's `terminationGracePeriodSeconds`. A terminating group member may keep voting for nearly this
+    /// long.
     #[arg(long, env = env::GRACE, default_value_t = 30)]
     pub grace_seconds: u64,
-    /// For so long the application's own `preStop` sleeps, in seconds: it serves on, and is served.
+    /// How long the application's `preStop` hook sleeps, in seconds. The sidecar keeps serving during that
+    /// time.
     #[arg(long, env = env::LINGER, default_value_t = 0)]
     pub linger_seconds: u64,
-    /// The pod's own address, where a check that names no host goes.
+    /// The pod's IP address, used for probes that specify no host.
     #[arg(long = "pod-ip", env = env::IP, default_value = "127.0.0.1")]
     pub ip: String,
 }
 
 impl Pod {
-    /// The class as this pod's application knows it. How commands reach it is the same for the pod's whole life: a document that
-    /// has it otherwise is for the next pods, and another path would answer each command with a 404, which counts as applied.
+    /// Overrides the port and delivery mode of `class` with the values that this pod was created with.
+    ///
+    /// Changes to them apply only to new pods. With a different path, the running application would respond
+    /// 404 to every command, which counts as applied.
     #[must_use]
     pub fn keeps(&self, class: Class) -> Class {
         let Some(port) = self.app_port else { return class };
@@ -76,44 +80,45 @@ impl Pod {
         Class { port, mode, ..class }
     }
 
-    /// Whether it was made for an application whose requests are replicated.
+    /// Whether the pod was created for HTTP replication.
     #[must_use]
     pub fn replicates(&self) -> bool {
         self.app_port.is_some() && self.apply_path.is_none()
     }
 }
 
-/// Files and addresses. The defaults are those of a pod; the flags are for running without Kubernetes.
+/// File paths and listen addresses. The defaults suit a pod. Set the flags to run without Kubernetes.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Places {
-    /// The engine's document: a file, or the folder that its Secret is mounted at.
+    /// The sidecar configuration: a file, or the directory where its Secret is mounted.
     #[arg(long, env = "DECREE_DOCUMENT", default_value = path::DOCUMENT)]
     pub document: PathBuf,
-    /// The folder of the journal and the dedup window.
+    /// State directory, which holds the journal and the deduplication window.
     #[arg(long, env = "DECREE_STATE", default_value = path::STATE)]
     pub state: PathBuf,
-    /// How many bytes may be in that folder; none: as many as its disk holds.
+    /// Size limit of the state directory in bytes. Defaults to the capacity of its disk.
     #[arg(long, env = env::STATE_LIMIT)]
     pub state_limit: Option<u64>,
-    /// The folder of the Unix socket.
+    /// Directory for the Unix socket.
     #[arg(long, env = "DECREE_RUN", default_value = path::RUN)]
     pub run: PathBuf,
-    /// The pod's token, shown to who issues certificates.
+    /// File with the pod's token, which authenticates certificate requests.
     #[arg(long, env = "DECREE_TOKEN", default_value = path::TOKEN)]
     pub token: PathBuf,
-    /// The folder in which what was issued to this pod is kept; nothing is, where there is none.
+    /// Directory in which the issued peer certificate is cached. Nothing is cached if it does not exist.
     #[arg(long, env = "DECREE_IDENTITY", default_value = path::IDENTITY)]
     pub identity: PathBuf,
-    /// Where the application's local API listens.
+    /// Listen address of the local API for the application.
     #[arg(long, env = "DECREE_API", default_value_t = SocketAddr::from(([127, 0, 0, 1], port::API)))]
     pub api: SocketAddr,
-    /// Where `/livez`, `/readyz`, `/metrics` and `/status` listen; default: every address of the pod.
+    /// Listen address for `/livez`, `/readyz`, `/metrics` and `/status`. Defaults to all of the pod's
+    /// addresses.
     #[arg(long, env = "DECREE_HEALTH", default_value_t = port::anywhere(port::HEALTH))]
     pub health: SocketAddr,
-    /// Where HTTP replication listens; default: every address of the pod.
+    /// Listen address of the HTTP replication proxy. Defaults to all of the pod's addresses.
     #[arg(long, env = "DECREE_REPLICATE", default_value_t = port::anywhere(port::REPLICATE))]
     pub replicate: SocketAddr,
-    /// Where peers come in, if a group orders; default: every address of the pod.
+    /// Listen address for peer traffic on the Raft backend. Defaults to all of the pod's addresses.
     #[arg(long, env = "DECREE_PEERS", default_value_t = port::anywhere(port::PEERS))]
     pub peers: SocketAddr,
 }
@@ -122,7 +127,7 @@ impl Places {
     /// The local API's Unix socket.
     #[must_use]
     pub fn socket(&self) -> PathBuf {
-        // The name is the injection's; only the folder can differ.
+        // The file name must match the injected one. Only the directory is configurable.
         self.run.join(PathBuf::from(path::SOCKET).file_name().unwrap_or_default())
     }
 }

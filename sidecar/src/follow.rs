@@ -1,4 +1,5 @@
-//! Opens the engine that the document names, and keeps what may change live: application settings, topic id, brokers.
+//! Bootstraps the engine from the sidecar configuration, runs the replica and applies live configuration
+//! changes (application settings, topic id, brokers).
 
 use std::panic::resume_unwind;
 use std::sync::Arc;
@@ -40,24 +41,25 @@ mod standing;
 
 use ordered::Ordered;
 
-/// Why an engine can't be followed; the process ends.
+/// A fatal error while running the engine. The process exits.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// What orders can't be opened, or can't go on.
+    /// The ordering backend failed to start or to keep running.
     #[error(transparent)]
     Order(#[from] ordered::Error),
-    /// The replica's store failed: nothing can be promised any more.
-    #[error("follow the engine's log: {0}")]
+    /// The replica's store failed, so its guarantees no longer hold.
+    #[error("cannot apply the engine's log: {0}")]
     Replica(#[from] replica::Error),
 }
 
-/// Where heartbeats go, once that is known.
+/// Provides the heartbeat publisher once the backend is open.
 pub type Publisher = watch::Sender<Option<Arc<dyn Publish>>>;
 
-/// Waits for the document, and follows its engine until `stop`; then ends behind the delivery in flight.
+/// Waits for the configuration, then runs the engine until `stop` is canceled and the delivery in flight has
+/// finished.
 ///
 /// # Errors
-/// If the state folder can't be used, or fails.
+/// If the state directory is unusable or fails, or the backend fails.
 pub async fn run(
     agent: Agent,
     places: Places,
@@ -71,14 +73,15 @@ pub async fn run(
     };
     let Some((document, class)) = found else { return Ok(()) };
     let class = agent.pod().keeps(class);
-    tracing::info!(engine = %document.engine, class = class.name, order = ?document.order().map(|order| order.name()), "following the engine");
+    tracing::info!(engine = %document.engine, class = class.name, order = ?document.order().map(|order| order.name()), "starting the engine");
 
     let opened = match document.order() {
         Some(Order::Kafka(_)) | None => brokers::open(&agent, publisher, stop.clone()).await,
         Some(Order::Group(_)) => group::open(&agent, &places, publisher, stop.clone()).await?,
     };
     let Some(Ordered { log, keep: order }) = opened else { return Ok(()) };
-    // That may have taken long: what is withheld since then must not be delivered first.
+    // Opening the backend can take long. Reread the configuration so that newly held commands are not
+    // delivered.
     let document = agent.document().unwrap_or(document);
     let app = Arc::new(HttpApp::new(app_settings(&agent, &class)));
     let ports = Ports { log, app: app.clone(), life: Arc::new(System::new(class.port)) };
@@ -89,16 +92,18 @@ pub async fn run(
     };
     let (replica, barriers) = open(&agent, &places, (&document, &class), ports, &told)?;
 
-    // They end together: with the replica stopped, nothing passes a barrier any more. A replica that failed, or
-    // a member of a group, ends all at once, and the process with it: an agent that stands still must not look well.
-    // On a thread of its own: who waits for the application, or for its journal's disk, keeps no vote and no client waiting.
+    // These tasks stop together, since no read barrier can complete without the replica. If the replica or
+    // the Raft member fails, the process exits at once, so that a stalled agent does not look healthy.
+    //
+    // The replica gets its own thread, so that waiting for the application or the journal's disk delays
+    // neither votes nor clients.
     let apart = LocalPoolHandle::new(1);
     let stopped = stop.clone();
     let applying = AbortOnDropHandle::new(apart.spawn_pinned(move || replica.run(stopped)));
     let replica = async {
         match applying.await {
             Ok(ended) => ended.map_err(Error::from),
-            // Nobody but this function can have aborted it.
+            // Only this function can abort the task, so this is a panic.
             Err(broke) => resume_unwind(broke.into_panic()),
         }
     };
@@ -113,18 +118,18 @@ pub async fn run(
     Ok(())
 }
 
-/// What an engine is made of.
+/// The dependencies of a replica.
 #[derive(Clone, Debug)]
 pub struct Ports {
-    /// What orders.
+    /// The ordered log.
     pub log: Arc<dyn Log>,
     /// The application.
     pub app: Arc<dyn App>,
-    /// Which life of it.
+    /// Detects the application instance.
     pub life: Arc<dyn Life>,
 }
 
-/// What a replica is told of the document as long as it runs.
+/// Channels that pass configuration updates to a running replica.
 #[derive(Debug)]
 pub struct Told {
     /// See [`replica::Config::cluster`].
@@ -135,10 +140,10 @@ pub struct Told {
     pub skips: watch::Sender<Skips>,
 }
 
-/// Opens the replica and gives the agent its engine. What is returned is still to be run.
+/// Opens the replica and registers the engine with the agent. The caller must run both returned values.
 ///
 /// # Errors
-/// If the state folder can't be used.
+/// If the state directory is unusable.
 pub fn open(
     agent: &Agent,
     places: &Places,
@@ -169,7 +174,7 @@ pub fn open(
     Ok((replica, barriers))
 }
 
-/// The first document that has this pod's class in it; none when nobody writes documents any more.
+/// Waits for a configuration that contains this pod's class. Returns `None` if the watcher has stopped.
 async fn found(agent: &Agent) -> Option<(Arc<Document>, Class)> {
     let mut documents = agent.documents();
     loop {
@@ -183,8 +188,8 @@ async fn found(agent: &Agent) -> Option<(Arc<Document>, Class)> {
     }
 }
 
-/// The log's life that the document names; none until it is known. A member's disk knows of which group it is before the
-/// document says so, and of which life of it.
+/// The log's expected incarnation, or `None` if not yet known. A Raft member's disk takes precedence, because
+/// it records the group and epoch before the configuration does.
 fn incarnation(agent: &Agent, document: &Document) -> Option<Incarnation> {
     match document.order()? {
         Order::Kafka(kafka) => kafka.topic_id.clone().map(Incarnation),
@@ -198,8 +203,10 @@ fn incarnation(agent: &Agent, document: &Document) -> Option<Incarnation> {
     }
 }
 
-/// Hands on what changes live. The application's port and how commands reach it do not: a document comes to each pod at
-/// its own time, and two pods that deliver one position differently have diverged. The next pod has them.
+/// Applies live configuration changes.
+///
+/// The application's port and delivery mode change only for new pods. Updates reach pods at different times,
+/// and two pods that deliver one position differently have diverged.
 async fn keep(
     mut documents: Documents,
     agent: &Agent,
@@ -218,7 +225,8 @@ async fn keep(
             });
         }
         if let Some(document) = document.filter(|_| named.is_some()) {
-            // First: with the log's life the replica looks whose it is. A document without one does not know that yet.
+            // Send the cluster first: the replica checks ownership when the incarnation arrives. A
+            // configuration without an incarnation has no reliable cluster yet.
             cluster.send_replace(document.cluster.clone());
         }
         expected.send_if_modified(|known| {

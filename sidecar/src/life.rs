@@ -1,4 +1,5 @@
-//! Which life of the application this is: a port. An application that restarted has lost what was applied to it.
+//! Detects application restarts by identifying the running instance. A restarted application has lost the
+//! commands applied to it.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -11,41 +12,42 @@ pub mod scripted;
 pub mod system;
 pub mod verdict;
 
-/// Sees which life of the application listens now.
+/// Identifies the running application instance.
 pub trait Life: Send + Sync + fmt::Debug {
-    /// The life that listens on the application's port now; none if nothing does.
+    /// The instance listening on the application's port, or `None` if nothing listens.
     ///
-    /// MUST answer equal incarnations only for one and the same life. MUST be cheap: it is asked at each connect and
-    /// before each read that passes through.
+    /// MUST return equal values only for the same instance. MUST be cheap, because it is called on every
+    /// connect and before every pass-through read.
     fn current(&self) -> Result<Option<Incarnation>, Error>;
 
-    /// The boot that this process runs in: what was only in the page cache of another one may be lost.
+    /// The current boot id. Writes that only reached the page cache during another boot may be lost.
     fn boot(&self) -> Result<String, Error>;
 }
 
-/// A life of the application: the machine's boot, and the sockets that listen on its port.
+/// Identifies an application instance by the boot id and the sockets listening on its port.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Incarnation {
-    /// Changes when the machine was started anew.
+    /// The boot id, which changes on every reboot.
     pub boot: String,
     /// The inodes of all sockets that listen on the application's port; unique within a boot.
     pub listeners: BTreeSet<u32>,
 }
 
 impl Incarnation {
-    /// Whether it is one that could not be seen.
+    /// Whether this is the placeholder for an instance that could not be identified.
     #[must_use]
     pub fn is_unseen(&self) -> bool {
         self.listeners.is_empty()
     }
 
-    /// A life that can't be seen: no other one is it.
+    /// The placeholder for an unidentifiable instance. It matches no observed instance.
     #[must_use]
     pub fn unseen() -> Self {
         Self { boot: String::new(), listeners: BTreeSet::new() }
     }
 
-    /// Whether nothing is left of that `other` life. As long as one of its listeners is there, so is its state.
+    /// Whether this instance has fully replaced `other`. While any of `other`'s listeners remains, so does
+    /// its state.
     #[must_use]
     pub fn succeeds(&self, other: &Self) -> bool {
         let seen = !self.listeners.is_empty() && !other.listeners.is_empty();
@@ -59,18 +61,18 @@ impl fmt::Display for Incarnation {
     }
 }
 
-/// Why the application's life can't be seen. It counts as a new life, every time.
+/// The instance could not be identified, so every new connection must be treated as a possible restart.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The boot id.
-    #[error("read the machine's boot id: {0}")]
+    /// Reading the boot id failed.
+    #[error("cannot read the machine's boot id: {0}")]
     Boot(#[source] std::io::Error),
-    /// The listening sockets.
-    #[error("ask the kernel for sockets that listen on port {port}: {detail}")]
+    /// Listing the listening sockets failed.
+    #[error("cannot list the sockets listening on port {port}: {detail}")]
     Listeners {
         /// The application's port.
         port: u16,
-        /// What the kernel said.
+        /// The kernel's error.
         detail: String,
     },
 }

@@ -1,11 +1,12 @@
-//! The user's own liveness check of the application, run here because the kubelet asks the sidecar instead.
+//! Runs the application's original liveness probe, since the kubelet probes the sidecar instead.
 //!
 //! ```text
-//!   kubelet ─ every second ─▶ ask ─▶ (last verdict)
-//!                              └─▶ run: when the user's period is over, one check ─▶ count
+//!   kubelet ─ every second ─▶ ask ─▶ (cached result)
+//!                              └─▶ run: one check per probe period ─▶ failure count
 //! ```
 //!
-//! Nothing is checked as long as nobody asks: the kubelet begins once the container has started and its delay is over.
+//! Checks run only while the kubelet is probing, which starts once the container is up and its initial delay
+//! has passed.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -23,27 +24,27 @@ mod tests;
 use check::check;
 use count::Count;
 
-/// The user's own liveness check.
+/// The application's original liveness probe.
 #[derive(Debug)]
 pub struct Probe {
     liveness: Option<Liveness>,
-    /// Where a check that names no host goes.
+    /// The target address for probes that specify no host.
     ip: String,
     count: Mutex<Count>,
     asked: Notify,
 }
 
 impl Probe {
-    /// Without `liveness` the application is taken to be alive.
+    /// Without `liveness`, the application always counts as alive.
     #[must_use]
     pub fn new(liveness: Option<Liveness>, ip: String) -> Self {
         Self { liveness, ip, count: Mutex::default(), asked: Notify::new() }
     }
 
-    /// What is known now; answers at once.
+    /// Returns the cached result without blocking, and triggers a check if one is due.
     ///
     /// # Errors
-    /// Why the application is to be restarted.
+    /// Returns why the application must be restarted.
     pub fn ask(&self, now: Instant) -> Result<(), String> {
         let Some(liveness) = &self.liveness else { return Ok(()) };
         let mut count = self.count();
@@ -53,7 +54,7 @@ impl Probe {
         count.told(liveness)
     }
 
-    /// Checks whenever that is due, until `stop`.
+    /// Runs each check that becomes due, until `stop` is canceled.
     pub async fn run(&self, stop: CancellationToken) {
         let Some(liveness) = &self.liveness else { return stop.cancelled().await };
         let limit = Duration::from_secs(liveness.timeout_seconds.max(1).into());
@@ -69,7 +70,7 @@ impl Probe {
                 () = stop.cancelled() => return,
                 checked = tokio::time::timeout(limit, check(&liveness.check, &self.ip)) => checked,
             };
-            let result = checked.unwrap_or_else(|_| Err(format!("no answer within {limit:?}")));
+            let result = checked.unwrap_or_else(|_| Err(format!("no response within {limit:?}")));
             if let Err(why) = &result {
                 tracing::warn!(why, "the application's liveness check failed");
             }

@@ -1,9 +1,10 @@
-//! The replica: follows the log, applies each entry to the application once and in order, and remembers where it is.
+//! The replica reads the log, applies each entry to the application once and in order, and checkpoints its
+//! position.
 //!
 //! ```text
-//!   origin (incarnation, last entry, first settings) ─▶ follow ─▶ step (pure) ─▶ deliver ─▶ store (one batch)
-//!                                                                                              │
-//!        Handle ◀── known, resolved, progress ◀── board (progress, ledger of waiters) ◀────────┘
+//!   verify log (incarnation, last entry, first settings) ─▶ read ─▶ decide ─▶ deliver ─▶ store (one batch)
+//!                                                                                          │
+//!        Handle ◀── known, resolved, progress ◀── shared state (progress, waiters) ◀───────┘
 //! ```
 
 use std::sync::Arc;
@@ -57,10 +58,10 @@ pub struct Replica {
 }
 
 impl Replica {
-    /// Opens the journal in [`Config::state`] and finds out where the last life of the sidecar stopped.
+    /// Opens the journal in [`Config::state`] and recovers the state left by the previous sidecar process.
     ///
     /// # Errors
-    /// If the folder can't be used, holds what this build can't read, or is still open.
+    /// If the directory is unusable, holds data that this build cannot read, or is already open.
     pub fn open(
         config: Config,
         log: Arc<dyn Log>,
@@ -105,13 +106,13 @@ impl Replica {
         ))
     }
 
-    /// Follows the log until `stop`. A halted replica goes on answering [`Handle`] and ends only at `stop`.
+    /// Applies the log until `stop` is canceled. A halted replica keeps serving its [`Handle`] until then.
     ///
-    /// A delivery in flight at `stop` is waited for; the caller limits that by dropping the future, which leaves the
-    /// delivery in doubt.
+    /// Waits for a delivery in flight at `stop`. The caller can bound that wait by dropping the future, which
+    /// leaves the delivery in doubt.
     ///
     /// # Errors
-    /// If the store failed: nothing can be promised any more, the process must end.
+    /// If the store failed. The replica's guarantees no longer hold, and the process must exit.
     pub async fn run(self, stop: CancellationToken) -> Result<(), Error> {
         let board = Arc::clone(&self.follower.board);
         let log = Arc::clone(&self.follower.log);
@@ -123,7 +124,7 @@ impl Replica {
     }
 }
 
-/// Whether the application that the journal knows listens now.
+/// Whether the instance recorded in the journal is still listening.
 fn still_stands(board: &Board) -> bool {
     let standing = board.standing();
     let seen = Seen::of(board.life.current());

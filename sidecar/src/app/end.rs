@@ -1,44 +1,45 @@
-//! What a delivery's end means: one table, pure.
+//! Classifies the result of a delivery as final, retryable or in doubt. No I/O.
 
 use std::time::Duration;
 
 use super::End;
 
-/// A refusal that comes later may be a time-out's, behind which the application goes on with the command.
+/// A rejection that takes this long may come from a timeout, with the application still processing the
+/// command.
 const AT_ONCE: Duration = Duration::from_secs(1);
 
 /// How commands reach the application.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Way {
-    /// Each is POSTed to an endpoint made for it: a 5xx promises "not applied".
+    /// Each command is POSTed to a dedicated endpoint. A 5xx response means "not applied".
     Apply,
-    /// Requests are replayed as they were: a 5xx is an answer like any other.
+    /// Requests are replayed verbatim. A 5xx response is an ordinary outcome.
     Replicate,
 }
 
-/// What a delivery's end means for the replica.
+/// What the replica does with the result of a delivery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Meaning {
-    /// The application dealt with it. The log moves on.
+    /// The application processed the command. The replica advances.
     Outcome,
-    /// It was not processed: again, with back-off. The log waits.
+    /// The command was not processed. The replica retries with backoff and does not advance.
     Again(Counted),
-    /// Nobody can say whether the application acted on it.
+    /// It is unknown whether the application processed the command.
     InDoubt,
 }
 
-/// Whether an end counts as a failed attempt.
+/// Whether a retry counts as a failed attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Counted {
-    /// It is not the command's fault.
+    /// The command did not cause the failure.
     No,
-    /// Unless the application's health check fails too: then it is the application's fault.
+    /// Counts unless the health check also fails, which points to the application instead of the command.
     UnlessUnwell,
-    /// It may be the command's fault.
+    /// The command may have caused the failure.
     Yes,
 }
 
-/// What `end` (a status, or how it ended without one) means after the delivery `took` so long.
+/// Classifies `end`, a response status or a transport error, for a delivery that lasted `took`.
 #[must_use]
 pub fn meaning(way: Way, end: Result<u16, &End>, took: Duration) -> Meaning {
     match (way, end) {
@@ -97,7 +98,7 @@ mod tests {
         assert_eq!(
             meaning(Way::Apply, Ok(429), AT_ONCE),
             Meaning::Again(Counted::No),
-            "no time-out says that"
+            "timeouts do not produce a 429"
         );
         assert_eq!(meaning(Way::Apply, Ok(200), AT_ONCE), Meaning::Outcome);
     }

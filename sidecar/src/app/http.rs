@@ -1,4 +1,4 @@
-//! The application over HTTP: one kept connection to localhost, one delivery at a time.
+//! HTTP client for the application: one keep-alive connection to localhost, one delivery at a time.
 
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,27 +21,28 @@ mod settings;
 use connection::{Connection, Failure, IDLE_LIMIT};
 pub use settings::{Settings, Target};
 
-/// A connection that is not used for so long rests.
+/// A connection that is unused for this long counts as idle.
 const REST: Duration = Duration::from_millis(20);
-/// Who closes connections after an answer has done so by then.
+/// A server that closes connections after each response has done so within this time.
 const AT_ONCE: Duration = Duration::from_millis(100);
-/// A health check that waits for so long may wait for the connection that is kept.
+/// A health check that takes this long may be queued behind the keep-alive connection.
 const WAITS: Duration = Duration::from_secs(1);
 
-/// The application over HTTP.
+/// [`App`] over HTTP/1.1.
 #[derive(Debug)]
 pub struct HttpApp {
-    /// With what deliveries brought before that was changed.
+    /// The current settings, and the delivery headers from before their last change.
     settings: RwLock<(Arc<Settings>, Option<HeaderMap>)>,
     connection: Mutex<Option<Connection>>,
-    /// It closes connections after an answer without saying so: none is kept any more. Its next life will do the same.
+    /// The application closes connections after a response without announcing it, so keep-alive is off. Stays
+    /// set across application restarts.
     closes: AtomicBool,
-    /// Deliveries bring what they brought before the last change.
+    /// Deliveries currently carry the previous credentials.
     swapped: AtomicBool,
 }
 
 impl HttpApp {
-    /// Nothing is connected before it is needed.
+    /// Creates a client that connects lazily.
     #[must_use]
     pub fn new(settings: Settings) -> Self {
         Self {
@@ -52,7 +53,7 @@ impl HttpApp {
         }
     }
 
-    /// Takes other settings; they hold from the next call on.
+    /// Replaces the settings, starting with the next call.
     pub fn configure(&self, settings: Settings) {
         let mut held = self.settings.write().unwrap_or_else(PoisonError::into_inner);
         let (now, before) = &mut *held;
@@ -67,7 +68,7 @@ impl HttpApp {
         Arc::clone(&self.settings.read().unwrap_or_else(PoisonError::into_inner).0)
     }
 
-    /// The application knows the newest credentials: those of before are none any more.
+    /// Discards the previous credentials once the application has accepted the current ones.
     fn accepted(&self, used: &Arc<Settings>) {
         if self.swapped.load(Ordering::Relaxed) {
             return;
@@ -78,7 +79,8 @@ impl HttpApp {
         }
     }
 
-    /// Closes the kept connection if it has rested for that long. A delivery under way is not waited for.
+    /// Closes the keep-alive connection if it has been idle for `rest`. Does not wait for a delivery in
+    /// flight.
     fn close_rested(&self, rest: Duration) {
         if let Ok(mut kept) = self.connection.try_lock() {
             kept.take_if(|connection| connection.rested() >= rest);
@@ -99,7 +101,7 @@ impl App for HttpApp {
         }
         *kept = None;
         let settings = self.settings();
-        // In the midst of deliveries it is not asked: it answers.
+        // Skip the health check during a run of deliveries: the application is evidently responding.
         let health = match settings.health_path.is_some() && !usable {
             true => health::check(&settings).await,
             false => Ok(()),
@@ -121,23 +123,24 @@ impl App for HttpApp {
 
     async fn deliver(&self, delivery: &Delivery<'_>) -> Result<Outcome, End> {
         let mut kept = self.connection.lock().await;
-        // Taken out: whatever ends this before the answer's end, the connection is not used again.
+        // Take the connection, so that it is not reused if this future ends before the response does.
         let Some(mut connection) = kept.take() else {
-            return Err(End::NotConnected("nothing is connected".into()));
+            return Err(End::NotConnected("no connection is open".into()));
         };
         if !connection.usable().await {
             return Err(End::NotConnected("the application closed it".into()));
         }
         let settings = self.settings();
         let Some(request) = request::of(delivery, &settings) else {
-            return Err(End::NotConnected("the command can't be put as an HTTP request".into()));
+            return Err(End::NotConnected("the command cannot be encoded as an HTTP request".into()));
         };
         let sent = Instant::now();
         let answer = match connection.send(request).await {
             Ok(answer) => answer,
             Err(Failure::Unsent(detail)) => return Err(End::NotConnected(detail)),
             Err(Failure::Sent(detail)) => {
-                // One that has died of the command listens no longer, and a worker that did takes its time.
+                // Rule out a crash caused by the command: a crashed server stops listening, and a crashed
+                // worker takes longer to drop the connection.
                 let at_once = connection.has_answered() && sent.elapsed() < AT_ONCE;
                 if at_once && Connection::open(settings.port).await.is_ok() {
                     self.closes.store(true, Ordering::Relaxed);
@@ -149,7 +152,7 @@ impl App for HttpApp {
         let body = connection.drive(answer::body(body)).await;
         let (body, omitted) = body.map_err(|e| End::Lost(connection::describe(&e)))?;
         connection.rest();
-        // What is refused may have been before anybody looked who delivers.
+        // A rejection proves nothing about the credentials: it may have preceded authentication.
         if head.status.is_success() && !settings.deliver_headers.is_empty() {
             self.accepted(&settings);
         }
@@ -163,7 +166,8 @@ impl App for HttpApp {
     }
 
     async fn healthy(&self) -> Result<(), Unwell> {
-        // It would not be used again, and keep others from an application that serves one connection at a time.
+        // An expired connection is never reused, and would block an application that serves one connection at
+        // a time.
         self.close_rested(IDLE_LIMIT);
         let settings = self.settings();
         let mut check = pin!(health::check(&settings));

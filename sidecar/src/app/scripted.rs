@@ -1,4 +1,4 @@
-//! An application that does what a test says, and writes down what it was sent.
+//! A fake application for tests. It follows a script and records its deliveries.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -11,24 +11,24 @@ use tokio::sync::Notify;
 
 use super::{App, Connected, Delivery, End, Omitted, Outcome, Unwell};
 
-/// What the next delivery meets.
+/// The scripted result of one delivery.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Act {
-    /// An answer with this status and body.
+    /// Respond with this status and body.
     Answer(u16, &'static str),
-    /// An answer with this status and no body, after so long.
+    /// Respond with this status and no body after a delay.
     Late(u16, Duration),
-    /// An answer with this status and so many bytes, too many to be kept.
+    /// Respond with this status and an omitted body of this many bytes.
     Large(u16, u64),
-    /// The connection is gone before the first byte.
+    /// Drop the connection before the first byte of the request.
     NotConnected,
-    /// The connection is lost after it.
+    /// Drop the connection after the request has arrived.
     Lost,
-    /// No answer until [`ScriptedApp::release`].
+    /// Do not respond until [`ScriptedApp::release`].
     Hang,
 }
 
-/// An application that does what a test says; with no script left it answers 200 and the payload.
+/// A scripted [`App`]. Once the script is exhausted, it echoes the payload with status 200.
 #[derive(Debug, Default)]
 pub struct ScriptedApp {
     state: Mutex<State>,
@@ -42,67 +42,67 @@ struct State {
     has_credentials: bool,
     has_others: bool,
     connected: bool,
-    /// How many connections were made.
+    /// Number of connections opened.
     connections: usize,
     delivered: Vec<(Position, Bytes)>,
-    /// How many of them an earlier life was sent.
+    /// Number of leading entries in `delivered` that went to earlier instances.
     lost: usize,
 }
 
 impl ScriptedApp {
-    /// Adds to what the next deliveries meet.
+    /// Appends to the script.
     pub fn then(&self, acts: impl IntoIterator<Item = Act>) {
         self.state().acts.extend(acts);
     }
 
-    /// From now on the application is unwell, or well.
+    /// Makes the application unhealthy, or healthy with `None`.
     pub fn set_unwell(&self, unwell: Option<Unwell>) {
         let mut state = self.state();
         state.connected = false;
         state.unwell = unwell;
     }
 
-    /// From now on deliveries bring credentials.
+    /// Makes deliveries carry credentials.
     pub fn give_credentials(&self) {
         self.state().has_credentials = true;
     }
 
-    /// From now on there are also those of before a change.
+    /// Simulates a credential rotation, after which previous credentials exist.
     pub fn change_credentials(&self) {
         self.state().has_others = true;
     }
 
-    /// Closes the kept connection, as an application does that restarts.
+    /// Closes the keep-alive connection, as a restarting application would.
     pub fn hang_up(&self) {
         self.state().connected = false;
     }
 
-    /// The application restarts: the connection is closed, and what it was sent is lost.
+    /// Simulates a restart: closes the connection and loses everything delivered so far.
     pub fn restart(&self) {
         let mut state = self.state();
         state.connected = false;
         state.lost = state.delivered.len();
     }
 
-    /// How many connections were made so far.
+    /// Number of connections opened so far.
     #[must_use]
     pub fn connections(&self) -> usize {
         self.state().connections
     }
 
-    /// The positions that this life of the application was sent.
+    /// The positions delivered to the current instance.
     #[must_use]
     pub fn alive(&self) -> Vec<u64> {
         let state = self.state();
         state.delivered.iter().skip(state.lost).map(|(position, _)| position.0).collect()
     }
 
-    /// Ends one [`Act::Hang`] with an answer.
+    /// Lets one [`Act::Hang`] respond.
     pub fn release(&self) {
         self.released.notify_one();
     }
 
-    /// Every delivery so far whose request arrived, in order, repeats too.
+    /// Every delivery received so far, in order, including retries.
     #[must_use]
     pub fn delivered(&self) -> Vec<(Position, Bytes)> {
         self.state().delivered.clone()
@@ -147,12 +147,12 @@ impl App for ScriptedApp {
             let act = state.acts.pop_front();
             if act == Some(Act::NotConnected) {
                 state.connected = false;
-                return Err(End::NotConnected("the script says so".into()));
+                return Err(End::NotConnected("scripted failure".into()));
             }
             state.delivered.push((delivery.place.position, delivery.command.payload.clone()));
             if act == Some(Act::Lost) {
                 state.connected = false;
-                return Err(End::Lost("the script says so".into()));
+                return Err(End::Lost("scripted failure".into()));
             }
             act
         };

@@ -1,4 +1,5 @@
-//! What lies beside the document: certificates and passwords for Kafka and for peers, and the headers that deliveries get.
+//! Loads the credential files that the sidecar configuration references: Kafka TLS and SASL, peer
+//! certificates and delivery headers.
 
 use std::collections::BTreeMap;
 
@@ -10,36 +11,34 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use crate::peers::identity::Material;
 use crate::peers::issued::Issuer;
 
-/// All of it. None of it is ever printed.
+/// The loaded credentials. They are never logged.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Credentials {
-    /// How the brokers are known, and we to them.
+    /// TLS settings for Kafka: the CA and an optional client certificate.
     pub tls: Option<Tls>,
-    /// A name and its password.
+    /// SASL username and password for Kafka.
     pub sasl: Option<Sasl>,
-    /// By which peers know this agent, where it comes as files.
+    /// The peer certificate, key and CAs, if provided as files.
     pub identity: Option<Material>,
-    /// Who issues what peers know this agent by, where that does not come as files.
+    /// The issuer of the peer certificate, used if none is provided as files.
     pub issuer: Option<Issuer>,
-    /// What every delivery to this pod's application gets.
+    /// Headers added to every delivery to this pod's application.
     pub deliver_headers: HeaderMap,
 }
 
-/// Why a file can't be used.
+/// Why a credential file cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The operator says in the engine's status what it lacks.
-    #[error(
-        "file {0} is not there; see the conditions of the DecisionEngine, which name the Secret that is missing"
-    )]
+    /// The file does not exist. The operator reports the missing Secret in the engine's status.
+    #[error("file {0} does not exist; the DecisionEngine's conditions name the missing Secret")]
     Missing(String),
-    /// It is no text.
-    #[error("file {0} is not what it should be: {1}")]
+    /// The file is not UTF-8, or its content is malformed.
+    #[error("file {0} is invalid: {1}")]
     Invalid(String, String),
 }
 
 impl Credentials {
-    /// The way to the document's brokers, under this name.
+    /// Builds the connection settings for the brokers in `kafka`.
     #[must_use]
     pub fn connection(&self, kafka: &document::Kafka, client_id: String) -> Connection {
         let servers = kafka.bootstrap_servers.iter().cloned();
@@ -47,10 +46,11 @@ impl Credentials {
     }
 }
 
-/// What the document names for a pod of this class, from the files beside it. What other classes lack is not its trouble.
+/// Loads the credentials that a pod of `class` needs, reading files through `beside`. Ignores other classes'
+/// files.
 ///
 /// # Errors
-/// If one is not there, or is no text.
+/// If a file is missing or invalid.
 pub fn of<'a>(
     document: &Document,
     class: Option<&str>,

@@ -1,4 +1,4 @@
-//! The engine's document: read again when it changes, the last good one kept.
+//! Watches the sidecar configuration, reloads it on change and keeps the last valid version.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,39 +10,40 @@ use tokio_util::sync::CancellationToken;
 
 use super::credentials::{self, Credentials};
 
-/// How often the file is looked at: a kubelet swaps a mounted Secret's `..data` link, so there is no event to trust.
+/// Poll interval. The kubelet updates a mounted Secret by swapping its `..data` symlink, so file events are
+/// unreliable.
 const POLL: Duration = Duration::from_secs(2);
-/// A document is a few kilobytes; what is larger is something else.
+/// File size limit. A real configuration is a few kilobytes.
 const MAX_BYTES: u64 = 4 << 20;
 
-/// The document as far as it is known.
+/// The current state of the sidecar configuration.
 #[derive(Clone, Debug, Default)]
 pub struct State {
-    /// The last good one; none until there was one.
+    /// The last valid configuration, or `None` until one has been loaded.
     pub current: Option<Arc<Document>>,
-    /// The files beside it, as they were with it.
+    /// The credentials loaded together with `current`.
     pub credentials: Arc<Credentials>,
-    /// Why the file as it is now is not taken.
+    /// Why the file on disk was rejected, if it was.
     pub trouble: Option<String>,
 }
 
-/// Hands out the newest document.
+/// Receives configuration updates.
 pub type Documents = watch::Receiver<State>;
 
-/// Why the file is not taken.
+/// Why the configuration was rejected.
 #[derive(Debug, thiserror::Error)]
 enum Error {
-    #[error("reading the document at {path}: {source}")]
+    #[error("cannot read the sidecar configuration at {path}: {source}")]
     Io { path: PathBuf, source: std::io::Error },
-    #[error("{0} is larger than it can be")]
+    #[error("{0} exceeds the size limit of {MAX_BYTES} bytes")]
     TooLarge(PathBuf),
-    #[error("reading the credentials beside the document: {0}")]
+    #[error("cannot load the credentials for the sidecar configuration: {0}")]
     Credentials(#[from] credentials::Error),
     #[error(transparent)]
     Document(#[from] document::Error),
 }
 
-/// Follows the document at `place`, a file or the folder of a mounted Secret.
+/// Polls the configuration at `place`, which is a file or the directory of a mounted Secret.
 #[derive(Debug)]
 pub struct Watch {
     place: PathBuf,
@@ -52,27 +53,28 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// Looks once; what is there already is known at once. `class`: this pod's, none where the engine has one alone.
+    /// Creates the watcher and loads the configuration synchronously. `class` is this pod's class, or `None`
+    /// if the engine has only one.
     #[must_use]
     pub fn new(place: PathBuf, class: Option<String>) -> (Self, Documents) {
         let (sender, documents) = watch::channel(State::default());
         let mut watch = Self { place, class, seen: None, sender };
-        watch.look();
+        watch.reload();
         (watch, documents)
     }
 
-    /// Looks again and again until `stop`.
+    /// Polls until `stop` is canceled.
     pub async fn run(mut self, stop: CancellationToken) {
         loop {
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
-                () = tokio::time::sleep(POLL) => self.look(),
+                () = tokio::time::sleep(POLL) => self.reload(),
             }
         }
     }
 
-    fn look(&mut self) {
+    fn reload(&mut self) {
         let read = read(&self.place).map_err(|error| error.to_string());
         if self.seen.as_ref() == Some(&read) {
             return;
@@ -83,12 +85,12 @@ impl Watch {
         };
         match taken {
             Ok((document, credentials)) => {
-                tracing::info!(engine = %document.engine, "took the engine's document");
+                tracing::info!(engine = %document.engine, "loaded the sidecar configuration");
                 let (current, credentials) = (Some(Arc::new(document)), Arc::new(credentials));
                 self.sender.send_replace(State { current, credentials, trouble: None });
             }
             Err(trouble) => {
-                tracing::warn!(%trouble, "kept the last good document");
+                tracing::warn!(%trouble, "cannot load the sidecar configuration; keeping any previous one");
                 self.sender.send_modify(|state| state.trouble = Some(trouble));
             }
         }
@@ -96,7 +98,8 @@ impl Watch {
     }
 }
 
-/// The document first, then the files that it names, each in its turn; one that is not there is nobody's yet.
+/// Names and contents of the configuration file, then of each file that it references. `None` marks a missing
+/// file.
 type Files = Vec<(String, Option<Vec<u8>>)>;
 
 fn taken(files: &Files, class: Option<&str>) -> Result<(Document, Credentials), Error> {
@@ -113,7 +116,8 @@ fn taken(files: &Files, class: Option<&str>) -> Result<(Document, Credentials), 
 fn read(place: &Path) -> Result<Files, Error> {
     let io = |source| Error::Io { path: place.to_owned(), source };
     let (folder, file) = if std::fs::metadata(place).map_err(io)?.is_dir() {
-        // A kubelet exchanges all files at once by this link: followed once, they are of one time.
+        // The kubelet replaces all files atomically through this symlink. Resolve it once for a consistent
+        // read.
         let data = std::fs::canonicalize(place.join("..data")).unwrap_or_else(|_| place.to_owned());
         (data.clone(), data.join(document::FILE))
     } else {
@@ -129,7 +133,7 @@ fn read(place: &Path) -> Result<Files, Error> {
     Ok(files)
 }
 
-/// None where there is no such file.
+/// Returns `None` if the file does not exist.
 fn read_file(file: &Path) -> Result<Option<Vec<u8>>, Error> {
     let io = |source| Error::Io { path: file.to_owned(), source };
     match std::fs::metadata(file) {
@@ -156,7 +160,7 @@ mod tests {
         assert!(documents.borrow().current.is_none() && documents.borrow().trouble.is_some());
 
         let swap = |text: &str, generation: &str| {
-            // As a kubelet does it: a new folder, and a link that is renamed over the old one.
+            // Like the kubelet: write a new directory, then rename a symlink over the old one.
             let data = folder.path().join(generation);
             std::fs::create_dir(&data).unwrap();
             std::fs::write(data.join(document::FILE), text).unwrap();
@@ -165,7 +169,7 @@ mod tests {
         };
         std::os::unix::fs::symlink("..data/document.json", folder.path().join(document::FILE)).unwrap();
         swap(GOOD, "..1");
-        watch.look();
+        watch.reload();
         assert!(documents.borrow().current.is_some() && documents.borrow().trouble.is_none());
 
         let sasl = GOOD.replace(
@@ -173,24 +177,26 @@ mod tests {
             r#""heartbeats":"h","sasl":{"mechanism":"SCRAM-SHA-512","username":"u","password":"p"}"#,
         );
         swap(&sasl, "..1a");
-        watch.look();
+        watch.reload();
         assert!(documents.borrow().credentials.sasl.is_none(), "the last good one");
         let trouble = documents.borrow().trouble.clone().unwrap();
         assert!(trouble.contains("file u"), "{trouble}");
         for (file, text) in [("u", "name"), ("p", "word")] {
             std::fs::write(folder.path().join("..1a").join(file), text).unwrap();
         }
-        watch.look();
+        watch.reload();
         let password = |word: &str| documents.borrow().credentials.sasl.as_ref().unwrap().password == word;
         assert!(password("word"));
         std::fs::write(folder.path().join("..1a/p"), "another").unwrap();
-        watch.look();
-        assert!(password("another"), "a password that changes alone is news");
+        watch.reload();
+        assert!(password("another"), "a change of the password alone triggers a reload");
 
         swap("{}", "..2");
-        watch.look();
+        watch.reload();
         assert!(documents.borrow().current.is_some());
-        assert!(documents.borrow().trouble.as_deref().unwrap().contains("can't be read"));
+        assert!(
+            documents.borrow().trouble.as_deref().unwrap().contains("cannot parse the sidecar configuration")
+        );
     }
 
     #[test]

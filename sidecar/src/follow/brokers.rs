@@ -1,4 +1,4 @@
-//! The connection to the brokers that the document names, exchanged when it names others or other credentials.
+//! Opens the Kafka backend and reconnects when the configured brokers or credentials change.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,10 +19,10 @@ use crate::log::{self, Log};
 
 use super::ordered::Ordered;
 
-/// How often a connection that can't be had is tried again.
+/// Delay between attempts to set up a connection.
 const AGAIN: Duration = Duration::from_secs(5);
 
-/// Opens the log, and the topic of heartbeats over the same producer. Succeeds with brokers away.
+/// Opens the log and the heartbeat topic on a shared producer. Succeeds even if the brokers are unavailable.
 fn connect(
     connection: Connection,
     kafka: &Kafka,
@@ -39,7 +39,7 @@ fn connect(
     Ok((log, topic))
 }
 
-/// The way to the brokers that the documents now name.
+/// The Kafka settings and connection in the current configuration.
 fn wanted(agent: &Agent, state: &State) -> Option<(Kafka, Connection)> {
     let document = state.current.as_ref()?;
     let kafka = document.kafka.clone()?;
@@ -48,7 +48,7 @@ fn wanted(agent: &Agent, state: &State) -> Option<(Kafka, Connection)> {
     Some((kafka, connection))
 }
 
-/// Connects, and keeps connected. None where nobody waits for it any more.
+/// Connects and returns the log with the task that maintains its connection. Returns `None` on shutdown.
 pub(super) async fn open(
     agent: &Agent,
     publisher: watch::Sender<Option<Arc<dyn Publish>>>,
@@ -65,8 +65,10 @@ pub(super) async fn open(
     Some(Ordered { log, keep })
 }
 
-/// The first connection that can be had: what a document names may be unusable (a certificate that is none), and that
-/// is mended by another document, not by another process; a lack of threads by itself. None where nobody waits for it any more.
+/// Retries until a client can be created. Returns `None` on shutdown.
+///
+/// Exiting would not help: a bad setting, such as an invalid certificate, needs a configuration update, and a
+/// thread shortage is transient.
 async fn first(agent: &Agent, stop: &CancellationToken) -> Option<(KafkaLog, Topic, Connection)> {
     let mut documents = agent.documents();
     loop {
@@ -78,7 +80,7 @@ async fn first(agent: &Agent, stop: &CancellationToken) -> Option<(KafkaLog, Top
             agent.refusals().note(Way::Connect, connected.as_ref().err().map(ToString::to_string));
             match connected {
                 Ok((log, topic)) => return Some((log, topic, connection)),
-                Err(why) => tracing::warn!(%why, "can't connect to the brokers"),
+                Err(why) => tracing::warn!(%why, "cannot connect to the brokers"),
             }
         }
         tokio::select! {
@@ -90,7 +92,7 @@ async fn first(agent: &Agent, stop: &CancellationToken) -> Option<(KafkaLog, Top
     }
 }
 
-/// Goes over to other brokers or credentials when the document names them, until `stop`.
+/// Switches to new brokers or credentials whenever the configuration changes, until `stop` is canceled.
 async fn keep(
     agent: &Agent,
     mut current: Connection,
@@ -113,11 +115,11 @@ async fn keep(
             match exchanged {
                 Ok(()) => {
                     agent.refusals().clear();
-                    tracing::info!(brokers = connection.brokers(), "went over to another connection");
+                    tracing::info!(brokers = connection.brokers(), "switched to the new broker connection");
                     current = connection;
                     continue;
                 }
-                Err(why) => tracing::warn!(%why, "stayed with the connection of before"),
+                Err(why) => tracing::warn!(%why, "cannot switch brokers; keeping the previous connection"),
             }
         } else {
             agent.refusals().note(Way::Connect, None);
@@ -131,8 +133,9 @@ async fn keep(
     }
 }
 
-/// Where the topic's id is known, the new brokers must show it first: the same name on another cluster is another log,
-/// and what the brokers refuse is no better than what is there.
+/// Switches to a new connection, after verifying the topic id through it if the id is known. A topic of the
+/// same name on another cluster is a different log, and a connection that the brokers reject should not
+/// replace the current one.
 async fn exchange(
     agent: &Agent,
     connection: Connection,

@@ -1,5 +1,5 @@
-//! This agent's identity among its peers, from files beside the document or issued: another one when it changes or ages. What
-//! was issued is good for the next start too.
+//! Maintains this agent's peer certificate, which is either provided as files or issued by the operator.
+//! Reloads it on change, renews it before expiry and caches an issued one across restarts.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -19,24 +19,24 @@ use crate::peers::identity::{Identity, Material, Scope};
 use crate::peers::issued::{Issuer, issue};
 use crate::peers::kept::{self, Kept};
 
-/// After the first time that none was issued, and the longest pause. A certificate is renewed long before its end.
+/// Initial and maximum backoff after a failed certificate request. Renewal starts long before expiry.
 const PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
-/// How often it is looked how old what was issued is.
+/// Interval between checks of the certificate's age.
 const LOOK: Duration = Duration::from_secs(60);
 
-/// Keeps an agent certified.
+/// Loads and renews the agent's peer certificate.
 pub(super) struct Certificates {
     agent: Agent,
     token: PathBuf,
-    /// Where what was issued is kept.
+    /// Directory in which the issued certificate is cached.
     folder: PathBuf,
     identity: watch::Sender<Option<Arc<Identity>>>,
-    /// What the last identity was read from.
+    /// The inputs of the last identity that was parsed.
     seen: Option<(Material, Scope)>,
     issued: Option<Kept>,
-    /// The authorities that the document named last.
+    /// The CA bundle last seen in the configuration.
     named: Option<String>,
-    /// When the next one is asked for.
+    /// When to request the next certificate.
     due: Instant,
     pause: Duration,
 }
@@ -48,7 +48,7 @@ impl Certificates {
         Self { agent, token, folder, identity, seen: None, issued: None, named: None, due, pause }
     }
 
-    /// Publishes the newest identity that can be used, until `stop`.
+    /// Publishes the newest usable identity until `stop` is canceled.
     pub(super) async fn keep(mut self, stop: CancellationToken) {
         tokio::select! {
             biased;
@@ -59,9 +59,9 @@ impl Certificates {
         loop {
             let State { current, credentials, .. } = documents.borrow_and_update().clone();
             if let Some(document) = &current {
-                self.heed(document);
+                self.check_ca_bundle(document);
             }
-            self.age(SystemTime::now());
+            self.check_age(SystemTime::now());
             let issuer = credentials.issuer.as_ref().filter(|_| credentials.identity.is_none());
             if let Some(issuer) = issuer.filter(|_| Instant::now() >= self.due) {
                 tokio::select! {
@@ -84,7 +84,7 @@ impl Certificates {
         }
     }
 
-    /// Goes on with what was issued before this start, as long as it is good: the operator may be away.
+    /// Reuses the cached certificate if it is still valid, because the operator may be unavailable.
     async fn resume(&mut self) {
         let Some(document) = self.agent.document() else { return };
         let (pod, engine, now) = (self.agent.pod(), &document.engine, SystemTime::now());
@@ -101,13 +101,15 @@ impl Certificates {
                 self.issued = Some(kept);
             }
             Ok(None) => {}
-            Err(error) => tracing::warn!(%error, "needs another certificate"),
+            Err(error) => tracing::warn!(%error, "cannot reuse the cached certificate; requesting a new one"),
         }
     }
 
-    /// Another one is due at once where the authorities are others now, and none of them vouches for this one: peers that have
-    /// asked since refuse it, and so does the operator. Once for what a document names: it may be older than the certificate.
-    fn heed(&mut self, document: &Document) {
+    /// Schedules an immediate renewal if the CA bundle changed and no longer validates the certificate. The
+    /// operator and peers with the new bundle would reject it.
+    ///
+    /// Acts once per bundle, because the configuration may be older than the certificate.
+    fn check_ca_bundle(&mut self, document: &Document) {
         let named = document.group.as_ref().and_then(|group| group.authorities.as_ref());
         if named == self.named.as_ref() {
             return;
@@ -117,14 +119,15 @@ impl Certificates {
         let material = Material { authorities: named.clone(), ..issued.material.clone() };
         let read = Identity::read(&material, scope(document), &self.agent.pod().name);
         if read.map_or(true, |identity| identity.vouched(SystemTime::now()).is_err()) {
-            tracing::warn!("the authorities of peers are others now: needs another certificate");
+            tracing::warn!("the peer CA bundle changed; requesting a new certificate");
             (self.due, self.pause) = (Instant::now(), PAUSE.0);
         }
     }
 
-    /// Peers go by the clock on the wall. The other one stands still while the machine sleeps, and does not jump with it.
-    fn age(&mut self, now: SystemTime) {
-        // One that was asked for in vain is asked for again after its pause.
+    /// Brings renewal forward according to the wall clock, which peers validate against. The monotonic clock
+    /// stops during suspend and ignores clock steps.
+    fn check_age(&mut self, now: SystemTime) {
+        // After a failed request, the backoff decides when to retry.
         if let Some(issued) = self.issued.as_ref().filter(|_| self.pause == PAUSE.0) {
             self.due = self.due.min(Instant::now() + issued.due(now));
         }
@@ -136,7 +139,7 @@ impl Certificates {
                 let issued = Kept::new(material, after, SystemTime::now());
                 (self.pause, self.due) = (PAUSE.0, Instant::now() + after);
                 if let Err(error) = kept::keep(&self.folder, &issued).await {
-                    tracing::warn!(%error, "the next start of this container needs another certificate");
+                    tracing::warn!(%error, "cannot cache the certificate; a restart will need a new one");
                 }
                 self.issued = Some(issued);
             }
@@ -156,7 +159,7 @@ impl Certificates {
         let read = Identity::read(&source.0, source.1.clone(), &self.agent.pod().name);
         self.agent.refusals().note(Way::Identity, read.as_ref().err().map(ToString::to_string));
         if let Ok(read) = read {
-            tracing::info!(own = %read.own(), "took another certificate");
+            tracing::info!(own = %read.own(), "loaded a new peer certificate");
             self.identity.send_replace(Some(Arc::new(read)));
         }
         self.seen = Some(source);
@@ -184,7 +187,7 @@ mod tests {
 
     const HOUR: Duration = Duration::from_secs(3600);
 
-    /// One whose document names an issuer, and nothing else.
+    /// An agent configured with only an issuer.
     fn agent(documents: &watch::Sender<State>) -> Agent {
         let issuer = Some(Issuer { address: "localhost:1".into(), authorities: String::new() });
         let credentials = Arc::new(Credentials { issuer, ..Credentials::default() });
@@ -212,7 +215,7 @@ mod tests {
         let (agent, stop) = (agent(&documents), CancellationToken::new());
         let [authorities, certificate, key] = [const { String::new() }; 3];
         let material = Material { authorities, certificate, key };
-        // It was to be renewed after eight hours, and has slept for nine.
+        // Renewal was due after eight hours, and the machine was suspended for nine.
         let certificates = Certificates {
             agent: agent.clone(),
             token: nowhere.clone(),

@@ -1,4 +1,5 @@
-//! Which group this agent's disk belongs to: as the disk says; else as the members are written down, or as the operator says.
+//! Determines which group this agent's disk belongs to: from the disk itself, else from static membership or
+//! the operator.
 
 use decree_wire::document::group::{Fixed, Group};
 use decree_wire::group;
@@ -9,11 +10,11 @@ use crate::agent::Agent;
 use crate::log::raft::genesis::Genesis;
 use crate::member::Seat;
 
-/// Waits until it is decided, and nothing speaks against it; gives the group as the document has it then. None where nobody
-/// writes documents any more.
+/// Waits until the disk is assigned to a group and the configuration does not contradict that. Returns the
+/// group's configuration, or `None` if the watcher has stopped.
 ///
 /// # Errors
-/// If the members are written down, and this agent is not one of them, or its disk belongs to another group.
+/// With static membership, if this agent is not listed or its disk belongs to another group.
 pub(super) async fn decided(agent: &Agent, seat: &Seat) -> Result<Option<Group>, Error> {
     let (mut documents, mut decided) = (agent.documents(), seat.decided());
     loop {
@@ -28,7 +29,9 @@ pub(super) async fn decided(agent: &Agent, seat: &Seat) -> Result<Option<Group>,
             seat.wait(waits.clone());
             match waits {
                 None => return Ok(Some(group)),
-                Some(Trouble { reason, message }) => tracing::warn!(reason, message, "has no log yet"),
+                Some(Trouble { reason, message }) => {
+                    tracing::warn!(reason, message, "waiting to open the Raft log")
+                }
             }
         }
         tokio::select! {
@@ -46,7 +49,7 @@ async fn join_fixed(seat: &Seat, fixed: &Fixed) -> Result<(), Error> {
     Ok(seat.decide(genesis).await?)
 }
 
-/// What keeps this disk from being a member's of that group; none: nothing.
+/// Why this disk cannot serve as a member of `group` yet, if there is a reason.
 fn waits(group: &Group, own: Option<&Genesis>) -> Option<Trouble> {
     let trouble = |reason: &str, message| Some(Trouble { reason: reason.into(), message });
     let Group { name, genesis, .. } = group;
@@ -54,11 +57,11 @@ fn waits(group: &Group, own: Option<&Genesis>) -> Option<Trouble> {
         (None, _) => trouble(
             "WaitingForGroup",
             format!(
-                "this agent waits for the operator to begin the group {name} with it, or to add it to the group; the conditions of \
-                 the ConsensusGroup {name} say what that waits for"
+                "This agent is waiting for the operator to bootstrap group {name} or add the agent to it. \
+                 See the conditions of ConsensusGroup {name}."
             ),
         ),
-        // The disk began the next life already, and the document comes later.
+        // The disk is already in the next epoch, and the configuration lags behind.
         (Some(own), Some(named))
             if own.decided().is_some_and(|own| own.descends_from(&named.incarnation)) =>
         {
@@ -67,8 +70,8 @@ fn waits(group: &Group, own: Option<&Genesis>) -> Option<Trouble> {
         (Some(own), Some(named)) if named.descends_from(&own.incarnation) => trouble(
             "WaitingForRecovery",
             format!(
-                "the group {name} lost its quorum and goes on as another incarnation; this agent waits for the operator to begin \
-                 there anew"
+                "Group {name} lost its quorum and continues as a new incarnation. This agent is waiting for \
+                 the operator to reset it so that it can rejoin."
             ),
         ),
         (Some(own), Some(named)) if own.decided().as_ref() != Some(named) => {
@@ -76,8 +79,8 @@ fn waits(group: &Group, own: Option<&Genesis>) -> Option<Trouble> {
             trouble(
                 "OtherHistory",
                 format!(
-                    "the disk of this agent holds the log of incarnation {}, and the group {name} is of incarnation {incarnation}; \
-                     delete the pod, and its volume if it has one, once that log is of no use any more",
+                    "This agent's disk holds the log of incarnation {}, but group {name} is at incarnation \
+                     {incarnation}. Once you no longer need that log, delete the pod and its volume, if any.",
                     own.incarnation
                 ),
             )
@@ -120,13 +123,13 @@ mod tests {
             waits(&group(named.map(genesis)), own.as_ref()).map(|trouble| trouble.reason)
         };
         assert_eq!(reason(None, None).as_deref(), Some("WaitingForGroup"));
-        assert_eq!(reason(Some("a"), None).as_deref(), Some("WaitingForGroup"), "it is to be asked to join");
+        assert_eq!(reason(Some("a"), None).as_deref(), Some("WaitingForGroup"), "not yet asked to join");
         assert_eq!((reason(None, Some("a")), reason(Some("a"), Some("a"))), (None, None));
         assert_eq!(reason(Some("b"), Some("a")).as_deref(), Some("OtherHistory"));
         let old = Genesis::from(genesis("a"));
         let new = genesis("a").child(Incarnation("b".into()), MemberId(2), None, Position(0));
         assert_eq!(waits(&group(Some(new.clone())), Some(&old)).unwrap().reason, "WaitingForRecovery");
-        assert_eq!(waits(&group(Some(genesis("a"))), Some(&new.into())), None, "the document comes later");
+        assert_eq!(waits(&group(Some(genesis("a"))), Some(&new.into())), None, "the configuration lags");
         let fixed = Genesis::fixed(Incarnation("a".into()));
         assert!(waits(&group(Some(genesis("a"))), Some(&fixed)).is_some());
     }

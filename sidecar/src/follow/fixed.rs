@@ -1,4 +1,5 @@
-//! A group whose members are written down forms itself: the first begins it, whoever leads adds the others. Pure.
+//! Plans the formation of a group with static membership. The first listed member bootstraps the group, and
+//! the leader adds the others. No I/O.
 
 use std::collections::BTreeMap;
 
@@ -7,51 +8,51 @@ use decree_wire::document::group::FixedMember;
 /// A member's id.
 type Id = u64;
 
-/// What a written-down member says of itself.
+/// The status that a listed member reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Known {
     pub(super) id: Id,
-    /// Its log holds something.
+    /// Its log is not empty.
     pub(super) begun: bool,
 }
 
-/// One that belongs to the group.
+/// A current member of the group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Member {
     pub(super) agent: String,
     pub(super) votes: bool,
-    /// It has the log, or nearly: it can vote without holding up the others.
+    /// It has caught up enough to vote without delaying commits.
     pub(super) fit: bool,
 }
 
-/// What this member knows.
+/// The local member's view of the group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Facts {
-    /// Whether its own log holds something.
+    /// Whether the local log is non-empty.
     pub(super) begun: bool,
-    /// Whether it leads.
+    /// Whether the local member is the leader.
     pub(super) leads: bool,
-    /// The group as it is.
+    /// The current membership.
     pub(super) members: BTreeMap<Id, Member>,
-    /// What each pod said; it is not here if it did not answer.
+    /// The status of each pod that responded.
     pub(super) known: BTreeMap<String, Known>,
 }
 
-/// What is to be done next, by this member.
+/// The local member's next action.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Step {
     Begin,
     Add(Id, FixedMember),
-    /// It votes, in the place of one that is lost where there is one.
+    /// Promotes a learner to voter, optionally replacing a lost voter.
     Promote(Id, Option<Id>),
     Remove(Id),
-    /// Nothing, until others are there or have done their part.
+    /// Waits for other members, for the given reason.
     Wait(String),
-    /// Nothing: all are members, or another one sees to it.
+    /// Nothing to do: the group is complete, or another member is the leader.
     Rest,
 }
 
-/// One step towards the group that is written down, from what `own` knows.
+/// Chooses the next step that pod `own` takes toward the static membership.
 pub(super) fn step(own: &str, fixed: &[FixedMember], facts: &Facts) -> Step {
     if !facts.begun {
         return beginning(own, fixed, facts);
@@ -65,18 +66,20 @@ pub(super) fn step(own: &str, fixed: &[FixedMember], facts: &Facts) -> Step {
             missing.push(member.pod.as_str());
             continue;
         };
-        // A disk that was lost took its member's id along: the pod is a new member, and the old one never comes again.
+        // The member id is lost with the disk. The pod returns as a new member, and the old member never
+        // does.
         let mut lost =
             facts.members.iter().filter(|(id, other)| other.agent == member.pod && **id != known.id);
         match facts.members.get(&known.id) {
             None => return Step::Add(known.id, member.clone()),
             Some(Member { votes: false, fit: true, .. }) => {
-                // Beside it there would be four of which one is gone, and none more could go.
+                // Replace the lost voter in one step. Four voters with one lost would tolerate no further
+                // failure.
                 let instead_of = lost.find(|(_, other)| other.votes).map(|(id, _)| *id);
                 return Step::Promote(known.id, instead_of);
             }
             Some(Member { votes: false, fit: false, .. }) => {
-                return Step::Wait(format!("{} is still getting the log", member.pod));
+                return Step::Wait(format!("{} is still catching up on the log", member.pod));
             }
             Some(Member { votes: true, .. }) => {}
         }
@@ -84,13 +87,18 @@ pub(super) fn step(own: &str, fixed: &[FixedMember], facts: &Facts) -> Step {
             return Step::Remove(*id);
         }
     }
-    if missing.is_empty() { Step::Rest } else { Step::Wait(format!("no answer from {}", missing.join(", "))) }
+    if missing.is_empty() {
+        Step::Rest
+    } else {
+        Step::Wait(format!("no response from {}", missing.join(", ")))
+    }
 }
 
-/// Only while nobody has begun: a first member that lost its disk would else begin a second history of the same name.
+/// Bootstraps only if no member has a log. Otherwise a first member that lost its disk would start a second
+/// history under the same incarnation.
 fn beginning(own: &str, fixed: &[FixedMember], facts: &Facts) -> Step {
     if fixed.first().is_none_or(|first| first.pod != own) {
-        return Step::Wait("waits to be added by the group's leader".into());
+        return Step::Wait("waiting for the group's leader to add this member".into());
     }
     let others = || fixed.iter().filter(|member| member.pod != own);
     let silent: Vec<_> = others()
@@ -98,11 +106,11 @@ fn beginning(own: &str, fixed: &[FixedMember], facts: &Facts) -> Step {
         .map(|member| member.pod.as_str())
         .collect();
     if facts.known.values().any(|known| known.begun) {
-        return Step::Wait("the others have begun; waits to be added by the group's leader".into());
+        return Step::Wait("the group already exists; waiting for its leader to add this member".into());
     }
     if !silent.is_empty() {
-        let why = "the group begins when all its members say that they hold no log";
-        return Step::Wait(format!("{why}; no answer from {}", silent.join(", ")));
+        let why = "the group bootstraps once every member reports an empty log";
+        return Step::Wait(format!("{why}; no response from {}", silent.join(", ")));
     }
     Step::Begin
 }
@@ -127,7 +135,7 @@ mod tests {
         assert_eq!(step("a", &fixed(), &facts), Step::Begin);
         assert!(matches!(step("b", &fixed(), &facts), Step::Wait(_)));
         facts.known = known(&[("a", 4, false), ("b", 2, true), ("c", 3, true)]);
-        assert!(matches!(step("a", &fixed(), &facts), Step::Wait(why) if why.contains("have begun")));
+        assert!(matches!(step("a", &fixed(), &facts), Step::Wait(why) if why.contains("already exists")));
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Forms a group whose members are written down, and gives its log the first settings.
+//! Forms a group with static membership and appends the initial settings to its log.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,12 +21,12 @@ use crate::member::Seat;
 use crate::peers::Target;
 use crate::peers::client::Peers;
 
-/// Between two looks while something is to be done, and while all is well.
+/// Poll intervals while the group is forming and once it is complete.
 const PACE: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(5));
-/// A batch of the log comes within this, or later.
+/// How long one read waits for a batch from the log.
 const WAIT: Duration = Duration::from_secs(1);
 
-/// One agent's part in it.
+/// Runs the local member's part of group formation.
 pub(super) struct Forming {
     pub(super) own: String,
     pub(super) fixed: Fixed,
@@ -37,12 +37,12 @@ pub(super) struct Forming {
 }
 
 impl Forming {
-    /// Does this member's part until `stop`.
+    /// Reconciles the membership until `stop` is canceled.
     pub(super) async fn run(self, stop: CancellationToken) {
         let work = async {
             let mut settled = false;
             loop {
-                let pause = self.look(&mut settled).await;
+                let pause = self.reconcile(&mut settled).await;
                 sleep(pause).await;
             }
         };
@@ -53,8 +53,8 @@ impl Forming {
         }
     }
 
-    /// One look and one step; how long to wait then.
-    async fn look(&self, settled: &mut bool) -> Duration {
+    /// Observes the group and takes one step. Returns the delay before the next round.
+    async fn reconcile(&self, settled: &mut bool) -> Duration {
         let facts = self.facts().await;
         let next = step(&self.own, &self.fixed.members, &facts);
         let why = if let Step::Wait(why) = &next { Some(why.clone()) } else { None };
@@ -62,14 +62,14 @@ impl Forming {
         if facts.leads && !*settled {
             match settle(&self.log, &self.fixed.settings).await {
                 Ok(()) => *settled = true,
-                Err(error) => tracing::debug!(%error, "can't give the log its settings yet"),
+                Err(error) => tracing::debug!(%error, "cannot append the initial settings yet"),
             }
         }
         if next == Step::Rest && (*settled || !facts.leads) {
             return PACE.1;
         }
-        if let Err(error) = self.obey(&next).await {
-            tracing::info!(?next, %error, "a step of the group's forming was not made");
+        if let Err(error) = self.execute(&next).await {
+            tracing::info!(?next, %error, "group formation step failed");
         }
         PACE.0
     }
@@ -98,25 +98,25 @@ impl Forming {
         }
     }
 
-    async fn obey(&self, step: &Step) -> Result<(), membership::Error> {
+    async fn execute(&self, step: &Step) -> Result<(), membership::Error> {
         match step {
             Step::Begin => {
-                tracing::info!(incarnation = %self.fixed.incarnation, "begins the group");
+                tracing::info!(incarnation = %self.fixed.incarnation, "bootstrapping the group");
                 let own = self.fixed.members.iter().find(|member| member.pod == self.own);
                 let own =
-                    own.ok_or_else(|| membership::Error::Refused("this pod is not written down".into()))?;
+                    own.ok_or_else(|| membership::Error::Refused("this pod is not a listed member".into()))?;
                 self.log.initialize(found(own)).await
             }
             Step::Add(id, member) => {
-                tracing::info!(id, pod = member.pod, "adds a member to the group");
+                tracing::info!(id, pod = member.pod, "adding a member to the group");
                 self.log.change(None, Change::Add(*id, found(member))).await
             }
             Step::Promote(id, instead_of) => {
-                tracing::info!(id, instead_of, "lets a member vote");
+                tracing::info!(id, instead_of, "promoting a member to voter");
                 self.log.change(None, Change::Promote { id: *id, instead_of: *instead_of }).await
             }
             Step::Remove(id) => {
-                tracing::info!(id, "removes a member whose disk is gone");
+                tracing::info!(id, "removing a member that lost its disk");
                 self.log.change(None, Change::Remove { id: *id, stays: false }).await
             }
             Step::Wait(_) | Step::Rest => Ok(()),
@@ -128,7 +128,7 @@ fn found(FixedMember { pod, address }: &FixedMember) -> types::Member {
     types::Member { agent: pod.clone(), address: address.clone(), zone: String::new() }
 }
 
-/// Appends the settings unless the log has some: they are at its start, or nowhere.
+/// Appends the settings unless the log already has some. If it does, they are near its start.
 async fn settle(log: &RaftLog, settings: &Settings) -> Result<(), log::Error> {
     let head = log.head().await?;
     let mut reader = log.read(log.earliest().await?).await?;
@@ -143,6 +143,6 @@ async fn settle(log: &RaftLog, settings: &Settings) -> Result<(), log::Error> {
         next = batch.next;
     }
     let position = log.append(&NewEntry::Control(Control::Settings(settings.clone()))).await?;
-    tracing::info!(%position, "gave the log its first settings");
+    tracing::info!(%position, "appended the initial settings to the log");
     Ok(())
 }

@@ -1,11 +1,12 @@
-//! The group that the document names: this agent's identity, its door for peers and the operator, and its seat in the group.
+//! Opens the Raft backend: the agent's peer identity, the listener for peers and the operator, and the local
+//! member.
 //!
 //! ```text
-//!   certificates ─▶ identity ─▶ peers ◀─ asks ── log ◀── decided: by the disk, the operator, or as it is written down
-//!                      └──────▶ door ── letters, heartbeats, the operator's wishes ─▶ seat
+//!   certificates ─▶ identity ─▶ peer client ◀─ RPCs ── log ◀── group from disk, operator or static membership
+//!                      └──────▶ listener ── RPCs, heartbeats, operator requests ─▶ local member
 //! ```
 //!
-//! The door is open before there is a log: the operator decides which group this disk belongs to, and asks there.
+//! The listener starts before the log exists, because the operator uses it to assign this disk to a group.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,16 +41,15 @@ use crate::peers::client::Peers;
 use crate::peers::refusal::Refusals;
 use crate::peers::{Target, caller, server};
 
-/// The group's folder beside the replica's store.
+/// Subdirectory of the state directory that holds the Raft data.
 const FOLDER: &str = "raft";
-/// How long another member gets to take over before this one ends.
+/// Timeout for leadership transfer during shutdown.
 const HAND_OVER: Duration = Duration::from_millis(800);
 
-/// What the operator asked is answered within this, before the process ends for it.
+/// Time allowed for responding to an operator request that makes the process exit.
 const ANSWERED: Duration = Duration::from_millis(200);
 
-/// Opens this agent's seat in the group, and its log once it is decided which group that is; none where nobody waits for
-/// that any more.
+/// Opens the local member, and then its log once the disk is assigned to a group. Returns `None` on shutdown.
 pub(super) async fn open(
     agent: &Agent,
     places: &Places,
@@ -62,17 +62,17 @@ pub(super) async fn open(
     agent.set_seat(seat.clone());
     let address = places.peers;
     let listener = TcpListener::bind(address).await.map_err(|source| Error::Listen { address, source })?;
-    tracing::info!(member = %seat.id(), %address, "opened this agent's seat in the group");
+    tracing::info!(member = %seat.id(), %address, "opened the local Raft member");
     let (identity, identities) = watch::channel(None);
     let refusals = Refusals::new(agent.metrics().clone());
     let peers = Peers::new(identities.clone(), refusals.clone());
 
     let (own, heard) = (Arc::new(Own(seat.clone())), Heard::default());
     let of_peers = router(own).merge(heard::router(heard.clone())).merge(standing::router(seat.clone()));
-    let doors = caller::routes(of_peers, door::router(seat.clone(), heard.clone()), &refusals);
-    // The others need this member until it has handed over, and so do proposals that are on their way.
+    let routes = caller::routes(of_peers, door::router(seat.clone(), heard.clone()), &refusals);
+    // Keep serving after `stop`. Peers and in-flight proposals need this member until it has been replaced.
     let ended = CancellationToken::new();
-    let serving = server::serve(listener, doors, identities, refusals, ended.clone());
+    let serving = server::serve(listener, routes, identities, refusals, ended.clone());
     let certified = Certificates::new(agent.clone(), places, identity).keep(ended.clone());
     let (salvaging, sitting) = (agent.clone(), seat.clone());
     let salvaged: BoxFuture<'static, ()> =
@@ -122,18 +122,18 @@ pub(super) async fn open(
             ended.cancel();
             lived
         };
-        // Boxed: as one, these futures are deeper than an optimizing compiler goes.
+        // Boxed because the combined future exceeds the compiler's depth limit in optimized builds.
         let mirrored: BoxFuture<'_, ()> = Box::pin(async {
             let (agent, seat) = &own;
             let Some(genesis) = seat.genesis() else { return };
-            // Not only until `stop`: whoever still votes may still come to lead.
+            // Runs past `stop`, because a member that still votes can still become leader.
             tokio::select! {
                 biased;
                 () = over.cancelled() => {}
                 () = mirrored::keep(agent, &mirroring, genesis) => {}
             }
         });
-        // One that can't go on ends at once: what serves waits for answers that may never come.
+        // A failed member exits at once. A graceful stop would wait for responses that may never come.
         let beside = async {
             tokio::join!(beside, mirrored);
             Ok(())
@@ -143,7 +143,7 @@ pub(super) async fn open(
     Ok(Some(Ordered { log: Arc::new(log), keep }))
 }
 
-/// Until `stop`, and then until its vote is not needed any more; or until the member can't go on.
+/// Runs the member until `stop` is canceled and its vote is no longer needed, or until it fails.
 async fn live(
     (agent, seat): &(Agent, Seat),
     forming: Option<Forming>,
@@ -159,14 +159,14 @@ async fn live(
         if handed {
             agent.shutdown().hand_over();
         }
-        tracing::info!(handed, "this agent's member of the group does not lead any more");
+        tracing::info!(handed, "the local member is stepping down for shutdown");
         if let Some(until) = agent.shutdown().now().votes_until().filter(|_| seat.votes()) {
-            // Somebody else has to vote before, unless the next pod has this disk.
+            // Wait for a replacement voter, unless the next pod inherits this disk.
             let let_go = async {
                 tokio::select! { () = member.let_go() => {} () = seat.goes() => {} }
             };
             let let_go = timeout_at(until, let_go).await.is_ok();
-            tracing::info!(let_go, "this agent's member of the group ends");
+            tracing::info!(let_go, "stopping the local member");
         }
     };
     tokio::select! {
@@ -189,7 +189,7 @@ fn settings(group: &Group) -> Settings {
     }
 }
 
-/// The member as its peers and its heartbeats ask it.
+/// Adapts the local member for peer RPCs and heartbeat routing.
 #[derive(Debug)]
 struct Own(Seat);
 
@@ -197,9 +197,9 @@ struct Own(Seat);
 impl Answers for Own {
     async fn answer(&self, pod: &str, letter: Letter) -> Result<Answer, ask::Error> {
         let refused = |why: String| Err(ask::Error::Refused(why));
-        let Some(log) = self.0.log() else { return refused("this agent has no log of a group yet".into()) };
+        let Some(log) = self.0.log() else { return refused("this agent has no Raft log yet".into()) };
         if !log.speaks_for(pod, letter.from) {
-            return refused(format!("pod {pod} does not speak for member {:016x}", letter.from));
+            return refused(format!("pod {pod} is not authorized to act as member {:016x}", letter.from));
         }
         log.answer(letter).await
     }

@@ -1,4 +1,5 @@
-//! The topics that feed and mirror the group, as the document names them: another one, or another way there, begins anew.
+//! Runs ingest from the proposals topic and publishing to the decisions topic. Restarts both when a topic or
+//! the broker connection changes.
 
 use std::sync::Arc;
 
@@ -19,16 +20,16 @@ use crate::mirror::kafka::decisions::KafkaDecisions;
 use crate::mirror::kafka::feed::KafkaFeed;
 use crate::mirror::{ingest, publish};
 
-/// The topics that a document names.
+/// The configured proposals and decisions topics.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Wanted {
     proposals: Option<Topic>,
     pub(super) decisions: Option<(Topic, Guarantee)>,
-    /// The transactional ids under which the lives before this one wrote there.
+    /// The transactional ids that earlier epochs published with.
     before: Vec<String>,
 }
 
-/// Feeds and mirrors the log whenever this member leads, as long as it may: for ever, for whoever drops this.
+/// Ingests and publishes whenever this member is the leader. Runs until dropped.
 pub(super) async fn keep(agent: &Agent, log: &RaftLog, genesis: &Genesis) {
     let mut documents = agent.documents();
     loop {
@@ -48,10 +49,11 @@ pub(super) async fn keep(agent: &Agent, log: &RaftLog, genesis: &Genesis) {
     }
 }
 
-/// Never ends by itself. Notes what is refused, and counts the proposals that are lost.
+/// Runs until dropped. Records broker rejections and counts lost proposals.
 async fn work((refusals, lost): (&Refusals, &Counter), log: &RaftLog, genesis: &Genesis, wanted: Wanted) {
     let Wanted { proposals, decisions, before } = wanted;
-    // What was noted of other topics, or of another way there, is no news of these; and whoever noted it is gone.
+    // Clear errors from the previous configuration. They no longer apply, and the tasks that would clear them
+    // have stopped.
     for way in [Way::Ingest, Way::Publish] {
         refusals.note(way, None);
     }
@@ -76,7 +78,7 @@ async fn work((refusals, lost): (&Refusals, &Counter), log: &RaftLog, genesis: &
     tokio::join!(feeding, mirroring);
 }
 
-/// This agent's way to the brokers that a document names.
+/// This agent's connection settings for the configured brokers.
 pub(super) fn connection(agent: &Agent, state: &State) -> Option<Connection> {
     let document = state.current.as_ref()?;
     let engine = &document.engine;
@@ -84,7 +86,7 @@ pub(super) fn connection(agent: &Agent, state: &State) -> Option<Connection> {
     Some(state.credentials.connection(document.kafka.as_ref()?, name))
 }
 
-/// What a document names, for this life of its group.
+/// Resolves the configured topics for the group's current epoch.
 pub(super) fn wanted(agent: &Agent, state: &State, genesis: &Genesis) -> Wanted {
     let Some(document) = &state.current else { return Wanted::default() };
     let (Some(connection), Some(group)) = (connection(agent, state), &document.group) else {
@@ -110,7 +112,7 @@ pub(super) fn wanted(agent: &Agent, state: &State, genesis: &Genesis) -> Wanted 
         Some((_, Guarantee::ExactlyOnce(_))) => {
             genesis.ancestors.iter().map(|life| id(&life.incarnation)).collect()
         }
-        // It may have no right to any such id.
+        // The agent may have no ACL for any transactional id.
         Some((_, Guarantee::AtLeastOnce)) | None => Vec::new(),
     };
     Wanted { proposals, decisions, before }
@@ -150,7 +152,7 @@ mod tests {
         refusals.note(Way::Publish, Some("topic d is not there".into()));
         let lost = Counter::default();
         let working = work((&refusals, &lost), &log, &genesis, Wanted::default());
-        assert!(timeout(Duration::from_millis(10), working).await.is_err(), "it never ends by itself");
+        assert!(timeout(Duration::from_millis(10), working).await.is_err(), "runs until dropped");
         let left: Vec<_> = refusals.troubles().into_iter().map(|trouble| trouble.message).collect();
         assert_eq!(left, ["refused"]);
         log.close().await;

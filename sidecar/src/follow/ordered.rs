@@ -1,4 +1,4 @@
-//! What orders the engine's commands, opened: the log, and what is to be kept going beside it.
+//! An open ordering backend, and the errors that stop one.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -7,36 +7,37 @@ use futures::future::BoxFuture;
 
 use crate::log::{self, Log};
 
-/// Opened, whichever it is.
+/// An open backend, Kafka or Raft: its log and its background task.
 pub(super) struct Ordered {
     pub(super) log: Arc<dyn Log>,
-    /// Runs until the engine ends.
+    /// Runs until the engine stops.
     pub(super) keep: BoxFuture<'static, Result<(), Error>>,
 }
 
-/// Why what orders can't be opened, or can't go on. The process ends.
+/// Why the backend cannot start or continue. The process exits.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The peers' port is taken, or may not be used.
-    #[error("listen for peers on {address}: {source}")]
+    /// The peer port is in use or not permitted.
+    #[error("cannot listen for peers on {address}: {source}")]
     Listen {
-        /// Where.
+        /// The listen address.
         address: SocketAddr,
-        /// What the kernel said.
+        /// The bind error.
         source: std::io::Error,
     },
-    /// The member's disk can't be used, or is another group's.
-    #[error("open the group's log: {0}")]
+    /// The member's disk is unusable or belongs to another group.
+    #[error("cannot open the group's log: {0}")]
     Log(#[from] log::Error),
-    /// The document's members are others.
+    /// The static membership does not list this pod.
     #[error(
-        "find pod {0} among group.fixed.members of the document; add it there, or correct the pod's name"
+        "pod {0} is not listed in group.fixed.members of the sidecar configuration; add it there or \
+         correct the pod name"
     )]
     Stranger(String),
-    /// The next start begins the group's next life.
-    #[error("end in this life of the group: the next start begins the next one")]
+    /// The process must restart to enter the group's next epoch.
+    #[error("exiting to restart in the group's next epoch")]
     Renewed,
-    /// The member can't go on.
-    #[error("go on as a member of the group: {0}")]
+    /// The local Raft member failed.
+    #[error("the local Raft member failed: {0}")]
     Member(String),
 }

@@ -1,8 +1,8 @@
-//! What the operator wishes of a member whose group has lost its quorum: what was published is looked at, and becomes the log
-//! of the next life.
+//! Serves the operator's recovery requests after a quorum loss: inspects the decisions topic and restores the
+//! next epoch's log from it.
 //!
 //! ```text
-//!   wish ─▶ restored: a store aside, until it is whole ─▶ noted ─▶ this process ends; the next start has that log
+//!   request ─▶ restore into a staging store ─▶ mark complete ─▶ exit; the next start opens the restored log
 //! ```
 
 use std::time::Duration;
@@ -22,10 +22,10 @@ use crate::member::salvage::Wish;
 use crate::mirror::kafka::decisions::KafkaDecisions;
 use crate::mirror::kafka::{Topic, lives, restored};
 
-/// Between two attempts to fetch a log.
+/// Delay between restore attempts.
 const AGAIN: Duration = Duration::from_secs(2);
 
-/// Does what is wished, the last wish alone. Never ends by itself; may be dropped.
+/// Serves the latest request, canceling any earlier one. Runs until dropped.
 pub(super) async fn keep(agent: &Agent, seat: &Seat) {
     let mut wishes = seat.salvage().wishes();
     loop {
@@ -38,7 +38,7 @@ pub(super) async fn keep(agent: &Agent, seat: &Seat) {
     }
 }
 
-/// Ends by another wish.
+/// Serves one request, then stays pending until the next request cancels it.
 async fn fulfil(agent: &Agent, seat: &Seat, wish: Option<Wish>) {
     match wish {
         None => {}
@@ -52,7 +52,7 @@ async fn fulfil(agent: &Agent, seat: &Seat, wish: Option<Wish>) {
         }
         Some(Wish::Restore(genesis, member)) => {
             while let Err(message) = restore(agent, seat, &genesis, &member).await {
-                tracing::warn!(message, "can't fetch the group's log yet");
+                tracing::warn!(message, "cannot restore the group's log; retrying");
                 seat.wait(Some(Trouble { reason: "Restoring".into(), message }));
                 sleep(AGAIN).await;
             }
@@ -61,12 +61,12 @@ async fn fulfil(agent: &Agent, seat: &Seat, wish: Option<Wish>) {
     std::future::pending().await
 }
 
-/// The document may not name the topic yet: the operator does.
+/// Inspects the topic named in the request, which the configuration may not list yet.
 async fn find(agent: &Agent, topic: &str) -> Result<Found, String> {
     let state = agent.documents().borrow().clone();
-    let document = state.current.clone().ok_or("this agent has no document yet")?;
+    let document = state.current.clone().ok_or("this agent has no sidecar configuration yet")?;
     let connection = mirrored::connection(agent, &state);
-    let connection = connection.ok_or("this agent's document names no Kafka cluster yet")?;
+    let connection = connection.ok_or("this agent's configuration has no Kafka cluster yet")?;
     let topic = Topic { connection, name: topic.to_owned(), id: None };
     lives::find(&topic, &document.engine, &document.cluster).await.map_err(|error| error.to_string())
 }
@@ -75,7 +75,7 @@ async fn survey(agent: &Agent, genesis: &Genesis) -> Result<Surveyed, String> {
     published(agent, genesis)?.survey().await.map_err(|error| error.to_string())
 }
 
-/// The topic of decisions, if all that stands there stands there once.
+/// The decisions topic, provided that it is published exactly once.
 fn published(agent: &Agent, genesis: &Genesis) -> Result<KafkaDecisions, String> {
     let wanted = mirrored::wanted(agent, &agent.documents().borrow(), genesis);
     match wanted.decisions {
@@ -83,18 +83,19 @@ fn published(agent: &Agent, genesis: &Genesis) -> Result<KafkaDecisions, String>
             Ok(KafkaDecisions::new(topic, guarantee, genesis.clone()))
         }
         Some((_, Guarantee::AtLeastOnce)) => {
-            Err("spec.publish.guarantee of the group is AtLeastOnce, which fences nobody".to_owned())
+            Err("the group's spec.publish.guarantee is AtLeastOnce, which does not fence old leaders"
+                .to_owned())
         }
-        None => Err("this agent's document names no topic of decisions yet".to_owned()),
+        None => Err("this agent's configuration has no decisions topic yet".to_owned()),
     }
 }
 
-/// Fetches the log of the lives before, and begins the next one with it.
+/// Restores the entries of earlier epochs and starts the next epoch with them.
 async fn restore(agent: &Agent, seat: &Seat, genesis: &Genesis, member: &Member) -> Result<(), String> {
     let topic = published(agent, genesis)?;
     let far = |at: Option<Position>, last: Position| {
-        let at = at.map_or_else(|| "nothing yet".to_owned(), |at| format!("position {at}"));
-        let message = format!("the group's log is fetched from Kafka, up to position {last}: {at}");
+        let at = at.map_or_else(|| "nothing read yet".to_owned(), |at| format!("at position {at}"));
+        let message = format!("Restoring the group's log from Kafka up to position {last}: {at}.");
         seat.wait(Some(Trouble { reason: "Restoring".into(), message }));
     };
     let disk = seat.disk();

@@ -1,4 +1,5 @@
-//! What members whose group is written down tell each other before there is a group: their ids, and whether they hold a log.
+//! The status RPC that statically listed members use before their group exists: member id and whether the log
+//! is empty.
 
 use std::time::Duration;
 
@@ -22,19 +23,19 @@ struct Standing {
     begun: bool,
 }
 
-/// Asks a member; none if it does not answer.
+/// Queries a member's status. Returns `None` if it does not respond.
 pub(super) async fn ask(peers: &Peers, target: &Target) -> Option<Known> {
     let answer = peers.call(target, PATH, Bytes::new(), LIMIT).await.ok()?;
     let Standing { id, begun } = serde_json::from_slice(&answer).ok()?;
     Some(Known { id, begun })
 }
 
-/// This member's own.
+/// The local member's status.
 pub(super) fn own(seat: &Seat) -> Known {
     Known { id: seat.disk().id(), begun: seat.disk().begun() }
 }
 
-/// The door for those who ask.
+/// The route that serves the status RPC.
 pub(super) fn router(seat: Seat) -> Router {
     let tell = |State(seat): State<Seat>| async move {
         let Known { id, begun } = own(&seat);

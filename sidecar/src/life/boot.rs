@@ -1,4 +1,4 @@
-//! The machine's boot id: another one means that every process, and the page cache, began anew.
+//! Reads the kernel's boot id. A new id means that all processes and the page cache were lost.
 
 use std::fs;
 
@@ -6,10 +6,10 @@ use super::Error;
 
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
-/// The id of this boot of the machine.
+/// Returns the current boot id.
 ///
 /// # Errors
-/// If the kernel does not show it.
+/// If `/proc` does not provide it.
 pub fn id() -> Result<String, Error> {
     let text = fs::read_to_string(BOOT_ID).map_err(Error::Boot)?;
     Ok(text.trim().to_owned())

@@ -1,4 +1,4 @@
-//! The sockets that listen on a port, asked of the kernel by sock_diag over netlink: needs no privilege.
+//! Lists the sockets listening on a port through netlink `sock_diag`, which needs no privileges.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -14,15 +14,16 @@ use procfs::{ProcError, ProcResult};
 
 use super::Error;
 
-/// As large as the kernel ever makes one answer.
+/// The maximum size of one netlink response.
 const BUFFER: usize = 32 * 1024;
 
 /// The inodes of the TCP sockets that listen on `port` in this network namespace, on any address of both families.
 ///
-/// Where the kernel does not answer, as in gVisor's sandbox, its table of all sockets is read, which takes milliseconds.
+/// Falls back to `/proc/net/tcp` and `tcp6` where `sock_diag` is unavailable, as in gVisor. That takes
+/// milliseconds.
 ///
 /// # Errors
-/// If neither can be read: with what was wrong with the kernel's answer.
+/// Returns the netlink error if both methods fail.
 pub fn inodes(port: u16) -> Result<BTreeSet<u32>, Error> {
     asked(port).or_else(|error| listed(port).map_err(|_| error))
 }
@@ -43,7 +44,7 @@ fn asked(port: u16) -> Result<BTreeSet<u32>, Error> {
     let mut buffer = vec![0; BUFFER];
     for family in [AF_INET, AF_INET6] {
         let socket = ask(family, port).map_err(|e| error(e.to_string()))?;
-        // The kernel queues an answer before a call returns, so nothing is ever waited for here.
+        // The kernel queues each response before the preceding call returns, so this never has to wait.
         while collect(&socket, &mut buffer, port, &mut inodes).map_err(error)? {}
     }
     Ok(inodes)
@@ -72,7 +73,7 @@ fn ask(family: u8, port: u16) -> io::Result<Socket> {
     Ok(socket)
 }
 
-/// Reads one answer; false when it was the last.
+/// Reads one response. Returns `false` after the last one.
 fn collect(
     socket: &Socket,
     buffer: &mut [u8],
@@ -84,7 +85,7 @@ fn collect(
     while !rest.is_empty() {
         let message = NetlinkMessage::<SockDiagMessage>::deserialize(rest).map_err(|e| e.to_string())?;
         match message.payload {
-            // So says a kernel that knows other sockets than TCP's.
+            // A kernel that supports `sock_diag`, but not for TCP, reports the error here.
             NetlinkPayload::Done(done) if done.code != 0 => {
                 return Err(std::io::Error::from_raw_os_error(done.code.saturating_neg()).to_string());
             }
@@ -97,7 +98,7 @@ fn collect(
             }
             _ => {}
         }
-        // Messages are padded to four bytes; a length of zero would never end.
+        // Messages are padded to four bytes. A zero length would loop forever.
         let length = (message.header.length as usize).next_multiple_of(4).max(4);
         rest = rest.get(length..).unwrap_or_default();
     }

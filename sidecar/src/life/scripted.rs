@@ -1,11 +1,11 @@
-//! An application's life as a test wants it.
+//! A fake instance detector for tests.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
 
 use super::{Error, Incarnation, Life};
 
-/// A life that a test sets.
+/// A [`Life`] controlled by a test.
 #[derive(Debug)]
 pub struct ScriptedLife(Mutex<Option<Incarnation>>);
 
@@ -16,12 +16,12 @@ impl ScriptedLife {
         Self(Mutex::new(Some(incarnation(inode))))
     }
 
-    /// The application restarts: from now on another socket listens.
+    /// Simulates a restart with a new listening socket.
     pub fn restart(&self, inode: u32) {
         self.set(Some(incarnation(inode)));
     }
 
-    /// Nothing listens any more.
+    /// Simulates an application that has stopped listening.
     pub fn stop(&self) {
         self.set(None);
     }

@@ -1,14 +1,14 @@
-//! The application's life as the kernel tells it.
+//! Identifies the application instance from kernel state.
 
 use std::sync::OnceLock;
 
 use super::{Error, Incarnation, Life, boot, listener};
 
-/// Sees the listeners of one port in the pod's network namespace.
+/// Observes the listeners on one port in the pod's network namespace.
 #[derive(Debug)]
 pub struct System {
     port: u16,
-    /// It can't change while this process lives.
+    /// Cached, since it cannot change while the process runs.
     boot: OnceLock<String>,
 }
 

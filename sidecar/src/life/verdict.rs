@@ -1,5 +1,5 @@
-//! Whether the application's state is known, and what is done where it is not: pure decisions from what the journal says
-//! and what listens now.
+//! Decides from the journal and the current listeners whether the application's state is known, and how to
+//! recover if it is not. No I/O.
 
 use decree_wire::heartbeat::CallsFor;
 use decree_wire::position::Position;
@@ -7,50 +7,50 @@ use decree_wire::probe::Restart;
 
 use super::{Error, Incarnation};
 
-/// What the journal says of the application.
+/// What the journal records about the application.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Standing {
-    /// The life that holds what was applied; none as long as nothing was.
+    /// The instance that holds the applied commands, or `None` if nothing has been applied.
     pub life: Option<Incarnation>,
-    /// A delivery that was begun and not ended.
+    /// A delivery that started but has no recorded result.
     pub begun: Option<Begun>,
-    /// What was applied before the machine started anew may be there still, and what it was is forgotten.
+    /// The state is dirty: data from before a reboot may remain, and the journal that described it is gone.
     pub haunted: bool,
-    /// What that life holds is not the log's any more, and why.
+    /// Why the instance's state no longer matches the log, if it does not.
     pub lost: Option<String>,
 }
 
-/// A delivery that was begun and not ended.
+/// A delivery that started but has no recorded result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Begun {
-    /// Of what.
+    /// The command's position.
     pub position: Position,
-    /// To whom.
+    /// The instance that it was sent to.
     pub life: Incarnation,
-    /// To have it twice does the application no harm, as the settings say.
+    /// The settings declare the command safe to deliver twice.
     pub idempotent: bool,
 }
 
-/// What can be seen of the application.
+/// An observation of the application's port.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Seen {
-    /// Nothing listens: it has ended, or has not begun.
+    /// Nothing is listening: the application has exited or not started yet.
     Nobody,
-    /// This life listens.
+    /// This instance is listening.
     Life(Incarnation),
-    /// Nobody can say.
+    /// The instance could not be identified.
     Hidden,
 }
 
 impl Seen {
-    /// What a look at the application gave.
+    /// Converts the result of [`Life::current`](super::Life::current), logging any error.
     #[must_use]
     pub fn of(current: Result<Option<Incarnation>, Error>) -> Self {
         match current {
             Ok(Some(life)) => Self::Life(life),
             Ok(None) => Self::Nobody,
             Err(error) => {
-                tracing::warn!(%error, "the application's life can't be seen: a new connection counts as a new one");
+                tracing::warn!(%error, "cannot identify the application; a reconnect counts as a restart");
                 Self::Hidden
             }
         }
@@ -60,37 +60,37 @@ impl Seen {
 /// Whether the application's state is known; if not, why.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// It stands after exactly the entries that were applied, or will when it is there.
+    /// The state reflects exactly the applied entries, or will once the application is listening.
     Known,
-    /// Another life listens than the one that holds what was applied: it is empty.
+    /// A new, empty instance has replaced the one that held the applied commands.
     New(String),
-    /// The life that has, or may have, more than is known listens still.
+    /// The instance whose state is or may be wrong is still listening.
     Alive(String),
-    /// That life listens no longer, and the next one not yet.
+    /// That instance has stopped, and its successor is not listening yet.
     Gone(String),
-    /// Whether it restarted can't be seen.
+    /// It is impossible to tell whether the application restarted.
     Hidden(String),
 }
 
-/// Judges what is seen now.
+/// Compares an observation with the journal.
 #[must_use]
 pub fn verdict(standing: &Standing, seen: &Seen) -> Verdict {
     if standing.haunted {
         return Verdict::New(
-            "the machine started anew, and what the application wrote before may be there".into(),
+            "the machine rebooted, and data that the application wrote earlier may remain".into(),
         );
     }
     if let Some(begun) = &standing.begun {
         let why = format!(
-            "the delivery of position {} was begun, and nobody can say whether the application acted on it",
+            "the delivery of position {} is in doubt, so the application may or may not have processed it",
             begun.position
         );
-        // A life that holds what the log lost is not mended by having the command again.
+        // Redelivery cannot fix an instance that holds entries which the log has lost.
         let again = begun.idempotent && standing.lost.is_none();
         return match seen {
             Seen::Life(now) if *now == begun.life && again => Verdict::Known,
             Seen::Life(now) if now.succeeds(&begun.life) => Verdict::New(why),
-            // Whoever comes, nobody will ever be able to say that it is another one.
+            // The original instance was never identified, so no later one can be proven different.
             Seen::Life(_) if begun.life.is_unseen() => Verdict::Hidden(why),
             Seen::Life(_) => Verdict::Alive(why),
             Seen::Nobody => Verdict::Gone(why),
@@ -108,40 +108,41 @@ pub fn verdict(standing: &Standing, seen: &Seen) -> Verdict {
         };
     }
     match (&standing.life, seen) {
-        // Nothing was ever applied: any life is as empty as the next.
+        // Nothing has been applied, so every instance is equally empty.
         (None, _) => Verdict::Known,
         (Some(life), Seen::Life(now)) if life == now => Verdict::Known,
         (Some(life), Seen::Life(now)) if now.succeeds(life) => Verdict::New(format!(
-            "the application restarted and lost what was applied to it ({life} before, {now} now)"
+            "the application restarted and lost its applied commands ({life} before, {now} now)"
         )),
         (Some(life), Seen::Life(_)) if life.is_unseen() => Verdict::Hidden(String::from(
-            "the life of the application that holds what was applied could not be seen, so none can be told from it",
+            "the instance that received the applied commands was never identified, so a restart cannot \
+             be ruled out",
         )),
         (Some(life), Seen::Life(now)) => Verdict::Alive(format!(
-            "only some of the application's listeners are what they were ({life} before, {now} now)"
+            "only some of the application's listening sockets changed ({life} before, {now} now)"
         )),
-        // Whoever connects next decides.
+        // The next connection will show which instance it is.
         (Some(_), Seen::Nobody) => Verdict::Known,
         (Some(_), Seen::Hidden) => Verdict::Hidden(String::from(
-            "the application's connection was lost, and whether it restarted can't be seen on this machine",
+            "the connection to the application was lost, and restarts cannot be detected on this machine",
         )),
     }
 }
 
-/// What is done about a verdict.
+/// The action to take on a verdict.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Course {
     /// The next command may be delivered.
     GoOn,
-    /// The application is empty: the log is replayed to it, for this reason.
+    /// The application is empty. Replay the log, for the given reason.
     Rebuild(String),
-    /// The next life has to show itself.
+    /// Wait for the next instance to listen.
     Wait(String),
-    /// The cluster has to give it another life first.
+    /// Kubernetes must first restart the container or replace the pod.
     Call(CallsFor, String),
 }
 
-/// Decides what is done, where `restart` gives the application an empty state again.
+/// Chooses the action for `verdict`. `restart` says what must be restarted to reset the application's state.
 #[must_use]
 pub fn course(verdict: Verdict, restart: Restart) -> Course {
     match (verdict, restart) {
@@ -149,7 +150,7 @@ pub fn course(verdict: Verdict, restart: Restart) -> Course {
         (Verdict::New(why), Restart::Container) => Course::Rebuild(why),
         (Verdict::Alive(why), Restart::Container) => Course::Call(CallsFor::ContainerRestart, why),
         (Verdict::Gone(why), Restart::Container) => Course::Wait(why),
-        // A restart could not be seen either.
+        // A container restart would be undetectable too.
         (Verdict::Hidden(why), _) => Course::Call(CallsFor::Eviction, why),
         (Verdict::New(why) | Verdict::Alive(why) | Verdict::Gone(why), Restart::Pod) => {
             Course::Call(CallsFor::Eviction, why)
@@ -197,7 +198,8 @@ mod tests {
             assert!(matches!(verdict(&standing, &seen(now)), Verdict::Alive(_)), "{now:?}");
         }
         let hidden = Standing { life: Some(Incarnation::unseen()), ..Standing::default() };
-        // It may be the same, and no restart of the container would ever show another one: the pod has to go.
+        // It may be the same instance, and a container restart could never prove otherwise, so the pod must
+        // be replaced.
         assert!(matches!(verdict(&hidden, &seen(&[1])), Verdict::Hidden(_)));
         let begun = Begun { position: Position(3), life: Incarnation::unseen(), idempotent: false };
         let doubt = Standing { begun: Some(begun), ..Standing::default() };
@@ -226,7 +228,7 @@ mod tests {
         assert!(matches!(verdict(&standing, &seen(&[2])), Verdict::New(_)));
         let begun = Begun { position: Position(3), life: life(&[1]), idempotent: true };
         let doubt = Standing { begun: Some(begun), ..standing.clone() };
-        assert!(matches!(verdict(&doubt, &seen(&[1])), Verdict::Alive(_)), "to have it again mends nothing");
+        assert!(matches!(verdict(&doubt, &seen(&[1])), Verdict::Alive(_)), "redelivery cannot fix it");
         assert!(matches!(verdict(&doubt, &seen(&[2])), Verdict::New(_)));
         let nothing = Standing { life: None, ..standing };
         assert_eq!(verdict(&nothing, &seen(&[1])), Verdict::Known, "nothing was ever applied to it");

@@ -1,4 +1,4 @@
-//! One liveness check, made as the kubelet would make it.
+//! Performs one HTTP or TCP liveness check with the kubelet's semantics.
 
 use std::sync::Arc;
 
@@ -19,11 +19,11 @@ use tls::unverified;
 
 mod tls;
 
-/// More of an answer is not read, as with the kubelet.
+/// How much of a response body is read. Matches the kubelet.
 const BODY: usize = 10 << 10;
 const REDIRECTS: usize = 10;
 
-/// Checks once; the caller limits the time.
+/// Runs one check. The caller applies the timeout.
 pub(super) async fn check(check: &Check, ip: &str) -> Result<(), String> {
     match check {
         Check::TcpSocket(tcp) => connect(tcp.host.as_deref().unwrap_or(ip), tcp.port).await.map(drop),
@@ -31,7 +31,7 @@ pub(super) async fn check(check: &Check, ip: &str) -> Result<(), String> {
     }
 }
 
-/// Asks, and goes where the application says on the same host. That it leads elsewhere is a good answer.
+/// Sends the GET and follows redirects on the same host. A redirect to another host counts as success.
 async fn follow(get: &HttpGet, ip: &str) -> Result<(), String> {
     let host = get.host.as_deref().unwrap_or(ip);
     let mut path = if get.path.starts_with('/') { get.path.clone() } else { format!("/{}", get.path) };
@@ -43,19 +43,19 @@ async fn follow(get: &HttpGet, ip: &str) -> Result<(), String> {
         match next {
             Some(next) => path = next,
             None if status.as_u16() < 200 || status.as_u16() >= 400 => {
-                return Err(format!("GET {path} answered {status}"));
+                return Err(format!("GET {path} returned {status}"));
             }
             None => return Ok(()),
         }
     }
-    Err(format!("GET {} is redirected more than {REDIRECTS} times", get.path))
+    Err(format!("GET {} was redirected more than {REDIRECTS} times", get.path))
 }
 
 fn follows(status: StatusCode) -> bool {
     matches!(status.as_u16(), 301 | 302 | 303 | 307 | 308)
 }
 
-/// Where a redirection leads, if to the same scheme, host and port.
+/// The path of a redirect, if it keeps the scheme, host and port.
 fn target(location: Option<&HeaderValue>, get: &HttpGet, host: &str) -> Option<String> {
     let uri: Uri = location?.to_str().ok()?.parse().ok()?;
     let scheme = match get.scheme {
@@ -75,11 +75,13 @@ async fn ask(get: &HttpGet, host: &str, path: &str) -> Result<Response<Incoming>
     match get.scheme {
         Scheme::Http => send(stream, request).await,
         Scheme::Https => {
-            let name =
-                ServerName::try_from(host.to_owned()).map_err(|e| format!("{host:?} is no host: {e}"))?;
+            let name = ServerName::try_from(host.to_owned())
+                .map_err(|e| format!("{host:?} is not a valid host: {e}"))?;
             let connector = TlsConnector::from(Arc::new(unverified().map_err(|e| e.to_string())?));
-            let stream =
-                connector.connect(name, stream).await.map_err(|e| format!("TLS with {host}: {e}"))?;
+            let stream = connector
+                .connect(name, stream)
+                .await
+                .map_err(|e| format!("TLS handshake with {host} failed: {e}"))?;
             send(stream, request).await
         }
     }
@@ -88,14 +90,14 @@ async fn ask(get: &HttpGet, host: &str, path: &str) -> Result<Response<Incoming>
 fn request(get: &HttpGet, host: &str, path: &str) -> Result<Request<Empty<Bytes>>, String> {
     let authority = format!("{}:{}", bracketed(host), get.port);
     let mut request = Request::new(Empty::new());
-    *request.uri_mut() = path.parse().map_err(|e| format!("{path:?} is no path: {e}"))?;
+    *request.uri_mut() = path.parse().map_err(|e| format!("{path:?} is not a valid path: {e}"))?;
     let headers = request.headers_mut();
     headers.insert(USER_AGENT, HeaderValue::from_static("kube-probe/decree"));
     headers.insert(ACCEPT, HeaderValue::from_static("*/*"));
     headers.insert(HOST, HeaderValue::from_str(&authority).map_err(|e| format!("{authority:?}: {e}"))?);
     let mut own = http::HeaderMap::new();
     for (name, value) in &get.headers {
-        let header = |e: &dyn std::fmt::Display| format!("the header {name:?}: {e}");
+        let header = |e: &dyn std::fmt::Display| format!("invalid header {name:?}: {e}");
         let value = HeaderValue::from_str(value).map_err(|e| header(&e))?;
         own.append(HeaderName::try_from(name.as_str()).map_err(|e| header(&e))?, value);
     }
@@ -110,11 +112,11 @@ where
 {
     let failed = |e: hyper::Error| format!("GET {}: {e}", request.uri());
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(failed)?;
-    // Its error comes out at the request too.
+    // Connection errors also surface through the request.
     let driver = AbortOnDropHandle::new(tokio::spawn(async move { drop(connection.await) }));
     let uri = request.uri().clone();
     let mut answer = sender.send_request(request).await.map_err(|e| format!("GET {uri}: {e}"))?;
-    answer.extensions_mut().insert(Arc::new(driver)); // lives as long as the body is read
+    answer.extensions_mut().insert(Arc::new(driver)); // keeps the driver alive while the body is read
     Ok(answer)
 }
 
@@ -124,7 +126,7 @@ async fn read(mut answer: Response<Incoming>) -> Result<(), String> {
         match answer.body_mut().frame().await {
             None => return Ok(()),
             Some(frame) => {
-                let frame = frame.map_err(|e| format!("the answer broke off: {e}"))?;
+                let frame = frame.map_err(|e| format!("cannot read the response body: {e}"))?;
                 size += frame.data_ref().map_or(0, Bytes::len);
             }
         }
@@ -133,7 +135,9 @@ async fn read(mut answer: Response<Incoming>) -> Result<(), String> {
 }
 
 async fn connect(host: &str, port: u16) -> Result<TcpStream, String> {
-    TcpStream::connect((host, port)).await.map_err(|e| format!("connect to {}:{port}: {e}", bracketed(host)))
+    TcpStream::connect((host, port))
+        .await
+        .map_err(|e| format!("cannot connect to {}:{port}: {e}", bracketed(host)))
 }
 
 fn bracketed(host: &str) -> String {

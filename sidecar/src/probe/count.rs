@@ -1,11 +1,11 @@
-//! When a check is due, and how many have failed in a row. Pure: `now` is an argument.
+//! Tracks when a liveness check is due and how many have failed in a row. No I/O: `now` is an argument.
 
 use std::time::Duration;
 
 use decree_wire::probe::{Liveness, TOLD};
 use tokio::time::Instant;
 
-/// Failed checks in a row.
+/// Consecutive failed checks.
 #[derive(Debug, Default)]
 pub(super) struct Count {
     /// When the last check began.
@@ -13,12 +13,12 @@ pub(super) struct Count {
     failed: u32,
     /// Why the last one failed.
     why: String,
-    /// How often it was told that the container is to be restarted.
+    /// How many times the failure has been reported to the kubelet.
     told: u32,
 }
 
 impl Count {
-    /// Whether the user's period is over.
+    /// Whether the probe period has elapsed.
     pub(super) fn due(&self, liveness: &Liveness, now: Instant) -> bool {
         let period = Duration::from_secs(liveness.period_seconds.max(1).into());
         self.began.is_none_or(|began| now.saturating_duration_since(began) >= period)
@@ -38,7 +38,8 @@ impl Count {
         }
     }
 
-    /// What the kubelet is told.
+    /// The result for the kubelet. Resets after [`TOLD`] reported failures, so that the next instance starts
+    /// from zero.
     pub(super) fn told(&mut self, liveness: &Liveness) -> Result<(), String> {
         if self.failed < liveness.failure_threshold.max(1) {
             return Ok(());

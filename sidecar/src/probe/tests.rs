@@ -1,4 +1,4 @@
-//! The check as an application sees it, over real connections.
+//! Tests the liveness check against real listeners.
 
 use std::sync::Arc;
 
@@ -9,16 +9,16 @@ use tokio_rustls::TlsAcceptor;
 
 use super::*;
 
-/// Answers the requests in turn, and gives what was asked.
+/// Serves one request and returns its head in lower case.
 async fn serve<S: AsyncRead + AsyncWrite + Unpin>(mut stream: S, answer: &str) -> String {
     let (mut asked, mut buffer) = (Vec::new(), [0; 4096]);
     while !asked.ends_with(b"\r\n\r\n") {
         let size = stream.read(&mut buffer).await.unwrap();
-        assert_ne!(size, 0, "it ended in the middle of a request");
+        assert_ne!(size, 0, "the connection closed mid-request");
         asked.extend_from_slice(&buffer[..size]);
     }
     stream.write_all(answer.as_bytes()).await.unwrap();
-    let _ = stream.shutdown().await; // it may have hung up already
+    let _ = stream.shutdown().await; // the client may have disconnected already
     String::from_utf8(asked).unwrap().to_ascii_lowercase()
 }
 
@@ -65,7 +65,7 @@ async fn it_asks_as_the_kubelet_does() {
 async fn redirections_are_followed_on_the_same_host() {
     let there = answer("302 Found\r\nlocation: /deep?a", "");
     let (port, task) = application(vec![there.clone(), answer("503 Unavailable", "down")]).await;
-    assert_eq!(asks(get(port, "/")).await.unwrap_err(), "GET /deep?a answered 503 Service Unavailable");
+    assert_eq!(asks(get(port, "/")).await.unwrap_err(), "GET /deep?a returned 503 Service Unavailable");
     assert!(task.await.unwrap()[1].starts_with("get /deep?a "));
     let elsewhere = answer("301 Moved\r\nlocation: https://elsewhere.example/", "");
     let (port, _task) = application(vec![elsewhere]).await;
@@ -80,7 +80,7 @@ async fn an_endless_answer_is_an_answer_and_a_broken_one_is_none() {
     let (port, _task) = application(vec![endless]).await;
     asks(get(port, "/")).await.unwrap();
     let (port, _task) = application(vec!["HTTP/1.1 200 OK\r\ncontent-length: 10\r\n\r\nx".into()]).await;
-    assert!(asks(get(port, "/")).await.unwrap_err().contains("broke off"));
+    assert!(asks(get(port, "/")).await.unwrap_err().contains("cannot read the response body"));
 }
 
 #[tokio::test]
@@ -118,7 +118,7 @@ async fn a_port_that_accepts_is_enough_where_that_is_asked() {
 
 #[tokio::test(start_paused = true)]
 async fn nothing_is_checked_until_somebody_asks_and_the_threshold_is_the_users() {
-    // Nobody listens on port 1.
+    // Nothing listens on port 1.
     let liveness = Liveness {
         check: Check::TcpSocket(TcpSocket { port: 1, host: None }),
         period_seconds: 2,

@@ -1,4 +1,4 @@
-//! What a replica shows to the rest of the sidecar while it works.
+//! The replica's shared state, from which it derives the progress that the rest of the sidecar observes.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -23,18 +23,18 @@ use crate::life::{Incarnation, Life};
 
 mod skips;
 
-/// So many read the journal at once: the threads for that are shared with a group's log.
+/// Maximum concurrent journal reads. The blocking thread pool is shared with the Raft log.
 const READS: usize = 4;
 
-/// What the replica, its handles and its watch share.
+/// State shared by the apply loop, its handles and the background monitor.
 #[derive(Debug)]
 pub(super) struct Board {
     pub(super) store: Store,
     pub(super) ledger: Ledger,
     pub(super) life: Arc<dyn Life>,
-    /// For those who read the journal beside the replica.
+    /// Limits journal reads from outside the apply loop.
     pub(super) reads: Arc<Semaphore>,
-    /// Commands that are given up.
+    /// Skipped and held commands.
     skips: watch::Receiver<Skips>,
     progress: watch::Sender<Progress>,
     seen: Mutex<Seen>,
@@ -43,35 +43,35 @@ pub(super) struct Board {
 #[derive(Debug, Default)]
 struct Seen {
     standing: Standing,
-    /// Why the application's state is not known, and what is called for.
+    /// Why the application's state is unknown, and the remediation requested.
     unknown: Option<(Trouble, Option<CallsFor>)>,
-    /// The replay to a new life of the application.
+    /// Progress of the replay into a new application instance.
     pace: Option<Pace>,
-    /// The way to the head that was known at the start.
+    /// Progress toward the head recorded at startup.
     catch_up: Option<Pace>,
-    /// Why nothing more is applied, and whether that holds every agent where it stands.
+    /// Why the replica halted, and whether the cause halts every agent.
     halted: Option<(Trouble, bool)>,
-    /// What keeps it from reading the log.
+    /// Why the log cannot be read.
     waits: Option<Trouble>,
-    /// The health check's last word; none before the first.
+    /// The latest health check result, or `None` before the first.
     health: Option<Result<(), Trouble>>,
-    /// What the delivery in flight waits for.
+    /// What the delivery in flight is waiting for.
     delivery: Option<Application>,
-    /// The application may have got the command there, and that is not written down yet.
+    /// The position of a command that the application may have received but that is not recorded yet.
     delivers: Option<Position>,
-    /// How far the application was before it was rebuilt.
+    /// The position reached before the application was rebuilt.
     came_to: Option<Position>,
-    /// The application is at work on a delivery.
+    /// The application is processing a delivery.
     at_work: bool,
-    /// When it last began or ended to be.
+    /// When a delivery last started or finished.
     worked: Option<Instant>,
-    /// So many requests that pass through wait for their answer.
+    /// Number of pass-through requests awaiting a response.
     asked: usize,
-    /// When it last answered one of them, or the health check.
+    /// When the application last responded to a pass-through request or health check.
     answered: Option<Instant>,
-    /// Log time of the entry that is being dealt with, or was last.
+    /// Log time of the current or most recent entry.
     log_time: Option<i64>,
-    /// When the log's end was last heard of.
+    /// When the log's end was last reported.
     heard: Option<Instant>,
 }
 
@@ -100,17 +100,17 @@ impl Board {
         self.seen().standing = standing;
     }
 
-    /// What was applied to the application is not the log's any more.
-    pub(super) fn holds_what_is_lost(&self, why: String) {
+    /// Records that the application's state no longer matches the log.
+    pub(super) fn invalidate_state(&self, why: String) {
         self.seen().standing.lost = Some(why);
     }
 
-    /// Whether a delivery was begun and not ended.
+    /// Whether a delivery started without a recorded result.
     pub(super) fn in_doubt(&self) -> bool {
         self.seen().standing.begun.is_some()
     }
 
-    /// This life answered a delivery: it holds all that was applied, and nothing is in doubt.
+    /// Records that `life` responded to a delivery. It holds every applied command, and nothing is in doubt.
     pub(super) fn answered_by(&self, life: &Incarnation) {
         let mut seen = self.seen();
         let Standing { life: holds, begun: None, haunted: false, lost: None } = &seen.standing else {
@@ -122,7 +122,7 @@ impl Board {
         }
     }
 
-    /// Where the last life of the sidecar stopped.
+    /// Restores progress from the previous sidecar process.
     pub(super) fn resume(&self, bookmark: &Bookmark, reached: bool) {
         self.progress.send_modify(|progress| progress.reached = reached);
         if bookmark.rebuilding {
@@ -131,18 +131,20 @@ impl Board {
         self.stands(bookmark, bookmark.next(), false);
     }
 
-    /// The last life of the sidecar followed this log, and the application is built anew from it.
+    /// Restores the log's incarnation when a rebuild was interrupted before its first checkpoint.
     pub(super) fn followed(&self, incarnation: &position::Incarnation) {
         self.progress.send_modify(|progress| progress.incarnation = Some(incarnation.clone()));
     }
 
-    /// These settings hold from where it stands.
+    /// Records the settings in effect at the current position.
     pub(super) fn holds(&self, settings: &Settings) {
         self.progress.send_modify(|progress| progress.version = settings.version);
     }
 
-    /// The log's first entry is at this position, and is still to be dealt with. Counted from nought, the lag would be huge in a log
-    /// that began far behind one that was lost, and the way to its end as good as done.
+    /// Records the position of the log's first entry, which is still to be processed.
+    ///
+    /// A log that replaces a lost one can start at a very high position. Counting from zero would report a
+    /// huge lag and a nearly finished replay.
     pub(super) fn starts_at(&self, first: Position) {
         let mut seen = self.seen();
         seen.pace = seen.pace.map(|_| Pace::new(first, Instant::now()));
@@ -152,17 +154,17 @@ impl Board {
         });
     }
 
-    /// An entry begins to be dealt with.
+    /// Records the log time of the entry about to be processed.
     pub(super) fn begins(&self, log_time: i64) {
         self.seen().log_time = Some(log_time);
     }
 
-    /// The replica stands at `bookmark`; nothing lies between it and `next`.
+    /// Publishes the position of `bookmark`. The log has no entries between it and `next`.
     pub(super) fn stands(&self, bookmark: &Bookmark, next: Position, chained: bool) {
         self.dealt(bookmark, next, None, chained, Counts::default());
     }
 
-    /// The replica came to `bookmark`: `resolved` became of the entry there, and `counts` are more by it.
+    /// Publishes a processed entry: advances to `bookmark`, wakes waiters with `resolved` and adds `counts`.
     pub(super) fn dealt(
         &self,
         bookmark: &Bookmark,
@@ -191,7 +193,7 @@ impl Board {
         });
     }
 
-    /// A delivery has to be repeated.
+    /// Counts a delivery retry.
     pub(super) fn retries(&self) {
         self.progress.send_modify(|progress| progress.counts.retries += 1);
     }
@@ -200,18 +202,19 @@ impl Board {
         self.progress.send_modify(|progress| progress.tally = tally);
     }
 
-    /// The orderer reported the log's end.
+    /// Records the log's end as reported by the backend.
     pub(super) fn end(&self, end: Position) {
         let mut seen = self.seen();
         seen.heard = Some(Instant::now());
         self.progress.send_if_modified(|progress| {
-            // A broker that lost its disk may bring back less.
+            // The end can move backward if a broker lost its disk.
             let news = progress.went_to.take().is_some() | set(&mut progress.end, Some(end));
             follows(&mut seen, progress) || news
         });
     }
 
-    /// The log is away: where it ends is no longer known, and unknown is not the same as caught up.
+    /// Marks the log's end as unknown while the log is unavailable, so that the replica does not appear
+    /// caught up.
     pub(super) fn unheard(&self) {
         self.progress.send_modify(|progress| {
             progress.went_to = progress.went_to.max(progress.end.take());
@@ -219,7 +222,7 @@ impl Board {
         self.tick();
     }
 
-    /// The log reaches so far, or further.
+    /// Raises the known end of the log to at least `end`.
     pub(super) fn at_least(&self, end: Position) {
         self.progress.send_if_modified(|progress| {
             let behind = progress.end.is_none_or(|known| known < end);
@@ -230,27 +233,27 @@ impl Board {
         });
     }
 
-    /// When the log's end was last heard of.
+    /// When the log's end was last reported.
     pub(super) fn heard(&self) -> Option<Instant> {
         self.seen().heard
     }
 
-    /// The head at this start, once it is known.
+    /// The head recorded at startup, once known.
     pub(super) fn known_start_head(&self) -> Option<Position> {
         self.progress.borrow().start_head
     }
 
-    /// Everything before it was dealt with.
+    /// The next position to process.
     pub(super) fn next(&self) -> Position {
         self.progress.borrow().next
     }
 
-    /// Whether the head at this start was reached.
+    /// Whether the replica has reached the head recorded at startup.
     pub(super) fn reached(&self) -> bool {
         self.progress.borrow().reached
     }
 
-    /// The head at this start.
+    /// Records the head at startup.
     pub(super) fn start_head(&self, head: Position) {
         self.progress.send_modify(|progress| {
             progress.start_head = Some(head);
@@ -260,13 +263,14 @@ impl Board {
         self.tick();
     }
 
-    /// What keeps it from reading the log; none when it reads.
+    /// Sets why the log cannot be read, or clears it with `None`.
     pub(super) fn waits(&self, trouble: Option<Trouble>) {
         self.seen().waits = trouble;
         self.tick();
     }
 
-    /// Why the application's state is not known, and what is called for; none when it is, or is being made.
+    /// Sets why the application's state is unknown and the remediation requested. `None` means known or being
+    /// rebuilt.
     pub(super) fn unknown(&self, unknown: Option<(Trouble, Option<CallsFor>)>) {
         let news = {
             let mut seen = self.seen();
@@ -275,13 +279,13 @@ impl Board {
             news
         };
         if let Some((trouble, calls_for)) = unknown.filter(|_| news) {
-            tracing::warn!(message = trouble.message, ?calls_for, "the application's state is not known");
+            tracing::warn!(message = trouble.message, ?calls_for, "the application's state is unknown");
         }
         self.tick();
     }
 
-    /// A new life of the application is empty: from here on all is done again from the log's start.
-    pub(super) fn begin_anew(&self, tally: Tally) {
+    /// Resets progress to replay the log from its start into a new, empty instance.
+    pub(super) fn start_rebuild(&self, tally: Tally) {
         let mut seen = self.seen();
         seen.standing = Standing::default();
         let now = Instant::now();
@@ -293,52 +297,57 @@ impl Board {
             (progress.position, progress.next) = (None, Position(0));
             (progress.digest, progress.compared) = (None, None);
             (progress.start_head, progress.reached) = (None, false);
-            // Where the log begins is not known yet, nor how much of it is left.
+            // The log's start, and so the number of entries to replay, is not known yet.
             progress.went_to = progress.went_to.max(progress.end.take());
             progress.tally = tally;
-            // At once: who sees that nothing stands any more has to see why.
+            // Set in the same update, so that observers never see the reset without its cause.
             progress.rebuild = Some(pace.at(Position(0), None, now));
         });
         drop(seen);
         self.tick();
     }
 
-    /// The replay has come as far as it can.
+    /// Marks the replay as finished because it can get no further.
     pub(super) fn replayed(&self) {
         self.seen().pace = None;
         self.tick();
     }
 
-    /// Why the application's state is not known, whatever listens.
+    /// Why the application's state is unknown or still being rebuilt, regardless of which instance is
+    /// listening.
     pub(super) fn not_known(&self) -> Option<Trouble> {
         let progress = self.progress.borrow();
         progress.unknown.clone().or_else(|| progress.rebuild.as_ref().map(trouble::rebuilding))
     }
 
-    /// What only a person can judge.
+    /// Reports a problem that needs an administrator's judgment but does not halt the replica.
     pub(super) fn suspect(&self, suspicion: Trouble) {
-        tracing::error!(reason = suspicion.reason, message = suspicion.message, "suspicious");
+        tracing::error!(
+            reason = suspicion.reason,
+            message = suspicion.message,
+            "the application needs attention"
+        );
         self.progress.send_modify(|progress| progress.suspicion = Some(suspicion));
     }
 
-    /// Nothing more is applied; those who wait are told why. `shared`: no agent can go on, and this one's application
-    /// stands where the log left it.
+    /// Halts the replica and fails all waiters with `trouble`. `shared` means that every agent halts alike
+    /// and that this application's state is still consistent with the log.
     pub(super) fn halt(&self, trouble: Trouble, shared: bool) {
         let before = self.seen().halted.replace((trouble.clone(), shared));
         if before.is_none_or(|(before, _)| before != trouble) {
-            tracing::error!(reason = trouble.reason, message = trouble.message, "halted");
+            tracing::error!(reason = trouble.reason, message = trouble.message, "the replica halted");
         }
         self.ledger.halt(&trouble);
         self.tick();
     }
 
-    /// What halted it was applied in the end.
-    pub(super) fn goes_on(&self) {
+    /// Clears the halt once its cause is resolved.
+    pub(super) fn clear_halt(&self) {
         if self.seen().halted.take().is_some() {
-            tracing::info!("it goes on");
+            tracing::info!("the replica resumed");
         }
         self.progress.send_if_modified(|progress| progress.poisoned.take().is_some());
-        self.ledger.goes_on();
+        self.ledger.clear_halt();
         self.tick();
     }
 
@@ -350,11 +359,11 @@ impl Board {
         self.tick();
     }
 
-    /// A delivery begins, or has ended.
+    /// Records that a delivery started or finished.
     pub(super) fn at_work(&self, at_work: bool) {
         let mut seen = self.seen();
         (seen.at_work, seen.worked) = (at_work, Some(Instant::now()));
-        // Its connection stands: what was wrong with the way there is over.
+        // A delivery has a working connection, so any earlier connection problem is over.
         let over = seen.delivery.take_if(|waits| at_work && matches!(waits, Application::Unwell(_)));
         drop(seen);
         if over.is_some() {
@@ -362,24 +371,25 @@ impl Board {
         }
     }
 
-    /// Whether the application was at work on a delivery at any time since then.
+    /// Whether the application has been processing a delivery at any time since `then`.
     pub(super) fn worked_since(&self, then: Instant) -> bool {
         let seen = self.seen();
         seen.at_work || seen.worked >= Some(then)
     }
 
-    /// A request that passes through begins to wait for its answer, or waits no longer.
+    /// Records that a pass-through request started or finished.
     pub(super) fn ask(&self, begins: bool) {
         let mut seen = self.seen();
         seen.asked = if begins { seen.asked + 1 } else { seen.asked.saturating_sub(1) };
     }
 
-    /// The application has answered something that is no delivery.
+    /// Records a response to a pass-through request or health check.
     pub(super) fn answers(&self) {
         self.seen().answered = Some(Instant::now());
     }
 
-    /// Whether it has answered others since then, or is busy with them: not where they have waited for `overdue` in vain.
+    /// Whether the application has responded to other requests since `then`, or is busy with some. It counts
+    /// as busy only if its last response is more recent than `overdue`.
     pub(super) fn answered_since(&self, then: Instant, overdue: Duration) -> bool {
         let seen = self.seen();
         let is_busy = seen.asked > 0 && seen.answered.is_some_and(|last| last.elapsed() < overdue);
@@ -393,7 +403,7 @@ impl Board {
         }
     }
 
-    /// Works out anew what follows from the rest, and from the time that went by.
+    /// Recomputes the derived and time-dependent fields of the progress.
     pub(super) fn tick(&self) {
         let mut seen = self.seen();
         self.progress.send_if_modified(|progress| follows(&mut seen, progress));
@@ -404,7 +414,7 @@ impl Board {
     }
 }
 
-/// What follows from what was seen, and from the time that went by; whether any of it is news.
+/// Derives `progress` from `seen` and the clock. Returns whether anything changed.
 fn follows(seen: &mut Seen, progress: &mut Progress) -> bool {
     let now = Instant::now();
     let mut news = set(&mut progress.application, application(seen));
@@ -443,7 +453,7 @@ fn follows(seen: &mut Seen, progress: &mut Progress) -> bool {
     news | set(&mut progress.trouble, trouble)
 }
 
-/// Until the head of the start is reached.
+/// Estimated time to reach the head recorded at startup.
 fn remaining_ms(seen: &mut Seen, progress: &Progress, now: Instant) -> Option<u64> {
     let head = progress.start_head.filter(|_| !progress.reached);
     let begun = seen.catch_up.map(|pace| pace.since_first(progress.next, now));
@@ -451,7 +461,7 @@ fn remaining_ms(seen: &mut Seen, progress: &Progress, now: Instant) -> Option<u6
     seen.catch_up?.at(progress.next, head, now).remaining_ms
 }
 
-/// Whether that is news.
+/// Assigns `value` and returns whether it differs from the old one.
 fn set<T: PartialEq>(slot: &mut T, value: T) -> bool {
     let news = *slot != value;
     *slot = value;
@@ -472,7 +482,7 @@ fn state(seen: &Seen, progress: &Progress) -> State {
     }
 }
 
-/// The one that explains the others.
+/// Picks the most fundamental of the current problems.
 fn trouble(seen: &Seen, progress: &Progress) -> Option<Trouble> {
     let unknown = seen.unknown.as_ref().map(|(trouble, _)| trouble);
     let halted = seen.halted.as_ref().map(|(trouble, _)| trouble);
@@ -492,7 +502,7 @@ fn application(seen: &Seen) -> Application {
     }
 }
 
-/// The clock on the wall, to compare log time with.
+/// Wall-clock time in milliseconds, for comparison with log time.
 fn now_ms() -> i64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     i64::try_from(now.as_millis()).unwrap_or(i64::MAX)
@@ -514,7 +524,7 @@ mod tests {
         let board = Board::new(store, Arc::new(ScriptedLife::new(1)), Standing::default(), told());
         board.end(Position(300));
         board.unheard();
-        board.at_least(Position(5)); // as far as this agent has come
+        board.at_least(Position(5)); // this agent's own position
         board.unheard();
         let progress = board.progress.borrow().clone();
         assert_eq!((progress.end, progress.went_to), (None, Some(Position(300))));
@@ -546,7 +556,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let (store, _) = Store::open(folder.path(), "boot", "pod").unwrap();
         let board = Board::new(store, Arc::new(ScriptedLife::new(1)), Standing::default(), told());
-        board.begin_anew(Tally::default());
+        board.start_rebuild(Tally::default());
         let at = |index: u64| Position((1 << 40) + index);
         board.starts_at(at(0));
         board.start_head(at(300));

@@ -1,4 +1,4 @@
-//! What a replica is told when it is made.
+//! The parameters for opening a replica.
 
 use std::borrow::Cow;
 use std::path::PathBuf;
@@ -9,34 +9,36 @@ use decree_wire::probe::Restart;
 use decree_wire::settings::{ClassSettings, Settings};
 use tokio::sync::watch;
 
-/// What a replica is told when it is made.
+/// The parameters for opening a replica.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// Whose log is followed.
+    /// The engine whose log is applied.
     pub engine: EngineName,
-    /// The uid of the cluster's `kube-system` namespace, as the document has it by now: with a log that was adopted it may be
-    /// another's, which is lost.
+    /// The UID of the cluster's `kube-system` namespace, from the current configuration. For an adopted log
+    /// it may be that of another, lost cluster.
     pub cluster: watch::Receiver<String>,
     /// The agent class.
     pub class: String,
-    /// The newest command version that the application understands: the replica stands still before the log's is a higher one.
+    /// The newest command version that the application understands. The replica halts where the log's version
+    /// exceeds it.
     pub version: u32,
-    /// Whether the class replicates HTTP requests: a command that is none is void there.
+    /// Whether the class replicates HTTP requests. If so, any other command is void.
     pub replicates: bool,
-    /// What gives the application an empty state again.
+    /// What is restarted to reset the application's state.
     pub restart: Restart,
-    /// The pod's uid: what another pod has left on a volume that outlives pods speaks of another life of all that it knows.
+    /// The pod's UID. A journal that another pod left on a persistent volume describes a different instance
+    /// and is discarded.
     pub pod: String,
-    /// The folder of the journal and the dedup window.
+    /// The directory of the journal and the deduplication window.
     pub state: PathBuf,
-    /// The log's incarnation as the operator has it in the document; none until it is known. The replica waits for it.
+    /// The log's incarnation according to the configuration. The replica waits while it is `None`.
     pub expected: watch::Receiver<Option<Incarnation>>,
-    /// Commands that are given up, as the document has them by now.
+    /// Skipped and held commands, from the current configuration.
     pub skips: watch::Receiver<Skips>,
 }
 
 impl Config {
-    /// What the class does, where these settings hold.
+    /// This class's entry in `settings`, or the defaults.
     pub(super) fn class_in<'a>(&self, settings: &'a Settings) -> Cow<'a, ClassSettings> {
         settings.classes.get(&self.class).map_or_else(Cow::default, Cow::Borrowed)
     }

@@ -1,4 +1,5 @@
-//! Delivers one command until the application has dealt with it, and never twice in the hope that it does no harm.
+//! Delivers one command, retrying until it has an outcome. A delivery in doubt is repeated only if the
+//! command is idempotent.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,12 +20,13 @@ use crate::app::{App, Connected, Delivery, End, Outcome, Unwell};
 use crate::life;
 use crate::life::verdict::{Seen, Standing, Verdict, verdict};
 
-/// An application may open one listener after the other as it starts: its first life counts once they stay the same.
+/// How long the first instance's listeners must stay unchanged. A starting application may open them one by
+/// one.
 const SETTLED: Duration = Duration::from_millis(500);
-/// A Secret that has changed reaches a new application at once, and this sidecar so much later at most: meanwhile one turns away
-/// what the other brings.
+/// Maximum time for a changed Secret to reach the sidecar. A new application instance sees the change at
+/// once, and rejects the sidecar's credentials until then.
 const SECRETS: Duration = Duration::from_secs(180);
-/// How often it is looked whether an application that refused a command has restarted.
+/// Interval between restart checks while backing off after a rejection.
 const LOOK: Duration = Duration::from_millis(500);
 
 /// Delivers commands, one at a time.
@@ -34,28 +36,28 @@ pub(super) struct Courier {
     board: Arc<Board>,
     way: Way,
     pub(super) attempts: Attempts,
-    /// The command that halted the agent may be tried once more, though it has failed as often as is allowed.
+    /// Allows one more attempt at the poison command, beyond the attempt limit.
     once_more: bool,
-    /// The life that the kept connection leads to: read once, when the connection had just been made.
+    /// The instance behind the current connection, identified once, right after connecting.
     connected: Option<life::Incarnation>,
-    /// The life that was seen, and since when, as long as nothing was applied to any.
+    /// The observed instance and when it was first seen. Used only until a command has been applied.
     first: Option<(life::Incarnation, Instant)>,
-    /// It leaves its health check unanswered, and a delivery does not excuse that.
+    /// The health check timed out on connect, so the next delivery does not excuse further timeouts.
     silent: bool,
 }
 
-/// What the settings allow for a command.
+/// The retry policy for a command, from the settings.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Terms {
     pub(super) max_attempts: u32,
     pub(super) idempotent: bool,
 }
 
-/// A command that the application dealt with.
+/// A command that the application has processed.
 #[derive(Debug)]
 pub(super) struct Delivered {
     pub(super) outcome: Outcome,
-    /// Its failed attempts are forgotten.
+    /// The command had failed attempts, which are now cleared.
     pub(super) forgotten: bool,
 }
 
@@ -64,7 +66,7 @@ impl Courier {
         Self { app, board, way, attempts, once_more: false, connected: None, first: None, silent: false }
     }
 
-    /// Takes up what the last life of the sidecar left: a delivery that it began and did not end counts.
+    /// Restores the previous sidecar process's attempts. An unfinished delivery counts as a failed attempt.
     pub(super) fn resume(&mut self, begun: Option<&Begun>, max_attempts: u32) -> Result<(), store::Error> {
         self.board.tally(self.attempts.tally);
         if let Some(poison) = self.attempts.poisoned {
@@ -76,33 +78,35 @@ impl Courier {
         }
     }
 
-    /// The kept connection led to a life that is not known any more.
+    /// Drops the connection and forgets the instance behind it.
     pub(super) async fn disconnect(&mut self) {
         self.app.disconnect().await;
         (self.connected, self.first) = (None, None);
     }
 
-    /// Lets what halted the agent be tried once more, if it was only ever refused; whether it was.
+    /// Allows one more attempt at the poison command if every failure was a rejection. Returns whether it
+    /// did.
     pub(super) fn try_once_more(&mut self) -> bool {
         self.once_more = self.attempts.poisoned.is_some_and(|poison| self.attempts.only_refused(poison));
         self.once_more
     }
 
-    /// The log lost what lies behind the fork, or all of it: no failed attempt at that halts the agent any more.
-    pub(super) fn forget_behind(&mut self, fork: Option<Position>) {
-        if self.attempts.forget_behind(fork) {
+    /// Clears failed attempts at positions that the log lost (after `fork`, or all), and any halt that they
+    /// caused.
+    pub(super) fn forget_after(&mut self, fork: Option<Position>) {
+        if self.attempts.forget_after(fork) {
             self.once_more = false;
-            self.board.goes_on();
+            self.board.clear_halt();
         }
     }
 
-    /// Says that the command there is poison, and why.
+    /// Marks the command at `position` as poison and describes why.
     fn poisoned(&self, position: Position) -> Trouble {
         self.board.poisons(position);
         trouble::poisoned(position, self.attempts.at(position), self.attempts.only_refused(position))
     }
 
-    /// Delivers until there is an outcome; waits as long as that takes.
+    /// Delivers until there is an outcome, with no timeout.
     pub(super) async fn deliver(
         &mut self,
         delivery: &Delivery<'_>,
@@ -126,7 +130,7 @@ impl Courier {
             if !self.board.may_deliver(delivery.place.incarnation, position) {
                 return Err(Halt::Withheld(trouble::withheld(position)));
             }
-            self.once_more &= !poison; // that was it
+            self.once_more &= !poison; // this uses up the extra attempt
             let attempt = self.attempts.at(position) + 1;
             let begun = Begun { position, attempt, life: life.clone(), idempotent: terms.idempotent };
             self.board.store.begin(&begun)?;
@@ -140,10 +144,10 @@ impl Courier {
             let took = sent.elapsed();
             self.board.at_work(false);
             let status = end.as_ref().map(|outcome| outcome.status);
-            let meant = if status == Ok(401) && self.turns_away(&life, since, &mut untried) {
+            let meant = if status == Ok(401) && self.is_credential_race(&life, since, &mut untried) {
                 Meaning::Again(Counted::No)
             } else {
-                // To repeat it does no harm there, whatever became of it.
+                // An idempotent command is safe to retry even after a slow rejection.
                 meaning(self.way, status, if terms.idempotent { Duration::ZERO } else { took })
             };
             match (meant, end) {
@@ -170,34 +174,37 @@ impl Courier {
         }
     }
 
-    /// Whether the application that answered 401 may not know yet who delivers: that is then no outcome, or it would miss the log.
-    /// One that has taken a command before means what it says, and so does one that says it for long; but where the credentials
-    /// were changed it may know those of before alone, and that is `untried` once.
-    fn turns_away(&self, life: &life::Incarnation, since: Instant, untried: &mut bool) -> bool {
+    /// Whether a 401 may be caused by a credential rotation. It must then not become the outcome, or the
+    /// application would miss the command.
+    ///
+    /// A 401 is final if the instance has already accepted a command or keeps responding 401 for [`SECRETS`].
+    /// After a rotation, however, the other credentials are tried once, which `untried` tracks.
+    fn is_credential_race(&self, life: &life::Incarnation, since: Instant, untried: &mut bool) -> bool {
         let is_new = self.app.has_credentials()
             && since.elapsed() < SECRETS
             && self.board.standing().life.as_ref() != Some(life);
         self.app.swap_credentials() && std::mem::take(untried) || is_new
     }
 
-    /// The life that the kept connection leads to.
+    /// The instance behind the current connection.
     pub(super) fn connected(&self) -> Option<&life::Incarnation> {
         self.connected.as_ref()
     }
 
-    /// Makes sure that the next delivery leads to a life that may get it; to none where nobody is there yet.
+    /// Connects to an instance that may receive the next command. Leaves `connected` as `None` if there is
+    /// none yet.
     async fn connect(&mut self, stop: &CancellationToken) -> Result<(), Halt> {
         let asked = Instant::now();
         let mut connected = self.reach(stop).await?;
         if connected == Ok(Connected::Kept) && self.connected.is_none() {
-            // Who listens now says nothing of a connection that stood before.
+            // The current listeners do not identify the peer of an older connection, so reconnect.
             self.app.disconnect().await;
             connected = self.reach(stop).await?;
         }
         match connected {
             Ok(Connected::Kept) => {}
             Ok(fresh) => (self.connected, self.silent) = (None, matches!(fresh, Connected::Silent(_))),
-            // It is busy with others, and has to come to this one, too.
+            // The application is busy with other requests, not unhealthy.
             Err(Unwell::Silent { .. }) if self.board.answered_since(asked, self.app.overdue_after()) => {
                 self.connected = None;
                 return Ok(());
@@ -209,7 +216,7 @@ impl Courier {
             }
         }
         if self.connected.is_none() {
-            self.connected = self.look()?;
+            self.connected = self.identify_instance()?;
         }
         Ok(())
     }
@@ -221,8 +228,9 @@ impl Courier {
             connected = self.app.connect() => connected,
         };
         Ok(match connected {
-            // It may not have begun yet. One that has taken commands is busy, and would get none for as long as it is.
-            Ok(Connected::Silent(silent)) if !self.has_taken() => {
+            // A silent instance may still be starting. One that has accepted commands is merely busy, and
+            // would get no deliveries for as long as it stayed so.
+            Ok(Connected::Silent(silent)) if !self.has_accepted_command() => {
                 self.app.disconnect().await;
                 Err(silent)
             }
@@ -230,14 +238,14 @@ impl Courier {
         })
     }
 
-    /// Whether the life that listens has taken a command before.
-    fn has_taken(&self) -> bool {
+    /// Whether the listening instance has accepted a command before.
+    fn has_accepted_command(&self) -> bool {
         let holds = self.board.standing().life;
         holds.is_some_and(|life| Seen::of(self.board.life.current()) == Seen::Life(life))
     }
 
-    /// Whose connection it is, if that one may get the next command.
-    fn look(&mut self) -> Result<Option<life::Incarnation>, Halt> {
+    /// Identifies the instance behind a new connection, if it may receive the next command.
+    fn identify_instance(&mut self) -> Result<Option<life::Incarnation>, Halt> {
         let seen = Seen::of(self.board.life.current());
         let standing = self.board.standing();
         match verdict(&standing, &seen) {
@@ -258,7 +266,7 @@ impl Courier {
         Ok((met || self.settled(&now)).then_some(now))
     }
 
-    /// Whether the application's first life has been the same for a while.
+    /// Whether the first instance's listeners have been stable for [`SETTLED`].
     fn settled(&mut self, now: &life::Incarnation) -> bool {
         match &self.first {
             Some((seen, since)) if seen == now => since.elapsed() >= SETTLED,
@@ -269,7 +277,7 @@ impl Courier {
         }
     }
 
-    /// Waits for the answer as long as the connection lives, and says when that takes long.
+    /// Waits for the response while the connection stays open, and reports the delivery once it is overdue.
     async fn answer(&self, delivery: &Delivery<'_>) -> Result<Outcome, End> {
         let overdue_after = self.app.overdue_after();
         let answer = self.app.deliver(delivery);
@@ -282,7 +290,7 @@ impl Courier {
         answer.await
     }
 
-    /// It has to be delivered again. Whether the attempt counts.
+    /// Records that the delivery must be retried. Returns whether it counts as a failed attempt.
     async fn again(&mut self, begun: &Begun, terms: Terms, counted: Counted) -> Result<bool, Halt> {
         self.board.not_applied();
         let counts = match counted {
@@ -294,7 +302,8 @@ impl Courier {
             self.attempts.refuse(begun.position, terms.max_attempts);
         }
         if self.board.in_doubt() {
-            // Of this one it is known that it was not applied, and not of the one before it, which stays begun.
+            // This attempt was not applied, but the earlier one is still in doubt, so keep its delivery
+            // intent.
             self.board.store.note_attempts(&self.attempts)?;
             let before = Begun { attempt: self.attempts.at(begun.position), ..begun.clone() };
             self.board.store.begin(&before)?;
@@ -305,7 +314,7 @@ impl Courier {
         Ok(counts)
     }
 
-    /// Says why it is delivered again, and when that has been so for long.
+    /// Reports why the command is being retried, and whether it is overdue.
     fn not_processed(&self, position: Position, since: Instant, end: &Result<Outcome, End>) {
         let why = how(end);
         let overdue_after = self.app.overdue_after();
@@ -314,20 +323,22 @@ impl Courier {
         } else {
             trouble::not_taken(position, &why, overdue_after)
         };
-        // Who answers is there: it may refuse everywhere alike, and reads go on.
+        // An application that responds is alive. Every agent may get the same rejection, so keep serving
+        // reads.
         self.board.delivery(Some(match end {
             Ok(_) => Application::Refusing(trouble),
             Err(_) => Application::Unwell(trouble),
         }));
     }
 
-    /// Gives an application that refused a command time to recover, unless that was its last attempt: then it is said at once.
+    /// Backs off after a rejection. Returns at once after the last attempt, so that the halt is reported
+    /// promptly.
     async fn recovers(&self, position: Position, stop: &CancellationToken) -> Result<(), Halt> {
         let refused = Instant::now();
         let pause = halt::refused(self.attempts.refusals(position));
         while self.attempts.poisoned != Some(position) && refused.elapsed() < pause {
             halt::rest(stop, LOOK.min(pause.saturating_sub(refused.elapsed()))).await?;
-            // One that restarts is built anew at once.
+            // Start the rebuild without delay if the application restarts.
             let seen = Seen::of(self.board.life.current());
             match verdict(&self.board.standing(), &seen) {
                 Verdict::Known | Verdict::Hidden(_) => {}
@@ -337,7 +348,7 @@ impl Courier {
         Ok(())
     }
 
-    /// Counts a delivery that nobody can say the end of. It may be repeated only where that does no harm.
+    /// Records a delivery in doubt. Returns `Ok` only if the command is idempotent and may be retried.
     fn in_doubt(
         &mut self,
         begun: &Begun,
@@ -359,10 +370,10 @@ impl Courier {
         if begun.idempotent { Ok(()) } else { Err(Halt::Unknown) }
     }
 
-    /// Counts it as an attempt; says at once if it was the last one.
+    /// Counts a delivery in doubt as a failed attempt, and halts at once if it was the last.
     pub(super) fn doubted(&mut self, begun: &Begun, max_attempts: u32) -> Result<(), store::Error> {
         if self.attempts.at(begun.position) >= begun.attempt {
-            return Ok(()); // was counted when it ended, or at an earlier start
+            return Ok(()); // already counted, when it ended or at an earlier start
         }
         self.attempts.tally.doubts += 1;
         let poison = self.attempts.fail(begun.position, begun.attempt, max_attempts);
@@ -375,10 +386,10 @@ impl Courier {
     }
 }
 
-/// How a delivery ended, in words for a person.
+/// Describes the result of a delivery for messages.
 fn how(end: &Result<Outcome, End>) -> String {
     match end {
-        Ok(outcome) => format!("it answered {}", outcome.status),
+        Ok(outcome) => format!("it responded with status {}", outcome.status),
         Err(end) => end.to_string(),
     }
 }
@@ -408,11 +419,11 @@ mod tests {
         let mut courier = Courier::new(app, Arc::clone(&board), Way::Apply, attempts);
         courier.resume(None, 3).unwrap();
         let state = || board.progress().borrow().state;
-        courier.forget_behind(Some(Position(101)));
-        assert_eq!(state(), State::Halted, "it lives on");
-        courier.forget_behind(Some(Position(100)));
+        courier.forget_after(Some(Position(101)));
+        assert_eq!(state(), State::Halted, "the poison command is still in the log");
+        courier.forget_after(Some(Position(100)));
         assert_eq!((state(), &courier.attempts), (State::Waiting, &lives));
-        courier.forget_behind(None);
+        courier.forget_after(None);
         assert_eq!(courier.attempts, Attempts::default());
     }
 }

@@ -1,7 +1,9 @@
-//! The digest: a hash chained over positions and outcomes. Equal positions must have equal digests.
+//! The digest is a hash chain over positions and outcomes. Replicas at the same position must have the same
+//! digest.
 //!
-//! Every outcome is chained, a 4xx too: one application that refuses what another takes has diverged. What the
-//! application never saw is not: control entries, void ones, repeats.
+//! Every outcome is included, even a 4xx, because an application that rejects what another accepts has
+//! diverged. Entries that never reach the application are excluded: control entries, void entries and
+//! duplicates.
 
 use decree_wire::heartbeat;
 use decree_wire::position::Position;
@@ -15,7 +17,7 @@ use crate::app::Outcome;
 const STRIDE: u64 = 256;
 
 impl Chain {
-    /// Chains a command whose outcome says nothing: where it may be delivered twice, the second answer can be another.
+    /// Adds an idempotent command by position only, because a redelivery may produce a different response.
     pub(super) fn unheard(&mut self, position: Position, of: DigestOf) {
         if of != DigestOf::None {
             self.hash = Sha256::new()
@@ -26,7 +28,7 @@ impl Chain {
         }
     }
 
-    /// Chains an outcome.
+    /// Adds an outcome to the chain.
     pub(super) fn outcome(&mut self, position: Position, outcome: &Outcome, of: DigestOf) {
         let mut hash = Sha256::new();
         hash.update(self.hash);
@@ -45,14 +47,15 @@ impl Chain {
         self.hash = hash.finalize().into();
     }
 
-    /// Takes note of an entry of any kind, after its outcome was chained.
+    /// Updates the comparison digest if `position` starts a new stride. Call for every entry, after adding
+    /// its outcome.
     pub(super) fn passed(&mut self, before: Option<Position>, position: Position) {
         if before.is_none_or(|before| before.0 / STRIDE != position.0 / STRIDE) {
             self.compared = Some(self.at(position));
         }
     }
 
-    /// The digest as it is reported.
+    /// The current digest in its reported form.
     pub(super) fn at(&self, position: Position) -> heartbeat::Digest {
         let digits = self.hash.iter().flat_map(|byte| [byte >> 4, byte & 15]);
         let mut hash = String::with_capacity(64);

@@ -1,4 +1,4 @@
-//! Follows the log: feeds each entry to the pure step, obeys what it says, and writes down what came of it.
+//! The apply loop: reads the log, processes each entry, and recovers from halts.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -26,32 +26,32 @@ mod deal;
 mod known;
 mod skip;
 
-/// How often the application's life is looked at.
+/// Interval between checks of the application instance, and the timeout of one log read.
 const IDLE: Duration = Duration::from_millis(500);
-/// How long an agent rests that a refused command has halted, before it is tried once more.
+/// Interval between retries of a poison command whose failures were all rejections.
 const ONCE_MORE: Duration = Duration::from_secs(60);
-/// How often a log is looked at that is shorter than it was.
+/// Interval between checks of a log that has become shorter.
 const LONGER: Duration = Duration::from_secs(30);
-/// How often the orderer is told how far this agent is.
+/// Minimum interval between commits of this agent's position to the backend.
 const COMMIT: Duration = Duration::from_secs(1);
 
-/// Follows one log.
+/// The state of the apply loop.
 #[derive(Debug)]
 pub(super) struct Follower {
     pub(super) config: Config,
     pub(super) log: Arc<dyn Log>,
     pub(super) board: Arc<Board>,
     pub(super) courier: Courier,
-    /// Where it stands, and the settings that hold there; none before the log's first settings were found.
+    /// The checkpoint and the settings in effect there. `None` until the log's first settings are found.
     pub(super) stands: Option<(Bookmark, Settings)>,
-    /// Of before the application was rebuilt; none once the replay has passed it.
+    /// The position and digest from before a rebuild. Cleared once the replay has passed that position.
     pub(super) remembered: Option<Remembered>,
-    /// The lives of the log before the one that is followed.
+    /// The log's earlier epochs.
     pub(super) ancestors: Vec<Ancestor>,
 }
 
 impl Follower {
-    /// Follows until `stop`, through everything that mends itself.
+    /// Applies the log until `stop` is canceled, retrying after every recoverable failure.
     pub(super) async fn run(mut self, stop: CancellationToken) -> Result<(), Error> {
         let mut backoff = Backoff::default();
         loop {
@@ -73,7 +73,7 @@ impl Follower {
         }
     }
 
-    /// What follows from a halt; once it returns, following can be tried again.
+    /// Handles a halt. Returns `Ok` when the loop can be retried.
     async fn after(&mut self, halt: Halt, stop: &CancellationToken) -> Result<(), Halt> {
         match halt {
             Halt::Stopped | Halt::Failed(_) => return Err(halt),
@@ -87,32 +87,33 @@ impl Follower {
                 while let Err(Halt::Short(_) | Halt::Wait(_)) = self.open(stop).await {
                     rest(stop, LONGER).await?;
                 }
-                // Whatever else is wrong with it is found next.
-                self.board.goes_on();
+                // The next iteration detects any other problem with the log.
+                self.board.clear_halt();
                 return Ok(());
             }
             Halt::ForAll(trouble) => loop {
-                // Its application may have restarted since, and a person may have given the log up: others go on then.
-                let shared = self.look().is_ok() && !self.given_up();
+                // The halt stops being shared if the application restarts, or if an administrator accepts a
+                // new log and other agents continue on it.
+                let shared = self.check_instance().is_ok() && !self.log_replaced();
                 self.board.halt(trouble.clone(), shared);
                 rest(stop, IDLE).await?;
             },
             Halt::Poisoned(trouble) | Halt::Withheld(trouble) => {
-                if self.stand_before(trouble, stop).await? {
+                if self.wait_at_command(trouble, stop).await? {
                     return Ok(());
                 }
             }
             Halt::Unknown => {}
             Halt::Beyond(beyond) => {
-                if self.forsake(beyond).await? {
+                if self.handle_lost_entries(beyond).await? {
                     return Ok(());
                 }
             }
             Halt::Wait(trouble) => {
-                tracing::warn!(reason = trouble.reason, message = trouble.message, "waiting");
+                tracing::warn!(reason = trouble.reason, message = trouble.message, "the replica is waiting");
                 self.board.unheard();
                 self.board.waits(Some(trouble));
-                if self.look().is_ok() {
+                if self.check_instance().is_ok() {
                     self.board.unknown(None);
                     return Ok(());
                 }
@@ -121,33 +122,33 @@ impl Follower {
         self.until_known(stop).await
     }
 
-    /// Stands before a command that is not to be delivered now. Gives, once that may be over, whether it can be tried again with
-    /// the application as it is.
-    async fn stand_before(&mut self, trouble: Trouble, stop: &CancellationToken) -> Result<bool, Halt> {
+    /// Halts before a poison or held command until something changes. Returns whether the loop can be retried
+    /// with the current application instance.
+    async fn wait_at_command(&mut self, trouble: Trouble, stop: &CancellationToken) -> Result<bool, Halt> {
         self.board.halt(trouble, false);
         self.board.delivery(None);
         self.board.replayed();
         let halted = Instant::now();
-        // It may be given up by now, or no longer be about to; and so may the whole log.
-        while self.look().is_ok() && !self.is_told_of_skips() && !self.given_up() {
+        // Meanwhile the command may be skipped or released, or the whole log may be replaced.
+        while self.check_instance().is_ok() && !self.skips_changed() && !self.log_replaced() {
             if halted.elapsed() >= ONCE_MORE && self.courier.try_once_more() {
                 return Ok(true);
             }
             rest(stop, IDLE).await?;
         }
         if self.courier.attempts.poisoned.is_none() {
-            self.board.goes_on();
+            self.board.clear_halt();
         }
-        Ok(self.look().is_ok())
+        Ok(self.check_instance().is_ok())
     }
 
-    /// The operator knows another log by now than the one that is followed.
-    fn given_up(&self) -> bool {
+    /// Whether the configuration now names a different log from the one being applied.
+    fn log_replaced(&self) -> bool {
         let expected = self.config.expected.borrow();
         self.followed().zip(expected.as_ref()).is_some_and(|(followed, expected)| followed != expected)
     }
 
-    /// The log that is followed, or was before the application was rebuilt.
+    /// The log being applied, or the one applied before the rebuild.
     fn followed(&self) -> Option<&Incarnation> {
         let bookmark = self.stands.as_ref().map(|(bookmark, _)| &bookmark.incarnation);
         bookmark.or(self.remembered.as_ref().map(|remembered| &remembered.incarnation))
@@ -158,10 +159,10 @@ impl Follower {
     }
 
     async fn follow(&mut self, stop: &CancellationToken) -> Result<Infallible, Halt> {
-        self.look()?;
+        self.check_instance()?;
         let mut origin = self.open(stop).await?;
-        self.goes_on(&origin)?;
-        self.look_back()?;
+        self.advance_epoch(&origin)?;
+        self.check_past_skips()?;
         if self.stands.is_none() {
             self.find_settings(&mut origin, stop).await?;
             origin = self.open(stop).await?;
@@ -182,11 +183,12 @@ impl Follower {
         loop {
             let batch = next(reader.as_mut(), stop).await?;
             self.batch(batch, stop).await?;
-            // Not after each: a busy log's batches are small, and every new connection is looked at anyway.
+            // Not after every batch: a busy log has many small ones, and each new connection is checked
+            // anyway.
             if looked.elapsed() >= IDLE {
-                self.look()?;
-                if self.is_told_of_skips() {
-                    self.look_back()?;
+                self.check_instance()?;
+                if self.skips_changed() {
+                    self.check_past_skips()?;
                 }
                 looked = Instant::now();
             }
@@ -194,18 +196,19 @@ impl Follower {
         }
     }
 
-    /// The head at this start.
+    /// The head that this agent must reach after starting.
     ///
-    /// Where the others of a group are away for long, it is that of this member's own log: a StatefulSet may make their pods only
-    /// once this one is ready. All that is applied then is certain, and nothing can be ordered without the others; what they have
-    /// beyond it comes with them, and local reads are older until then, as those of any agent that is cut off.
+    /// If the other Raft members stay unavailable, this is the committed end of the local log, because a
+    /// StatefulSet may create their pods only once this one is ready. That is safe: only committed entries
+    /// are applied, and nothing new can commit without the others. Local reads may be stale until they
+    /// return, as on any partitioned agent.
     async fn head(&self) -> Result<Position, Halt> {
         match self.log.head().await {
             Ok(head) => Ok(head),
             Err(error) => {
                 let own = self.log.own_end();
                 let own = own.ok_or_else(|| Halt::Wait(trouble::unreachable(&error)))?;
-                tracing::warn!(%error, %own, "goes on with what its own log has");
+                tracing::warn!(%error, %own, "cannot get the log's head; using the end of the local log");
                 Ok(own)
             }
         }
@@ -229,20 +232,20 @@ impl Follower {
         }
     }
 
-    /// The log is the one that was followed, or a later life of it that has all that was applied: then it is that one that is
-    /// followed from now on.
-    fn goes_on(&mut self, origin: &Origin) -> Result<(), Halt> {
+    /// Moves the checkpoint to the log's current epoch, if the log has entered a new one that contains every
+    /// applied entry.
+    fn advance_epoch(&mut self, origin: &Origin) -> Result<(), Halt> {
         self.ancestors.clone_from(&origin.ancestors);
         let followed = self.followed();
         let before = origin.ancestors.iter().find(|life| followed == Some(&life.incarnation));
         if let Some(life) = before {
-            // The application may have acted on a command that is in no log any more.
+            // The application may have processed a command that the log has since lost.
             let lost = self.board.standing().begun.filter(|begun| life.fork < Some(begun.position));
             if let Some(begun) = lost {
                 return Err(origin::beyond(begun.position, life));
             }
-            // First: once the next life is noted, the fork is not found again.
-            self.courier.forget_behind(life.fork);
+            // Do this first: the fork is not detected again once the new epoch is recorded.
+            self.courier.forget_after(life.fork);
             self.board.store.note_attempts(&self.courier.attempts)?;
         }
         if let Some(remembered) = self.remembered.as_mut().filter(|r| r.incarnation != origin.incarnation) {
@@ -251,7 +254,7 @@ impl Follower {
             if fork.is_some_and(|fork| remembered.last.position <= fork) {
                 remembered.incarnation = origin.incarnation.clone();
             } else {
-                self.board.store.forget_behind(fork)?;
+                self.board.store.forget_after(fork)?;
                 self.remembered = None;
             }
             self.board.store.remember(self.remembered.as_ref())?;
@@ -259,7 +262,7 @@ impl Follower {
         if let Some((bookmark, _)) =
             self.stands.as_mut().filter(|(bookmark, _)| bookmark.incarnation != origin.incarnation)
         {
-            tracing::warn!(before = %bookmark.incarnation, now = %origin.incarnation, "the log goes on as another life");
+            tracing::warn!(before = %bookmark.incarnation, now = %origin.incarnation, "the log continues in a new epoch");
             bookmark.incarnation = origin.incarnation.clone();
             self.board.store.note(bookmark)?;
             self.board.stands(bookmark, bookmark.next(), false);
@@ -267,7 +270,7 @@ impl Follower {
         Ok(())
     }
 
-    /// Reads from the log's start until its first settings, and stands before its first entry then.
+    /// Scans the log for its first settings, then creates a checkpoint before the first entry.
     async fn find_settings(&mut self, origin: &mut Origin, stop: &CancellationToken) -> Result<(), Halt> {
         let mut stored = std::mem::take(&mut origin.ahead);
         loop {
@@ -292,7 +295,7 @@ impl Follower {
 
     async fn batch(&mut self, batch: Batch, stop: &CancellationToken) -> Result<(), Halt> {
         let Batch { entries, next, end } = batch;
-        // Before the end is known, or the lag would be the age of the last entry that was dealt with.
+        // Do this before updating the end, or the lag would be the age of the last processed entry.
         if let Some(first) = entries.first() {
             if self.position().is_none() {
                 self.board.starts_at(first.entry.position);
@@ -326,7 +329,7 @@ impl Follower {
         }
         *committed = (Instant::now(), Some(next));
         if let Err(error) = reader.commit(next).await {
-            tracing::debug!(%error, "the position was not committed; the next one will be");
+            tracing::debug!(%error, "cannot commit the position; will commit the next one");
         }
     }
 

@@ -1,4 +1,4 @@
-//! Why following the log ended, for now or for good.
+//! The reasons for which the apply loop stops, and its backoff policies.
 
 use std::time::Duration;
 
@@ -8,38 +8,38 @@ use tokio_util::sync::CancellationToken;
 
 use super::store;
 
-/// Why following the log ended.
+/// Why the apply loop stopped, temporarily or permanently.
 #[derive(Debug)]
 pub(super) enum Halt {
-    /// It was asked to.
+    /// Shutdown was requested.
     Stopped,
-    /// It can go on after a while.
+    /// A transient problem. Retry after a delay.
     Wait(Trouble),
-    /// Only a person, or the pod's next life, can mend it. Other agents may go on.
+    /// This agent needs an administrator or a new pod. Other agents may continue.
     For(Trouble),
-    /// The log ends before what was applied here. So does one whose broker was left behind by the others, for as long as that is
-    /// asked: it is looked at again.
+    /// The log ends before the last applied entry. It is checked again, because a lagging broker looks the
+    /// same.
     Short(Trouble),
-    /// The log itself: no agent goes on, and only a person can mend it.
+    /// A problem with the log itself. Every agent halts until an administrator fixes it.
     ForAll(Trouble),
-    /// A command was tried as often as the settings allow. The application is kept as it was before it.
+    /// A command has used up its attempts. The application stays at the state before it.
     Poisoned(Trouble),
-    /// The command that is next is about to be given up: nobody gets it until that is decided.
+    /// The next command is held pending a skip decision.
     Withheld(Trouble),
-    /// The log goes on as another life, and what was applied here behind that life's beginning is lost.
+    /// The log entered a new epoch and lost entries that this replica had applied.
     Beyond(Beyond),
-    /// The application's state is not known.
+    /// The application's state is unknown.
     Unknown,
     /// The store failed.
     Failed(store::Error),
 }
 
-/// What was applied behind a log's fork, and is lost.
+/// Applied entries that were lost when the log forked.
 #[derive(Debug)]
 pub(super) struct Beyond {
-    /// The last position that lives on; none: nothing does.
+    /// The last surviving position, or `None` if nothing survived.
     pub(super) fork: Option<Position>,
-    /// In words for a person.
+    /// A human-readable description.
     pub(super) why: String,
 }
 
@@ -51,21 +51,21 @@ impl From<store::Error> for Halt {
 
 const FIRST: Duration = Duration::from_millis(50);
 const LAST: Duration = Duration::from_secs(5);
-/// An application that starts is not kept waiting for longer.
+/// Maximum backoff while the application is not listening, so that its startup is noticed quickly.
 const ABSENT: Duration = Duration::from_millis(500);
-/// After the first refusal that counts; after each further one four times as long.
+/// Backoff after the first counted rejection. It quadruples with each further one.
 const REFUSED: Duration = Duration::from_millis(250);
-/// But not longer than this.
+/// Maximum backoff after a rejection.
 const REFUSED_LAST: Duration = Duration::from_secs(30);
 
-/// How long a command is not delivered again after so many refusals that count. The attempts that the settings allow have
-/// to last for as long as what the application itself depends on may be away.
+/// The backoff after `times` counted rejections. The allowed attempts must outlast an outage of the
+/// application's own dependencies.
 pub(super) fn refused(times: u32) -> Duration {
     let longer = 4_u32.saturating_pow(times.saturating_sub(1));
     REFUSED.saturating_mul(longer).min(REFUSED_LAST)
 }
 
-/// Waits, unless it is to stop.
+/// Sleeps for `time`, or fails if `stop` is canceled.
 pub(super) async fn rest(stop: &CancellationToken, time: Duration) -> Result<(), Halt> {
     tokio::select! {
         biased;
@@ -74,7 +74,7 @@ pub(super) async fn rest(stop: &CancellationToken, time: Duration) -> Result<(),
     }
 }
 
-/// Waits that double, from 50 ms to 5 s.
+/// Exponential backoff from 50 ms to 5 s.
 #[derive(Debug)]
 pub(super) struct Backoff(Duration);
 
@@ -85,12 +85,12 @@ impl Default for Backoff {
 }
 
 impl Backoff {
-    /// Waits, unless it is to stop.
+    /// Sleeps for the next backoff interval, or fails if `stop` is canceled.
     pub(super) async fn pause(&mut self, stop: &CancellationToken) -> Result<(), Halt> {
         self.pause_until(stop, LAST).await
     }
 
-    /// The same for an application that is not there: it is looked for more often.
+    /// Like [`Backoff::pause`], with the lower cap for an application that is not listening.
     pub(super) async fn absent(&mut self, stop: &CancellationToken) -> Result<(), Halt> {
         self.pause_until(stop, ABSENT).await
     }
@@ -110,7 +110,7 @@ mod tests {
 
     #[test]
     fn the_attempts_that_are_allowed_by_default_last_for_two_minutes() {
-        assert_eq!(refused(1), Duration::from_millis(250), "what passes in a moment costs a moment");
+        assert_eq!(refused(1), Duration::from_millis(250), "a brief failure is retried quickly");
         let pauses = 1..ClassSettings::default().max_attempts;
         let all: Duration = pauses.map(refused).sum();
         assert!((100..=120).contains(&all.as_secs()), "{all:?}");

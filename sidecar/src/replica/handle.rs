@@ -1,4 +1,4 @@
-//! The handle: what the rest of the sidecar asks a replica.
+//! The interface through which the rest of the sidecar queries a replica.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,12 +19,12 @@ use super::store::{Error, Name};
 use super::trouble;
 use crate::life::verdict::{Seen, Verdict, verdict};
 
-/// An outcome is written down within this, mostly.
+/// The time within which an outcome is usually recorded.
 const RECORDED: Duration = Duration::from_millis(100);
 
-/// What the rest of the sidecar asks a replica. Cheap to clone.
+/// A handle for querying a replica. Cheap to clone.
 ///
-/// While one lives the journal stays open, so a replica can't be opened again on the same folder.
+/// The journal stays open while any handle exists, so no other replica can open the same directory.
 #[derive(Clone, Debug)]
 pub struct Handle {
     board: Arc<Board>,
@@ -35,19 +35,19 @@ impl Handle {
         Self { board }
     }
 
-    /// A command that this replica has dealt with, by its identity; none if it is not in the dedup window.
+    /// Looks up a processed command by identity. Returns `None` if it is not in the deduplication window.
     ///
     /// # Errors
-    /// If the store can't be read.
+    /// If the store cannot be read.
     pub async fn known(&self, identity: &Identity) -> Result<Option<Known>, Error> {
         let name = Name::of(identity);
-        // Of most commands that is known at once, and to wake another thread would take longer.
+        // The in-memory filter rules out most commands, which is cheaper than waking another thread.
         if !self.board.store.may_hold(&name) {
             return Ok(None);
         }
         let known = move |own: &Self| {
             let Some((position, fingerprint)) = own.board.store.identity(&name)? else { return Ok(None) };
-            // What a replay has not come to yet was applied to a life that is gone.
+            // An entry that the replay has not reached was applied only to a previous instance.
             let reach = own.board.ledger.reach();
             if position < reach.floor || position >= reach.next {
                 return Ok(None);
@@ -60,7 +60,8 @@ impl Handle {
         self.read(known).await
     }
 
-    /// Reads the journal. It waits where fjall writes to a slow disk: then consensus and health checks must go on beside it.
+    /// Reads the journal on a blocking thread. Reads stall while fjall writes to a slow disk, and must not
+    /// block consensus or health checks.
     async fn read<T: Send + 'static>(
         &self,
         read: impl FnOnce(&Self) -> Result<T, Error> + Send + 'static,
@@ -75,12 +76,13 @@ impl Handle {
         reads.await.map_err(|error| failed(error.to_string()))?
     }
 
-    /// Waits until the replica has dealt with `position`, and says what became of it. Right also if it already has.
+    /// Waits until the replica has processed `position`, and returns the result. Also works for earlier
+    /// positions.
     ///
-    /// The caller limits the wait. Dropping the future takes the waiter away.
+    /// The caller applies the timeout. Dropping the future cancels the wait.
     ///
     /// # Errors
-    /// If the store can't be read.
+    /// If the store cannot be read.
     pub async fn resolved(&self, position: Position) -> Result<Resolution, Error> {
         match self.board.ledger.wait(position) {
             Wait::Over(reach) => self.read(move |own| own.remembered(position, reach)).await,
@@ -91,24 +93,25 @@ impl Handle {
         }
     }
 
-    /// Where the replica is.
+    /// Subscribes to the replica's progress.
     #[must_use]
     pub fn progress(&self) -> watch::Receiver<Progress> {
         self.board.progress()
     }
 
-    /// A request passes through to the application, until this is dropped: one that is busy with it is not unwell.
+    /// Tracks a pass-through request until the guard is dropped, so that a busy application is not reported
+    /// unhealthy.
     #[must_use]
     pub fn asks(&self) -> Asks {
         self.board.ask(true);
         Asks(Arc::clone(&self.board))
     }
 
-    /// Whether the application that listens now is the one whose state is known: to be asked before each request that
-    /// passes through to it. Cheap.
+    /// Checks that the listening instance has a known state. Cheap. Call it before every pass-through
+    /// request.
     ///
     /// # Errors
-    /// What to tell the client, with 503.
+    /// The problem to return to the client with status 503.
     pub fn application_known(&self) -> Result<(), Trouble> {
         match self.look()? {
             Seen::Nobody => Err(trouble::nothing_listens()),
@@ -116,25 +119,25 @@ impl Handle {
         }
     }
 
-    /// The same of the application that has just answered, and was known before it was asked. Many a server that ends closes its
-    /// port first and then answers what it was sent: that nobody listens any more takes nothing from its answer.
+    /// Repeats the check after the application has responded. A closed port is accepted here, because many
+    /// servers stop listening before they drain their requests.
     ///
     /// # Errors
-    /// What to tell the client, with 503.
+    /// The problem to return to the client with status 503.
     pub fn answerer_known(&self) -> Result<(), Trouble> {
         self.look().map(drop)
     }
 
-    /// What listens now, unless its state is not known.
+    /// Observes the application's port. Fails if the application's state is unknown.
     fn look(&self) -> Result<Seen, Trouble> {
-        // First: a replay that begins between the two looks is then seen in the second.
+        // Read this first, so that the next check catches a replay that starts in between.
         let standing = self.board.standing();
         if let Some(unknown) = self.board.not_known() {
             return Err(unknown);
         }
         let seen = Seen::of(self.board.life.current());
         match verdict(&standing, &seen) {
-            // Where it is hidden the next delivery's connection decides.
+            // If the instance cannot be identified, the next delivery's connection decides.
             Verdict::Known | Verdict::Hidden(_) => Ok(seen),
             Verdict::New(why) | Verdict::Alive(why) | Verdict::Gone(why) => {
                 Err(trouble::state_unknown(&why, None))
@@ -142,7 +145,8 @@ impl Handle {
         }
     }
 
-    /// Whether a command is being delivered, or was a moment ago: then its outcome is on its way to who waits for it.
+    /// Whether a delivery is in flight or has just finished, in which case its waiters are about to be
+    /// notified.
     #[must_use]
     pub fn delivers(&self) -> bool {
         self.board.worked_since(Instant::now() - RECORDED)
@@ -157,7 +161,7 @@ impl Handle {
     }
 }
 
-/// What a waiter hears of the fate of the command at a position; `earlier` looks up that of another one.
+/// Converts a stored result to a [`Resolution`]. `earlier` looks up the original of a duplicate.
 pub(super) fn resolution(
     position: Position,
     fate: Fate,
@@ -176,12 +180,12 @@ pub(super) fn resolution(
     })
 }
 
-/// A request that waits for the application's answer.
+/// Guard for a pass-through request that awaits the application's response.
 #[derive(Debug)]
 pub struct Asks(Arc<Board>);
 
 impl Asks {
-    /// It has it.
+    /// Records that the application responded.
     pub fn answered(self) {
         self.0.answers();
     }

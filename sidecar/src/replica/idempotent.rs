@@ -1,13 +1,13 @@
-//! Whether a command may be delivered twice, as the settings say. In doubt it may not.
+//! Decides from the settings whether a command is safe to deliver twice. Ambiguous requests are not.
 
 use decree_wire::command::{Command, Request};
 use decree_wire::path::{is_under, may_be_under};
 use decree_wire::settings::{ClassSettings, IdempotentRule};
 
-/// Some servers take the method from these instead.
+/// Headers with which some servers let a request override its method.
 const METHOD_OVERRIDES: [&str; 3] = ["x-http-method-override", "x-http-method", "x-method-override"];
 
-/// Whether the application may have `command` twice.
+/// Whether `command` may be delivered twice.
 pub(super) fn idempotent(command: &Command, class: &ClassSettings) -> bool {
     class.idempotent
         || command.request.as_ref().is_some_and(|request| allowed(request, &class.idempotent_rules))
@@ -15,7 +15,7 @@ pub(super) fn idempotent(command: &Command, class: &ClassSettings) -> bool {
 
 fn allowed(request: &Request, rules: &[IdempotentRule]) -> bool {
     let Some(path) = plain(request) else { return false };
-    // A rule by which it may not is read as generously as a server may read it.
+    // Match non-idempotent rules as loosely as any server might route the path.
     let applies = |rule: &IdempotentRule| match rule.idempotent {
         true => is_under(&rule.path_prefix, path),
         false => may_be_under(&rule.path_prefix, path),
@@ -24,7 +24,7 @@ fn allowed(request: &Request, rules: &[IdempotentRule]) -> bool {
     rules.iter().find(matches).is_some_and(|rule| rule.idempotent)
 }
 
-/// The path, where every server reads it alike.
+/// Returns the path, unless servers could interpret the path or the method differently.
 fn plain(request: &Request) -> Option<&str> {
     let path = request.target.split(['?', '#']).next().unwrap_or_default();
     let odd = path.contains(['%', '\\', ';']) || path.contains("//") || path.contains("/.");

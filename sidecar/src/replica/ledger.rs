@@ -1,4 +1,4 @@
-//! Who waits for what becomes of a position, and how far the replica has come for them.
+//! Tracks the callers that wait for a position, and wakes them as the replica advances.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -9,10 +9,10 @@ use tokio::sync::oneshot;
 
 use super::resolution::Resolution;
 
-/// More don't wait: a full queue is an answer.
+/// Maximum number of waiters. Further ones are rejected immediately.
 const WAITERS: usize = 10_000;
 
-/// How far the replica has come, and who waits for more.
+/// The replica's position and the callers waiting for later ones.
 #[derive(Debug, Default)]
 pub(super) struct Ledger(Mutex<State>);
 
@@ -24,25 +24,25 @@ struct State {
     count: usize,
 }
 
-/// How far the replica has come.
+/// The range of positions that the replica has processed and still remembers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Reach {
-    /// Everything before it was dealt with.
+    /// The next position to process.
     pub(super) next: Position,
-    /// Fates are kept from here on.
+    /// The oldest position whose result is retained.
     pub(super) kept: Position,
-    /// Identities are known from here on.
+    /// The oldest position in the deduplication window.
     pub(super) floor: Position,
 }
 
-/// What a waiter gets.
+/// The result of registering a waiter.
 #[derive(Debug)]
 pub(super) enum Wait {
-    /// It was dealt with: the store knows.
+    /// The position has been processed. Read the result from the store.
     Over(Reach),
-    /// It is to come.
+    /// The result will arrive on this channel.
     For(oneshot::Receiver<Resolution>),
-    /// It won't come, or nobody may wait.
+    /// The replica is halted or has too many waiters.
     No(Resolution),
 }
 
@@ -56,7 +56,7 @@ impl Ledger {
             return Wait::No(Resolution::Halted(trouble.clone()));
         }
         if state.count >= WAITERS {
-            state.forget_those_that_left();
+            state.prune_canceled();
         }
         if state.count >= WAITERS {
             return Wait::No(Resolution::TooManyWaiters);
@@ -67,8 +67,8 @@ impl Ledger {
         Wait::For(receiver)
     }
 
-    /// The replica has come to `reach`; `resolved` became of the entry before it. Every other position before it holds
-    /// nothing.
+    /// Advances to `reach` and wakes the waiters before it. `resolved` is the result of the entry just
+    /// processed. All other positions resolve as [`Resolution::Passed`].
     pub(super) fn reached(&self, reach: Reach, resolved: Option<(Position, Resolution)>) {
         let mut state = self.state();
         state.reach = reach;
@@ -80,7 +80,7 @@ impl Ledger {
                 _ => Resolution::Passed,
             };
             for sender in senders {
-                // Whoever no longer waits needs no answer.
+                // The waiter may have been canceled.
                 let _ = sender.send(resolution.clone());
             }
         }
@@ -95,8 +95,8 @@ impl Ledger {
         }
     }
 
-    /// Whoever comes from now on may wait again.
-    pub(super) fn goes_on(&self) {
+    /// Accepts waiters again after a halt.
+    pub(super) fn clear_halt(&self) {
         self.state().halted = None;
     }
 
@@ -110,7 +110,7 @@ impl Ledger {
 }
 
 impl State {
-    fn forget_those_that_left(&mut self) {
+    fn prune_canceled(&mut self) {
         self.waiting.retain(|_, senders| {
             senders.retain(|sender| !sender.is_closed());
             !senders.is_empty()

@@ -1,4 +1,5 @@
-//! Where following begins: is this the log that was followed, does the last entry still stand, which settings govern.
+//! Opens the log for the apply loop: verifies its incarnation and the last applied entry, and finds the
+//! initial settings.
 
 use std::time::Duration;
 
@@ -14,33 +15,33 @@ use super::rows::Last;
 use super::trouble;
 use crate::log::{Error, Log, Mark, Reader, Stored};
 
-/// How long the last entry is waited for. A new leader's end may lag for a moment behind what was read before.
+/// How long to wait for the last applied entry. A new leader's log end may briefly lag behind earlier reads.
 const LIMIT: Duration = Duration::from_secs(15);
 const WAIT: Duration = Duration::from_millis(500);
 
-/// A log that may be followed.
+/// A verified log, open for reading.
 #[derive(Debug)]
 pub(super) struct Origin {
     pub(super) incarnation: Incarnation,
-    /// The lives of the log before this one.
+    /// The log's earlier epochs.
     pub(super) ancestors: Vec<Ancestor>,
     pub(super) reader: Box<dyn Reader>,
-    /// What was read already, in order.
+    /// Entries already read, in order.
     pub(super) ahead: Vec<Stored>,
 }
 
-/// Where a replica stood in the log that it followed.
+/// A replica's previous position in the log.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Stood<'a> {
-    /// Before its first entry.
+    /// Before the first entry.
     Before,
-    /// After this entry, and so it goes on.
+    /// After this entry. Reading resumes from there.
     After(&'a Last),
-    /// After this entry once; now it begins anew.
+    /// After this entry, before a rebuild. Reading restarts from the beginning.
     Once(&'a Last),
 }
 
-/// Makes sure that the log is the one that was followed, and has what was applied.
+/// Opens the log after verifying that it is the same one as before and still contains the applied entries.
 pub(super) async fn open(
     log: &dyn Log,
     expected: Option<Incarnation>,
@@ -59,7 +60,7 @@ pub(super) async fn open(
         None | Some(Stood::Before) => read(log, Position(0)).await?,
         Some(Stood::After(last)) => resume(log, last).await?,
         Some(Stood::Once(last)) => {
-            // Not the least is replayed of a log that does not have what was applied before.
+            // Verify that the log still has the applied entries before replaying any of it.
             drop(resume(log, last).await?);
             read(log, Position(0)).await?
         }
@@ -67,7 +68,7 @@ pub(super) async fn open(
     Ok(Origin { incarnation: found, ancestors, reader, ahead })
 }
 
-/// Whether the log goes on from where a replica stood in a life of it before.
+/// Checks that the log's current epoch continues from the replica's position in an earlier one.
 fn descends(
     ancestors: &[Ancestor],
     before: &Incarnation,
@@ -75,7 +76,7 @@ fn descends(
     found: &Incarnation,
 ) -> Result<(), Halt> {
     let Some(life) = ancestors.iter().find(|ancestor| ancestor.incarnation == *before) else {
-        let why = format!("its id was {before} and is {found}");
+        let why = format!("its id changed from {before} to {found}");
         return Err(Halt::ForAll(trouble::replaced(&why)));
     };
     match stood {
@@ -83,17 +84,17 @@ fn descends(
             Ok(())
         }
         Stood::After(last) | Stood::Once(last) => Err(beyond(last.position, life)),
-        // The settings that it found may be lost as well.
+        // Nothing was applied, but the settings that the replica found may be lost too.
         Stood::Before => Err(beyond(Position(0), life)),
     }
 }
 
-/// What was applied reaches further than what lives on of that life of the log.
+/// The halt for a replica that applied entries beyond the surviving part of epoch `life`.
 pub(super) fn beyond(applied: Position, life: &Ancestor) -> Halt {
     Halt::Beyond(Beyond { fork: life.fork, why: trouble::beyond(applied, life) })
 }
 
-/// Reads the last entry again, and goes on behind it.
+/// Rereads and verifies the last applied entry, then continues after it.
 async fn resume(log: &dyn Log, last: &Last) -> Result<(Box<dyn Reader>, Vec<Stored>), Halt> {
     let mut reader = match log.read(last.position).await {
         Ok(reader) => reader,
@@ -108,8 +109,9 @@ async fn resume(log: &dyn Log, last: &Last) -> Result<(Box<dyn Reader>, Vec<Stor
         let mut entries = batch.entries.into_iter();
         if let Some(first) = entries.next() {
             if first.entry.position != last.position || !same(first.mark, last.mark) {
-                // This agent's alone: another may not have come as far, and goes on.
-                let why = format!("another entry stands where position {} was applied", last.position);
+                // Halt only this agent. Others may not have reached that position and can continue.
+                let why =
+                    format!("the entry at position {} differs from the one that was applied", last.position);
                 return Err(Halt::For(trouble::replaced(&why)));
             }
             return Ok((reader, entries.collect()));
@@ -117,11 +119,11 @@ async fn resume(log: &dyn Log, last: &Last) -> Result<(Box<dyn Reader>, Vec<Stor
         if Instant::now() >= deadline {
             return Err(match batch.end {
                 Some(end) if batch.next >= end => Halt::Short(trouble::replaced(&format!(
-                    "it ends at {end}, and position {} was applied",
+                    "it ends at {end}, but position {} was already applied",
                     last.position
                 ))),
                 _ => Halt::Wait(trouble::unreachable(&Error::Unreachable(format!(
-                    "position {} did not come within {LIMIT:?}",
+                    "timed out reading position {} after {LIMIT:?}",
                     last.position
                 )))),
             });
@@ -129,13 +131,14 @@ async fn resume(log: &dyn Log, last: &Last) -> Result<(Box<dyn Reader>, Vec<Stor
     }
 }
 
-/// Whether an entry is the one that was read before.
+/// Whether two marks identify the same entry.
 pub(super) fn same(now: Mark, then: Mark) -> bool {
     let epochs = now.leader_epoch.zip(then.leader_epoch);
     now.hash == then.hash && epochs.is_none_or(|(now, then)| now == then)
 }
 
-/// Where only the last entry was trimmed and its successor stands, nothing is missing.
+/// Handles an error while rereading `last`. If the log was trimmed just past it, nothing is missing and
+/// reading continues.
 async fn behind(log: &dyn Log, last: &Last, error: Error) -> Result<(Box<dyn Reader>, Vec<Stored>), Halt> {
     match error {
         Error::Trimmed { earliest, .. } if earliest <= last.position.next() => {
@@ -145,14 +148,15 @@ async fn behind(log: &dyn Log, last: &Last, error: Error) -> Result<(Box<dyn Rea
     }
 }
 
-/// A reader that has read once: whether the position is there shows only then.
+/// Opens a reader and reads one batch, because only a read reveals whether the position exists.
 async fn read(log: &dyn Log, from: Position) -> Result<(Box<dyn Reader>, Vec<Stored>), Halt> {
     let mut reader = log.read(from).await.map_err(|error| lost(&error))?;
     let batch = reader.next(WAIT).await.map_err(|error| lost(&error))?;
     Ok((reader, batch.entries))
 }
 
-/// What an error at the opening means. Afterwards every error leads here again, so that one word is not believed.
+/// Classifies an error from opening the log. A later read error reopens the log and is confirmed here, so a
+/// single error never halts the replica.
 fn lost(error: &Error) -> Halt {
     match error {
         Error::Trimmed { asked, earliest } => Halt::For(trouble::trimmed(*asked, *earliest)),
@@ -167,7 +171,7 @@ fn lost(error: &Error) -> Halt {
     }
 }
 
-/// The first settings entry among `stored`, which governs from the log's start.
+/// Finds the first settings entry in `stored`. It applies from the start of the log.
 pub(super) fn settings(
     stored: &[Stored],
     engine: &EngineName,
@@ -179,7 +183,8 @@ pub(super) fn settings(
                 let own = settings.engine == *engine && settings.cluster == cluster;
                 return match own {
                     true => Ok(Some(settings.clone())),
-                    // Nothing was applied yet, and it may still be adopted: then the document names that cluster.
+                    // Nothing is applied yet, so wait: the log may still be adopted, which updates the
+                    // configured cluster.
                     false => Err(Halt::Wait(trouble::foreign(settings, engine))),
                 };
             }

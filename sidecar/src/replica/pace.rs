@@ -1,13 +1,13 @@
-//! How far a replay is, and how long it will take. Pure: `now` is an argument.
+//! Estimates the remaining time of a replay. No I/O: `now` is an argument.
 
 use decree_wire::heartbeat::Rebuild;
 use decree_wire::position::Position;
 use tokio::time::Instant;
 
-/// Before so many positions there is no pace.
+/// Minimum number of replayed positions for an estimate.
 const FEW: u64 = 20;
 
-/// A replay, from where and when it began.
+/// The position and time at which a replay started.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Pace {
     from: Position,
@@ -19,12 +19,13 @@ impl Pace {
         Self { from, began: now }
     }
 
-    /// The same; or one that begins now, where nothing was replayed yet: the application may take long to listen.
+    /// Restarts the clock if nothing has been replayed yet, since the application may be slow to start
+    /// listening.
     pub(super) fn since_first(self, next: Position, now: Instant) -> Self {
         if next == self.from { Self::new(next, now) } else { self }
     }
 
-    /// Where it is at `next`; `target` is none as long as the log could not be asked.
+    /// The progress at `next`. `target` is `None` until the log's head is known.
     pub(super) fn at(&self, next: Position, target: Option<Position>, now: Instant) -> Rebuild {
         let (done, elapsed) = (next.0.saturating_sub(self.from.0), now.saturating_duration_since(self.began));
         let left = target.map(|target| u128::from(target.0.saturating_sub(next.0)));

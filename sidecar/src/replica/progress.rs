@@ -1,115 +1,114 @@
-//! Where a replica is, for status, readiness, heartbeats and metrics.
+//! A replica's progress, as used for status, readiness, heartbeats and metrics.
 
 use decree_wire::heartbeat::{CallsFor, Digest, Rebuild, State, Trouble, Withheld};
 use decree_wire::position::{Incarnation, Position};
 use serde::{Deserialize, Serialize};
 
-/// Where a replica is.
+/// A snapshot of a replica's position and health.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Progress {
-    /// Never `Draining`, which is the sidecar's.
+    /// The replica's state. Never `Draining`, which only the sidecar as a whole reports.
     pub state: State,
-    /// The log that is followed; none before one was found.
+    /// The incarnation of the log being applied, once known.
     pub incarnation: Option<Incarnation>,
-    /// The last entry dealt with; none before the first.
+    /// The last processed position, or `None` before the first entry.
     pub position: Option<Position>,
-    /// The next position wanted.
+    /// The next position to process.
     pub next: Position,
-    /// The log's version there; none where it has none, or nothing is known yet.
+    /// The log's version at this position, or `None` if it is unset or not known yet.
     pub version: Option<u32>,
-    /// The log's end as last reported; none before that.
+    /// The log's end as last reported, or `None` if unknown.
     pub end: Option<Position>,
-    /// How far the log went when it was last heard of, where it is away since; it goes at least so far.
+    /// The last known end while the log is unavailable. A lower bound on the real end.
     pub went_to: Option<Position>,
-    /// The head known at this sidecar's start; none until the log could be asked.
+    /// The head recorded at sidecar startup, or `None` until the log has been reached.
     pub start_head: Option<Position>,
-    /// Whether the head known at the start was reached. While the log can't be asked: whether an earlier life of the
-    /// sidecar had reached it, with an application that still stands.
+    /// Whether the replica has reached the startup head. While the log is unavailable: whether the previous
+    /// sidecar process had reached it and the same application instance is still running.
     pub reached: bool,
-    /// How long it will take to reach that head at the pace so far, in milliseconds; none before there is a pace.
+    /// Estimated milliseconds to reach the startup head, once there is enough data for an estimate.
     pub remaining_ms: Option<u64>,
-    /// Positions between end and next; none if not known.
+    /// Number of positions from `next` to `end`, if known.
     pub lag: Option<u64>,
-    /// How long the oldest entry not yet dealt with has been in the log; none if not known.
+    /// Age of the oldest unprocessed entry in milliseconds, if known.
     pub lag_ms: Option<u64>,
-    /// The digest at [`Progress::position`]; none where the class has none.
+    /// The digest at [`Progress::position`], or `None` if the class has digests disabled.
     pub digest: Option<Digest>,
     /// The digest at the first entry past the last multiple of 256.
     pub compared: Option<Digest>,
-    /// What halts it halts every agent alike, and its application stands where the log left it.
+    /// The halt affects every agent alike, and the application's state is still consistent with the log.
     pub shared: bool,
-    /// Why it is halted, waits, or is cut off.
+    /// Why the replica is halted, waiting or disconnected.
     pub trouble: Option<Trouble>,
-    /// What was seen of the application that only a person can judge; it goes on with that.
+    /// A problem with the application that needs an administrator's judgment. The replica keeps running.
     pub suspicion: Option<Trouble>,
-    /// Why the application's state is not known; none when it is, or is being made.
+    /// Why the application's state is unknown. `None` if it is known or being rebuilt.
     pub unknown: Option<Trouble>,
-    /// What only the cluster can do, so that the application's state is known again.
+    /// The restart or eviction needed to return the application to a known state.
     pub calls_for: Option<CallsFor>,
-    /// The position of a delivery that makes the application's state unknown; none where it is something else, or known.
+    /// The position of the delivery in doubt, if that is why the application's state is unknown.
     pub in_doubt: Option<Position>,
-    /// The position of a command that failed as often as is allowed; none where none halts it.
+    /// The position of the poison command that halts the replica, if any.
     pub poisoned: Option<Position>,
-    /// What is said to the command that the document withholds; none as long as that can't be said.
+    /// Whether this agent has applied the held command. `None` if none is held or that is not settled yet.
     pub withheld: Option<Withheld>,
-    /// How far the application is rebuilt; none while it is not being rebuilt.
+    /// Progress of the rebuild, if one is running.
     pub rebuild: Option<Rebuild>,
-    /// How the application is.
+    /// The application's health.
     pub application: Application,
-    /// What became of the entries since this sidecar's start.
+    /// Entry counts since the sidecar started.
     pub counts: Counts,
-    /// What became of its lives since the journal began.
+    /// Rebuild and in-doubt counts since the journal was created.
     pub tally: Tally,
 }
 
-/// How the application is.
+/// The application's health.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Application {
-    /// Not yet asked.
+    /// Not checked yet.
     Unknown,
     /// Its health check passes.
     Healthy,
-    /// It does not, or nothing takes a connection.
+    /// The health check fails, or the port refuses connections.
     Unwell(Trouble),
-    /// It is well, and does not take the next command for now; that is delivered again.
+    /// It is healthy but rejects the next command, which is being retried.
     Refusing(Trouble),
-    /// A delivery has had no answer for `overdueAfter`; it goes on.
+    /// A delivery has had no response for `overdueAfter` and is still in flight.
     Overdue(Trouble),
 }
 
-/// What became of entries, counted since the sidecar's start.
+/// Entries processed since the sidecar started, by result.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     /// Delivered, with an outcome.
     pub applied: u64,
-    /// Of those, with a 4xx or worse.
+    /// Applied commands whose status was 400 or higher.
     pub rejected: u64,
-    /// Answered from the dedup window.
+    /// Duplicates resolved from the deduplication window.
     pub duplicates: u64,
-    /// The identity of another command.
+    /// Commands that reused another command's identity.
     pub reused: u64,
-    /// Neither command nor control entry, too old, nothing for this class, or given up.
+    /// Entries that were malformed, expired, unsuitable for this class, or skipped.
     pub void: u64,
     /// Control entries.
     pub control: u64,
-    /// Deliveries that have to be repeated.
+    /// Delivery retries.
     pub retries: u64,
 }
 
-/// What became of the application's lives, and of deliveries in doubt, since the pod's journal began.
+/// Counts of rebuilds and deliveries in doubt since the pod's journal was created.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Tally {
-    /// Deliveries of which nobody can say whether the application acted on them.
+    /// Deliveries that the application may or may not have processed.
     pub doubts: u64,
-    /// Of those, delivered again to the same life, as the settings allow.
+    /// Deliveries in doubt that were repeated to the same instance because the command is idempotent.
     pub redelivered: u64,
-    /// New lives to which the log was, or is being, replayed.
+    /// Rebuilds started.
     pub rebuilds: u64,
 }
 
 impl Counts {
-    /// Both.
     pub(super) fn add(&mut self, more: Self) {
         let Self { applied, rejected, duplicates, reused, void, control, retries } = more;
         self.applied += applied;
@@ -156,14 +155,17 @@ impl Default for Progress {
 }
 
 impl Progress {
-    /// Whether everything that the orderer reported has been dealt with.
+    /// Whether the replica has processed everything up to the reported end of the log.
     #[must_use]
     pub fn caught_up(&self) -> bool {
         self.end.is_some_and(|end| self.next >= end)
     }
 
-    /// The digest for a heartbeat: agents at rest are compared where they are, moving ones at the last multiple of 256.
-    /// Every other one says the latter in any case: under a steady load two agents seldom rest at one position.
+    /// The digest to send in heartbeat number `sequence`.
+    ///
+    /// Idle agents are compared at their current position, and busy ones at the last multiple of 256. Every
+    /// second heartbeat prefers the latter, because agents under steady load rarely idle at the same
+    /// position.
     #[must_use]
     pub fn reported_digest(&self, sequence: u64) -> Option<&Digest> {
         let here = self.digest.as_ref().filter(|_| self.caught_up());

@@ -1,4 +1,4 @@
-//! What became of an entry.
+//! The results that a replica reports for entries and commands.
 
 use decree_wire::command::Fingerprint;
 use decree_wire::heartbeat::Trouble;
@@ -6,52 +6,52 @@ use decree_wire::position::Position;
 
 use crate::app::Outcome;
 
-/// What became of the entry at a position.
+/// The result of processing the entry at a position.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Resolution {
-    /// Delivered; the application's answer.
+    /// The command was delivered.
     Applied {
-        /// Its answer.
+        /// The application's response.
         outcome: Outcome,
     },
-    /// The same command was there already.
+    /// The command duplicates an earlier one.
     Duplicate {
-        /// Where.
+        /// The position of the original.
         of: Position,
-        /// Its answer; none if it is no longer kept.
+        /// The original response, or `None` if it is no longer retained.
         outcome: Option<Outcome>,
     },
-    /// Another command has this identity.
+    /// A different command already has this identity.
     Reused {
-        /// Where it stands.
+        /// The position of that command.
         of: Position,
     },
-    /// Not delivered anywhere, and why.
+    /// The entry was not delivered, for the given reason.
     Void(String),
-    /// The command was given up: no agent applies it.
+    /// The command was skipped, so no agent applies it.
     Skipped {
-        /// Where it stands.
+        /// The position of the skipped command.
         of: Position,
     },
-    /// A control entry, or nothing stands there.
+    /// The position holds a control entry or no entry.
     Passed,
-    /// Dealt with, but so long ago that nothing more is kept of it.
+    /// The entry was processed, but its result is no longer retained.
     Forgotten,
-    /// The replica halted before it.
+    /// The replica halted before reaching the position.
     Halted(Trouble),
-    /// Too many wait already; try again later.
+    /// The waiter limit is reached. Retry later.
     TooManyWaiters,
 }
 
-/// A command that was dealt with.
+/// A command found in the deduplication window.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Known {
-    /// Where it stands.
+    /// The command's position.
     pub position: Position,
-    /// What a repeat must share.
+    /// The fingerprint that a duplicate must match.
     pub fingerprint: Fingerprint,
-    /// Its answer; none if it is no longer kept.
+    /// The response, or `None` if it is no longer retained.
     pub outcome: Option<Outcome>,
-    /// It was never applied, and never is: it was given up.
+    /// The command was skipped and will never be applied.
     pub skipped: bool,
 }

@@ -1,4 +1,4 @@
-//! What the store holds, and its bytes.
+//! The records in the replica's store and their encodings.
 
 use std::collections::BTreeMap;
 
@@ -12,39 +12,39 @@ use crate::app::{Omitted, Outcome};
 use crate::life::{self, verdict};
 use crate::log::Mark;
 
-/// Where the replica stands. Written with each entry, together with everything that the entry changed.
+/// The replica's checkpoint. Written atomically with each entry's other changes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Bookmark {
-    /// The log that is followed.
+    /// The incarnation of the log being applied.
     pub(super) incarnation: Incarnation,
-    /// The last entry dealt with, and what it is known again by; none before the first.
+    /// The last processed entry, or `None` before the first.
     pub(super) last: Option<Last>,
     /// Log time made monotonic.
     pub(super) log_time: i64,
     /// The digest.
     pub(super) chain: Chain,
-    /// Identities of entries before this are forgotten. Never goes back: what one replica forgot, all forgot.
+    /// The start of the deduplication window. Never decreases, so all replicas forget the same identities.
     pub(super) floor: Position,
-    /// Identities of entries before this are off the disk too.
+    /// Identities before this position have also been deleted from disk.
     pub(super) swept: Position,
-    /// What is kept of the newest entries.
+    /// The range and size of the retained results.
     pub(super) kept: Kept,
-    /// The life of the application that holds what was applied; none as long as nothing was.
+    /// The instance that holds the applied commands, or `None` if nothing has been applied.
     pub(super) life: Option<life::Incarnation>,
-    /// Whether the head known at a sidecar's start was ever reached.
+    /// Whether any sidecar process has reached its startup head.
     pub(super) reached: bool,
-    /// The log is being replayed to a new life of the application.
+    /// The log is being replayed into a new application instance.
     #[serde(default)]
     pub(super) rebuilding: bool,
-    /// Deliveries up to this number have ended.
+    /// Deliveries up to this sequence number have finished.
     #[serde(default)]
     pub(super) ended: u64,
 }
 
-/// A bookmark's first byte: how the rest is to be read.
+/// The format version in a checkpoint's first byte.
 const BOOKMARK_FORMAT: u8 = 1;
 
-/// The last entry dealt with.
+/// The last processed entry, with the mark that identifies it on a later read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Last {
     pub(super) position: Position,
@@ -55,11 +55,11 @@ pub(super) struct Last {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Chain {
     pub(super) hash: [u8; 32],
-    /// At the first entry past the last multiple of 256.
+    /// The digest at the first entry past the last multiple of 256.
     pub(super) compared: Option<heartbeat::Digest>,
 }
 
-/// Which fates are kept: all from a position on.
+/// The retained results: all from position `from` onward, with their count and size.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Kept {
     pub(super) from: Position,
@@ -84,18 +84,18 @@ impl Bookmark {
         }
     }
 
-    /// Small: it is written with each entry.
+    /// Encodes compactly, because the checkpoint is written with every entry.
     pub(super) fn encode(&self) -> Result<Vec<u8>, String> {
         let bytes = Vec::with_capacity(320);
         let bytes = postcard::to_extend(&BOOKMARK_FORMAT, bytes).map_err(|error| error.to_string())?;
         postcard::to_extend(self, bytes).map_err(|error| error.to_string())
     }
 
-    /// None for bytes that no build of this level wrote.
+    /// Returns `None` for corrupt data or an unknown format.
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
         match bytes.split_first()? {
             (&BOOKMARK_FORMAT, rest) => postcard::from_bytes(rest).ok(),
-            // As builds before wrote it.
+            // The JSON format of earlier builds.
             (b'{', _) => serde_json::from_slice(bytes).ok(),
             _ => None,
         }
@@ -105,13 +105,14 @@ impl Bookmark {
         self.last.as_ref().map(|last| last.position)
     }
 
-    /// The next position wanted.
+    /// The next position to process.
     pub(super) fn next(&self) -> Position {
         self.position().map_or(Position(0), Position::next)
     }
 }
 
-/// A delivery that was begun. While this row is there, nobody can say whether the application acted on it.
+/// A delivery intent. Until its result is recorded, the application may or may not have processed the
+/// command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Begun {
     pub(super) position: Position,
@@ -126,17 +127,17 @@ impl Begun {
     }
 }
 
-/// Failed attempts by position, over all lives of the sidecar and of the application. A position's are forgotten when
-/// it is applied: a replay that passes earlier ones leaves the others as they are.
+/// Failed attempts by position, counted across sidecar and application restarts. A count is cleared only when
+/// its own position is applied, so it survives a replay of earlier positions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Attempts {
     pub(super) failed: BTreeMap<Position, u32>,
-    /// Of them, those that the application answered with a refusal, also one so late that it is in doubt.
+    /// The failed attempts that were rejections, including those slow enough to be in doubt.
     pub(super) refused: BTreeMap<Position, u32>,
-    /// Where they have become as many as the settings allow.
+    /// The position that has reached the attempt limit.
     pub(super) poisoned: Option<Position>,
-    /// What became of deliveries and lives, since the journal began.
+    /// Rebuild and in-doubt counts since the journal was created.
     pub(super) tally: Tally,
 }
 
@@ -145,14 +146,15 @@ impl Attempts {
         self.failed.get(&position).copied().unwrap_or_default()
     }
 
-    /// The attempt of that number failed; to say so again changes nothing. Whether it is poison now.
+    /// Records that attempt number `attempt` failed. Idempotent. Returns whether the command is now poison.
     pub(super) fn fail(&mut self, position: Position, attempt: u32, most: u32) -> bool {
         let failed = self.failed.entry(position).or_default();
         *failed = (*failed).max(attempt);
         self.poison(position, most)
     }
 
-    /// Whether it has failed as often as the settings allow: then it stays poison until it is applied.
+    /// Marks the command as poison if it has reached the limit, and returns whether it is. It stays so until
+    /// applied.
     pub(super) fn poison(&mut self, position: Position, most: u32) -> bool {
         if self.at(position) >= most.max(1) {
             self.poisoned = Some(position);
@@ -160,7 +162,7 @@ impl Attempts {
         self.poisoned == Some(position)
     }
 
-    /// The application refused it: one more attempt that failed, up to as many as the settings allow.
+    /// Counts a rejection as a failed attempt, up to the limit.
     pub(super) fn refuse(&mut self, position: Position, most: u32) {
         if !self.poison(position, most) {
             *self.refused.entry(position).or_default() += 1;
@@ -168,23 +170,24 @@ impl Attempts {
         }
     }
 
-    /// It ends in doubt, and was answered: one that refuses everything while something else is away is tried again, as after any
-    /// refusal, when that is back.
+    /// Counts a slow rejection, which is in doubt. It still qualifies for periodic retries, so that an
+    /// application recovers once a failed dependency is back.
     pub(super) fn refused_late(&mut self, position: Position) {
         *self.refused.entry(position).or_default() += 1;
     }
 
-    /// How often the application refused it.
+    /// How many times the application rejected the command.
     pub(super) fn refusals(&self, position: Position) -> u32 {
         self.refused.get(&position).copied().unwrap_or_default()
     }
 
-    /// Whether each attempt was answered with a refusal: it is tried again now and then, though a late one costs a restart.
+    /// Whether every failure was a rejection. Such a command is retried periodically, although each slow
+    /// rejection costs a restart.
     pub(super) fn only_refused(&self, position: Position) -> bool {
         self.refusals(position) == self.at(position)
     }
 
-    /// It was applied. Whether that is news.
+    /// Clears the attempts of an applied or skipped command. Returns whether there were any.
     pub(super) fn passed(&mut self, position: Position) -> bool {
         if self.poisoned == Some(position) {
             self.poisoned = None;
@@ -193,8 +196,9 @@ impl Attempts {
         self.failed.remove(&position).is_some()
     }
 
-    /// The log lost what lies behind the fork, or all of it: none of that is ever applied. Whether poison was among it.
-    pub(super) fn forget_behind(&mut self, fork: Option<Position>) -> bool {
+    /// Clears the attempts at positions that the log lost (after `fork`, or all). Returns whether the poison
+    /// command was among them.
+    pub(super) fn forget_after(&mut self, fork: Option<Position>) -> bool {
         let from = fork.map_or(Position(0), Position::next);
         self.failed.retain(|position, _| *position < from);
         self.refused.retain(|position, _| *position < from);
@@ -202,31 +206,30 @@ impl Attempts {
     }
 }
 
-/// What a replica remembers of before its application was rebuilt.
+/// The replica's position and digest before a rebuild, used to verify the replay.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Remembered {
-    /// The log.
+    /// The log's incarnation.
     pub(super) incarnation: Incarnation,
-    /// The last entry that was dealt with: the replay must come by it.
+    /// The last processed entry, which the replay must encounter.
     pub(super) last: Last,
-    /// The digest there: the replay must give it again.
+    /// The digest at that entry, which the replay must reproduce.
     pub(super) hash: [u8; 32],
 }
 
-/// Where a replay gave another digest than before.
+/// The position at which a replay produced a different digest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Differs {
     pub(super) position: Position,
 }
 
-/// What became of a command entry.
+/// The stored result of processing a command entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Fate {
     Applied(Outcome),
     Duplicate(Position),
     Reused(Position),
     Void(String),
-    /// It was given up.
     Skipped,
 }
 
@@ -258,12 +261,13 @@ impl Fate {
         out
     }
 
-    /// Whether these bytes are kept for good: there are few of them, and nobody shall hear later that the command was applied.
+    /// Whether this encoded result is retained forever. Skips are: they are rare, and must never be reported
+    /// as applied.
     pub(super) fn lasts(bytes: &[u8]) -> bool {
         bytes.first() == Some(&SKIPPED)
     }
 
-    /// None for bytes that no build of this level wrote.
+    /// Returns `None` for corrupt data or an unknown format.
     pub(super) fn decode(mut bytes: Bytes) -> Option<Self> {
         match bytes.try_get_u8().ok()? {
             0 => decode_outcome(&mut bytes).map(Self::Applied),

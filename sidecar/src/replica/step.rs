@@ -1,4 +1,4 @@
-//! What to do with an entry: a pure decision from the entry, the dedup window and the settings.
+//! Decides what to do with an entry, given the deduplication window and the settings. No I/O.
 
 use decree_wire::command::{Command, Fingerprint, Identity};
 use decree_wire::control::Control;
@@ -14,38 +14,38 @@ use super::trouble;
 pub(super) enum Action {
     /// Deliver it, then record the outcome.
     Deliver,
-    /// It is the same command as the one at a position.
+    /// It duplicates the command at this position.
     Duplicate(Position),
-    /// It has the identity of another command at a position.
+    /// It reuses the identity of a different command at this position.
     Reused(Position),
-    /// No replica of this class applies it, and why.
+    /// No replica of this class applies it, for the given reason.
     Void(String),
-    /// From here on these settings hold.
+    /// These settings take effect.
     Settings(Settings),
-    /// Nothing: to have come this far is all.
+    /// Only advance the position.
     Pass,
-    /// Stop before it; agents of another build, or with another application, may go on.
+    /// Halt before the entry. Agents with a different sidecar or application version may continue.
     Halt(Trouble),
-    /// Stop before it, as every agent does.
+    /// Halt before the entry, as every agent does.
     HaltAll(Trouble),
 }
 
-/// What a decision depends on beside the entry and the window.
+/// The inputs to a decision other than the entry and the deduplication lookup.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Context<'a> {
     pub(super) engine: &'a EngineName,
-    /// What the application understands.
+    /// The newest command version that the application understands.
     pub(super) version: u32,
     pub(super) incarnation: &'a Incarnation,
-    /// The class gets replicated requests, and only such.
+    /// The class accepts only replicated HTTP requests.
     pub(super) replicates: bool,
-    /// Identities of commands before it are forgotten, also where the window has grown since.
+    /// Identities before this position are forgotten, even if the window has since grown.
     pub(super) floor: Position,
-    /// Those that hold at the entry's position.
+    /// The settings in effect at the entry's position.
     pub(super) settings: &'a Settings,
 }
 
-/// Who an entry is, if it is a command: by this it is looked up in the dedup window.
+/// The deduplication key and fingerprint of an entry, if it is a command.
 pub(super) fn identity(entry: &Entry, context: Context<'_>) -> Option<(Identity, Fingerprint)> {
     match &entry.body {
         Body::Command(command) => {
@@ -56,7 +56,7 @@ pub(super) fn identity(entry: &Entry, context: Context<'_>) -> Option<(Identity,
     }
 }
 
-/// Decides. `found` is what the dedup window holds under the entry's identity, and `fingerprint` the entry's own.
+/// Chooses the action. `fingerprint` is the entry's own, and `found` is the window's record for its identity.
 pub(super) fn step(
     entry: &Entry,
     fingerprint: Option<Fingerprint>,
@@ -83,8 +83,10 @@ pub(super) fn step(
     }
 }
 
-/// What a sidecar proposed is of the log's version at most. Where it says a higher one, its replica had not come to the barrier
-/// yet, and the client may have been told already that the command is ordered: it must not become void by that.
+/// Caps the version of a sidecar-proposed command at the log's version.
+///
+/// A higher version means that the proposer's replica had not reached the version barrier yet. The client may
+/// already have an acknowledgment, so the command must not become void.
 pub(super) fn lower(entry: &mut Entry, settings: &Settings) {
     if let (Body::Command(command), Some(version)) = (&mut entry.body, settings.version)
         && command.head.is_some()
@@ -93,12 +95,13 @@ pub(super) fn lower(entry: &mut Entry, settings: &Settings) {
     }
 }
 
-/// Whether settings are of this engine, and of the cluster that the log began with.
+/// Whether `settings` belong to this engine and to the cluster that created the log.
 fn owns(settings: &Settings, context: Context<'_>) -> bool {
     settings.engine == *context.engine && settings.cluster == context.settings.cluster
 }
 
-/// The log's version never falls, whatever an operator wrote that did not know of the last barrier.
+/// Adopts new settings. The log's version never decreases, even if the operator wrote them unaware of the
+/// last barrier.
 fn obey(settings: &Settings, position: Position, context: Context<'_>) -> Action {
     let version = settings.version.max(context.settings.version);
     match version {
@@ -114,32 +117,32 @@ fn new(command: &Command, position: Position, context: Context<'_>) -> Action {
     let own = command.version.unwrap_or(1);
     if let Some(version) = context.settings.version.filter(|version| own > *version) {
         return Action::Void(format!(
-            "its version is {own}, and the log's is {version} there; raise spec.version of the engine, or send it again as one of \
-             version {version}"
+            "the command has version {own}, but the log is at version {version}; raise the engine's \
+             spec.version, or resend the command as version {version}"
         ));
     }
     if let Some(head) = command.head.filter(|head| *head > position) {
         return Action::Void(format!(
-            "the agent that accepted it knew a head of {head}, which lies behind it: it was meant for another log, or \
-             forged"
+            "the command was accepted at head {head}, which is after its own position; it was meant for \
+             another log or is forged"
         ));
     }
     if let Some(head) = command.head
         && (head < context.floor || head.0.saturating_add(window) < position.0)
     {
         return Action::Void(format!(
-            "it was accepted at head {head} and ordered more than {window} positions later, where a repeat of it is \
-             no longer recognised; send it again"
+            "the command was accepted at head {head} but ordered more than {window} positions later, \
+             outside the deduplication window; send it again"
         ));
     }
     if !context.replicates {
         return Action::Deliver;
     }
     match &command.request {
-        None => Action::Void("it is no HTTP request, and this class replicates such".into()),
-        // No target in the form of a path can be asked for with it.
+        None => Action::Void("the command is not an HTTP request, which this class requires".into()),
+        // CONNECT cannot take a path as its request target.
         Some(request) if request.method.eq_ignore_ascii_case("CONNECT") => {
-            Action::Void("a CONNECT can't be replicated".into())
+            Action::Void("CONNECT requests cannot be replicated".into())
         }
         Some(_) => Action::Deliver,
     }
@@ -170,7 +173,7 @@ mod tests {
         decide_at(None, body, found, replicates)
     }
 
-    /// By an agent of version 2, where the log's is `version`.
+    /// Decides as an agent of version 2 on a log at `version`.
     fn decide_at(
         version: Option<u32>,
         body: Body,
@@ -234,7 +237,11 @@ mod tests {
     #[test]
     fn a_command_above_the_logs_version_is_void_where_there_is_one() {
         let of = |version| Body::Command(Command { version, ..command() });
-        assert_eq!(decide_at(None, of(Some(9)), None, false), Action::Deliver, "as before there were any");
+        assert_eq!(
+            decide_at(None, of(Some(9)), None, false),
+            Action::Deliver,
+            "an unversioned log accepts all"
+        );
         for (version, fine) in [(None, true), (Some(1), true), (Some(2), false), (Some(9), false)] {
             let action = decide_at(Some(1), of(version), None, false);
             assert_eq!(action == Action::Deliver, fine, "{version:?}: {action:?}");
@@ -255,7 +262,7 @@ mod tests {
         };
         let head = Some(Position(99));
         assert_eq!([None, Some(1), Some(3)].map(|version| of(head, version)), [Some(2), Some(1), Some(2)]);
-        assert_eq!(of(None, Some(1)), Some(2), "another client means what it says");
+        assert_eq!(of(None, Some(1)), Some(2), "a direct producer's version is kept");
     }
 
     #[test]
@@ -267,7 +274,7 @@ mod tests {
             assert_eq!(decide_at(Some(2), barrier(lower), None, false), holds(Some(2)), "it never falls");
         }
         let Action::Halt(trouble) = decide_at(Some(2), barrier(Some(3)), None, false) else {
-            panic!("it goes on with what it does not understand");
+            panic!("the agent passed a version that it does not understand");
         };
         assert_eq!(trouble.reason, "VersionBehind");
     }

@@ -1,8 +1,8 @@
-//! What survives the sidecar: journal, dedup window, outcomes and bookmark, in one store that a SIGKILL can't hurt.
+//! The replica's crash-safe store: journal, deduplication window, outcomes and checkpoint.
 //!
-//! Each commit reaches the page cache before it returns (`PersistMode::Buffer` ends in write(2)) and is whole or not
-//! there. The page cache does not survive the machine, so what another boot wrote is thrown away. A delivery begins in a
-//! file beside it ([`begun`]) and ends with a commit.
+//! Each commit is atomic and reaches the page cache before it returns (`PersistMode::Buffer` ends in
+//! write(2)), so it survives SIGKILL. The page cache does not survive a reboot, so data from another boot is
+//! discarded. A delivery starts with an intent in a separate file ([`begun`]) and finishes with a commit.
 
 use std::fmt;
 use std::fs::{self, File};
@@ -40,49 +40,50 @@ fn failed(attempt: &'static str) -> impl Fn(fjall::Error) -> Error {
     move |error| Error { attempt, detail: error.to_string() }
 }
 
-/// Small: the sidecar's whole budget is 20 MB.
+/// Block cache size. Small, because the sidecar's whole memory budget is 20 MB.
 const CACHE: u64 = 1 << 20;
 const MEMTABLE: u64 = 1 << 20;
-/// The least that the store takes.
+/// The smallest write-ahead log size that fjall accepts.
 const JOURNAL: u64 = 64 << 20;
 
 const BOOKMARK: &str = "bookmark";
 const SETTINGS: &str = "settings";
-/// As builds before the file had it.
+/// Legacy key for the delivery intent, from before it had its own file.
 const BEGUN: &str = "begun";
-/// Deliveries up to this number have ended, as those up to the bookmark's have.
+/// Deliveries up to this sequence number have finished. The higher of this and the checkpoint's number
+/// applies.
 const ENDED: &str = "ended";
 const ATTEMPTS: &str = "attempts";
 const REMEMBERED: &str = "remembered";
 const DIFFERS: &str = "differs";
 const REBOOTED: &str = "rebooted";
 
-/// The store.
+/// The replica's store, backed by fjall.
 pub(super) struct Store {
     db: Database,
-    /// Single rows.
+    /// Singleton rows, such as the checkpoint and the settings.
     state: Keyspace,
     /// SHA-256 of an identity → position and fingerprint.
     identities: Keyspace,
-    /// Position → SHA-256 of the identity, to sweep by.
+    /// Position → SHA-256 of the identity, for expiring identities in order.
     positions: Keyspace,
-    /// Position → what became of the command there.
+    /// Position → result of the command.
     fates: Keyspace,
-    /// What may be among the identities.
+    /// Bloom filters over `identities`.
     seen: Seen,
     deliveries: Deliveries,
-    /// The folder is this process's as long as this is open.
+    /// Exclusive lock on the state directory.
     lock: Option<File>,
 }
 
-/// What an identity is found by: its SHA-256.
+/// The lookup key of an identity: its SHA-256.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Name([u8; 32]);
 
 impl Name {
     pub(super) fn of(identity: &Identity) -> Self {
         let mut hash = Sha256::new();
-        // Length first, or the two parts could trade bytes.
+        // The length prefix keeps the boundary between source and id unambiguous.
         hash.update((identity.source.len() as u64).to_be_bytes());
         hash.update(&identity.source);
         hash.update(&identity.id);
@@ -96,40 +97,40 @@ impl fmt::Debug for Store {
     }
 }
 
-/// What the last life of the sidecar left.
+/// The state recovered from the previous sidecar process.
 #[derive(Debug, Default)]
 pub(super) struct Left {
     pub(super) bookmark: Option<Bookmark>,
     pub(super) settings: Option<Settings>,
     pub(super) begun: Option<Begun>,
     pub(super) attempts: Attempts,
-    /// Of before the application was rebuilt.
+    /// The position and digest from before a rebuild.
     pub(super) remembered: Option<Remembered>,
     pub(super) differs: Option<Differs>,
-    /// Another boot's journal was thrown away for this one.
+    /// A journal from another boot was discarded when this one was created.
     pub(super) rebooted: bool,
 }
 
-/// An entry that was dealt with: all of it is written at once.
+/// The changes from processing one entry, written atomically.
 #[derive(Debug)]
 pub(super) struct Dealt<'a> {
     pub(super) position: Position,
-    /// What became of it; none for a control entry.
+    /// The result, or `None` for a control entry.
     pub(super) fate: Option<&'a Fate>,
-    /// The identity that is known from now on.
+    /// The identity to add to the deduplication window.
     pub(super) identity: Option<(Name, Fingerprint)>,
-    /// The settings that hold from now on.
+    /// New settings that take effect.
     pub(super) settings: Option<&'a Settings>,
-    /// Failed attempts, where they have changed with it.
+    /// The failed attempts, if they changed.
     pub(super) attempts: Option<&'a Attempts>,
-    /// The replay gave another digest than before.
+    /// Set if the replay produced a different digest at this entry.
     pub(super) differs: Option<Differs>,
-    /// Those that hold for the window's and the outcomes' bounds.
+    /// The current limits for the window and the retained outcomes.
     pub(super) bounds: decree_wire::settings::Dedup,
 }
 
 impl Store {
-    /// Opens what was written in this boot for this pod, and throws away the rest.
+    /// Opens this pod's journal for this boot and deletes all others.
     pub(super) fn open(folder: &Path, boot: &str, pod: &str) -> Result<(Self, Left), Error> {
         let io = |error: std::io::Error| Error { attempt: "open", detail: error.to_string() };
         fs::create_dir_all(folder).map_err(io)?;
@@ -141,8 +142,8 @@ impl Store {
         }
         let others = others(folder, &path).map_err(io)?;
         if !path.exists() {
-            // Made aside and renamed: a store that was killed while it was made is never opened. What it has to know of
-            // the others stands in it before they are gone.
+            // Create under a temporary name and rename, so that a half-created store is never opened. Record
+            // the reboot before deleting the journals that show it.
             let (store, _) = Self::at(&new)?;
             if !others.is_empty() {
                 let mut batch = store.batch();
@@ -161,13 +162,13 @@ impl Store {
         let bookmark = store.bookmark()?;
         let ended =
             bookmark.as_ref().map_or(0, |bookmark| bookmark.ended).max(store.row(ENDED)?.unwrap_or(0));
-        store.deliveries.go_on_behind(ended);
+        store.deliveries.continue_after(ended);
         let begun = begun.filter(|(number, _)| *number > ended).map(|(_, begun)| begun);
-        store.misses_what_is_there()?;
+        store.start_backfill()?;
         let left = Left {
             bookmark,
             settings: store.row(SETTINGS)?,
-            begun: store.begun_before_the_file()?.or(begun),
+            begun: store.migrate_legacy_intent()?.or(begun),
             attempts: store.row(ATTEMPTS)?.unwrap_or_default(),
             remembered: store.row(REMEMBERED)?,
             differs: store.row(DIFFERS)?,
@@ -176,8 +177,8 @@ impl Store {
         Ok((store, left))
     }
 
-    /// What an older build left as begun; it counts here from now on.
-    fn begun_before_the_file(&self) -> Result<Option<Begun>, Error> {
+    /// Migrates a delivery intent from the legacy row to the intent file.
+    fn migrate_legacy_intent(&self) -> Result<Option<Begun>, Error> {
         let Some(begun) = self.row(BEGUN)? else { return Ok(None) };
         self.deliveries.begin(&begun)?;
         let mut batch = self.batch();
@@ -193,7 +194,8 @@ impl Store {
             .worker_threads(1)
             .open()
             .map_err(failed("open"))?;
-        // Most of it is looked up here and there: then one piece is read of what says where a row is, and not all of that.
+        // Most reads are point lookups. Partitioning lets them load one block of the index and filter instead
+        // of all.
         let pieces = || PartitioningPolicy::all(true);
         let options = || {
             KeyspaceCreateOptions::default()
@@ -216,12 +218,12 @@ impl Store {
         Ok((store, begun))
     }
 
-    /// Written before a delivery begins.
+    /// Writes the intent for a delivery that is about to start.
     pub(super) fn begin(&self, begun: &Begun) -> Result<(), Error> {
         self.deliveries.begin(begun)
     }
 
-    /// A delivery ended, and the application did not process it.
+    /// Records that a delivery finished without the application processing it.
     pub(super) fn not_processed(&self, attempts: &Attempts) -> Result<(), Error> {
         let mut batch = self.batch();
         self.put(&mut batch, ENDED, &self.deliveries.number())?;
@@ -229,15 +231,15 @@ impl Store {
         commit(batch)
     }
 
-    /// Failed attempts are these from now on. A delivery that was begun stays so.
+    /// Saves the failed attempts. An open delivery intent stays open.
     pub(super) fn note_attempts(&self, attempts: &Attempts) -> Result<(), Error> {
         let mut batch = self.batch();
         self.put(&mut batch, ATTEMPTS, attempts)?;
         commit(batch)
     }
 
-    /// Begins anew for a new life of the application, all at once. Rows of before stay where they are: a replay is
-    /// told of those before its own position only, and writes every one of them again.
+    /// Atomically resets the checkpoint for a new application instance. Per-entry rows stay: the replay reads
+    /// only those before its position, and rewrites each one.
     pub(super) fn forget(&self, remembered: Option<&Remembered>, attempts: &Attempts) -> Result<(), Error> {
         let mut batch = self.batch();
         for row in [BOOKMARK, SETTINGS] {
@@ -249,7 +251,7 @@ impl Store {
         commit(batch)
     }
 
-    /// What the replay has to come by is this from now on.
+    /// Sets or clears the position and digest that the replay must reproduce.
     pub(super) fn remember(&self, remembered: Option<&Remembered>) -> Result<(), Error> {
         let mut batch = self.batch();
         self.put_remembered(&mut batch, remembered)?;
@@ -266,7 +268,7 @@ impl Store {
         }
     }
 
-    /// The log's first settings, which govern from its start.
+    /// Saves the initial checkpoint and the log's first settings, which apply from its start.
     pub(super) fn first(&self, bookmark: &Bookmark, settings: &Settings) -> Result<(), Error> {
         let mut batch = self.batch();
         self.put_bookmark(&mut batch, bookmark)?;
@@ -274,15 +276,15 @@ impl Store {
         commit(batch)
     }
 
-    /// Rewrites the bookmark alone.
+    /// Saves only the checkpoint.
     pub(super) fn note(&self, bookmark: &Bookmark) -> Result<(), Error> {
         let mut batch = self.batch();
         self.put_bookmark(&mut batch, bookmark)?;
         commit(batch)
     }
 
-    /// Records an entry as dealt with, and drops what is older than the bounds say. `bookmark` stands after the entry
-    /// already; what is dropped is noted in it.
+    /// Records a processed entry and expires rows beyond the limits. `bookmark` must already be past the
+    /// entry, and is updated with what expired.
     pub(super) fn record(&self, dealt: &Dealt<'_>, bookmark: &mut Bookmark) -> Result<(), Error> {
         let mut batch = self.batch();
         let key = dealt.position.0.to_be_bytes();
@@ -320,24 +322,25 @@ impl Store {
         all.into_iter().try_for_each(|rows| memtable::bound(rows, MEMTABLE)).map_err(failed("write"))
     }
 
-    /// Whether a command of this identity may be there: a look into memory.
+    /// Whether this identity may be in the store. Checks memory only.
     pub(super) fn may_hold(&self, Name(hash): &Name) -> bool {
         self.seen.may_hold(hash)
     }
 
-    /// The command of this identity. One before the floor may still be found.
+    /// Looks up a command by identity. May return one from before the floor.
     pub(super) fn identity(&self, name: &Name) -> Result<Option<(Position, Fingerprint)>, Error> {
         if self.may_hold(name) { self.place(&name.0) } else { Ok(None) }
     }
 
-    /// What became of the command at a position, if it is kept.
+    /// The result of the command at `position`, if it is retained.
     pub(super) fn fate(&self, position: Position) -> Result<Option<Fate>, Error> {
         let bytes = self.fates.get(position.0.to_be_bytes()).map_err(failed("read"))?;
         let Some(bytes) = bytes else { return Ok(None) };
-        Fate::decode(Bytes::copy_from_slice(&bytes)).map(Some).ok_or_else(|| corrupt("a fate"))
+        Fate::decode(Bytes::copy_from_slice(&bytes)).map(Some).ok_or_else(|| corrupt("a command result"))
     }
 
-    /// Whether the command there was applied or given up: known for the whole window, also where its fate is no longer kept.
+    /// Whether the command at `position` was applied or skipped. Covers the whole window, even after its
+    /// result has expired.
     pub(super) fn took(&self, position: Position) -> Result<bool, Error> {
         self.positions.contains_key(position.0.to_be_bytes()).map_err(failed("read"))
     }
@@ -376,7 +379,7 @@ impl Store {
     }
 }
 
-/// Journals of other boots.
+/// Lists the journals of other boots.
 fn others(folder: &Path, own: &Path) -> std::io::Result<Vec<std::path::PathBuf>> {
     let mut others = Vec::new();
     for entry in fs::read_dir(folder)? {
@@ -393,7 +396,7 @@ fn commit(batch: WriteBatch) -> Result<(), Error> {
 }
 
 fn corrupt(what: &str) -> Error {
-    Error { attempt: "read", detail: format!("{what} can't be understood") }
+    Error { attempt: "read", detail: format!("{what} cannot be decoded") }
 }
 
 fn position(key: &[u8]) -> Result<Position, Error> {

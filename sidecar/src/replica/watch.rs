@@ -1,4 +1,5 @@
-//! Looks after what changes while nothing is delivered: the application's health, the log's end, the lag.
+//! A background monitor for what changes between deliveries: the application's health, the log's end and the
+//! lag.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,18 +12,19 @@ use crate::app::{App, Unwell};
 use crate::log::Log;
 
 const TICK: Duration = Duration::from_secs(1);
-/// A reader that is busy or lost hears nothing of the log's end; after so long it is asked for.
+/// How long the log's end may go unreported before it is queried. A busy or disconnected reader does not
+/// report it.
 const HEARD: Duration = Duration::from_secs(5);
 
-/// Watches for ever.
+/// Runs until dropped.
 pub(super) async fn run(board: Arc<Board>, app: Arc<dyn App>, log: Arc<dyn Log>) {
     loop {
-        if let Err(error) = board.answer_withheld() {
-            tracing::warn!(%error, "can't say whether a command was applied");
+        if let Err(error) = board.report_held() {
+            tracing::warn!(%error, "cannot determine whether the held command was applied");
         }
         let asked = Instant::now();
         match app.healthy().await {
-            // It may do one thing at a time: that it is silent meanwhile says nothing.
+            // The application may serve one request at a time, so a timeout while it is busy means nothing.
             Err(Unwell::Silent { .. })
                 if board.worked_since(asked) || board.answered_since(asked, app.overdue_after()) =>
             {

@@ -1,4 +1,4 @@
-//! An HTTP answer as an outcome: end-to-end headers, and a body up to a bound.
+//! Converts an HTTP response to an outcome: end-to-end headers and a size-limited body.
 
 use std::collections::HashSet;
 
@@ -10,10 +10,10 @@ use sha2::{Digest, Sha256};
 
 use crate::app::Omitted;
 
-/// A larger body is not kept: its length and hash are, which is the same in every agent.
+/// Largest body that is stored. A larger one is reduced to its length and hash, identically on every agent.
 pub(super) const BODY_LIMIT: usize = 8 << 20;
 
-/// What belongs to one connection (RFC 9110, section 7.6.1), and lengths, which whoever sends it on counts anew.
+/// Hop-by-hop headers (RFC 9110, section 7.6.1), plus `content-length`, which the forwarder recomputes.
 pub(super) const HOP_BY_HOP: [&str; 10] = [
     "connection",
     "keep-alive",
@@ -27,7 +27,7 @@ pub(super) const HOP_BY_HOP: [&str; 10] = [
     "content-length",
 ];
 
-/// The headers that are the answer's own, in order.
+/// Returns the end-to-end headers, in order.
 pub(super) fn end_to_end(headers: &HeaderMap) -> Vec<(String, Bytes)> {
     let named: HashSet<String> = headers
         .get_all("connection")
@@ -42,7 +42,7 @@ pub(super) fn end_to_end(headers: &HeaderMap) -> Vec<(String, Bytes)> {
         .collect()
 }
 
-/// Reads a body to its end, and keeps it unless it is too large.
+/// Reads the whole body. Returns it, or its length and hash if it exceeds [`BODY_LIMIT`].
 pub(super) async fn body<B>(mut body: B) -> Result<(Bytes, Option<Omitted>), B::Error>
 where
     B: Body<Data = Bytes> + Unpin,

@@ -1,4 +1,4 @@
-//! One connection to the application: kept between deliveries, but neither through a rest nor for ever.
+//! A keep-alive connection to the application, with an idle timeout and a maximum age.
 
 use std::future::{poll_fn, ready};
 use std::io::{self, ErrorKind};
@@ -20,39 +20,40 @@ use tokio::time::{Instant, timeout};
 
 use crate::observed::{Observed, Observer};
 
-/// The application is on this machine: a connection that takes longer is not accepted.
+/// Connect timeout. The application is on localhost, so a slower connect means that it is not accepting.
 const CONNECT_LIMIT: Duration = Duration::from_secs(2);
-/// Servers close idle connections just as a request is sent, which would look like doubt.
+/// Idle timeout. A server may close an idle connection just as a request is sent, leaving the delivery in
+/// doubt.
 pub(super) const IDLE_LIMIT: Duration = Duration::from_secs(1);
-/// Where an application serves one connection at a time it gets to the others after so long, however much is delivered.
+/// Maximum age of a connection, so that an application that serves one at a time also gets to other clients.
 const TURN: Duration = Duration::from_millis(500);
-/// What was looked at so shortly ago is not looked at again: that costs two system calls.
+/// How long the result of an open-socket check is reused. Each check costs two system calls.
 const JUST_NOW: Duration = Duration::from_micros(100);
 
-/// An answer with more could not be read, and what the application did would be in doubt. Not many more: hyper makes room for all
-/// of them with each answer.
+/// Maximum number of response headers. A response with more is unreadable and leaves the delivery in doubt.
+/// Kept low because hyper allocates this many slots for each response.
 const HEADERS: usize = 256;
 
-/// A connection over which requests go one at a time.
+/// An HTTP/1.1 connection that carries one request at a time.
 #[derive(Debug)]
 pub(super) struct Connection {
     sender: SendRequest<Full<Bytes>>,
-    /// Reads and writes, as long as the connection stands. Not a task of its own: waking it would cost each request more
-    /// than what it does.
+    /// Performs the I/O while the connection is open. Polled inline, because waking a separate task would
+    /// cost more per request than the I/O itself.
     driver: Option<Driver>,
-    /// The same socket, to see whether the other side has closed it.
+    /// A clone of the socket, used to detect that the peer has closed it.
     probe: StdStream,
     written: Arc<AtomicBool>,
     opened: Instant,
     used: Instant,
-    /// Nothing was sent since it was last found open.
+    /// Nothing has been sent since the socket was last seen open.
     found_open: bool,
     answered: bool,
 }
 
 type Driver = http1::Connection<TokioIo<Observed<TcpStream, Written>>, Full<Bytes>>;
 
-/// A flag that is raised at the first byte written: what tells "not connected" from "in doubt".
+/// Set when the first byte is written. Distinguishes "not connected" from "in doubt".
 #[derive(Debug)]
 struct Written(Arc<AtomicBool>);
 
@@ -69,14 +70,15 @@ impl Observer for Written {
 /// How a request failed.
 #[derive(Debug)]
 pub(super) enum Failure {
-    /// Not a byte of it was written.
+    /// No byte of the request was written.
     Unsent(String),
-    /// Some of it was.
+    /// At least one byte was written.
     Sent(String),
 }
 
 impl Connection {
-    /// Connects to a port of this machine; one that is too busy to accept is [`ErrorKind::TimedOut`].
+    /// Connects to a port on localhost. Fails with [`ErrorKind::TimedOut`] if the server is too busy to
+    /// accept.
     pub(super) async fn open(port: u16) -> io::Result<Self> {
         let stream = connect(port).await?;
         let written = Arc::new(AtomicBool::new(false));
@@ -99,46 +101,46 @@ impl Connection {
         })
     }
 
-    /// Whether it may be used: the other side has not closed it, and it did not rest for long.
+    /// Whether the connection is still open and within its idle timeout.
     pub(super) async fn usable(&mut self) -> bool {
         let rested = self.used.elapsed();
         if self.found_open && rested < JUST_NOW {
             return true;
         }
-        // An end that was heard since, or came with the last answer, is seen by this.
+        // Poll the driver to pick up a close that came with or after the last response.
         self.drive(ready(())).await;
         let closed = match self.probe.peek(&mut [0]) {
             Err(error) => error.kind() != ErrorKind::WouldBlock,
-            Ok(_) => true, // closed, or talks without having been asked
+            Ok(_) => true, // EOF or unsolicited data
         };
         let usable = !closed && !self.sender.is_closed() && rested < IDLE_LIMIT;
         (self.used, self.found_open) = (Instant::now(), usable);
         usable
     }
 
-    /// Whether it is time for others.
+    /// Whether the connection has reached its maximum age.
     pub(super) fn had_its_turn(&self) -> bool {
         self.opened.elapsed() >= TURN
     }
 
-    /// Whether a request was answered over it before.
+    /// Whether the connection has carried a complete response.
     pub(super) fn has_answered(&self) -> bool {
         self.answered
     }
 
-    /// For how long nothing was sent over it, nor about to be.
+    /// Time since the connection was last used or prepared for use.
     pub(super) fn rested(&self) -> Duration {
         self.used.elapsed()
     }
 
-    /// Sends a request and waits for the answer's head, as long as the connection lives.
+    /// Sends a request and waits for the response head, with no timeout.
     pub(super) async fn send(
         &mut self,
         request: Request<Full<Bytes>>,
     ) -> Result<Response<Incoming>, Failure> {
         let Self { sender, driver, written, .. } = self;
         written.store(false, Ordering::SeqCst);
-        // The driver's error comes out here too.
+        // Driver errors also surface here.
         drive(driver, sender.ready()).await.map_err(|e| Failure::Unsent(describe(&e)))?;
         let answer = sender.send_request(request);
         drive(driver, answer).await.map_err(|error| {
@@ -150,12 +152,12 @@ impl Connection {
         })
     }
 
-    /// Waits for something that comes over the connection.
+    /// Awaits `what` while driving the connection's I/O.
     pub(super) async fn drive<F: Future>(&mut self, what: F) -> F::Output {
         drive(&mut self.driver, what).await
     }
 
-    /// Says that an answer was read to its end: the connection rests from now on.
+    /// Marks the connection idle after a response has been read completely.
     pub(super) fn rest(&mut self) {
         (self.used, self.found_open, self.answered) = (Instant::now(), false, true);
     }
@@ -184,7 +186,7 @@ async fn connect(port: u16) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
-/// Some applications listen on IPv6 alone.
+/// Tries IPv4, then IPv6, because some applications listen only on IPv6.
 async fn dial(port: u16) -> io::Result<TcpStream> {
     match TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await {
         Err(refused) if refused.kind() == ErrorKind::ConnectionRefused => {

@@ -1,4 +1,4 @@
-//! Whether the application says that it is well: a path that answers, or a port that accepts.
+//! The application's health check: an HTTP GET if a path is configured, otherwise a TCP connect.
 
 use std::io::{self, ErrorKind};
 use std::time::Duration;
@@ -13,10 +13,10 @@ use super::connection::{Connection, Failure};
 use super::settings::Settings;
 use crate::app::Unwell;
 
-/// A health check that takes longer has failed.
+/// Timeout for the health check's response.
 const LIMIT: Duration = Duration::from_secs(2);
 
-/// What it means that [`Connection::open`] failed. One that is too busy to accept is there.
+/// Classifies a failure of [`Connection::open`]. A timeout means that the application is running but busy.
 pub(super) fn unconnected(port: u16, error: &io::Error) -> Unwell {
     let detail = error.to_string();
     match error.kind() {
@@ -25,14 +25,14 @@ pub(super) fn unconnected(port: u16, error: &io::Error) -> Unwell {
     }
 }
 
-/// Asks once, over a connection of its own.
+/// Runs one health check on a separate connection.
 pub(super) async fn check(settings: &Settings) -> Result<(), Unwell> {
     let port = settings.port;
     let mut connection = Connection::open(port).await.map_err(|error| unconnected(port, &error))?;
     let Some(path) = &settings.health_path else { return Ok(()) };
     let unhealthy = |detail| Unwell::Unhealthy { detail };
     let mut request = Request::new(Full::new(Bytes::new()));
-    *request.uri_mut() = path.parse().map_err(|_| unhealthy(format!("{path:?} is no path")))?;
+    *request.uri_mut() = path.parse().map_err(|_| unhealthy(format!("{path:?} is not a valid path")))?;
     let host = HeaderValue::from_str(&format!("127.0.0.1:{port}"));
     request.headers_mut().insert(HOST, host.map_err(|e| unhealthy(e.to_string()))?);
     let answer = match timeout(LIMIT, connection.send(request)).await {
@@ -41,7 +41,7 @@ pub(super) async fn check(settings: &Settings) -> Result<(), Unwell> {
             return Err(unhealthy(format!("GET {path}: {detail}")));
         }
         Err(_) => {
-            let detail = format!("GET {path} was not answered within {LIMIT:?}");
+            let detail = format!("GET {path} timed out after {LIMIT:?}");
             return Err(Unwell::Silent { detail });
         }
     };
@@ -49,6 +49,6 @@ pub(super) async fn check(settings: &Settings) -> Result<(), Unwell> {
     if status.is_success() || status.is_redirection() {
         Ok(())
     } else {
-        Err(unhealthy(format!("GET {path} answered {status}")))
+        Err(unhealthy(format!("GET {path} returned {status}")))
     }
 }

@@ -1,4 +1,4 @@
-//! A delivery as an HTTP request.
+//! Builds the HTTP request for a delivery.
 
 use bytes::Bytes;
 use decree_wire::delivery::{apply_headers, replicate_headers};
@@ -11,7 +11,8 @@ use super::answer::HOP_BY_HOP;
 use super::settings::{Settings, Target};
 use crate::app::Delivery;
 
-/// The request that delivers `delivery`; none if it is no HTTP request and the class replicates such.
+/// Returns `None` if no request can be built, as when the class replicates HTTP and the command holds no
+/// request.
 pub(super) fn of(delivery: &Delivery<'_>, settings: &Settings) -> Option<Request<Full<Bytes>>> {
     let Delivery { command, identity, place } = *delivery;
     let (method, target, mut headers) = match &settings.target {
@@ -28,14 +29,14 @@ pub(super) fn of(delivery: &Delivery<'_>, settings: &Settings) -> Option<Request
     }
     if command.request.is_some() {
         for header in HOP_BY_HOP {
-            headers.remove(header); // a plain client of the log may have put anything there
+            headers.remove(header); // a client that writes to the log directly can set any header
         }
-        headers.remove(EXPECT); // the body follows at once
+        headers.remove(EXPECT); // the body is sent immediately
     }
     for (name, value) in &settings.deliver_headers {
-        headers.insert(name, value.clone()); // also where the command has one of that name
+        headers.insert(name, value.clone()); // overrides a header of the same name in the command
     }
-    // Said also of nothing (RFC 9110, section 8.6): many handlers read as much as it says, and fail without it.
+    // Send the length of an empty body too (RFC 9110, section 8.6). Many handlers fail without it.
     if command.payload.is_empty() && !method.is_safe() {
         headers.insert(CONTENT_LENGTH, HeaderValue::from_static("0"));
     }

@@ -1,25 +1,25 @@
-//! Where and how deliveries go.
+//! Settings of the HTTP client for the application.
 
 use std::time::Duration;
 
 use http::HeaderMap;
 
-/// Where and how deliveries go.
+/// Where and how to deliver commands.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
     /// The application's port, on localhost.
     pub port: u16,
-    /// What is requested there.
+    /// How commands map to requests.
     pub target: Target,
-    /// The path that answers 2xx or 3xx when the application is well; none: the port accepts a connection.
+    /// Health check path, which must return 2xx or 3xx. If `None`, the check is a TCP connect.
     pub health_path: Option<String>,
-    /// No answer for so long, and the agent is reported overdue.
+    /// How long a delivery may wait for a response before the agent is reported overdue.
     pub overdue_after: Duration,
-    /// What every delivery gets, and nothing else that is sent there.
+    /// Headers added to every delivery, and to no other request to the application.
     pub deliver_headers: HeaderMap,
 }
 
-/// What a delivery requests.
+/// How commands map to HTTP requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Target {
     /// Each command is POSTed to this path.
@@ -27,6 +27,6 @@ pub enum Target {
         /// Begins with `/`.
         path: String,
     },
-    /// Replicated requests are sent as they were.
+    /// Replicated requests are replayed verbatim.
     Replicate,
 }

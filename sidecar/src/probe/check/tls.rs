@@ -1,4 +1,5 @@
-//! TLS that looks at no certificate: as the kubelet's own probes, which ask whether somebody answers and not who.
+//! TLS without certificate verification. Like the kubelet's probes, it checks that a server responds, not its
+//! identity.
 
 use std::sync::Arc;
 
@@ -7,7 +8,7 @@ use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
 
-/// A client that takes any certificate.
+/// A client configuration that accepts any certificate.
 pub(super) fn unverified() -> Result<ClientConfig, Error> {
     let provider = Arc::new(ring::default_provider());
     let config =
@@ -50,7 +51,8 @@ impl ServerCertVerifier for Any {
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         let mut schemes = self.0.signature_verification_algorithms.supported_schemes();
-        // A server whose certificate is of no kind in this list ends the handshake, and ring can't verify this one.
+        // ring cannot verify this scheme, but a server aborts the handshake unless its certificate's scheme
+        // is offered.
         schemes.push(SignatureScheme::ECDSA_NISTP521_SHA512);
         schemes
     }

@@ -1,4 +1,4 @@
-//! What a replica says of a command that is about to be given up, and that it keeps its word.
+//! Reports whether a held command has been applied, and blocks its delivery so that the report stays true.
 
 use decree_wire::heartbeat::Withheld;
 use decree_wire::position::{Incarnation, Position};
@@ -8,8 +8,8 @@ use super::super::store::Error;
 use super::{Board, set};
 
 impl Board {
-    /// Whether the command there may be delivered now. It passes for under way then, until it is known that the application does
-    /// not have it, or until it is dealt with.
+    /// Whether the command at `position` may be delivered now. If so, it counts as in flight until it is
+    /// recorded or known not to have been applied.
     pub(in super::super) fn may_deliver(&self, log: &Incarnation, position: Position) -> bool {
         let mut seen = self.seen();
         let may = !self.skips.borrow().holds_back(log, position);
@@ -17,23 +17,25 @@ impl Board {
         may
     }
 
-    /// A delivery has ended, and the application did not process the command; or its state is not known, and is made anew.
+    /// Clears the in-flight command: the application did not process it, or its state is unknown and will be
+    /// rebuilt.
     pub(in super::super) fn not_applied(&self) {
         self.seen().delivers = None;
     }
 
-    /// The command there failed as often as is allowed.
+    /// Records that the command at `position` has used up its attempts.
     pub(in super::super) fn poisons(&self, position: Position) {
         self.progress.send_if_modified(|progress| set(&mut progress.poisoned, Some(position)));
     }
 
-    /// An earlier life of the application had come so far.
+    /// Records the position that an earlier application instance reached.
     pub(in super::super) fn came_to(&self, position: Option<Position>) {
         self.seen().came_to = position;
     }
 
-    /// Answers what the document asks of the command that it withholds. Reads the journal: for the replica's own thread.
-    pub(in super::super) fn answer_withheld(&self) -> Result<(), Error> {
+    /// Publishes whether the held command, if any, has been applied. Reads the journal, so call it only on
+    /// the replica's thread.
+    pub(in super::super) fn report_held(&self) -> Result<(), Error> {
         let asked = self.skips.borrow().withheld.clone();
         let before = self.next();
         let answer = match asked {
@@ -44,8 +46,8 @@ impl Board {
             }
         };
         let seen = self.seen();
-        // Under the same lock deliveries begin: from here on none does that the document withholds. One that began or ended since
-        // the journal was read is told of next time.
+        // Deliveries start under this same lock, so no held command can start from here on. If its delivery
+        // started or finished since the journal was read, report it on the next call.
         let next = self.next();
         let holds = |answer: &Withheld| {
             seen.delivers != Some(answer.position) && (before > answer.position) == (next > answer.position)
@@ -55,7 +57,8 @@ impl Board {
         Ok(())
     }
 
-    /// Whether an application of this agent got the command there, as far as the journal says; where it no longer does, it may have.
+    /// Whether any of this agent's instances received the command. Errs toward `true` if the journal no
+    /// longer knows.
     fn has_applied(&self, position: Position) -> Result<bool, Error> {
         let reach = self.ledger.reach();
         let passed = position < reach.next;

@@ -1,4 +1,4 @@
-//! One entry: the pure step says what to do with it, and what came of it is written down in one piece.
+//! Processes one entry: decides what to do, delivers it if needed, and records the result atomically.
 
 use decree_wire::ancestor;
 use decree_wire::delivery::Place;
@@ -21,17 +21,17 @@ use crate::replica::store::{Dealt, Name};
 use crate::replica::{origin, trouble};
 
 impl Follower {
-    /// Deals with one entry, and writes down what came of it in one piece.
+    /// Processes one entry and records the result atomically.
     pub(super) async fn deal(&mut self, stored: Stored, stop: &CancellationToken) -> Result<(), Halt> {
-        // Taken out and put back, so that nothing of it has to be copied for each entry.
+        // Moved out and back to avoid cloning for every entry.
         let Some(mut stands) = self.stands.take() else { return Ok(()) };
-        let dealt = self.deal_after(&mut stands, stored, stop).await;
+        let dealt = self.process_entry(&mut stands, stored, stop).await;
         self.stands = Some(stands);
         dealt
     }
 
-    /// Leaves the bookmark as it is where the entry was not dealt with.
-    async fn deal_after(
+    /// Leaves the checkpoint unchanged if the entry is not processed.
+    async fn process_entry(
         &mut self,
         (bookmark, settings): &mut (Bookmark, Settings),
         stored: Stored,
@@ -40,7 +40,7 @@ impl Follower {
         let Stored { mut entry, mark } = stored;
         let position = entry.position;
         if position < bookmark.next() {
-            return Ok(()); // read twice, dealt with once
+            return Ok(()); // already processed
         }
         if stop.is_cancelled() {
             return Err(Halt::Stopped);
@@ -54,7 +54,7 @@ impl Follower {
             Some(name) => self.board.store.identity(name)?,
             None => None,
         };
-        // A replay finds rows of what it has not come to yet.
+        // Ignore rows below the floor, and rows that a replay has not reached yet.
         let found = found.filter(|(at, _)| *at >= bookmark.floor && *at < position);
         let fingerprint = identity.as_ref().map(|(_, fingerprint)| *fingerprint);
         let action = step::step(&entry, fingerprint, found, self.context(bookmark, settings, position));
@@ -67,7 +67,7 @@ impl Follower {
                 Some(Fate::Skipped)
             }
             (Action::Deliver, Body::Command(command), Some((identity, _))) => {
-                // That in which it was ordered: what was applied then and what is replayed now have one seed.
+                // Use the epoch in which the command was ordered, so that a replay gets the original seed.
                 let incarnation = ancestor::life(&bookmark.incarnation, &self.ancestors, position);
                 let place = Place { incarnation, position, log_time };
                 let delivery = Delivery { command, identity, place };
@@ -83,7 +83,7 @@ impl Follower {
                 self.answered(bookmark);
                 Some(Fate::Applied(delivered.outcome))
             }
-            (Action::Deliver, _, _) => Some(Fate::Void("it is no command".into())),
+            (Action::Deliver, _, _) => Some(Fate::Void("the entry is not a command".into())),
             (Action::Duplicate(of), _, _) => Some(Fate::Duplicate(of)),
             (Action::Reused(of), _, _) => Some(Fate::Reused(of)),
             (Action::Void(why), _, _) => Some(Fate::Void(why)),
@@ -95,7 +95,7 @@ impl Follower {
             (Action::Halt(trouble), _, _) => return Err(Halt::For(trouble)),
             (Action::HaltAll(trouble), _, _) => return Err(Halt::ForAll(trouble)),
         };
-        // From here on nothing but the store can fail, and with it the process ends.
+        // From here on only the store can fail, and that ends the process.
         bookmark.log_time = log_time;
         bookmark.chain.passed(bookmark.position(), position);
         bookmark.last = Some(Last { position, mark });
@@ -123,30 +123,33 @@ impl Follower {
         let chained = self.config.class_in(settings).digest != DigestOf::None;
         self.show(bookmark, chained, fate)?;
         if forgotten && self.courier.attempts.poisoned.is_none() {
-            self.board.goes_on();
+            self.board.clear_halt();
         }
         Ok(())
     }
 
-    /// A replay must come by the last entry of before.
+    /// Checks that a replay encounters the last entry processed before the rebuild.
     fn passes(&self, position: Position, mark: Mark) -> Result<(), Halt> {
         let Some(Remembered { last, .. }) = &self.remembered else { return Ok(()) };
         let other = position > last.position || position == last.position && !origin::same(mark, last.mark);
         if !other {
             return Ok(());
         }
-        let why = format!("another entry stands where position {} was applied before", last.position);
+        let why = format!(
+            "the entry at position {} differs from the one applied before the rebuild",
+            last.position
+        );
         Err(Halt::For(trouble::replaced(&why)))
     }
 
-    /// Compares the digest with that of before, where it was remembered.
+    /// Compares the digest with the one from before the rebuild, once the replay reaches that position.
     fn passed(&mut self, bookmark: &Bookmark) -> Option<Differs> {
         let there = |r: &mut Remembered| Some(r.last.position) == bookmark.position();
         let before = self.remembered.take_if(there)?;
         (before.hash != bookmark.chain.hash).then_some(Differs { position: before.last.position })
     }
 
-    /// Notes who holds now what was applied.
+    /// Records the instance that now holds the applied commands.
     fn answered(&self, bookmark: &mut Bookmark) {
         let Some(life) = self.courier.connected() else { return };
         self.board.answered_by(life);
@@ -155,7 +158,7 @@ impl Follower {
         }
     }
 
-    /// Tells those who wait, and everybody else.
+    /// Publishes the result to waiters and progress observers.
     fn show(&self, bookmark: &Bookmark, chained: bool, fate: Option<Fate>) -> Result<(), Halt> {
         let mut counts = Counts::default();
         match &fate {
@@ -168,7 +171,7 @@ impl Follower {
             None => counts.control = 1,
         }
         let resolved = match bookmark.position().zip(fate) {
-            // Also where nobody waits yet: one who begins to, between now and `dealt`, has to hear it as well.
+            // Resolve even without waiters, since one may register before the result is published below.
             Some((position, fate)) => {
                 Some((position, resolution(position, fate, |of| self.board.store.fate(of))?))
             }

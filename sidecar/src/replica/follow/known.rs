@@ -1,4 +1,5 @@
-//! The application's state: as long as it is not known nothing is followed, and a new life is built from the log's start.
+//! Pauses the apply loop while the application's state is unknown, and rebuilds a new instance from the start
+//! of the log.
 
 use std::time::Duration;
 
@@ -10,11 +11,11 @@ use crate::replica::halt::{Beyond, Halt, rest};
 use crate::replica::rows::{Bookmark, Remembered};
 use crate::replica::trouble;
 
-/// How often the application's life is looked at while it is not known.
+/// Interval between instance checks while the application's state is unknown.
 const LOOK: Duration = Duration::from_millis(100);
 
 impl Follower {
-    /// Waits until the application's state is known, or another life can be built from the log's start.
+    /// Waits until the application's state is known or a new instance can be rebuilt.
     pub(super) async fn until_known(&mut self, stop: &CancellationToken) -> Result<(), Halt> {
         loop {
             let (trouble, calls_for) = match self.course() {
@@ -22,7 +23,7 @@ impl Follower {
                     self.board.unknown(None);
                     return Ok(());
                 }
-                Course::Rebuild(why) => return self.begin_anew(&why).await,
+                Course::Rebuild(why) => return self.start_rebuild(&why).await,
                 Course::Wait(why) => (trouble::state_unknown(&why, None), None),
                 Course::Call(what, why) => (trouble::state_unknown(&why, Some(what)), Some(what)),
             };
@@ -32,9 +33,9 @@ impl Follower {
         }
     }
 
-    /// Forgets what was applied to the last life, and stands before the log's first entry. What the replay has to come
-    /// by is kept, and so are failed attempts.
-    async fn begin_anew(&mut self, why: &str) -> Result<(), Halt> {
+    /// Discards the checkpoint and rewinds to the start of the log. Keeps the failed attempts, and the
+    /// position and digest that the replay must reproduce.
+    async fn start_rebuild(&mut self, why: &str) -> Result<(), Halt> {
         let bookmark = self.stands.as_ref().map(|(bookmark, _)| bookmark);
         let lost = self.board.standing().lost.is_some();
         if lost {
@@ -50,39 +51,39 @@ impl Follower {
             self.remembered = Some(reached);
         }
         self.courier.disconnect().await;
-        // It may be the one that was mended; not where the command itself is why it was restarted.
+        // The new instance may contain a fix, unless the command itself caused the restart.
         if !self.board.in_doubt() {
             self.courier.try_once_more();
         }
         self.courier.attempts.tally.rebuilds += 1;
         self.board.store.forget(self.remembered.as_ref(), &self.courier.attempts)?;
-        tracing::warn!(why, remembered = ?self.remembered.as_ref().map(|r| r.last.position), "the application is rebuilt");
+        tracing::warn!(why, remembered = ?self.remembered.as_ref().map(|r| r.last.position), "rebuilding the application");
         self.stands = None;
-        self.board.begin_anew(self.courier.attempts.tally);
+        self.board.start_rebuild(self.courier.attempts.tally);
         self.board.came_to(self.remembered.as_ref().map(|remembered| remembered.last.position));
         Ok(())
     }
 
-    /// The log does not have all that was applied. The application, if it has any of it, needs another life; gives whether it
-    /// begins anew at once.
-    pub(super) async fn forsake(&mut self, Beyond { fork, why }: Beyond) -> Result<bool, Halt> {
-        // Before anything of the other life is dealt with: the same commands may have been sent again, and stand there.
-        self.board.store.forget_behind(fork)?;
-        // On the disk they go with the bookmark: as long as that stands, the fork is found again.
-        self.courier.forget_behind(fork);
+    /// Handles the loss of applied entries from the log. An application that holds any state must restart
+    /// first. Returns whether the replay can start at once.
+    pub(super) async fn handle_lost_entries(&mut self, Beyond { fork, why }: Beyond) -> Result<bool, Halt> {
+        // Do this before processing the new epoch, which may contain resubmissions of the same commands.
+        self.board.store.forget_after(fork)?;
+        // The stored attempts are cleared with the checkpoint. Until then, a restart detects the fork again.
+        self.courier.forget_after(fork);
         let Some((bookmark, _)) = &self.stands else {
-            // A replay has begun already, of what is lost with its end: it need not come by that.
-            tracing::warn!(why, "what was applied before is lost");
+            // A replay is already running. Its target entry is lost, so stop expecting it.
+            tracing::warn!(why, "the log lost entries that were applied before the rebuild");
             self.remembered = None;
             self.board.store.forget(None, &self.courier.attempts)?;
             return Ok(true);
         };
         let applied = bookmark.life.is_some() || self.board.in_doubt();
-        self.board.holds_what_is_lost(why.clone());
+        self.board.invalidate_state(why.clone());
         if applied {
             return Ok(false);
         }
-        self.begin_anew(&why).await?;
+        self.start_rebuild(&why).await?;
         Ok(true)
     }
 
@@ -91,11 +92,11 @@ impl Follower {
         course(verdict(&self.board.standing(), &seen), self.config.restart)
     }
 
-    /// Stops where the application that listens now is not the one that holds what was applied.
-    pub(super) fn look(&self) -> Result<(), Halt> {
+    /// Fails if the listening instance is not the one that holds the applied commands.
+    pub(super) fn check_instance(&self) -> Result<(), Halt> {
         let standing = self.board.standing();
         let seen = Seen::of(self.board.life.current());
-        // As long as the connection stands it leads to the same life; once it is lost, the next one decides.
+        // An open connection still leads to the same instance. If it is lost, the reconnect decides.
         let undecided = seen == Seen::Hidden && standing.begun.is_none() && !standing.haunted;
         match course(verdict(&standing, &seen), self.config.restart) {
             Course::GoOn => Ok(()),

@@ -1,8 +1,8 @@
-//! The delivery that was begun last, in a file of its own: what comes before each delivery has to cost little.
+//! The latest delivery intent, kept in its own file so that writing it before every delivery is cheap.
 //!
-//! Each delivery has a number, and the store's rows say up to which number all have ended. So a delivery ends in the one
-//! commit that records what became of it, and nothing is written here for that. Two places take turns, each with a
-//! checksum: of a write that was broken off nothing counts, as its delivery was not begun either.
+//! Each delivery has a sequence number, and the store records the highest finished one. A delivery therefore
+//! finishes in the commit that records its result, with no write to this file. Writes alternate between two
+//! checksummed slots. A torn write is ignored, since its delivery never started.
 
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::FileExt;
@@ -14,14 +14,14 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::super::rows::Begun;
 use super::fault::Error;
 
-/// The file's name, in the store's folder.
+/// The file name within the store's directory.
 const NAME: &str = "begun";
-/// One place; a life of some thousand listeners fits in.
+/// The size of one slot. Fits an instance with a few thousand listeners.
 const PLACE: usize = 16 << 10;
-/// Checksum, length and number come first.
+/// The size of a slot's header: checksum, length and sequence number.
 const HEAD: usize = 8 + 4 + 8;
 
-/// The file.
+/// The delivery intent file.
 #[derive(Debug)]
 pub(super) struct Deliveries {
     file: File,
@@ -30,20 +30,20 @@ pub(super) struct Deliveries {
 
 #[derive(Debug)]
 struct Written {
-    /// Of the delivery that was begun last.
+    /// The sequence number of the latest delivery.
     number: u64,
-    /// Kept, so that none has to be made for each.
+    /// Reused to avoid an allocation per delivery.
     buffer: Vec<u8>,
 }
 
 impl Deliveries {
-    /// Opens it, and reads which delivery was begun last; its number comes with it.
+    /// Opens the file and returns the latest intent with its sequence number.
     pub(super) fn open(folder: &Path) -> Result<(Self, Option<(u64, Begun)>), Error> {
         let io = |error: std::io::Error| Error { attempt: "open", detail: error.to_string() };
         let mut options = OpenOptions::new();
         let file = options.create(true).truncate(false).read(true).write(true).open(folder.join(NAME));
         let file = file.map_err(io)?;
-        // All of it is there from the start: a disk that is full later on can't stand in the way of a delivery.
+        // Preallocate, so that a full disk cannot fail this write later.
         let there = usize::try_from(file.metadata().map_err(io)?.len()).unwrap_or(usize::MAX);
         let missing = (2 * PLACE).saturating_sub(there);
         file.write_all_at(&vec![0; missing], there as u64).map_err(io)?;
@@ -55,13 +55,13 @@ impl Deliveries {
         Ok((Self { file, written }, last))
     }
 
-    /// Goes on behind that number.
-    pub(super) fn go_on_behind(&self, number: u64) {
+    /// Makes the sequence continue after `number`.
+    pub(super) fn continue_after(&self, number: u64) {
         let mut written = self.written();
         written.number = written.number.max(number);
     }
 
-    /// Writes down that a delivery begins: it is in the page cache when this returns.
+    /// Writes a delivery intent. It is in the page cache when this returns.
     pub(super) fn begin(&self, begun: &Begun) -> Result<(), Error> {
         let failed = |detail: String| Error { attempt: "write", detail };
         let mut written = self.written();
@@ -73,7 +73,7 @@ impl Deliveries {
         let length = bytes.len() - HEAD;
         if bytes.len() > PLACE {
             return Err(failed(format!(
-                "a delivery takes {length} bytes there, of {} at most",
+                "the delivery intent needs {length} bytes, but the limit is {}",
                 PLACE - HEAD
             )));
         }
@@ -87,7 +87,7 @@ impl Deliveries {
         Ok(())
     }
 
-    /// The number of the delivery that was begun last.
+    /// The sequence number of the latest delivery.
     pub(super) fn number(&self) -> u64 {
         self.written().number
     }
@@ -97,7 +97,7 @@ impl Deliveries {
     }
 }
 
-/// None for a place that was never written, or not to its end.
+/// Returns `None` for an empty or torn slot.
 fn decode(place: &[u8]) -> Option<(u64, Begun)> {
     let (sum, rest) = place.split_first_chunk::<8>()?;
     let (length, _) = rest.split_first_chunk::<4>()?;
@@ -134,7 +134,7 @@ mod tests {
         assert_eq!(open().1, Some((5, begun(5))));
         let (deliveries, _) = open();
         deliveries.begin(&begun(6)).unwrap();
-        // Each byte of the sixth's place in turn was not written.
+        // Corrupt each byte of the sixth intent in turn.
         let file = &deliveries.file;
         let mut whole = vec![0; deliveries.written().buffer.len()];
         file.read_exact_at(&mut whole, 0).unwrap();
@@ -153,7 +153,7 @@ mod tests {
         std::fs::write(folder.path().join(NAME), [0; 100]).unwrap();
         let (deliveries, last) = Deliveries::open(folder.path()).unwrap();
         assert_eq!((last, deliveries.file.metadata().unwrap().len()), (None, 2 * PLACE as u64));
-        deliveries.go_on_behind(9);
+        deliveries.continue_after(9);
         deliveries.begin(&begun(3)).unwrap();
         assert_eq!(Deliveries::open(folder.path()).unwrap().1, Some((10, begun(3))));
     }

@@ -1,16 +1,16 @@
-//! What was known of entries that are lost leaves the store: their commands are new if they come again.
+//! Deletes the records of entries that the log lost, so that resubmitted commands are treated as new.
 
 use decree_wire::position::Position;
 
 use super::{Error, Store, commit, failed, position};
 
-/// So many rows go at once.
+/// Rows deleted per keyspace in one batch.
 const PIECE: usize = 4096;
 
 impl Store {
-    /// Forgets every identity and fate behind the fork, or all of them. Cut short, it is done again before anything else is
-    /// dealt with: the bookmark still stands behind the fork.
-    pub(in super::super) fn forget_behind(&self, fork: Option<Position>) -> Result<(), Error> {
+    /// Deletes every identity and result after `fork`, or all of them. If interrupted, it runs again before
+    /// any entry is processed, because the checkpoint is still past the fork.
+    pub(in super::super) fn forget_after(&self, fork: Option<Position>) -> Result<(), Error> {
         let from = fork.map_or(Position(0), Position::next).0.to_be_bytes();
         loop {
             let mut batch = self.batch();

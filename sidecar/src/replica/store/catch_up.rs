@@ -1,15 +1,15 @@
-//! What a process before this one wrote is noted among what was seen: bit by bit, with each entry that is recorded.
+//! Backfills the Bloom filters with identities from the previous process, a few with each recorded entry.
 
 use decree_wire::position::Position;
 
 use super::{Error, Store, corrupt, failed, position};
 
-/// So many at once: all of them would take seconds.
+/// Identities added per step. Adding all at once would take seconds.
 const PIECE: usize = 64;
 
 impl Store {
-    /// What is there already was not noted.
-    pub(super) fn misses_what_is_there(&self) -> Result<(), Error> {
+    /// Marks all stored identities as missing from the filters.
+    pub(super) fn start_backfill(&self) -> Result<(), Error> {
         if let Some(last) = self.positions.last_key_value() {
             let last = position(&last.key().map_err(failed("open"))?)?;
             self.seen.misses(Some(Position(0)..last.next()));
@@ -17,7 +17,7 @@ impl Store {
         Ok(())
     }
 
-    /// Notes the next few.
+    /// Adds the next batch of missing identities to the filters.
     pub(super) fn catch_up(&self) -> Result<(), Error> {
         let Some(missing) = self.seen.missing() else { return Ok(()) };
         let mut left = None;

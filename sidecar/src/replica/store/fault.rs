@@ -1,11 +1,11 @@
-//! Why the journal can't do what it has to.
+//! The error type of the replica's store.
 
-/// The store failed: nothing can be promised any more.
+/// The store failed, so the replica's guarantees no longer hold.
 #[derive(Debug, thiserror::Error)]
-#[error("{attempt} the journal: {detail}")]
+#[error("cannot {attempt} the journal: {detail}")]
 pub struct Error {
-    /// What was attempted: open, read, write.
+    /// The operation that failed: `open`, `read` or `write`.
     pub attempt: &'static str,
-    /// What the store said.
+    /// The underlying error.
     pub detail: String,
 }

@@ -1,5 +1,5 @@
-//! Which pod's journals these are. A volume may outlive its pod: the next pod's application is another one, whatever the journal
-//! of the last pod's says of it, and nothing that it wrote is there any more.
+//! Tracks which pod owns the state directory. A volume can outlive its pod, but the application's state does
+//! not, so the previous pod's journals are invalid.
 
 use std::fs::{self, File};
 use std::io::{Error, ErrorKind, Result, Write};
@@ -7,28 +7,30 @@ use std::path::Path;
 
 use rustix::fs::{FlockOperation, flock};
 
-/// What journals' folders begin with; a boot's id follows.
+/// Prefix of a journal directory's name, which ends with the boot id.
 pub(super) const JOURNALS: &str = "journal-";
 
 const NAME: &str = "pod";
 
-/// Throws away what another pod has left, and notes that what comes is this one's, as long as what is returned lives.
+/// Locks the directory for `pod` and deletes any other pod's journals. The lock is held until the returned
+/// file is dropped.
 pub(super) fn belongs(folder: &Path, pod: &str) -> Result<File> {
     let lock = File::create(folder.join("lock"))?;
     flock(&lock, FlockOperation::NonBlockingLockExclusive).map_err(|error| {
-        let why = "if another sidecar uses this folder, each pod needs a volume of its own for its state";
-        Error::new(error.kind(), format!("it can't be locked ({error}); {why}"))
+        let why = "if another sidecar uses this directory, give each pod a volume of its own";
+        Error::new(error.kind(), format!("cannot lock the state directory ({error}); {why}"))
     })?;
     let noted = folder.join(NAME);
     match fs::read_to_string(&noted) {
         Ok(owner) if owner == pod => return Ok(lock),
         Ok(_) => clear(folder)?,
-        // As builds before left it, on a volume that ends with its pod.
+        // Earlier builds wrote no owner file, and their volumes did not outlive the pod.
         Err(error) if error.kind() == ErrorKind::NotFound => {}
         Err(error) => return Err(error),
     }
-    // Cut short, the next start does it again: nothing was written for this pod before. And on the disk before anything is:
-    // behind a loss of power an empty name would be another pod's, and what it wrote would be thrown away.
+    // If interrupted, the next start repeats this, as nothing has been written for this pod yet. Sync before
+    // any other write: after a power loss, an empty owner file would look like another pod's and discard this
+    // pod's journals.
     let aside = folder.join("pod.new");
     let mut file = File::create(&aside)?;
     file.write_all(pod.as_bytes())?;
@@ -38,7 +40,7 @@ pub(super) fn belongs(folder: &Path, pod: &str) -> Result<File> {
     Ok(lock)
 }
 
-/// Makes what was renamed in a folder outlive the machine's power.
+/// Syncs a directory so that renames in it survive a power loss.
 pub(super) fn sync(folder: &Path) -> Result<()> {
     File::open(folder)?.sync_all()
 }

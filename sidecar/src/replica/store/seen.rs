@@ -1,7 +1,7 @@
-//! Which identities may be in the journal. Most are not: to find that on disk, again and again, would take longer than all else
-//! that is done for a command.
+//! Bloom filters over the identities in the journal. Most identities are new, and a disk lookup for each
+//! would dominate the cost of a command.
 //!
-//! Bloom filters, one behind the other as the window moves on; what they say may be there is looked up.
+//! Filters are added and dropped as the window advances. A possible match is confirmed on disk.
 
 use std::ops::Range;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -9,20 +9,22 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use decree_wire::position::Position;
 use fastbloom::BloomFilter;
 
-/// So many identities share a filter: of 192 KiB, in which 3 of 1,000 others are taken for one of them.
+/// Identities per filter. Each filter takes 192 KiB and has a false positive rate of 0.3%.
 const PART: usize = 1 << 17;
 const BITS: usize = 12 * PART;
-/// More than the widest window needs. Beyond them the last one fills up, and more is looked up than need be.
+/// Maximum number of filters, more than the largest window needs. Beyond it, the last filter overfills and
+/// causes extra lookups.
 const PARTS: usize = 16;
 
-/// What was noted, and not forgotten yet.
+/// An approximate set of the identities in the window.
 #[derive(Debug, Default)]
 pub(super) struct Seen(Mutex<Noted>);
 
 #[derive(Debug, Default)]
 struct Noted {
     parts: Vec<Part>,
-    /// There a process before this one wrote what is not noted yet. As long as there is some, everything may be there.
+    /// Positions from the previous process that are not in the filters yet. While set, every identity may
+    /// match.
     missing: Option<Range<Position>>,
 }
 
@@ -34,7 +36,7 @@ struct Part {
 }
 
 impl Seen {
-    /// To be noted before it is written: who looks it up may come at once.
+    /// Adds an identity. Call this before writing it to the store, since a lookup can follow immediately.
     pub(super) fn note(&self, hash: &[u8; 32], position: Position) {
         let parts = &mut self.noted().parts;
         if parts.len() < PARTS && parts.last().is_none_or(|part| part.count >= PART) {
@@ -48,23 +50,23 @@ impl Seen {
         }
     }
 
-    /// Whether this identity may have been noted; if not, it certainly was not, or lies before the floor.
+    /// Whether the identity may have been added. If `false`, it was never added or is before the floor.
     pub(super) fn may_hold(&self, hash: &[u8; 32]) -> bool {
         let noted = self.noted();
         noted.missing.is_some() || noted.parts.iter().any(|part| part.filter.contains(hash))
     }
 
-    /// What lies before the floor need not be known any more.
+    /// Drops the filters that cover only positions before `floor`.
     pub(super) fn forget_before(&self, floor: Position) {
         self.noted().parts.retain(|part| part.newest >= floor);
     }
 
-    /// Where something is that was not noted yet.
+    /// The positions that still have to be backfilled.
     pub(super) fn missing(&self) -> Option<Range<Position>> {
         self.noted().missing.clone()
     }
 
-    /// Something is there that was not noted yet, or no more of it.
+    /// Sets the positions that still have to be backfilled.
     pub(super) fn misses(&self, missing: Option<Range<Position>>) {
         self.noted().missing = missing;
     }
@@ -94,8 +96,8 @@ mod tests {
         }
         assert!((end - window..end).all(|n| seen.may_hold(&name(n))));
         let others = (0..10_000).filter(|n| seen.may_hold(&name(end + n))).count();
-        assert!(others < 300, "{others} of 10,000 that nobody noted");
-        assert!(seen.noted().parts.len() <= 5, "what is forgotten takes no memory");
+        assert!(others < 300, "{others} false positives in 10,000");
+        assert!(seen.noted().parts.len() <= 5, "expired filters are dropped");
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! What a store that was opened again says of what was begun, ended and dealt with.
+//! Tests what the store recovers after being reopened.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -65,7 +65,7 @@ fn dealt_with(store: &Store, bookmark: &mut Bookmark, position: Position, fate: 
     store.record(&dealt, bookmark).unwrap();
 }
 
-/// Whoever is killed between two lines of this is met by the next one with what stands at their ends.
+/// Reopens the store between steps, simulating a crash after each.
 #[test]
 fn a_delivery_is_begun_until_the_commit_that_ends_it_and_the_next_one_anew() {
     let folder = tempfile::tempdir().unwrap();
@@ -78,7 +78,7 @@ fn a_delivery_is_begun_until_the_commit_that_ends_it_and_the_next_one_anew() {
     step(&|store, _| store.begin(&begun(1, 1)).unwrap());
     assert_eq!(left(), Some(begun(1, 1)));
     step(&|store, _| store.note_attempts(&Attempts::default()).unwrap());
-    assert_eq!(left(), Some(begun(1, 1)), "in doubt it stays begun");
+    assert_eq!(left(), Some(begun(1, 1)), "a delivery in doubt keeps its intent");
     step(&|store, _| store.begin(&begun(1, 2)).unwrap());
     assert_eq!(left(), Some(begun(1, 2)));
     step(&|store, _| store.not_processed(&Attempts::default()).unwrap());
@@ -96,7 +96,7 @@ fn a_delivery_is_begun_until_the_commit_that_ends_it_and_the_next_one_anew() {
     step(&|store, _| store.forget(None, &Attempts::default()).unwrap());
     assert_eq!(left(), None);
     step(&|store, _| store.begin(&begun(1, 1)).unwrap());
-    assert_eq!(left(), Some(begun(1, 1)), "positions begin anew, deliveries go on");
+    assert_eq!(left(), Some(begun(1, 1)), "positions restart, sequence numbers continue");
 }
 
 #[test]
@@ -154,7 +154,7 @@ fn all_is_written_out_again_once_a_disk_is_fast_again() {
                 dealt_with(&store, &mut bookmark, position, &fate);
             }
         });
-        // A slow disk is a matter of time: who writes may have to stand still meanwhile.
+        // Simulating a slow disk takes real time. The writer may stall meanwhile.
         std::thread::sleep(Duration::from_secs(2));
         drop(slow);
         std::thread::sleep(Duration::from_secs(1));
@@ -173,7 +173,7 @@ async fn who_looks_a_command_up_on_a_slow_disk_holds_up_nobody_else() {
     let folder = tempfile::tempdir().unwrap();
     let (store, _) = Store::open(folder.path(), "boot", "pod").unwrap();
     let identity = Identity { source: "s".into(), id: "a".into() };
-    store.seen.note(&Name::of(&identity).0, Position(1)); // what can't be there is not looked up
+    store.seen.note(&Name::of(&identity).0, Position(1)); // force a disk lookup
     let life = Arc::new(crate::life::scripted::ScriptedLife::new(1));
     let skips = tokio::sync::watch::channel(Default::default()).1;
     let board = Arc::new(Board::new(store, life, Standing::default(), skips));
@@ -183,7 +183,7 @@ async fn who_looks_a_command_up_on_a_slow_disk_holds_up_nobody_else() {
     let writes = std::thread::spawn(move || {
         let _lock = slow.store.identities.tree.get_version_history_lock();
         begins.wait();
-        // Until enough others had their turn, or none will.
+        // Hold the lock until other tasks have run often enough, or clearly never will.
         let _ = until.recv_timeout(Duration::from_secs(60));
     });
     is_slow.wait();

@@ -1,14 +1,14 @@
-//! What is older than the settings' bounds leaves the store: bit by bit, with each entry that is recorded.
+//! Expires identities and results beyond the configured limits, incrementally with each recorded entry.
 
 use fjall::OwnedWriteBatch as WriteBatch;
 
 use super::super::rows::{Bookmark, Fate, Kept};
 use super::{Dealt, Error, Name, Store, failed, position};
 
-/// At most so many rows are swept away with one entry: what has to go goes bit by bit.
+/// Maximum number of identities deleted per recorded entry.
 const SWEEP: usize = 64;
 
-/// So many more than `bound` are kept until they are swept away together. The same in every agent.
+/// How many rows beyond `bound` accumulate before they are deleted together. The same on every agent.
 fn slack(bound: u64) -> u64 {
     (bound / 128).min(SWEEP as u64)
 }
@@ -20,7 +20,7 @@ impl Store {
         bookmark: &mut Bookmark,
         dealt: &Dealt<'_>,
     ) -> Result<(), Error> {
-        // Once in a while, many at once: to find the first is most of the work.
+        // Delete in batches, because seeking to the first row is most of the cost.
         if bookmark.floor.0.saturating_sub(bookmark.swept.0) <= slack(dealt.bounds.window) {
             return Ok(());
         }
@@ -34,7 +34,7 @@ impl Store {
                 swept = position;
                 break;
             }
-            // The identity may have come again since, or with this entry: then the row is that one's.
+            // If the identity has recurred, possibly in this entry, its row belongs to the newer command.
             let again = own.as_ref().is_some_and(|own| own[..] == hash[..]);
             if !again && self.place(&hash)?.is_some_and(|(of, _)| of == position) {
                 batch.remove(&self.identities, hash);
@@ -160,7 +160,7 @@ mod tests {
         assert_eq!(
             (bookmark.floor, bookmark.swept),
             (Position(190), Position(190)),
-            "what was forgotten stays so"
+            "the floor never moves back"
         );
     }
 }
