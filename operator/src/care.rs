@@ -1,18 +1,19 @@
-//! Care for agents that run: who has to be evicted, what guards them, and what a person should know of them.
+//! Remediation for running agents: eviction planning, disruption budgets, network isolation and warnings.
 //!
-//! ```text
-//!  pods, heartbeats ─▶ evict (backoff) ─▶ the next pod to be evicted, and why each of the others waits
-//!  heartbeats       ─▶ poison          ─▶ for whom no more is tried: what one pod after the other dies of
-//!  pods             ─▶ bare            ─▶ agents without a sidecar
-//!  budgets, policies of others ─▶ guard ─▶ which of ours to write, which to delete
-//!  the group        ─▶ spared          ─▶ how many of its agents may be away at a time
-//!  Services         ─▶ bypass          ─▶ ways around the log
-//!  pods, heartbeats ─▶ outdated        ─▶ who has to be restarted to get what the spec and the operator say
-//!  heartbeats       ─▶ volumes         ─▶ whose log has no room left, or soon won't have
-//!  heartbeats       ─▶ mirrors         ─▶ what keeps a group from its topics
-//!  groups           ─▶ groups          ─▶ consumer groups of pods that are gone
-//! ```
-//! Everything here is pure; `engine::tend` feeds and obeys it.
+//! | Input | Module | Result |
+//! | --- | --- | --- |
+//! | pods, heartbeats | [`evict`], [`backoff`] | The next pod to evict, and what blocks the others |
+//! | heartbeats | [`poison`] | Commands that crash the application in successive pods |
+//! | pods | [`bare`] | Labeled pods without a sidecar |
+//! | budgets, policies | [`guard`] | PodDisruptionBudgets and NetworkPolicies to apply or delete |
+//! | the group | [`spared`] | How many agents may be unavailable at once |
+//! | Services | [`bypass`] | Services that bypass the log |
+//! | pods, heartbeats | [`outdated`] | Pods that need a restart to pick up a change |
+//! | heartbeats | [`volumes`] | Log volumes that are full or nearly full |
+//! | heartbeats | [`mirrors`] | Stalled ingest or publishing |
+//! | consumer groups | [`groups`] | Consumer groups of deleted pods |
+//!
+//! None of these modules does I/O. The engine reconciler supplies the inputs and acts on the results.
 
 pub mod backoff;
 pub mod bare;

@@ -1,4 +1,5 @@
-//! Evictions, and what is asked of the API server before one: as it stands now, and once, so that a refusal is an answer.
+//! API client for evictions and the checks that precede them. Reads bypass the cache, and requests are not
+//! retried, so that the caller sees every refusal.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,12 +12,12 @@ use kube::api::{ListParams, Patch, PatchParams, PostParams};
 use kube::{Api, Client, Config};
 use serde_json::{Value, json};
 
-/// For one request.
+/// Timeout for one request.
 const LIMIT: Duration = Duration::from_secs(10);
-/// The engine that the dry run of a pod names; nobody's.
+/// The nonexistent engine that the dry-run pod refers to.
 const NOBODY: &str = "decree-injection-check";
 
-/// Asks the API server. Its client does not try again by itself: 429 is how a budget says no.
+/// Evicts pods. Client retries are disabled, because 429 is how a PodDisruptionBudget refuses an eviction.
 #[derive(Clone)]
 pub struct Evictor {
     client: Client,
@@ -27,20 +28,20 @@ pub struct Evictor {
 /// Why a pod was not evicted.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// A PodDisruptionBudget says no, for now.
-    #[error("a PodDisruptionBudget does not allow its eviction now: {0}")]
+    /// A PodDisruptionBudget currently forbids the eviction.
+    #[error("a PodDisruptionBudget does not allow the eviction yet: {0}")]
     Budget(String),
-    /// The group that it belongs to needs it, for now.
-    #[error("its group can't do without it now: {0}")]
+    /// The pod's group currently needs it.
+    #[error("the group cannot spare this member yet: {0}")]
     Needed(String),
-    /// It is not there any more, or not the one that was meant.
-    #[error("it is gone")]
+    /// The pod no longer exists, or its UID has changed.
+    #[error("the pod no longer exists")]
     Gone,
-    /// The API server said no for another reason.
-    #[error("its eviction failed: {0}")]
+    /// The request failed for another reason.
+    #[error("eviction failed: {0}")]
     Api(#[source] Box<kube::Error>),
-    /// The API server said nothing.
-    #[error("its eviction failed: no answer from the API server within {LIMIT:?}")]
+    /// The request timed out.
+    #[error("eviction failed: no response from the API server within {LIMIT:?}")]
     Late,
 }
 
@@ -51,7 +52,7 @@ impl std::fmt::Debug for Evictor {
 }
 
 impl Evictor {
-    /// With a client of its own.
+    /// Creates an evictor with its own API client.
     ///
     /// # Errors
     /// If there is no kubeconfig and no service account.
@@ -61,10 +62,10 @@ impl Evictor {
         Ok(Self { client: Client::try_from(config)?, namespace })
     }
 
-    /// The engine's pods as they are now: a watch may be behind the last eviction.
+    /// Lists the engine's pods from the API server, because the watch may lag behind the last eviction.
     ///
     /// # Errors
-    /// If the API server does not answer.
+    /// If the request fails or times out.
     pub async fn pods(&self, engine: &EngineName) -> Result<Vec<Arc<Pod>>, Error> {
         let api = Api::<Pod>::namespaced(self.client.clone(), &engine.namespace);
         let of_engine = ListParams::default().labels(&format!("{}={}", labels::ENGINE, engine.name));
@@ -72,10 +73,10 @@ impl Evictor {
         Ok(list.items.into_iter().map(Arc::new).collect())
     }
 
-    /// Evicts this pod and no other of its name.
+    /// Evicts the pod, with its UID as a precondition.
     ///
     /// # Errors
-    /// If it was not evicted.
+    /// If the pod was not evicted.
     pub async fn evict(&self, namespace: &str, pod: &str, uid: &str) -> Result<(), Error> {
         let api = Api::<Pod>::namespaced(self.client.clone(), namespace);
         let eviction = json!({
@@ -88,32 +89,37 @@ impl Evictor {
             .map(drop)
     }
 
-    /// Takes this pod, and no other of its name, out of the budget over a group's members. By the status' door: the right to
-    /// patch pods whole is the right to run anything in them.
+    /// Labels the pod with this UID as uninjected, which removes it from the group's budget.
+    ///
+    /// Uses the status subresource, because permission to patch whole pods would allow running arbitrary code
+    /// in them.
     ///
     /// # Errors
-    /// If the API server does not do it.
+    /// If the patch fails.
     pub async fn mark_bare(&self, namespace: &str, pod: &str, uid: &str) -> Result<(), Error> {
         let api = Api::<Pod>::namespaced(self.client.clone(), namespace);
         let patch = json!({"metadata": {"uid": uid, "labels": {labels::BARE: "true"}}});
         note(&api, pod, patch).await
     }
 
-    /// Has this pod's kubelet look at its volumes now: it does whenever the pod changes, and else once in a minute or two.
+    /// Annotates the pod so that the kubelet refreshes its volumes now. The kubelet does so on every pod
+    /// change, and otherwise only every minute or two.
     ///
     /// # Errors
-    /// If the API server does not do it.
+    /// If the patch fails.
     pub async fn hurry(&self, namespace: &str, pod: &str, uid: &str, now: Timestamp) -> Result<(), Error> {
         let api = Api::<Pod>::namespaced(self.client.clone(), namespace);
         let patch = json!({"metadata": {"uid": uid, "annotations": {labels::TOLD: now.to_string()}}});
         note(&api, pod, patch).await
     }
 
-    /// Whether a labelled pod that is created now comes to the webhook. Shown by one that it refuses, as its engine does
-    /// not exist: a dry run in the operator's own namespace, so that it needs the right to create pods nowhere else.
+    /// Checks that the API server sends new labeled pods to the webhook.
+    ///
+    /// Submits a dry-run pod that names a nonexistent engine, and expects the webhook to reject it. The dry
+    /// run uses the operator's own namespace, so the operator needs no permission to create pods elsewhere.
     ///
     /// # Errors
-    /// If it does not, or nobody can say, in words for a person.
+    /// Returns a user-facing reason if the webhook was not called or the check was inconclusive.
     pub async fn injects(&self) -> Result<(), String> {
         let api = Api::<Pod>::namespaced(self.client.clone(), &self.namespace);
         let pod = json!({
@@ -121,20 +127,21 @@ impl Evictor {
             "metadata": {"name": NOBODY, "labels": {labels::ENGINE: NOBODY}},
             "spec": {"containers": [{"name": "none", "image": "none"}]},
         });
-        let pod: Pod = serde_json::from_value(pod).map_err(|error| format!("write a pod: {error}"))?;
+        let pod: Pod =
+            serde_json::from_value(pod).map_err(|error| format!("build the dry-run pod: {error}"))?;
         let dry_run = PostParams { dry_run: true, ..PostParams::default() };
         match tokio::time::timeout(LIMIT, api.create(&dry_run, &pod)).await {
-            Err(_) => Err(format!("no answer from the API server within {LIMIT:?}")),
-            Ok(Ok(_)) => Err("the API server creates labelled pods without asking the webhook; see the \
-                              MutatingWebhookConfiguration of the operator's chart"
+            Err(_) => Err(format!("no response from the API server within {LIMIT:?}")),
+            Ok(Ok(_)) => Err("the API server admits labeled pods without calling the webhook; check the \
+                              operator's MutatingWebhookConfiguration"
                 .to_owned()),
             Ok(Err(kube::Error::Api(status))) if status.message.contains("no DecisionEngine named") => Ok(()),
-            Ok(Err(error)) => Err(format!("a dry run of a labelled pod ended with: {error}")),
+            Ok(Err(error)) => Err(format!("the dry run of a labeled pod failed: {error}")),
         }
     }
 }
 
-/// Writes to a pod's metadata by the status' door.
+/// Patches a pod's metadata through the status subresource.
 async fn note(api: &Api<Pod>, pod: &str, patch: Value) -> Result<(), Error> {
     let parameters =
         PatchParams { field_manager: Some(labels::FIELD_MANAGER.to_owned()), ..PatchParams::default() };

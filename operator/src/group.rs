@@ -1,10 +1,11 @@
-//! The reconcile of one group, on one page: fetch, validate, plan, apply, status. Who belongs to the Raft membership that
-//! orders an engine's commands, and what is to be done about it.
+//! The ConsensusGroup reconciler. It manages the Raft membership that orders an engine's commands.
+//!
+//! Each round has five phases and takes at most one membership step. After a step, all state is read again.
 //!
 //! ```text
-//!  fetch ─▶ validate ─▶ facts ─▶ view: the leader, how each member does ─▶ plan: one step, or what is waited for
-//!    │                                                                      └─ begin, again, change, gates
-//!    └─ call ──mutual TLS──▶ sidecars ◀── apply: one step, then all is read anew
+//!  fetch ─▶ validate ─▶ plan ─▶ apply ─▶ status
+//!    │                            │
+//!    └──mutual TLS─▶ sidecars ◀───┘
 //! ```
 
 pub mod apply;
@@ -49,35 +50,35 @@ use crate::engine::context::Context;
 use crate::engine::problem::{Alert, Cure, Problem};
 use crate::metrics::Ended;
 
-/// So many steps are taken before others get a turn.
+/// Maximum rounds per reconcile, after which other groups get a turn.
 const ROUNDS: usize = 8;
-/// A round's limit: whatever hangs, hangs no longer than this, and only this group.
+/// Timeout for one round. A hung round blocks only this group.
 const LIMIT: Duration = Duration::from_secs(60);
-/// A group that agrees, or whose learners catch up, has done so within this as a rule.
+/// Requeue delay while a membership change commits or learners catch up. Both usually finish within it.
 const SOON: Duration = Duration::from_millis(300);
-/// While a group can order nothing, it is looked at so often.
+/// Requeue delay while the group has no quorum.
 const OUTSTANDING: Duration = Duration::from_secs(1);
-/// And at rest: leaders change by themselves.
+/// Requeue delay in the steady state. Polling is needed because the leader can change at any time.
 const AT_REST: Duration = Duration::from_secs(5);
-/// After a reconcile that could not even write the status.
+/// Requeue delay after a failed reconcile.
 const RETRY: Duration = Duration::from_secs(5);
 
-/// Why a reconcile could not be finished: nothing is known, or nothing can be written. The rest is in the status.
+/// A failure that aborts the reconcile. All other problems are reported in the status.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// Nothing is known.
-    #[error("look at group {0}")]
+    /// The group's state could not be read.
+    #[error("fetch the state of group {0}")]
     Fetch(GroupName, #[source] Box<fetch::Error>),
-    /// Nothing can be written.
+    /// The status could not be written.
     #[error("write the status of group {0}")]
     Status(GroupName, #[source] Box<apply::Error>),
-    /// Something hangs.
-    #[error("reconcile group {0}: no end within {LIMIT:?}")]
+    /// A round timed out.
+    #[error("reconcile group {0}: timed out after {LIMIT:?}")]
     Late(GroupName),
 }
 
 impl Error {
-    /// One word for metrics.
+    /// The label value for metrics.
     #[must_use]
     pub fn reason(&self) -> &'static str {
         match self {
@@ -88,16 +89,16 @@ impl Error {
     }
 }
 
-/// Brings one group a step nearer to what is wanted of it, and says how far it is.
+/// Moves one group toward its desired state and updates its status.
 ///
 /// # Errors
-/// If the API server can't be read or written.
+/// If reading from or writing to the API server fails, or a round times out.
 pub async fn reconcile(object: Arc<ConsensusGroup>, context: Arc<Context>) -> Result<Action, Error> {
     let begun = Instant::now();
     let name = name_of(object.as_ref());
     let result = tokio::select! {
         biased;
-        // Another operator acts, or is about to.
+        // The leader lease was lost. Another operator has taken over or is about to.
         () = context.leads.lost() => return Ok(Action::await_change()),
         result = rounds(&name, &context) => result,
     };
@@ -126,13 +127,13 @@ async fn rounds(name: &GroupName, context: &Context) -> Result<Next, Error> {
     Ok(Next::Again)
 }
 
-/// What comes after a round.
+/// What to do after a round.
 enum Next {
-    /// The group does not exist any more, or nothing is done to it until it changes.
+    /// The group has been deleted or is being deleted.
     Gone,
-    /// What was done has to be looked at.
+    /// Something changed, so run another round.
     Again,
-    /// Nothing more can be done for now.
+    /// Nothing more to do until the requeue delay has passed.
     Done { problem: Option<&'static str>, again: Duration },
 }
 
@@ -187,9 +188,9 @@ impl Outcome {
         [self.plan.alerts.as_slice(), &self.applied.alerts].concat()
     }
 
-    /// What is outstanding.
+    /// The pending work, if any.
     fn waiting(&self) -> Option<&'static str> {
-        let step = self.plan.step.as_ref().map(|_| "the membership changes");
+        let step = self.plan.step.as_ref().map(|_| "A membership change is in progress.");
         self.plan.waiting.or(step)
     }
 
@@ -199,7 +200,7 @@ impl Outcome {
         }
         let problem = self.problems().first().map(|problem| problem.reason);
         let pods = self.valid.as_ref().is_some_and(|valid| !valid.facts.pods.is_empty());
-        // What goes away by itself is looked at as often as what is waited for.
+        // Transient problems are polled as often as pending work.
         let person = self.plan.problems.iter().any(|problem| problem.cure == Cure::Person);
         let again = match (self.waiting(), &self.plan.no_quorum) {
             _ if person || !self.applied.problems.is_empty() || !pods => AT_REST,
@@ -216,13 +217,13 @@ fn refused(problem: Problem) -> Plan {
     Plan { problems: vec![problem], no_quorum, ..Plan::default() }
 }
 
-/// Whether it is written already which engine the group orders for: before that nothing is done.
+/// Whether the status already records the group's engine. Nothing else happens until it does.
 fn is_bound(valid: &Valid, fetched: &Fetched) -> bool {
     let bound = fetched.object.status.as_ref().and_then(|status| status.engine.as_ref());
     bound == Some(&valid.engine)
 }
 
-/// The engine that the group orders for, by its whole name.
+/// The namespaced name of the group's engine.
 fn engine_of(name: &GroupName, valid: &Valid) -> EngineName {
     EngineName { namespace: name.namespace.clone(), name: valid.engine.name.clone() }
 }
@@ -231,17 +232,17 @@ fn view(valid: &Valid) -> Option<View<'_>> {
     View::of(&valid.facts, valid.facts.genesis.as_ref()?)
 }
 
-/// Says that the group is paused, and leaves all else as it is.
+/// Sets the `Paused` condition and keeps the leader up to date. The rest of the status is left unchanged.
 async fn pause(name: &GroupName, fetched: &Fetched, context: &Context) -> Result<(), Error> {
     let message = format!(
-        "the annotation {} is set: nobody is added to this group, promoted or removed, and its other conditions are those of \
-         before; remove the annotation to go on",
+        "Reconciliation is paused: no members are added, promoted or removed, and the other conditions \
+         are not updated. Remove the {} annotation to resume.",
         labels::PAUSED
     );
     let previous = fetched.object.status.clone().unwrap_or_default();
     let generation = fetched.object.metadata.generation;
     let mut paused = status::with(&previous, "Paused", &message, generation, Timestamp::now());
-    // Heartbeats and settings go through whoever leads.
+    // Keep tracking the leader, because heartbeats and settings go through it.
     let valid = validate::validate(fetched).ok();
     if let Some(view) = valid.as_ref().and_then(view) {
         paused.leader = Some(view.pod.name.clone());
@@ -257,7 +258,7 @@ async fn pause(name: &GroupName, fetched: &Fetched, context: &Context) -> Result
     Ok(())
 }
 
-/// Writes the status if it differs, and tells what changed.
+/// Writes the status if it changed, and publishes Events.
 async fn write(
     name: &GroupName,
     fetched: &Fetched,
@@ -272,7 +273,7 @@ async fn write(
     let (problems, mut alerts) = (outcome.problems(), outcome.alerts());
     if let Some(valid) = &outcome.valid {
         let heard = context.heartbeats.glance(&engine_of(name, valid), Instant::now());
-        // Without pods nobody is left who could say that it is over.
+        // Without pods, no heartbeat could ever clear the previous warnings.
         let before = if valid.facts.pods.is_empty() { &none } else { previous };
         alerts.extend(said::said(&heard, &before.conditions));
     }
@@ -297,7 +298,7 @@ async fn write(
             context.group_notes.numbers_written(name, Instant::now());
         }
         notes.extend(explain::changes(&fetched.object, previous, &status));
-        // Whom the engine asks, and what its sidecars are told, may be another now.
+        // The engine may need to contact a new leader or update the sidecar configuration.
         let engine = outcome.valid.as_ref().map(|valid| engine_of(name, valid));
         if let Some(engine) = engine.filter(|_| concerns_engine(previous, &status)) {
             context.nudge(engine);
@@ -307,7 +308,8 @@ async fn write(
     Ok(())
 }
 
-/// Whether a status is true for a moment only: the next step follows at once. Who leads is told always.
+/// Whether the status is transient and need not be written, because the next step follows immediately. A
+/// leader change is always written.
 fn passes(outcome: &Outcome, previous: &ConsensusGroupStatus, status: &ConsensusGroupStatus) -> bool {
     outcome.applied.look_again
         && outcome.applied.problems.is_empty()
@@ -328,9 +330,9 @@ fn concerns_engine(previous: &ConsensusGroupStatus, status: &ConsensusGroupStatu
         || explain::OF_ENGINE.iter().any(|type_| differs(type_))
 }
 
-/// When to try again after an error.
+/// Logs a failed reconcile and schedules a retry.
 #[must_use]
-#[allow(clippy::needless_pass_by_value)] // as the controller calls it
+#[allow(clippy::needless_pass_by_value)] // The controller requires this signature.
 pub fn on_error(object: Arc<ConsensusGroup>, error: &Error, _: Arc<Context>) -> Action {
     let causes = std::iter::successors(std::error::Error::source(error), |error| error.source());
     let causes: Vec<String> = causes.map(ToString::to_string).collect();
@@ -338,7 +340,7 @@ pub fn on_error(object: Arc<ConsensusGroup>, error: &Error, _: Arc<Context>) -> 
     Action::requeue(RETRY)
 }
 
-/// Namespace and name.
+/// The group's namespace and name.
 #[must_use]
 pub fn name_of(object: &ConsensusGroup) -> GroupName {
     GroupName { namespace: object.namespace().unwrap_or_default(), name: object.name_any() }

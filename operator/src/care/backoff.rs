@@ -1,16 +1,16 @@
-//! How long something is left alone that did not help: evicting an owner's pods, asking silent brokers. Pure: `now` is an
-//! argument.
+//! Exponential backoff for actions that did not help, such as evicting an owner's pods or retrying
+//! unresponsive brokers. Callers pass in the current time.
 
 use std::time::{Duration, Instant};
 
-/// After the first time; each further one doubles it.
+/// Delay after the first attempt. Each further attempt doubles it.
 const FIRST: Duration = Duration::from_secs(10);
-/// It does not grow beyond this.
+/// Upper bound on the delay.
 const LONGEST: Duration = Duration::from_secs(300);
-/// After so long without another the next one is a first again.
+/// The backoff resets after this long without an attempt.
 const FORGOTTEN: Duration = Duration::from_secs(900);
 
-/// What is remembered of it.
+/// Backoff state: the number of attempts and the time of the last one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Backoff {
     times: u32,
@@ -18,14 +18,14 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    /// It happened once more, after `before`.
+    /// Records an attempt on top of the previous state, `before`.
     #[must_use]
     pub fn after(before: Option<Self>, now: Instant) -> Self {
         let before = before.filter(|before| !before.is_over(now));
         Self { times: before.map_or(1, |before| before.times.saturating_add(1)), last: now }
     }
 
-    /// How long the next one has to wait; none if it need not.
+    /// Time until the next attempt is allowed, or `None` if it is allowed now.
     #[must_use]
     pub fn left(&self, now: Instant) -> Option<Duration> {
         let doublings = self.times.saturating_sub(1).min(8);
@@ -33,7 +33,7 @@ impl Backoff {
         wait.checked_sub(now.saturating_duration_since(self.last)).filter(|left| !left.is_zero())
     }
 
-    /// Whether nothing of it counts any more.
+    /// Whether the backoff has expired and can be dropped.
     #[must_use]
     pub fn is_over(&self, now: Instant) -> bool {
         now.saturating_duration_since(self.last) >= FORGOTTEN

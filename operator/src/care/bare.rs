@@ -1,5 +1,6 @@
-//! Labelled pods without a sidecar: they were made while the webhook was away, or got the label afterwards; and whether
-//! a successor would have one. Pure.
+//! Finds labeled pods without a sidecar, and checks whether a replacement would get one.
+//!
+//! A pod is uninjected if it was created while the webhook was unavailable, or was labeled after creation.
 
 use std::sync::Arc;
 
@@ -14,15 +15,17 @@ use crate::inject::select::Skip;
 use crate::inject::sidecar::Sidecar;
 use crate::inject::{self, Answer};
 
-/// Pods that say that they are agents and aren't.
+/// Live pods that carry the engine label but have no sidecar.
 pub fn bare(all: &[Arc<Pod>]) -> impl Iterator<Item = &Pod> {
     all.iter()
         .map(AsRef::as_ref)
         .filter(|pod| !pods::is_ending(pod) && !pods::has_ended(pod) && !pods::is_injected(pod))
 }
 
-/// Those that may be evicted once it is shown that injection works: each owner's first one, and a further one only when
-/// a pod that the owner made since then has its sidecar. An owner whose pods stay bare is thus tried once.
+/// Uninjected pods that may be evicted once injection is known to work.
+///
+/// Each owner gets one eviction. It gets another only after a pod it has created since then is ready with a
+/// sidecar, so an owner whose pods are never injected is tried just once.
 pub fn replaceable<'a>(all: &'a [Arc<Pod>], memory: &Memory) -> Vec<&'a Pod> {
     let hopeful = |pod: &&Pod| {
         let Some(owner) = pods::owner(pod) else { return false };
@@ -36,26 +39,26 @@ pub fn replaceable<'a>(all: &'a [Arc<Pod>], memory: &Memory) -> Vec<&'a Pod> {
     bare(all).filter(hopeful).collect()
 }
 
-/// Whether the injection takes such a pod; one that has its sidecar was taken before.
+/// Checks that the webhook would admit a replacement for this pod. An already injected pod passes.
 ///
 /// # Errors
-/// If it does not, in words for a person.
+/// Returns a user-facing reason if the replacement would be rejected or left uninjected.
 pub fn would_be_injected(pod: &Pod, engine: &DecisionEngine, installed: &Sidecar) -> Result<(), String> {
     let namespace = pod.namespace().unwrap_or_default();
     match inject::answer(&stripped(pod), &namespace, &[engine], installed) {
         Answer::Injected { .. } | Answer::Amended { .. } | Answer::Unchanged(Skip::AlreadyInjected) => Ok(()),
-        // Somebody wrote over its annotation: its successor is made from a template without the sidecar.
+        // The pod's annotation was overwritten. Its replacement comes from a template without the sidecar.
         Answer::Refused(Refusal::ContainerTaken) if pods::is_injected(pod) => Ok(()),
         Answer::Refused(refusal) => {
-            Err(format!("it stays, because its successor would not be created: {refusal}"))
+            Err(format!("eviction is blocked because the replacement pod would be rejected: {refusal}"))
         }
         Answer::Unchanged(skip) => {
-            Err(format!("it stays, because injection passes over it: {}", skip.reason()))
+            Err(format!("eviction is blocked because injection skips this pod: {}", skip.reason()))
         }
     }
 }
 
-/// The pod as its owner would make it: without what only one that runs has.
+/// The pod as its owner would submit it, without the fields that are set at run time.
 fn stripped(pod: &Pod) -> Pod {
     let mut stripped = Pod { status: None, ..pod.clone() };
     stripped.metadata.uid = None;
@@ -119,14 +122,14 @@ mod tests {
         };
         assert_eq!(judged(&|_| {}), Ok(()));
         let ran = judged(&|pod| pod.spec.as_mut().unwrap().node_name = Some("node1".into()));
-        assert_eq!(ran, Ok(()), "that it runs somewhere is nothing of its template");
+        assert_eq!(ran, Ok(()), "the assigned node is not part of the template");
         let host = judged(&|pod| pod.spec.as_mut().unwrap().host_network = Some(true)).unwrap_err();
-        assert!(host.contains("would not be created") && host.contains("hostNetwork"), "{host}");
+        assert!(host.contains("would be rejected") && host.contains("hostNetwork"), "{host}");
         let unlabelled = judged(&|pod| pod.metadata.labels = None).unwrap_err();
-        assert!(unlabelled.contains("passes over it"), "{unlabelled}");
+        assert!(unlabelled.contains("injection skips this pod"), "{unlabelled}");
 
         let named = |pod: &mut Pod| pod.spec.as_mut().unwrap().containers[0].name = "decree".into();
-        assert!(judged(&named).unwrap_err().contains("would not be created"));
+        assert!(judged(&named).unwrap_err().contains("would be rejected"));
         let agent = pod("a", true);
         let lost_its_annotation = would_be_injected(&agent, &engine(), &Sidecar::new("sidecar:1"));
         assert_eq!(lost_its_annotation, Ok(()), "its template has no sidecar");

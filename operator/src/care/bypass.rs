@@ -1,4 +1,4 @@
-//! Services that lead to agents past their sidecars. Pure.
+//! Detects Services that route to an application's port directly, bypassing the sidecar and the log.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use super::{guard, pods};
 use crate::engine::problem::Alert;
 use crate::spec::{Class, Engine};
 
-/// The Services of the namespace that go around the log, if any does.
+/// Returns a warning if any Service in the namespace bypasses the log.
 #[must_use]
 pub fn bypassed(engine: &Engine, all: &[Arc<Pod>], services: &[Arc<Service>]) -> Option<Alert> {
     let ways: Vec<String> = engine
@@ -23,9 +23,8 @@ pub fn bypassed(engine: &Engine, all: &[Arc<Pod>], services: &[Arc<Service>]) ->
     (!ways.is_empty()).then(|| Alert {
         reason: "Bypassed",
         message: format!(
-            "around the log lead: {}. What is changed there is changed in one pod alone. Let the Service's targetPort be the \
-             port's name in the pod template, which the injection leads to the sidecar, or {}; a Service that is only read \
-             through does no harm, but what is sent through it can't be seen from here",
+            "Traffic can bypass the log through {}. Writes sent this way change only one pod, while \
+             read-only use is harmless. Set targetPort to the port's name in the pod template, or {}.",
             ways.join(", "),
             own_service(engine)
         ),
@@ -36,7 +35,7 @@ fn own_service(engine: &Engine) -> String {
     let own: Vec<&str> =
         engine.classes.iter().filter_map(|class| Some(class.service.as_ref()?.name.as_str())).collect();
     match own.as_slice() {
-        [] => "set replicate.service and use the Service that Decree makes".to_owned(),
+        [] => "set replicate.service and use the Service that Decree creates".to_owned(),
         own => format!("use Service {}", pods::named(own.iter().copied())),
     }
 }
@@ -54,12 +53,16 @@ fn ways(engine: &Engine, class: &Class, all: &[Arc<Pod>], services: &[Arc<Servic
             let ports = service.spec.as_ref()?.ports.as_deref().unwrap_or_default();
             let port = ports.iter().find(|port| leads_to(port, class.port, &reached))?;
             let (name, class, app) = (service.name_any(), &class.name, class.port);
-            Some(format!("Service {name} (its port {} is port {app} of agents of class {class})", port.port))
+            Some(format!(
+                "Service {name} (port {} targets application port {app} of class {class})",
+                port.port
+            ))
         })
         .collect()
 }
 
-/// Whether the Service selects this pod. One without a selector has its endpoints from somebody else.
+/// Whether the Service selects this pod. A Service without a selector has externally managed endpoints and
+/// never matches.
 #[must_use]
 pub fn selects(service: &Service, pod: &Pod) -> bool {
     let selector = service.spec.as_ref().and_then(|spec| spec.selector.as_ref());
@@ -79,7 +82,7 @@ fn leads_to(port: &ServicePort, application: u16, reached: &[&Pod]) -> bool {
     tcp && leads
 }
 
-/// What a port's name means in a pod: Kubernetes asks the containers first.
+/// Resolves a named port. Like Kubernetes, this checks regular containers before init containers.
 fn number(pod: &Pod, name: &str) -> Option<i32> {
     let spec = pod.spec.as_ref()?;
     let containers = spec.containers.iter().chain(spec.init_containers.iter().flatten());
@@ -124,7 +127,7 @@ mod tests {
         let pods = [Arc::new(example("a", true))];
         let mine = service(json!({"port": 8181}));
         let message = bypassed(&engine(), &pods, std::slice::from_ref(&mine)).unwrap().message;
-        for part in ["Service mine", "8181", "targetPort", "use Service policy", "only read"] {
+        for part in ["Service mine", "8181", "targetPort", "use Service policy", "read-only use"] {
             assert!(message.contains(part), "{part} in {message}");
         }
         assert!(bypassed(&engine(), &[], std::slice::from_ref(&mine)).is_none(), "it leads to no agent");

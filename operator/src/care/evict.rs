@@ -1,6 +1,7 @@
-//! Which pod is evicted next, if any, and why each other one that should be still waits. Pure: `now` is an argument.
+//! Eviction planner: selects the next pod to evict and explains why the other candidates wait. Does no I/O;
+//! callers pass in the current time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -15,82 +16,81 @@ use super::poison::Doubt;
 use crate::detector::suspect::{AgentView, Liveness, View};
 use crate::spec::{Class, Engine};
 
-/// Why a pod has to be made anew.
+/// Why a pod must be replaced.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cause {
-    /// In words for a person.
+    /// User-facing explanation.
     pub why: String,
-    /// It has no sidecar.
+    /// The pod has no sidecar.
     pub bare: bool,
-    /// The delivery that it comes from; none where it is something else.
+    /// The in-doubt delivery that caused this, if any.
     pub doubt: Option<Doubt>,
 }
 
 /// A pod that may be evicted now.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Eviction {
-    /// Its name.
+    /// Pod name.
     pub pod: String,
-    /// Its uid: this one and no other of that name.
+    /// Pod UID, so that a later pod with the same name is never evicted.
     pub uid: String,
-    /// Its controller's uid.
+    /// UID of the pod's controller.
     pub owner: String,
-    /// Its controller, by kind and name.
+    /// Kind and name of the pod's controller.
     pub owned_by: String,
-    /// Its class.
+    /// Agent class.
     pub class: String,
-    /// Why.
+    /// Reason for the eviction.
     pub cause: Cause,
 }
 
-/// A pod that waits for its eviction, or can't have one.
+/// A pod whose eviction is pending or blocked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outstanding {
-    /// Its name.
+    /// Pod name.
     pub pod: String,
-    /// Its uid.
+    /// Pod UID.
     pub uid: String,
-    /// Why it has to be evicted.
+    /// Reason for the eviction.
     pub cause: Cause,
-    /// What stands in the way; none where it is its turn.
+    /// What blocks the eviction, or `None` if this pod is next.
     pub hindrance: Option<String>,
 }
 
-/// What to do about an engine's pods.
+/// The eviction plan for an engine's pods.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Decision {
-    /// One step: all is looked at anew after it.
+    /// The pod to evict now. The caller plans again after each eviction.
     pub next: Option<Eviction>,
-    /// All that should be evicted.
+    /// All pods that need eviction.
     pub outstanding: Vec<Outstanding>,
-    /// When a back-off ends.
+    /// Time until the earliest backoff ends.
     pub again: Option<Duration>,
-    /// Agents for which no more is tried, by uid, and why.
+    /// Agents halted at a poison command, by pod UID. They are no longer evicted.
     pub poisoned: BTreeMap<String, Trouble>,
 }
 
-/// Agents that say that only a new pod helps them, by uid. Only who is heard now counts: what somebody said before it
-/// fell silent may have passed.
+/// Agents that request eviction, by pod UID. Only live agents count, because a silent agent's last heartbeat
+/// may be stale.
 #[must_use]
 pub fn called(view: &View) -> BTreeMap<String, Cause> {
     let live = view.agents.iter().filter(|(_, agent)| agent.liveness == Liveness::Live);
     live.filter_map(|(uid, agent)| Some((uid.clone(), cause(agent)?))).collect()
 }
 
-/// Agents that stand at the end of a log that a person gave up, by uid: built anew they begin with the one that took its
-/// place.
+/// Agents halted on a log that has been replaced, by pod UID. Their replacement pods start from the new log.
 #[must_use]
 pub fn stranded(view: &View, log: Option<&str>) -> BTreeMap<String, Cause> {
     let halted = view.agents.iter().filter_map(|(uid, agent)| Some((uid, agent.heartbeat.as_ref()?)));
     let elsewhere = |heartbeat: &Heartbeat| {
-        // One that stands before a version looks no further, and says nothing of the log's end.
+        // An agent halted at a version change stops reading, so it never reports the end of the log.
         let reasons = ["LogReplaced", reason::VERSION_BEHIND];
         let replaced = heartbeat.troubles.iter().any(|trouble| reasons.contains(&trouble.reason.as_str()));
         let follows = heartbeat.incarnation.as_ref().map(|incarnation| incarnation.0.as_str());
         heartbeat.state == State::Halted && replaced && follows.is_some() && log.is_some() && follows != log
     };
     let halted = halted.filter(|(_, heartbeat)| elsewhere(heartbeat));
-    let why = "it followed a log that was given up, and is built anew from the one in its place";
+    let why = "the agent's log was replaced, so it must be rebuilt from the new log";
     halted.map(|(uid, _)| (uid.clone(), Cause { why: why.to_owned(), bare: false, doubt: None })).collect()
 }
 
@@ -101,7 +101,7 @@ fn cause(agent: &AgentView) -> Option<Cause> {
         CallsFor::Eviction => {
             let trouble = heartbeat.troubles.first();
             let why = trouble.map_or_else(
-                || "its application's state is not known".to_owned(),
+                || "the application's state is unknown".to_owned(),
                 |trouble| format!("{}: {}", trouble.reason, trouble.message),
             );
             Some(Cause { why, bare: false, doubt: Doubt::of(agent) })
@@ -109,8 +109,10 @@ fn cause(agent: &AgentView) -> Option<Cause> {
     }
 }
 
-/// All but those that are ending in classes that are `complete` without them. On a node that has lost its power such a pod is there
-/// until a person sees to it, and nobody misses it.
+/// Filters out terminating pods of classes that are `complete` without them.
+///
+/// On a node that has lost power, a pod stays terminating until an administrator intervenes. It must not
+/// count as unavailable once it has been replaced.
 #[must_use]
 pub fn present(engine: &Engine, all: &[Arc<Pod>], complete: &[&str]) -> Vec<Arc<Pod>> {
     let replaced = |pod: &Pod| {
@@ -120,7 +122,7 @@ pub fn present(engine: &Engine, all: &[Arc<Pod>], complete: &[&str]) -> Vec<Arc<
     all.iter().filter(|pod| !replaced(pod)).cloned().collect()
 }
 
-/// Decides; `causes` are by pods' uids.
+/// Plans the next eviction. `causes` is keyed by pod UID.
 #[must_use]
 pub fn decide(
     engine: &Engine,
@@ -151,7 +153,7 @@ fn decide_class(
 ) {
     let calls = |pod: &Pod| causes.get(&uid(pod)).filter(|_| !pods::is_ending(pod));
     let going = |pod: &Pod| pods::is_ending(pod) || memory.was_evicted(&uid(pod), now);
-    // A pod without a sidecar never was an agent: that it is away, nobody misses.
+    // An uninjected pod was never an agent, so it does not count as unavailable.
     let missed =
         |pod: &&&Pod| going(pod) || (calls(pod).is_none() && pods::is_injected(pod) && !pods::is_ready(pod));
     let missed: Vec<&str> =
@@ -161,7 +163,7 @@ fn decide_class(
         (missed.len() + gone.len() >= engine.max_unavailable).then(|| full(engine, class, &missed, &gone));
     let mut calling: Vec<&Pod> =
         all.iter().copied().filter(|pod| calls(pod).is_some() && !going(pod)).collect();
-    // Agents first: what has no sidecar does not hold up the log.
+    // Evict agents first: uninjected pods do not hold up the log.
     calling.sort_by_key(|pod| (calls(pod).is_some_and(|cause| cause.bare), pod.name_any()));
     for pod in calling {
         let Some(cause) = calls(pod).cloned() else { continue };
@@ -173,7 +175,7 @@ fn decide_class(
             }
             Ok(of) => match &full {
                 Some(full) => Some(full.clone()),
-                None if decision.next.is_some() => Some("waits for another one's turn to end".to_owned()),
+                None if decision.next.is_some() => Some("waiting for another eviction to finish".to_owned()),
                 None => {
                     let (pod, uid, cause) = (name.clone(), uid.clone(), cause.clone());
                     let (owner, owned_by) = (of.uid.clone(), format!("{} {}", of.kind, of.name));
@@ -187,22 +189,25 @@ fn decide_class(
     }
 }
 
-/// Why nobody of this class may go: who is away, and what a person can do where nobody comes in its place.
+/// Explains why a class is at its `maxUnavailable` limit, and what to check if an evicted pod was not
+/// replaced.
 fn full(engine: &Engine, class: &Class, missed: &[&str], gone: &[&Awaited]) -> String {
     let mut why = format!(
-        "waits until more agents of class {} are ready, since no more than {} may be away at once \
-         (spec.failureDetection.restart.maxUnavailable)",
+        "waiting for more agents of class {} to become ready \
+         (spec.failureDetection.restart.maxUnavailable is {})",
         class.name, engine.max_unavailable
     );
     if !missed.is_empty() {
-        why += &format!(" and these are: {}", pods::named(missed.iter().copied()));
+        why += &format!(". Unavailable pods: {}", pods::named(missed.iter().copied()));
     }
     if !gone.is_empty() {
-        let owners = pods::named(gone.iter().map(|gone| gone.owner.as_str()));
+        let owners: BTreeSet<String> = gone.iter().map(|gone| gone.owner.replace(' ', "/")).collect();
         why += &format!(
-            "; {} was evicted, and no agent has come in its place: see why {owners} makes none (kubectl describe names a \
-             quota or a webhook that refuses); any new agent of the class ends this",
-            pods::named(gone.iter().map(|gone| gone.pod.as_str()))
+            ". Pod {} was evicted and has not been replaced. Check for a quota or webhook error with \
+             `kubectl -n {} describe {}`",
+            pods::named(gone.iter().map(|gone| gone.pod.as_str())),
+            engine.name.namespace,
+            Vec::from_iter(owners).join(" ")
         );
     }
     why
@@ -213,7 +218,7 @@ struct Hindrance {
     again: Option<Duration>,
 }
 
-/// What stands in the way of this pod alone; else its owner.
+/// Returns the pod's owner, or whatever blocks the eviction of this particular pod.
 fn hindrance<'a>(
     pod: &'a Pod,
     uid: &str,
@@ -221,14 +226,14 @@ fn hindrance<'a>(
     now: Instant,
 ) -> Result<&'a OwnerReference, Hindrance> {
     let Some(owner) = pods::owner(pod) else {
-        let why = "no controller owns it, so nobody would make it anew: delete it, and create it again";
+        let why = "no controller owns the pod, so you must delete and re-create it yourself";
         return Err(Hindrance { why: why.to_owned(), again: None });
     };
     if let Some((Some(left), why)) = memory.refusal(uid, now) {
         return Err(Hindrance { why: why.to_owned(), again: Some(left) });
     }
     if let Some(left) = memory.left(&owner.uid, now) {
-        let why = format!("waits because another pod of {} {} was evicted lately", owner.kind, owner.name);
+        let why = format!("backing off after a recent eviction from {} {}", owner.kind, owner.name);
         return Err(Hindrance { why, again: Some(left) });
     }
     Ok(owner)
@@ -283,20 +288,20 @@ mod tests {
         let calling = pods_(vec![example("a", false), example("b", false), example("c", true)]);
         let first = decide(&engine, &calling, &causes(&["a", "b"]), &memory, now);
         assert_eq!(first.next.as_ref().unwrap().pod, "a");
-        assert_eq!(waits(&first)[1].1, "waits for another one's turn to end");
+        assert_eq!(waits(&first)[1].1, "waiting for another eviction to finish");
 
-        // The watch does not show it yet: nothing happens twice.
+        // The watch has not seen the eviction yet. It must not be repeated.
         memory.evicted("uid-a", "owner", now);
         let stale = decide(&engine, &calling, &causes(&["a", "b"]), &memory, now);
         assert_eq!(stale.next, None);
         assert_eq!(stale.outstanding.len(), 1, "what is going no longer waits");
 
-        // The back-off is over, the successor is not ready.
+        // The backoff has ended, but the replacement is not ready.
         let later = now + Duration::from_secs(60);
         let replaced = pods_(vec![example("d", false), example("b", false), example("c", true)]);
         let starting = decide(&engine, &replaced, &causes(&["b"]), &memory, later);
         assert_eq!(starting.next, None);
-        assert!(waits(&starting)[0].1.contains("these are: d"), "{starting:?}");
+        assert!(waits(&starting)[0].1.contains("Unavailable pods: d"), "{starting:?}");
         let replaced = pods_(vec![example("d", true), example("b", false), example("c", true)]);
         let soon = decide(&engine, &replaced, &causes(&["b"]), &memory, now + Duration::from_secs(1));
         assert_eq!(soon.again, Some(Duration::from_secs(9)));
@@ -334,12 +339,13 @@ mod tests {
         let without = look(vec![example("b", false), example("c", false)], &["b", "c"], 7200);
         assert_eq!(without.next, None, "however long it takes");
         let why = without.outstanding[0].hindrance.clone().unwrap();
-        assert!(why.contains("a was evicted") && why.contains("ReplicaSet opa"), "{why}");
+        assert!(why.contains("Pod a was evicted"), "{why}");
+        assert!(why.contains("`kubectl -n shop describe ReplicaSet/opa`"), "{why}");
         let mut bare = example("d", true);
         bare.spec.as_mut().unwrap().init_containers = None;
         assert_eq!(look(vec![bare, example("b", false)], &["b"], 7200).next, None, "it is no agent");
 
-        // A StatefulSet's successor has the same name.
+        // A StatefulSet reuses the pod name.
         let mut again = example("a", false);
         again.metadata.uid = Some("uid-a2".into());
         let building = look(vec![again.clone(), example("b", false)], &["b"], 7200);
@@ -379,7 +385,7 @@ mod tests {
         let pods = pods_(vec![lone]);
         let decision = decide(&engine(), &pods, &causes(&["a"]), &Memory::default(), Instant::now());
         assert_eq!(decision.next, None);
-        assert!(waits(&decision)[0].1.contains("no controller owns it"));
+        assert!(waits(&decision)[0].1.contains("no controller owns the pod"));
     }
 
     #[test]
@@ -397,7 +403,7 @@ mod tests {
             Instant::now(),
         );
         assert_eq!(decision, Decision::default());
-        // One that is ending is away all the same, unless another one has its place.
+        // A terminating pod counts as unavailable until it has been replaced.
         let pods = pods_(vec![ending, example("c", false)]);
         let next = |complete: &[&str]| {
             let present = present(&engine(), &pods, complete);

@@ -1,20 +1,20 @@
-//! Which consumer groups belong to agents that are gone. Pure.
+//! Finds Kafka consumer groups that belong to deleted agent pods.
 
 use std::collections::BTreeSet;
 
 use decree_crds::labels;
 use decree_wire::position::EngineName;
 
-/// So many are looked at in one pass; the rest in the next, or Kafka forgets them by itself.
+/// Maximum number of groups per pass. The rest wait for the next pass or expire in Kafka.
 const MOST: usize = 50;
 
-/// What the groups of an engine's agents begin with.
+/// The name prefix of the consumer groups of an engine's agents.
 #[must_use]
 pub fn prefix(engine: &EngineName) -> String {
     labels::consumer_group(&engine.namespace, &engine.name, "")
 }
 
-/// Those of `groups` whose pod is not among `pods`, the names of all that are there, ending or not.
+/// The `groups` whose pod no longer exists. `pods` names all existing pods, including terminating ones.
 #[must_use]
 pub fn orphaned(engine: &EngineName, groups: &[String], pods: &BTreeSet<String>) -> Vec<String> {
     let prefix = prefix(engine);

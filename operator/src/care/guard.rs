@@ -1,5 +1,5 @@
-//! Which PodDisruptionBudgets and NetworkPolicies an engine has, and where it has none for the sake of somebody else's.
-//! Pure.
+//! Plans an engine's PodDisruptionBudgets and NetworkPolicies. Decree omits its own where a user-managed one
+//! already selects the pods.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,23 +20,23 @@ use crate::inject::marks::Status;
 use crate::render;
 use crate::spec::{Class, Engine};
 
-/// What to write and what to delete.
+/// The budgets and policies to apply or delete.
 #[derive(Debug, Default, PartialEq)]
 pub struct Guards {
-    /// Budgets to be written.
+    /// PodDisruptionBudgets to apply.
     pub budgets: Vec<PodDisruptionBudget>,
-    /// Budgets to be deleted, by name and uid.
+    /// PodDisruptionBudgets to delete, as name and UID.
     pub budgets_gone: Vec<(String, String)>,
-    /// Policies to be written.
+    /// NetworkPolicies to apply.
     pub policies: Vec<NetworkPolicy>,
-    /// Policies to be deleted, by name and uid.
+    /// NetworkPolicies to delete, as name and UID.
     pub policies_gone: Vec<(String, String)>,
-    /// What a person should know.
+    /// Warnings to report.
     pub alerts: Vec<Alert>,
 }
 
-/// Decides; `budgets` and `policies` are all of the engine's namespace. `spared` is what the engine's group can do without; none
-/// where Kafka orders.
+/// Plans the changes. `budgets` and `policies` are all those in the engine's namespace. `spared` is the
+/// group's disruption allowance, or `None` with the Kafka backend.
 #[must_use]
 pub fn guards(
     engine: &Engine,
@@ -56,7 +56,7 @@ pub fn guards(
             let budget = budget_of_group(engine, spared, all);
             let name = budget.name_any();
             let own = budgets.iter().find(|own| own.name_any() == name);
-            // The controllers of the pods want so many, whatever is there yet.
+            // The replica count that the pods' controllers want, regardless of how many pods exist yet.
             let wanted = own.and_then(|own| Some(own.status.as_ref()?.expected_pods));
             guards.alerts.extend(undrainable(spared, wanted, &name));
             wanted_budgets.push(budget);
@@ -80,7 +80,7 @@ pub fn guards(
         if !class.isolate {
             continue;
         }
-        // Also before there is one: a policy of ours would open what others close.
+        // Check even before a pod exists: our policy would open ports that other policies close.
         let first = first(class, engine);
         let judged = if pods.is_empty() { vec![&first] } else { pods.clone() };
         let others = selecting(engine, &judged, policies, |policy| {
@@ -99,32 +99,34 @@ pub fn guards(
     guards
 }
 
-/// A pod of this class as far as it is known before there is any: by Decree's own labels.
+/// A stand-in pod with only Decree's labels, for matching selectors before any real pod exists.
 fn first(class: &Class, engine: &Engine) -> Pod {
     let labels = [(labels::ENGINE, &engine.name.name), (labels::CLASS, &class.name)];
     let labels = labels.map(|(key, value)| (key.to_owned(), value.clone())).into();
     Pod { metadata: ObjectMeta { labels: Some(labels), ..ObjectMeta::default() }, ..Pod::default() }
 }
 
-/// Ports of applications whose pods were made before `app.port` changed: they listen there until they are made anew.
+/// Application ports that pods were injected with. A pod keeps its port after `app.port` changes, until it is
+/// replaced.
 fn kept_ports(pods: &[&Pod]) -> BTreeSet<u16> {
     let injected = pods.iter().filter(|pod| pods::is_injected(pod));
     let pinned = injected.filter_map(|pod| u16::try_from(Status::of(pod)?.pinned?.port).ok());
-    // The sidecar's own are never an application's, whatever an annotation says.
+    // Never treat a sidecar port as an application port, whatever the annotation says.
     pinned.filter(|port| *port > 0 && !(port::HEALTH..=port::PEERS).contains(port)).collect()
 }
 
-/// The budget over all agents of a group's engine; `all` are its pods.
+/// The single budget that covers all agents of a group's engine. `all` holds the engine's pods.
 #[must_use]
 pub fn budget_of_group(engine: &Engine, spared: Spared, all: &[Arc<Pod>]) -> PodDisruptionBudget {
-    // The budget does not select those that are marked.
+    // The budget's selector excludes pods labeled as uninjected.
     let selected = |pod: &&Pod| !pod.labels().contains_key(labels::BARE);
     let every: Vec<&Pod> = all.iter().map(AsRef::as_ref).filter(selected).collect();
     let there = every.iter().filter(|pod| !pods::has_ended(pod) && !pods::is_ending(pod)).count();
     render::budget::of_group(engine, spared, (!countable(&every)).then_some(there))
 }
 
-/// Classes of which as many agents are there as their controllers want, by the engine's own budgets: nobody is to come.
+/// Classes that have as many agents as their controllers want, according to the engine's own budgets. No
+/// further pods are expected for them.
 #[must_use]
 pub fn complete<'a>(
     engine: &'a Engine,
@@ -134,13 +136,13 @@ pub fn complete<'a>(
     let there: Vec<&Pod> = all.iter().map(AsRef::as_ref).filter(|pod| pods::is_injected(pod)).collect();
     let there: Vec<&Pod> =
         there.into_iter().filter(|pod| !pods::is_ending(pod) && !pods::has_ended(pod)).collect();
-    // Of one that says how many must stay, Kubernetes only counts who is there.
+    // For a `minAvailable` budget, Kubernetes reports only the number of existing pods.
     let wanted = |name: &str| {
         let own = budgets
             .iter()
             .find(|own| own.name_any() == name && render::is_of(own.meta(), &engine.name.name))?;
         own.spec.as_ref()?.max_unavailable.as_ref()?;
-        // Nothing was counted yet for one that is new.
+        // The status of a new or changed budget has not been computed yet.
         let status =
             own.status.as_ref().filter(|status| status.observed_generation == own.metadata.generation)?;
         usize::try_from(status.expected_pods).ok()
@@ -155,14 +157,15 @@ pub fn complete<'a>(
     engine.classes.iter().filter(is_complete).map(|class| class.name.as_str()).collect()
 }
 
-/// Whether a pod ends by itself, or is on every node: who drains nodes passes such pods over, or waits for them.
+/// Whether the pod belongs to a Job or DaemonSet. A node drain skips such pods or waits for them to finish.
 fn ends(pod: &Pod) -> bool {
     pods::owner(pod).is_some_and(|owner| matches!(owner.kind.as_str(), "Job" | "DaemonSet"))
 }
 
-/// Whether Kubernetes knows how many of these pods there should be: it asks their controllers for their scale. Jobs, DaemonSets
-/// and many a custom resource have none, and nobody wants pods without a controller. It then refuses every eviction under a
-/// budget that says how many may be away, also after such pods have ended.
+/// Whether Kubernetes can compute the expected number of these pods from their controllers' scale.
+///
+/// Jobs, DaemonSets and many custom resources have no scale, and ownerless pods have no expected count. In
+/// those cases a `maxUnavailable` budget rejects every eviction, even after the pods have finished.
 fn countable(pods: &[&Pod]) -> bool {
     const SCALED: [&str; 3] = ["ReplicaSet", "StatefulSet", "ReplicationController"];
     let mut owners = pods.iter().filter_map(|pod| pods::owner(pod)).peekable();
@@ -170,7 +173,7 @@ fn countable(pods: &[&Pod]) -> bool {
     (owned || pods.is_empty()) && owners.all(|owner| SCALED.contains(&owner.kind.as_str()))
 }
 
-/// Names of objects that are not Decree's and select one of the pods.
+/// Names of the objects that select one of the pods and are not managed by Decree for this engine.
 fn selecting<K>(
     engine: &Engine,
     pods: &[&Pod],
@@ -187,7 +190,8 @@ where
     foreign.map(|object| object.name_any()).collect()
 }
 
-/// What of `wanted` is not there yet, and what of ours is there and not wanted.
+/// Returns the `wanted` objects that are missing or out of date, and our existing objects that are no longer
+/// wanted.
 fn difference<K>(engine: &Engine, wanted: Vec<K>, there: &[Arc<K>]) -> (Vec<K>, Vec<(String, String)>)
 where
     K: kube::Resource<DynamicType = ()> + Serialize,
@@ -202,7 +206,7 @@ where
     let differs = |wanted: &K| {
         let existing = there.iter().find(|object| object.meta().name == wanted.meta().name);
         existing.is_none_or(|existing| {
-            // Somebody else's of that name, which selects none of our pods: not touched.
+            // Leave alone a user's object that has the same name but selects none of our pods.
             render::is_of(existing.meta(), &engine.name.name) && !render::is_as(wanted, existing.as_ref())
         })
     };
@@ -212,15 +216,15 @@ where
 fn other_budgets(class: &Class, others: &[String]) -> Alert {
     let more = match others {
         [_] => {
-            "see that it lets one of them be evicted at a time, even one that is not ready \
-                (unhealthyPodEvictionPolicy: AlwaysAllow)"
+            "Make sure it allows evicting one pod at a time, including an unready one \
+             (unhealthyPodEvictionPolicy: AlwaysAllow)."
         }
-        _ => "they are several, and Kubernetes evicts no pod that two select: leave one",
+        _ => "Keep only one, because Kubernetes cannot evict a pod that several budgets select.",
     };
     Alert {
         reason: "OtherDisruptionBudget",
         message: format!(
-            "PodDisruptionBudget {} selects agents of class {}, so that Decree keeps none of its own beside it; {more}",
+            "PodDisruptionBudget {} selects agents of class {}, so Decree does not create its own. {more}",
             pods::named(others.iter().map(String::as_str)),
             class.name
         ),
@@ -231,9 +235,9 @@ fn other_budgets_of_group(spared: usize, others: &[String]) -> Alert {
     Alert {
         reason: "OtherDisruptionBudget",
         message: format!(
-            "PodDisruptionBudget {} selects agents of this engine, so that Decree keeps none of its own beside it; see that one \
-             of them selects them all and lets at most {spared} be unavailable at a time: more, and the group orders nothing. \
-             Kubernetes evicts no pod that two select",
+            "PodDisruptionBudget {} selects agents of this engine, so Decree does not create its own. \
+             To protect the quorum, make sure exactly one budget selects all agents and allows at most \
+             {spared} to be unavailable.",
             pods::named(others.iter().map(String::as_str)),
         ),
     }
@@ -245,9 +249,9 @@ fn isolation_missing(class: &Class, kept: &BTreeSet<u16>, others: &[String]) -> 
     Alert {
         reason: "IsolationMissing",
         message: format!(
-            "NetworkPolicy {} selects agents of class {}; policies add up, so that one of Decree's beside it would open \
-             every port but {closed}, and none is made: see that yours leaves port {closed} out and lets {} to {} in, and set \
-             replicate.isolate to false",
+            "NetworkPolicy {} selects agents of class {}. Decree does not add its own, because policies \
+             are additive and it would open every port except {closed}. Make your policy block port \
+             {closed} and allow ports {} to {}, then set replicate.isolate to false.",
             pods::named(others.iter().map(String::as_str)),
             class.name,
             port::HEALTH,
@@ -256,7 +260,7 @@ fn isolation_missing(class: &Class, kept: &BTreeSet<u16>, others: &[String]) -> 
     }
 }
 
-/// Which engine an object of Decree's belongs to, by its labels.
+/// The engine that a Decree-managed object belongs to, according to its labels.
 #[must_use]
 pub fn engine_of(meta: &ObjectMeta) -> Option<&String> {
     let labels = meta.labels.as_ref()?;
@@ -310,7 +314,9 @@ mod tests {
         assert!(beside.alerts[0].message.contains("mine selects"), "{}", beside.alerts[0].message);
         let several = budget_("all", json!({}));
         let two = guards(&engine(), &pods, &[theirs, several], &[], None);
-        assert!(two.alerts[0].message.contains("all, mine") && two.alerts[0].message.contains("leave one"));
+        assert!(
+            two.alerts[0].message.contains("all, mine") && two.alerts[0].message.contains("Keep only one")
+        );
         assert_eq!(guards(&engine(), &pods, &[elsewhere], &[], None).budgets.len(), 1);
     }
 
@@ -454,7 +460,7 @@ mod tests {
         let deny = json!({"metadata": {"name": "deny", "namespace": "shop"}, "spec": {"podSelector": {}}});
         let deny = Arc::new(serde_json::from_value::<NetworkPolicy>(deny).unwrap());
         let alerts = guards(&engine, &made_with(4000), &[], &[deny], None).alerts;
-        let both = format!("leaves port 4000 and {} out", engine.classes[0].port);
+        let both = format!("block port 4000 and {} and allow", engine.classes[0].port);
         assert!(alerts[0].message.contains(&both), "{}", alerts[0].message);
     }
 }

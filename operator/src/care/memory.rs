@@ -1,4 +1,4 @@
-//! What this process remembers of an engine's evictions: all of it can be lost without harm but haste.
+//! In-memory eviction history of an engine. Losing it is safe: at worst, evictions happen sooner.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,50 +12,50 @@ use super::pods;
 use super::poison::Attempts;
 use crate::spec::Engine;
 
-/// An eviction that was granted shows within this, or it is asked for anew.
+/// An accepted eviction is retried if the watch has not shown it within this time.
 const SHOWN: Duration = Duration::from_secs(30);
-/// Consumer groups are listed so often, for those of pods that went while nobody looked.
+/// Interval between consumer group listings, which catch pods whose deletion was not observed.
 const GROUPS: Duration = Duration::from_secs(600);
 
-/// An agent that was evicted and whose successor has not been seen.
+/// An evicted agent whose replacement has not appeared yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Awaited {
     /// The evicted pod's name.
     pub pod: String,
-    /// Its controller, by kind and name.
+    /// Kind and name of its controller.
     pub owner: String,
-    /// Its class.
+    /// Its agent class.
     pub class: String,
-    /// All pods there were then, by uid: none of them is its successor.
+    /// UIDs of the pods that existed at the time of the eviction. None of them is the replacement.
     pub there: BTreeSet<String>,
 }
 
-/// Of one engine.
+/// The eviction history of one engine.
 #[derive(Clone, Debug, Default)]
 pub struct Memory {
-    /// Pods whose eviction was granted, by uid.
+    /// When each eviction was accepted, by pod UID.
     evicted: BTreeMap<String, Instant>,
-    /// By the owner's uid.
+    /// Eviction backoff, by owner UID.
     owners: BTreeMap<String, Backoff>,
-    /// By the owner's uid, which pods there were when one of it without a sidecar was last evicted. Uids, since a pod's
-    /// time of creation has whole seconds only.
+    /// By owner UID, the pods that existed when one of its uninjected pods was last evicted. Stores UIDs
+    /// because creation timestamps only have one-second resolution.
     bare: BTreeMap<String, BTreeSet<String>>,
-    /// Agents without a successor yet, by the evicted pod's uid. As many as may be away at once.
+    /// Agents awaiting a replacement, by the evicted pod's UID. Bounded by `maxUnavailable`.
     awaited: BTreeMap<String, Awaited>,
-    /// By the pod's uid, what stood in the way of its eviction, and until when it is left alone for that.
+    /// Backoff and reason of the last refused eviction, by pod UID.
     refused: BTreeMap<String, (Backoff, String)>,
-    /// Pods that have been ready, by uid.
+    /// UIDs of pods that have been ready at some point.
     ready: BTreeSet<String>,
-    /// All pods that were seen and not cleaned up after, by name.
+    /// Names of observed pods that have not been cleaned up yet.
     seen: BTreeSet<String>,
     groups: Option<Instant>,
-    /// What was tried in one pod after the other.
+    /// Delivery attempts counted across successive pods.
     pub(crate) attempts: Attempts,
 }
 
 impl Memory {
-    /// A pod's eviction was granted. The back-off of its owner grows only with pods that never got ready: with these,
-    /// evictions don't help.
+    /// Records an accepted eviction. The owner's backoff grows only if the pod was never ready, which
+    /// suggests that evictions are not helping.
     pub fn evicted(&mut self, pod: &str, owner: &str, now: Instant) {
         self.evicted.insert(pod.to_owned(), now);
         let before = self.owners.get(owner).copied().filter(|_| !self.ready.contains(pod));
@@ -63,18 +63,18 @@ impl Memory {
         self.refused.remove(pod);
     }
 
-    /// A pod of this owner without a sidecar was evicted, while these were there.
+    /// Records the eviction of an uninjected pod of `owner`. `there` holds the UIDs of the existing pods.
     pub fn tried(&mut self, owner: &str, there: BTreeSet<String>) {
         self.bare.insert(owner.to_owned(), there);
     }
 
-    /// An agent was evicted: it counts as away until its successor is seen, however long that takes.
+    /// Counts an evicted agent as unavailable until its replacement appears, with no timeout.
     pub fn awaits(&mut self, pod: &str, awaited: Awaited) {
         self.awaited.insert(pod.to_owned(), awaited);
     }
 
-    /// Takes in who of these is a successor. Any new agent of the class is one, since a rollout changes the owner; each of
-    /// one evicted pod only.
+    /// Matches new pods to evicted ones. Any new agent of the class counts as a replacement, because a
+    /// rollout changes the owner. Each new pod replaces only one evicted pod.
     pub fn settle(&mut self, engine: &Engine, all: &[Arc<Pod>]) {
         for pod in all.iter().filter(|pod| pods::is_injected(pod) && !pods::has_ended(pod)) {
             let (Some(uid), Some(class)) = (pod.uid(), pods::class(pod, engine)) else { continue };
@@ -88,9 +88,11 @@ impl Memory {
         }
     }
 
-    /// As many pods of this class are there as are wanted, so nobody is to come in the place of those that were evicted and are
-    /// gone: it was scaled down meanwhile. Kubernetes counts what controllers want that have a pod there; those of others are
-    /// waited for, and so is one that is among `all` still and may have been counted.
+    /// Stops waiting for replacements in a class that has all its desired pods, because it was scaled down.
+    ///
+    /// Kubernetes only counts the desired replicas of controllers that still have a pod, so pods of other
+    /// controllers are still awaited. So is an evicted pod that is still in `all`, since it may have been
+    /// counted.
     pub fn complete(&mut self, class: &str, all: &[Arc<Pod>]) {
         let is_there = |uid: &str| all.iter().any(|pod| pod.metadata.uid.as_deref() == Some(uid));
         let owners = || all.iter().filter_map(|pod| pods::owner(pod));
@@ -99,44 +101,44 @@ impl Memory {
             .retain(|uid, awaited| awaited.class != class || is_there(uid) || !is_counted(&awaited.owner));
     }
 
-    /// Evicted agents of this class that are gone, and in whose place none has come.
+    /// Evicted agents of this class that are gone and have not been replaced.
     pub fn missing<'a>(&'a self, class: &'a str, all: &'a [&Pod]) -> impl Iterator<Item = &'a Awaited> {
         let gone = move |pod: &str| all.iter().all(|other| other.metadata.uid.as_deref() != Some(pod));
         let missing = self.awaited.iter().filter(move |(pod, of)| of.class == class && gone(pod));
         missing.map(|(_, awaited)| awaited)
     }
 
-    /// It was not.
+    /// Records a refused eviction.
     pub fn refused(&mut self, pod: &str, why: String, now: Instant) {
         let before = self.refused.get(pod).map(|(backoff, _)| *backoff);
         self.refused.insert(pod.to_owned(), (Backoff::after(before, now), why));
     }
 
-    /// Whether its eviction was granted a moment ago, though the watch does not show it yet.
+    /// Whether the pod's eviction was accepted so recently that the watch may not show it yet.
     #[must_use]
     pub fn was_evicted(&self, pod: &str, now: Instant) -> bool {
         self.evicted.get(pod).is_some_and(|at| now.saturating_duration_since(*at) < SHOWN)
     }
 
-    /// How long pods of this owner are left alone.
+    /// The remaining eviction backoff for this owner's pods.
     #[must_use]
     pub fn left(&self, owner: &str, now: Instant) -> Option<Duration> {
         self.owners.get(owner)?.left(now)
     }
 
-    /// What stood in the way of this pod's eviction last, and how long it is left alone for that.
+    /// The remaining backoff and the reason of this pod's last refused eviction.
     #[must_use]
     pub fn refusal(&self, pod: &str, now: Instant) -> Option<(Option<Duration>, &str)> {
         self.refused.get(pod).map(|(backoff, why)| (backoff.left(now), why.as_str()))
     }
 
-    /// Which pods there were when one without a sidecar was last evicted from this owner.
+    /// UIDs of the pods that existed when an uninjected pod of this owner was last evicted.
     #[must_use]
     pub fn bare_evicted(&self, owner: &str) -> Option<&BTreeSet<String>> {
         self.bare.get(owner)
     }
 
-    /// Whether it is time to look at consumer groups; if so, the next time is a while off.
+    /// Whether consumer groups are due to be listed. Returning `true` restarts the interval.
     pub fn groups_due(&mut self, now: Instant) -> bool {
         let due = self.groups.is_none_or(|last| now.saturating_duration_since(last) >= GROUPS);
         if due {
@@ -145,7 +147,8 @@ impl Memory {
         due
     }
 
-    /// Names of pods that were there and are gone for good; each is told until [`Self::cleaned`].
+    /// Names of previously seen pods that no longer exist. Each is returned until passed to
+    /// [`Self::cleaned`].
     pub fn gone(&mut self, all: &[Arc<Pod>]) -> BTreeSet<String> {
         let there: BTreeSet<String> = all.iter().map(|pod| pod.name_any()).collect();
         let gone = self.seen.difference(&there).cloned().collect();
@@ -153,12 +156,12 @@ impl Memory {
         gone
     }
 
-    /// What these pods left behind is seen to.
+    /// Records that these deleted pods have been cleaned up.
     pub fn cleaned(&mut self, gone: &BTreeSet<String>) {
         self.seen.retain(|pod| !gone.contains(pod));
     }
 
-    /// Takes in what pods there are; forgets those that are gone, and owners that were quiet for long.
+    /// Records the current pods, and drops the state of deleted pods and expired backoffs.
     pub fn look(&mut self, all: &[Arc<Pod>], now: Instant) {
         let there: BTreeSet<String> = all.iter().filter_map(|pod| pod.uid()).collect();
         self.evicted.retain(|pod, _| there.contains(pod));

@@ -1,11 +1,12 @@
-//! What keeps a group from the topics that feed and mirror it, as its leader says. Pure.
+//! Warnings for stalled ingest from the proposals topic and stalled publishing to the decisions topic, as
+//! reported by the group's leader.
 
 use decree_wire::heartbeat::reason;
 
 use crate::detector::suspect::{Liveness, View};
 use crate::engine::problem::Alert;
 
-/// What to tell of it, where it lasts.
+/// Returns a warning for each persistent stall that a live agent reports.
 #[must_use]
 pub fn stalled(view: &View) -> Vec<Alert> {
     let live = view.agents.values().filter(|agent| agent.liveness == Liveness::Live);
@@ -15,8 +16,8 @@ pub fn stalled(view: &View) -> Vec<Alert> {
         Some(Alert { reason, message: format!("{what}: {}", trouble.message) })
     };
     let topics = [
-        (reason::INGEST_STALLED, "no proposals are taken from Kafka"),
-        (reason::PUBLISH_STALLED, "no decisions are written to Kafka"),
+        (reason::INGEST_STALLED, "Ingesting proposals from Kafka has stalled"),
+        (reason::PUBLISH_STALLED, "Publishing decisions to Kafka has stalled"),
     ];
     topics.into_iter().filter_map(told).collect()
 }

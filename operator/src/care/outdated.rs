@@ -1,4 +1,5 @@
-//! Agents that run with what the spec or the operator said before, and the level that all of them understand. Pure.
+//! Detects agents that run an outdated sidecar or spec, and computes the protocol level that all agents
+//! support.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,14 +16,16 @@ use crate::inject::marks::Status;
 use crate::inject::pinned::Pinned;
 use crate::inject::sidecar::Sidecar;
 
-/// The build of this operator, and of the sidecars that belong to it.
+/// The version of this operator and of its matching sidecars.
 pub const BUILD: &str = env!("CARGO_PKG_VERSION");
 
-/// The lowest level of a sidecar that this operator serves.
+/// The lowest sidecar protocol level that this operator supports.
 const OLDEST: u32 = 1;
 
-/// The highest protocol level that every agent understands: nothing above it is written to the log. One that was not heard yet is
-/// of the level of its image where another one has that, and else it may be of the oldest.
+/// The highest protocol level that every agent supports. Nothing above it is written to the log.
+///
+/// An agent that has not sent a heartbeat is assumed to have the level of another agent with the same image,
+/// or else the lowest supported level.
 #[must_use]
 pub fn level(view: &View, all: &[Arc<Pod>]) -> u32 {
     let heartbeat = |uid: &String| view.agents.get(uid).and_then(|agent| agent.heartbeat.as_ref());
@@ -38,7 +41,7 @@ pub fn level(view: &View, all: &[Arc<Pod>]) -> u32 {
     heard.chain(unheard).min().unwrap_or(OLDEST).min(PROTOCOL_LEVEL)
 }
 
-/// Agents whose sidecar is of another build than the operator, or of a lower level.
+/// Warns about sidecars whose build differs from the operator's or whose protocol level is lower.
 #[must_use]
 pub fn sidecars(view: &View) -> Option<Alert> {
     let live = view.agents.values().filter(|agent| agent.liveness == Liveness::Live);
@@ -56,14 +59,14 @@ pub fn sidecars(view: &View) -> Option<Alert> {
     (!others.is_empty()).then(|| Alert {
         reason: "SidecarsOutdated",
         message: format!(
-            "sidecars of another build than the operator's {BUILD}, level {PROTOCOL_LEVEL}, run in: {}; restart these pods, \
-             as with kubectl rollout restart, so that they get this one",
+            "Some sidecars do not match the operator's build {BUILD}, level {PROTOCOL_LEVEL}: {}. \
+             Restart these pods to update them.",
             others.iter().map(named).collect::<Vec<_>>().join(", ")
         ),
     })
 }
 
-/// Agents that were injected with other values of fields that take effect at a pod's next start.
+/// Warns about pods injected with outdated values of fields that only take effect in new pods.
 #[must_use]
 pub fn pods(object: &DecisionEngine, all: &[Arc<Pod>], installed: &Sidecar) -> Option<Alert> {
     let sidecar = installed.overlaid(&object.spec.sidecar);
@@ -84,8 +87,8 @@ pub fn pods(object: &DecisionEngine, all: &[Arc<Pod>], installed: &Sidecar) -> O
     (!outdated.is_empty()).then(|| Alert {
         reason: "PodsOutdated",
         message: format!(
-            "these were made before fields changed that take effect at a pod's next start: {}; restart them, as with kubectl \
-             rollout restart",
+            "Some pods predate changes that only take effect in new pods: {}. Restart these pods to \
+             apply the changes.",
             outdated.iter().map(named).collect::<Vec<_>>().join("; ")
         ),
     })

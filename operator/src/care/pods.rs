@@ -1,4 +1,4 @@
-//! What a pod is to its engine: an agent, ready, bare, of a class, somebody's.
+//! Helpers that classify an engine's pods by lifecycle state, injection, readiness, class and owner.
 
 use std::collections::BTreeMap;
 
@@ -11,38 +11,38 @@ use kube::core::{Selector, SelectorExt};
 
 use crate::spec::{Class, Engine};
 
-/// Whether it is going away.
+/// Whether the pod is terminating.
 #[must_use]
 pub fn is_ending(pod: &Pod) -> bool {
     pod.metadata.deletion_timestamp.is_some()
 }
 
-/// Whether it has ended: its controller has made another already, or never will.
+/// Whether the pod is in a terminal phase. Its controller has already replaced it, or never will.
 #[must_use]
 pub fn has_ended(pod: &Pod) -> bool {
     let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
     matches!(phase, Some("Succeeded" | "Failed"))
 }
 
-/// Whether it has a sidecar.
+/// Whether the pod has a sidecar.
 #[must_use]
 pub fn is_injected(pod: &Pod) -> bool {
     sidecar(pod).is_some()
 }
 
-/// The sidecar's container, where it has one.
+/// The sidecar container, if any.
 #[must_use]
 pub fn sidecar(pod: &Pod) -> Option<&Container> {
     pod.spec.as_ref()?.init_containers.as_ref()?.iter().find(|container| container.name == CONTAINER)
 }
 
-/// Ready as the kubelet says, and with a sidecar: without one it applies nothing.
+/// Whether the pod is Ready and has a sidecar. A pod without one applies no commands.
 #[must_use]
 pub fn is_ready(pod: &Pod) -> bool {
     is_injected(pod) && says(pod, "Ready", "True")
 }
 
-/// Whether no node has it yet: nothing of it runs.
+/// Whether the scheduler has not been able to place the pod yet.
 #[must_use]
 pub fn is_unscheduled(pod: &Pod) -> bool {
     says(pod, "PodScheduled", "False")
@@ -53,7 +53,7 @@ fn says(pod: &Pod, condition: &str, status: &str) -> bool {
     conditions.unwrap_or_default().iter().any(|c| c.type_ == condition && c.status == status)
 }
 
-/// The class that the pod says, or the only one there is.
+/// The class named by the pod's label, or the engine's only class if the label is absent.
 #[must_use]
 pub fn class<'a>(pod: &Pod, engine: &'a Engine) -> Option<&'a Class> {
     match (pod.labels().get(labels::CLASS), engine.classes.as_slice()) {
@@ -63,13 +63,13 @@ pub fn class<'a>(pod: &Pod, engine: &'a Engine) -> Option<&'a Class> {
     }
 }
 
-/// Who makes it anew when it is gone.
+/// The controller that replaces the pod when it is deleted.
 #[must_use]
 pub fn owner(pod: &Pod) -> Option<&OwnerReference> {
     pod.owner_references().iter().find(|owner| owner.controller == Some(true))
 }
 
-/// What selects the pods of a class. Where there is one class only, pods may leave its label out.
+/// The selector for a class's pods. The class label is optional if the engine has only one class.
 #[must_use]
 pub fn selector(engine: &Engine, class: &Class) -> LabelSelector {
     let mut labels = BTreeMap::from([(labels::ENGINE.to_owned(), engine.name.name.clone())]);
@@ -79,14 +79,14 @@ pub fn selector(engine: &Engine, class: &Class) -> LabelSelector {
     LabelSelector { match_labels: Some(labels), match_expressions: None }
 }
 
-/// Whether a selector selects the pod. None selects nothing, one without a word everything.
+/// Whether `selector` matches the pod. `None` matches nothing, and an empty selector matches everything.
 #[must_use]
 pub fn selects(selector: Option<&LabelSelector>, pod: &Pod) -> bool {
     let selector = selector.cloned().and_then(|selector| Selector::try_from(selector).ok());
     selector.is_some_and(|selector| selector.matches(pod.labels()))
 }
 
-/// At most ten names: a message has a limit.
+/// Formats a sorted, deduplicated list of at most ten names, to keep messages short.
 pub fn named<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
     const MOST: usize = 10;
     let mut names: Vec<&str> = names.into_iter().collect();
@@ -97,7 +97,7 @@ pub fn named<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
     if more == 0 { some } else { format!("{some} and {more} more") }
 }
 
-/// A pod of the example's engine for tests.
+/// A test pod of the example engine.
 #[cfg(test)]
 pub(crate) fn example(name: &str, ready: bool) -> Pod {
     serde_json::from_value(serde_json::json!({

@@ -1,5 +1,7 @@
-//! Commands that kill the application of one pod after the other. What a sidecar counted goes with its pod, so attempts at
-//! a position are counted here where only a new pod helps. Pure: `now` is an argument.
+//! Detects poison commands that crash the application in successive pods.
+//!
+//! A sidecar's attempt count is lost with its pod. When recovery requires a new pod, the operator therefore
+//! counts the attempts per position. Does no I/O; callers pass in the current time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -12,12 +14,13 @@ use decree_wire::position::{EngineName, Position};
 use crate::detector::suspect::{AgentView, View};
 use crate::spec::Engine;
 
-/// A position at which nobody was in doubt for so long is forgotten: a successor may replay for hours before it is there.
+/// A position is forgotten once no agent has been in doubt there for this long. A replacement pod may replay
+/// for hours before it reaches the position.
 const FORGOTTEN: Duration = Duration::from_secs(24 * 3600);
-/// So many positions are remembered in the status, the highest of them.
+/// Maximum number of positions stored in the status. The highest ones are kept.
 const MOST: usize = 20;
 
-/// Where an agent's delivery was begun and not ended.
+/// The position of a delivery that an agent started but did not complete.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Doubt {
     class: String,
@@ -27,7 +30,7 @@ pub struct Doubt {
 }
 
 impl Doubt {
-    /// Of an agent that calls for its eviction because of one.
+    /// The in-doubt delivery for which this agent requests eviction, if any.
     #[must_use]
     pub fn of(agent: &AgentView) -> Option<Self> {
         let heartbeat = agent.heartbeat.as_ref()?;
@@ -37,26 +40,28 @@ impl Doubt {
     }
 }
 
-/// Attempts at positions, over pods that came one after the other.
+/// Delivery attempts per position, counted across successive pods.
 #[derive(Clone, Debug, Default)]
 pub struct Attempts {
     tried: BTreeMap<Doubt, Tried>,
-    /// Whether what the operator before this one counted is among them.
+    /// Whether the previous operator's counts have been loaded.
     resumed: bool,
 }
 
 #[derive(Clone, Debug)]
 struct Tried {
-    /// So often in a row: pods that were there together count as one.
+    /// Consecutive attempts. Pods that existed at the same time count as one.
     times: u32,
-    /// Pods that were there when the last of them was evicted, by uid: they are not its successors.
+    /// UIDs of the pods that existed at the last counted eviction. They are not replacements.
     there: BTreeSet<String>,
     last: Instant,
 }
 
 impl Attempts {
-    /// Takes over, once, what the operator before this one counted. `there`: the pods that there are, by uid. They pass for no
-    /// successors: one attempt more does less harm than one too few.
+    /// Loads the previous operator's counts. Only the first call has an effect.
+    ///
+    /// `there` yields the UIDs of the existing pods. They are not counted as replacements, because one
+    /// attempt too many does less harm than one too few.
     pub fn resume(&mut self, counted: &[AttemptsStatus], there: impl Iterator<Item = String>, now: Instant) {
         if std::mem::replace(&mut self.resumed, true) || counted.is_empty() {
             return;
@@ -71,7 +76,7 @@ impl Attempts {
         }
     }
 
-    /// What the next operator takes over.
+    /// The counts to store in the status for the next operator.
     #[must_use]
     pub fn counted(&self) -> Vec<AttemptsStatus> {
         let counted = self.tried.iter().map(|(Doubt { class, log, position }, tried)| AttemptsStatus {
@@ -86,7 +91,7 @@ impl Attempts {
         counted
     }
 
-    /// A pod was evicted because of its doubt, while these were there.
+    /// Records that `pod` was evicted because of `doubt`. `there` holds the UIDs of the existing pods.
     pub fn evicted(&mut self, doubt: &Doubt, pod: &str, there: &BTreeSet<String>, now: Instant) {
         let none = || Tried { times: 0, there: BTreeSet::new(), last: now };
         let tried = self.tried.entry(doubt.clone()).or_insert_with(none);
@@ -97,8 +102,8 @@ impl Attempts {
         tried.last = now;
     }
 
-    /// Agents for which no more is tried, by uid, and why: at their position one of their class was the last that
-    /// `maxAttempts` allows.
+    /// Agents that must not be evicted again, by pod UID, because their class has used up `maxAttempts` at
+    /// their position.
     pub fn poisoned(&mut self, engine: &Engine, view: &View, now: Instant) -> BTreeMap<String, Trouble> {
         self.tried.retain(|_, tried| now.saturating_duration_since(tried.last) < FORGOTTEN);
         let doubts: Vec<(&String, Doubt)> =
@@ -117,7 +122,7 @@ impl Attempts {
         doubts.iter().filter_map(|(uid, doubt)| Some(((*uid).clone(), poison(doubt)?))).collect()
     }
 
-    /// Which attempt this pod's was.
+    /// This pod's attempt number at the position.
     fn attempt(&mut self, doubt: &Doubt, pod: &str, now: Instant) -> u32 {
         let Some(tried) = self.tried.get_mut(doubt) else { return 1 };
         tried.last = now;
@@ -125,21 +130,21 @@ impl Attempts {
     }
 }
 
-/// How a person gives up what halts agents.
+/// User-facing instructions for skipping the command that halts the agents.
 #[must_use]
 pub fn remedy(EngineName { namespace, name }: &EngineName, position: Position) -> String {
     format!(
-        "if the application can't be mended, give up the command at position {position}, for all agents and for good: \
-         kubectl -n {namespace} annotate decisionengine {name} --overwrite {}={position}",
+        "If you cannot fix the application, permanently skip the command at position {position} for all \
+         agents: `kubectl -n {namespace} annotate decisionengine {name} --overwrite {}={position}`.",
         labels::SKIP
     )
 }
 
 fn trouble(engine: &EngineName, doubt: &Doubt, times: u32) -> Trouble {
     let message = format!(
-        "the command at position {} was tried {times} times, in one pod after the other, and each time the application ended \
-         or lost the connection; agents[].app.maxAttempts allows no more, so no pod of class {} is evicted for it any \
-         longer; what stands behind it waits in the log; see the application's log for why, mend it, then delete these pods; {}",
+        "The application exited or disconnected on the command at position {} in successive pods \
+         ({times} times), so class {} reached agents[].app.maxAttempts and is halted. Check the \
+         application's logs, fix it, and delete the halted pods. {}",
         doubt.position,
         doubt.class,
         remedy(engine, doubt.position)
@@ -161,7 +166,7 @@ mod tests {
         engine
     }
 
-    /// Agents that call for their eviction, each in doubt at a position.
+    /// Agents that request eviction, each in doubt at the given position.
     fn view(agents: &[(&str, u64)]) -> View {
         let agent = |(uid, position): &(&str, u64)| {
             let mut heartbeat = example(uid);

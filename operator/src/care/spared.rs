@@ -1,4 +1,4 @@
-//! How many agents the group that orders for an engine can do without at a time, for whoever drains nodes. Pure.
+//! Computes how many of a group's agents may be unavailable at once, for example during a node drain.
 
 use std::collections::BTreeSet;
 
@@ -8,21 +8,23 @@ use decree_crds::group::status::{ConsensusGroupStatus, MemberStatus};
 use crate::engine::problem::Alert;
 use crate::group::durability;
 
-/// What a group can do without.
+/// A group's disruption allowance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Spared {
-    /// So many agents may be away at a time.
+    /// Number of agents that may be unavailable at once.
     pub agents: usize,
-    /// So many belong to it.
+    /// Number of group members.
     pub members: usize,
-    /// Those that are not ready may go whoever else is away: they are so few that nothing is ordered without any of them, and the
-    /// log is not lost with them.
+    /// Whether unready pods may always be evicted. True if the group is so small that losing any member
+    /// already pauses ordering, and the log outlives the pods.
     pub unready: bool,
 }
 
 impl Spared {
-    /// Of the engine's group; of one that is not there yet there is nothing to be lost. The pods of these names are `ending`: their
-    /// members stay until then, and none counts that ends with its pod.
+    /// The allowance of the engine's group. A group that does not exist yet has nothing to lose.
+    ///
+    /// `ending` names the terminating pods. Their members are still listed, but only count if their disk
+    /// outlives the pod.
     #[must_use]
     pub fn of(group: Option<&ConsensusGroup>, kafka: bool, ending: &BTreeSet<String>) -> Self {
         let Some(group) = group else { return spared(1, 0, false) };
@@ -35,9 +37,10 @@ impl Spared {
     }
 }
 
-/// If so many voters are wanted, and so many members are there. One alone holds everything, and two need each other: they stay,
-/// unless the log outlives their pods. Then ordering pauses while one is away, as whoever runs so few expects. A learner takes the
-/// place of one that goes.
+/// The allowance for the desired number of `voters` and the actual number of `members`.
+///
+/// A group of one or two cannot spare a member unless the log outlives its pods. In that case ordering pauses
+/// during the disruption, which is expected of so small a group. A learner can replace an evicted voter.
 fn spared(voters: usize, members: usize, outlives: bool) -> Spared {
     let (agents, unready) = match (voters.min(members).saturating_sub(1) / 2, members > voters) {
         _ if members == 0 => (1, false),
@@ -48,19 +51,18 @@ fn spared(voters: usize, members: usize, outlives: bool) -> Spared {
     Spared { agents, members, unready }
 }
 
-/// That nobody may drain the nodes of an engine's pods, and that this lasts: no more than `wanted` are to be there. Of a group
-/// that still grows it is true for a moment only.
+/// Warns that the budget blocks node drains permanently, because the workload wants only one or two pods. A
+/// group that is still growing blocks drains only briefly and gets no warning.
 #[must_use]
 pub fn undrainable(spared: Spared, wanted: Option<i32>, budget: &str) -> Option<Alert> {
     let wanted = wanted.filter(|wanted| spared.agents == 0 && matches!(wanted, 1 | 2))?;
-    let (pods, they) = if wanted == 1 { ("pod", "it") } else { ("pods", "they") };
+    let pods = if wanted == 1 { "pod" } else { "pods" };
     Some(Alert {
         reason: "DrainsBlocked",
         message: format!(
-            "PodDisruptionBudget {budget} keeps the {wanted} {pods} of this engine where {they} are: the group's log is on disks that \
-             end with their pods, and so few can't do without any, so that kubectl drain and upgrades of nodes wait for ever; run \
-             three agents or more, or give each sidecar a volume (a StatefulSet with a volumeClaimTemplate, named in \
-             spec.sidecar.volume), or begin a new group with durability: Published"
+            "PodDisruptionBudget {budget} blocks node drains: with {wanted} {pods} on ephemeral storage, \
+             the group cannot spare any. Run at least three agents, give each sidecar a persistent volume \
+             (spec.sidecar.volume), or create a new group with durability: Published."
         ),
     })
 }
@@ -127,10 +129,11 @@ mod tests {
         let (none, one) = (spared(3, 2, false), spared(3, 3, false));
         let message = told(none, Some(2)).unwrap();
         assert!(
-            message.contains("decree-policy keeps the 2 pods") && message.contains("three agents"),
+            message.contains("decree-policy blocks node drains: with 2 pods")
+                && message.contains("three agents"),
             "{message}"
         );
-        assert!(told(none, Some(1)).unwrap().contains("the 1 pod of"));
+        assert!(told(none, Some(1)).unwrap().contains("with 1 pod on"));
         let others = [told(none, Some(3)), told(none, None), told(none, Some(0)), told(one, Some(2))];
         assert!(others.iter().all(Option::is_none), "{others:?}");
     }

@@ -1,4 +1,5 @@
-//! Whose log has no room left, or soon won't have: it is kept whole, so that it grows with each command. Pure.
+//! Warnings for log volumes that are full or nearly full. The log is never truncated, so it grows with every
+//! command.
 
 use decree_wire::heartbeat::{Trouble, reason};
 
@@ -6,23 +7,21 @@ use super::pods;
 use crate::detector::suspect::{AgentView, Liveness, View};
 use crate::engine::problem::Alert;
 
-/// What to tell of them.
+/// Returns a warning for each of the two states that a live agent reports.
 #[must_use]
 pub fn filling(view: &View) -> Vec<Alert> {
     let nearly = told(view, reason::VOLUME_NEARLY_FULL).map(|who| Alert {
         reason: reason::VOLUME_NEARLY_FULL,
-        message: format!("the volume that holds the log is nearly full: {who}"),
+        message: format!("The log volume is nearly full: {who}"),
     });
     let full = told(view, reason::VOLUME_FULL).map(|who| Alert {
         reason: reason::VOLUME_FULL,
-        message: format!(
-            "the volume that holds the log is full, and nothing is ordered while that is so of the pod that leads: {who}"
-        ),
+        message: format!("The log volume is full, and ordering stops while the leader is affected: {who}"),
     });
     nearly.into_iter().chain(full).collect()
 }
 
-/// Who says so just now, and in which words.
+/// Lists the live agents that report `reason`, each with its message.
 fn told(view: &View, reason: &str) -> Option<String> {
     let says = |agent: &AgentView| {
         let troubles = agent.heartbeat.as_ref().map(|heartbeat| heartbeat.troubles.as_slice());

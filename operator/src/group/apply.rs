@@ -1,4 +1,4 @@
-//! Step 4: carries out the plan, and says what came of it. Also writes the status.
+//! Step 4: executes the plan and reports the result. Also writes the status.
 
 mod gate;
 mod order;
@@ -29,32 +29,32 @@ use super::step::{Plan, Step};
 use crate::engine::context::Context;
 use crate::engine::problem::{Alert, Problem};
 
-/// One request to the API server: the client itself would try for an hour.
+/// Timeout for one API request. Without it, the client would retry for an hour.
 const LIMIT: Duration = Duration::from_secs(15);
 
-/// What came of a plan.
+/// The result of executing a plan.
 #[derive(Debug, Default)]
 pub struct Applied {
-    /// What went wrong with the API server.
+    /// Failed API server requests.
     pub problems: Vec<Problem>,
-    /// What a sidecar does not do.
+    /// Warnings about requests that a sidecar refused.
     pub alerts: Vec<Alert>,
-    /// Something was done, or somebody else did something: all is looked at anew.
+    /// The state changed, through this plan or another writer, and must be read again.
     pub look_again: bool,
-    /// What a person should know: reason and message.
+    /// Events to publish, as reason and message.
     pub told: Vec<(&'static str, String)>,
 }
 
 /// Why a request to the API server failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The API server said no.
+    /// The API request failed.
     #[error(transparent)]
     Api(#[from] kube::Error),
-    /// It took too long.
-    #[error("no answer from the API server within {LIMIT:?}")]
+    /// The request timed out.
+    #[error("no response from the API server within {LIMIT:?}")]
     Late,
-    /// It could not be looked at before.
+    /// The read that precedes the write failed.
     #[error(transparent)]
     Fetch(#[from] fetch::Error),
 }
@@ -65,7 +65,7 @@ impl Error {
     }
 }
 
-/// Carries out the plan: what changes no membership, and the one step; neither waits for the other.
+/// Executes the plan's step concurrently with the actions that do not change the membership.
 pub async fn apply(
     name: &GroupName,
     plan: &Plan,
@@ -80,20 +80,20 @@ pub async fn apply(
     step.alerts.append(&mut beside.alerts);
     let applied = Applied { look_again: step.look_again || beside.look_again, ..step };
     if !applied.look_again {
-        // Else it is true for a moment only.
+        // Skipped when another round follows, because the reasons would be out of date immediately.
         Box::pin(explain(name, plan, fetched, context)).await;
     }
     applied
 }
 
-/// Says on pods why their readiness gates are closed, where that does not stand there.
+/// Records on each pod why its readiness gate is closed, unless the pod already has that reason.
 async fn explain(name: &GroupName, plan: &Plan, fetched: &Fetched, context: &Context) {
     for (pod, why) in &plan.closed {
         let closed = |asked: &Asked| gate::closed(&asked.pod, *why, Timestamp::now());
         let Some(closed) = fetched.asked(pod).and_then(closed) else { continue };
-        // It only explains: the group is as well without it.
+        // The reason is only informational, so a failure does not affect the group.
         if let Err(error) = write_gate(name, pod, &closed, context).await {
-            tracing::debug!(group = %name, pod, %error, "a closed readiness gate does not say why");
+            tracing::debug!(group = %name, pod, %error, "failed to record why a readiness gate is closed");
         }
     }
 }
@@ -114,7 +114,7 @@ async fn beside(
     }
     for (pod, cost) in costs {
         let marked = mark(name, pod, cost, context).await;
-        noted(marked, &format!("say what the deletion of pod {pod} costs"), &mut applied);
+        noted(marked, &format!("set the deletion cost of pod {pod}"), &mut applied);
     }
     join(plan, fetched, context, &mut applied).await;
     told(recover::tell(&plan.tells, fetched, &context.calls).await, &mut applied);
@@ -142,7 +142,7 @@ async fn step(name: &GroupName, step: Option<&Step>, fetched: &Fetched, context:
             let begun = GenesisStatus { asked: 1, ..genesis::written(genesis, None) };
             let mut part = json!({"genesis": remembered(begun)});
             if let Some(last) = last {
-                // Whatever comes after gives no position that stands there.
+                // Later epochs must not reuse a position that is on the topic.
                 part["committed"] = json!(last);
             }
             let told = || recover::resumed(genesis, *last);
@@ -161,7 +161,8 @@ async fn step(name: &GroupName, step: Option<&Step>, fetched: &Fetched, context:
         }
         Some(Step::Survey { pod, genesis }) => {
             let Some(agent) = fetched.agent(pod) else { return applied };
-            // What this does to the topic is for good: nobody may take it for a life that goes on, whatever comes.
+            // The survey fences the topic permanently. Record first that the epoch is ending, so that it is
+            // never treated as live again.
             if !ending(name, fetched, context, &mut applied).await {
                 return applied;
             }
@@ -191,34 +192,40 @@ async fn step(name: &GroupName, step: Option<&Step>, fetched: &Fetched, context:
 
 fn noted(result: Result<(), Error>, what: &str, applied: &mut Applied) {
     match result {
-        // The pod went meanwhile, or somebody else wrote: the next look shows it.
+        // Ignore a deleted pod or a write conflict. The next round sees the new state.
         Err(error) if !error.is_gone() => {
-            applied.problems.push(Problem::time("ApplyFailed", format!("{what}: {error}")));
+            applied.problems.push(Problem::time("ApplyFailed", format!("Failed to {what}: {error}.")));
         }
         Ok(()) | Err(_) => {}
     }
 }
 
-/// A step that had no effect, or perhaps one: the next look shows it. What a sidecar refuses for good is told.
+/// Handles a failed step, which may or may not have taken effect. The next round finds out. A permanent
+/// refusal becomes a warning.
 fn failed(error: &call::Error, applied: &mut Applied) {
-    tracing::info!(%error, "a step of a group's membership");
+    tracing::info!(%error, "group membership step failed");
     match error {
-        // Somebody was faster, or another member leads by now.
+        // Another operator was faster, or the leader has changed.
         call::Error::Refused { status: 409 | 421, .. } => applied.look_again = true,
         error if error.retryable() => {}
         error => applied.alerts.push(Alert {
             reason: "StepRefused",
-            message: format!("{error}; see the sidecar's log, and whether it is older than the operator"),
+            message: format!(
+                "A sidecar refused a membership step: {error}. Check the sidecar's logs and whether it is \
+                 older than the operator."
+            ),
         }),
     }
 }
 
-/// One that refuses to be recovered does so again, unless what is known of it is old.
+/// Handles a failed recovery step. A 409 becomes a warning, because it will recur unless our view of the
+/// member is stale.
 fn refused(error: &call::Error, applied: &mut Applied) {
     match error {
         call::Error::Refused { status: 409, .. } => {
-            tracing::info!(%error, "a step of a group's recovery");
-            applied.alerts.push(Alert { reason: "StepRefused", message: error.to_string() });
+            tracing::info!(%error, "group recovery step refused");
+            let message = format!("A sidecar refused a recovery step: {error}.");
+            applied.alerts.push(Alert { reason: "StepRefused", message });
         }
         error => failed(error, applied),
     }
@@ -250,7 +257,7 @@ async fn join(plan: &Plan, fetched: &Fetched, context: &Context, applied: &mut A
     }
 }
 
-/// Has voters end with their vote.
+/// Tells terminating voters that they may exit and keep their vote.
 async fn let_go(pods: &[String], fetched: &Fetched, calls: &call::Calls) -> Vec<recover::Told> {
     let agents = pods.iter().filter_map(|pod| fetched.agent(pod));
     let asked = agents.map(|agent| async move {
@@ -259,7 +266,8 @@ async fn let_go(pods: &[String], fetched: &Fetched, calls: &call::Calls) -> Vec<
     futures::future::join_all(asked).await
 }
 
-/// As a part that replaces whatever genesis stands there: what is not said of this one was perhaps said of the one before.
+/// Serializes a genesis as a merge patch that replaces the previous one. Absent fields become `null`, so that
+/// old values are removed.
 fn remembered(genesis: GenesisStatus) -> Value {
     let mut part = json!(genesis);
     for absent in ["ending", "lost", "ancestors"] {
@@ -268,7 +276,7 @@ fn remembered(genesis: GenesisStatus) -> Value {
     part
 }
 
-/// Writes the part of the status with the genesis, where still nothing stands that may have begun.
+/// Writes the status patch that holds the genesis, unless the stored genesis has changed since planning.
 async fn remember(
     name: &GroupName,
     part: Value,
@@ -292,7 +300,7 @@ async fn remember(
     }
 }
 
-/// Writes that this life ends, unless that stands there; whether it does now.
+/// Sets `status.genesis.ending` if necessary. Returns whether it is now set.
 async fn ending(name: &GroupName, fetched: &Fetched, context: &Context, applied: &mut Applied) -> bool {
     if decided(&fetched.object).is_some_and(|genesis| genesis.ending) {
         return true;
@@ -313,7 +321,7 @@ async fn ending(name: &GroupName, fetched: &Fetched, context: &Context, applied:
     }
 }
 
-/// How the first member of a life is asked to begin it.
+/// A request for the first member of an epoch to start it.
 struct First<'a, B> {
     pod: &'a str,
     genesis: &'a Genesis,
@@ -322,7 +330,7 @@ struct First<'a, B> {
 }
 
 impl<B: Serialize + Sync> First<'_, B> {
-    /// Counts it, then asks.
+    /// Increments `status.genesis.asked`, then sends the request.
     async fn begin(&self, name: &GroupName, fetched: &Fetched, context: &Context, applied: &mut Applied) {
         let Self { pod, genesis, at, body } = self;
         let Some(agent) = fetched.agent(pod) else { return };
@@ -343,14 +351,15 @@ impl<B: Serialize + Sync> First<'_, B> {
             Ok(_) => {
                 applied.look_again = true;
                 let does = match *at == path::RESTORE {
-                    true => "fetches what was published, and begins the group",
-                    false => "began the group",
+                    true => "is restoring the log from the decisions topic to start the group",
+                    false => "started the group",
                 };
-                applied.told.push(("GroupBegun", format!("member {} in pod {pod} {does}", genesis.first)));
+                applied.told.push(("GroupBegun", format!("Member {} in pod {pod} {does}.", genesis.first)));
             }
             Err(error) => {
                 if before == 0 && error.is_unsent() {
-                    // Nobody was asked: not by us, and who else wants to ask counts first, so that this write fails.
+                    // Our request was never sent, so roll back the counter. Any other operator increments it
+                    // before sending, which makes this write fail.
                     let taken_back = swap(name, &counted, json!({"genesis": {"asked": 0}}), context).await;
                     noted(taken_back.map(drop), "write status.genesis.asked", applied);
                 }
@@ -371,7 +380,7 @@ fn decided(group: &ConsensusGroup) -> Option<&GenesisStatus> {
     group.status.as_ref()?.genesis.as_ref()
 }
 
-/// The group as it is now, if its genesis is still the one that the plan was made with.
+/// Reads the group again, and returns it only if its UID and genesis are those that the plan was based on.
 async fn unchanged(
     name: &GroupName,
     fetched: &Fetched,
@@ -382,7 +391,8 @@ async fn unchanged(
         .filter(|fresh| fresh.uid() == fetched.object.uid() && decided(fresh) == decided(&fetched.object)))
 }
 
-/// Writes part of the status, unless somebody has written anything since `seen` was read; the group as it is then.
+/// Patches the status by compare-and-swap. Returns the updated group, or `None` if it has changed since
+/// `seen` was read.
 async fn swap(
     name: &GroupName,
     seen: &ConsensusGroup,
@@ -396,8 +406,10 @@ async fn swap(
     Ok(written)
 }
 
-/// The same, where nothing is remembered of it. This, and no Lease, keeps two operators that both think that they lead from
-/// beginning two histories.
+/// Like [`swap`], but does not update the reconcile cache.
+///
+/// This compare-and-swap, not the Lease, is what prevents two operators that both believe they are the leader
+/// from starting two different logs.
 async fn swap_at(
     client: &Client,
     name: &GroupName,
@@ -421,10 +433,10 @@ async fn swap_at(
     }
 }
 
-/// Binds the group to an engine, unless somebody else was faster.
+/// Binds the group to an engine, unless another writer has changed the binding.
 ///
 /// # Errors
-/// If the API server does not take it.
+/// If the API request fails.
 pub async fn bind(
     name: &GroupName,
     engine: &EngineStatus,
@@ -437,7 +449,7 @@ pub async fn bind(
     swap(name, &fresh, json!({"engine": engine}), context).await.map(drop)
 }
 
-/// Writes how a pod's readiness gate is.
+/// Writes a pod's readiness gate condition.
 async fn write_gate(name: &GroupName, pod: &str, gate: &Value, context: &Context) -> Result<(), Error> {
     let api = Api::<Pod>::namespaced(context.client.clone(), &name.namespace);
     let parameters = PatchParams::apply(labels::FIELD_MANAGER).force();
@@ -445,8 +457,8 @@ async fn write_gate(name: &GroupName, pod: &str, gate: &Value, context: &Context
     Ok(written.map_err(|_| Error::Late)?.map(drop)?)
 }
 
-/// Says what a pod's deletion costs. An annotation of the status' door: the right to patch pods whole is the right to run
-/// anything in them.
+/// Sets a pod's deletion cost annotation. Uses the status subresource, because permission to patch whole pods
+/// would allow running arbitrary code in them.
 async fn mark(name: &GroupName, pod: &str, cost: &str, context: &Context) -> Result<(), Error> {
     let patch = json!({"metadata": {"annotations": {labels::POD_DELETION_COST: cost}}});
     let api = Api::<Pod>::namespaced(context.client.clone(), &name.namespace);
@@ -456,10 +468,11 @@ async fn mark(name: &GroupName, pod: &str, cost: &str, context: &Context) -> Res
     Ok(written.map_err(|_| Error::Late)?.map(drop)?)
 }
 
-/// Writes the status, but what it holds once and for all. A group that is gone is no error.
+/// Applies the status, except `genesis` and `engine`, which are written by compare-and-swap. A deleted group
+/// is not an error.
 ///
 /// # Errors
-/// If the API server does not take it.
+/// If the API request fails.
 pub async fn status(name: &GroupName, status: &ConsensusGroupStatus, context: &Context) -> Result<(), Error> {
     let status = ConsensusGroupStatus { genesis: None, engine: None, ..status.clone() };
     let api = Api::<ConsensusGroup>::namespaced(context.client.clone(), &name.namespace);

@@ -1,4 +1,4 @@
-//! Which engine a group orders for: one, and it stays that one. Pure.
+//! Selects the single engine that a group is bound to.
 
 use std::sync::Arc;
 
@@ -6,15 +6,20 @@ use decree_crds::DecisionEngine;
 use decree_crds::group::status::EngineStatus;
 use kube::ResourceExt;
 
-/// The name of the group that an engine names.
+/// The name of the group that an engine references.
 #[must_use]
 pub fn group_of(engine: &DecisionEngine) -> Option<&str> {
     engine.spec.consensus_group.as_ref().map(|group| group.name.as_str())
 }
 
-/// The engine that the group orders for, of those that name it: the one that it is bound to; else the one of that name,
-/// which was deleted and made again; else, unless the group has `begun`, the one that was there first. A log is one
-/// engine's for good: while that one is away for a moment, its pods go on, and no other engine's pods may replace them.
+/// Selects the group's engine among those that reference it. In order of preference:
+///
+/// 1. The engine that the group is already bound to.
+/// 2. A re-created engine with the same name.
+/// 3. The oldest engine, unless the group is bound and has `begun`.
+///
+/// A log belongs to one engine permanently. If that engine is briefly absent, its pods keep running, and
+/// another engine's pods must not replace them.
 #[must_use]
 pub fn bond(
     bound: Option<&EngineStatus>,

@@ -1,5 +1,5 @@
-//! Calls to sidecars on their peers' port: JSON over HTTP/2 and mutual TLS, each answered by the pod that was meant or by
-//! nobody.
+//! Client for the sidecars' peer port: JSON over HTTP/2 with mutual TLS. Only the intended pod can respond to
+//! a call.
 
 #[cfg(test)]
 mod tests;
@@ -27,33 +27,33 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::identity::keeper::Authority;
 
-/// For one call, the connection included. Who needs longer is asked again.
+/// Timeout for one call, including the connection. A later round retries a call that takes longer.
 const LIMIT: Duration = Duration::from_secs(3);
-/// Heartbeats of a thousand agents are smaller.
+/// Maximum response size, enough for the heartbeats of a thousand agents.
 const ANSWER_BYTES: usize = 4 << 20;
-/// So much of what an agent says to a refusal is of interest.
+/// Maximum number of characters kept from an error response.
 const TEXT: usize = 500;
-/// A connection is exchanged after so long: certificates are checked when it begins.
+/// Maximum connection age. Certificates are only verified during the handshake.
 const LIFE: Duration = Duration::from_secs(3600);
-/// So many connections are kept before those that nobody uses are looked for.
+/// Pool size at which idle connections are pruned.
 const LINKS: usize = 256;
-/// A connection that nobody has used for so long need not be kept.
+/// A connection unused for this long may be pruned.
 const UNUSED: Duration = Duration::from_secs(120);
-/// The name in the handshake, which no one looks at: pods have none.
+/// Placeholder TLS server name. Pods have no host name, so it is never verified.
 const NAME: &str = "peer.decree.invalid";
 
-/// Whom to ask, and where: an address may have become another pod's.
+/// The identity and address of a sidecar. The address alone is not enough, because pod IPs are reused.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Agent {
-    /// The pod's namespace, and the engine's.
+    /// The namespace of the pod and its engine.
     pub namespace: String,
-    /// The engine.
+    /// The engine's name.
     pub engine: String,
     /// The pod's name.
     pub pod: String,
-    /// The pod's uid.
+    /// The pod's UID.
     pub uid: String,
-    /// `host:port` of its peers' port.
+    /// `host:port` of the peer port.
     pub address: String,
 }
 
@@ -63,59 +63,59 @@ impl fmt::Display for Agent {
     }
 }
 
-/// Why a call has no answer.
+/// Why a call failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// The agent has certainly not received it.
+    /// The agent definitely did not receive the request.
     #[error("call {agent}: {why}")]
     NotSent {
-        /// Whom.
+        /// The agent that was called.
         agent: String,
-        /// Why not.
+        /// The cause.
         why: String,
     },
-    /// The agent may have received it, and may have done what was asked.
-    #[error("wait for the answer of {agent}: {why}")]
+    /// The agent may have received and executed the request.
+    #[error("wait for a response from {agent}: {why}")]
     NoAnswer {
-        /// Whose.
+        /// The agent that was called.
         agent: String,
-        /// What came instead.
+        /// The cause.
         why: String,
     },
-    /// The agent answered that it does not do that.
-    #[error("call {agent}: it answered {status}, {why}")]
+    /// The agent responded with an error status.
+    #[error("call {agent}: status {status}: {why}")]
     Refused {
-        /// Who.
+        /// The agent that was called.
         agent: String,
         /// The HTTP status.
         status: u16,
-        /// What it said.
+        /// The start of the response body.
         why: String,
     },
-    /// The agent said something else than was asked.
-    #[error("read the answer of {agent}: {why}")]
+    /// The response could not be parsed.
+    #[error("parse the response from {agent}: {why}")]
     Unreadable {
-        /// Who.
+        /// The agent that was called.
         agent: String,
-        /// What is wrong with it.
+        /// The parse error.
         why: String,
     },
 }
 
 impl Error {
-    /// Whether nothing was heard of the agent.
+    /// Whether no response was received.
     #[must_use]
     pub fn is_unreachable(&self) -> bool {
         matches!(self, Self::NotSent { .. } | Self::NoAnswer { .. })
     }
 
-    /// Whether it certainly had no effect.
+    /// Whether the request was never sent and so had no effect.
     #[must_use]
     pub fn is_unsent(&self) -> bool {
         matches!(self, Self::NotSent { .. })
     }
 
-    /// Whether the same may be answered in a moment.
+    /// Whether a retry may succeed.
     #[must_use]
     pub fn retryable(&self) -> bool {
         match self {
@@ -126,7 +126,7 @@ impl Error {
     }
 }
 
-/// Asks agents. Clones share the connections.
+/// A client for sidecars. Clones share the connection pool.
 #[derive(Clone, Debug)]
 pub struct Calls(Arc<Inner>);
 
@@ -136,7 +136,7 @@ struct Inner {
     links: Mutex<HashMap<Agent, Link>>,
 }
 
-/// A kept connection. Dropping it ends it.
+/// A pooled connection, closed on drop.
 #[derive(Debug)]
 struct Link {
     sender: SendRequest<Full<Bytes>>,
@@ -146,24 +146,24 @@ struct Link {
 }
 
 impl Calls {
-    /// Shows the certificate that goes with the peers' authority.
+    /// Creates a client that presents the operator's certificate from the peer CA.
     #[must_use]
     pub fn new(authority: Authority) -> Self {
         Self(Arc::new(Inner { authority, links: Mutex::default() }))
     }
 
-    /// Asks for something. Never asks twice.
+    /// Sends a GET request, without retries.
     ///
     /// # Errors
-    /// As [`Error`] lists.
+    /// See [`Error`].
     pub async fn get<T: DeserializeOwned>(&self, agent: &Agent, path: &str) -> Result<T, Error> {
         self.ask(agent, Request::get(url(path)), Bytes::new()).await
     }
 
-    /// Asks to do something; an empty answer is read as `null`. Never asks twice.
+    /// Sends a POST request, without retries. An empty response body is parsed as `null`.
     ///
     /// # Errors
-    /// As [`Error`] lists.
+    /// See [`Error`].
     pub async fn post<B, T>(&self, agent: &Agent, path: &str, body: &B) -> Result<T, Error>
     where
         B: Serialize + Sync,
@@ -174,7 +174,7 @@ impl Calls {
         self.ask(agent, request, written.into()).await
     }
 
-    /// The next call is on another connection.
+    /// Drops the pooled connection, so that the next call reconnects.
     pub fn forget(&self, agent: &Agent) {
         self.links().remove(agent);
     }
@@ -188,10 +188,11 @@ impl Calls {
         let deadline = Instant::now() + LIMIT;
         let request = request.body(Full::new(body)).map_err(|error| not_sent(agent, &error))?;
         let connected = timeout_at(deadline, self.sender(agent)).await;
-        let sender = connected.unwrap_or_else(|_| Err(unsent(agent, "no connection in time")))?;
+        let sender = connected.unwrap_or_else(|_| Err(unsent(agent, "connection timed out")))?;
         let answered = exchange(agent, sender, request, deadline).await;
         if answered.as_ref().is_err_and(Error::is_unreachable) {
-            // Also where only this answer was late: the next call finds out, on a new connection.
+            // Reconnect even if only this response was slow. The next call shows whether the agent is
+            // reachable.
             self.forget(agent);
         }
         let answer = answered?;
@@ -221,7 +222,7 @@ impl Calls {
 
     async fn dial(&self, agent: &Agent) -> Result<Link, Error> {
         let Some(material) = self.0.authority.borrow().clone() else {
-            return Err(unsent(agent, "the peers' authority is not there yet"));
+            return Err(unsent(agent, "the peer certificate authority is not loaded yet"));
         };
         let Agent { namespace, engine, pod, uid, address } = agent.clone();
         let expected = |cluster| Peer { cluster, namespace, engine, pod, uid };
@@ -233,7 +234,7 @@ impl Calls {
         let stream = stream.map_err(|error| not_sent(agent, &error))?;
         let handshake = http2::Builder::new(TokioExecutor::new()).handshake(TokioIo::new(stream));
         let (sender, connection) = handshake.await.map_err(|error| not_sent(agent, &error))?;
-        // Its error comes out at the request too.
+        // A connection error also surfaces in the request.
         let driver = AbortOnDropHandle::new(tokio::spawn(async move { drop(connection.await) }));
         let now = Instant::now();
         Ok(Link { sender, begun: now, used: now, _driver: driver })
@@ -263,7 +264,7 @@ async fn exchange(
     deadline: Instant,
 ) -> Result<Bytes, Error> {
     let no_answer = |why: String| Error::NoAnswer { agent: agent.to_string(), why };
-    let late = |_| no_answer(format!("none came within {LIMIT:?}"));
+    let late = |_| no_answer(format!("timed out after {LIMIT:?}"));
     let sent = timeout_at(deadline, sender.try_send_request(request)).await.map_err(late)?;
     let response = sent.map_err(|mut failed| {
         let unsent = failed.take_message().is_some();
@@ -285,7 +286,7 @@ async fn answer(agent: &Agent, response: Response<Incoming>) -> Result<Bytes, Er
     Ok(body.to_bytes())
 }
 
-/// An error with all that caused it, for people.
+/// Formats an error with its chain of causes.
 fn told(error: &dyn std::error::Error) -> String {
     let causes = std::iter::successors(Some(error), |error| error.source());
     let mut texts: Vec<String> = causes.map(ToString::to_string).collect();

@@ -1,4 +1,4 @@
-//! What a pod's deletion costs its group: of a ReplicaSet's pods learners go first, the leader last. Pure.
+//! Computes pod deletion costs, so that a ReplicaSet scales down learners first and the leader last.
 
 use decree_crds::labels;
 use k8s_openapi::api::core::v1::Pod;
@@ -12,7 +12,7 @@ const LEARNER: &str = "0";
 const VOTER: &str = "100";
 const LEADER: &str = "101";
 
-/// Pods whose annotation is to be written, by name, and what it is to say. A user's own stays.
+/// The annotations to write, as pod name and value. A user-defined value is never overwritten.
 #[must_use]
 pub fn costs(view: &View<'_>, all: &[Asked]) -> Vec<(String, &'static str)> {
     let voters = view.voters();

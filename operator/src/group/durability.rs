@@ -1,4 +1,5 @@
-//! When a group's proposers are answered, and what its topics need for it. Pure.
+//! Resolves a group's durability mode, which determines when proposals are acknowledged, and checks its Kafka
+//! requirements.
 
 use decree_crds::ConsensusGroupSpec;
 use decree_crds::group::status::{ConsensusGroupStatus, DurabilityStatus};
@@ -9,19 +10,22 @@ use super::fetch::Asked;
 use crate::engine::problem::{Alert, Problem};
 use crate::inject::marks::Status;
 
-/// Of a group that begins now. Said nothing, it is Published where every disk ends with its pod and the group can go on with what
-/// was published. Not where its engine names a Kafka for proposals alone: while that is away nobody would be answered.
+/// The durability for a group that starts now.
+///
+/// The default is `Published` if all disks are ephemeral and the group can recover from its decisions topic.
+/// If Kafka is used only for ingest, the default stays `Quorum`, because a Kafka outage would otherwise block
+/// every acknowledgment.
 ///
 /// # Errors
-/// If it is to be Published, and there is nowhere to publish to.
+/// If the spec requires `Published` and the engine has no Kafka cluster.
 pub fn wanted(spec: &ConsensusGroupSpec, kafka: bool, pods: &[Asked]) -> Result<Durability, Problem> {
     match spec.durability {
         Some(Wanted::Quorum) => Ok(Durability::Quorum),
         Some(Wanted::Published) if kafka => Ok(Durability::Published),
         Some(Wanted::Published) => Err(Problem::person(
             "KafkaMissing",
-            "spec.durability is Published, and the engine names no Kafka cluster to publish to; set spec.kafka of the \
-             DecisionEngine, or durability: Quorum"
+            "spec.durability is Published, but the engine has no Kafka cluster to publish to. Set spec.kafka \
+             on the DecisionEngine, or set spec.durability to Quorum."
                 .to_owned(),
         )),
         None => {
@@ -33,14 +37,14 @@ pub fn wanted(spec: &ConsensusGroupSpec, kafka: bool, pods: &[Asked]) -> Result<
     }
 }
 
-/// Whether each entry is to stand on the topic of decisions once, so that a log can be read from there.
+/// Whether entries are published exactly once, so that the log can be restored from the decisions topic.
 #[must_use]
 pub fn once(spec: &ConsensusGroupSpec, kafka: bool) -> bool {
     kafka && spec.publish.as_ref().is_none_or(|publish| publish.guarantee == Guarantee::ExactlyOnce)
 }
 
-/// Whether the log outlives the pods of a group: each member's disk is a volume of its own, or all that was acknowledged is
-/// published, and each entry once, so that the group goes on with that by itself.
+/// Whether the log outlives the group's pods. It does if every member has a persistent volume, or if every
+/// acknowledged entry is published exactly once, which allows automatic recovery.
 #[must_use]
 pub fn outlives(spec: &ConsensusGroupSpec, status: &ConsensusGroupStatus, kafka: bool) -> bool {
     let kept = !status.members.is_empty() && status.members.iter().all(|member| member.claim.is_some());
@@ -49,7 +53,7 @@ pub fn outlives(spec: &ConsensusGroupSpec, status: &ConsensusGroupStatus, kafka:
     kept || (published && once(spec, kafka))
 }
 
-/// What the spec asks for, and is not so.
+/// Warnings for spec settings that cannot take effect.
 #[must_use]
 pub fn alerts(spec: &ConsensusGroupSpec, kafka: bool, genesis: Option<&Genesis>) -> Vec<Alert> {
     let mut alerts = Vec::new();
@@ -63,8 +67,8 @@ pub fn alerts(spec: &ConsensusGroupSpec, kafka: bool, genesis: Option<&Genesis>)
         alerts.push(Alert {
             reason: "DurabilityFixed",
             message: format!(
-                "spec.durability is {wanted:?}, and the group began with {:?}, which stays so for its life; set it back, or make \
-                 a new DecisionEngine and a new ConsensusGroup",
+                "spec.durability is {wanted:?}, but the group started with {:?}, which cannot be changed. \
+                 Revert the field, or create a new DecisionEngine and ConsensusGroup.",
                 genesis.durability
             ),
         });
@@ -73,9 +77,10 @@ pub fn alerts(spec: &ConsensusGroupSpec, kafka: bool, genesis: Option<&Genesis>)
     if !kafka && (spec.ingest.is_some() || publishes) {
         alerts.push(Alert {
             reason: "KafkaMissing",
-            message: "the group is to take proposals from Kafka, or to publish there, and its engine names no Kafka cluster; \
-                      set spec.kafka of the DecisionEngine"
-                .to_owned(),
+            message:
+                "The group is configured to ingest from or publish to Kafka, but its engine has no Kafka \
+                      cluster. Set spec.kafka on the DecisionEngine."
+                    .to_owned(),
         });
     }
     alerts
@@ -95,7 +100,7 @@ mod tests {
         ConsensusGroupSpec { durability, publish, ..ConsensusGroupSpec::default() }
     }
 
-    /// Its entries may stand on the topic of decisions several times.
+    /// A spec that publishes at least once, so the decisions topic may contain duplicates.
     fn often() -> ConsensusGroupSpec {
         let publish = Some(Publish { guarantee: Guarantee::AtLeastOnce, ..Publish::default() });
         ConsensusGroupSpec { publish, ..ConsensusGroupSpec::default() }

@@ -1,4 +1,4 @@
-//! What to tell in Events of a group: what became true of it, and what was done. Pure.
+//! Builds a group's Events from condition changes and completed actions.
 
 use decree_crds::ConsensusGroup;
 use decree_crds::group::status::ConsensusGroupStatus;
@@ -6,13 +6,14 @@ use kube::Resource;
 
 use crate::events::Note;
 
-/// Conditions whose coming is no trouble by itself; the problem behind them has a condition of its own.
+/// Summary conditions that raise no warning when they become true. The underlying problem has its own
+/// condition.
 const USUAL: [&str; 4] = ["Ready", "Reconciling", "Stalled", "Quorum"];
 
-/// Conditions that whoever looks at the engine alone should know too.
+/// Group conditions that are also shown on the engine.
 pub const OF_ENGINE: [&str; 3] = ["LogEphemeral", "QuorumLost", "Recovered"];
 
-/// Conditions that became true, and a quorum that is there no more.
+/// Events for conditions that became true and for the loss of quorum.
 #[must_use]
 pub fn changes(
     group: &ConsensusGroup,
@@ -26,7 +27,7 @@ pub fn changes(
     let told = news.filter_map(|condition| {
         let warning = match (condition.type_.as_str(), condition.status.as_str()) {
             ("Ready" | "Quorum", "True") => false,
-            // A group that has not begun has none yet.
+            // A group that has not started yet has no quorum to lose.
             ("Quorum", _) => is(previous, "Quorum", "True"),
             (type_, "True") => !USUAL.contains(&type_),
             _ => return None,
@@ -43,7 +44,7 @@ pub fn changes(
     told.collect()
 }
 
-/// What was done.
+/// Events for completed actions.
 #[must_use]
 pub fn deeds(group: &ConsensusGroup, told: &[(&'static str, String)]) -> Vec<Note> {
     let note = |(reason, message): &(&str, String)| Note {

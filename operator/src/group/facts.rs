@@ -1,4 +1,4 @@
-//! What the plan is made from: what is wanted, what is remembered, which pods there are and what their sidecars say.
+//! The planner's input: the spec, the stored status, the pods and the state that their sidecars report.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -8,70 +8,77 @@ use decree_wire::member::{Found, Member, Place, Surveyed};
 use decree_wire::position::{Incarnation, Position};
 use k8s_openapi::jiff::Timestamp;
 
-/// Everything that is known of a group.
+use super::notes::GroupName;
+
+/// Everything that the planner knows about a group.
 #[derive(Clone, Debug)]
 pub struct Facts {
+    /// The group's namespace and name, for the commands in condition messages.
+    pub(crate) name: GroupName,
     /// `spec.voters`.
     pub voters: usize,
     /// `spec.electionTimeout`.
     pub election_timeout: Duration,
-    /// When proposers of a group that begins now are answered, or begins anew with what its topic of decisions alone has.
+    /// The durability for a group that starts now, or that restarts from its decisions topic alone.
     pub durability: Durability,
     /// `status.genesis`.
     pub genesis: Option<Genesis>,
-    /// Its first member was asked to begin, and nobody knows that it did not.
+    /// The first member was asked to start the epoch and may have done so.
     pub asked: bool,
-    /// Its end is on the topic of decisions, or about to be: nothing goes on in this life.
+    /// The epoch is fenced on the decisions topic, or is about to be, and can never continue.
     pub ending: bool,
-    /// `status.members`: those that were seen last.
+    /// `status.members`: the last known members.
     pub remembered: Vec<Remembered>,
-    /// The life of the group that they belonged to.
+    /// The epoch that those members belonged to.
     pub remembered_of: Option<Incarnation>,
-    /// The claims of theirs that still exist, of those whose pods are not there, have not begun, or are going away.
+    /// The PersistentVolumeClaims that still exist for members whose pods are missing, not started or
+    /// terminating.
     pub claims: BTreeSet<String>,
-    /// The names for which there is to be a pod: this one, or the next that a StatefulSet makes. Known where there are such claims.
+    /// Names of the pods that should exist, including those a StatefulSet will re-create. Only populated if
+    /// `claims` is not empty.
     pub wanted: BTreeSet<String>,
-    /// `status.committed`: the last position that was known to be certain.
+    /// `status.committed`: the last position known to be committed.
     pub committed: Option<Position>,
-    /// The last position that anybody was heard to speak of.
+    /// The highest position that any agent has reported.
     pub heard: Option<Position>,
-    /// When its leader last heard of a member, as `status.members` says: what was ordered later, nobody may have heard of.
+    /// When the leader last heard from a member, according to `status.members`. Entries ordered later may be
+    /// unknown to the operator.
     pub seen: Option<Timestamp>,
-    /// The last position that an agent is known to have dealt with.
+    /// The highest position that an agent is known to have processed.
     pub dealt: Option<Position>,
-    /// The life whose loss a person accepts, by annotation.
+    /// The epoch whose loss an administrator accepts through the recover annotation.
     pub recover: Option<Incarnation>,
-    /// `status.genesis.lost`: what was accepted to be lost when this life began.
+    /// `status.genesis.lost`: the loss that was accepted when this epoch started.
     pub lost: Option<Lost>,
-    /// The topic of decisions is to have each entry once, and there is a Kafka for it.
+    /// The publish guarantee is exactly-once and the engine has a Kafka cluster.
     pub published_once: bool,
-    /// What stands on that topic for good, where this life's sidecars were asked.
+    /// The final state of the decisions topic, once a sidecar has surveyed it for this epoch.
     pub surveyed: Option<Surveyed>,
-    /// They were asked, and for long nobody could say: who accepts what is lost is not held up for that.
+    /// The survey has been failing for so long that an accepted recovery no longer waits for it.
     pub unread: bool,
-    /// Where a group that begins now is to write its decisions; none: nowhere.
+    /// The decisions topic of a group that starts now, or `None` if it does not publish.
     pub decisions: Option<Decisions>,
-    /// The engine's pods that have not ended.
+    /// The engine's pods that are not in a terminal phase.
     pub pods: Vec<Pod>,
-    /// What a new group would be called: drawn for this look, and never used before.
+    /// An unused incarnation id for a new epoch, generated for this round.
     pub fresh: Incarnation,
 }
 
 impl Facts {
-    /// Those that were seen last in this life of the group.
+    /// The last known members, or none if they belong to another epoch.
     #[must_use]
     pub fn members_of(&self, genesis: &Genesis) -> &[Remembered] {
         let own = self.remembered_of.as_ref().is_none_or(|of| *of == genesis.incarnation);
         if own { &self.remembered } else { &[] }
     }
 
-    /// The lives that pods know.
+    /// The genesis that each responding pod reports.
     pub fn histories(&self) -> impl Iterator<Item = &Genesis> {
         self.pods.iter().filter_map(|pod| pod.answer.as_ref()?.genesis.as_ref())
     }
 
-    /// When proposers are answered in the life after this one: as in this one. Of one that is known by its topic alone, and is not
-    /// said there to be Published, nothing else is left, so that the spec may decide anew.
+    /// The durability of the next epoch, which is normally inherited. The spec decides again if this epoch is
+    /// known only from its topic and is not `Published`, because nothing else of it remains.
     #[must_use]
     pub fn durability_after(&self, genesis: &Genesis) -> Durability {
         match genesis.durability {
@@ -80,67 +87,68 @@ impl Facts {
         }
     }
 
-    /// The last position that is known to have been given.
+    /// The highest position known to have been assigned.
     #[must_use]
     pub fn known(&self) -> Position {
         self.committed.max(self.heard).unwrap_or_default()
     }
 }
 
-/// A member as the status remembers it.
+/// A member as recorded in the status.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Remembered {
-    /// Its id.
+    /// Member id.
     pub id: MemberId,
-    /// Its pod's name.
+    /// Pod name.
     pub pod: String,
-    /// Whether it voted.
+    /// Whether the member was a voter.
     pub votes: bool,
-    /// The claim of the volume that its disk is; none where that ends with the pod.
+    /// The PersistentVolumeClaim of its disk, or `None` if the disk is ephemeral.
     pub claim: Option<String>,
 }
 
-/// A topic of decisions, before a group begins that is to write there.
+/// What is known about a decisions topic before a group starts writing to it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Decisions {
-    /// Its name.
+    /// Topic name.
     pub topic: String,
-    /// Whose log it holds; none: that is not known yet.
+    /// Which log the topic holds, or `None` if that is not known yet.
     pub found: Option<Found>,
-    /// It is time to look.
+    /// Whether a lookup is due.
     pub due: bool,
-    /// Why nobody could look, in words.
+    /// Why the last lookup failed.
     pub why: Option<String>,
 }
 
-/// What was given up when a life of the group was begun in the place of another.
+/// The positions that were lost when a new epoch replaced the previous one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lost {
-    /// The first position that is lost, if anything stood there.
+    /// The first lost position. It may never have held an entry.
     pub from: Position,
-    /// The last one that was known to be given.
+    /// The highest position known to have been assigned.
     pub known: Position,
 }
 
 /// A pod of the engine.
 ///
-/// A member's disk lives through restarts of the container, and ends with the pod if no claim is behind it.
+/// A member's disk survives container restarts. Without a claim, it is deleted with the pod.
 #[derive(Clone, Debug)]
 pub struct Pod {
-    /// Its name.
+    /// Pod name.
     pub name: String,
-    /// Where its sidecar is found; none before it has an address and a node.
+    /// The sidecar's location, once the pod has an IP and a node.
     pub place: Option<Place>,
-    /// It is going away.
+    /// The pod is terminating.
     pub ending: bool,
-    /// Its sidecar has run, so that there may be something on its disk.
+    /// The sidecar has started at least once, so its disk may hold data.
     pub begun: bool,
-    /// Its sidecar ran, or its claim was there, before the group's resource: it may know a group that the status does not.
+    /// The running pod or its claim predates the ConsensusGroup, so it may hold an epoch that the status does
+    /// not record.
     pub elder: bool,
-    /// Its readiness gate is open.
+    /// The readiness gate is open.
     pub open: bool,
-    /// The claim of the volume that its sidecar's state is on; none where that ends with the pod.
+    /// The PersistentVolumeClaim that holds the sidecar's state, or `None` if the disk is ephemeral.
     pub claim: Option<String>,
-    /// What its sidecar says; none where it could not be asked just now.
+    /// The member state that the sidecar reported, or `None` if it did not respond in this round.
     pub answer: Option<Member>,
 }

@@ -1,4 +1,5 @@
-//! Step 1: the group, the engines that name it, the pods of the one that it orders for, and what their sidecars say.
+//! Step 1: fetches the group, the engines that reference it, the bound engine's pods and their sidecars'
+//! member state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,61 +26,62 @@ use crate::care::pods;
 use crate::engine::context::Context;
 use crate::inject::marks::Status;
 
-/// For one request to the API server.
+/// Timeout for one API request.
 const LIMIT: Duration = Duration::from_secs(15);
-/// For what one sidecar says of its member: one that hangs must not hold up what is done about it.
+/// Timeout for one member state query. A hung sidecar must not delay its own replacement.
 const SAYS: Duration = Duration::from_millis(1500);
-/// So many sidecars are asked at once.
+/// Maximum number of concurrent queries.
 const ASKED: usize = 32;
 
-/// What is known of a group.
+/// The observed state of a group.
 #[derive(Debug)]
 pub struct Fetched {
-    /// The resource itself, not older than our own last write.
+    /// The ConsensusGroup, at least as new as the operator's last write.
     pub object: ConsensusGroup,
-    /// The engine that it orders for.
+    /// The engine that the group is bound to, or should be bound to.
     pub engine: Option<EngineStatus>,
-    /// Whether that engine names a Kafka cluster.
+    /// Whether that engine has a Kafka cluster.
     pub kafka: bool,
-    /// That engine's pods that have a sidecar and have not ended.
+    /// That engine's injected pods that are not in a terminal phase.
     pub pods: Vec<Asked>,
-    /// The claims of members that were seen last, of those whose pods are not there or are going away, that still exist.
+    /// The claims that still exist for known members whose pods are missing, not started or terminating.
     pub claims: BTreeSet<String>,
-    /// The names for which there is to be a pod, where there are such claims.
+    /// Names of the pods that should exist. Only populated if `claims` is not empty.
     pub wanted: BTreeSet<String>,
-    /// The claims of pods that don't say what they hold, of those that are older than the group: while it may not have begun.
+    /// Claims of unresponsive pods that are older than the group. Only populated until the group may have
+    /// started.
     pub elders: BTreeSet<String>,
-    /// The last position that anybody was heard to speak of.
+    /// The highest position that any agent has reported.
     pub heard: Option<Position>,
-    /// The last position that an agent is known to have dealt with.
+    /// The highest position that an agent is known to have processed.
     pub dealt: Option<Position>,
-    /// What is known of the topic of decisions, as this life of the group left it.
+    /// What is known about the entries that this epoch left on the decisions topic.
     pub survey: Survey,
-    /// Where its decisions are to go, and what is known of that where it has not begun.
+    /// The decisions topic and, before the group starts, what it holds.
     pub decisions: Option<Decisions>,
-    /// What a new group would be called.
+    /// An unused incarnation id for a new epoch.
     pub fresh: Incarnation,
 }
 
-/// A pod, and what its sidecar says.
+/// A pod and the member state that its sidecar reported.
 #[derive(Clone, Debug)]
 pub struct Asked {
     /// The pod.
     pub pod: Arc<Pod>,
-    /// Where its sidecar is asked; none before the pod has an address.
+    /// How to reach the sidecar, once the pod has an IP.
     pub agent: Option<Agent>,
-    /// What it says; none where it could not be asked.
+    /// The reported state, or `None` if the sidecar did not respond.
     pub answer: Option<Member>,
 }
 
 impl Fetched {
-    /// Where the sidecar of this pod is asked.
+    /// How to reach the sidecar of the named pod.
     #[must_use]
     pub fn agent(&self, pod: &str) -> Option<&Agent> {
         self.asked(pod)?.agent.as_ref()
     }
 
-    /// What is known of this pod.
+    /// Looks up a pod by name.
     #[must_use]
     pub fn asked(&self, pod: &str) -> Option<&Asked> {
         self.pods.iter().find(|asked| asked.pod.name_any() == pod)
@@ -87,7 +89,7 @@ impl Fetched {
 }
 
 impl Asked {
-    /// Where its sidecar is found; none before it has an address and a node.
+    /// The sidecar's location, once the pod has an IP and a node.
     #[must_use]
     pub fn place(&self) -> Option<Place> {
         let zone = self.pod.spec.as_ref().and_then(|spec| spec.node_name.clone())?;
@@ -96,24 +98,24 @@ impl Asked {
     }
 }
 
-/// Why nothing is known.
+/// Why the group's state could not be fetched.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The API server can't be read.
+    /// An API request failed.
     #[error("read group {0}")]
     Api(GroupName, #[source] kube::Error),
-    /// The API server says nothing.
-    #[error("read group {0}: no answer from the API server within {LIMIT:?}")]
+    /// An API request timed out.
+    #[error("read group {0}: no response from the API server within {LIMIT:?}")]
     Late(GroupName),
     /// A watch ended.
     #[error("wait for the watches of groups, engines and pods")]
     Watch,
 }
 
-/// Everything; none if the group is gone, or going.
+/// Fetches the group's state. Returns `None` if the group has been deleted or is being deleted.
 ///
 /// # Errors
-/// If the API server can't be read. What sidecars don't say is part of the answer.
+/// If the API server cannot be read. An unresponsive sidecar is not an error.
 pub async fn fetch(name: &GroupName, context: &Context) -> Result<Option<Fetched>, Error> {
     if !context.stores.seen().await {
         return Err(Error::Watch);
@@ -169,7 +171,8 @@ fn survey(name: &GroupName, object: &ConsensusGroup, context: &Context) -> Surve
     of.map(|of| context.group_notes.survey(name, &of, Instant::now())).unwrap_or_default()
 }
 
-/// Asked for only where a member's pod is not there, has not begun, or is going away: its disk may wait for the next.
+/// The surviving claims of members whose pods are missing, not started or terminating. A replacement pod may
+/// reuse these disks.
 async fn claims(
     name: &GroupName,
     object: &ConsensusGroup,
@@ -182,7 +185,7 @@ async fn claims(
     let absent = members.filter(|member| !runs(&member.pod)).filter_map(|member| member.claim.clone());
     let mut kept = BTreeSet::new();
     for claim in absent.collect::<BTreeSet<_>>() {
-        // One that is being deleted waits for its pod, and goes with it.
+        // A claim that is being deleted disappears as soon as its pod does.
         if volume(name, &claim, context).await?.is_some_and(|found| found.deletion_timestamp.is_none()) {
             kept.insert(claim);
         }
@@ -190,7 +193,8 @@ async fn claims(
     Ok(kept)
 }
 
-/// Which pods are to be there, as the StatefulSets that make them say now: who takes pods away has written that before.
+/// The pods that should exist, according to a fresh read of their StatefulSets. A scale-down is written there
+/// before any pod is deleted.
 async fn wanted(
     name: &GroupName,
     object: &ConsensusGroup,
@@ -211,8 +215,8 @@ async fn wanted(
     Ok(wanted::wanted(&makers, &sets))
 }
 
-/// Of a group that was deleted and made again the volumes may still be there, and the log on them: pods that are made with them
-/// are younger than the group, and their claims are not.
+/// Claims of unresponsive pods that predate the group. Volumes and their log can survive the deletion and
+/// re-creation of a group, in which case the pods are newer than the group but their claims are older.
 async fn elders(
     name: &GroupName,
     object: &ConsensusGroup,
@@ -228,7 +232,8 @@ async fn elders(
     let mut elders = BTreeSet::new();
     for claim in silent.collect::<BTreeSet<_>>() {
         let found = volume(name, &claim, context).await?;
-        // Times of creation have whole seconds only. What was made within the same one was made with the group.
+        // Creation timestamps have one-second resolution. A claim from the same second counts as created with
+        // the group.
         if found.is_some_and(|found| found.creation_timestamp < object.metadata.creation_timestamp) {
             elders.insert(claim);
         }
@@ -236,7 +241,7 @@ async fn elders(
     Ok(elders)
 }
 
-/// What the API server says of a claim; none where there is none.
+/// The metadata of a PersistentVolumeClaim, if it exists.
 async fn volume(name: &GroupName, claim: &str, context: &Context) -> Result<Option<ObjectMeta>, Error> {
     let api = Api::<PersistentVolumeClaim>::namespaced(context.client.clone(), &name.namespace);
     let found = timeout(LIMIT, api.get_metadata_opt(claim)).await;
@@ -245,7 +250,7 @@ async fn volume(name: &GroupName, claim: &str, context: &Context) -> Result<Opti
     Ok(found.map(|found| found.metadata))
 }
 
-/// What agents said of the log's end and of the last entry that they had dealt with, and what the engine's status says of both.
+/// The highest known position and the highest processed position, from heartbeats and the engine's status.
 fn heard(name: &GroupName, engine: &EngineStatus, context: &Context) -> (Option<Position>, Option<Position>) {
     let engine = EngineName { namespace: name.namespace.clone(), name: engine.name.clone() };
     let view = context.heartbeats.glance(&engine, Instant::now());
@@ -260,7 +265,8 @@ fn heard(name: &GroupName, engine: &EngineStatus, context: &Context) -> (Option<
     (head.max(dealt).max(status.and_then(|status| position(status.head?))), dealt)
 }
 
-/// From the watch, unless that is behind our own last write: at rest nobody is asked.
+/// Reads the group from the watch cache, or from the API server if the cache is behind our last write. The
+/// steady state makes no requests.
 async fn group(name: &GroupName, context: &Context) -> Result<Option<ConsensusGroup>, Error> {
     let seen = context.stores.groups.get(&ObjectRef::new(&name.name).within(&name.namespace));
     let current = |group: &Arc<ConsensusGroup>| {
@@ -272,10 +278,10 @@ async fn group(name: &GroupName, context: &Context) -> Result<Option<ConsensusGr
     now(name, context).await
 }
 
-/// As it is now.
+/// Reads the group from the API server.
 ///
 /// # Errors
-/// If the API server can't be read.
+/// If the request fails or times out.
 pub async fn now(name: &GroupName, context: &Context) -> Result<Option<ConsensusGroup>, Error> {
     let groups = Api::<ConsensusGroup>::namespaced(context.client.clone(), &name.namespace);
     let found = timeout(LIMIT, groups.get_opt(&name.name)).await;
@@ -289,8 +295,10 @@ fn naming(name: &GroupName, context: &Context) -> Vec<Arc<DecisionEngine>> {
     })
 }
 
-/// The engine's pods, and what their sidecars say. A watch may stand still for minutes before anybody notices, while pods are
-/// made and let vote: so a member whose pod does not answer is looked for at the API server, too.
+/// The engine's pods and their sidecars' member state.
+///
+/// A watch can stall unnoticed for minutes while pods are created and promoted. The pods of unresponsive
+/// members are therefore also looked up on the API server.
 async fn asked(
     name: &GroupName,
     object: &ConsensusGroup,
@@ -309,7 +317,7 @@ async fn asked(
     let mut asked = ask(watched, engine, context).await;
     let mut sought = BTreeSet::new();
     loop {
-        // Whoever is found may know of others.
+        // Newly found members may report further members.
         let silent: BTreeSet<String> = silent(object, &asked).difference(&sought).cloned().collect();
         if silent.is_empty() {
             break;
@@ -324,8 +332,8 @@ async fn asked(
     Ok(asked)
 }
 
-/// Of the pods that members live in, as the status knows them or whoever answers, those that neither answer nor are known to run:
-/// at rest none.
+/// Member pods, named by the status or by any sidecar, that neither respond nor are known to be running.
+/// Empty in the steady state.
 fn silent(object: &ConsensusGroup, asked: &[Asked]) -> BTreeSet<String> {
     let runs = |pod: &Pod| has_begun(pod) && !pods::is_ending(pod);
     let answered = asked.iter().filter(|asked| asked.answer.is_some() || runs(&asked.pod));
@@ -336,12 +344,12 @@ fn silent(object: &ConsensusGroup, asked: &[Asked]) -> BTreeSet<String> {
     remembered.chain(known).filter(|pod| !answered.contains(*pod)).cloned().collect()
 }
 
-/// Whether it was this pod that did not answer a moment ago.
+/// Whether this same pod was already queried in this round.
 fn was_asked(before: &Asked, pod: &Pod) -> bool {
     before.pod.uid() == pod.uid() && has_begun(&before.pod)
 }
 
-/// Those of these pods that are there now.
+/// Reads the named pods from the API server, omitting those that do not exist.
 async fn there(name: &GroupName, pods: BTreeSet<String>, context: &Context) -> Result<Vec<Arc<Pod>>, Error> {
     let api = Api::<Pod>::namespaced(context.client.clone(), &name.namespace);
     let questions = pods.into_iter().map(|pod| {
@@ -373,22 +381,22 @@ async fn answer(agent: &Agent, calls: &Calls) -> Option<Member> {
     match timeout(SAYS, calls.get::<Member>(agent, path::MEMBER)).await {
         Ok(Ok(member)) => Some(member),
         Ok(Err(error)) if error.is_unreachable() => {
-            tracing::debug!(%error, "a sidecar does not say how its member does");
+            tracing::debug!(%error, "sidecar is unreachable for a member state query");
             None
         }
         Ok(Err(error)) => {
-            tracing::warn!(%error, "a sidecar does not say how its member does");
+            tracing::warn!(%error, "member state query failed");
             None
         }
         Err(_) => {
             calls.forget(agent);
-            tracing::debug!(%agent, "a sidecar does not say how its member does");
+            tracing::debug!(%agent, "member state query timed out");
             None
         }
     }
 }
 
-/// Where a pod's sidecar is asked.
+/// How to reach a pod's sidecar, once the pod has an IP.
 #[must_use]
 pub fn agent(pod: &Pod, engine: &str) -> Option<Agent> {
     let ip = pod.status.as_ref()?.pod_ip.as_ref()?;
@@ -405,7 +413,7 @@ pub fn agent(pod: &Pod, engine: &str) -> Option<Agent> {
     })
 }
 
-/// Whether its sidecar has run, so that there may be something on its disk.
+/// Whether the sidecar has started at least once, so that its disk may hold data.
 #[must_use]
 pub fn has_begun(pod: &Pod) -> bool {
     let containers = pod.status.as_ref().and_then(|status| status.init_container_statuses.as_deref());

@@ -1,4 +1,4 @@
-//! A genesis as the status holds it. Pure.
+//! Converts a genesis to and from `status.genesis`.
 
 use decree_crds::group::status::{AncestorStatus, DurabilityStatus, GenesisStatus, LostStatus};
 use decree_crds::labels;
@@ -8,7 +8,7 @@ use decree_wire::position::{Incarnation, Position};
 
 use super::facts::Lost;
 
-/// As the status holds it before anybody was asked to begin with it.
+/// The status form of a genesis that no member has been asked to start yet.
 #[must_use]
 pub fn written(genesis: &Genesis, lost: Option<Lost>) -> GenesisStatus {
     let Genesis { incarnation, base, first, durability, ancestors } = genesis;
@@ -40,10 +40,10 @@ fn number(position: Position) -> i64 {
     i64::try_from(position.0).unwrap_or(i64::MAX)
 }
 
-/// What the status holds.
+/// Parses `status.genesis`.
 ///
 /// # Errors
-/// If that is no genesis, in words.
+/// Returns a description of the invalid field.
 pub fn read(status: &GenesisStatus) -> Result<Genesis, String> {
     let GenesisStatus { incarnation, base, first, durability, asked: _, ending: _, ancestors, lost: _ } =
         status;
@@ -56,7 +56,7 @@ pub fn read(status: &GenesisStatus) -> Result<Genesis, String> {
         incarnation: named(incarnation)?,
         base: position(*base)?,
         ancestors: ancestors.iter().map(before).collect::<Result<_, _>>()?,
-        first: first.parse::<MemberId>().map_err(|error| format!("its first member: {error}"))?,
+        first: first.parse::<MemberId>().map_err(|error| format!("invalid first member: {error}"))?,
         durability: match durability {
             DurabilityStatus::Quorum => Durability::Quorum,
             DurabilityStatus::Published => Durability::Published,
@@ -66,16 +66,16 @@ pub fn read(status: &GenesisStatus) -> Result<Genesis, String> {
 
 fn named(incarnation: &str) -> Result<Incarnation, String> {
     if incarnation.is_empty() {
-        return Err("it names no incarnation".to_owned());
+        return Err("the incarnation is empty".to_owned());
     }
     Ok(Incarnation(incarnation.to_owned()))
 }
 
 fn position(number: i64) -> Result<Position, String> {
-    u64::try_from(number).map(Position).map_err(|_| format!("{number} is no position"))
+    u64::try_from(number).map(Position).map_err(|_| format!("{number} is not a valid position"))
 }
 
-/// What was given up with the life before, as the status holds it.
+/// The positions lost with the previous epoch, as recorded in the status.
 #[must_use]
 pub fn lost(status: &GenesisStatus) -> Option<Lost> {
     let LostStatus { from, known, accepted_by: _ } = status.lost.as_ref()?;

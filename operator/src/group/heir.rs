@@ -1,15 +1,15 @@
-//! Who should lead in the place of a leader whose pod is about to be evicted. Pure.
+//! Selects the leadership transfer target before the leader's pod is evicted.
 
 use std::cmp::Reverse;
 
 use decree_wire::group::MemberId;
 use decree_wire::member::{Member, Role};
 
-/// Who has not been heard for so long, in milliseconds, may be away itself.
+/// A voter that has been silent for longer than this many milliseconds may itself be unavailable.
 const HEARD_MS: u64 = 2000;
 
-/// Of the other voters the one that has most of the log, by what the leader says of its group; none where the member does not
-/// lead, or nobody could take over.
+/// The most up-to-date other voter that the leader has heard from recently. Returns `None` if `member` is not
+/// the leader or no voter qualifies.
 #[must_use]
 pub fn heir(member: &Member) -> Option<MemberId> {
     let (membership, leads) = (member.membership.as_ref()?, member.leads.as_ref()?);

@@ -1,29 +1,41 @@
-//! What this process remembers of each group between reconciles: all of it can be lost without harm.
+//! Per-group cache kept between reconciles. All of it can be lost safely.
 
 use std::collections::HashMap;
 use std::fmt;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use decree_crds::labels;
 use decree_wire::member::{Found, Surveyed};
 use decree_wire::position::Incarnation;
 
 use super::facts::Decisions;
 
-/// Numbers in the status are written at most so often.
+/// Minimum interval between status writes that only update positions and timestamps.
 const NUMBERS: Duration = Duration::from_secs(30);
-/// What nobody could say for so long of what was published, perhaps nobody ever can.
+/// After the survey has failed for this long, the decisions topic may be permanently unreadable.
 const UNREAD: Duration = Duration::from_secs(60);
-/// Whether a topic is still another's is looked at so often.
+/// Interval between checks of a decisions topic that holds another log.
 const CONFLICT: Duration = Duration::from_secs(30);
 
 /// A group's namespace and name.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct GroupName {
-    /// Its namespace, which is also its engine's.
+    /// The namespace of the group and its engine.
     pub namespace: String,
-    /// Its name.
+    /// The group's name.
     pub name: String,
+}
+
+impl GroupName {
+    /// The `kubectl` command that accepts the loss of this group's epoch `lost`.
+    pub(crate) fn recover_command(&self, lost: &Incarnation) -> String {
+        let Self { namespace, name } = self;
+        format!(
+            "kubectl -n {namespace} annotate consensusgroup {name} {}={lost} --overwrite",
+            labels::RECOVER
+        )
+    }
 }
 
 impl fmt::Display for GroupName {
@@ -32,68 +44,70 @@ impl fmt::Display for GroupName {
     }
 }
 
-/// Notes on every group.
+/// The reconcile cache for all groups.
 #[derive(Debug, Default)]
 pub struct Notes(Mutex<HashMap<GroupName, Note>>);
 
 #[derive(Debug, Default)]
 struct Note {
     numbers: Option<Instant>,
-    /// What our last write of it made of its resource version.
+    /// The resource version that our last write produced.
     written: Option<u64>,
-    /// Of which life it was asked what was published, since when, and what was answered.
+    /// The surveyed epoch, when the survey succeeded or first failed, and its result.
     survey: Option<(Incarnation, Instant, Option<Surveyed>)>,
-    /// Whose log stands on a topic of decisions, or why nobody can say; for a group with this uid, and when that was looked at.
+    /// The last decisions topic lookup: group UID, topic, result and time.
     decisions: Option<(String, String, Result<Found, String>, Instant)>,
 }
 
-/// What is known of what a life of a group has published.
+/// What is known about the entries that an epoch published.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Survey {
-    /// All of it; none: not known yet.
+    /// The survey result, or `None` if it is not known yet.
     pub surveyed: Option<Surveyed>,
-    /// It was asked for in vain for long.
+    /// The survey has been failing for a long time.
     pub unread: bool,
 }
 
 impl Notes {
-    /// Whether numbers may be written now.
+    /// Whether positions and timestamps in the status are due for an update.
     pub fn numbers_due(&self, name: &GroupName, now: Instant) -> bool {
         let last = self.all().get(name).and_then(|note| note.numbers);
         last.is_none_or(|last| now.saturating_duration_since(last) >= NUMBERS)
     }
 
-    /// Numbers have been written.
+    /// Records that positions and timestamps were written.
     pub fn numbers_written(&self, name: &GroupName, now: Instant) {
         self.all().entry(name.clone()).or_default().numbers = Some(now);
     }
 
-    /// Whether what the watch has seen is not older than our own last write. Versions of one object are numbers that grow.
+    /// Whether `version` is at least as new as our last write. Relies on an object's resource versions being
+    /// increasing numbers.
     pub fn is_current(&self, name: &GroupName, version: &str) -> bool {
         let written = self.all().get(name).and_then(|note| note.written);
         written.is_none_or(|written| version.parse::<u64>().is_ok_and(|version| version >= written))
     }
 
-    /// The group was written, and has this resource version now.
+    /// Records the resource version that a write produced.
     pub fn wrote(&self, name: &GroupName, version: &str) {
-        // One that is no number is never reached: then the API server is asked each time.
+        // A non-numeric version is never considered reached, so every read then goes to the API server.
         let version = version.parse().unwrap_or(u64::MAX);
         self.all().entry(name.clone()).or_default().written = Some(version);
     }
 
-    /// What is known of what this life has published.
+    /// The cached survey of this epoch.
     pub fn survey(&self, name: &GroupName, of: &Incarnation, now: Instant) -> Survey {
         let all = self.all();
         let survey = all.get(name).and_then(|note| note.survey.as_ref()).filter(|survey| survey.0 == *of);
         survey.map_or_else(Survey::default, |(_, since, surveyed)| {
             let long = now.saturating_duration_since(*since) >= UNREAD;
-            // What the topic lacks it may have a while later: brokers that were behind, another document.
+            // An incomplete result expires: lagging brokers or a new sidecar configuration may reveal the
+            // missing entries later.
             let surveyed = surveyed.filter(|surveyed| surveyed.whole || !long);
             Survey { surveyed, unread: surveyed.is_none() && long }
         })
     }
 
-    /// It was asked what this life has published: this is all; or, with none, nobody can say yet.
+    /// Records a survey of this epoch. `None` means that it failed.
     pub fn asked(&self, name: &GroupName, of: &Incarnation, surveyed: Option<Surveyed>, now: Instant) {
         let mut all = self.all();
         let survey = &mut all.entry(name.clone()).or_default().survey;
@@ -102,8 +116,8 @@ impl Notes {
         *survey = Some((of.clone(), since, surveyed));
     }
 
-    /// What is known of the topic that this group is to write its decisions to: the one with this uid, as one that was deleted
-    /// may have written there since.
+    /// The cached lookup of the group's decisions topic. It is only valid for the same group UID, because a
+    /// deleted predecessor may have written to the topic since.
     pub fn decisions(&self, name: &GroupName, (uid, topic): (&str, String), now: Instant) -> Decisions {
         let all = self.all();
         let looked = all.get(name).and_then(|note| note.decisions.as_ref());
@@ -119,7 +133,7 @@ impl Notes {
         Decisions { topic, found, due, why }
     }
 
-    /// It was looked at.
+    /// Records a decisions topic lookup.
     pub fn looked(
         &self,
         name: &GroupName,
@@ -130,14 +144,14 @@ impl Notes {
         self.all().entry(name.clone()).or_default().decisions = Some((uid, topic, found, now));
     }
 
-    /// Somebody leads the group, who may publish more.
+    /// Drops the cached topic state, because the group has a leader that may publish more.
     pub fn led(&self, name: &GroupName) {
         if let Some(note) = self.all().get_mut(name) {
             (note.survey, note.decisions) = (None, None);
         }
     }
 
-    /// The group is gone.
+    /// Drops the cache entry of a deleted group.
     pub fn forget(&self, name: &GroupName) {
         self.all().remove(name);
     }

@@ -1,4 +1,4 @@
-//! Whether the others of a group can do without a member whose pod is to be evicted, by what their leader says. Pure.
+//! Checks, from the leader's view, whether a group keeps its quorum if one member is evicted.
 
 use std::time::Duration;
 
@@ -7,13 +7,17 @@ use decree_wire::member::{Member, Role};
 
 use super::view::{CAUGHT_UP, quorum};
 
-/// Whether they can: of every set of voters that it belongs to a quorum is heard by the leader beside it, and has nearly all that
-/// is certain. Then nothing that was acknowledged is lost with its disk, and ordering goes on. Whether pods are ready says
-/// nothing of that: members vote whatever becomes of the applications beside them. `is_ending`: of a pod by its name, whose disk
-/// goes with it though its member is still heard.
+/// Checks that the group can spare the member `without`.
+///
+/// Every voter set that contains it must have a quorum of other voters that are in contact with the leader
+/// and caught up. Then ordering continues, and no acknowledged entry is lost with the member's disk. Pod
+/// readiness is irrelevant, because members vote regardless of their application's health.
+///
+/// `is_ending` reports whether the named pod is terminating. Its member does not count even if it still
+/// responds, because its disk is about to be deleted.
 ///
 /// # Errors
-/// If not: in words for a person.
+/// Returns a user-facing reason if the member cannot be spared.
 pub fn suffice(
     leader: &Member,
     without: MemberId,
@@ -24,10 +28,10 @@ pub fn suffice(
     let led = leader.membership.as_ref().zip(leader.leads.as_ref());
     let led = led.filter(|(_, leads)| leader.role == Role::Leader && heard(leads.quorum_seen_ms));
     let Some((membership, leads)) = led else {
-        return Err("nobody leads it for certain".to_owned());
+        return Err("the group has no confirmed leader".to_owned());
     };
     if !membership.committed {
-        return Err("it is agreeing on who belongs to it".to_owned());
+        return Err("a membership change is in progress".to_owned());
     }
     let certain = leader.committed.unwrap_or(0);
     let there = |id: &MemberId| {
@@ -41,9 +45,10 @@ pub fn suffice(
         let others = voters.iter().filter(|id| **id != without && stays(id) && there(id)).count();
         let (all, needed) = (voters.len(), quorum(voters.len()));
         if others < needed {
-            let few = if all < 3 { "; with three agents or more it can" } else { "" };
+            let few = if all < 3 { "; run at least three agents to allow evictions" } else { "" };
             return Err(format!(
-                "{needed} of its {all} voters have to be there beside this one and to have caught up, and {others} are{few}"
+                "{needed} of {all} voters must stay available and caught up, but the eviction would \
+                 leave {others}{few}"
             ));
         }
     }
@@ -59,7 +64,7 @@ mod tests {
 
     const TIMEOUT: Duration = Duration::from_secs(1);
 
-    /// What the first of them says, which leads.
+    /// The state reported by the first voter, which is the leader.
     fn leader(voters: &[u64], learners: &[u64]) -> Member {
         group(voters, learners).pods[0].answer.clone().unwrap()
     }
@@ -83,7 +88,7 @@ mod tests {
         let mut silent = well;
         other(&mut silent, 2).seen_ms = Some(1001);
         let why = suffice(&silent, MemberId(3), TIMEOUT, |_| false).unwrap_err();
-        assert!(why.contains("2 of its 3 voters") && why.contains("1 are"), "{why}");
+        assert!(why.contains("2 of 3 voters") && why.contains("would leave 1"), "{why}");
         let ending = suffice(&leader(&[1, 2, 3], &[]), MemberId(3), TIMEOUT, |pod| pod == "opa-2");
         assert!(ending.is_err(), "the disk of one that ends goes with it");
     }

@@ -1,4 +1,4 @@
-//! From what is known of a group to its next step, or to what is waited for. Pure.
+//! The membership planner: derives a group's next step, or what it is waiting for, from the facts. No I/O.
 
 mod again;
 pub mod begin;
@@ -27,7 +27,7 @@ use super::view::View;
 use crate::care::pods;
 use crate::engine::problem::Alert;
 
-/// Decides.
+/// Plans the next step for a group.
 #[must_use]
 pub fn plan(facts: &Facts) -> Plan {
     let Some(genesis) = &facts.genesis else {
@@ -41,7 +41,7 @@ pub fn plan(facts: &Facts) -> Plan {
         _ if facts.ending => recover::lost(
             facts,
             genesis,
-            "the group has lost its quorum, and this incarnation ends".to_owned(),
+            "The group lost its quorum, and this incarnation is ending".to_owned(),
         ),
         Some(view) => led(view, genesis),
         None if begin::has_begun(facts, genesis) => quorum::without_leader(facts, genesis),
@@ -57,7 +57,7 @@ pub fn plan(facts: &Facts) -> Plan {
     plan
 }
 
-/// What is to be done in a group that has a leader.
+/// Plans for a group that has a leader.
 fn led(view: &View<'_>, genesis: &Genesis) -> Plan {
     let mut plan = Plan {
         alerts: quorum::below_voters(view),
@@ -67,8 +67,8 @@ fn led(view: &View<'_>, genesis: &Genesis) -> Plan {
         ..Plan::default()
     };
     if !view.membership.committed {
-        // Also where the change is another operator's.
-        plan.waiting = Some("the group agrees on a change of its membership");
+        // The change may also be another operator's.
+        plan.waiting = Some("Waiting for a membership change to commit.");
         return plan;
     }
     if view.membership.voters.len() > 1 {
@@ -83,9 +83,9 @@ fn led(view: &View<'_>, genesis: &Genesis) -> Plan {
     plan
 }
 
-/// Pods that know another history: none of theirs may come into this one.
+/// Warns about pods that hold an unrelated log. They must never join this group.
 fn strangers(facts: &Facts, genesis: &Genesis) -> Option<Alert> {
-    // Those of a life before this one are told to begin anew.
+    // Members of an earlier epoch are reset and rejoin instead.
     let before = |other: &Genesis| genesis.descends_from(&other.incarnation);
     let other =
         |answer: &Member| answer.genesis.as_ref().is_some_and(|other| other != genesis && !before(other));
@@ -94,8 +94,8 @@ fn strangers(facts: &Facts, genesis: &Genesis) -> Option<Alert> {
     (!strangers.is_empty()).then(|| Alert {
         reason: "OtherHistory",
         message: format!(
-            "the sidecar of {} holds the log of another incarnation than {}, and is left out of the group; delete the pod, and \
-             its volume if it has one, once that log is of no use any more",
+            "Excluded {} from the group: the sidecar's log does not belong to incarnation {}. Once you no \
+             longer need that log, delete the pod and its volume, if any.",
             pods::named(strangers),
             genesis.incarnation
         ),

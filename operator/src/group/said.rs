@@ -1,5 +1,7 @@
-//! What agents say of their group's log and its topics. An operator that was started anew has heard none of them, or does not know
-//! yet whether it lasts: until it does, what the status says of it stays. Pure.
+//! Warnings that agents report about the group's log volumes and topics.
+//!
+//! A restarted operator has no heartbeats yet, or cannot tell yet whether a problem persists. Until it can,
+//! the existing conditions are kept.
 
 use decree_wire::heartbeat::{Heartbeat, reason};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
@@ -11,7 +13,7 @@ use crate::engine::problem::Alert;
 const ALL: [&str; 4] =
     [reason::VOLUME_NEARLY_FULL, reason::VOLUME_FULL, reason::INGEST_STALLED, reason::PUBLISH_STALLED];
 
-/// What to tell of it; `before`: the conditions that stand there.
+/// Returns the current warnings. `before` holds the existing conditions.
 #[must_use]
 pub fn said(view: &View, before: &[Condition]) -> Vec<Alert> {
     let mut alerts = [volumes::filling(view), mirrors::stalled(view)].concat();
@@ -59,7 +61,7 @@ mod tests {
         let all = std::slice::from_ref(&why);
         assert_eq!(said(&View::default(), &before)[0].message, "before", "nobody was heard yet");
         assert_eq!(told(all, &[], &before), ["before"], "it may last");
-        assert_eq!(told(all, all, &before), ["no decisions are written to Kafka: now"]);
+        assert_eq!(told(all, all, &before), ["Publishing decisions to Kafka has stalled: now"]);
         assert_eq!((told(all, &[], &[]), told(&[], &[], &before)), (vec![], vec![]));
     }
 }

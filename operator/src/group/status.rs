@@ -1,4 +1,5 @@
-//! Step 5: the status, from what is known, whatever failed. Pure: `now` is an argument.
+//! Step 5: builds the status from whatever is known, even if earlier steps failed. Does no I/O; callers pass
+//! in the current time.
 
 use std::collections::BTreeMap;
 
@@ -15,37 +16,37 @@ const READY: &str = "Ready";
 const QUORUM: &str = "Quorum";
 const RECONCILING: &str = "Reconciling";
 const STALLED: &str = "Stalled";
-/// Beyond so many positions the last certain one is written at once.
+/// The committed position is written immediately once it has advanced by more than this.
 const FAR: i64 = (MARGIN / 2).cast_signed();
 
-/// What a status is built from.
+/// The inputs of a status.
 #[derive(Debug)]
 pub struct Facts<'a> {
-    /// What stands there now.
+    /// The current status.
     pub previous: &'a ConsensusGroupStatus,
-    /// The generation that was looked at.
+    /// The observed generation.
     pub generation: Option<i64>,
-    /// The engine that the group orders for.
+    /// The engine that the group is bound to.
     pub engine: Option<&'a EngineStatus>,
-    /// How many voters are wanted.
+    /// The desired number of voters.
     pub voters: usize,
-    /// The group as its leader sees it, where there is one for certain; and how it began.
+    /// The leader's view and the genesis, if there is a confirmed leader.
     pub led: Option<(&'a View<'a>, &'a Genesis)>,
-    /// Why nothing can be ordered: in a word, and in words.
+    /// Why nothing can be ordered, as reason and message.
     pub no_quorum: Option<(&'static str, &'a str)>,
     /// Why the group is not ready.
     pub problems: &'a [Problem],
-    /// What a person should know all the same.
+    /// Warnings that do not affect readiness.
     pub alerts: &'a [Alert],
-    /// What is still being done.
+    /// Work in progress.
     pub waiting: Option<&'a str>,
-    /// Whether numbers may change: at most every 30 s.
+    /// Whether positions and timestamps may be updated, which happens at most every 30 s.
     pub numbers: bool,
-    /// The time.
+    /// The current time.
     pub now: Timestamp,
 }
 
-/// The status as it should be. What it holds once and for all stays.
+/// Builds the desired status. `genesis` and `engine` are carried over unchanged.
 #[must_use]
 pub fn status(facts: &Facts<'_>) -> ConsensusGroupStatus {
     let previous = facts.previous;
@@ -62,12 +63,12 @@ pub fn status(facts: &Facts<'_>) -> ConsensusGroupStatus {
     let serving = view.voters().iter().filter(|id| view.serves(**id)).count();
     status.voters = Some(format!("{serving}/{}", facts.voters));
     let committed = view.leader.committed.map(|index| number(genesis.position(index).0));
-    // A life that comes after with what one pod has goes on so far beyond this, and must not come too short.
+    // A recovered epoch starts a fixed margin beyond this position, so it must not lag too far behind.
     let far = |known: i64| committed.is_some_and(|now| now.saturating_sub(known) > FAR);
     if facts.numbers || previous.committed.is_none_or(far) {
         status.committed = committed.or(previous.committed);
     }
-    // What is not certain yet may never have been.
+    // An uncommitted membership may still be reverted.
     if view.membership.committed {
         status.members = members(view, genesis, facts);
         status.members_of = Some(genesis.incarnation.0.clone());
@@ -101,7 +102,8 @@ fn members(view: &View<'_>, genesis: &Genesis, facts: &Facts<'_>) -> Vec<MemberS
     belong.chain(voted_out(view, genesis, facts.previous)).collect()
 }
 
-/// Members that gave up their vote and come back with their disks: should all others lose theirs, it is there that the log lives on.
+/// Removed members that will return with their disks. They stay in the status, because they hold the log if
+/// all other disks are lost.
 fn voted_out<'a>(
     view: &'a View<'_>,
     genesis: &Genesis,
@@ -123,7 +125,7 @@ fn voted_out<'a>(
 fn ago_of(milliseconds: u64, now: Timestamp) -> Option<Time> {
     let seconds = i64::try_from(milliseconds / 1000).ok()?;
     let at = now.checked_sub(SignedDuration::from_secs(seconds)).ok()?;
-    // The API holds whole seconds: what it would cut off would differ for ever.
+    // The API server truncates to whole seconds, so a finer value would never compare equal.
     Timestamp::from_second(at.as_second()).ok().map(Time)
 }
 
@@ -138,7 +140,7 @@ fn conditions(facts: &Facts<'_>) -> Vec<Condition> {
     };
     let messages = || {
         let all: Vec<&str> = facts.problems.iter().map(|problem| problem.message.as_str()).collect();
-        all.join("; ")
+        all.join(" ")
     };
     let stalled = facts.problems.iter().find(|problem| problem.cure == Cure::Person);
     match (stalled.or(facts.problems.first()), facts.engine) {
@@ -149,7 +151,7 @@ fn conditions(facts: &Facts<'_>) -> Vec<Condition> {
         }
         (None, engine) => {
             let engine = engine.map(|engine| engine.name.as_str()).unwrap_or_default();
-            put(READY, true, "Bound", format!("the group orders for engine {engine}"));
+            put(READY, true, "Bound", format!("The group is bound to engine {engine}."));
             if let Some(waiting) = facts.waiting {
                 put(RECONCILING, true, "Changing", waiting.to_owned());
             }
@@ -158,9 +160,11 @@ fn conditions(facts: &Facts<'_>) -> Vec<Condition> {
     match (facts.no_quorum, facts.led) {
         (Some((reason, message)), _) => put(QUORUM, false, reason, message.to_owned()),
         (None, Some((view, _))) => {
-            put(QUORUM, true, "Led", format!("{} leads, and a quorum follows it", view.pod.name));
+            put(QUORUM, true, "Led", format!("Pod {} is the leader and has a quorum.", view.pod.name));
         }
-        (None, None) => put(QUORUM, false, "Unknown", "nothing is known of the group's members".to_owned()),
+        (None, None) => {
+            put(QUORUM, false, "Unknown", "The state of the group's members is unknown.".to_owned())
+        }
     }
     for problem in facts.problems {
         put(problem.reason, true, problem.reason, problem.message.clone());
@@ -168,12 +172,12 @@ fn conditions(facts: &Facts<'_>) -> Vec<Condition> {
     for alert in facts.alerts {
         put(alert.reason, true, alert.reason, alert.message.clone());
     }
-    // A type may stand there once.
+    // Each condition type may appear only once.
     conditions.sort_by(|a, b| a.type_.cmp(&b.type_));
     conditions.dedup_by(|later, first| {
         let same = later.type_ == first.type_;
         if same {
-            first.message = format!("{}; {}", first.message, later.message);
+            first.message = format!("{} {}", first.message, later.message);
         }
         same
     });
@@ -193,7 +197,7 @@ fn condition(facts: &Facts<'_>, type_: &str, status: bool, reason: &str, message
     }
 }
 
-/// The status with one condition beside those that are there.
+/// Returns `previous` with one condition added or replaced.
 #[must_use]
 pub fn with(
     previous: &ConsensusGroupStatus,

@@ -1,4 +1,5 @@
-//! The steps by which a group comes to be and changes, one at a time; and what a plan says beside its step.
+//! The planner's output: the next bootstrap, recovery or membership step, along with side actions and
+//! conditions.
 
 use std::collections::BTreeMap;
 
@@ -9,149 +10,151 @@ use decree_wire::position::{Incarnation, Position};
 use super::facts::Lost;
 use crate::engine::problem::{Alert, Problem};
 
-/// What is to be done, and what is to be said.
+/// What to do and what to report in one round.
 #[derive(Debug, Default, PartialEq)]
 pub struct Plan {
-    /// The one next step; none: nothing, or it is waited for something.
+    /// The next step, or `None` if the group is stable or waiting.
     pub step: Option<Step>,
-    /// What is waited for.
+    /// What the group is waiting for.
     pub waiting: Option<&'static str>,
-    /// Why no entry can be ordered, in a word and in words; none where entries can.
+    /// Why no entry can be ordered, as reason and message. `None` if the group has a quorum.
     pub no_quorum: Option<(&'static str, String)>,
     /// Why the group is not ready.
     pub problems: Vec<Problem>,
-    /// What a person should know all the same.
+    /// Warnings that do not affect readiness.
     pub alerts: Vec<Alert>,
     /// Pods whose readiness gate opens.
     pub opens: Vec<String>,
     /// Pods whose readiness gate stays closed, and why.
     pub closed: Vec<(String, Why)>,
-    /// Pods whose sidecars are told which group they are to belong to. That changes no membership, so it waits for nothing
-    /// and holds up nothing.
+    /// Pods whose sidecars are sent the group's genesis. This does not change the membership, so it is
+    /// independent of the step.
     pub joins: Vec<String>,
-    /// Members that are told where others are found now, beside what their log says.
+    /// Pods whose sidecars are sent peer addresses that override those in their log.
     pub tells: Vec<(String, BTreeMap<MemberId, Place>)>,
-    /// Pods whose sidecars end with their vote: the next pod of each has its disk.
+    /// Pods whose sidecars may exit and keep their vote, because the replacement pod reuses the disk.
     pub let_go: Vec<String>,
-    /// Pods whose sidecars hold the log of a life that was given up: they are told to begin anew in this one.
+    /// Pods whose sidecars hold a superseded epoch's log and are reset to join the current epoch.
     pub renews: Vec<String>,
 }
 
-/// Why a readiness gate is open or closed: in a word, and in words.
+/// Why a readiness gate is open or closed, as reason and message.
 pub type Why = (&'static str, &'static str);
 
-/// One step. Any of them may be lost, come late or be repeated, and another operator may take the same one.
+/// One step. Any step may be lost, delayed or repeated, and another operator may take the same step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Write the genesis into the status, if there is none, or one with which nobody was ever asked to begin, or one that is
-    /// lost for certain; and nobody wrote there since.
+    /// Write a genesis to the status by compare-and-swap. Only planned if the status has no genesis, or one
+    /// that no member was asked to start, or one that has definitely lost its quorum.
     Remember {
-        /// This.
+        /// The genesis to write.
         genesis: Genesis,
-        /// What is given up by it; none where it is the group's first, or has all that was acknowledged.
+        /// The positions lost, or `None` for a first epoch or one that keeps every acknowledged entry.
         lost: Option<Lost>,
     },
-    /// Have a sidecar look whose log stands on a topic of decisions.
+    /// Ask a sidecar which log a decisions topic holds.
     Find {
-        /// Its pod.
+        /// The sidecar's pod.
         pod: String,
         /// The topic.
         topic: String,
     },
-    /// Write the genesis of a life that has begun already into the status, which does not know it: of a group that was deleted and
-    /// made again.
+    /// Write the genesis of an already started epoch to the status of a group that was deleted and
+    /// re-created.
     Resume {
-        /// This, as pods know it; or as its topic of decisions does, with nobody who began it.
+        /// The genesis as the pods report it, or as read from the decisions topic, in which case it has no
+        /// first member.
         genesis: Genesis,
-        /// The last position that was given on that topic; none where pods know the life.
+        /// The last position on the topic, or `None` if the genesis came from the pods.
         last: Option<Position>,
     },
-    /// Have the members of a life that can't go on do nothing in it any more.
+    /// Stop members from participating in an epoch that cannot continue.
     Hold {
-        /// Their pods, and the life that each is of.
+        /// Each member's pod and epoch.
         pods: Vec<(String, Incarnation)>,
     },
-    /// Count it in the status, then have a member that was held begin the next life with the log that it has.
+    /// Count the request in the status, then ask a held member to start the next epoch from its own log.
     Recover {
-        /// Its pod.
+        /// The member's pod.
         pod: String,
-        /// With this.
+        /// The genesis of the next epoch.
         genesis: Genesis,
-        /// Where it is found.
+        /// The member's location.
         place: Place,
     },
-    /// Have a sidecar look what stands on the topic of decisions, once nobody writes there any more.
+    /// Ask a sidecar to fence the decisions topic and report what it holds.
     Survey {
-        /// Its pod.
+        /// The sidecar's pod.
         pod: String,
-        /// The life that can't go on.
+        /// The epoch that cannot continue.
         genesis: Genesis,
     },
-    /// Count it in the status, then have the first member fetch what was published and begin the next life with it.
+    /// Count the request in the status, then ask the first member to start the next epoch from the decisions
+    /// topic.
     Restore {
-        /// Its pod.
+        /// The member's pod.
         pod: String,
-        /// With this.
+        /// The genesis of the next epoch.
         genesis: Genesis,
-        /// Where it is found.
+        /// The member's location.
         place: Place,
     },
-    /// Count it in the status, then have the first member begin.
+    /// Count the request in the status, then ask the first member to start an empty log.
     Initialize {
-        /// Its pod.
+        /// The member's pod.
         pod: String,
-        /// With this.
+        /// The genesis to start.
         genesis: Genesis,
-        /// Where it is found.
+        /// The member's location.
         place: Place,
     },
-    /// Have the leader do something.
+    /// Send a request to the leader.
     Lead {
         /// The leader's pod.
         pod: String,
-        /// What.
+        /// The request.
         order: Order,
     },
 }
 
-/// What a leader is asked to do.
+/// A membership request to the leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Order {
-    /// Add a learner, or say where a member is found now.
+    /// Add a learner, or update a member's address.
     Learner {
-        /// The membership that was seen.
+        /// The membership that the request is conditional on.
         seen: LogId,
-        /// Whom.
+        /// The member to add or update.
         id: MemberId,
-        /// Where it is found.
+        /// The member's location.
         place: Place,
     },
-    /// Make a learner a voter.
+    /// Promote a learner to voter.
     Promote {
-        /// The membership that was seen.
+        /// The membership that the request is conditional on.
         seen: LogId,
-        /// Whom.
+        /// The learner to promote.
         id: MemberId,
-        /// Whose place it takes.
+        /// The voter that it replaces, if any.
         instead_of: Option<MemberId>,
     },
-    /// Take a member out, or only its vote.
+    /// Remove a member, or demote it to learner.
     Remove {
-        /// The membership that was seen.
+        /// The membership that the request is conditional on.
         seen: LogId,
-        /// Whom.
+        /// The member to remove or demote.
         id: MemberId,
-        /// It stays, as a learner.
+        /// Whether the member stays as a learner.
         stays: bool,
     },
-    /// Finish a change that a leader before has begun.
+    /// Complete a joint configuration change that an earlier leader started.
     Settle {
-        /// The membership that was seen.
+        /// The membership that the request is conditional on.
         seen: LogId,
     },
-    /// Let another voter lead.
+    /// Transfer leadership to another voter.
     HandOver {
-        /// Whom.
+        /// The transfer target.
         to: MemberId,
     },
 }

@@ -1,4 +1,4 @@
-//! Members that go on with other timings than the spec has now: Raft takes them once, when a member begins. Pure.
+//! Detects members whose Raft timings differ from the spec. Raft reads them only once, when a member starts.
 
 use decree_crds::ConsensusGroupSpec;
 use kube::ResourceExt;
@@ -8,7 +8,7 @@ use crate::care::pods;
 use crate::engine::problem::Alert;
 use crate::render;
 
-/// Names the pods that have to be restarted for it.
+/// Returns a warning that names the pods to restart.
 #[must_use]
 pub fn outdated(spec: &ConsensusGroupSpec, all: &[Asked]) -> Option<Alert> {
     let wanted = render::group::timings(spec);
@@ -20,8 +20,8 @@ pub fn outdated(spec: &ConsensusGroupSpec, all: &[Asked]) -> Option<Alert> {
     (!outdated.is_empty()).then(|| Alert {
         reason: "PodsOutdated",
         message: format!(
-            "members in these pods were begun before electionTimeout or heartbeatInterval changed, and go on with what was there \
-             then: {}; restart them, as with kubectl rollout restart",
+            "Some pods still use the previous electionTimeout or heartbeatInterval: {}. Restart these pods \
+             to apply the change.",
             pods::named(outdated.iter().map(String::as_str))
         ),
     })
@@ -47,7 +47,7 @@ mod tests {
                 answer: pod.answer,
             })
             .collect();
-        // One that does not say, as sidecars of builds before don't, is named by its build.
+        // Older sidecars do not report their timings. The outdated-build warning covers those.
         for asked in &mut all[..2] {
             asked.answer.as_mut().unwrap().timings = Some(render::group::timings(&before));
         }
@@ -55,6 +55,6 @@ mod tests {
         let after = ConsensusGroupSpec { election_timeout: Duration::from_secs(3).into(), ..before };
         all[0].answer.as_mut().unwrap().timings = Some(render::group::timings(&after));
         let message = outdated(&after, &all).unwrap().message;
-        assert!(message.contains("opa-2;") && !message.contains("opa-1"), "{message}");
+        assert!(message.contains("opa-2.") && !message.contains("opa-1"), "{message}");
     }
 }

@@ -1,4 +1,4 @@
-//! Which topic a group writes its decisions to. Pure.
+//! Resolves a group's decisions topic.
 
 use decree_crds::group::{Durability, Guarantee, Publish};
 use decree_crds::{ConsensusGroupSpec, labels};
@@ -6,8 +6,10 @@ use decree_wire::document::group as wire;
 use decree_wire::group;
 use decree_wire::position::EngineName;
 
-/// Its name, and how often an entry may stand there; none: it writes to none. `decided` is when its proposers are answered, once
-/// that is decided: one that counts nothing before it is published publishes, whatever its spec says by now.
+/// The topic's name and delivery guarantee, or `None` if the group does not publish.
+///
+/// `decided` is the durability in the genesis, once there is one. A `Published` group always publishes,
+/// regardless of its current spec.
 #[must_use]
 pub fn decisions(
     engine: &EngineName,
@@ -16,7 +18,7 @@ pub fn decisions(
 ) -> Option<(String, wire::Guarantee)> {
     let waits = match decided {
         Some(durability) => durability == group::Durability::Published,
-        // Before it begins it is looked what stands there.
+        // The topic is inspected before the group starts, so its name is needed already.
         None => spec.durability == Some(Durability::Published),
     };
     let Publish { topic, guarantee } = spec.publish.clone().or_else(|| waits.then(Publish::default))?;

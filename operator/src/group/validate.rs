@@ -1,4 +1,5 @@
-//! Step 2: from what was fetched to the facts that the plan is made from. After this nobody reads the raw spec. Pure.
+//! Step 2: validates the fetched state and converts it to the planner's facts. The planner never reads the
+//! raw spec. No I/O.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,21 +20,21 @@ use crate::care::pods;
 use crate::engine::problem::{Alert, Faults, Problem};
 use crate::inject::marks::Status;
 
-/// A group that an engine names.
+/// A validated group that an engine references.
 #[derive(Debug)]
 pub struct Valid {
-    /// That engine.
+    /// The engine.
     pub engine: EngineStatus,
-    /// What the plan is made from.
+    /// The planner's input.
     pub facts: Facts,
-    /// What the spec asks for and does not get.
+    /// Warnings for spec settings that cannot take effect.
     pub alerts: Vec<Alert>,
 }
 
-/// Everything that the plan needs.
+/// Validates the fetched state and builds the planner's input.
 ///
 /// # Errors
-/// If no engine names it, its status can't be read, or it has not begun and its spec has faults.
+/// If no engine references the group, its status is invalid, or it has not started and its spec is invalid.
 pub fn validate(fetched: &Fetched) -> Result<Valid, Problem> {
     let Fetched {
         object,
@@ -56,22 +57,26 @@ pub fn validate(fetched: &Fetched) -> Result<Valid, Problem> {
     let decided = begun.map(genesis::read).transpose().map_err(|why| {
         Problem::person(
             "GenesisUnreadable",
-            format!("status.genesis can't be read ({why}), and nothing is done without it; put back what stood there"),
+            format!(
+                "status.genesis is invalid ({why}), so the group cannot be reconciled. Restore its previous \
+                 value."
+            ),
         )
     })?;
     let faults = faults(&object.spec);
-    // One that has begun goes on: refused as a whole, nobody would see to its members.
+    // A started group is reconciled despite an invalid spec. Otherwise its membership would go unmanaged.
     if let (None, Some(faults)) = (&decided, &faults) {
         return Err(Problem::person("InvalidSpec", faults.clone()));
     }
     let asked = begun.is_some_and(|genesis| genesis.asked > 0);
-    // Of a life that is known by its topic alone the next one may have another.
+    // An epoch known only from its topic does not fix the durability of the next one.
     let lived = |genesis: &&Genesis| genesis.first != MemberId::NOBODY;
     let facts = Facts {
+        name: super::name_of(object),
         voters: usize::try_from(object.spec.voters).unwrap_or(1).max(1),
         election_timeout: Duration::from(object.spec.election_timeout),
         durability: match decided.as_ref().filter(lived) {
-            // For its life, whatever the spec says by now.
+            // Durability is fixed once the group has started, regardless of the current spec.
             Some(genesis) if asked || genesis.parent().is_some() => genesis.durability,
             Some(_) | None => durability::wanted(&object.spec, *kafka, pods)?,
         },
@@ -101,15 +106,15 @@ pub fn validate(fetched: &Fetched) -> Result<Valid, Problem> {
     Ok(Valid { engine, facts, alerts })
 }
 
-/// What is wrong with the spec. The API server's rules say it sooner; an operator that is newer or older than the definition must
-/// not trust them.
+/// The spec's validation errors. The CRD has the same rules, but the installed CRD may be older or newer than
+/// the operator.
 fn faults(spec: &ConsensusGroupSpec) -> Option<String> {
     let mut faults = Faults::default();
     faults.unless(matches!(spec.voters, 1 | 3 | 5 | 7), "spec.voters must be odd: 1, 3, 5 or 7");
     let heartbeat = Duration::from(spec.heartbeat_interval);
     faults.unless(
         heartbeat.saturating_mul(3) <= Duration::from(spec.election_timeout),
-        "spec.heartbeatInterval must be a third of spec.electionTimeout or less, or one late heartbeat would depose a leader",
+        "spec.heartbeatInterval must be at most a third of spec.electionTimeout",
     );
     faults.all()
 }
@@ -117,12 +122,12 @@ fn faults(spec: &ConsensusGroupSpec) -> Option<String> {
 fn unnamed(group: &str, bound: Option<&EngineStatus>) -> Problem {
     let message = match bound {
         Some(EngineStatus { name, .. }) => format!(
-            "engine {name}, for which this group orders, is not there, or names another group, and this group's log is no other \
-             engine's; apply {name} again, or delete this group if nobody needs its log"
+            "This group's log belongs to engine {name}, which is missing or references another group. Apply \
+             {name} again, or delete this group if you no longer need its log."
         ),
         None => format!(
-            "no DecisionEngine of this namespace names this group; set spec.consensusGroup.name: {group} in the engine that it \
-             is to order for"
+            "No DecisionEngine in this namespace references this group. Set spec.consensusGroup.name to \
+             {group} on the engine that should use it."
         ),
     };
     Problem::time("NotNamed", message)
@@ -131,7 +136,7 @@ fn unnamed(group: &str, bound: Option<&EngineStatus>) -> Problem {
 fn remembered(status: &ConsensusGroupStatus) -> Result<Vec<Remembered>, Problem> {
     let members = status.members.iter().map(|member| {
         let id = member.id.parse::<MemberId>().map_err(|error| {
-            Problem::person("MembersUnreadable", format!("status.members can't be read: {error}"))
+            Problem::person("MembersUnreadable", format!("status.members is invalid: {error}."))
         })?;
         let (pod, claim) = (member.pod.clone(), member.claim.clone());
         Ok(Remembered { id, pod, votes: member.role == Role::Voter, claim })
@@ -139,13 +144,13 @@ fn remembered(status: &ConsensusGroupStatus) -> Result<Vec<Remembered>, Problem>
     members.collect()
 }
 
-/// `elders`: claims that are older than the group.
+/// Builds the planner's view of a pod. `elders` holds the claims that are older than the group.
 fn pod(asked: &Asked, group: &ConsensusGroup, elders: &BTreeSet<String>) -> Pod {
     let Asked { pod, agent: _, answer } = asked;
     let made = |meta: &kube::api::ObjectMeta| meta.creation_timestamp.as_ref().map(|time| time.0);
     let begun = fetch::has_begun(pod);
     let claim = Status::of(pod).and_then(|status| status.claim);
-    // Times of creation have whole seconds only.
+    // Creation timestamps have one-second resolution.
     let ran = begun && made(&pod.metadata) <= made(&group.metadata);
     Pod {
         name: pod.name_any(),
@@ -159,7 +164,7 @@ fn pod(asked: &Asked, group: &ConsensusGroup, elders: &BTreeSet<String>) -> Pod 
     }
 }
 
-/// Whether its readiness gate is open.
+/// Whether the pod's readiness gate is open.
 fn is_open(pod: &KubePod) -> bool {
     let conditions = pod.status.as_ref().and_then(|status| status.conditions.as_deref());
     conditions.unwrap_or_default().iter().any(|c| c.type_ == labels::MEMBER_GATE && c.status == "True")

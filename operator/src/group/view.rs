@@ -1,4 +1,4 @@
-//! What the facts come to: who leads, who belongs, and how each member does.
+//! Derives the leader, the membership and each member's health from the facts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -8,31 +8,32 @@ use decree_wire::member::{Leads, Member, Membership, Place, Role};
 
 use super::facts::{Facts, Pod};
 
-/// A member that is so many entries behind the last certain one has caught up: it gets them faster than others come.
+/// A member at most this many entries behind the commit index counts as caught up, because replication
+/// outpaces new entries.
 pub const CAUGHT_UP: u64 = 1000;
-/// A leader that has not heard of a quorum for so many election timeouts may have been deposed.
+/// A leader that has not heard from a quorum for this many election timeouts may have been deposed.
 const DEPOSED: u32 = 2;
-/// A member that has not answered its leader for so many election timeouts counts for nothing.
+/// A member that has not responded to the leader for this many election timeouts counts as unreachable.
 const SILENT: u32 = 3;
 
-/// How a member does.
+/// A member's health.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Health {
-    /// Its sidecar answers.
+    /// Its sidecar responds.
     Well,
-    /// Its pod is there, and its sidecar does not answer: nobody knows.
+    /// Its pod exists but its sidecar does not respond, so its state is unknown.
     Silent,
-    /// Its pod is going away, and its disk with it.
+    /// Its pod is terminating, and its disk may be deleted with it.
     Leaving,
-    /// Its pod is not there, or has not begun, and its disk waits for it. For who leads: the next pod has its disk, and is to come,
-    /// also where the one before is still going away.
+    /// Its pod is missing or has not started, but its disk persists. In a [`View`], this means that a
+    /// replacement pod will reuse the disk, even if the old pod is still terminating.
     Away,
-    /// Its disk is gone, with its pod or before it.
+    /// Its disk is gone.
     Lost,
 }
 
 impl Facts {
-    /// How a member does, of which its group knows that it lived in the pod `place.pod`.
+    /// The health of a member that the group last recorded in `pod`.
     #[must_use]
     pub fn health(&self, id: MemberId, pod: &str) -> Health {
         let is = |pod: &&Pod| pod.answer.as_ref().is_some_and(|answer| answer.id == id);
@@ -42,9 +43,9 @@ impl Facts {
         match self.pods.iter().find(|there| there.name == pod) {
             Some(Pod { answer: None, begun: true, ending: true, .. }) => Health::Leaving,
             Some(Pod { answer: None, begun: true, ending: false, .. }) => Health::Silent,
-            // Another disk is in its place.
+            // The pod now has a different disk and member.
             Some(Pod { answer: Some(_), .. }) => Health::Lost,
-            // Without a claim, another pod of that name has another disk, on which nothing is before its sidecar has run.
+            // Without a claim, a replacement pod has a new disk, which is empty until its sidecar starts.
             Some(Pod { answer: None, begun: false, .. }) | None => {
                 if self.keeps(id) {
                     Health::Away
@@ -55,11 +56,11 @@ impl Facts {
         }
     }
 
-    /// Whether a member's disk outlives its pod, and is there.
+    /// Whether the member's disk is persistent and still exists.
     fn keeps(&self, id: MemberId) -> bool {
         match self.remembered.iter().find(|member| member.id == id) {
             Some(member) => member.claim.as_ref().is_some_and(|claim| self.claims.contains(claim)),
-            // Nobody had written it down yet: it may have one, where others have.
+            // The member is not in the status yet. Assume that it has a claim if any other member does.
             None => {
                 let remembered = self.remembered.iter().map(|member| &member.claim);
                 remembered.chain(self.pods.iter().map(|pod| &pod.claim)).any(Option::is_some)
@@ -67,8 +68,8 @@ impl Facts {
         }
     }
 
-    /// Whether a member whose pod is gone, or going, comes back with all that it has: then it keeps its vote. So it is, too, where
-    /// no pod is to be there at all: nobody goes on without it.
+    /// Whether a member whose pod is gone or terminating will return with its disk, and so keeps its vote.
+    /// This also holds if the workload is scaled to zero, since no members continue without it.
     #[must_use]
     pub fn returns(&self, id: MemberId, pod: &str) -> bool {
         let waits = |claim: &String| self.claims.contains(claim);
@@ -77,39 +78,39 @@ impl Facts {
         is_kept && (self.wanted.is_empty() || self.wanted.contains(pod))
     }
 
-    /// What those say that belong to the group of this genesis, or are to.
+    /// The pods and reported states of the members that have this genesis, including those still joining.
     pub fn answers<'a>(&'a self, genesis: &'a Genesis) -> impl Iterator<Item = (&'a Pod, &'a Member)> {
         let answered = self.pods.iter().filter_map(|pod| Some((pod, pod.answer.as_ref()?)));
         answered.filter(move |(_, answer)| answer.genesis.as_ref() == Some(genesis))
     }
 }
 
-/// A leader, what it knows, and what that comes to.
+/// The group as its leader sees it.
 #[derive(Debug)]
 pub struct View<'a> {
-    /// What is known.
+    /// The underlying facts.
     pub facts: &'a Facts,
     /// The leader's pod.
     pub pod: &'a Pod,
     /// The leader.
     pub leader: &'a Member,
-    /// The membership that it goes by.
+    /// The leader's current membership.
     pub membership: &'a Membership,
     leads: &'a Leads,
     health: BTreeMap<MemberId, Health>,
 }
 
 impl<'a> View<'a> {
-    /// Of the group with this genesis; none where nobody leads it for certain.
+    /// The view of the epoch with this genesis, or `None` if it has no confirmed leader.
     #[must_use]
     pub fn of(facts: &'a Facts, genesis: &'a Genesis) -> Option<Self> {
         let leading = facts.answers(genesis).filter(|(_, answer)| answer.role == Role::Leader);
-        // One that was cut off thinks that it leads still, in an earlier term.
+        // A partitioned member may still believe that it is the leader of an earlier term.
         let (pod, leader) = leading.max_by_key(|(_, answer)| answer.term)?;
         let (leads, membership) = (leader.leads.as_ref()?, leader.membership.as_ref()?);
         let fresh = within(leads.quorum_seen_ms, facts.election_timeout * DEPOSED);
         let members = membership.members.iter();
-        // One of a build that can't be let go with its vote ends only once that is taken.
+        // Older sidecars cannot be released with their vote. They exit only after being demoted.
         let stays = |id| {
             facts.pods.iter().filter_map(|pod| pod.answer.as_ref()).any(|a| a.id == id && a.let_go.is_none())
         };
@@ -117,7 +118,7 @@ impl<'a> View<'a> {
         let health = |id, pod: &str| match facts.health(id, pod) {
             Health::Leaving if missed.contains(&id) => Health::Leaving,
             Health::Away | Health::Leaving if facts.returns(id, pod) && !stays(id) => Health::Away,
-            // Its disk is there, and nobody is to come with it.
+            // The disk exists, but no pod will use it.
             Health::Away => Health::Lost,
             health => health,
         };
@@ -125,26 +126,26 @@ impl<'a> View<'a> {
         fresh.then_some(Self { facts, pod, leader, membership, leads, health })
     }
 
-    /// The voters; of two sets the newer one.
+    /// The voters. In a joint configuration, this is the new set.
     #[must_use]
     pub fn voters(&self) -> BTreeSet<MemberId> {
         self.membership.voters.last().into_iter().flatten().copied().collect()
     }
 
-    /// How a member does.
+    /// A member's health.
     #[must_use]
     pub fn health(&self, id: MemberId) -> Health {
         self.health.get(&id).copied().unwrap_or(Health::Lost)
     }
 
-    /// Whether the leader has heard of it lately.
+    /// Whether the leader has heard from the member recently.
     #[must_use]
     pub fn is_seen(&self, id: MemberId) -> bool {
         let seen = || self.leads.others.get(&id).and_then(|other| other.seen_ms);
         id == self.leader.id || within(seen(), self.facts.election_timeout * SILENT)
     }
 
-    /// Whether it has nearly all that is certain.
+    /// Whether the member has nearly all committed entries.
     #[must_use]
     pub fn is_caught_up(&self, id: MemberId) -> bool {
         let certain = self.leader.committed.unwrap_or(0);
@@ -152,37 +153,38 @@ impl<'a> View<'a> {
         id == self.leader.id || matched().is_some_and(|matched| matched + CAUGHT_UP >= certain)
     }
 
-    /// The last index that a member certainly has.
+    /// The highest index known to be replicated on the member.
     #[must_use]
     pub fn matched(&self, id: MemberId) -> Option<u64> {
         if id == self.leader.id { self.leader.last } else { self.leads.others.get(&id)?.matched }
     }
 
-    /// How long ago the leader heard of it, in milliseconds.
+    /// Milliseconds since the leader last heard from the member.
     #[must_use]
     pub fn seen_ms(&self, id: MemberId) -> Option<u64> {
         if id == self.leader.id { Some(0) } else { self.leads.others.get(&id)?.seen_ms }
     }
 
-    /// Whether a member could vote at once: its pod stays, its sidecar answers us and the leader, and it has caught up.
+    /// Whether the member can be promoted now: it is not terminating, responds to the operator and the
+    /// leader, and has caught up.
     #[must_use]
     pub fn is_fit(&self, id: MemberId) -> bool {
         self.health(id) == Health::Well && self.is_seen(id) && self.is_caught_up(id)
     }
 
-    /// Whether a voter does its part: its pod stays, its leader hears it, and it has caught up. That it does not answer us, as
-    /// one that is busy, says nothing of that.
+    /// Whether a voter contributes to the quorum: it is not terminating, responds to the leader and has
+    /// caught up. It need not respond to the operator, since it may just be busy.
     #[must_use]
     pub fn serves(&self, id: MemberId) -> bool {
         let stays = matches!(self.health(id), Health::Well | Health::Silent);
         stays && self.is_seen(id) && self.is_caught_up(id)
     }
 
-    /// Whether the voters may become these without a moment in which nothing can be ordered: a quorum of those before is
-    /// there to agree, and a quorum of those after has what is certain.
+    /// Whether the voters can change to `after` without interrupting ordering. A quorum of the old set must
+    /// be reachable, and a quorum of the new set must be reachable and caught up.
     #[must_use]
     pub fn may_become(&self, after: &BTreeSet<MemberId>) -> bool {
-        // One that was let go with its vote is still seen for a while.
+        // A released voter still looks reachable for a while after it exits.
         let stays = |id: MemberId| {
             let mut answers = self.facts.pods.iter().filter_map(|pod| pod.answer.as_ref());
             self.health(id) != Health::Away
@@ -194,14 +196,15 @@ impl<'a> View<'a> {
         agree >= quorum(self.voters().len()) && hold >= quorum(after.len())
     }
 
-    /// Where a member is found.
+    /// The member's location in the membership.
     #[must_use]
     pub fn place(&self, id: MemberId) -> Option<&'a Place> {
         self.membership.members.get(&id)
     }
 }
 
-/// Voters whose going would leave too few to order anything, where without their votes there are enough: of two either one.
+/// All voters if the staying ones lack a quorum now but would have one after a single demotion, as in a group
+/// of two. Otherwise empty.
 fn missed(facts: &Facts, membership: &Membership) -> BTreeSet<MemberId> {
     let voters: BTreeSet<MemberId> = membership.voters.last().into_iter().flatten().copied().collect();
     let is_there = |id: &MemberId| {
@@ -213,7 +216,7 @@ fn missed(facts: &Facts, membership: &Membership) -> BTreeSet<MemberId> {
     if is_one_too_many { voters } else { BTreeSet::new() }
 }
 
-/// More than half.
+/// The size of a majority.
 #[must_use]
 pub fn quorum(of: usize) -> usize {
     of / 2 + 1

@@ -1,5 +1,5 @@
-//! Which pods are to be there. Of one that goes away its StatefulSet alone knows whether another comes, with the same volume: it is
-//! restarted, or there are to be fewer. Pure.
+//! Determines which pods should exist. Only a terminating pod's StatefulSet tells a restart with the same
+//! volume from a scale-down.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,8 +9,8 @@ use kube::ResourceExt;
 
 use crate::care::pods;
 
-/// The pods that are there, and those of these members that are not; each with the StatefulSet that says whether it is to be, and
-/// without one where it stays by itself. Of whoever else makes pods again nobody knows under which name.
+/// Maps existing pods and missing member pods to their StatefulSet, or to `None` for a running pod without
+/// one. Terminating pods of other controllers are omitted, because their replacements' names are unknown.
 #[must_use]
 pub fn makers<'a>(pods: &[&Pod], members: impl Iterator<Item = &'a str>) -> BTreeMap<String, Option<String>> {
     let of = |pod: &&Pod| {
@@ -23,7 +23,7 @@ pub fn makers<'a>(pods: &[&Pod], members: impl Iterator<Item = &'a str>) -> BTre
     pods.iter().filter_map(of).chain(absent).collect()
 }
 
-/// Those of them that are to be there, as these StatefulSets say; one that is not among them is gone.
+/// The pods in `makers` that should exist. A StatefulSet that is not in `sets` has been deleted.
 #[must_use]
 pub fn wanted(
     makers: &BTreeMap<String, Option<String>>,
@@ -44,7 +44,7 @@ fn makes(set: &StatefulSet, pod: &str) -> bool {
     numbered(pod).is_some_and(|(_, number)| pods.contains(&number))
 }
 
-/// The name of a StatefulSet and a number, of which it makes a pod's name.
+/// Splits a pod name into StatefulSet name and ordinal.
 fn numbered(pod: &str) -> Option<(&str, i32)> {
     let (set, number) = pod.rsplit_once('-')?;
     Some((set, number.parse().ok()?))

@@ -1,4 +1,4 @@
-//! The readiness gate of a member's pod, as what is written to its status. Pure.
+//! Builds the pod status patches that set a member's readiness gate.
 
 use decree_crds::labels;
 use k8s_openapi::api::core::v1::{Pod, PodCondition};
@@ -8,14 +8,16 @@ use serde_json::{Value, json};
 
 use crate::group::step::Why;
 
-/// That it is open.
+/// The patch that opens the gate.
 pub(super) fn open(pod: &Pod, now: Timestamp) -> Value {
-    let why = ("CaughtUp", "its member has the group's log, and no promotion is outstanding");
+    let why = ("CaughtUp", "The member has caught up with the log, and no promotion is pending.");
     condition(pod, "True", why, now)
 }
 
-/// Why it is closed; none where that stands there. It is refused where somebody has written to the pod since it was seen: that may have
-/// been that the gate is open, which it stays.
+/// The patch that records why the gate is closed, or `None` if the pod already has that reason.
+///
+/// The patch is conditional on the pod's resource version. A concurrent write may have opened the gate, and
+/// an open gate must stay open.
 pub(super) fn closed(pod: &Pod, why: Why, now: Timestamp) -> Option<Value> {
     let is_it = |there: &PodCondition| {
         there.reason.as_deref() == Some(why.0) && there.message.as_deref() == Some(why.1)
@@ -54,7 +56,7 @@ mod tests {
         Timestamp::from_second(second).unwrap()
     }
 
-    /// The pod with what was written.
+    /// The pod with the patch applied.
     fn with(pod: &Pod, written: &Value) -> Pod {
         let mut pod = pod.clone();
         let conditions = written["status"]["conditions"].clone();

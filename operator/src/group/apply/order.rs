@@ -1,4 +1,4 @@
-//! What a leader is asked to do, as a request; and what it did, in words.
+//! Sends membership requests to the leader and describes them for Events.
 
 use decree_wire::group::MemberId;
 use decree_wire::member::{HandOver, Learner, Promote, Remove, Settle, path};
@@ -9,7 +9,7 @@ use crate::group::call::{Agent, Calls, Error};
 use crate::group::fetch::Fetched;
 use crate::group::step::Order;
 
-/// Asks.
+/// Sends `order` to the leader.
 pub(super) async fn ask(leader: &Agent, order: &Order, calls: &Calls) -> Result<(), Error> {
     let answered: Result<IgnoredAny, Error> = match order.clone() {
         Order::Learner { seen, id, place } => {
@@ -27,29 +27,34 @@ pub(super) async fn ask(leader: &Agent, order: &Order, calls: &Calls) -> Result<
     answered.map(drop)
 }
 
-/// What was done: reason and message.
+/// The Event reason and message for a completed request.
 pub(super) fn told(order: &Order, fetched: &Fetched) -> (&'static str, String) {
     let who = |id: &MemberId| who(*id, fetched);
     match order {
-        Order::Learner { id, place, .. } => {
-            ("MemberAdded", format!("member {id} in pod {} gets the log, at {}", place.pod, place.address))
+        Order::Learner { id, place, .. } => (
+            "MemberAdded",
+            format!("Replicating the log to member {id} in pod {} at {}.", place.pod, place.address),
+        ),
+        Order::Promote { id, instead_of: None, .. } => {
+            ("MemberPromoted", format!("Promoted {} to voter.", who(id)))
         }
-        Order::Promote { id, instead_of: None, .. } => ("MemberPromoted", format!("{} votes", who(id))),
         Order::Promote { id, instead_of: Some(other), .. } => {
-            ("MemberPromoted", format!("{} votes instead of {}", who(id), who(other)))
+            ("MemberPromoted", format!("Promoted {} to voter, replacing {}.", who(id), who(other)))
         }
         Order::Remove { id, stays: true, .. } => {
-            ("MemberDemoted", format!("{} votes no more, and still gets the log", who(id)))
+            ("MemberDemoted", format!("Demoted {} to learner.", who(id)))
         }
         Order::Remove { id, stays: false, .. } => {
-            ("MemberRemoved", format!("{} belongs to the group no more", who(id)))
+            ("MemberRemoved", format!("Removed {} from the group.", who(id)))
         }
-        Order::Settle { .. } => ("ChangeSettled", "a change of the membership was finished".to_owned()),
-        Order::HandOver { to } => ("LeaderHandedOver", format!("{} was asked to lead", who(to))),
+        Order::Settle { .. } => ("ChangeSettled", "Completed a pending membership change.".to_owned()),
+        Order::HandOver { to } => {
+            ("LeaderHandedOver", format!("Requested a leadership transfer to {}.", who(to)))
+        }
     }
 }
 
-/// A member by its id and, as far as known, its pod.
+/// Describes a member by its id and, if known, its pod.
 fn who(id: MemberId, fetched: &Fetched) -> String {
     let answers = |answer: &Option<decree_wire::member::Member>| answer.as_ref().is_some_and(|a| a.id == id);
     let there = fetched.pods.iter().find(|asked| answers(&asked.answer)).map(|asked| asked.pod.name_any());

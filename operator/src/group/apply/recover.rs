@@ -1,9 +1,9 @@
-//! What members are told beside the membership: where others are found, that a life of the group ends, that the next has begun.
+//! Recovery requests to sidecars: address updates, ending an epoch, inspecting the decisions topic and moving
+//! members to the next epoch.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use decree_crds::labels;
 use decree_wire::group::{Genesis, MemberId};
 use decree_wire::member::{Find, Found, Hold, Place, Places, Recover, Survey, Surveyed, path};
 use decree_wire::position::{Incarnation, Position};
@@ -18,21 +18,25 @@ use crate::group::fetch::Fetched;
 use crate::group::genesis;
 use crate::group::notes::GroupName;
 
-/// What a person should know of it: reason and message; or why it was not done.
+/// The result of a request, with an optional Event as reason and message.
 pub(super) type Told = Result<Option<(&'static str, String)>, Error>;
 
-/// Nobody does anything in a life that can't go on.
+/// Tells members to stop participating in an epoch that cannot continue.
 pub(super) async fn hold(pods: &[(String, Incarnation)], fetched: &Fetched, calls: &Calls) -> Vec<Told> {
     let asked = pods.iter().filter_map(|(pod, of)| Some((pod, fetched.agent(pod)?, of)));
     let asked = asked.map(|(pod, agent, of)| async move {
         let body = Hold { incarnation: of.clone() };
         calls.post::<_, IgnoredAny>(agent, path::HOLD, &body).await?;
-        Ok(Some(("MemberHeld", format!("the member in pod {pod} does nothing more in incarnation {of}"))))
+        Ok(Some((
+            "MemberHeld",
+            format!("The member in pod {pod} stopped participating in incarnation {of}."),
+        )))
     });
     join_all(asked).await
 }
 
-/// Notes whose log stands on the topic that the group with this uid is to write to; whether that could be said.
+/// Asks a sidecar which log the decisions topic holds, and caches the result for the group with this UID.
+/// Returns whether the lookup succeeded.
 pub(super) async fn find(
     name: &GroupName,
     agent: &Agent,
@@ -50,18 +54,20 @@ pub(super) async fn find(
     known
 }
 
-/// What a group that was made again goes on with, in words.
+/// The Event message for a re-created group that resumes an existing epoch.
 pub(super) fn resumed(genesis: &Genesis, last: Option<Position>) -> String {
     let of = &genesis.incarnation;
     match last {
-        None => format!("the group is incarnation {of}, as its pods know it"),
+        None => format!("Resumed incarnation {of}, as reported by the group's pods."),
         Some(last) => format!(
-            "the group is incarnation {of}, whose log stands on its topic of decisions up to position {last}, and in no pod"
+            "Resumed incarnation {of}. No pod has its log, but the decisions topic has it up to \
+             position {last}."
         ),
     }
 }
 
-/// Notes what a life that can't go on has published; or says that nobody can say it yet.
+/// Asks a sidecar what an ended epoch published, and caches the result. Returns a warning if the topic cannot
+/// be read yet.
 pub(super) async fn survey(
     name: &GroupName,
     agent: &Agent,
@@ -73,12 +79,12 @@ pub(super) async fn survey(
     let surveyed = answer.as_ref().ok().copied();
     context.group_notes.asked(name, &genesis.incarnation, surveyed, Instant::now());
     answer.map(drop).map_err(|error| {
-        tracing::info!(%error, "what a group has published can't be read yet");
-        unread(&error, genesis)
+        tracing::info!(%error, "cannot read the group's decisions topic yet");
+        unread(name, &error, genesis)
     })
 }
 
-fn unread(error: &Error, genesis: &Genesis) -> Alert {
+fn unread(name: &GroupName, error: &Error, genesis: &Genesis) -> Alert {
     let why = match error {
         Error::Refused { status: 409 | 503, why, .. } => why.clone(),
         error => error.to_string(),
@@ -86,33 +92,33 @@ fn unread(error: &Error, genesis: &Genesis) -> Alert {
     Alert {
         reason: "PublishedUnread",
         message: format!(
-            "what was published can't be read yet: {why}; the group goes on by itself once it can be. If it is lost for good, \
-             accept that, and the group goes on with what its pods hold, or else with an empty log: kubectl -n NAMESPACE \
-             annotate consensusgroup NAME {}={} --overwrite",
-            labels::RECOVER,
-            genesis.incarnation
+            "Cannot read the decisions topic: {why}. Recovery continues automatically once it is readable. \
+             If the topic is permanently lost, accept the loss to continue with the pods' log, or an empty \
+             one if they have none: `{}`.",
+            name.recover_command(&genesis.incarnation)
         ),
     }
 }
 
-/// What was decided with a genesis, in words; `goes_on`: in the place of another one.
+/// The Event message for a newly recorded genesis. `goes_on` is true if it replaces an earlier genesis.
 pub(super) fn decided_on(new: &Genesis, lost: Option<Lost>, goes_on: bool) -> String {
     let (of, first) = (&new.incarnation, new.first);
     match (new.parent().filter(|_| goes_on), lost) {
-        (None, _) => format!("the group is incarnation {of}, begun by member {first}"),
+        (None, _) => format!("Created incarnation {of} with first member {first}."),
         (Some(parent), Some(_)) => format!(
-            "the group goes on as incarnation {of} with member {first}: what is lost with {} was accepted by annotation",
+            "Continuing as incarnation {of} with first member {first}. The data loss in incarnation {} \
+             was accepted by annotation.",
             parent.incarnation
         ),
         (Some(parent), None) => format!(
-            "the group goes on as incarnation {of} with member {first} and everything that was published: nothing that was \
-             acknowledged is lost with {}",
+            "Continuing as incarnation {of} with first member {first} and all published entries. No \
+             acknowledged entry of incarnation {} was lost.",
             parent.incarnation
         ),
     }
 }
 
-/// Says where others are found.
+/// Sends members the current addresses of their peers.
 pub(super) async fn tell(
     tells: &[(String, BTreeMap<MemberId, Place>)],
     fetched: &Fetched,
@@ -127,7 +133,7 @@ pub(super) async fn tell(
     join_all(asked).await
 }
 
-/// Has those begin anew that hold the log of a life before.
+/// Tells members that hold an earlier epoch's log to discard it and join the current epoch.
 pub(super) async fn renew(pods: &[String], fetched: &Fetched, calls: &Calls) -> Vec<Told> {
     let Some(genesis) = decided(fetched) else { return vec![] };
     let asked = pods.iter().filter_map(|pod| {
@@ -138,7 +144,7 @@ pub(super) async fn renew(pods: &[String], fetched: &Fetched, calls: &Calls) -> 
         let body = Recover { genesis: genesis.clone(), place };
         async move {
             calls.post::<_, IgnoredAny>(agent, path::RECOVER, &body).await?;
-            Ok(Some(("MemberRenewed", format!("pod {pod} gives up its log of before, and begins anew"))))
+            Ok(Some(("MemberRenewed", format!("Pod {pod} is discarding its old log to rejoin the group."))))
         }
     });
     join_all(asked).await
@@ -146,4 +152,19 @@ pub(super) async fn renew(pods: &[String], fetched: &Fetched, calls: &Calls) -> 
 
 fn decided(fetched: &Fetched) -> Option<Genesis> {
     genesis::read(fetched.object.status.as_ref()?.genesis.as_ref()?).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::group::plan::tests::group;
+
+    #[test]
+    fn an_unreadable_topic_is_reported_with_a_command_for_this_group() {
+        let facts = group(&[1], &[]);
+        let error = Error::Refused { agent: "opa-1".into(), status: 503, why: "no broker".into() };
+        let message = unread(&facts.name, &error, facts.genesis.as_ref().unwrap()).message;
+        let command = "`kubectl -n shop annotate consensusgroup policy decree.dev/recover=one --overwrite`";
+        assert!(message.contains("no broker") && message.contains(command), "{message}");
+    }
 }

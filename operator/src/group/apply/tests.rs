@@ -1,4 +1,4 @@
-//! Two operators write to an API server that takes writes as Kubernetes does.
+//! Tests concurrent status writes by two operators against a fake API server with optimistic concurrency.
 
 use std::future::ready;
 use std::sync::{Arc, Mutex};
@@ -10,7 +10,7 @@ use decree_crds::group::ConsensusGroupSpec;
 use super::*;
 use crate::cluster::client_of;
 
-/// Has one group. Who says which version they have seen is refused once there is another; who does not may write.
+/// Serves one group. Rejects a patch with a stale resource version, and accepts a patch without one.
 async fn api_server(name: &GroupName, group: &ConsensusGroup) -> Client {
     let held = Arc::new(Mutex::new(json!(group)));
     let patch = move |Json(patch): Json<Value>| {

@@ -1,4 +1,4 @@
-//! Calls to a real server on the loopback, whose certificate the operator's own authority has signed.
+//! Tests calls against a loopback server whose certificate is signed by the operator's peer CA.
 
 use std::time::SystemTime;
 
@@ -63,7 +63,7 @@ async fn answer(request: Request<Incoming>) -> Result<Response<Full<Bytes>>, std
     Ok(Response::builder().status(status).body(Full::new(answer)).unwrap())
 }
 
-/// Serves until the test ends, and counts connections.
+/// Starts a server that runs until the test ends and counts its connections.
 async fn agent(material: &Material) -> (Agent, watch::Receiver<usize>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();

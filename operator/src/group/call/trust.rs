@@ -1,4 +1,5 @@
-//! Whom the operator takes for the agent that it asks: whom the peers' authority vouches for, and exactly this pod.
+//! TLS configuration for calls to sidecars. The server's certificate must be signed by the peer CA and
+//! identify exactly the intended pod.
 
 use std::sync::Arc;
 
@@ -18,24 +19,24 @@ use crate::certs::authority::Material;
 
 const H2: &[u8] = b"h2";
 
-/// Why the operator can't show who it is.
+/// Why the TLS client configuration could not be built.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Error {
-    /// No PEM.
-    #[error("read the peers' authority: {0}")]
+    /// The certificates or the key are not valid PEM.
+    #[error("parse the peer CA material: {0}")]
     Unreadable(#[from] pem::Error),
-    /// The certificate is another's.
-    #[error("the operator's own certificate names no cluster")]
+    /// The certificate is not an operator certificate.
+    #[error("the operator's certificate does not name a cluster")]
     Nameless,
-    /// The key doesn't fit the certificate, say.
-    #[error("use the operator's own certificate: {0}")]
+    /// rustls rejected the material, for example because the key does not match the certificate.
+    #[error("load the operator's certificate: {0}")]
     Unusable(#[from] TlsError),
 }
 
-/// For one connection to the agent that `named` makes of the cluster's uid.
+/// Builds the configuration for one connection. `named` maps the cluster UID to the expected peer identity.
 ///
 /// # Errors
-/// If the material can't be used.
+/// If the certificates or the key are invalid.
 pub(super) fn client(material: &Material, named: impl FnOnce(String) -> Peer) -> Result<ClientConfig, Error> {
     let provider = Arc::new(ring::default_provider());
     let certificates = |text: &str| {
@@ -48,7 +49,7 @@ pub(super) fn client(material: &Material, named: impl FnOnce(String) -> Peer) ->
     let verifier = Verifier { roots, expected: named(cluster), provider: provider.clone() };
     let mut config = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&TLS13])?
-        .dangerous() // rustls' word for any check but that of a host's name, which a pod has not
+        .dangerous() // Required for any custom verifier. Pods have no host name to verify.
         .with_custom_certificate_verifier(Arc::new(verifier))
         .with_client_auth_cert(chain, PrivateKeyDer::from_pem_slice(material.key.as_bytes())?)?;
     config.alpn_protocols = vec![H2.to_vec()];

@@ -1,9 +1,9 @@
-//! A group that nobody knows begins where its topic of decisions stands already: as one that was deleted with all its pods, and
-//! made again. It goes on with the log there if that is its engine's own, and else not at all.
+//! Plans the start of a group whose decisions topic already exists, typically because the group was deleted
+//! with all its pods and re-created.
 //!
-//! ```text
-//!   find: whose log is it? ─▶ resume: its last life, as one that has lost all its members ─▶ as after any such loss
-//! ```
+//! The operator first looks up which log the topic holds. If it is this engine's log, the operator resumes
+//! its last epoch as one that has lost all members, and normal recovery follows. If it is another log, the
+//! group does not start.
 
 use decree_wire::group::{Genesis, MemberId};
 use decree_wire::member::Found;
@@ -14,9 +14,10 @@ use crate::engine::problem::Problem;
 use crate::group::facts::{Decisions, Facts};
 use crate::group::step::{Plan, Step};
 
-const LOOKS: &str = "it is looked whose log stands on the topic of decisions";
+const LOOKS: &str = "Checking which log the decisions topic holds.";
 
-/// What comes before a new log begins; none: nothing does. The member `asks` can look.
+/// The plan that must precede a new log, or `None` if a new log may start. The member `asks` performs the
+/// lookup.
 pub(super) fn before(facts: &Facts, asks: MemberId) -> Option<Plan> {
     let Decisions { topic, found, due, why } = facts.decisions.as_ref()?;
     let is_it = |answer: &decree_wire::member::Member| answer.id == asks;
@@ -25,38 +26,39 @@ pub(super) fn before(facts: &Facts, asks: MemberId) -> Option<Plan> {
     match found {
         Some(Found::Nothing) => None,
         None => {
-            let why = why.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
-            let message = format!("the group begins once it is known whose log stands on topic {topic}{why}");
+            let why = why.as_ref().map(|why| format!(" The last check failed: {why}")).unwrap_or_default();
+            let message = format!("Checking which log topic {topic} holds before starting the group.{why}");
             Some(Plan { step: find, waiting: Some(LOOKS), ..none("Beginning", message) })
         }
         Some(Found::Other { why }) => {
             let message = format!(
-                "topic {topic}, to which the group is to write its decisions, holds {why}; name another one in \
-                 spec.publish.topic of the ConsensusGroup, or delete it if nobody needs it"
+                "The decisions topic {topic} already holds {why}. Set spec.publish.topic on the \
+                 ConsensusGroup to another topic, or delete this topic if it is no longer needed."
             );
             let problems = vec![Problem::person("TopicConflict", message.clone())];
             Some(Plan { step: find, problems, ..none("TopicConflict", message) })
         }
         Some(Found::Log { genesis, last }) => {
-            let message = format!("the group goes on with the log on topic {topic}, up to position {last}");
-            // With its own durability, whatever the spec says: by that it is known whether the topic has all that was acknowledged.
+            let message = format!("Resuming the log on topic {topic}, which ends at position {last}.");
+            // Keep the recorded durability regardless of the spec. It determines whether the topic has every
+            // acknowledged entry.
             let step = Some(Step::Resume { genesis: genesis.clone(), last: Some(*last) });
-            Some(Plan { step, waiting: Some("the group goes on"), ..none("Beginning", message) })
+            Some(Plan { step, waiting: Some("Resuming the group."), ..none("Beginning", message) })
         }
     }
 }
 
-/// Of a life that is known by its topic alone.
+/// Plans for an epoch that is known only from its decisions topic.
 pub(super) fn go_on(facts: &Facts, genesis: &Genesis) -> Plan {
     let own = facts.histories().find(|own| own.incarnation == genesis.incarnation);
     if let Some(own) = own.cloned() {
-        // A pod came that has its log after all, and knows more of it.
+        // A pod with the epoch's log has appeared after all, and its genesis is more complete.
         let step = Some(Step::Resume { genesis: own, last: None });
         return Plan {
             step,
-            waiting: Some("the group goes on"),
-            ..none("Beginning", "the group's members are read")
+            waiting: Some("Resuming the group."),
+            ..none("Beginning", "Reading the group's membership from its pods.")
         };
     }
-    recover::lost(facts, genesis, "no pod holds the group's log any more".to_owned())
+    recover::lost(facts, genesis, "No pod holds the group's log".to_owned())
 }

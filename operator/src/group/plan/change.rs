@@ -1,5 +1,5 @@
-//! The next change of a membership that is settled: the lost first, then the new, then those that leave, then the number
-//! of voters and their spread over nodes.
+//! Selects the next change to a committed membership. In priority order: lost members, new members, leaving
+//! members, the number of voters, and their spread across nodes.
 
 use std::collections::BTreeSet;
 
@@ -10,10 +10,10 @@ use crate::group::facts::Pod;
 use crate::group::step::{Order, Step};
 use crate::group::view::{Health, View, quorum};
 
-/// A voter that was not heard for so long is not restarting.
+/// A voter that has been silent for this many milliseconds is not just restarting.
 const LONG_MS: u64 = 10_000;
 
-/// The next step; none where all is as it should be, or has to wait.
+/// The next step, or `None` if the membership is as desired or the change must wait.
 pub(super) fn next(view: &View<'_>, genesis: &Genesis) -> Option<Step> {
     let order = retire_learner(view, |id| view.health(id) == Health::Lost)
         .or_else(|| replace_lost(view))
@@ -28,7 +28,7 @@ pub(super) fn next(view: &View<'_>, genesis: &Genesis) -> Option<Step> {
     order.map(|order| lead(view, order))
 }
 
-/// Why nothing is done though not all is as it should be.
+/// Why no step is possible although the membership is not yet as desired.
 pub(super) fn awaited(view: &View<'_>) -> Option<&'static str> {
     let members = view.membership.members.keys();
     let voters = view.voters();
@@ -38,26 +38,26 @@ pub(super) fn awaited(view: &View<'_>) -> Option<&'static str> {
         Health::Well | Health::Silent | Health::Away => false,
     };
     if members.clone().any(goes) {
-        return Some("members that are going away stay until others have caught up");
+        return Some("Keeping departing members until others have caught up.");
     }
     let behind = |id: &MemberId| view.health(*id) != Health::Away && !view.is_fit(*id);
     if members.clone().any(|id| !voters.contains(id) && behind(id)) && voters.len() < view.facts.voters {
-        return Some("learners are catching up");
+        return Some("Waiting for learners to catch up.");
     }
-    // Its controller waits for it.
+    // The pod's controller is waiting for it to become ready.
     let is_back = |pod: &Pod| {
         let id = pod.answer.as_ref().map(|answer| answer.id);
         !pod.open && !pod.ending && id.is_some_and(|id| voters.contains(&id) && behind(&id))
     };
-    view.facts.pods.iter().any(is_back).then_some("a voter that was away catches up")
+    view.facts.pods.iter().any(is_back).then_some("Waiting for a returning voter to catch up.")
 }
 
-/// An order to the leader.
+/// Wraps `order` in a step addressed to the leader.
 pub(super) fn lead(view: &View<'_>, order: Order) -> Step {
     Step::Lead { pod: view.pod.name.clone(), order }
 }
 
-/// Pods that know no group yet, and are told of this one.
+/// Pods that have no genesis yet and should be sent this group's.
 pub(super) fn joins(view: &View<'_>) -> Vec<String> {
     let blank = |answer: &Member| answer.genesis.is_none();
     let pods = view.facts.pods.iter().filter(|pod| is_to_come(pod));
@@ -72,7 +72,7 @@ fn name<'a>(pod: &&'a Pod) -> &'a str {
     &pod.name
 }
 
-/// A new member is added as a learner; one that has another address now is found there.
+/// Adds a new member as a learner, or updates the address of a member that has moved.
 fn admit(view: &View<'_>, genesis: &Genesis) -> Option<Order> {
     if !view.may_become(&view.voters()) {
         return None;
@@ -89,14 +89,15 @@ fn admit(view: &View<'_>, genesis: &Genesis) -> Option<Order> {
     })
 }
 
-/// Whether a member that goes away has ended: nobody hears it any more, its leader and we. A leader that has just begun has heard of
-/// nobody yet.
+/// Whether a leaving member has stopped, meaning that neither the leader nor the operator can reach it. The
+/// leader's view is not enough, because a new leader has not heard from anyone yet.
 fn has_left(view: &View<'_>, id: MemberId) -> bool {
     let answers = |pod: &Pod| pod.answer.as_ref().is_some_and(|answer| answer.id == id);
     view.health(id) == Health::Leaving && !view.is_seen(id) && !view.facts.pods.iter().any(answers)
 }
 
-/// A learner that is no more. One that is going away serves its last clients until its sidecar ends, and needs the log for that.
+/// Removes a learner that is gone. A terminating learner stays until its sidecar exits, because it needs the
+/// log to serve its last clients.
 fn retire_learner(view: &View<'_>, is_no_more: impl Fn(MemberId) -> bool) -> Option<Order> {
     let voters = view.voters();
     let mut learners = view.membership.members.keys().filter(|id| !voters.contains(id));
@@ -104,16 +105,18 @@ fn retire_learner(view: &View<'_>, is_no_more: impl Fn(MemberId) -> bool) -> Opt
     view.may_become(&voters).then_some(Order::Remove { seen: view.membership.at, id, stays: false })
 }
 
-/// A voter that is lost makes room for a learner, or at least no longer counts for the quorum.
+/// Replaces a lost voter with a learner, or else removes it so that it no longer counts toward the quorum.
 fn replace_lost(view: &View<'_>) -> Option<Order> {
     let wanted = view.voters().len() <= view.facts.voters;
     let successor = |id| if wanted { promote(view, Some(id)) } else { None };
     of_health(view, Health::Lost).find_map(|id| successor(id).or_else(|| remove(view, id, false)))
 }
 
-/// A voter that is going away serves until another takes its place. Where none can be hoped for, or the others could order
-/// nothing if it went before, it no longer counts; nor does, before it, one that nobody hears of and that may have lost its disk,
-/// if only that one would be left beside the rest.
+/// Replaces a leaving voter, which keeps voting until a learner can take over.
+///
+/// It is demoted without a replacement if none is expected, or if the others would have no quorum after it
+/// exits. If that demotion is blocked by a long-silent voter that may have lost its disk, the silent voter is
+/// demoted first.
 fn replace_leaving(view: &View<'_>, genesis: &Genesis) -> Option<Order> {
     let voters = view.voters();
     if voters.len() > view.facts.voters {
@@ -121,7 +124,7 @@ fn replace_leaving(view: &View<'_>, genesis: &Genesis) -> Option<Order> {
     }
     let stay = voters.iter().filter(|id| view.health(**id) != Health::Leaving && view.is_seen(**id)).count();
     let waits = stay >= quorum(voters.len()) && has_hope(view, genesis);
-    // One that this leader has never heard of was gone before it led.
+    // A voter that this leader has never heard from was already gone before the election.
     let is_long = |id| !view.is_seen(id) && view.seen_ms(id).is_none_or(|ago| ago >= LONG_MS);
     let unheard =
         || of_health(view, Health::Silent).filter(|id| is_long(*id) && ends_with_its_pod(view, *id));
@@ -132,27 +135,31 @@ fn replace_leaving(view: &View<'_>, genesis: &Genesis) -> Option<Order> {
     leaving(view, Health::Leaving).find_map(|id| promote(view, Some(id)).or_else(|| goes(id)))
 }
 
-/// Whether a member's disk does.
+/// Whether the member's disk is ephemeral.
 fn ends_with_its_pod(view: &View<'_>, id: MemberId) -> bool {
     let pod = view.place(id).and_then(|place| view.facts.pods.iter().find(|pod| pod.name == place.pod));
     pod.is_some_and(|pod| pod.claim.is_none())
 }
 
-/// Voters that are going away, for good or not; of these the leader hands over first, if there is one that stays.
+/// Voters with the given health. The leader is excluded if a healthy voter remains, because it transfers
+/// leadership first.
 fn leaving(view: &View<'_>, health: Health) -> impl Iterator<Item = MemberId> {
     let stays = view.voters().iter().any(|id| view.health(*id) == Health::Well);
     let leader = view.leader.id;
     of_health(view, health).filter(move |id| *id != leader || !stays)
 }
 
-/// A voter whose next pod has its disk keeps its vote, so that of all disks that voted any majority can go on, and so does one
-/// whose node nobody hears of, which may take the cluster minutes to give up; unless a learner votes in its place.
+/// Promotes a learner in place of an unavailable voter. Without a suitable learner, the voter keeps its vote.
+///
+/// This covers a voter whose next pod reuses its disk, so that any majority of the voters' disks can
+/// continue. It also covers a voter on an unreachable node, which the cluster may take minutes to declare
+/// lost.
 fn stand_in(view: &View<'_>) -> Option<Order> {
     let unheard = of_health(view, Health::Silent).filter(|id| !view.is_seen(*id));
     leaving(view, Health::Away).chain(unheard).find_map(|id| promote(view, Some(id)))
 }
 
-/// Whether a pod is there that may vote one day.
+/// Whether any pod could eventually become a voter.
 fn has_hope(view: &View<'_>, genesis: &Genesis) -> bool {
     let belongs = |answer: &Member| answer.genesis.as_ref().is_none_or(|known| known == genesis);
     let votes = |answer: &Member| view.voters().contains(&answer.id);
@@ -162,16 +169,17 @@ fn has_hope(view: &View<'_>, genesis: &Genesis) -> bool {
         .any(|pod| !pod.ending && pod.answer.as_ref().is_none_or(|answer| belongs(answer) && !votes(answer)))
 }
 
-/// A leader that is going away has another lead: that takes milliseconds, an election after its end an election timeout.
+/// Transfers leadership away from a terminating leader. That takes milliseconds, whereas an election after
+/// its exit takes an election timeout.
 fn hand_over(view: &View<'_>) -> Option<Order> {
     let voters = view.voters();
     let to = voters.into_iter().filter(|id| *id != view.leader.id && view.is_fit(*id));
-    // The nearest to the end needs the least time to lead.
+    // The most up-to-date voter can take over soonest.
     let to = to.max_by_key(|id| view.matched(*id))?;
     view.pod.ending.then_some(Order::HandOver { to })
 }
 
-/// More voters than are wanted: one stays as a learner.
+/// Demotes one voter to learner if there are too many.
 fn shrink(view: &View<'_>) -> Option<Order> {
     let voters = view.voters();
     if voters.len() <= view.facts.voters {
@@ -184,12 +192,12 @@ fn shrink(view: &View<'_>) -> Option<Order> {
     remove(view, id, true)
 }
 
-/// Fewer voters than are wanted, and a learner that has caught up.
+/// Promotes a caught-up learner if there are too few voters.
 fn grow(view: &View<'_>) -> Option<Order> {
     if view.voters().len() < view.facts.voters { promote(view, None) } else { None }
 }
 
-/// Two voters on one node, and a learner on a node without any.
+/// Replaces a voter that shares a node with another voter by a learner on a node without any.
 fn spread(view: &View<'_>) -> Option<Order> {
     let voters = view.voters();
     let crowded = voters.iter().filter(|id| **id != view.leader.id && together(view, &voters, **id) > 0);
@@ -199,7 +207,7 @@ fn spread(view: &View<'_>) -> Option<Order> {
     if together(view, &rest, candidate) > 0 { None } else { promote(view, Some(crowded)) }
 }
 
-/// The fittest learner votes, where it can at once.
+/// Promotes the best learner, if that is safe now.
 fn promote(view: &View<'_>, instead_of: Option<MemberId>) -> Option<Order> {
     let id = candidate(view, instead_of)?;
     let mut after = view.voters();
@@ -208,7 +216,7 @@ fn promote(view: &View<'_>, instead_of: Option<MemberId>) -> Option<Order> {
     view.may_become(&after).then_some(Order::Promote { seen: view.membership.at, id, instead_of })
 }
 
-/// A learner that could vote at once: one on a node with the fewest voters.
+/// The promotable learner on the node with the fewest voters.
 fn candidate(view: &View<'_>, instead_of: Option<MemberId>) -> Option<MemberId> {
     let voters = view.voters();
     let rest: BTreeSet<MemberId> = voters.iter().copied().filter(|id| Some(*id) != instead_of).collect();
@@ -216,7 +224,7 @@ fn candidate(view: &View<'_>, instead_of: Option<MemberId>) -> Option<MemberId> 
     learners.filter(|id| view.is_fit(*id)).min_by_key(|id| (together(view, &rest, *id), *id))
 }
 
-/// Takes a voter's vote, where the others can go on without it.
+/// Demotes or removes a voter, if the others keep a quorum without it.
 fn remove(view: &View<'_>, id: MemberId, stays: bool) -> Option<Order> {
     let mut after = view.voters();
     after.remove(&id);
@@ -228,7 +236,7 @@ fn of_health(view: &View<'_>, health: Health) -> impl Iterator<Item = MemberId> 
     view.voters().into_iter().filter(move |id| view.health(*id) == health)
 }
 
-/// How many others of these are on the same node.
+/// How many other members of `of` are on the same node as `id`.
 fn together(view: &View<'_>, of: &BTreeSet<MemberId>, id: MemberId) -> usize {
     let zone = |id: MemberId| view.place(id).map(|place| place.zone.as_str());
     of.iter().filter(|other| **other != id && zone(**other) == zone(id)).count()

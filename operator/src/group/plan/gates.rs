@@ -1,4 +1,5 @@
-//! Which pods' readiness gates open: those whose going away, or whose predecessor's, the membership can bear.
+//! Decides which readiness gates open. A gate opens once the group can tolerate the pod deletion that a
+//! rollout performs next.
 
 use std::collections::BTreeMap;
 
@@ -9,10 +10,11 @@ use crate::group::facts::{Facts, Pod};
 use crate::group::step::Why;
 use crate::group::view::{CAUGHT_UP, Health, View, quorum};
 
-/// Pods whose gate opens now. One that is open stays so: readiness says nothing of what all share.
+/// Pods whose gate opens now. An open gate never closes, so a group-wide problem does not make every pod
+/// unready.
 ///
-/// A rollout goes on when a new pod is ready, and takes an old one away: so no gate opens while a member that could vote
-/// has still to be promoted in the place of one that is lost, leaving, or was never there.
+/// A rollout deletes an old pod as soon as a new one is ready. No gate therefore opens while an eligible
+/// learner still has to be promoted in place of a lost, leaving or missing voter.
 pub(super) fn open(view: &View<'_>) -> Vec<String> {
     let members = || view.membership.members.keys().copied();
     let fit = members().filter(|id| view.is_fit(*id)).count();
@@ -29,7 +31,8 @@ pub(super) fn open(view: &View<'_>) -> Vec<String> {
     view.facts.pods.iter().filter(opens).map(|pod| pod.name.clone()).collect()
 }
 
-/// Pods whose gate stays closed beside those that open now, and why. Of one that does not answer nothing new is known.
+/// Pods whose gate stays closed, with the reason. Unresponsive pods are omitted, because nothing new is known
+/// about them.
 pub(super) fn closed(facts: &Facts, view: Option<&View<'_>>, opens: &[String]) -> Vec<(String, Why)> {
     let stays = facts.pods.iter().filter(|pod| !pod.open && !pod.ending && !opens.contains(&pod.name));
     stays.filter_map(|pod| Some((pod.name.clone(), why(view, pod.answer.as_ref()?.id)))).collect()
@@ -37,24 +40,26 @@ pub(super) fn closed(facts: &Facts, view: Option<&View<'_>>, opens: &[String]) -
 
 fn why(view: Option<&View<'_>>, id: MemberId) -> Why {
     let Some(view) = view else {
-        return ("NoLeader", "nobody leads the group: see the conditions of its ConsensusGroup");
+        return ("NoLeader", "The group has no leader. Check the conditions of its ConsensusGroup.");
     };
     match view.place(id) {
-        None => ("Joining", "its member does not belong to the group yet"),
+        None => ("Joining", "The member has not joined the group yet."),
         Some(_) if !view.is_fit(id) => (
             "CatchingUp",
-            "its member does not have all of the group's log yet; if that lasts, see whether pods reach each other at port 7073",
+            "The member is catching up with the log. If this persists, check that the pods can reach each \
+             other on port 7073.",
         ),
-        Some(_) => ("Promoting", "its member has the group's log, and a change of the voters is outstanding"),
+        Some(_) => ("Promoting", "The member has caught up and is waiting for a change of voters."),
     }
 }
 
-/// Pods whose gate opens though nobody leads, of a group with these sets of voters: a StatefulSet may make the next pod only once
-/// this one is ready, and without the next ones nobody ever leads.
+/// Pods whose gate opens although the group has no leader. A StatefulSet may create the next pod only once
+/// this one is ready, and no leader can be elected without the next pods.
 ///
-/// Only where so many voters are away, on volumes that wait for their pods, that there can be no quorum without them. And only for
-/// a pod on a volume of its own: whomever its controller takes away next, no disk goes with it. It has much of the log: a voter had
-/// it when it was let vote, of a learner it shows. Of two, one that was away may lack what the other has ordered alone since.
+/// This applies only if a quorum is impossible without voters whose volumes are waiting for their pods. The
+/// pod must have a persistent volume, so that no disk is lost whichever pod its controller deletes next. It
+/// must also have most of the log: a voter had it when it was promoted, and a learner is checked by its
+/// position. In a group of two, a returning member may lack what the other has ordered alone since.
 pub(super) fn open_without_leader(
     facts: &Facts,
     genesis: &Genesis,

@@ -1,4 +1,4 @@
-//! What is left of a life that can't go on, once nobody does anything in it any more. Pure.
+//! Stops the members of an epoch that cannot continue, and finds the surviving logs.
 
 use std::cmp::Reverse;
 
@@ -11,7 +11,7 @@ use crate::group::facts::{Facts, Pod};
 use crate::group::step::{Plan, Step};
 use crate::group::view::Health;
 
-/// One that has something of the log, of this life or of one before.
+/// A member that holds part of the log, from this epoch or an earlier one.
 pub(super) struct Survivor<'a> {
     pub(super) pod: &'a Pod,
     pub(super) answer: &'a Member,
@@ -19,7 +19,7 @@ pub(super) struct Survivor<'a> {
     pub(super) last: LogId,
 }
 
-/// Nobody does anything in the old life any more; none where that is so.
+/// Plans to hold the members that still participate in the old epoch. Returns `None` if all are held.
 pub(super) fn hold(facts: &Facts, genesis: &Genesis) -> Option<Plan> {
     let free = |pod: &&Pod| pod.answer.as_ref().is_some_and(|answer| !answer.held);
     let pods = facts.pods.iter().filter(free).filter_map(|pod| {
@@ -27,10 +27,11 @@ pub(super) fn hold(facts: &Facts, genesis: &Genesis) -> Option<Plan> {
         belongs(genesis, &own.incarnation).then(|| (pod.name.clone(), own.incarnation.clone()))
     });
     let pods: Vec<(String, Incarnation)> = pods.collect();
-    (!pods.is_empty()).then(|| Plan { step: Some(Step::Hold { pods }), ..waiting("the old life ends") })
+    (!pods.is_empty())
+        .then(|| Plan { step: Some(Step::Hold { pods }), ..waiting("Stopping the previous incarnation.") })
 }
 
-/// All that have something of the log.
+/// All responding members that hold part of the log.
 pub(super) fn survivors<'a>(facts: &'a Facts, genesis: &Genesis) -> impl Iterator<Item = Survivor<'a>> {
     facts.pods.iter().filter_map(|pod| {
         let answer = pod.answer.as_ref()?;
@@ -40,7 +41,8 @@ pub(super) fn survivors<'a>(facts: &'a Facts, genesis: &Genesis) -> impl Iterato
     })
 }
 
-/// The one whose log has all that they have: of the newest life of which there is an entry, the greatest.
+/// The survivor with the most up-to-date log, compared by the epoch of its last entry and then by term and
+/// index.
 pub(super) fn greatest<'a>(survivors: impl Iterator<Item = Survivor<'a>>) -> Option<Survivor<'a>> {
     survivors.max_by_key(|survivor| {
         let stays = !survivor.pod.ending;
@@ -48,32 +50,33 @@ pub(super) fn greatest<'a>(survivors: impl Iterator<Item = Survivor<'a>>) -> Opt
     })
 }
 
-/// How many lives came before that of its last entry: one that was filling its log may have got to those of a life before only.
+/// The number of epochs before that of the survivor's last entry. A member that was still catching up may
+/// only have entries from an earlier epoch.
 fn lives(survivor: &Survivor<'_>) -> usize {
     let at = survivor.genesis.position(survivor.last.index);
     let before = survivor.genesis.ancestors.iter();
     before.take_while(|ancestor| ancestor.fork.is_none_or(|fork| fork < at)).count()
 }
 
-/// Whoever may hold more of the log than is known, and can't be asked now.
+/// Describes an unreachable pod or volume that may hold more of the log than is known.
 pub(super) fn unknown(facts: &Facts) -> Option<String> {
     let silent = |pod: &&Pod| pod.answer.is_none() && pod.begun;
     let silent = facts.pods.iter().find(silent).map(|pod| format!("pod {}", pod.name));
     let away = || {
         let away = |pod: &str, id| facts.health(id, pod) == Health::Away;
         let member = facts.remembered.iter().find(|member| away(&member.pod, member.id))?;
-        let claim = member.claim.as_deref().unwrap_or("a volume");
-        Some(format!("{claim}, the volume of pod {},", member.pod))
+        let claim = member.claim.as_deref().map(|claim| format!(" {claim}")).unwrap_or_default();
+        Some(format!("volume{claim} of pod {}", member.pod))
     };
     silent.or_else(away)
 }
 
-/// Whether it is this life, or one before it.
+/// Whether `incarnation` is this epoch or one of its ancestors.
 pub(super) fn belongs(genesis: &Genesis, incarnation: &Incarnation) -> bool {
     genesis.incarnation == *incarnation || genesis.descends_from(incarnation)
 }
 
-/// The next life is under way.
+/// A plan that reports recovery in progress.
 pub(super) fn waiting(what: &'static str) -> Plan {
     Plan { waiting: Some(what), ..none("Recovering", what) }
 }

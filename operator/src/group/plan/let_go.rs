@@ -1,4 +1,5 @@
-//! Voters whose pods are made again with their disks: they end with their vote, one after the other where others need them.
+//! Releases terminating voters whose replacement pods reuse their disks. They exit without losing their vote,
+//! one at a time if the quorum requires it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,11 +8,14 @@ use decree_wire::group::MemberId;
 use crate::group::facts::{Facts, Pod};
 use crate::group::view::{Health, quorum};
 
-/// Pods whose sidecars are told that they may end, of a group with these sets of voters.
+/// Pods whose sidecars may exit now, given the group's voter sets.
 ///
-/// Each whom the others don't need for a quorum may: it is back the sooner. One that they need serves until another is back, its
-/// vote is taken, or its own grace ends; unless no voter stays that would order anything. `is_heard`: not known of one to be away,
-/// as where its node is gone and its pod not yet.
+/// A voter that is not needed for the quorum is released immediately, so that it returns sooner. A needed
+/// voter keeps running until another returns, it is demoted, or its grace period ends. If no voter stays to
+/// order entries, all are released.
+///
+/// `is_heard` is false for a member known to be unreachable, for example because its node is gone while its
+/// pod still exists.
 pub(super) fn let_go(
     facts: &Facts,
     voters: &[BTreeMap<MemberId, String>],
@@ -27,7 +31,7 @@ pub(super) fn let_go(
         answers.filter(|answer| answer.id == *id).any(|answer| answer.let_go == Some(true))
     };
     let there = all.keys().copied().filter(|id| is(*id, &[Health::Well, Health::Silent, Health::Leaving]));
-    // One that goes for good is no help to the others: its vote may be taken in this very look.
+    // A voter that leaves permanently does not count, because this same round may demote it.
     let ends = |id: &MemberId| is(*id, &[Health::Leaving]) && !facts.returns(*id, all[id]);
     let mut there: BTreeSet<MemberId> = there.filter(|id| !goes(id) && !ends(id)).collect();
     let mut may_go = |pod: &&Pod| {

@@ -1,4 +1,5 @@
-//! A model of a group that is looked after by two operators, who see late, act late and die in between; driven at random.
+//! Randomized model test of a group managed by two operators that read stale state, act late and crash
+//! between steps.
 
 mod raft;
 mod recovery;
@@ -51,7 +52,7 @@ proptest! {
         let first_is_gone = !begun
             && world.asked > 0
             && status.is_some_and(|genesis| world.agent(genesis.first).is_none());
-        // At rest everybody is reached: who can't be elected then never can.
+        // Every member is reachable in the final state, so a group without a leader can never elect one.
         let hopeless = begun && world.leader.is_none();
         if world.topic.is_none() {
             prop_assert_eq!(lost, hopeless || first_is_gone);
@@ -68,7 +69,7 @@ proptest! {
         story in prop::collection::vec(happens(), 0..120),
     ) {
         let mut world = restart::three();
-        // Nobody has to accept anything.
+        // This scenario must not need an accepted loss.
         let story = story.into_iter().filter(|what| !matches!(what, Happens::Accept | Happens::Again));
         tell(&mut world, story);
         let plan = world.rests();
@@ -77,7 +78,7 @@ proptest! {
     }
 }
 
-/// What happens, while two operators look and act.
+/// Plays a sequence of events, including the two operators' reads and actions.
 fn tell(world: &mut World, story: impl IntoIterator<Item = Happens>) {
     let mut seen: [Option<Seen>; 2] = [None, None];
     for what in story {

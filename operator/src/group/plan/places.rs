@@ -1,5 +1,8 @@
-//! Where members are found now: who was started anew has another address than the log says. While nobody leads, nobody can have
-//! the log say it; and who was away refuses a leader whose disk another pod has now, and with it the log that would say so.
+//! Plans address updates for members that cannot learn them from the log.
+//!
+//! A re-created pod has a different address than the log records, and without a leader the log cannot be
+//! updated. A returning member also rejects a leader whose disk has moved to another pod, so it never
+//! receives the entry that records the move.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +11,8 @@ use decree_wire::member::{Member, Place};
 
 use crate::group::facts::Facts;
 
-/// Members that look for others where these are not any more, and where they are. Those that a leader hears have it from the log.
+/// Members with outdated peer addresses, and the addresses to send them. Members in contact with a leader get
+/// them from the log instead.
 pub(super) fn told(
     facts: &Facts,
     genesis: &Genesis,
@@ -26,7 +30,7 @@ pub(super) fn told(
     told.collect()
 }
 
-/// The others that are elsewhere than a member's log says.
+/// The peers whose current location differs from the one in this member's log.
 fn moved(answer: &Member, there: &BTreeMap<MemberId, &Place>) -> BTreeMap<MemberId, Place> {
     let members = answer.membership.iter().flat_map(|membership| &membership.members);
     let others = members.filter(|(id, _)| **id != answer.id);

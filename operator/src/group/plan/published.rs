@@ -1,9 +1,11 @@
-//! A group that lost its quorum, and nothing that was acknowledged: all of that stands on its topic of decisions, once.
+//! Plans automatic recovery from quorum loss when every acknowledged entry is on the decisions topic exactly
+//! once.
 //!
-//! ```text
-//!   lost ─▶ hold ─▶ survey: who wrote in the old life can't any more, and what stands there is known ─▶ remember: the next
-//!   life's genesis ─▶ recover: its first member, where one that is left has all of it; else restore: it fetches it
-//! ```
+//! 1. Hold the surviving members.
+//! 2. Survey the topic, which fences the old epoch's writers and finds the last entry.
+//! 3. Store the next epoch's genesis.
+//! 4. Start its first member: from its own log if that has every published entry, and otherwise from the
+//!    topic.
 
 use decree_wire::ancestor;
 use decree_wire::group::{Durability, Genesis, MemberId};
@@ -17,14 +19,14 @@ use crate::group::facts::{Decisions, Facts, Lost, Pod};
 use crate::group::step::{Plan, Step};
 use crate::group::view::{Health, quorum};
 
-/// Behind the last published entry a log may have so many: those that are ordered and not published yet, which a leader bounds
-/// by half of this, and those that are for members alone.
+/// Maximum number of log entries after the last published one. These are ordered but unpublished entries,
+/// which the leader limits to half this number, and internal entries.
 const UNPUBLISHED: u64 = 20_000;
 
-/// The next step towards the next life, for which nobody has to accept anything; none where somebody has to, or where that
-/// is `accepted` and nobody can say what was published.
+/// The next step of a recovery from the decisions topic. Returns `None` if an administrator must accept a
+/// loss first, or if the loss is `accepted` and the topic cannot be used.
 ///
-/// Who is silent may hold more. That was acknowledged to nobody.
+/// Unresponsive members may hold more entries, but those were never acknowledged.
 pub(super) fn next_life(facts: &Facts, genesis: &Genesis, accepted: bool) -> Option<Plan> {
     let all = is_once(facts, genesis);
     if !(all || accepted && is_all_that_is_left(facts, genesis))
@@ -45,32 +47,33 @@ pub(super) fn next_life(facts: &Facts, genesis: &Genesis, accepted: bool) -> Opt
     }))
 }
 
-/// Whether the topic of decisions has everything that was ever acknowledged, and each entry once.
+/// Whether the decisions topic has every acknowledged entry exactly once.
 pub(super) fn is_once(facts: &Facts, genesis: &Genesis) -> bool {
     genesis.durability == Durability::Published && facts.published_once
 }
 
-/// Whether it may lack what was acknowledged last, and there is nothing else: more than an empty log.
+/// Whether the topic is the only remaining copy. It may lack the last acknowledged entries, but is better
+/// than an empty log.
 fn is_all_that_is_left(facts: &Facts, genesis: &Genesis) -> bool {
     let nobody = || left::survivors(facts, genesis).next().is_none() && left::unknown(facts).is_none();
     facts.published_once && facts.decisions.is_some() && nobody()
 }
 
-/// What a person can do first where the group would go on with what it has published, but for entries that may stand there several
-/// times; empty where that is not so.
+/// Advice to switch to exactly-once publishing, if only that prevents recovery from the topic. Otherwise
+/// empty. The text starts with a space.
 pub(super) fn remedy(facts: &Facts, genesis: &Genesis) -> String {
     let decisions = facts.decisions.as_ref().filter(|_| !facts.published_once);
     let goes_on = || next_life(&Facts { published_once: true, ..facts.clone() }, genesis, true).is_some();
     let Some(Decisions { topic, .. }) = decisions.filter(|_| goes_on()) else { return String::new() };
-    // Who accepts a loss before they know has the group begin without it.
+    // If the loss is accepted before the pods see the new setting, the group starts without the topic.
     format!(
-        "set spec.publish.guarantee of the ConsensusGroup to ExactlyOnce, so that the group can go on with what stands on topic \
-         {topic}, and give the pods two minutes to learn of it; or "
+        " Before accepting a loss, set spec.publish.guarantee on the ConsensusGroup to ExactlyOnce and wait \
+         two minutes, so that the group can recover from the log on topic {topic}."
     )
 }
 
-/// Whether the topic is known not to have all of the log: it lost its start, or it ends before what was heard of, as one does that
-/// was named only a moment ago and is being filled.
+/// Whether the topic is known to be incomplete. Either its start is missing, or it ends before a reported
+/// position, as a newly configured topic does while it is backfilled.
 pub(super) fn is_cut(facts: &Facts, genesis: &Genesis) -> bool {
     let cut = |surveyed: Surveyed| !has_start(surveyed) || is_short(facts, genesis, surveyed);
     is_once(facts, genesis) && facts.surveyed.is_some_and(cut)
@@ -83,13 +86,16 @@ fn has_start(surveyed: Surveyed) -> bool {
 fn is_short(facts: &Facts, genesis: &Genesis, Surveyed { last, .. }: Surveyed) -> bool {
     let index = |at: Position| ancestor::index(genesis.base, &genesis.ancestors, at);
     let ends = last.map_or(0, |last| last.index);
-    // What an agent has dealt with was published before.
+    // An agent only processes entries that are already published.
     facts.dealt.is_some_and(|dealt| index(dealt) > ends)
         || facts.heard.is_some_and(|heard| index(heard) > ends.saturating_add(UNPUBLISHED))
 }
 
-/// Whether also those that the status remembers can't go on: who answers may know an old membership only. Nobody knows a newer one
-/// where all that is left answers; the status says who votes, and not in which of two sets while one takes the other's place.
+/// Whether the voters recorded in the status have lost their quorum too, since responding members may only
+/// know an old membership.
+///
+/// If every survivor responds, no newer membership can exist. That case matters because the status does not
+/// record which set of a joint configuration a voter is in.
 pub(super) fn voters_are_gone(facts: &Facts, genesis: &Genesis) -> bool {
     let voters: Vec<_> = facts.members_of(genesis).iter().filter(|member| member.votes).collect();
     let gone = voters.iter().filter(|member| facts.health(member.id, &member.pod) == Health::Lost).count();
@@ -97,29 +103,35 @@ pub(super) fn voters_are_gone(facts: &Facts, genesis: &Genesis) -> bool {
     facts.ending || is_hopeless || left::unknown(facts).is_none()
 }
 
-/// What becomes of the group, for a person.
+/// A sentence for the condition message that describes how recovery proceeds.
 pub(super) fn hope(facts: &Facts, genesis: &Genesis) -> &'static str {
     match facts.surveyed {
         _ if genesis.durability == Durability::Quorum => {
-            "that was accepted by annotation, and the group goes on with what was published"
+            "The loss was accepted by annotation, and the group is recovering from the decisions topic."
         }
         Some(surveyed) if is_short(facts, genesis, surveyed) => {
-            "that the topic of decisions ends before what was heard of was accepted by annotation, and the group goes on with what it has"
+            "The decisions topic ends before the last known position, and the loss was accepted by \
+             annotation. The group is recovering from the available entries."
         }
         Some(_) => {
-            "nothing that was acknowledged is lost, and the group goes on by itself with what was published"
+            "No acknowledged entry is lost, and the group is recovering automatically from the decisions \
+             topic."
         }
-        None => "all that was acknowledged was published, and the group goes on by itself once that is read",
+        None => {
+            "All acknowledged entries were published, so the group recovers automatically once it has read \
+                 the decisions topic."
+        }
     }
 }
 
 fn survey(facts: &Facts, genesis: &Genesis) -> Plan {
     let Some(pod) = fit(facts).map(|(pod, _)| pod.name.clone()).min() else { return nobody() };
     let step = Step::Survey { pod, genesis: genesis.clone() };
-    Plan { step: Some(step), ..waiting("it is looked what was published") }
+    Plan { step: Some(step), ..waiting("Inspecting the decisions topic.") }
 }
 
-/// The next life has all that was published, up to `last`; and what comes after that in the log of one that is left.
+/// Chooses the next epoch's genesis. Its log has every published entry, plus any later entries from a
+/// survivor that has them all.
 fn decide(facts: &Facts, genesis: &Genesis, surveyed: Surveyed) -> Plan {
     let last = surveyed.last;
     let has_all = |survivor: &Survivor<'_>| {
@@ -138,22 +150,25 @@ fn decide(facts: &Facts, genesis: &Genesis, surveyed: Surveyed) -> Plan {
     let lost = lacks.then(|| Lost { from, known: facts.known() });
     let durability = facts.durability_after(genesis);
     let genesis = Genesis { durability, ..genesis.child(facts.fresh.clone(), first, log, facts.known()) };
-    Plan { step: Some(Step::Remember { genesis, lost }), ..waiting("the next life is decided") }
+    Plan { step: Some(Step::Remember { genesis, lost }), ..waiting("Recording the next incarnation.") }
 }
 
-/// Whether the log of one that is left has this entry, for certain: its own last one is of the same leader, or it knows that
-/// all up to there is certain. That a later leader wrote to it proves nothing: that one may have led before the entry became
-/// certain, and without it.
+/// Whether the survivor's log definitely contains `entry`: its last entry is from the same term, or its
+/// commit index covers the entry.
+///
+/// An entry from a later term proves nothing. That term's leader may have been elected without `entry`,
+/// before it was committed.
 fn has(survivor: &Survivor<'_>, genesis: &Genesis, entry: LogId) -> bool {
     let certain = survivor.answer.committed.is_some_and(|certain| certain >= entry.index);
     let ends_behind = survivor.last.index >= entry.index;
     survivor.genesis == genesis && ends_behind && (certain || survivor.last.term == entry.term)
 }
 
-/// The member that fetches what was published: one without a log, else one that gives up its own.
+/// The member that restores from the topic. Prefers one without a log over one that must discard its own.
 fn first(facts: &Facts, genesis: &Genesis, last: Option<LogId>) -> Option<MemberId> {
     let blank = |answer: &Member| answer.genesis.is_none() && answer.last.is_none();
-    // One whose log ends just there, perhaps with another entry, would be taken for one that has all.
+    // A log that ends at the same index, possibly with a different entry, would be mistaken for a complete
+    // one.
     let ends_there = |answer: &Member| last.is_some_and(|last| answer.last == Some(last.index));
     let of_before =
         |answer: &Member| answer.genesis.as_ref().is_some_and(|own| belongs(genesis, &own.incarnation));
@@ -171,35 +186,38 @@ fn is_fit(pod: &Pod) -> bool {
 }
 
 fn nobody() -> Plan {
-    let message = "no pod has a sidecar that answers: with the first the group goes on";
-    Plan { waiting: Some("a pod to begin with"), ..none("QuorumLost", message) }
+    let message = "No pod has a responding sidecar. Recovery continues as soon as one does.";
+    Plan { waiting: Some("Waiting for a pod to start the group."), ..none("QuorumLost", message) }
 }
 
-/// Whether the first member of this life has not the log that it is to begin with, and can fetch it.
+/// Whether the epoch's first member lacks the log that it must start with, and so has to restore it.
 pub(super) fn is_missing(answer: &Member, genesis: &Genesis) -> bool {
     let Some(end) = ancestor::last(&genesis.ancestors) else { return false };
     let own = answer.genesis.as_ref();
-    // By both: what is known of a life by its topic alone counts its entries otherwise than those who lived it.
+    // Compare both index and position: an epoch known only from its topic numbers its entries differently
+    // than its members did.
     let last = own.zip(answer.last).map(|(own, last)| (last, own.position(last)));
     own != Some(genesis) && last != Some(end)
 }
 
-/// Has the first member fetch what was published, and begin with it; or waits until it has.
+/// Asks the first member to restore the log from the topic and start the epoch, or waits for the restore to
+/// finish.
 pub(super) fn restore(facts: &Facts, first: &Pod, answer: &Member, genesis: &Genesis) -> Plan {
     let loss = match facts.lost {
-        None => "nothing that was acknowledged is lost, and it goes on by itself",
-        Some(_) => "what is lost was accepted by annotation, and it goes on",
+        None => "No acknowledged entry is lost.",
+        Some(_) => "The loss was accepted by annotation.",
     };
     let message = format!(
-        "the group lost its quorum; {loss} as incarnation {} with what was published, which member {} in pod {} fetches",
+        "The group lost its quorum and is recovering as incarnation {}. Member {} in pod {} is restoring \
+         the log from the decisions topic. {loss}",
         genesis.incarnation, genesis.first, first.name
     );
     let (step, what) = match (&first.place, answer.restores.as_ref() == Some(&genesis.incarnation)) {
-        (_, true) => (None, "the log is fetched from Kafka"),
-        (None, false) => (None, "the first member has no address yet"),
+        (_, true) => (None, "Restoring the log from Kafka."),
+        (None, false) => (None, "Waiting for the first member to get an address."),
         (Some(place), false) => {
             let (pod, genesis, place) = (first.name.clone(), genesis.clone(), place.clone());
-            (Some(Step::Restore { pod, genesis, place }), "the group begins with what was published")
+            (Some(Step::Restore { pod, genesis, place }), "Starting the group from the decisions topic.")
         }
     };
     Plan { step, problems: vec![Problem::time("QuorumLost", message)], ..waiting(what) }

@@ -1,4 +1,4 @@
-//! Whether a group can order entries, and what is known of those that can't.
+//! Diagnoses a group without a leader, and warns when its quorum or log is at risk.
 
 use std::collections::BTreeMap;
 
@@ -13,12 +13,12 @@ use crate::group::facts::{Facts, Pod};
 use crate::group::step::Plan;
 use crate::group::view::{Health, View, quorum};
 
-const UNPUBLISHED: &str = "what only they had is lost though it was acknowledged";
+const UNPUBLISHED: &str = "acknowledged entries that only they held are lost";
 
-/// Where nobody could say what was lost with its pods, this is said before.
+/// Warns in advance if losing pods could lose the log or require manual recovery.
 pub(super) fn ephemeral(facts: &Facts, genesis: &Genesis) -> Option<Alert> {
     if published::is_once(facts, genesis) {
-        // The group goes on by itself with what is in Kafka, and that is all that was acknowledged.
+        // Kafka has every acknowledged entry, and the group recovers from it automatically.
         return None;
     }
     let stays: Vec<_> = facts.pods.iter().filter(|pod| !pod.ending).collect();
@@ -28,29 +28,30 @@ pub(super) fn ephemeral(facts: &Facts, genesis: &Genesis) -> Option<Alert> {
     let safe = stays.len() - ephemeral.len() >= quorum(voters);
     let (loss, or) = match genesis.durability {
         Durability::Published => (
-            "does not go on by itself with what it has published",
-            "; or set spec.publish.guarantee of the ConsensusGroup to ExactlyOnce, and it does",
+            "cannot recover automatically from the decisions topic",
+            " Alternatively, set spec.publish.guarantee on the ConsensusGroup to ExactlyOnce.",
         ),
-        // Its engine names a Kafka, and nothing is published there.
+        // The engine has a Kafka cluster, but the group does not publish to it.
         Durability::Quorum if facts.published_once && facts.decisions.is_none() => (
             UNPUBLISHED,
-            "; or set spec.publish of the ConsensusGroup, and only what was not in Kafka by then is lost: nothing, of a group that \
-             begins with durability: Published",
+            " Alternatively, set spec.publish on the ConsensusGroup to limit the loss to unpublished \
+             entries.",
         ),
         Durability::Quorum => (UNPUBLISHED, ""),
     };
     (!safe && !ephemeral.is_empty()).then(|| Alert {
         reason: "LogEphemeral",
         message: format!(
-            "the log is on disks that end with their pods ({}): when {} of {voters} voters go at once, the group stops, and {loss}; \
-             run the agents as a StatefulSet with a volumeClaimTemplate and name it in spec.sidecar.volume of the DecisionEngine{or}",
+            "The log is on ephemeral storage ({}): if {} of {voters} voters are lost at once, the group \
+             stops and {loss}. Run the agents as a StatefulSet with a volumeClaimTemplate, and name it in \
+             spec.sidecar.volume on the DecisionEngine.{or}",
             pods::named(ephemeral.iter().copied()),
             quorum(voters),
         ),
     })
 }
 
-/// Of a group that has begun and that nobody leads for certain.
+/// Plans for a started group that has no confirmed leader.
 pub(super) fn without_leader(facts: &Facts, genesis: &Genesis) -> Plan {
     let voters = voters(facts, genesis);
     let gone = |set: &BTreeMap<MemberId, String>| {
@@ -61,14 +62,14 @@ pub(super) fn without_leader(facts: &Facts, genesis: &Genesis) -> Plan {
     let Some(set) = hopeless.filter(|set| !set.is_empty() && !may_be_old(facts, genesis, set)) else {
         let opens = gates::open_without_leader(facts, genesis, &voters);
         return Plan {
-            waiting: Some("the group elects a leader"),
+            waiting: Some("Waiting for a leader election."),
             tells: places::told(facts, genesis, |_| false),
             ..no_leader(facts, &voters, opens)
         };
     };
     let gone = gone(set);
     let message = format!(
-        "{} of {} voters are gone with their disks ({})",
+        "{} of {} voters were lost with their disks ({})",
         gone.len(),
         set.len(),
         pods::named(gone.iter().map(String::as_str))
@@ -76,8 +77,8 @@ pub(super) fn without_leader(facts: &Facts, genesis: &Genesis) -> Plan {
     recover::lost(facts, genesis, message)
 }
 
-/// Whether a voter that could not be asked may know newer voters than these: who answers may be getting the log still, and be at
-/// those of long ago. Not where those that the status remembers can't go on either.
+/// Whether an unreachable voter may know a newer membership than `voters`. A responding member may still be
+/// catching up and report an old one. False if the voters in the status have lost their quorum too.
 fn may_be_old(facts: &Facts, genesis: &Genesis, voters: &BTreeMap<MemberId, String>) -> bool {
     if published::voters_are_gone(facts, genesis) {
         return false;
@@ -88,22 +89,24 @@ fn may_be_old(facts: &Facts, genesis: &Genesis, voters: &BTreeMap<MemberId, Stri
     others.into_iter().any(|other| !answers(other.id) && facts.health(other.id, &other.pod) != Health::Lost)
 }
 
-/// Nobody leads, and there may be a quorum. The gates of `opens` open.
+/// The plan for a leaderless group that may still reach a quorum. Opens the gates of `opens`.
 fn no_leader(facts: &Facts, voters: &[BTreeMap<MemberId, String>], opens: Vec<String>) -> Plan {
     let waits = |pod: &&Pod| !pod.open && !pod.ending && !opens.contains(&pod.name);
     let waits: Vec<&str> = facts.pods.iter().filter(waits).map(|pod| pod.name.as_str()).collect();
     let away = |(id, pod): &(&MemberId, &String)| facts.health(**id, pod) == Health::Away;
     let away: Vec<&str> = voters.iter().flatten().filter(away).map(|(_, pod)| pod.as_str()).collect();
     let message = match (away.is_empty(), waits.is_empty()) {
-        (true, _) => "no member leads: the voters elect one, or too few of them can be reached".to_owned(),
+        (true, _) => {
+            "The group has no leader. An election is in progress, or too few voters are reachable.".to_owned()
+        }
         (false, true) => format!(
-            "no member leads; the pods of {} are not there, and their volumes wait for them",
+            "The group has no leader and is waiting for missing pods whose volumes still exist ({}).",
             pods::named(away)
         ),
         (false, false) => format!(
-            "no member leads; the pods of {} are not there, and their volumes wait for them. A StatefulSet that makes its pods one \
-             by one makes them only once {} is ready, which needs them: delete it with --cascade=orphan, and apply it again \
-             with podManagementPolicy: Parallel",
+            "The group has no leader and is waiting for missing pods whose volumes still exist ({}). An \
+             OrderedReady StatefulSet creates them only after {} is ready, which in turn needs them. Delete \
+             the StatefulSet with --cascade=orphan and apply it again with podManagementPolicy: Parallel.",
             pods::named(away),
             pods::named(waits)
         ),
@@ -111,8 +114,10 @@ fn no_leader(facts: &Facts, voters: &[BTreeMap<MemberId, String>], opens: Vec<St
     Plan { opens, ..none("NoLeader", message + &unheard(facts, voters)) }
 }
 
-/// Voters whose pods are there and say nothing, where there is no quorum without them; in words, empty where there are none. The pods
-/// of a node that is gone stay so until a person says that it is.
+/// Advice about unresponsive voters that are needed for a quorum. Empty if there are none, and otherwise
+/// starts with a space.
+///
+/// The pods of a lost node stay in this state until an administrator deletes them or the Node.
 fn unheard(facts: &Facts, voters: &[BTreeMap<MemberId, String>]) -> String {
     let answers =
         |id: &MemberId| facts.pods.iter().filter_map(|pod| pod.answer.as_ref()).any(|a| a.id == *id);
@@ -120,6 +125,7 @@ fn unheard(facts: &Facts, voters: &[BTreeMap<MemberId, String>]) -> String {
         |set: &BTreeMap<MemberId, String>| set.keys().filter(|id| answers(id)).count() >= quorum(set.len());
     let votes = |pod: &&Pod| voters.iter().flatten().any(|(_, at)| *at == pod.name);
     let silent = facts.pods.iter().filter(|pod| pod.begun && pod.answer.is_none()).filter(votes);
+    let names: Vec<&str> = silent.clone().map(|pod| pod.name.as_str()).collect();
     let silent = silent.map(|pod| match &pod.place {
         Some(place) => format!("{} on node {}", pod.name, place.zone),
         None => pod.name.clone(),
@@ -129,13 +135,17 @@ fn unheard(facts: &Facts, voters: &[BTreeMap<MemberId, String>]) -> String {
         return String::new();
     }
     format!(
-        "; no answer comes of {}: if a node is gone for good, delete the Node, or its pods with kubectl -n NAMESPACE delete pod \
-         NAME --force --grace-period=0",
-        pods::named(silent.iter().map(String::as_str))
+        " Unresponsive voters: {}. If a node is permanently gone, delete the Node. Only if all of these \
+         nodes are permanently gone, you can instead run `kubectl -n {} delete pod {} --force \
+         --grace-period=0`.",
+        pods::named(silent.iter().map(String::as_str)),
+        facts.name.namespace,
+        names.join(" ")
     )
 }
 
-/// The sets of voters as somebody of the group knows them last, else as the status remembers them; with their pods.
+/// The voter sets with their pod names, from the newest membership that a member reports, or else from the
+/// status.
 pub(super) fn voters(facts: &Facts, genesis: &Genesis) -> Vec<BTreeMap<MemberId, String>> {
     let memberships = facts.answers(genesis).filter_map(|(_, answer)| answer.membership.as_ref());
     if let Some(membership) = memberships.max_by_key(|membership| membership.at) {
@@ -150,7 +160,7 @@ fn with_pods(set: &[MemberId], membership: &Membership) -> BTreeMap<MemberId, St
     set.iter().map(|id| (*id, pod(id))).collect()
 }
 
-/// Fewer voters that are well than are wanted.
+/// Warns if fewer voters are healthy than `spec.voters` requires.
 pub(super) fn below_voters(view: &View<'_>) -> Vec<Alert> {
     let voters = view.voters();
     let well = voters.iter().filter(|id| view.serves(**id)).count();
@@ -160,8 +170,8 @@ pub(super) fn below_voters(view: &View<'_>) -> Vec<Alert> {
         .then(|| Alert {
             reason: "BelowVoters",
             message: format!(
-                "{well} of {wanted} voters are there and have caught up, so that the group survives the loss of {} of them; \
-                 with {more} more agents that are ready it is full",
+                "Only {well} of {wanted} voters are available and caught up, so the group can tolerate \
+                 losing {} of them. Bring up {more} more to reach spec.voters.",
                 well.saturating_sub(quorum(voters.len())),
             ),
         })

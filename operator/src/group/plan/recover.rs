@@ -1,9 +1,9 @@
-//! A group that lost its quorum: what is left of it, and the life that a person lets begin in its place.
+//! Plans recovery from quorum loss once an administrator has accepted the data loss.
 //!
-//! ```text
-//!   lost ─ accepted ─▶ hold: nobody does anything in the old life any more ─▶ remember: the next life's genesis, by
-//!   compare-and-swap ─▶ recover: its first member, the one with the greatest log, alone ─▶ the others begin anew, and are added
-//! ```
+//! 1. Hold the surviving members, so that the old epoch makes no more progress.
+//! 2. Store the next epoch's genesis by compare-and-swap.
+//! 3. Start the member with the most up-to-date log as the only voter.
+//! 4. Reset the other members and add them again.
 
 use decree_crds::labels;
 use decree_wire::ancestor;
@@ -19,70 +19,72 @@ use crate::group::facts::{Facts, Lost, Pod};
 use crate::group::step::{Plan, Step};
 use crate::group::view::View;
 
-/// Nothing can be ordered in this life any more: says so, and what is left; goes on where all was published, or a person has
-/// accepted it.
+/// Plans for an epoch that has permanently lost its quorum. Reports what remains, and starts recovery if
+/// everything was published or the loss was accepted.
+///
+/// `message` states the cause, as a sentence without its final period.
 pub(super) fn lost(facts: &Facts, genesis: &Genesis, message: String) -> Plan {
     let left = match greatest(survivors(facts, genesis)) {
         Some(Survivor { pod, genesis, last, .. }) => {
-            format!("pod {} holds the log up to position {}", pod.name, genesis.position(last.index))
+            format!("Pod {} holds the log up to position {}", pod.name, genesis.position(last.index))
         }
-        None => "nothing of the log is left".to_owned(),
+        None => "No responding pod has a copy of the log".to_owned(),
     };
-    let when = facts.seen.map(|seen| format!(", about {seen}")).unwrap_or_default();
+    let when = facts.seen.map(|seen| format!(", at about {seen}")).unwrap_or_default();
     let known = match facts.known() {
         Position(0) => String::new(),
-        known => format!("; position {known} was the last that was heard of here{when}"),
+        known => format!(" (last known position: {known}{when})"),
     };
-    let message = format!("{message}: {left}{known}");
-    // With one that nobody was told to begin no more is lost than was accepted with the life before.
+    let message = format!("{message}. {left}{known}.");
+    // Replacing an epoch that was never started loses nothing beyond what was already accepted.
     let unbegun = facts.lost.is_some() && !facts.asked;
     let accepted = unbegun || facts.recover.as_ref() == Some(&genesis.incarnation);
     if let Some(plan) = published::next_life(facts, genesis, accepted) {
-        let problem = Problem::time("QuorumLost", format!("{message}; {}", published::hope(facts, genesis)));
+        let problem = Problem::time("QuorumLost", format!("{message} {}", published::hope(facts, genesis)));
         return Plan { problems: vec![problem], ..plan };
     }
     let message = match published::is_cut(facts, genesis) {
         true => format!(
-            "{message}; the topic of decisions does not have all of the log, its start or its end, so that nothing proves that nothing is lost"
+            "{message} The decisions topic lacks the start or end of the log, so entries may be lost."
         ),
         false => message,
     };
     if accepted {
         let plan = next_life(facts, genesis);
-        let problem = Problem::time("QuorumLost", format!("{message}; that was accepted by annotation"));
+        let problem = Problem::time("QuorumLost", format!("{message} The loss was accepted by annotation."));
         return Plan { problems: vec![problem], ..plan };
     }
     let message = format!(
-        "{message}; the group does not go on by itself. Bring back the disks; or, once no process of the pods that are gone runs \
-         any more, {}accept what is lost and let {}: kubectl -n NAMESPACE annotate consensusgroup NAME {}={} --overwrite",
+        "{message}{} Restore the disks, or confirm that the lost pods have stopped and accept the loss to \
+         {}: `{}`.",
         published::remedy(facts, genesis),
         rest(facts, genesis),
-        labels::RECOVER,
-        genesis.incarnation
+        facts.name.recover_command(&genesis.incarnation)
     );
     let problems = vec![Problem::person("QuorumLost", message.clone())];
     Plan { problems, ..none("QuorumLost", message) }
 }
 
-/// What happens once that is accepted.
+/// Describes what accepting the loss would do.
 fn rest(facts: &Facts, genesis: &Genesis) -> &'static str {
     if published::next_life(facts, genesis, true).is_some() {
-        return "the group go on with what it has published";
+        return "continue from the decisions topic";
     }
     match survivors(facts, genesis).next().is_none() && unknown(facts).is_none() {
-        true => "the group begin anew with an empty log",
-        false => "the rest go on",
+        true => "restart with an empty log",
+        false => "continue with the remaining log",
     }
 }
 
-/// The next step towards the next life, of which it is accepted that it begins with what is left.
+/// The next step of an accepted recovery from the surviving logs.
 pub(super) fn next_life(facts: &Facts, genesis: &Genesis) -> Plan {
     if let Some(unknown) = unknown(facts) {
         let message = format!(
-            "the group goes on once it is known what {unknown} holds; delete the pod, and its claim if it has one, if it is lost"
+            "Recovery is waiting for {unknown}, which may hold more of the log. If it is permanently lost, \
+             delete the pod and its PersistentVolumeClaim, if any."
         );
         return Plan {
-            waiting: Some("somebody who may hold more does not answer"),
+            waiting: Some("Waiting for a member that may hold more of the log."),
             ..none("QuorumLost", message)
         };
     }
@@ -92,9 +94,13 @@ pub(super) fn next_life(facts: &Facts, genesis: &Genesis) -> Plan {
     let known = facts.known();
     let greatest = greatest(survivors(facts, genesis));
     if let Some(Survivor { pod, .. }) = greatest.as_ref().filter(|survivor| survivor.pod.ending) {
-        // It would not be asked to begin: its log goes with it, or comes back with its next pod.
-        let message = format!("the group goes on once pod {} is gone: it has the greatest log", pod.name);
-        let waiting = Some("the pod with the greatest log goes away");
+        // A terminating pod is never asked to start an epoch. Its log is either deleted with it or returns
+        // with its replacement.
+        let message = format!(
+            "Recovery is waiting for pod {} to terminate, because it has the most up-to-date log.",
+            pod.name
+        );
+        let waiting = Some("Waiting for the pod with the most up-to-date log to terminate.");
         return Plan { waiting, ..none("QuorumLost", message) };
     }
     let first = match &greatest {
@@ -102,23 +108,28 @@ pub(super) fn next_life(facts: &Facts, genesis: &Genesis) -> Plan {
         None => blank(facts, |own| own.as_ref().is_none_or(|own| belongs(genesis, &own.incarnation))),
     };
     let Some(first) = first else {
-        let message = "nothing of the log is left, and no pod has a sidecar that answers: with the first the group begins anew";
-        return Plan { waiting: Some("a pod to begin with"), ..none("QuorumLost", message) };
+        let message = "No copy of the log remains, and no pod has a responding sidecar. The group restarts \
+                       with an empty log as soon as one responds.";
+        return Plan {
+            waiting: Some("Waiting for a pod to start the group."),
+            ..none("QuorumLost", message)
+        };
     };
     let log = greatest.as_ref().map(|survivor| (&survivor.genesis.incarnation, survivor.last.index));
     let fork = greatest.as_ref().map(|survivor| survivor.genesis.position(survivor.last.index));
     let lost =
         Lost { from: fork.map_or(Position(0), Position::next), known: known.max(fork.unwrap_or_default()) };
-    // Who lived this life knows its entries as they are counted there; the status may know it by its topic alone.
+    // Prefer a member's own genesis, which has the original entry numbering. The status may know the epoch
+    // only from its topic.
     let lived = greatest.as_ref().map(|survivor| survivor.genesis);
     let of = lived.filter(|lived| lived.incarnation == genesis.incarnation).unwrap_or(genesis);
     let durability = if log.is_some() { of.durability } else { facts.durability_after(of) };
     let genesis = Genesis { durability, ..of.child(facts.fresh.clone(), first, log, lost.known) };
     let step = Step::Remember { genesis, lost: Some(lost) };
-    Plan { step: Some(step), ..waiting("the next life is decided") }
+    Plan { step: Some(step), ..waiting("Recording the next incarnation.") }
 }
 
-/// The member that a log without entries begins with: one that has none, and of whose group nothing speaks against it.
+/// The member that starts an empty log: one that has no entries and whose genesis satisfies `may`.
 pub(super) fn blank(facts: &Facts, may: impl Fn(&Option<Genesis>) -> bool) -> Option<MemberId> {
     let fit = facts.pods.iter().filter(|pod| !pod.ending && pod.place.is_some());
     let blank = |answer: &&Member| answer.last.is_none() && may(&answer.genesis);
@@ -126,8 +137,10 @@ pub(super) fn blank(facts: &Facts, may: impl Fn(&Option<Genesis>) -> bool) -> Op
     fit.filter_map(|pod| Some((&pod.name, blank(pod)?))).min().map(|(_, id)| id)
 }
 
-/// Pods of a life that was given up: they begin anew in this one, which somebody leads. The one that has the most of the old log
-/// keeps it until two members of this life have all that lives on of it, if there is another that can get it first.
+/// Pods of a superseded epoch that should be reset to join the current one, which has a leader.
+///
+/// The pod with the most of the old log keeps it until two current members have all inherited entries,
+/// provided that another pod can receive them first.
 pub(super) fn renewed(view: &View<'_>, genesis: &Genesis) -> Vec<String> {
     let survivors =
         survivors(view.facts, genesis).filter(|one| genesis.descends_from(&one.genesis.incarnation));
@@ -151,21 +164,21 @@ pub(super) fn renewed(view: &View<'_>, genesis: &Genesis) -> Vec<String> {
         .collect()
 }
 
-/// What a person should know of a loss that was accepted, or is accepted by mistake.
+/// Warnings about an accepted loss, and about a recover annotation that was set by mistake.
 pub(super) fn told(facts: &Facts, genesis: &Genesis, plan: &Plan) -> Vec<Alert> {
     let mut alerts: Vec<Alert> = facts.lost.iter().map(|lost| recovered(genesis, *lost)).collect();
     let is_lost = plan.problems.iter().any(|problem| problem.reason == "QuorumLost");
     let Some(named) = &facts.recover else { return alerts };
     if *named == genesis.incarnation && !is_lost && genesis.parent().is_none_or(|_| facts.asked) {
         let then = match &plan.no_quorum {
-            Some((_, why)) => format!("nothing is done before that; {why}"),
-            None => "nothing is done, but the next loss would be accepted unseen; remove the annotation"
-                .to_owned(),
+            Some((_, why)) => format!("It has no effect until then. {why}"),
+            None => "Remove the annotation, or the next loss will be accepted without review.".to_owned(),
         };
         alerts.push(Alert {
             reason: "RecoverTooEarly",
             message: format!(
-                "the annotation {} names the incarnation that the group is of, and that has not lost its quorum for certain: {then}",
+                "The {} annotation names the current incarnation, which has not definitely lost its \
+                 quorum. {then}",
                 labels::RECOVER
             ),
         });
@@ -174,8 +187,8 @@ pub(super) fn told(facts: &Facts, genesis: &Genesis, plan: &Plan) -> Vec<Alert> 
         alerts.push(Alert {
             reason: "RecoverUnknown",
             message: format!(
-                "the annotation {} names {named}, which is no incarnation of this group, and nothing is done; the one that it is \
-                 of is {}",
+                "The {} annotation has no effect, because {named} is not an incarnation of this group. The \
+                 current incarnation is {}.",
                 labels::RECOVER,
                 genesis.incarnation
             ),
@@ -187,19 +200,19 @@ pub(super) fn told(facts: &Facts, genesis: &Genesis, plan: &Plan) -> Vec<Alert> 
 fn recovered(genesis: &Genesis, Lost { from, known }: Lost) -> Alert {
     let parent = genesis.parent().map(|parent| parent.incarnation.to_string()).unwrap_or_default();
     let what = match (from, known) {
-        (Position(0), known) => format!("all of its log, up to position {known} as far as was heard here"),
+        (Position(0), known) => format!("The entire log was lost (last known position: {known})."),
         (from, known) if known >= from => {
-            format!("what stood at positions {from} to {known}, as far as was heard here")
+            format!("Positions {from} to {known}, the last known position, were lost.")
         }
         (from, _) => {
-            format!("nothing that was heard of here; what may have stood at position {from} and beyond")
+            format!("No known entry was lost, but any entries from position {from} onward were.")
         }
     };
     Alert {
         reason: "Recovered",
         message: format!(
-            "the group goes on as incarnation {} in the place of {parent}, which lost its quorum; lost with it is {what}. That was \
-             accepted by the annotation {}={parent}",
+            "The group continues as incarnation {} after incarnation {parent} lost its quorum. {what} This \
+             was accepted by the annotation {}={parent}.",
             genesis.incarnation,
             labels::RECOVER
         ),

@@ -1,4 +1,4 @@
-//! The plan, case by case.
+//! Planner unit tests and their shared fixtures.
 
 mod again;
 mod published;
@@ -14,6 +14,7 @@ use decree_wire::position::{Incarnation, Position};
 
 use super::plan;
 use crate::group::facts::{Facts, Pod};
+use crate::group::notes::GroupName;
 use crate::group::step::{Order, Plan, Step};
 
 const SEEN: LogId = LogId { term: 2, index: 40 };
@@ -28,7 +29,7 @@ fn genesis(incarnation: &str) -> Genesis {
     }
 }
 
-/// A pod that has not been told of any group; its member has the id `id`, and it is on the node of that number.
+/// A pod without a genesis. `id` is both its member id and its node number.
 fn blank(id: u64) -> Pod {
     let name = format!("opa-{id}");
     let place = Place { pod: name.clone(), address: format!("10.0.0.{id}:7073"), zone: format!("node-{id}") };
@@ -65,6 +66,7 @@ fn blank(id: u64) -> Pod {
 
 fn facts(pods: Vec<Pod>) -> Facts {
     Facts {
+        name: GroupName { namespace: "shop".into(), name: "policy".into() },
         voters: 3,
         election_timeout: Duration::from_secs(1),
         durability: Durability::Quorum,
@@ -90,7 +92,7 @@ fn facts(pods: Vec<Pod>) -> Facts {
     }
 }
 
-/// A group with these voters and learners, each in its pod; the first voter leads, and all have everything.
+/// A fully caught-up group with one pod per member. The first voter is the leader.
 pub(crate) fn group(voters: &[u64], learners: &[u64]) -> Facts {
     let all = || voters.iter().chain(learners);
     let pods: Vec<Pod> = all().map(|id| blank(*id)).collect();
@@ -129,7 +131,7 @@ impl Facts {
         self
     }
 
-    /// What the first pod's leader says of another member.
+    /// The leader's view of another member. The leader must be in the first pod.
     fn other(&mut self, id: u64) -> &mut Other {
         let leader = self.pods[0].answer.as_mut().unwrap();
         leader.leads.as_mut().unwrap().others.get_mut(&MemberId(id)).unwrap()
@@ -140,7 +142,7 @@ impl Facts {
     }
 }
 
-/// What the leader is asked to do; none where nothing is asked of it.
+/// The plan's request to the leader, if any.
 fn order(plan: &Plan) -> Option<Order> {
     match plan.step.clone() {
         Some(Step::Lead { order, .. }) => Some(order),
@@ -178,7 +180,7 @@ fn a_group_begins_with_one_member_and_its_genesis_comes_first() {
     let begun = plan(&facts).step;
     let Some(Step::Initialize { pod, genesis: with, .. }) = &begun else { panic!("{begun:?}") };
     assert_eq!((pod.as_str(), with), ("opa-1", &genesis));
-    // Told, and the operator ended before it saw what came of it.
+    // The request was sent, but the operator crashed before it saw the result.
     facts.member(1).genesis = Some(genesis);
     assert_eq!(plan(&facts).step, begun);
 }
@@ -257,8 +259,8 @@ fn a_majority_whose_disks_are_gone_is_told_and_what_is_left_too() {
         "2 of 3 voters",
         "opa-1, opa-2",
         "opa-3 holds the log up to position 5000",
-        "position 4990",
-        "decree.dev/recover=one",
+        "last known position: 4990",
+        "`kubectl -n shop annotate consensusgroup policy decree.dev/recover=one --overwrite`",
     ] {
         assert!(message.contains(part), "{part} in {message}");
     }
@@ -297,7 +299,7 @@ fn a_pod_is_told_then_learns_and_votes_when_it_has_caught_up() {
     let mut facts = group(&[1, 2], &[3]);
     facts.other(3).matched = Some(100);
     let behind = plan(&facts);
-    assert_eq!((order(&behind), behind.waiting), (None, Some("learners are catching up")));
+    assert_eq!((order(&behind), behind.waiting), (None, Some("Waiting for learners to catch up.")));
     facts.other(3).matched = Some(4100);
     assert_eq!(order(&plan(&facts)), promote(3, None));
     facts.other(3).seen_ms = Some(10_000);
@@ -382,7 +384,7 @@ fn one_that_is_lost_no_longer_counts() {
     alone.other(2).seen_ms = None;
     assert_eq!(order(&plan(&alone)), None, "there is no quorum to agree");
     assert_eq!(order(&plan(&group(&[1, 2, 3], &[4]).gone(4))), remove(4, false));
-    // The next pod of that name has another disk.
+    // A replacement pod with the same name has a different disk.
     let mut again = group(&[1, 2, 3], &[]);
     let next = again.member(3);
     (next.id, next.genesis) = (MemberId(9), None);

@@ -1,8 +1,8 @@
-//! A plan that waits: nothing can be ordered, and why.
+//! Builds the plan for a group that currently has no quorum.
 
 use crate::group::step::Plan;
 
-/// Nothing can be ordered, for now.
+/// A plan with no step that reports why nothing can be ordered.
 pub(super) fn none(reason: &'static str, message: impl Into<String>) -> Plan {
     Plan { no_quorum: Some((reason, message.into())), ..Plan::default() }
 }

@@ -1,4 +1,4 @@
-//! Raft as the world has it: who leads, what is certain, and changes of the membership by a leader.
+//! The model's simplified Raft: elections, commits and membership changes.
 
 use std::collections::BTreeSet;
 
@@ -36,7 +36,7 @@ impl World {
         }
     }
 
-    /// What a quorum of each set has is certain; with it a change of the membership.
+    /// Commits the entries, including membership changes, that a quorum of every voter set has.
     pub(super) fn agree(&mut self) {
         if self.leader.is_none() {
             return;
@@ -53,7 +53,7 @@ impl World {
         self.publish();
     }
 
-    /// What is certain stands on the topic a moment later, unless the life was ended there.
+    /// Publishes the committed entries, unless the epoch is fenced on the topic.
     pub(super) fn publish(&mut self) {
         let life = self.begun.last().filter(|_| self.published && self.fenced != self.life).cloned();
         self.topic = life.map(|life| (life, self.certain)).or(self.topic.take());
@@ -68,7 +68,7 @@ impl World {
         }
     }
 
-    /// One leads whose log no quorum is ahead of, if there is a quorum.
+    /// Elects a candidate whose log is at least as up to date as a quorum's. Returns whether there was one.
     pub(super) fn wins(&mut self, of: u8) -> bool {
         let (sets, at) = (self.sets(), self.membership.as_ref().unwrap().at.index);
         let votes = |voter: MemberId, id: MemberId| self.lives(voter) && self.has(voter) <= self.has(id);
@@ -98,7 +98,7 @@ impl World {
         true
     }
 
-    /// A change that is not certain, and that nobody has who can be elected, is undone.
+    /// Reverts an uncommitted membership change that no electable member has.
     pub(super) fn undo(&mut self) -> bool {
         let Some(undone) = self.membership.clone().filter(|membership| !membership.committed) else {
             return false;
@@ -139,7 +139,7 @@ impl World {
         self.publish();
     }
 
-    /// As a leader does it: only on the membership that was seen, and only one change at a time.
+    /// Executes a request as a leader would: only against the expected membership, and one change at a time.
     pub(super) fn lead(&mut self, pod: &str, order: &Order, wanted: usize, joint: bool) -> bool {
         let Some(leader) = self.leader.filter(|id| self.agent(*id).is_some_and(|(name, _)| name == pod))
         else {
@@ -199,7 +199,8 @@ impl World {
         }
         let agreed = agrees(self, &both);
         if changed && (joint || !agreed) {
-            // The leader ended in the middle, or nobody answers it: two sets remain until somebody settles it.
+            // The leader crashed mid-change or has no quorum. The joint configuration remains until it is
+            // settled.
             sets = both;
             members.extend(now.members.clone());
         }

@@ -1,4 +1,4 @@
-//! A life that is over, and the next one: what members do when they are told.
+//! How the model's members handle recovery requests that end one epoch and start the next.
 
 use decree_wire::ancestor;
 use decree_wire::group::{Genesis, MemberId};
@@ -19,7 +19,7 @@ fn index(of: &Genesis, at: Position) -> u64 {
 }
 
 impl World {
-    /// A life begins: after that one which began last, and no other.
+    /// Starts an epoch, and asserts that it descends from the most recently started one.
     pub(super) fn begins(&mut self, genesis: &Genesis) {
         if let Some(last) = self.begun.last() {
             assert!(genesis.descends_from(&last.incarnation), "no two lives begin in the place of one");
@@ -33,7 +33,7 @@ impl World {
         (self.before, self.leader) = (None, None);
     }
 
-    /// Whether the life that began last can't go on any more, whatever happens.
+    /// Whether the most recently started epoch has permanently lost its quorum.
     pub(super) fn is_over(&self) -> bool {
         let Some(membership) = &self.membership else { return true };
         let disks = || self.pods.values().chain(self.disks.values());
@@ -69,7 +69,7 @@ impl World {
         self.alone(name, genesis, last);
     }
 
-    /// A member begins a life with the log up to there, alone.
+    /// Starts an epoch with a single member whose log ends at `last`.
     fn alone(&mut self, name: &str, genesis: &Genesis, last: u64) {
         self.begins(genesis);
         let agent = self.pods.get(name).unwrap();
@@ -88,7 +88,7 @@ impl World {
         self.fenced.as_ref() == Some(life)
     }
 
-    /// A life ends on its topic; what stands there then.
+    /// Fences an epoch on its topic and records where the topic ends.
     pub(super) fn survey(&mut self, of: &Genesis) {
         self.fenced = Some(of.incarnation.clone());
         let last = self.topic.as_ref().map(|(life, last)| index(of, life.position(*last)));
@@ -96,7 +96,7 @@ impl World {
         self.surveyed = Some((of.incarnation.clone(), Surveyed { last, whole: true }));
     }
 
-    /// The first member begins a life with what was published.
+    /// The first member starts an epoch from the published entries.
     pub(super) fn restore(&mut self, name: &str, genesis: &Genesis) {
         let Some(agent) = self.pods.get(name) else { return };
         let may = |own: &Genesis| agent.held && genesis.descends_from(&own.incarnation);
@@ -107,7 +107,7 @@ impl World {
         self.alone(name, genesis, index(genesis, last));
     }
 
-    /// It begins anew in this life, as another member.
+    /// Resets a member, which rejoins this epoch under a new id.
     pub(super) fn renew(&mut self, name: &str, genesis: &Genesis) {
         self.drawn += 1;
         let id = MemberId(self.drawn);

@@ -1,5 +1,4 @@
-//! Pods of a StatefulSet with a volume for each: what becomes of the volumes; and a group there whose pods are taken away with
-//! grace, all ways there are: restarted, or scaled.
+//! Models a StatefulSet with a volume per pod, and tests every combination of graceful restarts and scaling.
 
 use decree_wire::group::MemberId;
 
@@ -15,14 +14,14 @@ impl World {
         }
     }
 
-    /// The set is to have so many pods, and takes all others away at once.
+    /// Scales the StatefulSet, terminating all surplus pods at once.
     pub(super) fn scale(&mut self, size: u8) {
         self.set = Some(size);
         let more: Vec<String> = self.pods.keys().filter(|pod| !self.wants(pod)).cloned().collect();
         more.iter().for_each(|pod| self.pods.get_mut(pod).unwrap().ending = true);
     }
 
-    /// Whether there is to be a pod of that name.
+    /// Whether a pod with this name should exist.
     pub(super) fn wants(&self, pod: &str) -> bool {
         match self.set {
             Some(size) => (0..size).any(|number| pod == format!("set-{number}")),
@@ -34,8 +33,8 @@ impl World {
         self.set.map(|_| format!("state-{pod}"))
     }
 
-    /// Whether a voter's next pod has its disk, and no fewer voters are wanted. Of an even number one may be too many for those
-    /// that stay.
+    /// Whether a voter's next pod reuses its disk and the voter count is not being reduced. Even-sized sets
+    /// are excluded, because they may need a demotion to keep a quorum.
     pub(super) fn returns(&self, id: MemberId) -> bool {
         let odd = |set: &Vec<MemberId>| set.len() % 2 == 1 && set.len() <= self.voters;
         let votes = self.sets().last().is_some_and(|set| set.contains(&id) && odd(set));
@@ -44,7 +43,7 @@ impl World {
         votes && self.set.is_some() && pod.is_some_and(|(pod, _)| self.wants(pod) || nobody)
     }
 
-    /// Each volume has its pod again.
+    /// Re-creates the pod of every volume.
     pub(super) fn return_all(&mut self) {
         self.set = self.set.map(|_| 6);
         for number in 0..6 {
@@ -55,7 +54,7 @@ impl World {
     }
 }
 
-/// Of three that vote.
+/// A stable group of three voters on volumes.
 pub(super) fn three() -> World {
     let mut world = World { voters: 3, set: Some(3), ..World::default() };
     (0..3).for_each(|number| world.create(number, number));
@@ -67,12 +66,14 @@ pub(super) fn three() -> World {
 
 struct Restarted {
     world: World,
-    /// Its pods are made one after the other, as each is ready, and never while one is going.
+    /// `OrderedReady` pod management: a pod is created only when all others are ready and none is
+    /// terminating.
     ordered: bool,
 }
 
 impl Restarted {
-    /// The operator looks and acts, who may end does, and the set makes its pods. Whether anything came of it.
+    /// Runs one round: the operator reconciles, released pods exit and the StatefulSet creates pods. Returns
+    /// whether anything changed.
     fn passes(&mut self) -> bool {
         let world = &mut self.world;
         world.elect(0);
@@ -104,17 +105,18 @@ impl Restarted {
         self.world.pods.len() > before
     }
 
-    /// Until nothing happens any more; gives how many wait for the end of their grace then.
+    /// Runs until nothing changes. Returns how many pods must wait out their grace period.
     fn settles(&mut self) -> usize {
         for _ in 0..100 {
             if !self.passes() {
                 return self.world.pods.values().filter(|agent| agent.ending).count();
             }
         }
-        panic!("it comes to no end");
+        panic!("the group does not converge");
     }
 
-    /// One after the other, the last first; or all at once. Gives how many wait for the end of their grace.
+    /// Scales one pod at a time from the highest ordinal, or all at once. Returns how many pods must wait out
+    /// their grace period.
     fn scale(&mut self, size: u8) -> usize {
         if !self.ordered {
             self.world.scale(size);
@@ -139,13 +141,13 @@ impl Restarted {
 
 const SOME: [&[u8]; 7] = [&[0], &[1], &[2], &[0, 1], &[0, 2], &[1, 2], &[0, 1, 2]];
 
-/// The group once these were deleted, and all have come back.
+/// The group after these pods were deleted and have all returned.
 fn restarted(pods: &[u8], ordered: bool) -> World {
     let mut group = Restarted { world: three(), ordered };
     let before = group.world.sets();
     group.delete(pods);
     let waits = group.settles();
-    // While one is going no other is made, and one of two is needed until then.
+    // No pod is created while another is terminating, and one of the two is needed for the quorum until then.
     assert_eq!(waits, usize::from(ordered && pods.len() == 2), "{pods:?}, ordered: {ordered}");
     let ending = group.world.pods.iter().filter(|(_, agent)| agent.ending).map(|(name, _)| name.clone());
     ending.collect::<Vec<_>>().iter().for_each(|name| group.world.gone(name));

@@ -1,4 +1,4 @@
-//! The world: pods, what becomes of them, what operators see of them and do.
+//! The model's state: pods, the events that affect them, and what operators observe and do.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,11 +8,12 @@ use decree_wire::member::{Found, Leads, Member, Membership, Other, Place, Role, 
 use decree_wire::position::{Incarnation, Position};
 
 use crate::group::facts::{Decisions, Facts, Lost, Pod, Remembered};
+use crate::group::notes::GroupName;
 use crate::group::plan::plan;
 use crate::group::step::{Order, Plan, Step};
 use crate::group::view::quorum;
 
-/// What happens to the world. Numbers choose among what there is.
+/// An event in the model. Numeric arguments select among the available candidates.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Happens {
     Create {
@@ -29,16 +30,16 @@ pub(super) enum Happens {
     Elect(u8),
     Agree,
     Voters(u8),
-    /// The StatefulSet is to have so many pods.
+    /// Scales the StatefulSet.
     Scale(u8),
     Look(bool),
     Act {
         operator: bool,
         joint: bool,
     },
-    /// A person accepts the loss of the life that the status names now; the annotation stays for ever.
+    /// An administrator accepts the loss of the epoch in the status. The annotation is never removed.
     Accept,
-    /// The group's resource is deleted and made again.
+    /// The ConsensusGroup is deleted and re-created.
     Again,
 }
 
@@ -64,45 +65,45 @@ pub(super) struct World {
     pub(super) looked: u64,
     pub(super) changes: u64,
     pub(super) status: Option<Genesis>,
-    /// What was accepted to be lost with the life before.
+    /// The accepted loss of the previous epoch.
     pub(super) lost: Option<Lost>,
-    /// How often the first member was asked to begin.
+    /// How many times the first member was asked to start.
     pub(super) asked: u64,
     pub(super) version: u64,
     pub(super) remembered: Vec<Remembered>,
     pub(super) remembered_of: Option<Incarnation>,
-    /// The annotation.
+    /// The recover annotation.
     pub(super) recover: Option<Incarnation>,
-    /// The life that what follows is of.
+    /// The epoch that the following fields describe.
     pub(super) life: Option<Incarnation>,
     pub(super) pods: BTreeMap<String, Agent>,
-    /// All pods are of a StatefulSet that has a volume for each, and is to have so many; none: their disks end with them.
+    /// The replica count of a StatefulSet with a volume per pod, or `None` if disks are ephemeral.
     pub(super) set: Option<u8>,
-    /// The volumes of that set's pods that are not there, and what is on them.
+    /// The contents of the volumes whose pods do not exist.
     pub(super) disks: BTreeMap<String, Agent>,
     pub(super) begun: Vec<Genesis>,
     pub(super) leader: Option<MemberId>,
     pub(super) term: u64,
     pub(super) membership: Option<Membership>,
-    /// The membership before, which was certain.
+    /// The previous, committed membership.
     pub(super) before: Option<Membership>,
     pub(super) head: u64,
     pub(super) certain: u64,
-    /// Nothing is acknowledged before it stands on the topic of decisions.
+    /// Entries are acknowledged only after they are on the decisions topic.
     pub(super) published: bool,
-    /// The life that wrote there last, and up to where.
+    /// The last epoch that wrote to the topic, and its last index.
     pub(super) topic: Option<(Genesis, u64)>,
-    /// The life that was ended there.
+    /// The epoch that is fenced on the topic.
     pub(super) fenced: Option<Incarnation>,
-    /// The status says that its life ends.
+    /// `status.genesis.ending`.
     pub(super) ending: bool,
-    /// What operators know of the topic, since that life was ended.
+    /// The operators' cached survey of the fenced epoch.
     pub(super) surveyed: Option<(Incarnation, Surveyed)>,
-    /// `status.committed`, where the group was made again.
+    /// `status.committed` of a re-created group.
     pub(super) committed: Option<Position>,
 }
 
-/// What an operator saw: the facts, the status' version, and how much had happened.
+/// An operator's snapshot: the facts, the status version and the number of changes so far.
 pub(super) type Seen = (Facts, u64, u64);
 
 impl World {
@@ -119,7 +120,7 @@ impl World {
         self.agent(id).is_some_and(|(_, agent)| !agent.cut && self.takes_part(agent))
     }
 
-    /// Whether it does anything in the life that the group lives.
+    /// Whether the agent participates in the current epoch.
     pub(super) fn takes_part(&self, agent: &Agent) -> bool {
         self.life.is_some() && !agent.held && agent.is_of(self.life.as_ref())
     }
@@ -172,7 +173,7 @@ impl World {
         self.changes += 1;
     }
 
-    /// Else a person has to say which is the group's.
+    /// Whether all pods are in the latest epoch. Otherwise an administrator would have to choose one.
     fn knows_no_life_before(&self) -> bool {
         let mut known = self.pods.values().filter_map(|agent| agent.genesis.as_ref());
         known.all(|known| self.begun.last().is_none_or(|last| last == known))
@@ -193,7 +194,7 @@ impl World {
 
     pub(super) fn create(&mut self, zone: u8, name: u8) {
         self.drawn += 1;
-        // Some come again under a name that was there before, as a StatefulSet's do.
+        // Some pods reuse an earlier name, as in a StatefulSet.
         let name = match self.set {
             Some(size) if name % 6 >= size => return,
             Some(_) => format!("set-{}", name % 6),
@@ -238,6 +239,7 @@ impl World {
             answer: (!agent.deaf).then(|| self.answer(name, agent)),
         });
         let facts = Facts {
+            name: GroupName { namespace: "shop".into(), name: "policy".into() },
             voters: self.voters,
             election_timeout: Duration::from_secs(1),
             durability: if self.published { Durability::Published } else { Durability::Quorum },
@@ -317,7 +319,7 @@ impl World {
         }
     }
 
-    /// An operator does what it decided on what it saw, perhaps long ago.
+    /// Executes the plan for a snapshot that may be stale.
     pub(super) fn act(&mut self, (facts, version, changes): &Seen, joint: bool) -> Plan {
         let plan = plan(facts);
         let fresh = *changes == self.changes && *version == self.version;
@@ -332,7 +334,7 @@ impl World {
             }
         }
         for name in &plan.let_go {
-            // The next pod of that name is another one.
+            // A later pod with the same name must not be released.
             if let Some(agent) = self.pods.get_mut(name).filter(|agent| agent.ending) {
                 agent.let_go = true;
             }
@@ -394,10 +396,10 @@ impl World {
                 if *version == self.version {
                     (self.asked, self.version) = (self.asked + 1, self.version + 1);
                     match self.pods.get(pod) {
-                        // The operator ended before it asked.
+                        // The operator crashed before it sent the request.
                         Some(_) if joint => {}
                         Some(_) => self.initialize(pod, genesis, place),
-                        // It was certainly not asked, nor by anybody before.
+                        // Neither this request nor an earlier one was sent.
                         None if self.asked == 1 => (self.asked, self.version) = (0, self.version + 1),
                         None => {}
                     }
@@ -444,7 +446,7 @@ impl World {
         self.remembered_of = self.life.clone();
     }
 
-    /// Nothing happens any more but what the group and one operator do.
+    /// Clears all faults and runs the group and one operator until they converge.
     pub(super) fn rests(&mut self) -> Plan {
         for agent in self.pods.values_mut() {
             (agent.deaf, agent.cut) = (false, false);
@@ -455,7 +457,7 @@ impl World {
             }
         }
         self.return_all();
-        // A leader that has no quorum is none for long.
+        // A leader without a quorum soon steps down.
         let quorum = self.each_set(&self.sets(), |id| self.lives(id));
         self.leader = self.leader.filter(|leader| quorum && self.lives(*leader));
         for _ in 0..200 {
@@ -471,7 +473,7 @@ impl World {
                 return plan;
             }
         }
-        panic!("the operator comes to no end: {:?}", plan(&self.facts().0).step);
+        panic!("the operator does not converge: {:?}", plan(&self.facts().0).step);
     }
 }
 

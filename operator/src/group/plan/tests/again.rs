@@ -1,4 +1,4 @@
-//! A group that is made where its topic of decisions stands already, case by case.
+//! Planner tests for a group whose decisions topic already exists.
 
 use decree_wire::member::{Found, Surveyed};
 
@@ -6,7 +6,7 @@ use super::*;
 use crate::engine::problem::Cure;
 use crate::group::facts::Decisions;
 
-/// Nobody knows the group, and this is found on its topic.
+/// A group that no pod knows, with this lookup result for its topic.
 fn made(found: Option<Found>) -> Facts {
     let decisions = Some(Decisions { topic: "d".into(), due: found.is_none(), found, why: None });
     let facts = facts(vec![blank(8), blank(7)]);
@@ -18,7 +18,7 @@ fn log(durability: Durability) -> Option<Found> {
     Some(Found::Log { genesis, last: Position(5000) })
 }
 
-/// What is written into the status.
+/// Applies the planned resume step to the facts, as the status write would.
 fn resumed(facts: &mut Facts) {
     let plan = plan(facts);
     let Some(Step::Resume { genesis, last }) = plan.step else { panic!("{plan:?}") };

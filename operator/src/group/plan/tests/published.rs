@@ -1,4 +1,4 @@
-//! A group that lost its quorum and that has published everything that was acknowledged, case by case.
+//! Planner tests for quorum loss in a group that has published every acknowledged entry.
 
 use decree_wire::member::Surveyed;
 
@@ -6,10 +6,10 @@ use super::*;
 use crate::engine::problem::Cure;
 use crate::group::facts::{Decisions, Remembered};
 
-/// The topic ends there.
+/// The last entry on the topic.
 const LAST: LogId = LogId { term: 2, index: 5000 };
 
-/// It publishes each entry once, before it is acknowledged.
+/// Makes the group publish each entry exactly once before acknowledging it.
 fn published(mut facts: Facts) -> Facts {
     let mut genesis = genesis("one");
     genesis.durability = Durability::Published;
@@ -19,19 +19,19 @@ fn published(mut facts: Facts) -> Facts {
     Facts { genesis: Some(genesis), asked: true, published_once: true, ..facts }
 }
 
-/// As the status remembers three voters.
+/// Three voters as recorded in the status.
 fn remembered() -> Vec<Remembered> {
     let voter = |id| Remembered { id: MemberId(id), pod: format!("opa-{id}"), votes: true, claim: None };
     (1..=3).map(voter).collect()
 }
 
-/// All of three voters are gone, and others are in their place.
+/// All three voters are gone, and new pods have replaced them.
 fn replaced() -> Facts {
     let facts = facts(vec![blank(8), blank(7)]);
     published(Facts { remembered: remembered(), remembered_of: Some(Incarnation("one".into())), ..facts })
 }
 
-/// One of three is left, and held.
+/// One of three voters survives and is held.
 fn left(term: u64, last: u64) -> Facts {
     let mut facts = published(group(&[1, 2, 3], &[]).gone(1).gone(3));
     facts.pods.push(blank(7));
@@ -44,7 +44,7 @@ fn surveyed(facts: &mut Facts, last: Option<LogId>, whole: bool) {
     facts.surveyed = Some(Surveyed { last, whole });
 }
 
-/// What is decided, by nobody's leave.
+/// The genesis that the planner chooses without an accepted loss.
 fn decided(facts: &Facts) -> Genesis {
     let plan = plan(facts);
     let Some(Step::Remember { genesis, lost: None }) = plan.step else { panic!("{plan:?}") };
@@ -52,7 +52,7 @@ fn decided(facts: &Facts) -> Genesis {
     genesis
 }
 
-/// It stands in the status, and nobody was asked to begin with it.
+/// Stores the genesis in the status, with no member asked to start it yet.
 fn remember_it(facts: &mut Facts, genesis: &Genesis) {
     (facts.genesis, facts.asked, facts.surveyed) = (Some(genesis.clone()), false, None);
     (facts.remembered_of, facts.fresh) = (Some(Incarnation("one".into())), Incarnation("fresher".into()));
@@ -69,7 +69,7 @@ fn survey(pod: &str, facts: &Facts) -> Option<Step> {
 
 #[test]
 fn a_voter_that_is_lost_while_another_takes_its_place_needs_no_person() {
-    // Of 1 and 2 the group was on its way to 1 and 3. The status says of all three that they vote.
+    // The voters were changing from {1, 2} to {1, 3}. The status lists all three as voters.
     let mut facts = published(Facts { remembered: remembered(), ..group(&[1, 2, 3], &[]) });
     let both = [[1, 2], [1, 3]].map(|set| set.map(MemberId).to_vec()).to_vec();
     for answer in facts.pods.iter_mut().filter_map(|pod| pod.answer.as_mut()) {
@@ -88,7 +88,7 @@ fn a_group_whose_pods_are_all_gone_comes_back_with_what_was_published() {
     surveyed(&mut facts, Some(LAST), true);
     let genesis = decided(&facts);
     assert_eq!((genesis.first, genesis.parent().unwrap().fork), (MemberId(7), Some(Position(5000))));
-    assert!(plan(&facts).problems[0].message.contains("nothing that was acknowledged is lost"));
+    assert!(plan(&facts).problems[0].message.contains("No acknowledged entry is lost"));
     remember_it(&mut facts, &genesis);
     let restores = plan(&facts);
     let is = |step: &Option<Step>| matches!(step, Some(Step::Restore { pod, genesis: with, .. }) if pod == "opa-7" && *with == genesis);
@@ -97,7 +97,7 @@ fn a_group_whose_pods_are_all_gone_comes_back_with_what_was_published() {
     assert!(is(&plan(&facts).step), "nobody knows whether it was told");
     facts.member(7).restores = Some(genesis.incarnation.clone());
     let waits = plan(&facts);
-    assert_eq!((waits.step.clone(), waits.waiting), (None, Some("the log is fetched from Kafka")));
+    assert_eq!((waits.step.clone(), waits.waiting), (None, Some("Restoring the log from Kafka.")));
     let mut led = group(&[7], &[]);
     led.member(7).genesis = Some(genesis.clone());
     led.pods.push(blank(8));
@@ -123,7 +123,7 @@ fn nobody_is_asked_before_the_old_life_ends_nor_without_a_pod() {
     let waits = plan(&facts);
     assert_eq!(
         (waits.step.clone(), waits.waiting, reasons(&waits)),
-        (None, Some("a pod to begin with"), vec!["QuorumLost"])
+        (None, Some("Waiting for a pod to start the group."), vec!["QuorumLost"])
     );
 }
 
@@ -162,7 +162,7 @@ fn one_that_may_lack_something_published_does_not() {
     let waits = plan(&other);
     assert_eq!(
         (waits.step, waits.waiting),
-        (None, Some("a pod to begin with")),
+        (None, Some("Waiting for a pod to start the group.")),
         "it would be taken for one that has all"
     );
 }
@@ -227,7 +227,7 @@ fn who_speaks_for_an_old_membership_ends_nothing() {
 fn a_person_is_asked_where_the_topic_proves_nothing() {
     let mut facts = replaced();
     surveyed(&mut facts, Some(LAST), false);
-    assert!(is_asked_for(&facts) && plan(&facts).problems[0].message.contains("does not have all"));
+    assert!(is_asked_for(&facts) && plan(&facts).problems[0].message.contains("lacks the start or end"));
     assert!(is_asked_for(&Facts { published_once: false, surveyed: None, ..replaced() }));
     let mut quorum = Facts { published_once: true, ..group(&[1, 2, 3], &[]).gone(1).gone(2) };
     assert!(is_asked_for(&quorum), "what was acknowledged may have been on disks only");
@@ -244,7 +244,7 @@ fn what_may_stand_there_several_times_is_said_to_be_no_log_before_and_after_the_
     assert!(warns(&often).unwrap().message.contains("spec.publish.guarantee"));
     assert!(is_asked_for(&often));
     let message = &plan(&often).problems[0].message;
-    for part in ["to ExactlyOnce", "on topic d,", "with an empty log"] {
+    for part in ["to ExactlyOnce", "on topic d.", "with an empty log"] {
         assert!(message.contains(part), "{part} in {message}");
     }
 }

@@ -1,4 +1,4 @@
-//! A group that lost its quorum, or all its pods' addresses, case by case.
+//! Planner tests for a group that lost its quorum or whose pods all changed address.
 
 use decree_wire::ancestor::{MARGIN, WIDE_MARGIN};
 use k8s_openapi::jiff::Timestamp;
@@ -10,14 +10,14 @@ fn incarnation(name: &str) -> Incarnation {
     Incarnation(name.into())
 }
 
-/// Of three voters, the first of which led, these are left; the loss of that life is accepted.
+/// A group of three voters, led by the first, of which only `of` survive. The loss is accepted.
 fn left(of: &[u64]) -> Facts {
     let gone = (1..=3).filter(|id| !of.contains(id));
     let facts = gone.fold(group(&[1, 2, 3], &[]), Facts::gone);
     Facts { recover: Some(incarnation("one")), asked: true, ..facts }
 }
 
-/// With a learner that is left as well.
+/// Adds a surviving learner.
 fn with_learner(mut facts: Facts, id: u64) -> Facts {
     let mut learner = group(&[1], &[id]).gone(1).pods;
     learner.iter_mut().filter_map(|pod| pod.answer.as_mut()).for_each(|answer| answer.membership = None);
@@ -184,13 +184,10 @@ fn with_nothing_left_a_new_log_begins_only_where_that_is_accepted() {
     assert_eq!((lost.step.clone(), reasons(&lost)), (None, vec!["QuorumLost"]));
     let message = &lost.problems[0].message;
     assert!(
-        message.contains("nothing of the log is left") && message.contains("with an empty log"),
+        message.contains("No responding pod has a copy of the log") && message.contains("with an empty log"),
         "{message}"
     );
-    assert!(
-        message.contains("position 900 was the last that was heard of here, about 1970-01-01T00"),
-        "{message}"
-    );
+    assert!(message.contains("last known position: 900, at about 1970-01-01T00"), "{message}");
     facts.recover = Some(incarnation("one"));
     let Some(Step::Remember { genesis, lost }) = plan(&facts).step else { panic!("{:?}", plan(&facts)) };
     assert_eq!((genesis.first, genesis.parent().unwrap().fork), (MemberId(7), None));
@@ -222,7 +219,7 @@ fn volumes_whose_pods_are_gone_are_waited_for() {
 
 #[test]
 fn voters_whose_nodes_may_be_gone_are_named_with_what_to_do_about_them() {
-    // Without the leader's word, and without that of these.
+    // The pods in `of`, which include the leader, do not respond.
     let silent = |of: &[u64]| {
         let mut facts = Facts { recover: Some(incarnation("one")), asked: true, ..group(&[1, 2, 3], &[]) };
         for id in of {
@@ -234,7 +231,8 @@ fn voters_whose_nodes_may_be_gone_are_named_with_what_to_do_about_them() {
         [plan.no_quorum.unwrap().1, early.message]
     };
     for message in silent(&[1, 2]) {
-        for part in ["opa-1 on node node-1, opa-2 on node node-2", "delete the Node", "--force"] {
+        let command = "`kubectl -n shop delete pod opa-1 opa-2 --force --grace-period=0`";
+        for part in ["opa-1 on node node-1, opa-2 on node node-2", "delete the Node", command] {
             assert!(message.contains(part), "{part} in {message}");
         }
     }
@@ -243,7 +241,7 @@ fn voters_whose_nodes_may_be_gone_are_named_with_what_to_do_about_them() {
 
 #[test]
 fn who_comes_back_first_is_let_be_ready_where_the_others_are_made_only_then() {
-    // Of three voters and a learner, all on volumes, these are back.
+    // Three voters and a learner, all on volumes, of which only `of` have returned.
     let back = |of: &[u64], voters: &[u64], learner: u64| {
         let mut facts = Facts { asked: true, ..group(voters, &[learner]) };
         remembered(&mut facts, true);
@@ -325,7 +323,7 @@ fn disks_that_end_with_their_pods_are_named_before_they_do() {
 
 #[test]
 fn who_knows_the_voters_of_long_ago_says_nothing_of_a_loss() {
-    // A learner gets the log from its start, and the only voter does not answer for a moment.
+    // A learner is replicating from the start of the log while the only voter is briefly unresponsive.
     let mut facts = group(&[2], &[3]);
     remembered(&mut facts, false);
     facts.remembered.retain(|member| member.id == MemberId(2));

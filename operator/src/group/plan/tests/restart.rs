@@ -1,9 +1,9 @@
-//! Voters whose pods go away while their disks stay, case by case.
+//! Planner tests for voters whose pods terminate while their disks persist.
 
 use super::*;
 use crate::group::facts::Remembered;
 
-/// All on volumes, and of these the pods are going away. There are to be as many as there are.
+/// A group on volumes in which the pods `ids` are terminating. The replica count is unchanged.
 fn going(voters: &[u64], learners: &[u64], ids: &[u64]) -> Facts {
     let mut facts = group(voters, learners);
     facts.wanted = facts.pods.iter().map(|pod| pod.name.clone()).collect();
@@ -102,7 +102,7 @@ fn of_two_the_one_that_stays_goes_on_alone() {
 
 #[test]
 fn where_no_pod_is_to_be_there_all_votes_stay_on_their_disks() {
-    // A set in order takes the last one first.
+    // An `OrderedReady` StatefulSet deletes the highest ordinal first.
     let nothing = Facts { wanted: BTreeSet::new(), ..going(&[1, 2, 3], &[], &[3]) };
     assert_eq!((plan(&nothing).step, plan(&nothing).let_go), (None, vec!["opa-3".to_owned()]));
     let mut next = nothing.gone(3);
