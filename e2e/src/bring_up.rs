@@ -83,6 +83,21 @@ impl Bed {
         }
     }
 
+    /// Like [`Bed::of_test`], for a test that needs the brokers but no Kubernetes.
+    pub fn brokers_of_test() -> Result<Self> {
+        let name = std::env::var(BED_VARIABLE).with_context(|| {
+            format!(
+                "this test needs Kafka: run `cargo verify`, or set {BED_VARIABLE} to a running test cluster"
+            )
+        })?;
+        let bed = Self::named(&name)?;
+        ensure!(
+            kafka::is_created(&bed),
+            "test cluster {name:?} has no brokers: `cargo bed up --name {name}`"
+        );
+        Ok(bed)
+    }
+
     /// Whether it was brought up to the end and not taken down since.
     pub fn is_up(&self) -> bool {
         self.ready_file().exists() && process::is_alive(self, "kube-apiserver")

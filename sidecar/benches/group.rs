@@ -6,10 +6,10 @@
 #![allow(clippy::unwrap_used, clippy::panic)] // what cannot go on says so
 #![allow(dead_code)] // shared with the tests
 
-#[path = "../tests/raft/group.rs"]
+#[path = "../tests/integration/raft/group.rs"]
 mod group;
-#[path = "../tests/raft/lines.rs"]
-mod lines;
+#[path = "../tests/integration/raft/network.rs"]
+mod network;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::bed::{Bed, numbered};
+use crate::cluster::{Bed, numbered};
 
 /// Closing a client takes milliseconds, a hundred of them at once a few seconds.
 const LIMIT: Duration = Duration::from_secs(60);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use decree_kafka::{Connection, Error, MultiReader, Producer, ProducerSettings, Reader, ReaderSettings};
 use rdkafka::mocking::MockCluster;
 
-use crate::bed::{LIMIT, numbered, read_all, values};
+use crate::cluster::{LIMIT, numbered, read_all, values};
 
 #[tokio::test]
 async fn with_no_broker_reading_says_so() {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use decree_kafka::{Error, Reader, ReaderSettings};
 
-use crate::bed::{Bed, LIMIT, read_all, unique};
+use crate::cluster::{Bed, LIMIT, read_all, unique};
 
 /// Reads until an error; panics if any record comes.
 async fn error_without_a_record(reader: &mut Reader) -> Error {

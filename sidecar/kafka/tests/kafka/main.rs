@@ -2,7 +2,7 @@
 // The lint knows tests by their attribute, and takes what they call for production code.
 #![allow(clippy::panic)]
 
-mod bed;
+mod cluster;
 
 mod close;
 mod faults;

@@ -2,7 +2,7 @@
 
 use decree_kafka::{Error, Guarantee, Mirror};
 
-use crate::bed::{Bed, LIMIT, numbered, read_all, unique, values};
+use crate::cluster::{Bed, LIMIT, numbered, read_all, unique, values};
 
 fn mirror(bed: &Bed, topic: &str, id: &str) -> Mirror {
     Mirror::open(&bed.connection, topic, &Guarantee::ExactlyOnce(id.to_owned()), LIMIT).expect("open")

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use decree_kafka::{Error, Heard, MultiReader, Start};
 
-use crate::bed::{Bed, LIMIT, unique};
+use crate::cluster::{Bed, LIMIT, unique};
 
 /// Listens until `enough`, and answers with the values heard of each topic.
 async fn listen(

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use decree_kafka::{Connection, Error, Header, NewRecord, NewTopic, Producer, ProducerSettings};
 
-use crate::bed::{Bed, numbered, read_all, unique, values};
+use crate::cluster::{Bed, numbered, read_all, unique, values};
 
 #[tokio::test]
 #[ignore = "needs Kafka: cargo verify"]

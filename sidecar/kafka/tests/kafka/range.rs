@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use decree_kafka::{Error, Fetched, Reader, Watermarks, read_one};
 
-use crate::bed::{Bed, LIMIT, read_all, unique, values};
+use crate::cluster::{Bed, LIMIT, read_all, unique, values};
 
 async fn first_error(reader: &mut Reader) -> Error {
     let deadline = tokio::time::Instant::now() + LIMIT;

@@ -7,7 +7,7 @@ use rdkafka::ClientConfig;
 use rdkafka::mocking::MockCluster;
 use rdkafka::producer::{FutureProducer, FutureRecord};
 
-use crate::bed::{Bed, LIMIT, numbered, read_all, unique, values};
+use crate::cluster::{Bed, LIMIT, numbered, read_all, unique, values};
 
 #[tokio::test]
 #[ignore = "needs Kafka: cargo verify"]

@@ -8,7 +8,7 @@ use decree_kafka::{
     ReaderSettings, Sasl, Tls,
 };
 
-use crate::bed::{Bed, LIMIT, numbered, read_all, unique, values};
+use crate::cluster::{Bed, LIMIT, numbered, read_all, unique, values};
 
 const TLS: u16 = 9093;
 const MUTUAL: u16 = 9094;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use decree_kafka::{Admin, Connection, Error, NewTopic, Right};
 
-use crate::bed::{Bed, unique};
+use crate::cluster::{Bed, unique};
 
 #[tokio::test]
 #[ignore = "needs Kafka: cargo verify"]

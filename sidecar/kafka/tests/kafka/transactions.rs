@@ -6,7 +6,7 @@ use decree_kafka::read_one;
 use rdkafka::ClientConfig;
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 
-use crate::bed::{Bed, LIMIT, read_all, unique, values};
+use crate::cluster::{Bed, LIMIT, read_all, unique, values};
 
 /// A stranger's transactional producer.
 fn stranger(bed: &Bed) -> BaseProducer {

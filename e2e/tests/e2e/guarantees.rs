@@ -1,0 +1,36 @@
+//! Decree's guarantees, one per file.
+//!
+//! Each test works in its own namespace of a cluster on which Decree is installed, so they run in parallel.
+
+mod load;
+
+mod acls;
+mod admission;
+mod apply;
+mod credentials;
+mod deletion;
+mod exactly_once;
+mod group;
+mod group_disk;
+mod group_kafka;
+mod group_loss;
+mod group_odd_members;
+mod group_remediation;
+mod group_sizes;
+mod healing;
+mod jobs;
+mod kafka_clients;
+mod lost_logs;
+mod poison;
+mod probes;
+mod readiness;
+mod remediation;
+mod replicate;
+mod rollout;
+mod settings;
+mod sidecar_crash;
+mod suspect;
+mod validation;
+mod version;
+mod volumes;
+mod webhook_rotation;

@@ -1,0 +1,74 @@
+//! The disk of a group's leader stands still for a while, as those of clouds do: the others go on, and nothing is lost.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use decree_e2e::Bed;
+use decree_e2e::agents::Agent;
+use decree_e2e::client::{Client, Request};
+use decree_e2e::history::{Change, Fate, History};
+use decree_wire::pod::CONTAINER;
+
+use super::group::{ENGINE, VOTERS, WHOLE, judge, leader, posts, start};
+
+/// Who is at work answers within this, an election in the middle included: the disk stands still for longer.
+const ANSWERED: Duration = Duration::from_secs(60);
+/// One attempt may have been handed to the leader whose disk stands still.
+const ATTEMPT: Duration = Duration::from_secs(5);
+const POSTS: usize = 20;
+/// Between two posts while the disk stands still: for ten election timeouts in all.
+const PACE: Duration = Duration::from_millis(500);
+
+#[test]
+#[ignore = "needs a cluster: cargo verify"]
+fn a_leader_whose_disk_stands_still_keeps_nobody_waiting() -> Result<()> {
+    Bed::of_test()?.in_namespace("disk", |namespace| {
+        let service = start(namespace)?;
+        let mut disks = Vec::new();
+        for pod in namespace.agent_pods(ENGINE)? {
+            disks.push((Agent::of_pod(&pod)?.pod, namespace.bed().own_disk(&pod, CONTAINER)?));
+            // Its sidecar was killed for that.
+            namespace.wait_restarted(&pod, CONTAINER, WHOLE)?;
+            namespace.wait_agents(ENGINE, VOTERS, WHOLE)?;
+        }
+        let mut history = posts(&service, "before", POSTS);
+        let mut others = namespace.wait_agents(ENGINE, VOTERS, WHOLE)?;
+        let leads = leader(namespace)?;
+        let before = leads.status()?["group"]["member"].take();
+        let (_, disk) = disks.iter().find(|(pod, _)| *pod == leads.pod).context("find the leader's disk")?;
+        let stands = disk.stand_still()?;
+        others.retain(|agent| agent.pod != leads.pod);
+        history.append(posts_at(&others)?);
+        // One whose disk keeps nothing can't say what is certain: another one leads by now.
+        others.iter().try_for_each(|agent| agent.read_after_barrier("/count").map(drop))?;
+        let now = others[0].status()?["group"]["leader"].take();
+        println!("{before} led with a disk that stood still, and {now} after it");
+        ensure!(now.is_u64() && now != before, "{} still leads", leads.pod);
+        drop(stands);
+        history.append(posts(&service, "after", POSTS));
+        ensure!(history.count(Fate::Acknowledged) == 3 * POSTS, "some were not answered: {history:?}");
+        judge(namespace, &namespace.wait_agents(ENGINE, VOTERS, WHOLE)?, &history)
+    })
+}
+
+fn posts_at(others: &[Agent]) -> Result<History> {
+    let (mut history, mut slowest) = (History::default(), Duration::ZERO);
+    for (number, agent) in (0..POSTS).zip(others.iter().cycle()) {
+        let (path, token, begun) = ("/increment".to_owned(), format!("meanwhile-{number}"), Instant::now());
+        let request = Request {
+            method: "POST",
+            path,
+            id: Some(token.clone()),
+            body: token.clone(),
+            ..Request::default()
+        };
+        let door = Client::patient(agent.replicated_base(), ATTEMPT);
+        let outcome = door.send_until_answered(&request, ANSWERED);
+        ensure!(outcome.fate() == Fate::Acknowledged, "{token} at {}: {:?}", agent.pod, outcome.last);
+        slowest = slowest.max(begun.elapsed());
+        history.record(Change::Append { token }, outcome.fate());
+        std::thread::sleep(PACE);
+    }
+    println!("the slowest answer of the others took {slowest:?}");
+    Ok(history)
+}

@@ -1,0 +1,48 @@
+//! A group takes proposals from Kafka and publishes its decisions there: a plain Python client proposes and reads, and nothing
+//! is lost or there twice, whoever of the group is killed, also where all of it is, and where it is deleted and made again.
+
+use std::time::Duration;
+
+use anyhow::{Result, anyhow, ensure};
+use decree_e2e::Bed;
+use decree_e2e::mirrored::Mirrored;
+
+const ENGINE: &str = "mirrored";
+const AGENTS: usize = 3;
+const WHOLE: Duration = Duration::from_secs(180);
+const PROPOSALS: usize = 400;
+
+#[test]
+#[ignore = "needs a cluster: cargo verify"]
+fn a_python_client_proposes_and_reads_while_leaders_are_killed() -> Result<()> {
+    Bed::of_test()?.in_namespace("group-kafka", |namespace| {
+        let mirrored = Mirrored::start(namespace, ENGINE, AGENTS, PROPOSALS)?;
+        let durability = &mirrored.genesis()?["durability"];
+        ensure!(
+            durability == "Published",
+            "the disks end with their pods, and the group began with {durability}"
+        );
+        std::thread::scope(|scope| {
+            let producer = scope.spawn(|| mirrored.propose());
+            for _ in 0..2 {
+                std::thread::sleep(Duration::from_secs(5));
+                println!("killed the sidecar of {}", namespace.kill_leader(ENGINE, WHOLE)?);
+            }
+            producer.join().map_err(|_| anyhow!("the producer panicked"))?
+        })?;
+        mirrored.judge(&[])?;
+        mirrored.make_again()?;
+        mirrored.judge(&[])
+    })
+}
+
+/// All that was acknowledged is on the topic of decisions, so that nobody has to accept a loss.
+#[test]
+#[ignore = "needs a cluster: cargo verify"]
+fn all_pods_on_ephemeral_disks_at_once_come_back_by_themselves_with_all_that_was_published() -> Result<()> {
+    Bed::of_test()?.in_namespace("group-restored", |namespace| {
+        let mirrored = Mirrored::start(namespace, ENGINE, AGENTS, PROPOSALS)?;
+        let acknowledged = mirrored.lose_all_pods(|_| Ok(()))?;
+        mirrored.judge(&acknowledged)
+    })
+}

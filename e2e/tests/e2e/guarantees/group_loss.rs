@@ -1,0 +1,272 @@
+//! A group that loses a quorum of its pods at once: what is lost is said before it happens and afterwards, nothing begins by
+//! itself in the place of what is lost, and a person lets the rest go on. With volumes nothing is lost.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use decree_e2e::agents::{Agent, status_of};
+use decree_e2e::client::Client;
+use decree_e2e::history::Fate;
+use decree_e2e::{Bed, Namespace, manifests};
+use serde_json::{Value, json};
+
+use super::group::{ENGINE, VOTERS, WHOLE, judge, leader, loaded, posts, start, tokens, under_load, whole};
+
+/// Who is not answered while nobody can order gives up after this.
+const IMPATIENT: Duration = Duration::from_secs(2);
+/// A loss is seen within this.
+const SEEN: Duration = Duration::from_secs(60);
+/// A group that lost its quorum does nothing by itself for so long.
+const RESTS: Duration = Duration::from_secs(15);
+const VOLUME: &str = "decree";
+
+#[test]
+#[ignore = "needs a cluster: cargo verify"]
+fn all_pods_on_ephemeral_disks_at_once_are_a_loss_that_a_person_accepts() -> Result<()> {
+    Bed::of_test()?.in_namespace("loss", |namespace| {
+        let service = start(namespace)?;
+        let before = namespace.wait_engine(ENGINE, "LogEphemeral", "True", SEEN)?;
+        println!("before: {}", message(&before, "LogEphemeral")?);
+        let history = loaded(&service, "lost", IMPATIENT, |progress| {
+            progress.wait(20)?;
+            kill(namespace, &pods(namespace)?)?;
+            std::thread::sleep(Duration::from_secs(5));
+            Ok(())
+        })?;
+        ensure!(history.count(Fate::Acknowledged) >= 20, "nothing was acknowledged that could be lost");
+        let lost = namespace.wait_group_condition(ENGINE, "QuorumLost", SEEN)?;
+        println!("lost: {}", message(&lost, "QuorumLost")?);
+        namespace.wait_engine(ENGINE, "QuorumLost", "True", SEEN)?;
+        let incarnation = incarnation(&lost)?;
+        annotate(namespace, "another")?;
+        println!(
+            "another: {}",
+            message(&namespace.wait_group_condition(ENGINE, "RecoverUnknown", SEEN)?, "RecoverUnknown")?
+        );
+        stands_still(namespace, &incarnation)?;
+
+        annotate(namespace, &incarnation)?;
+        whole(namespace, VOTERS, &BTreeSet::new())?;
+        let recovered = namespace.wait_group_condition(ENGINE, "Recovered", SEEN)?;
+        println!("after: {}", message(&recovered, "Recovered")?);
+        namespace.wait_engine(ENGINE, "Recovered", "True", SEEN)?;
+        let genesis = &recovered["status"]["genesis"];
+        ensure!(genesis["ancestors"][0]["incarnation"] == json!(incarnation), "{genesis}");
+        ensure!(genesis["ancestors"][0]["fork"].is_null(), "nothing was left: {genesis}");
+        let agents = namespace.wait_agents(ENGINE, VOTERS, WHOLE)?;
+        let history = posts(&service, "after", 20);
+        ensure!(history.count(Fate::Acknowledged) == 20, "some posts were not answered: {history:?}");
+        judge(namespace, &agents, &history)?;
+        // The word that is still there says nothing of this life.
+        kill(namespace, &pods(namespace)?)?;
+        let again = namespace.wait_group_condition(ENGINE, "QuorumLost", SEEN)?;
+        stands_still(namespace, &self::incarnation(&again)?)
+    })
+}
+
+#[test]
+#[ignore = "needs a cluster: cargo verify"]
+fn the_pod_that_is_left_goes_on_with_all_that_it_has() -> Result<()> {
+    Bed::of_test()?.in_namespace("survivor", |namespace| {
+        let service = start(namespace)?;
+        let leader = leader(namespace)?.pod;
+        let mut victims = pods(namespace)?;
+        let survivor = victims.iter().find(|pod| **pod != leader).context("find a follower")?.clone();
+        victims.retain(|pod| *pod != survivor);
+        let mut history = loaded(&service, "before", IMPATIENT, |progress| {
+            progress.wait(40)?;
+            // A pod that is deleted by force runs on for a moment, in which the rest could do without it.
+            victims.iter().try_for_each(|pod| namespace.kill_container(pod, "decree", "SIGSTOP"))?;
+            kill(namespace, &victims)?;
+            std::thread::sleep(Duration::from_secs(3));
+            Ok(())
+        })?;
+        let lost = namespace.wait_group_condition(ENGINE, "QuorumLost", SEEN)?;
+        println!("lost: {}", message(&lost, "QuorumLost")?);
+        let held = tokens(&Agent::of_pod(&namespace.get_json("pod", &survivor)?)?)?;
+        println!("{} of {} acknowledged are held", held.len(), history.count(Fate::Acknowledged));
+        ensure!(held.len() >= 40, "the survivor followed");
+        annotate(namespace, &incarnation(&lost)?)?;
+        whole(namespace, VOTERS, &victims.into_iter().collect())?;
+        println!(
+            "after: {}",
+            message(&namespace.wait_group_condition(ENGINE, "Recovered", SEEN)?, "Recovered")?
+        );
+        let agents = namespace.wait_agents(ENGINE, VOTERS, WHOLE)?;
+        let after = posts(&service, "after", 20);
+        ensure!(after.count(Fate::Acknowledged) == 20, "some posts were not answered: {after:?}");
+        history.lost_beyond(&held);
+        history.append(after);
+        judge(namespace, &agents, &history)?;
+        let now = tokens(&agents[0])?;
+        ensure!(now.starts_with(&held), "what the survivor had is the beginning of what all have");
+        Ok(())
+    })
+}
+
+#[test]
+#[ignore = "needs a cluster: cargo verify"]
+fn with_volumes_all_pods_at_once_come_back_whole() -> Result<()> {
+    Bed::of_test()?.in_namespace("kept", |namespace| {
+        let service = start_kept(namespace)?;
+        let group = namespace.get_json("consensusgroup", ENGINE)?;
+        ensure!(
+            status_of(&group, "LogEphemeral").is_none(),
+            "its disks outlive its pods: {}",
+            group["status"]
+        );
+        let (members, life) = (ids(&group), incarnation(&group)?);
+        let mut history = under_load(&service, "kept", |progress| {
+            for _ in 0..2 {
+                progress.wait(20)?;
+                kill(namespace, &pods(namespace)?)?;
+                progress.wait(20)?;
+                whole(namespace, VOTERS, &BTreeSet::new())?;
+            }
+            Ok(())
+        })?;
+        // With none left they are made one after the other, each once the one before is ready: the first is, without the others.
+        namespace.kubectl(&["delete", "statefulset", ENGINE, "--cascade=orphan"])?;
+        kill(namespace, &pods(namespace)?)?;
+        let mut ordered = manifests::kept_counters(ENGINE, VOTERS, VOLUME);
+        ordered["spec"]["podManagementPolicy"] = json!("OrderedReady");
+        namespace.apply(&ordered.to_string())?;
+        let agents = namespace.wait_agents(ENGINE, VOTERS, WHOLE)?;
+        whole(namespace, VOTERS, &BTreeSet::new())?;
+        let after = posts(&service, "after", 5);
+        ensure!(after.count(Fate::Acknowledged) == 5, "some posts were not answered: {after:?}");
+        history.append(after);
+        judge(namespace, &agents, &history)?;
+        let group = namespace.get_json("consensusgroup", ENGINE)?;
+        ensure!(
+            (ids(&group), incarnation(&group)?) == (members, life),
+            "the same members: {}",
+            group["status"]
+        );
+        Ok(())
+    })
+}
+
+#[test]
+#[ignore = "needs a cluster: cargo verify"]
+fn with_volumes_a_restart_takes_no_vote_and_any_two_disks_go_on() -> Result<()> {
+    Bed::of_test()?.in_namespace("votes", |namespace| {
+        let service = start_kept(namespace)?;
+        let group = namespace.get_json("consensusgroup", ENGINE)?;
+        let (members, life) = (ids(&group), incarnation(&group)?);
+        let mut history = under_load(&service, "restarted", |progress| {
+            progress.wait(20)?;
+            let pods = pods(namespace)?;
+            println!("deleted with grace: {}", pods.join(", "));
+            let names: Vec<&str> = pods.iter().map(String::as_str).collect();
+            namespace.kubectl(&[&["delete", "pod"][..], &names].concat())?;
+            progress.wait(20)?;
+            whole(namespace, VOTERS, &BTreeSet::new())
+        })?;
+        no_vote_was_taken(namespace)?;
+        // Of votes that are taken one after the other the greatest id's would be the last.
+        let last = members.last().context("find a member")?;
+        let all = group["status"]["members"].as_array().into_iter().flatten();
+        let pod = all.filter(|member| member["id"] == json!(last)).find_map(|member| member["pod"].as_str());
+        let claim = format!("{VOLUME}-{}", pod.context("find its pod")?);
+        history.append(under_load(&service, "scaled", |progress| {
+            progress.wait(20)?;
+            scale(namespace, 0)?;
+            namespace.wait("the pods to be gone", WHOLE, || Ok(pods(namespace)?.is_empty().then_some(())))?;
+            no_vote_was_taken(namespace)?;
+            println!("lost: {claim}");
+            namespace.kubectl(&["delete", "persistentvolumeclaim", &claim])?;
+            scale(namespace, VOTERS)?;
+            open_volumes(namespace)?;
+            progress.wait(20)?;
+            whole(namespace, VOTERS, &BTreeSet::new())
+        })?);
+        judge(namespace, &namespace.wait_agents(ENGINE, VOTERS, WHOLE)?, &history)?;
+        let group = namespace.get_json("consensusgroup", ENGINE)?;
+        let kept = ids(&group).intersection(&members).count();
+        ensure!((kept, incarnation(&group)?) == (VOTERS - 1, life), "two went on: {}", group["status"]);
+        Ok(())
+    })
+}
+
+/// A group of three whose sidecars have a volume each; gives a client of its Service.
+fn start_kept(namespace: &Namespace) -> Result<Client> {
+    namespace.apply(&manifests::group(ENGINE, VOTERS).to_string())?;
+    let mut engine = manifests::grouped_counter_engine(namespace.bed(), ENGINE);
+    engine["spec"]["sidecar"] = json!({"volume": {"name": VOLUME}});
+    namespace.apply(&engine.to_string())?;
+    namespace.apply(&manifests::kept_counters(ENGINE, VOTERS, VOLUME).to_string())?;
+    open_volumes(namespace)?;
+    namespace.wait_agents(ENGINE, VOTERS, WHOLE)?;
+    whole(namespace, VOTERS, &BTreeSet::new())?;
+    Ok(Client::new(format!("http://{}", namespace.service_address(ENGINE)?)))
+}
+
+fn ids(group: &Value) -> BTreeSet<String> {
+    let members = group["status"]["members"].as_array().into_iter().flatten();
+    members.filter_map(|member| member["id"].as_str().map(str::to_owned)).collect()
+}
+
+fn scale(namespace: &Namespace, pods: usize) -> Result<()> {
+    let replicas = format!("--replicas={pods}");
+    namespace.kubectl(&["scale", &format!("statefulset/{ENGINE}"), &replicas]).map(drop)
+}
+
+fn no_vote_was_taken(namespace: &Namespace) -> Result<()> {
+    let events = namespace.list_json("events", "")?;
+    let taken =
+        events.iter().find(|event| event["reason"] == "MemberRemoved" || event["reason"] == "MemberDemoted");
+    ensure!(taken.is_none(), "{taken:?}");
+    Ok(())
+}
+
+/// Of folders of a node Kubernetes makes no group's own, as it does of other volumes: a pod's `fsGroup` has no effect there.
+fn open_volumes(namespace: &Namespace) -> Result<()> {
+    let volumes = namespace.wait("a volume for each pod", SEEN, || {
+        let claims = namespace.list_json("persistentvolumeclaims", "")?;
+        let volumes =
+            claims.iter().filter_map(|claim| claim["spec"]["volumeName"].as_str().map(str::to_owned));
+        Ok(Some(volumes.collect::<Vec<_>>()).filter(|volumes| volumes.len() == VOTERS))
+    })?;
+    volumes.iter().try_for_each(|volume| namespace.bed().open_volume(volume))
+}
+
+fn pods(namespace: &Namespace) -> Result<Vec<String>> {
+    let pods = namespace.list_json("pods", &format!("{}={ENGINE}", manifests::ENGINE_LABEL))?;
+    Ok(pods.iter().filter_map(|pod| pod["metadata"]["name"].as_str().map(str::to_owned)).collect())
+}
+
+/// All of them at once, without any grace.
+fn kill(namespace: &Namespace, pods: &[String]) -> Result<()> {
+    println!("killed at once: {}", pods.join(", "));
+    let names: Vec<&str> = pods.iter().map(String::as_str).collect();
+    let delete = ["delete", "pod", "--grace-period=0", "--force", "--wait=false"];
+    namespace.kubectl(&[&delete[..], &names].concat()).map(drop)
+}
+
+fn message(object: &Value, condition: &str) -> Result<String> {
+    let conditions = object["status"]["conditions"].as_array().into_iter().flatten();
+    let found = conditions.into_iter().find(|each| each["type"] == condition);
+    found.and_then(|found| found["message"].as_str().map(str::to_owned)).context("find the condition")
+}
+
+fn incarnation(group: &Value) -> Result<String> {
+    group["status"]["genesis"]["incarnation"].as_str().map(str::to_owned).context("find the incarnation")
+}
+
+fn annotate(namespace: &Namespace, incarnation: &str) -> Result<()> {
+    let annotation = format!("decree.dev/recover={incarnation}");
+    namespace.kubectl(&["annotate", "consensusgroup", ENGINE, &annotation, "--overwrite"]).map(drop)
+}
+
+/// No other log is begun by itself, and nobody is ready.
+fn stands_still(namespace: &Namespace, life: &str) -> Result<()> {
+    std::thread::sleep(RESTS);
+    let group = namespace.wait_group_condition(ENGINE, "QuorumLost", SEEN)?;
+    ensure!(incarnation(&group)? == life, "another one has begun: {}", group["status"]["genesis"]);
+    let ready = namespace.list_json("pods", &format!("{}={ENGINE}", manifests::ENGINE_LABEL))?;
+    let ready = ready.iter().filter(|pod| decree_e2e::agents::is_serving(pod)).count();
+    ensure!(ready == 0, "{ready} pods are ready");
+    Ok(())
+}

@@ -1,0 +1,179 @@
+//! Members that are not as they should be, and callers that are none: a disk that fills up, a clock that is an hour ahead, the
+//! certificates of a deleted pod and of another engine's, garbage on the members' port. Nothing is lost, the sidecar stays
+//! small, and its log says who was refused.
+//!
+//! The gate sends 256 MiB of garbage; `DECREE_LONG=1` makes it 1 GiB.
+//!
+//! A clock that is an hour behind, and members that lead with such clocks, are in the sidecar's own tests.
+
+mod caller;
+mod full;
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::io::Write;
+use std::net::TcpStream;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use anyhow::{Context, Result, anyhow, ensure};
+use decree_e2e::agents::Agent;
+use decree_e2e::client::{Client, Request};
+use decree_e2e::usage::most_resident_kib;
+use decree_e2e::{Bed, Image, Namespace, images, install, manifests};
+use decree_wire::pod::{CONTAINER, port};
+use serde_json::json;
+
+use super::group::{ENGINE, VOTERS, WHOLE, judge, leader, start, under_load, whole};
+use super::group_remediation::gone;
+use caller::Caller;
+use full::refuses_until_there_is_room;
+
+/// Another engine, with one agent.
+const OTHER: &str = "other";
+/// Debian's, of the package libfaketime.
+const FAKETIME: &str = "/usr/lib/x86_64-linux-gnu/faketime/libfaketime.so.1";
+const LIMIT: Duration = Duration::from_secs(180);
+const FIFTY_MINUTES: u64 = 50 * 60;
+/// So many more are acknowledged after each thing that is done.
+const MORE: usize = 20;
+/// Bytes of garbage.
+const SHORT: usize = 256 << 20;
+const LONG: usize = 1 << 30;
+/// A sidecar may grow by so much meanwhile, of which the clients' commands take a part.
+const SLACK_KIB: u64 = 48 << 10;
+
+#[test]
+#[ignore = "needs a cluster: cargo verify"]
+fn clocks_strangers_and_garbage_cost_a_group_nothing() -> Result<()> {
+    let bed = Bed::of_test()?;
+    let ahead = an_hour_ahead(&bed)?;
+    images::load(&bed, &ahead)?;
+    bed.in_namespace("odd", |namespace| {
+        for manifest in [
+            manifests::group(OTHER, 1),
+            manifests::grouped_counter_engine(&bed, OTHER),
+            manifests::counters(OTHER, 1),
+        ] {
+            namespace.apply(&manifest.to_string())?;
+        }
+        let service = std::thread::scope(|scope| {
+            let full = scope.spawn(|| refuses_until_there_is_room(namespace, OTHER));
+            let service = start(namespace);
+            full.join().map_err(|_| anyhow!("the test of a full disk panicked"))??;
+            service
+        })?;
+        let member = leader(namespace)?;
+        let history = under_load(&service, "odd", |progress| {
+            let deleted = replace_another(namespace, &member, ahead.name())?;
+            progress.wait(MORE)?;
+            bring_document(namespace, &member)?;
+            is_refused(namespace, &member, &deleted, "gone")?;
+            let others = namespace.wait_agents(OTHER, 1, WHOLE)?;
+            let stranger = Caller::with_key_of(namespace, others.first().context("find the other agent")?)?;
+            is_refused(namespace, &member, &stranger, "engine")?;
+            takes_garbage(namespace, &member)?;
+            progress.wait(MORE)
+        })?;
+        judge(namespace, &namespace.wait_agents(ENGINE, VOTERS, WHOLE)?, &history)
+    })
+}
+
+/// The sidecar's image, in which it is an hour later.
+fn an_hour_ahead(bed: &Bed) -> Result<Image> {
+    let library = fs::read(FAKETIME).with_context(|| format!("read {FAKETIME}"))?;
+    let image = install::sidecar_image(bed, "sidecar-ahead")?.with_file("libfaketime.so.1", library);
+    // The clock on the wall alone: how long something takes is the same for all.
+    let image = image.with_environment("FAKETIME_DONT_FAKE_MONOTONIC", "1");
+    Ok(image.with_environment("FAKETIME", "+1h").with_environment("LD_PRELOAD", "/libfaketime.so.1"))
+}
+
+/// Has a pod with this image for its sidecar take the place of one beside `member`. Gives who has the certificate of the one that
+/// is gone, which was good as long as that was there.
+fn replace_another(namespace: &Namespace, member: &Agent, image: &str) -> Result<Caller> {
+    let before = namespace.wait_agents(ENGINE, VOTERS, WHOLE)?;
+    let going = before.iter().find(|agent| agent.pod != member.pod).context("find another member")?;
+    let caller = Caller::with_key_of(namespace, going)?;
+    namespace.wait("a member to be let in", LIMIT, || Ok(caller.is_let_in(member)?.then_some(())))?;
+
+    let patch = json!({"spec": {"sidecar": {"image": image}}}).to_string();
+    namespace.kubectl(&["patch", "decisionengine", ENGINE, "--type=merge", "-p", &patch])?;
+    // It is known by now what the next pod gets.
+    namespace.wait_engine_reason(ENGINE, "PodsOutdated", LIMIT)?;
+    namespace.delete_pod(&going.pod)?;
+    whole(namespace, VOTERS, &BTreeSet::from([going.pod.clone()]))?;
+
+    let after = namespace.wait_agents(ENGINE, VOTERS, WHOLE)?;
+    let new = after.iter().find(|agent| before.iter().all(|old| old.pod != agent.pod));
+    let clock = Caller::with_key_of(namespace, new.context("find the pod in its place")?)?.issued_at;
+    let now = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs();
+    ensure!(clock > now + FIFTY_MINUTES, "its clock is not ahead: {clock}, and here it is {now}");
+    Ok(caller)
+}
+
+/// Has a member's sidecar hear soon who is gone: a kubelet brings a Secret once a minute, and when its pod changes.
+fn bring_document(namespace: &Namespace, member: &Agent) -> Result<()> {
+    namespace.wait("the document to name who is gone", LIMIT, || {
+        Ok((!gone(namespace)?.is_empty()).then_some(()))
+    })?;
+    namespace.kubectl(&["annotate", "pod", &member.pod, "example.com/changed=true"]).map(drop)
+}
+
+/// Waits until a caller is not let in, and the member says who that was.
+fn is_refused(namespace: &Namespace, member: &Agent, caller: &Caller, reason: &str) -> Result<()> {
+    namespace.wait(&format!("{} to be refused", caller.pod), LIMIT, || {
+        ensure!(!caller.is_let_in(member)?, "it is let in");
+        tells(namespace, member, reason, &caller.pod).map(Some)
+    })
+}
+
+/// Fails unless a member has counted a refusal for this reason, and its log says whose it was.
+fn tells(namespace: &Namespace, member: &Agent, reason: &str, whose: &str) -> Result<()> {
+    let health = Client::new(format!("http://{}:{}", member.address, port::HEALTH));
+    let request = Request { method: "GET", path: "/metrics".to_owned(), ..Request::default() };
+    let metrics = health.send(&request)?.body;
+    let label = format!("reason=\"{reason}\"");
+    let mut refusals = metrics.lines().filter(|line| line.starts_with("decree_peer_refusals_total"));
+    ensure!(refusals.any(|line| line.contains(&label)), "no refusal is counted for {reason}");
+    let log = namespace.logs(&member.pod, CONTAINER)?;
+    let words = ["refused a peer", &format!("\"reason\":\"{reason}\""), whose];
+    let told = log.lines().any(|line| words.iter().all(|word| line.contains(word)));
+    ensure!(told, "no line of its log has {words:?}");
+    Ok(())
+}
+
+fn garbage() -> usize {
+    if std::env::var_os("DECREE_LONG").is_some() { LONG } else { SHORT }
+}
+
+/// Half of it is no TLS at all. The other half begins a handshake, with a first message that is as long as one may be.
+fn takes_garbage(namespace: &Namespace, member: &Agent) -> Result<()> {
+    let pod = namespace.get_json("pod", &member.pod)?;
+    let sidecar = namespace.bed().container_process(&pod, CONTAINER)?.id();
+    let before = most_resident_kib(sidecar)?;
+    let mut handshake = vec![0; 5 + (16 << 10)];
+    handshake[..9].copy_from_slice(&[22, 3, 1, 0x40, 0, 1, 0, 0xff, 0xff]);
+    for piece in [b"garbage ".repeat(2 << 10), handshake] {
+        flood(member, &piece, garbage() / 2)?;
+    }
+    namespace.wait("garbage to be refused", LIMIT, || tells(namespace, member, "handshake", "").map(Some))?;
+    let after = most_resident_kib(sidecar).context("find the same sidecar after the garbage")?;
+    println!("{} had {before} KiB at most before the garbage, and {after} KiB with it", member.pod);
+    ensure!(after < before + SLACK_KIB, "it grew from {before} KiB to {after} KiB");
+    Ok(())
+}
+
+/// Sends so many bytes, over one connection after the other: each is closed in the middle of it.
+fn flood(member: &Agent, piece: &[u8], bytes: usize) -> Result<()> {
+    let mut sent = 0;
+    while sent < bytes {
+        let mut stream =
+            TcpStream::connect((member.address.as_str(), port::PEERS)).context("call a member")?;
+        stream.set_write_timeout(Some(LIMIT))?;
+        while sent < bytes
+            && let Ok(taken @ 1..) = stream.write(piece)
+        {
+            sent += taken;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,109 @@
+//! The members of a group are cared for: one that has to be made anew lets another lead first, all of them may have to be at
+//! once, who was deleted can't come back with the certificate that it had, and who goes on with other timings than the spec has
+//! is named.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use decree_e2e::client::Client;
+use decree_e2e::history::Fate;
+use decree_e2e::{Bed, Namespace, manifests};
+use serde_json::Value;
+
+use super::group::{ENGINE, VOTERS, WHOLE, judge, leader, posts, whole};
+
+const LIMIT: Duration = Duration::from_secs(60);
+/// So many leaders are evicted at most, until one was seen to hand over.
+const LEADERS: usize = 3;
+
+#[test]
+#[ignore = "needs a cluster: cargo verify"]
+fn a_leader_hands_over_before_its_eviction_and_all_at_once_are_evicted_one_by_one() -> Result<()> {
+    Bed::of_test()?.in_namespace("heir", |namespace| {
+        // What the application writes outlives its container: where that ends by itself, only a new pod helps.
+        let service = start(namespace, &manifests::counters_on_disk(ENGINE, VOTERS))?;
+        let history = posts(&service, "before", 20);
+        ensure!(history.count(Fate::Acknowledged) == 20, "some posts were not answered: {history:?}");
+        for agent in namespace.wait_agents(ENGINE, VOTERS, WHOLE)? {
+            agent.read_after_barrier("/count")?;
+        }
+        let mut evicted = 1;
+        while !evicted_leader(namespace)?.contains("was asked to lead") {
+            // Another one led by then, or it took too long to hand over: it is evicted all the same.
+            evicted += 1;
+            ensure!(evicted <= LEADERS, "none of {LEADERS} leaders handed over");
+        }
+        // Now none is ready, which alone would keep each where it is: their group knows that it can do without one.
+        let before = namespace.wait_agents(ENGINE, VOTERS, WHOLE)?;
+        let before: BTreeSet<String> = before.into_iter().map(|agent| agent.pod).collect();
+        before.iter().try_for_each(|pod| namespace.kill_container(pod, "counter", "SIGKILL"))?;
+        whole(namespace, VOTERS, &before)?;
+        let agents = namespace.wait_agents(ENGINE, VOTERS, WHOLE)?;
+        judge(namespace, &agents, &history)
+    })
+}
+
+#[test]
+#[ignore = "needs a cluster: cargo verify"]
+fn pods_with_other_timings_are_named_and_peers_are_told_to_refuse_one_that_was_deleted() -> Result<()> {
+    Bed::of_test()?.in_namespace("gone", |namespace| {
+        start(namespace, &manifests::counters(ENGINE, VOTERS))?;
+        let pods = namespace.list_json("pods", &format!("app={ENGINE}"))?;
+        let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+        let first = pods.first().context("find a pod")?;
+        let (pod, uid) = (text(&first["metadata"]["name"]), text(&first["metadata"]["uid"]));
+        named_with_other_timings(namespace, &pod)?;
+        ensure!(!gone(namespace)?.contains(&uid), "{pod} is there");
+        namespace.delete_pod(&pod)?;
+        namespace.wait("the document to name it", LIMIT, || {
+            let gone = gone(namespace)?;
+            ensure!(gone == [uid.clone()], "{uid} is not all of {gone:?}");
+            Ok(Some(()))
+        })?;
+        whole(namespace, VOTERS, &BTreeSet::from([pod]))
+    })
+}
+
+/// Has the leader's pod made anew; gives what was said of its eviction.
+fn evicted_leader(namespace: &Namespace) -> Result<String> {
+    let leads = leader(namespace)?.pod;
+    namespace.kill_container(&leads, "counter", "SIGKILL")?;
+    let event = namespace.wait_event(&leads, "evicted by Decree", WHOLE)?;
+    let told = event["message"].as_str().unwrap_or_default().to_owned();
+    println!("{told}");
+    whole(namespace, VOTERS, &BTreeSet::from([leads]))?;
+    Ok(told)
+}
+
+/// Changes a timing, which members take with their next start, and waits until the group names this pod for it.
+fn named_with_other_timings(namespace: &Namespace, pod: &str) -> Result<()> {
+    let patch = r#"{"spec":{"electionTimeout":"2s"}}"#;
+    namespace.kubectl(&["patch", "consensusgroup", ENGINE, "--type=merge", "-p", patch])?;
+    namespace.wait("the group to name its pods", LIMIT, || {
+        let group = namespace.get_json("consensusgroup", ENGINE)?;
+        let conditions = group["status"]["conditions"].as_array().into_iter().flatten();
+        let mut outdated = conditions.filter(|condition| condition["type"] == "PodsOutdated");
+        let names = |condition: &Value| condition["message"].as_str().is_some_and(|text| text.contains(pod));
+        Ok(outdated.any(names).then_some(()))
+    })
+}
+
+/// Whom the engine's sidecars are told to refuse.
+pub(super) fn gone(namespace: &Namespace) -> Result<Vec<String>> {
+    let file = decree_wire::document::FILE;
+    let template = format!("go-template={{{{index .data \"{file}\" | base64decode}}}}");
+    let document = namespace.kubectl(&["get", "secret", &format!("decree-{ENGINE}"), "-o", &template])?;
+    let document: Value = serde_json::from_str(&document).context("read the document")?;
+    let gone = document["group"]["gone"].as_array().cloned().unwrap_or_default();
+    Ok(gone.iter().filter_map(|uid| uid.as_str().map(str::to_owned)).collect())
+}
+
+fn start(namespace: &Namespace, pods: &Value) -> Result<Client> {
+    namespace.apply(&manifests::group(ENGINE, VOTERS).to_string())?;
+    namespace.apply(&manifests::grouped_counter_engine(namespace.bed(), ENGINE).to_string())?;
+    namespace.apply(&pods.to_string())?;
+    namespace.wait_agents(ENGINE, VOTERS, WHOLE)?;
+    whole(namespace, VOTERS, &BTreeSet::new())?;
+    Ok(Client::new(format!("http://{}", namespace.service_address(ENGINE)?)))
+}

@@ -1,0 +1,125 @@
+//! A group follows the number of its pods, whoever sets that: a StatefulSet that starts one pod after the other and restarts
+//! them so, and a Deployment that an autoscaler takes to one and back.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use decree_e2e::agents::{Agent, status_of};
+use decree_e2e::client::{Client, Request};
+use decree_e2e::history::Fate;
+use decree_e2e::{Bed, Namespace, manifests};
+use serde_json::{Value, json};
+
+const ENGINE: &str = "tally";
+const VOTERS: usize = 3;
+const LIMIT: Duration = Duration::from_secs(60);
+const WHOLE: Duration = Duration::from_secs(300);
+/// So many are counted after each change.
+const POSTS: usize = 20;
+
+#[test]
+#[ignore = "needs a cluster: cargo verify"]
+fn a_stateful_set_starts_and_restarts_in_its_order() -> Result<()> {
+    Bed::of_test()?.in_namespace("ordered", |namespace| {
+        let mut pods = manifests::counters(ENGINE, VOTERS);
+        pods["kind"] = json!("StatefulSet");
+        pods["spec"]["serviceName"] = json!(ENGINE);
+        pods["spec"]["podManagementPolicy"] = json!("OrderedReady");
+        let service = start(namespace, &pods)?;
+        let mut posted = Vec::new();
+        post(&service, &mut posted)?;
+        let before = uids(namespace)?;
+        let set = format!("statefulset/{ENGINE}");
+        namespace.kubectl(&["rollout", "restart", &set])?;
+        namespace.kubectl(&["rollout", "status", &set, "--timeout=300s"])?;
+        namespace.wait_group(ENGINE, VOTERS, VOTERS, WHOLE)?;
+        let after = uids(namespace)?;
+        ensure!(
+            after.iter().all(|uid| !before.contains(uid)),
+            "pods of before are there: {before:?} {after:?}"
+        );
+        post(&service, &mut posted)?;
+        have_all(namespace, VOTERS, &posted)
+    })
+}
+
+#[test]
+#[ignore = "needs a cluster: cargo verify"]
+fn an_autoscaler_wants_five_three_one_and_three_again() -> Result<()> {
+    Bed::of_test()?.in_namespace("sizes", |namespace| {
+        let service = start(namespace, &manifests::counters(ENGINE, VOTERS))?;
+        let mut posted = Vec::new();
+        for pods in [5, VOTERS, 1, VOTERS] {
+            namespace.apply(&autoscaler(pods).to_string())?;
+            namespace.wait_group(ENGINE, pods, VOTERS.min(pods), WHOLE)?;
+            post(&service, &mut posted)?;
+            have_all(namespace, pods, &posted)?;
+            drains_are_blocked(namespace, pods == 1)?;
+        }
+        Ok(())
+    })
+}
+
+/// Whether the engine says that no drain takes its pods: the log ends with one that is alone.
+fn drains_are_blocked(namespace: &Namespace, blocked: bool) -> Result<()> {
+    namespace.wait("the engine to say whether its pods can be drained", LIMIT, || {
+        let engine = namespace.get_json("decisionengine", ENGINE)?;
+        let said = status_of(&engine, "DrainsBlocked") == Some("True");
+        ensure!(said == blocked, "{}", engine["status"]);
+        Ok(Some(()))
+    })
+}
+
+/// One that wants so many pods whatever it measures, so that nothing need be measured.
+fn autoscaler(pods: usize) -> Value {
+    json!({
+        "apiVersion": "autoscaling/v2",
+        "kind": "HorizontalPodAutoscaler",
+        "metadata": {"name": ENGINE},
+        "spec": {
+            "scaleTargetRef": {"apiVersion": "apps/v1", "kind": "Deployment", "name": ENGINE},
+            "minReplicas": pods,
+            "maxReplicas": pods,
+        },
+    })
+}
+
+/// Engine, group and pods, once as many vote as shall; gives a client of the engine's Service.
+fn start(namespace: &Namespace, pods: &Value) -> Result<Client> {
+    let (group, engine) =
+        (manifests::group(ENGINE, VOTERS), manifests::grouped_counter_engine(namespace.bed(), ENGINE));
+    for manifest in [&group, &engine, pods] {
+        namespace.apply(&manifest.to_string())?;
+    }
+    namespace.wait_group(ENGINE, VOTERS, VOTERS, WHOLE)?;
+    Ok(Client::patient(format!("http://{}", namespace.service_address(ENGINE)?), Duration::from_secs(5)))
+}
+
+fn uids(namespace: &Namespace) -> Result<Vec<String>> {
+    let uid = |pod: &Value| pod["metadata"]["uid"].as_str().map(str::to_owned).context("find a pod's uid");
+    namespace.agent_pods(ENGINE)?.iter().map(uid).collect()
+}
+
+fn post(service: &Client, posted: &mut Vec<String>) -> Result<()> {
+    for _ in 0..POSTS {
+        let (method, path, token) = ("POST", "/increment".to_owned(), format!("token-{}", posted.len()));
+        let request =
+            Request { method, path, id: Some(token.clone()), body: token.clone(), ..Request::default() };
+        let outcome = service.send_until_answered(&request, LIMIT);
+        ensure!(outcome.fate() == Fate::Acknowledged, "{token}: {:?}", outcome.last);
+        posted.push(token);
+    }
+    Ok(())
+}
+
+/// In every pod, once and in the order in which one client posted them.
+fn have_all(namespace: &Namespace, pods: usize, posted: &[String]) -> Result<()> {
+    let agents = namespace.wait_agents(ENGINE, pods, WHOLE)?;
+    namespace.wait_equal_digests(&agents, LIMIT)?;
+    for Agent { pod, address } in &agents {
+        let own = Client::new(format!("http://{address}:{}", manifests::COUNTER_PORT));
+        let tokens: Vec<String> = serde_json::from_value(own.get_json("/tokens")?)?;
+        ensure!(tokens == posted, "{pod} has {tokens:?}");
+    }
+    Ok(())
+}

@@ -1,0 +1,320 @@
+//! A command that kills the application each time halts every agent at its position, soon and visibly, and what stands
+//! behind it is applied once the application is mended, or the command is given up; a request that the application answers with
+//! 500 halts nobody.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use decree_e2e::agents::{Agent, status_of};
+use decree_e2e::client::{Client, Reply, Request};
+use decree_e2e::fold::Fold;
+use decree_e2e::{Bed, Namespace, manifests};
+use jiff::{SignedDuration, Timestamp};
+use serde_json::{Value, json};
+
+const ENGINE: &str = "tally";
+const AGENTS: usize = 3;
+const ATTEMPTS: u64 = 3;
+const LIMIT: Duration = Duration::from_secs(120);
+/// From the last attempt until the engine names it: what is promised.
+const SAID_WITHIN: SignedDuration = SignedDuration::from_secs(10);
+/// Commands before and behind the one that kills.
+const BEFORE: usize = 20;
+const BEHIND: usize = 5;
+
+#[test]
+#[ignore = "needs a cluster: cargo verify"]
+fn a_command_that_kills_halts_all_at_its_position() -> Result<()> {
+    Bed::of_test()?.in_namespace("poison", |namespace| {
+        let service = counters(namespace)?;
+        for number in 0..BEFORE {
+            acknowledged(&service, &increment(&format!("before-{number}")))?;
+        }
+        let topic = format!("decree.{}.{ENGINE}", namespace.name());
+        let deadly = post("/die", "deadly");
+        let address = namespace.service_address(ENGINE)?;
+        let patient = Client::patient(format!("http://{address}"), LIMIT);
+        let (seen, condition) = std::thread::scope(|scope| {
+            let halted = scope.spawn(|| wait_all_halted(namespace));
+            // The one who asks is told that nobody can say, and that repeating it is safe.
+            let asked = scope.spawn(|| patient.send(&deadly));
+            namespace.wait("the deadly command in the log", LIMIT, || {
+                Ok((Fold::of_topic(namespace.bed(), &topic)?.times("deadly") == 1).then_some(()))
+            })?;
+            produce_behind(namespace, &topic)?;
+            let reply = asked.join().map_err(|_| anyhow!("a client panicked"))?;
+            ensure!(reply.as_ref().is_ok_and(is_not_now), "the deadly command was answered {reply:?}");
+            halted.join().map_err(|_| anyhow!("who looks at the engine panicked"))?
+        })?;
+        let (pods, last) = wait_all_died(namespace, ATTEMPTS)?;
+        ensure_said_soon(&condition, seen, last)?;
+
+        let fold = Fold::of_topic(namespace.bed(), &topic)?;
+        let position = position_of(&fold, "deadly")?;
+        ensure!(condition.contains(&format!("position {position} ")), "the position {position} is not named");
+        for pod in &pods {
+            let agent = Agent::of_pod(pod)?;
+            // What the last death took is rebuilt, up to there and no further.
+            namespace.wait(&format!("{} to stand before position {position}", agent.pod), LIMIT, || {
+                let replica = agent.replica()?;
+                let stands = replica["state"] == "Halted" && replica["position"] == position - 1;
+                if stands { Ok(Some(())) } else { bail!("{replica}") }
+            })?;
+            let deaths = deaths(&namespace.get_json("pod", &agent.pod)?);
+            ensure!(deaths == ATTEMPTS, "{}: the application died {deaths} times", agent.pod);
+        }
+        ensure!(position_of(&fold, &behind(0))? > position, "what was produced behind it stands before it");
+        for number in 0..BEHIND {
+            ensure!(fold.times(&behind(number)) == 1, "{} is lost", behind(number));
+        }
+        for agent in pods.iter().map(Agent::of_pod) {
+            let reply = agent?.replicated().send(&increment("after"))?;
+            ensure!(is_not_now(&reply), "a proposal to a halted agent was answered {reply:?}");
+        }
+        give_up(namespace, &condition, position)?;
+        let reply = service.send(&deadly)?;
+        ensure!(
+            reply.status == 422 && reply.body.contains("was given up"),
+            "its proposer was told {reply:?}"
+        );
+        Ok(())
+    })
+}
+
+/// Does what the engine's condition says where the application can't be mended.
+fn give_up(namespace: &Namespace, condition: &str, position: u64) -> Result<()> {
+    let start = Instant::now();
+    let word = format!("decree.dev/skip={position}");
+    ensure!(condition.contains(&word), "how to give it up is not said: {condition}");
+    namespace.kubectl(&["annotate", "decisionengine", ENGINE, "--overwrite", &word])?;
+    let agents = all_go_on(namespace, BEHIND)?;
+    namespace.wait_equal_digests(&agents, LIMIT)?;
+    let skipped = namespace.get_json("decisionengine", ENGINE)?["status"]["skipped"].clone();
+    ensure!(skipped[0]["position"] == position, "the engine does not remember it: {skipped}");
+    println!("given up {:.1} s later", start.elapsed().as_secs_f64());
+    Ok(())
+}
+
+/// Does what the engine's condition says: the application is mended, and its pods are made anew.
+fn mend(namespace: &Namespace, mut counters: Value) -> Result<()> {
+    let start = Instant::now();
+    let arguments = &mut counters["spec"]["template"]["spec"]["containers"][0]["args"];
+    arguments.as_array_mut().context("find the application's arguments")?.push(json!("--mended"));
+    // None of them is ready: there is nobody to spare.
+    counters["spec"]["strategy"] = json!({"rollingUpdate": {"maxSurge": "100%", "maxUnavailable": "100%"}});
+    namespace.apply(&counters.to_string())?;
+    all_go_on(namespace, 0)?;
+    println!("mended and applied {:.1} s later", start.elapsed().as_secs_f64());
+    Ok(())
+}
+
+/// Waits until all agents have applied what stands before the deadly command, and so many behind it.
+fn all_go_on(namespace: &Namespace, behind_it: usize) -> Result<Vec<Agent>> {
+    // A kubelet may bring a Secret's change late, and there are two.
+    let agents = namespace.wait_agents(ENGINE, AGENTS, 2 * LIMIT)?;
+    let before = (0..BEFORE).map(|number| json!(format!("before-{number}")));
+    let expected: Vec<Value> = before.chain((0..behind_it).map(|number| json!(behind(number)))).collect();
+    for agent in &agents {
+        let tokens = agent.read_after_barrier("/tokens")?;
+        let applied = tokens.as_array().context("read a list of tokens")?;
+        ensure!(applied.starts_with(&expected), "{} has applied {tokens}", agent.pod);
+    }
+    namespace.wait("no word of halted agents", LIMIT, || {
+        let engine = namespace.get_json("decisionengine", ENGINE)?;
+        if status_of(&engine, "AgentHalted").is_none() { Ok(Some(())) } else { bail!("{}", engine["status"]) }
+    })?;
+    Ok(agents)
+}
+
+/// What it wrote outlives its container, so each attempt takes a pod, and all that its sidecar knew of it.
+#[test]
+#[ignore = "needs a cluster: cargo verify"]
+fn a_command_that_kills_one_pod_after_the_other_halts_all() -> Result<()> {
+    const PODS: u64 = 2;
+    /// Longer than an owner's pods are left alone after the first evictions.
+    const QUIET: Duration = Duration::from_secs(30);
+    Bed::of_test()?.in_namespace("deadly", |namespace| {
+        let service = agents(namespace, PODS, &manifests::counters_on_disk(ENGINE, AGENTS))?;
+        for number in 0..BEFORE {
+            acknowledged(&service, &increment(&format!("before-{number}")))?;
+        }
+        let topic = format!("decree.{}.{ENGINE}", namespace.name());
+        let address = namespace.service_address(ENGINE)?;
+        let patient = Client::patient(format!("http://{address}"), LIMIT);
+        let (seen, condition) = std::thread::scope(|scope| {
+            let halted = scope.spawn(|| wait_all_halted(namespace));
+            // Its agent may be the one that is evicted, and its connection with it.
+            let reply = patient.send(&post("/die", "deadly"));
+            ensure!(reply.as_ref().map_or(true, is_not_now), "the deadly command was answered {reply:?}");
+            halted.join().map_err(|_| anyhow!("who looks at the engine panicked"))?
+        })?;
+        let (_, died) = wait_all_died(namespace, 1)?;
+        ensure_said_soon(&condition, seen, died)?;
+        let position = position_of(&Fold::of_topic(namespace.bed(), &topic)?, "deadly")?;
+        ensure!(condition.contains(&format!("position {position} ")), "the position {position} is not named");
+
+        let uids = || -> Result<Vec<String>> {
+            let mut uids: Vec<String> =
+                agents_there(namespace)?.iter().map(|pod| pod["metadata"]["uid"].to_string()).collect();
+            uids.sort();
+            Ok(uids)
+        };
+        let before = uids()?;
+        std::thread::sleep(QUIET);
+        ensure!(uids()? == before, "pods went on being evicted");
+        let engine = namespace.get_json("decisionengine", ENGINE)?;
+        ensure!(engine["status"]["agents"]["halted"] == AGENTS, "{}", engine["status"]);
+        let events = namespace.list_json("events", "")?;
+        let evicted = events.iter().filter(|event| event["reason"] == "Evicted").count();
+        println!("{evicted} pods were evicted");
+        ensure!((1..=AGENTS).contains(&evicted), "{evicted} pods were evicted");
+        mend(namespace, manifests::counters_on_disk(ENGINE, AGENTS))
+    })
+}
+
+#[test]
+#[ignore = "needs a cluster: cargo verify"]
+fn a_500_halts_nobody() -> Result<()> {
+    Bed::of_test()?.in_namespace("failing", |namespace| {
+        let service = counters(namespace)?;
+        for number in 0..2 * ATTEMPTS {
+            let request = post("/fail", &format!("failing-{number}"));
+            let reply = service.send_until_answered(&request, LIMIT).last?;
+            ensure!(
+                reply.status == 500 && reply.body.contains("as you wish"),
+                "not its own answer: {reply:?}"
+            );
+            acknowledged(&service, &increment(&format!("between-{number}")))?;
+        }
+        let agents = namespace.wait_agents(ENGINE, AGENTS, LIMIT)?;
+        namespace.wait_equal_digests(&agents, LIMIT)?;
+        for agent in &agents {
+            ensure!(agent.replica()?["state"] == "Running", "{:?}", agent.replica());
+            let count = agent.read_after_barrier("/count")?;
+            ensure!(count["count"] == 2 * ATTEMPTS, "{}: {count}", agent.pod);
+        }
+        Ok(())
+    })
+}
+
+fn counters(namespace: &Namespace) -> Result<Client> {
+    agents(namespace, ATTEMPTS, &manifests::counters(ENGINE, AGENTS))
+}
+
+fn agents(namespace: &Namespace, attempts: u64, deployment: &Value) -> Result<Client> {
+    let mut engine = manifests::counter_engine(namespace.bed(), ENGINE);
+    engine["spec"]["agents"][0]["app"]["maxAttempts"] = json!(attempts);
+    namespace.apply(&engine.to_string())?;
+    namespace.apply(&deployment.to_string())?;
+    namespace.wait_agents(ENGINE, AGENTS, LIMIT)?;
+    Ok(Client::new(format!("http://{}", namespace.service_address(ENGINE)?)))
+}
+
+fn post(path: &str, id: &str) -> Request {
+    let (path, body) = (path.to_owned(), id.to_owned());
+    Request { method: "POST", path, id: Some(id.to_owned()), body, ..Request::default() }
+}
+
+fn increment(token: &str) -> Request {
+    post("/increment", token)
+}
+
+fn behind(number: usize) -> String {
+    format!("behind-{number}")
+}
+
+fn acknowledged(service: &Client, request: &Request) -> Result<()> {
+    let reply = service.send_until_answered(request, LIMIT).last?;
+    ensure!(reply.status == 200, "{request:?} was answered {reply:?}");
+    Ok(())
+}
+
+/// Not now, perhaps later, and repeating it is safe.
+fn is_not_now(reply: &Reply) -> bool {
+    matches!(reply.status, 503 | 504)
+}
+
+/// As a Kafka client that knows how replicated requests are written: no agent may take any now.
+fn produce_behind(namespace: &Namespace, topic: &str) -> Result<()> {
+    let lines: String = (0..BEHIND)
+        .map(|number| {
+            let token = behind(number);
+            let headers = [
+                "ce_specversion:1.0",
+                &format!("ce_id:{token}"),
+                "ce_type:dev.decree.http",
+                "ce_decreemethod:POST",
+                "ce_decreetarget:/increment",
+            ];
+            format!("{}\t{token}\n", headers.join(","))
+        })
+        .collect();
+    let arguments = ["--topic", topic, "--property", "parse.headers=true"];
+    namespace.bed().kafka_tool("kafka-console-producer", &arguments, Some(&lines)).map(drop)
+}
+
+/// The moment at which the engine was seen to say so of all agents, and its words.
+fn wait_all_halted(namespace: &Namespace) -> Result<(Timestamp, String)> {
+    let start = Instant::now();
+    let said = namespace.wait("all agents halted, in the engine's status", LIMIT, || {
+        let status = namespace.get_json("decisionengine", ENGINE)?["status"].clone();
+        let seen = Timestamp::now();
+        let mut conditions = status["conditions"].as_array().into_iter().flatten();
+        let halted = conditions.find(|condition| condition["type"] == "AgentHalted");
+        match halted {
+            Some(condition) if status["agents"]["halted"] == AGENTS && condition["status"] == "True" => {
+                Ok(Some((seen, condition["message"].as_str().unwrap_or_default().to_owned())))
+            }
+            _ => bail!("{status}"),
+        }
+    })?;
+    println!("all halted {:.1} s after the command was sent", start.elapsed().as_secs_f64());
+    Ok(said)
+}
+
+/// Pods of agents but those that are on their way out, which may take a while.
+fn agents_there(namespace: &Namespace) -> Result<Vec<Value>> {
+    let mut pods = namespace.agent_pods(ENGINE)?;
+    pods.retain(|pod| pod["metadata"]["deletionTimestamp"].is_null());
+    Ok(pods)
+}
+
+fn ensure_said_soon(condition: &str, seen: Timestamp, last: Option<Timestamp>) -> Result<()> {
+    let Some(last) = last else {
+        println!("{condition}\nnobody knows when the last attempt was");
+        return Ok(());
+    };
+    let said_after = seen.duration_since(last);
+    println!("{condition}\nsaid {:.1} s after the last attempt", said_after.as_secs_f64());
+    ensure!(said_after <= SAID_WITHIN, "it took longer than {SAID_WITHIN}");
+    Ok(())
+}
+
+/// The agents' pods once each shows so many deaths of its application, which a kubelet says a moment later; and when the last of
+/// them was, if that is known.
+fn wait_all_died(namespace: &Namespace, times: u64) -> Result<(Vec<Value>, Option<Timestamp>)> {
+    let pods = namespace.wait("each pod to show its application's last death", LIMIT, || {
+        let pods = agents_there(namespace)?;
+        let died: Vec<u64> = pods.iter().map(deaths).collect();
+        ensure!(died.iter().all(|died| *died >= times), "they have died {died:?} times");
+        Ok(Some(pods))
+    })?;
+    // A kubelet that removed a dead container before it looked how that ended never says when, and that one may be the last.
+    let finished: Option<Vec<_>> = pods
+        .iter()
+        .map(|pod| pod["status"]["containerStatuses"][0]["lastState"]["terminated"]["finishedAt"].as_str())
+        .collect();
+    let finished = finished.unwrap_or_default().into_iter();
+    let finished = finished.map(|text| text.parse::<Timestamp>().with_context(|| format!("read {text:?}")));
+    let last = finished.collect::<Result<Vec<_>>>()?.into_iter().max();
+    Ok((pods, last))
+}
+
+fn deaths(pod: &Value) -> u64 {
+    pod["status"]["containerStatuses"][0]["restartCount"].as_u64().unwrap_or(0)
+}
+
+fn position_of(fold: &Fold, id: &str) -> Result<u64> {
+    let found = fold.commands.iter().find(|command| command.id.as_deref() == Some(id));
+    found.map(|command| command.position).with_context(|| format!("find {id} in the log"))
+}

@@ -1,0 +1,57 @@
+//! An agent that falls silent is called suspect by name within seconds, and no longer when it is heard again.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, bail};
+use decree_e2e::{Bed, Namespace, manifests};
+use decree_wire::pod::CONTAINER;
+use serde_json::Value;
+
+const ENGINE: &str = "ledger";
+/// It takes seconds, which begin anew where the other agent is not heard for a moment. After a minute the kubelet restarts a
+/// sidecar that stands still.
+const LIMIT: Duration = Duration::from_secs(45);
+
+#[test]
+#[ignore = "needs a cluster: cargo verify"]
+fn a_silent_agent_is_suspect_until_it_is_heard() -> Result<()> {
+    Bed::of_test()?.in_namespace("suspect", |namespace| {
+        namespace.apply(&manifests::recorder_engine(namespace.bed(), ENGINE).to_string())?;
+        namespace.apply(&manifests::recorders(ENGINE, 2, &[]).to_string())?;
+        let agents = namespace.wait_agents(ENGINE, 2, Duration::from_secs(120))?;
+        wait_suspects(namespace, 0, Duration::from_secs(60))?;
+
+        let silent = &agents[0].pod;
+        let stopped = namespace.stop_container(silent, CONTAINER)?;
+        let start = Instant::now();
+        let status = wait_suspects(namespace, 1, LIMIT)?;
+        println!("{silent} was suspect after {:?}", start.elapsed());
+        named(namespace, &status, silent)?;
+        drop(stopped);
+        wait_suspects(namespace, 0, LIMIT)?;
+        namespace.wait_agents(ENGINE, 2, Duration::from_secs(60)).map(drop)
+    })
+}
+
+fn wait_suspects(namespace: &Namespace, count: u64, limit: Duration) -> Result<Value> {
+    namespace.wait(&format!("{count} suspects"), limit, || {
+        let status = namespace.get_json("decisionengine", ENGINE)?["status"].clone();
+        if status["agents"]["suspect"] == count && status["agents"]["total"] == 2 {
+            return Ok(Some(status));
+        }
+        bail!("{status}")
+    })
+}
+
+/// In a condition of the engine, or in an Event about it.
+fn named(namespace: &Namespace, status: &Value, pod: &str) -> Result<()> {
+    if let Some(condition) =
+        status["conditions"].as_array().into_iter().flatten().find(|each| each.to_string().contains(pod))
+    {
+        println!("{condition}");
+        return Ok(());
+    }
+    let event = namespace.wait_event(ENGINE, pod, LIMIT)?;
+    println!("{}: {}", event["reason"], event["message"]);
+    Ok(())
+}

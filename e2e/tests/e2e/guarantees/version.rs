@@ -1,0 +1,99 @@
+//! An engine's version is raised: agents that understand it go on, the others stand before it, nothing is lost, and it never
+//! falls.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
+use decree_e2e::agents::{Agent, ensure_once_and_alike};
+use decree_e2e::client::{Client, Request};
+use decree_e2e::{Bed, Namespace, manifests};
+use decree_wire::pod::port;
+use serde_json::{Value, json};
+
+const ENGINE: &str = "ledger";
+const LIMIT: Duration = Duration::from_secs(60);
+/// So many before the version rises, and as many behind.
+const COMMANDS: usize = 10;
+
+#[test]
+#[ignore = "needs a cluster: cargo verify"]
+fn a_raised_version_leaves_old_agents_behind_and_loses_nothing() -> Result<()> {
+    Bed::of_test()?.in_namespace("version", |namespace| {
+        let mut engine = manifests::replicated_recorder_engine(namespace.bed(), ENGINE);
+        let mut say = |version: u32| {
+            engine["spec"]["version"] = json!(version);
+            namespace.apply(&engine.to_string())
+        };
+        say(1)?;
+        namespace.apply(&recorders("old", 1, 1).to_string())?;
+        namespace.apply(&recorders("new", 2, 1).to_string())?;
+        let agents = namespace.wait_agents(ENGINE, 3, Duration::from_secs(120))?;
+        let old = agents.iter().find(|agent| agent.pod.starts_with("old-")).context("find the old agent")?;
+        let service = Client::new(format!("http://{}", namespace.service_address(ENGINE)?));
+        record(&service, "before")?;
+
+        say(2)?;
+        let waits = namespace.wait_engine_reason(ENGINE, "VersionPending", LIMIT)?;
+        println!("{}", waits["message"]);
+        namespace.apply(&recorders("new", 2, 2).to_string())?;
+        wait_version(namespace, 2)?;
+        record(&service, "behind")?;
+        let new = namespace.wait_ready_pods("app=new", 2, LIMIT)?;
+        let new: Vec<Agent> = new.iter().map(Agent::of_pod).collect::<Result<_>>()?;
+        new.iter().try_for_each(|agent| agent.wait_recorded(2 * COMMANDS, LIMIT).map(drop))?;
+        let recorded = ensure_once_and_alike(&new)?;
+        ensure!(recorded.len() == 2 * COMMANDS, "{} were recorded", recorded.len());
+        stands_behind(namespace, old)?;
+
+        say(1)?;
+        let behind = namespace.wait_engine_reason(ENGINE, "VersionBehindLog", LIMIT)?;
+        println!("{}", behind["message"]);
+        wait_version(namespace, 2)
+    })
+}
+
+/// Recorders that are said to understand this version, in a Deployment of their own.
+fn recorders(name: &str, replicas: usize, version: u32) -> Value {
+    let mut deployment = manifests::recorders(ENGINE, replicas, &[]);
+    deployment["metadata"]["name"] = json!(name);
+    deployment["spec"]["selector"]["matchLabels"]["app"] = json!(name);
+    deployment["spec"]["strategy"] = json!({"rollingUpdate": {"maxSurge": "100%"}});
+    let template = &mut deployment["spec"]["template"]["metadata"];
+    template["labels"]["app"] = json!(name);
+    template["annotations"] = json!({"decree.dev/version": version.to_string()});
+    deployment
+}
+
+fn record(service: &Client, when: &str) -> Result<()> {
+    for number in 0..COMMANDS {
+        let id = format!("{when}-{number}");
+        let (path, body) = ("/decisions".to_owned(), id.clone());
+        let request = Request { method: "POST", path, id: Some(id), body, ..Request::default() };
+        let reply = service.send_until_answered(&request, LIMIT).last?;
+        ensure!(reply.status == 200, "{request:?} was answered {reply:?}");
+    }
+    Ok(())
+}
+
+fn wait_version(namespace: &Namespace, version: u32) -> Result<()> {
+    namespace.wait(&format!("version {version} of the log"), LIMIT, || {
+        let engine = namespace.get_json("decisionengine", ENGINE)?;
+        if engine["status"]["version"] == version { Ok(Some(())) } else { bail!("{}", engine["status"]) }
+    })
+}
+
+/// It has what was ordered before the version rose, says why it stands, and orders nothing more.
+fn stands_behind(namespace: &Namespace, old: &Agent) -> Result<()> {
+    namespace.wait("the old agent to stand still", LIMIT, || {
+        let replica = old.replica()?;
+        ensure!(replica["state"] == "Halted" && replica["trouble"]["reason"] == "VersionBehind", "{replica}");
+        Ok(Some(()))
+    })?;
+    let recorded = old.recorded()?.len();
+    ensure!(recorded == COMMANDS, "{} has recorded {recorded}", old.pod);
+    let way = namespace.forward(&old.pod, port::API)?;
+    let (path, body) = ("/v1/commands".to_owned(), "late".to_owned());
+    let reply = way.client().send(&Request { method: "POST", path, body, ..Request::default() })?;
+    ensure!(reply.status == 409 && reply.body.contains("version-behind"), "{reply:?}");
+    Ok(())
+}

@@ -1,0 +1,337 @@
+//! Decree comes by Helm or by plain `kubectl apply`, and what is applied twice changes nothing.
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use anyhow::{Context, Result, anyhow, ensure};
+use decree_e2e::install::{self, NAMESPACE, RELEASE};
+use decree_e2e::parts::progress::Progress;
+use decree_e2e::{Bed, Namespace, manifests};
+use serde_json::{Value, json};
+
+const ENGINE: &str = "ledger";
+const LIMIT: Duration = Duration::from_secs(60);
+const CHARTS: [&str; 2] = ["decree-crds", "decree"];
+
+/// There is one installation.
+static INSTALLATION: Mutex<()> = Mutex::new(());
+
+#[test]
+#[ignore = "needs a cluster: cargo verify"]
+fn charts_are_well_formed() -> Result<()> {
+    let bed = Bed::of_test()?;
+    for chart in CHARTS {
+        bed.helm(&["lint", "--strict", &path(chart)])?;
+    }
+    // As a dependency of somebody's own chart, which says whether it is wanted.
+    let rendered = bed.helm(&["template", "decree-crds", &path("decree-crds"), "--set", "enabled=true"])?;
+    ensure!(rendered.contains("kind: CustomResourceDefinition"), "no definitions in {rendered}");
+    let values = install::values(&bed);
+    let template_as = |release: &str, more: &[&str]| {
+        let chart = path("decree");
+        let values = values.iter().flat_map(|value| ["--set", value.as_str()]);
+        bed.helm(
+            &["template", release, &chart]
+                .into_iter()
+                .chain(values)
+                .chain(more.iter().copied())
+                .collect::<Vec<_>>(),
+        )
+    };
+    let template = |more: &[&str]| template_as("decree", more);
+    let all = "serviceMonitor.enabled=true,serviceMonitor.labels.a=b,replicas=3,priorityClassName=p,nodeSelector.a=b,\
+               webhook.port=9443,enabled=true";
+    let rendered = template(&["--set", all])?;
+    for part in [
+        "kind: ServiceMonitor",
+        "replicas: 3",
+        "kind: PodDisruptionBudget",
+        "aggregate-to-view",
+        "pre-delete",
+        "containerPort: 9443",
+    ] {
+        ensure!(rendered.contains(part), "no {part} in {rendered}");
+    }
+    for refusal in ["sidecar.istio.io/inject: \"false\"", "linkerd.io/inject: disabled"] {
+        ensure!(rendered.matches(refusal).count() == 2, "{refusal} is not on both pods");
+    }
+    // Whatever a release is called, its webhook's turn is before those of service meshes.
+    let named = template_as("platform", &[])?;
+    let configuration = "kind: MutatingWebhookConfiguration\nmetadata:\n  name: decree-platform-decree\n";
+    ensure!(named.contains(configuration), "no {configuration} in {named}");
+    // OpenShift refuses users that are not the namespace's own.
+    let named = "runAsUser";
+    ensure!(rendered.contains(named), "no {named} in {rendered}");
+    let rendered = template(&["--api-versions", "security.openshift.io/v1"])?;
+    ensure!(!rendered.contains(named), "a {named} in {rendered}");
+    ensure!(template(&["--set", "replicas=many"]).is_err(), "a value of the wrong kind was taken");
+    let nameless = template(&["--set", "sidecar.image.repository="]).map_err(|error| format!("{error:#}"));
+    ensure!(
+        nameless.as_ref().is_err_and(|message| message.contains("set sidecar.image.repository to")),
+        "without an image: {nameless:?}"
+    );
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs a cluster: cargo verify"]
+fn applied_twice_an_engine_changes_nothing() -> Result<()> {
+    let _alone = INSTALLATION.lock();
+    Bed::of_test()?.in_namespace("twice", |namespace| {
+        let engine = manifests::recorder_engine(namespace.bed(), ENGINE).to_string();
+        apply_server_side(namespace.bed(), namespace.name(), &engine)?;
+        let before = namespace.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
+        let objects = ["secret", "decisionengine"];
+        let versions = owned(namespace, &objects)?;
+        apply_server_side(namespace.bed(), namespace.name(), &engine)?;
+        let difference = namespace.bed().kubectl_with_input(
+            &["--namespace", namespace.name(), "diff", "--server-side", "--field-manager=gitops", "-f", "-"],
+            &engine,
+        );
+        ensure!(difference.as_ref().is_ok_and(|text| text.trim().is_empty()), "{difference:?}");
+        let after = namespace.get_json("decisionengine", ENGINE)?;
+        ensure!(before["metadata"]["generation"] == after["metadata"]["generation"], "the spec was changed");
+        // A change that is in no document has the operator look again; what it then writes must be what is there.
+        let patch = r#"{"spec":{"failureDetection":{"suspectAfter":4}}}"#;
+        namespace.kubectl(&["patch", "decisionengine", ENGINE, "--type=merge", "-p", patch])?;
+        namespace.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
+        let again = owned(namespace, &objects[..1])?;
+        ensure!(
+            again.iter().all(|(object, version)| versions.get(object) == Some(version)),
+            "{versions:?}, {again:?}"
+        );
+        Ok(())
+    })
+}
+
+#[test]
+#[ignore = "needs a cluster: cargo verify"]
+fn plain_kubectl_apply_installs_it_as_helm_does() -> Result<()> {
+    let _alone = INSTALLATION.lock();
+    let bed = Bed::of_test()?;
+    works(&bed, "by-helm")?;
+    bed.helm(&["uninstall", RELEASE, "--namespace", NAMESPACE, "--wait", "--timeout", "120s"])?;
+    let result = install_plainly(&bed)
+        .and_then(|()| works(&bed, "by-kubectl"))
+        .and_then(|()| remove_plainly_and_let_go(&bed));
+    // What Helm is to own must not be there already.
+    let removed = remove_plainly(&bed);
+    let restored = install::helm(&bed, &Progress::new());
+    result.and(removed).and(restored)?;
+    works(&bed, "by-helm-again")
+}
+
+#[test]
+#[ignore = "needs a cluster: cargo verify"]
+fn upgraded_uninstalled_and_installed_again_it_harms_nothing_that_runs() -> Result<()> {
+    let _alone = INSTALLATION.lock();
+    let bed = Bed::of_test()?;
+    bed.in_namespace("kept", |namespace| {
+        namespace.apply(&manifests::recorder_engine(&bed, ENGINE).to_string())?;
+        let first = namespace.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
+        namespace.apply(&manifests::recorders(ENGINE, 1, &[]).to_string())?;
+        let agents = namespace.wait_agents(ENGINE, 1, Duration::from_secs(120))?;
+        let lives = |namespace: &Namespace| -> Result<Value> {
+            let pod = namespace.get_json("pod", &agents[0].pod)?;
+            let starts = |kind: &str| pod["status"][kind][0]["restartCount"].clone();
+            let uid = pod["metadata"]["uid"].clone();
+            Ok(json!([uid, starts("containerStatuses"), starts("initContainerStatuses")]))
+        };
+        let before = lives(namespace)?;
+
+        let chart = path("decree");
+        let values = ["--set", "logLevel=debug", "--set", "replicas=1", "--set", "webhook.timeoutSeconds=15"];
+        let place = ["--namespace", NAMESPACE, "--reuse-values", "--wait", "--timeout", "180s"];
+        let upgrade = [&["upgrade", RELEASE, &chart][..], &place, &values].concat();
+        admitting(namespace, || {
+            bed.helm(&upgrade)?;
+            let operators = format!("app.kubernetes.io/instance={RELEASE}");
+            namespace.wait("the operators from before to be gone", LIMIT, || {
+                Ok((bed.list(NAMESPACE, "pods", &operators)?.len() == 1).then_some(()))
+            })
+        })?;
+        works(&bed, "upgraded")?;
+        ensure!(lives(namespace)? == before, "an upgrade restarted an agent");
+
+        let authority = namespace.wait("the peers' authority", LIMIT, || {
+            Ok(Some(peers_authority(&bed)?).filter(|authority| !authority.is_empty()))
+        })?;
+        let restored = without_an_operator(&bed, namespace);
+        install::helm(&bed, &Progress::new())?;
+        restored?;
+        ensure!(peers_authority(&bed)? == authority, "members of groups would not know the next operator");
+        let after = namespace.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
+        ensure!(first["metadata"]["uid"] == after["metadata"]["uid"], "another engine");
+        ensure!(first["status"]["topic"]["id"] == after["status"]["topic"]["id"], "another log");
+        ensure!(lives(namespace)? == before, "an agent was restarted");
+        // The pod that began without a sidecar is found, and made anew.
+        namespace.wait_agents(ENGINE, 2, Duration::from_secs(240)).map(drop)
+    })
+}
+
+/// Does something while labelled pods are created all the time, dry, and none of them is refused.
+fn admitting<T>(namespace: &Namespace, work: impl FnOnce() -> Result<T>) -> Result<T> {
+    let (pod, over) = (manifests::recorder_pod(ENGINE).to_string(), AtomicBool::new(false));
+    let create = ["--namespace", namespace.name(), "create", "--dry-run=server", "-f", "-"];
+    std::thread::scope(|scope| {
+        let client = scope.spawn(|| -> Result<()> {
+            while !over.load(Ordering::Relaxed) {
+                namespace.bed().kubectl_with_input(&create, &pod).context("create a pod meanwhile")?;
+            }
+            Ok(())
+        });
+        let done = work();
+        over.store(true, Ordering::Relaxed);
+        client.join().map_err(|_| anyhow!("a client panicked"))??;
+        done
+    })
+}
+
+/// Whom the members of groups trust.
+fn peers_authority(bed: &Bed) -> Result<String> {
+    let secret = format!("{RELEASE}-peers");
+    bed.kubectl(&["-n", NAMESPACE, "get", "secret", &secret, "-o", r"jsonpath={.data.ca\.crt}"])
+}
+
+/// Uninstalls; nothing of an engine goes, and a namespace ends whatever its engines' policy.
+fn without_an_operator(bed: &Bed, namespace: &Namespace) -> Result<()> {
+    let other = bed.namespace("unheld")?;
+    let mut engine = manifests::recorder_engine(bed, ENGINE);
+    engine["spec"]["kafka"]["deletionPolicy"] = json!("Delete");
+    other.apply(&engine.to_string())?;
+    other.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
+    bed.helm(&["uninstall", RELEASE, "--namespace", NAMESPACE, "--wait", "--timeout", "180s"])?;
+    let held = other.get_json("decisionengine", ENGINE)?;
+    ensure!(held["metadata"]["finalizers"].is_null(), "it is still held: {}", held["metadata"]);
+    bed.kubectl(&["delete", "namespace", other.name(), "--timeout=60s"])?;
+    namespace.get_json("decisionengine", ENGINE)?;
+    namespace.get_json("secret", &format!("decree-{ENGINE}"))?;
+    namespace.kubectl(&["scale", &format!("deployment/{ENGINE}"), "--replicas=2"])?;
+    namespace.wait("a pod without a sidecar", LIMIT, || {
+        let pods = namespace.list_json("pods", &format!("decree.dev/engine={ENGINE}"))?;
+        Ok((pods.len() == 2).then_some(()))
+    })
+}
+
+/// Renders and applies both charts, twice.
+fn install_plainly(bed: &Bed) -> Result<()> {
+    for chart in CHARTS {
+        let manifests = rendered(bed, chart)?;
+        ensure!(!manifests.contains("helm.sh/hook"), "what is for Helm alone would be applied");
+        apply_server_side(bed, NAMESPACE, &manifests)?;
+        if chart == "decree" {
+            let deployment = format!("--selector=app.kubernetes.io/instance={RELEASE}");
+            bed.kubectl(&[
+                "-n",
+                NAMESPACE,
+                "rollout",
+                "status",
+                "deployment",
+                &deployment,
+                "--timeout=120s",
+            ])?;
+        }
+        let first = versions(bed, &manifests)?;
+        apply_server_side(bed, NAMESPACE, &manifests)?;
+        let second = versions(bed, &manifests)?;
+        ensure!(!first.is_empty() && first == second, "applied twice: {first:?}, then {second:?}");
+        println!("{chart}: {} objects, applied twice and unchanged", first.len());
+    }
+    Ok(())
+}
+
+fn remove_plainly(bed: &Bed) -> Result<()> {
+    let manifests = rendered(bed, "decree")?;
+    let arguments = ["delete", "--ignore-not-found", "--wait", "-f", "-"];
+    bed.kubectl_with_input(&arguments, &manifests).map(drop)
+}
+
+/// What charts/README.md says to do then takes Decree's finalizer off an engine, and leaves that of somebody else.
+fn remove_plainly_and_let_go(bed: &Bed) -> Result<()> {
+    bed.in_namespace("held", |namespace| {
+        let mut engine = manifests::recorder_engine(bed, ENGINE);
+        engine["metadata"]["finalizers"] = json!(["example.com/other"]);
+        engine["spec"]["kafka"]["deletionPolicy"] = json!("Delete");
+        namespace.apply(&engine.to_string())?;
+        let held = namespace.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
+        let finalizers = |engine: &Value| engine["metadata"]["finalizers"].clone();
+        let result = remove_plainly(bed).and_then(|()| {
+            bed.shell(&documented("kubectl get decisionengines -A")?)?;
+            namespace.get_json("decisionengine", ENGINE)
+        });
+        // Or the namespace would never end.
+        let patch = r#"{"metadata":{"finalizers":null}}"#;
+        namespace.kubectl(&["patch", "decisionengine", ENGINE, "--type=merge", "-p", patch])?;
+        let left = finalizers(&result?);
+        ensure!(finalizers(&held) == json!(["example.com/other", "decree.dev/topics"]), "{held}");
+        ensure!(left == json!(["example.com/other"]), "left are {left}");
+        Ok(())
+    })
+}
+
+/// An engine is provisioned and a pod becomes its agent.
+fn works(bed: &Bed, prefix: &str) -> Result<()> {
+    bed.in_namespace(prefix, |namespace| {
+        namespace.apply(&manifests::recorder_engine(bed, ENGINE).to_string())?;
+        namespace.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
+        namespace.apply(&manifests::recorders(ENGINE, 1, &[]).to_string())?;
+        namespace.wait_agents(ENGINE, 1, Duration::from_secs(120)).map(drop)
+    })
+}
+
+fn path(chart: &str) -> String {
+    install::workspace().join("charts").join(chart).display().to_string()
+}
+
+/// What charts/README.md says to apply, with this bed's images in it.
+fn rendered(bed: &Bed, chart: &str) -> Result<String> {
+    let command = documented(&format!("helm template {chart} "))?;
+    let (render, _) = command.split_once(" | ").context("find what charts/README.md pipes into kubectl")?;
+    let image = bed.image("operator");
+    let (registry, tag) = image.rsplit_once("/operator:").context("split the name of an image")?;
+    let charts = format!("{}/", install::workspace().join("charts").display());
+    let word =
+        |word: &str| word.replace("charts/", &charts).replace("REGISTRY", registry).replace("TAG", tag);
+    let words: Vec<String> = render.split_whitespace().skip(1).map(word).collect();
+    bed.helm(&words.iter().map(String::as_str).collect::<Vec<_>>())
+}
+
+/// The command that begins so in charts/README.md: what users copy is what is tested.
+fn documented(beginning: &str) -> Result<String> {
+    let page = install::workspace().join("charts/README.md");
+    let page = std::fs::read_to_string(page).context("read charts/README.md")?;
+    let whole = page.replace("\\\n", "");
+    let command = whole.lines().map(str::trim).find(|line| line.starts_with(beginning));
+    command.map(str::to_owned).with_context(|| format!("find {beginning:?} in charts/README.md"))
+}
+
+fn apply_server_side(bed: &Bed, namespace: &str, manifests: &str) -> Result<()> {
+    // Helm's own fields are taken over: a person who changes from one to the other does the same.
+    let arguments = ["apply", "--server-side", "--force-conflicts", "--field-manager=gitops", "-f", "-"];
+    bed.kubectl_with_input(&[&["--namespace", namespace][..], &arguments].concat(), manifests).map(drop)
+}
+
+/// Generation, or where there is none the resource version, of each object in the manifests.
+fn versions(bed: &Bed, manifests: &str) -> Result<BTreeMap<String, Value>> {
+    let list = bed.kubectl_with_input(&["get", "-f", "-", "-o", "json"], manifests)?;
+    let list: Value = serde_json::from_str(&list).context("parse what kubectl get printed")?;
+    Ok(versions_in(list["items"].as_array().map_or(&[], Vec::as_slice)))
+}
+
+/// The same of what the operator keeps for an engine.
+fn owned(namespace: &Namespace, kinds: &[&str]) -> Result<BTreeMap<String, Value>> {
+    let lists = kinds.iter().map(|kind| namespace.list_json(kind, "")).collect::<Result<Vec<_>>>()?;
+    Ok(versions_in(&lists.concat()))
+}
+
+fn versions_in(objects: &[Value]) -> BTreeMap<String, Value> {
+    let version = |object: &Value| {
+        let metadata = &object["metadata"];
+        // A Deployment's status changes by itself.
+        let number = if metadata["generation"].is_null() { "resourceVersion" } else { "generation" };
+        (format!("{} {}", object["kind"], metadata["name"]), metadata[number].clone())
+    };
+    objects.iter().map(version).collect()
+}

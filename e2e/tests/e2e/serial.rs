@@ -1,0 +1,17 @@
+//! Tests that break shared infrastructure: brokers, nodes or the operator.
+//!
+//! `cargo verify` runs them last and one at a time. Each repairs what it broke, even if it fails.
+
+mod operator;
+mod repair;
+
+mod brokers;
+mod drain;
+mod failover;
+mod group_brokers;
+mod group_faults;
+mod group_outage;
+mod group_restore;
+mod group_rollouts;
+mod webhook_outage;
+mod webhook_trust;

@@ -1,0 +1,185 @@
+//! Kafka loses brokers: with one away proposals go on, with two or all they are answered in time, those that come back at another
+//! port are found there, and in the end nothing acknowledged is lost and nothing is there twice.
+//!
+//! The gate has twenty seconds without any broker; `DECREE_LONG=1` makes it an hour.
+
+mod moves;
+mod outage;
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, anyhow, ensure};
+use decree_e2e::client::{Client, Request};
+use decree_e2e::cluster::BROKERS;
+use decree_e2e::fold::Fold;
+use decree_e2e::history::Fate;
+use decree_e2e::posting::{Posting, Tally};
+use decree_e2e::{Bed, Namespace, manifests};
+use decree_kafka::{Admin, Connection, Error};
+use serde_json::json;
+use tokio::runtime::Runtime;
+use tokio::task::JoinSet;
+
+use super::repair;
+
+const ENGINE: &str = "ledger";
+const LIMIT: Duration = Duration::from_secs(60);
+/// A proposer that says nothing else is answered within 30 s; then the way back.
+const ANSWER_LIMIT: Duration = Duration::from_secs(40);
+/// So many more answers show that proposals go on.
+const MORE: usize = 40;
+/// Commands sent while two brokers are away.
+const PROBES: usize = 2;
+/// Each client asks one of the three brokers, whichever it was told leads them: of so many, some ask the one that goes.
+const ADMINS: usize = 12;
+const ADMIN_LIMIT: Duration = Duration::from_secs(20);
+const AGAIN: Duration = Duration::from_millis(100);
+/// After all were away these come back at another port, which clients can hear of the last one alone.
+const MOVED: [usize; BROKERS - 1] = [1, 2];
+
+#[test]
+#[ignore = "needs a cluster: cargo verify"]
+fn brokers_come_and_go_and_nothing_is_lost_or_twice() -> Result<()> {
+    repair::in_namespace("brokers", |namespace| {
+        namespace.apply(&manifests::replicated_recorder_engine(namespace.bed(), ENGINE).to_string())?;
+        namespace.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
+        namespace.apply(&manifests::recorders(ENGINE, 3, &[]).to_string())?;
+        let agents = namespace.wait_agents(ENGINE, 3, Duration::from_secs(120))?;
+        let service = format!("http://{}", namespace.service_address(ENGINE)?);
+        let service = Client::patient(service, ANSWER_LIMIT);
+
+        let posting = Posting {
+            service: &service,
+            path: "/decisions",
+            name: "flow",
+            clients: 4,
+            pace: Duration::from_millis(20),
+            patience: Duration::from_secs(120) + outage::length(),
+        };
+        let (refused, mut posted) = posting.during(|tally| {
+            tally.wait_more(MORE, LIMIT)?;
+            let lost = one_is_lost(namespace, tally)?;
+            two_are_lost(namespace.bed(), lost, &service, tally)?;
+            let refused = outage::all_are_lost(namespace, &agents, tally)?;
+            moves::each_is_restarted(namespace, tally)?;
+            Ok(refused)
+        })?;
+
+        posted.ensure_all_acknowledged()?;
+        posted.acknowledged.extend(refused);
+        posted.acknowledged.extend((0..PROBES).filter_map(|number| probe(number).id));
+        let topic = format!("decree.{}.{ENGINE}", namespace.name());
+        let fold = Fold::of_topic(namespace.bed(), &topic)?;
+        println!("{}", posted.summary(&fold));
+        namespace.wait_equal_digests(&agents, LIMIT)?;
+        posted.ensure_once(&fold, &agents)?;
+        let now = namespace.wait_agents(ENGINE, 3, LIMIT)?;
+        ensure!(now.iter().all(|agent| agents.iter().any(|old| old.pod == agent.pod)), "pods were replaced");
+        ensure_nothing_restarted(namespace)
+    })
+}
+
+/// It is the one that leads the engine's log: agents need not notice that another is away. Returns which it was.
+fn one_is_lost(namespace: &Namespace, tally: &Tally) -> Result<usize> {
+    let bed = namespace.bed();
+    let runtime = Runtime::new()?;
+    let (brokers, topic) = (bed.kafka_bootstrap(), format!("decree.{}.{ENGINE}", namespace.name()));
+    let connection = Connection::plain(brokers.split(','), "test");
+    let admins = {
+        let _entered = runtime.enter();
+        (0..ADMINS).map(|_| Admin::open(&connection, ADMIN_LIMIT)).collect::<Result<Vec<_>, _>>()?
+    };
+    runtime.block_on(ask(&admins, &topic))?;
+
+    let leader = leader(bed, &topic)?;
+    bed.kill_broker(leader)?;
+    let start = Instant::now();
+    runtime.block_on(ask(&admins, &topic))?;
+    println!(
+        "broker {leader}, which led the log, is away: {ADMINS} clients were answered by others within {:.1?}",
+        start.elapsed()
+    );
+    tally.wait_more(MORE, LIMIT)?;
+    println!("{MORE} more were acknowledged after {:.1?}", start.elapsed());
+    Ok(leader)
+}
+
+/// The broker that leads a topic of one partition.
+fn leader(bed: &Bed, topic: &str) -> Result<usize> {
+    let described = bed.kafka_tool("kafka-topics", &["--describe", "--topic", topic], None)?;
+    let leader = described.split_once("Leader: ").and_then(|(_, rest)| rest.split_whitespace().next());
+    leader.and_then(|id| id.parse().ok()).with_context(|| format!("find the leader in {described:?}"))
+}
+
+/// Has all of them describe a topic at once, and again where a broker went with the question.
+async fn ask(admins: &[Admin], topic: &str) -> Result<()> {
+    let mut asked = JoinSet::new();
+    for admin in admins {
+        let (admin, topic) = (admin.clone(), topic.to_owned());
+        asked.spawn(async move {
+            let end = Instant::now() + ADMIN_LIMIT;
+            loop {
+                match admin.topic(&topic).await {
+                    Err(Error::Unreachable { .. }) if Instant::now() < end => tokio::time::sleep(AGAIN).await,
+                    answer => return answer,
+                }
+            }
+        });
+    }
+    while let Some(answer) = asked.join_next().await {
+        ensure!(answer??.is_some(), "there is no topic {topic}");
+    }
+    Ok(())
+}
+
+/// With two of three away there is no quorum and no second copy: nothing may be acknowledged, and all is answered.
+fn two_are_lost(bed: &Bed, lost: usize, service: &Client, tally: &Tally) -> Result<()> {
+    bed.kill_broker(lost % BROKERS + 1)?;
+    std::thread::scope(|scope| {
+        let probes: Vec<_> =
+            (0..PROBES).map(|number| scope.spawn(move || is_put_off(service, number))).collect();
+        probes.into_iter().try_for_each(|probe| probe.join().map_err(|_| anyhow!("a client panicked"))?)
+    })?;
+    bed.start_brokers()?;
+    let start = Instant::now();
+    for number in 0..PROBES {
+        let outcome = service.send_until_answered(&probe(number), LIMIT);
+        ensure!(outcome.fate() == Fate::Acknowledged, "repeated: {:?}", outcome.last);
+    }
+    tally.wait_more(MORE, LIMIT)?;
+    println!("all brokers are back: {MORE} more were acknowledged within {:.1?}", start.elapsed());
+    Ok(())
+}
+
+/// Asks for an answer sooner than proposers are given one who say nothing.
+fn is_put_off(service: &Client, number: usize) -> Result<()> {
+    let start = Instant::now();
+    let mut hasty = probe(number);
+    hasty.headers.push(("prefer", "wait=10".to_owned()));
+    let reply = service.send(&hasty)?;
+    println!("two brokers are away: {} after {:.1?}: {}", reply.status, start.elapsed(), reply.body);
+    ensure!(matches!(reply.status, 503 | 504), "answered {reply:?}");
+    Ok(())
+}
+
+fn probe(number: usize) -> Request {
+    Request {
+        method: "POST",
+        path: "/decisions".to_owned(),
+        headers: vec![("content-type", "application/json".to_owned())],
+        body: json!({"with": "one broker"}).to_string(),
+        id: Some(format!("probe-{number}")),
+    }
+}
+
+/// It recovered by itself: in the pods of before, and nothing was restarted in them.
+fn ensure_nothing_restarted(namespace: &Namespace) -> Result<()> {
+    for pod in namespace.list_json("pods", "")? {
+        for kind in ["initContainerStatuses", "containerStatuses"] {
+            for status in pod["status"][kind].as_array().into_iter().flatten() {
+                ensure!(status["restartCount"] == 0, "{} restarted: {status}", pod["metadata"]["name"]);
+            }
+        }
+    }
+    Ok(())
+}

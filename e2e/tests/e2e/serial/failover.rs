@@ -1,0 +1,39 @@
+//! A group goes on within seconds when its leader's sidecar is killed or its leader's node cut off, and no command fails for
+//! good. How many seconds, the benchmark `failover` says.
+
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use decree_e2e::failover::How;
+use decree_e2e::manifests;
+
+use super::repair;
+
+const ENGINE: &str = "tally";
+const AGENTS: usize = 3;
+const WHOLE: Duration = Duration::from_secs(180);
+/// The goal is twice the election timeout of a second; a busy machine may take longer.
+const GENEROUS: Duration = Duration::from_secs(15);
+
+#[test]
+#[ignore = "needs a cluster: cargo verify"]
+fn another_pod_leads_within_seconds() -> Result<()> {
+    repair::in_namespace("failover", |namespace| {
+        for manifest in [
+            manifests::group(ENGINE, AGENTS),
+            manifests::grouped_counter_engine(namespace.bed(), ENGINE),
+            manifests::counters(ENGINE, AGENTS),
+        ] {
+            namespace.apply(&manifest.to_string())?;
+        }
+        for how in [How::Killed, How::CutOff, How::Killed, How::CutOff] {
+            namespace.wait_group(ENGINE, AGENTS, AGENTS, WHOLE)?;
+            let gone = namespace.fail_over(ENGINE, how)?;
+            println!("{how:?}: {} led, the next answer came after {:?}", gone.pod, gone.took);
+            ensure!(gone.took < GENEROUS, "nobody else answered for {:?}", gone.took);
+        }
+        namespace.wait_group(ENGINE, AGENTS, AGENTS, WHOLE)?;
+        let agents = namespace.wait_agents(ENGINE, AGENTS, WHOLE)?;
+        namespace.wait_equal_digests(&agents, WHOLE).map(drop)
+    })
+}

@@ -1,0 +1,73 @@
+//! Two applications, each ordered by a group among its own sidecars and with no Kafka, under random faults and sixteen clients
+//! each: every acknowledged command is in every replica once and in one order, and what was read is linearizable.
+//!
+//! The gate has three minutes of it; `DECREE_LONG=1` makes it thirty.
+
+mod clients;
+pub(crate) mod injector;
+mod judge;
+mod replicated;
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, anyhow};
+use decree_e2e::dice::{Dice, seed};
+
+use super::repair;
+use clients::{Heard, Load};
+use injector::Injector;
+use replicated::Replicated;
+
+const BOTH: [Replicated; 2] = [Replicated::Opa, Replicated::Counter];
+const SHORT: Duration = Duration::from_secs(180);
+const LONG: Duration = Duration::from_secs(1800);
+/// So many answers of each application come between the end of a fault and what takes a disk away.
+const ANSWERS: usize = 10;
+const LIMIT: Duration = Duration::from_secs(60);
+
+#[test]
+#[ignore = "needs a cluster: cargo verify"]
+fn groups_survive_random_faults_and_stay_linearizable() -> Result<()> {
+    repair::in_namespace("faults", |namespace| {
+        let (seed, time) = (seed(), if std::env::var_os("DECREE_LONG").is_some() { LONG } else { SHORT });
+        println!("seed {seed}: {} s of faults", time.as_secs());
+        let services = Replicated::start_all(&BOTH, namespace)?;
+        let loads = BOTH.iter().zip(&services).map(|(which, service)| Load::new(*which, service, seed));
+        let loads: Vec<Load<'_>> = loads.collect();
+        let targets = BOTH.map(Replicated::target);
+        let mut injector = Injector::new(namespace, &targets, Dice::new(seed));
+        let kinds = injector.kinds();
+
+        let begun = Instant::now();
+        let answers = |which| {
+            let load = loads.iter().find(|load| load.which.target() == which).context("find its load")?;
+            load.wait_more(ANSWERS, LIMIT)
+        };
+        // On a slow machine, too, no kind is left out.
+        let goes_on = |faults: usize| faults < kinds || begun.elapsed() < time;
+        let ((), heard) = under_load(&loads, || injector.run(goes_on, answers))?;
+        println!("{}", injector.summary());
+        for (load, heard) in loads.iter().zip(heard) {
+            judge::judge(namespace, load, heard)?;
+        }
+        Ok(())
+    })
+}
+
+/// What happened, and what all clients heard meanwhile, a list a load.
+fn under_load<T>(loads: &[Load<'_>], happens: impl FnOnce() -> Result<T>) -> Result<(T, Vec<Vec<Heard>>)> {
+    std::thread::scope(|scope| {
+        let clients: Vec<Vec<_>> = loads.iter().map(|load| load.start(scope)).collect();
+        let happened = happens();
+        loads.iter().for_each(Load::stop);
+        let mut heard = Vec::new();
+        for clients in clients {
+            let mut all = Vec::new();
+            for client in clients {
+                all.extend(client.join().map_err(|_| anyhow!("a client panicked"))?);
+            }
+            heard.push(all);
+        }
+        Ok((happened?, heard))
+    })
+}

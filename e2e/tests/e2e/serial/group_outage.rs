@@ -1,0 +1,134 @@
+//! A group begins once though all operators die as it does; it goes on though its sidecars all restart while no operator is
+//! there; and when its pods were all deleted then, it does not start a second history, nor give a position again once a person
+//! accepts the loss.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use decree_e2e::agents::status_of;
+use decree_e2e::client::{Client, Request};
+use decree_e2e::history::Fate;
+use decree_e2e::{Bed, Namespace, install, manifests};
+use decree_wire::pod::CONTAINER;
+
+use super::{operator, whole};
+
+const ENGINE: &str = "tally";
+const LIMIT: Duration = Duration::from_secs(180);
+
+#[test]
+#[ignore = "needs a cluster: cargo verify"]
+fn there_is_no_second_history_of_a_group_that_was_lost_unseen() -> Result<()> {
+    repair::in_namespace("unseen", |namespace| {
+        namespace.apply(&manifests::group(ENGINE, 3).to_string())?;
+        namespace.apply(&manifests::grouped_counter_engine(namespace.bed(), ENGINE).to_string())?;
+        namespace.apply(&manifests::counters(ENGINE, 3).to_string())?;
+        let life = begun(namespace)?;
+        operator::kill(namespace.bed())?;
+        for agent in namespace.wait_agents(ENGINE, 3, LIMIT)? {
+            let group = agent.status()?["group"].take();
+            ensure!(group["incarnation"] == life.as_str(), "{life} had begun, {} has {group}", agent.pod);
+        }
+        let service = Client::new(format!("http://{}", namespace.service_address(ENGINE)?));
+        increment(&service, "a")?;
+
+        let bed = namespace.bed();
+        let replicas = scaled(bed, 0)?;
+        let restarted = restart_sidecars(namespace).and_then(|()| increment(&service, "b"));
+        let pods = namespace.list_json("pods", &format!("{}={ENGINE}", manifests::ENGINE_LABEL))?;
+        let names: BTreeSet<String> =
+            pods.iter().filter_map(|pod| pod["metadata"]["name"].as_str().map(str::to_owned)).collect();
+        let names: Vec<&str> = names.iter().map(String::as_str).collect();
+        let delete = ["delete", "pod", "--grace-period=0", "--force"];
+        let deleted = namespace.kubectl(&[&delete[..], &names].concat());
+        scaled(bed, replicas)?;
+        let unheard = restarted
+            .context("order with sidecars that were all restarted while nobody issued certificates")?;
+        deleted?;
+        let lost = namespace.wait("QuorumLost of the group", LIMIT, || {
+            let group = namespace.get_json("consensusgroup", ENGINE)?;
+            ensure!(status_of(&group, "QuorumLost") == Some("True"), "{}", group["status"]);
+            Ok(Some(group))
+        })?;
+        namespace.wait("pods that could begin another", LIMIT, || {
+            let pods = namespace.list_json("pods", &format!("{}={ENGINE}", manifests::ENGINE_LABEL))?;
+            let running = pods.iter().filter(|pod| pod["status"]["phase"] == "Running").count();
+            ensure!(running == 3, "{running} run");
+            Ok(Some(()))
+        })?;
+        std::thread::sleep(Duration::from_secs(20));
+        let group = namespace.get_json("consensusgroup", ENGINE)?;
+        ensure!(group["status"]["genesis"]["incarnation"] == life.as_str(), "{}", group["status"]);
+        ensure!(status_of(&group, "QuorumLost") == Some("True"), "{}", group["status"]);
+        println!("{}", lost["status"]["conditions"]);
+
+        let accepted = format!("decree.dev/recover={life}");
+        namespace.kubectl(&["annotate", "consensusgroup", ENGINE, &accepted])?;
+        let next = namespace.wait("the next life of the group", LIMIT, || {
+            let genesis = namespace.get_json("consensusgroup", ENGINE)?["status"]["genesis"].take();
+            Ok((genesis["incarnation"] != life.as_str()).then_some(genesis))
+        })?;
+        let base = next["base"].as_u64();
+        ensure!(base > Some(unheard), "position {unheard} was acknowledged, and is given again: {next}");
+        Ok(())
+    })
+}
+
+/// Waits until the first member was asked to begin, or is about to be; gives the incarnation.
+fn begun(namespace: &Namespace) -> Result<String> {
+    namespace.wait("the group's beginning", LIMIT, || {
+        let group = namespace.get_json("consensusgroup", ENGINE)?;
+        let genesis = &group["status"]["genesis"];
+        ensure!(genesis["asked"].as_i64() >= Some(1), "{}", group["status"]);
+        genesis["incarnation"].as_str().map(|life| Some(life.to_owned())).context("find the incarnation")
+    })
+}
+
+/// Gives its position.
+fn increment(service: &Client, id: &str) -> Result<u64> {
+    let request = Request {
+        method: "POST",
+        path: "/increment".into(),
+        id: Some(id.into()),
+        body: id.into(),
+        ..Request::default()
+    };
+    let answer = service.send_until_answered(&request, LIMIT);
+    ensure!(answer.fate() == Fate::Acknowledged, "{id} was not acknowledged: {:?}", answer.last);
+    let position = answer.last?.header("decree-position").and_then(|text| text.parse().ok());
+    position.with_context(|| format!("find the position of {id}"))
+}
+
+fn restart_sidecars(namespace: &Namespace) -> Result<()> {
+    let pods = namespace.agent_pods(ENGINE)?;
+    let mut names = pods.iter().filter_map(|pod| pod["metadata"]["name"].as_str());
+    names.try_for_each(|pod| namespace.kill_container(pod, CONTAINER, "SIGKILL"))
+}
+
+/// So many operators run; gives how many were wanted before.
+fn scaled(bed: &Bed, replicas: u64) -> Result<u64> {
+    let selector = format!("app.kubernetes.io/instance={}", install::RELEASE);
+    let found =
+        bed.kubectl_json(&["-n", install::NAMESPACE, "get", "deployments", "--selector", &selector])?;
+    let deployment = found["items"].as_array().and_then(|all| all.first()).context("find the operator")?;
+    let name = deployment["metadata"]["name"].as_str().context("find the operator's name")?;
+    let before = deployment["spec"]["replicas"].as_u64().unwrap_or(1);
+    let target = format!("deployment/{name}");
+    bed.kubectl(&["-n", install::NAMESPACE, "scale", &target, &format!("--replicas={replicas}")])?;
+    let wait = if replicas == 0 {
+        bed.kubectl(&[
+            "-n",
+            install::NAMESPACE,
+            "wait",
+            "--for=delete",
+            "pod",
+            "--selector",
+            &selector,
+            "--timeout=120s",
+        ])
+    } else {
+        bed.kubectl(&["-n", install::NAMESPACE, "rollout", "status", &target, "--timeout=120s"])
+    };
+    wait.map(|_| before)
+}

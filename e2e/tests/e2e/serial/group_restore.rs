@@ -1,0 +1,48 @@
+//! A group that Kafka mirrors loses all its pods, and the operator that is to begin its next life is killed behind each of its
+//! steps.
+
+use std::collections::BTreeSet;
+
+use anyhow::Result;
+use decree_e2e::agents::status_of;
+use decree_e2e::mirrored::Mirrored;
+use serde_json::Value;
+
+use super::{operator, whole};
+
+const ENGINE: &str = "mirrored";
+const AGENTS: usize = 3;
+const PROPOSALS: usize = 400;
+
+#[test]
+#[ignore = "needs a cluster: cargo verify"]
+fn a_restore_ends_whoever_began_it() -> Result<()> {
+    repair::in_namespace("group-restore", |namespace| {
+        let mirrored = Mirrored::start(namespace, ENGINE, AGENTS, PROPOSALS)?;
+        let life = mirrored.genesis()?["incarnation"].clone();
+        let mut killed = BTreeSet::new();
+        let acknowledged = mirrored.lose_all_pods(|group| {
+            if let Some(step) = step(group, &life)
+                && killed.insert(step)
+            {
+                operator::kill(namespace.bed())?;
+                println!("killed the operator: {step}");
+            }
+            Ok(())
+        })?;
+        anyhow::ensure!(!killed.is_empty(), "the operator was not killed, so nothing was tested");
+        mirrored.judge(&acknowledged)
+    })
+}
+
+/// What the group's status says last of its restore.
+fn step(group: &Value, life: &Value) -> Option<&'static str> {
+    let genesis = &group["status"]["genesis"];
+    if genesis["incarnation"] != *life {
+        Some("the next life is decided")
+    } else if !genesis["ending"].is_null() {
+        Some("the life's end is written down")
+    } else {
+        (status_of(group, "QuorumLost") == Some("True")).then_some("the loss is seen")
+    }
+}

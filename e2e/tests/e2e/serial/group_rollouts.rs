@@ -1,0 +1,148 @@
+//! A Deployment that is restarted again and again under load, operators killed in the middle of it, and at last its leader's node
+//! drained: nothing acknowledged is lost, no more vote than shall, no id comes back, and a quorum of those that vote has
+//! everything at any time. The new pods' certificates are of another authority than those of the members that they join.
+//!
+//! The gate restarts it twice; `DECREE_LONG=1` makes it ten times.
+
+mod rotation;
+mod watch;
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use decree_e2e::agents::Agent;
+use decree_e2e::client::Client;
+use decree_e2e::dice::{Dice, seed};
+use decree_e2e::history::{Change, Fate, Found, History};
+use decree_e2e::posting::{Posted, Posting, Tally};
+use decree_e2e::{Namespace, install, manifests};
+use serde_json::{Value, json};
+
+use super::{operator, whole};
+use rotation::Next;
+use watch::Watch;
+
+const ENGINE: &str = "tally";
+const AGENTS: usize = 3;
+const SHORT: u64 = 2;
+const LONG: u64 = 10;
+const WHOLE: Duration = Duration::from_secs(300);
+/// A client is answered within this, whatever is under way: an election, or a pod that is going.
+const SLOWEST: Duration = Duration::from_secs(30);
+const MORE: usize = 20;
+/// The operator is killed at a moment within this after a rollout began.
+const MIDDLE_MS: u64 = 15_000;
+
+#[test]
+#[ignore = "needs a cluster: cargo verify"]
+fn rollouts_and_a_drain_without_a_hand_while_operators_die() -> Result<()> {
+    repair::in_namespace("rollouts", |namespace| {
+        let (seed, times) = (seed(), if std::env::var_os("DECREE_LONG").is_some() { LONG } else { SHORT });
+        println!("seed {seed}: {times} rollouts");
+        let next = Next::announce(namespace.bed())?;
+        let service = start(namespace)?;
+        let posting = Posting {
+            service: &service,
+            path: "/increment",
+            name: "rollouts",
+            clients: 4,
+            pace: Duration::from_millis(50),
+            patience: Duration::from_secs(120),
+        };
+        let watch = Watch::new(namespace, ENGINE, AGENTS);
+        let mut dice = Dice::new(seed);
+        let (rolled, posted) = watch.during(|| {
+            posting.during(|tally| {
+                next.take_over(namespace.bed())?;
+                (1..=times).try_for_each(|n| roll(namespace, &mut dice, n, tally))?;
+                drain(namespace, tally)
+            })
+        })?;
+        let ((), seen) = (rolled, watch.seen()?);
+        println!(
+            "{} acknowledged, the slowest took {:.1?}; {seen}",
+            posted.acknowledged.len(),
+            posted.slowest
+        );
+        posted.ensure_all_acknowledged()?;
+        let agents = namespace.wait_agents(ENGINE, AGENTS, WHOLE)?;
+        namespace.wait_equal_digests(&agents, Duration::from_secs(60))?;
+        agents.iter().try_for_each(|agent| has_all_once(agent, &posted))?;
+        ensure!(posted.slowest < SLOWEST, "a client waited for {:?}", posted.slowest);
+        Ok(())
+    })
+}
+
+fn start(namespace: &Namespace) -> Result<Client> {
+    let mut pods = manifests::counters(ENGINE, AGENTS);
+    pods["spec"]["strategy"]["rollingUpdate"] = json!({"maxSurge": 1, "maxUnavailable": 0});
+    let (group, engine) =
+        (manifests::group(ENGINE, AGENTS), manifests::grouped_counter_engine(namespace.bed(), ENGINE));
+    for manifest in [group, engine, pods] {
+        namespace.apply(&manifest.to_string())?;
+    }
+    namespace.wait_group(ENGINE, AGENTS, AGENTS, WHOLE)?;
+    let service = format!("http://{}", namespace.service_address(ENGINE)?);
+    // One that lands on a pod that is gone asks another soon.
+    Ok(Client::patient(service, Duration::from_secs(2)))
+}
+
+/// One rollout to its end, in the middle of which all operators are killed, or the one that reconciles is lost for good.
+fn roll(namespace: &Namespace, dice: &mut Dice, number: u64, tally: &Tally) -> Result<()> {
+    let (bed, deployment) = (namespace.bed(), format!("deployment/{ENGINE}"));
+    tally.wait_more(MORE, Duration::from_secs(60))?;
+    let begun = std::time::Instant::now();
+    namespace.kubectl(&["rollout", "restart", &deployment])?;
+    std::thread::sleep(Duration::from_millis(dice.throw(MIDDLE_MS)));
+    let lost = if number % 2 == 1 {
+        operator::kill(bed)?;
+        None
+    } else {
+        Some(operator::lose_leader(bed)?)
+    };
+    namespace.kubectl(&["rollout", "status", &deployment, "--timeout=300s"])?;
+    namespace.wait_group(ENGINE, AGENTS, AGENTS, WHOLE)?;
+    let what = match lost {
+        None => "all operators were killed".to_owned(),
+        Some(lost) => {
+            // The group may have been whole before: a Lease lasts a while longer than who held it.
+            let leads = namespace.wait("another operator to lead", Duration::from_secs(60), || {
+                Ok(Some(install::leader(bed)?).filter(|leads| *leads != lost))
+            })?;
+            format!("{leads} took over from {lost}")
+        }
+    };
+    println!("rollout {number} took {:.1?}; {what}", begun.elapsed());
+    Ok(())
+}
+
+/// Drains the node of the group's leader as its owner would, and gives it back.
+fn drain(namespace: &Namespace, tally: &Tally) -> Result<()> {
+    let (bed, begun) = (namespace.bed(), std::time::Instant::now());
+    let leader = namespace.wait("a leader", WHOLE, || namespace.leading_pod(ENGINE).map(Some))?;
+    let node = leader["spec"]["nodeName"].as_str().context("find the leader's node")?;
+    bed.kubectl(&["drain", node, "--ignore-daemonsets", "--delete-emptydir-data", "--timeout=180s"])?;
+    namespace.wait_group(ENGINE, AGENTS, AGENTS, WHOLE)?;
+    let left = namespace.agent_pods(ENGINE)?;
+    ensure!(left.iter().all(|pod| pod["spec"]["nodeName"] != node), "an agent is still on {node}");
+    println!("{node} was drained and the group whole again after {:.1?}", begun.elapsed());
+    bed.kubectl(&["uncordon", node])?;
+    tally.wait_more(MORE, Duration::from_secs(60))
+}
+
+fn has_all_once(agent: &Agent, posted: &Posted) -> Result<()> {
+    let own = Client::new(format!("http://{}:{}", agent.address, manifests::COUNTER_PORT));
+    let bodies: Vec<String> = serde_json::from_value(own.get_json("/tokens")?)?;
+    let token = |body: &String| {
+        let body: Value = serde_json::from_str(body).with_context(|| format!("parse {body:?}"))?;
+        body["token"].as_str().map(str::to_owned).with_context(|| format!("find a token in {body}"))
+    };
+    let tokens = bodies.iter().map(token).collect::<Result<Vec<_>>>()?;
+    let mut history = History::default();
+    for id in &posted.acknowledged {
+        history.record(Change::Append { token: id.clone() }, Fate::Acknowledged);
+    }
+    let contradictions = history.contradictions(&Found { tokens, ..Found::default() });
+    ensure!(contradictions.is_empty(), "{}: {}", agent.pod, contradictions.join("\n"));
+    Ok(())
+}

@@ -1,0 +1,23 @@
+//! Where somebody takes away what the API server trusts the webhook by, it is back at once: until then no pod is admitted.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use decree_e2e::install::{RELEASE, authority, webhook_bundle};
+use decree_e2e::{Bed, wait};
+
+#[test]
+#[ignore = "needs a cluster: cargo verify"]
+fn a_bundle_that_somebody_removed_is_back_at_once() -> Result<()> {
+    let bed = Bed::of_test()?;
+    let patch = r#"[{"op": "remove", "path": "/webhooks/0/clientConfig/caBundle"}]"#;
+    let begun = Instant::now();
+    bed.kubectl(&["patch", "mutatingwebhookconfiguration", RELEASE, "--type=json", "-p", patch])?;
+    let authority = authority(&bed, "webhook-tls")?;
+    wait::until("the caBundle", Duration::from_secs(60), || {
+        ensure!(webhook_bundle(&bed)?.contains(&authority), "the API server does not trust what signs");
+        Ok(Some(()))
+    })?;
+    println!("back after {:?}", begun.elapsed());
+    Ok(())
+}

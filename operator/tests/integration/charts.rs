@@ -1,0 +1,65 @@
+//! The charts go with the code: their custom resource definitions are those of the Rust types (`UPDATE_GOLDEN=1` writes them), and
+//! the templates have what no cluster of the tests would miss.
+
+use std::path::Path;
+
+#[test]
+fn the_charts_definitions_are_the_generated_ones() {
+    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../charts/decree-crds/files/crds.yaml");
+    let generated = decree_operator::crds::yaml().unwrap();
+    if std::env::var_os("UPDATE_GOLDEN").is_some() {
+        std::fs::write(&file, &generated).unwrap();
+    }
+    let committed = std::fs::read_to_string(&file).unwrap();
+    assert_eq!(
+        committed, generated,
+        "write it with: UPDATE_GOLDEN=1 cargo test -p decree-operator --test integration charts"
+    );
+}
+
+/// A template of the operator's chart, as text.
+fn template(name: &str) -> String {
+    let templates = Path::new(env!("CARGO_MANIFEST_DIR")).join("../charts/decree/templates");
+    std::fs::read_to_string(templates.join(name)).unwrap()
+}
+
+#[test]
+fn no_service_mesh_takes_in_the_charts_pods() {
+    for name in ["deployment.yaml", "uninstall.yaml"] {
+        let template = template(name);
+        for refusal in [
+            "sidecar.istio.io/inject: \"false\"",
+            "istio.io/dataplane-mode: none",
+            "linkerd.io/inject: disabled",
+        ] {
+            assert!(template.contains(refusal), "{name} lacks {refusal}");
+        }
+    }
+}
+
+#[test]
+fn only_a_job_precedes_an_uninstallation() {
+    let uninstall = template("uninstall.yaml");
+    let kinds: Vec<_> = uninstall.lines().filter(|line| line.starts_with("kind:")).collect();
+    assert_eq!(kinds, ["kind: Job"], "some releases of Argo CD never end with other hooks");
+}
+
+#[test]
+fn the_operator_can_be_on_its_nodes_network_and_choose_its_ports_there() {
+    let deployment = template("deployment.yaml");
+    // Operators from before there was a choice go on under this chart.
+    let unless_default = "{{- if ne (int .Values.healthPort) 8080 }}\n        - name: DECREE_HEALTH_ADDRESS";
+    for part in [
+        unless_default,
+        "hostNetwork: true\n      dnsPolicy: ClusterFirstWithHostNet",
+        "name: DECREE_HEALTH_ADDRESS\n          value: {{ .Values.healthPort | quote }}",
+        "name: health\n          containerPort: {{ .Values.healthPort }}",
+    ] {
+        assert!(deployment.contains(part), "no {part}");
+    }
+    for name in ["deployment.yaml", "webhook.yaml", "servicemonitor.yaml"] {
+        let template = template(name).replace(unless_default, "");
+        let fixed = ["8080", "8443"].into_iter().find(|port| template.contains(port));
+        assert_eq!(fixed, None, "{name} has a port that does not follow the values");
+    }
+}

@@ -1,0 +1,8 @@
+//! Integration tests of the operator, in one binary to save link time. None of them needs a cluster.
+
+#![allow(clippy::unwrap_used, clippy::panic)] // clippy does not treat test helpers as tests
+
+mod charts;
+mod injection;
+mod selection;
+mod webhook;

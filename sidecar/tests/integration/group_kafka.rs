@@ -1,0 +1,141 @@
+//! Three sidecars take proposals from Kafka and publish there, while the one that leads is killed. `DECREE_KAFKA` names the
+//! bootstrap servers.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use decree_kafka::{
+    Admin, Connection, Everywhere, NewRecord, NewTopic, Producer, ProducerSettings, Reader, ReaderSettings,
+    Record,
+};
+use decree_wire::attributes::header;
+use decree_wire::document::Kafka;
+use decree_wire::document::group::{Guarantee, Ingest, Publish};
+use decree_wire::group::Durability;
+use uuid::Uuid;
+
+use crate::support::client::until;
+use crate::support::member::Members;
+
+const LIMIT: Duration = Duration::from_secs(60);
+const PROPOSALS: usize = 300;
+
+struct Topics {
+    connection: Connection,
+    proposals: String,
+    decisions: String,
+}
+
+impl Topics {
+    async fn made() -> Self {
+        let servers = std::env::var("DECREE_KAFKA").expect("DECREE_KAFKA names the bootstrap servers");
+        let connection = Connection::plain(servers.split(','), "decree-mirrored-test");
+        let run = Uuid::new_v4();
+        let [proposals, decisions] = ["proposals", "decisions"].map(|of| format!("mirrored-{run}.{of}"));
+        let admin = Admin::open(&connection, LIMIT).unwrap();
+        let everywhere = Everywhere::open(&connection, LIMIT).unwrap();
+        for topic in [&proposals, &decisions] {
+            let config = BTreeMap::from([("min.insync.replicas".to_owned(), "2".to_owned())]);
+            admin.create_topic(topic, &NewTopic { partitions: 1, replication: 3, config }).await.unwrap();
+            everywhere.known(topic).await.unwrap();
+        }
+        Self { connection, proposals, decisions }
+    }
+
+    fn members(&self) -> Members {
+        Members::fixed(3, Durability::Published, |document| {
+            document.kafka = Some(Kafka {
+                bootstrap_servers: self.connection.bootstrap_servers.clone(),
+                topic: String::new(),
+                topic_id: None,
+                heartbeats: String::new(),
+                tls: None,
+                sasl: None,
+            });
+            let group = document.group.as_mut().unwrap();
+            group.ingest = Some(Ingest { topic: self.proposals.clone(), topic_id: None });
+            let guarantee = Guarantee::ExactlyOnce;
+            group.publish = Some(Publish { topic: self.decisions.clone(), topic_id: None, guarantee });
+        })
+    }
+
+    async fn propose(&self) {
+        let settings = ProducerSettings { delivery_limit: LIMIT, ..ProducerSettings::default() };
+        let producer = Producer::open(&self.connection, &settings).unwrap();
+        for n in 0..PROPOSALS {
+            let record = NewRecord { value: Some(format!(r#"{{"n":{n}}}"#).into()), ..NewRecord::default() };
+            producer.send(&self.proposals, &record).await.unwrap();
+            tokio::time::sleep(Duration::from_millis(40)).await;
+        }
+    }
+
+    async fn decided(&self) -> Vec<Record> {
+        let settings = ReaderSettings::new(&self.decisions, 0, "decree-mirrored-test");
+        let mut reader = Reader::open(&self.connection, settings).unwrap();
+        let mut all = Vec::new();
+        loop {
+            let fetched = reader.next(1000, 1 << 20, LIMIT).await.unwrap();
+            let end = fetched.caught_up();
+            all.extend(fetched.records);
+            if end {
+                return all;
+            }
+        }
+    }
+}
+
+fn text(record: &Record) -> String {
+    String::from_utf8(record.value.clone().unwrap_or_default().to_vec()).unwrap()
+}
+
+fn marked(record: &Record, name: &str) -> Option<String> {
+    let header = record.headers.iter().find(|header| header.name == name)?;
+    Some(String::from_utf8(header.value.clone().unwrap().to_vec()).unwrap())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Kafka: cargo verify"]
+async fn proposals_on_kafka_are_applied_everywhere_and_published_once_whoever_is_killed() {
+    let topics = Topics::made().await;
+    let mut members = topics.members();
+    members.start();
+    members.until_ready();
+    until("all three vote", || members.voters() == 3);
+    members.all[0].orders("direct", "direct");
+
+    let killing = tokio::task::spawn_blocking(move || {
+        for _ in 0..2 {
+            std::thread::sleep(Duration::from_secs(3));
+            let leader = members.until_led();
+            members.all[leader].kill();
+            std::thread::sleep(Duration::from_secs(2));
+            members.all[leader].start();
+            until("it is back", || {
+                members.all[leader].heal();
+                members.all[leader].status()["ready"] == true
+            });
+        }
+        members
+    });
+    topics.propose().await;
+    let mut members = killing.await.unwrap();
+    let proposed: Vec<String> = (0..PROPOSALS).map(|n| format!(r#"{{"n":{n}}}"#)).collect();
+    let expected = [vec!["direct".to_owned()], proposed.clone()].concat();
+    for member in &mut members.all {
+        until("all is applied", || !member.heal() && member.application.taken().len() >= expected.len());
+        assert_eq!(member.application.taken(), expected, "{}", member.pod);
+    }
+
+    let decided = topics.decided().await;
+    let positions: Vec<u64> =
+        decided.iter().map(|record| marked(record, header::POSITION).unwrap().parse().unwrap()).collect();
+    assert!(positions.windows(2).all(|pair| pair[0] < pair[1]), "{positions:?}");
+    let fed: Vec<String> =
+        decided.iter().filter(|record| marked(record, header::PROPOSAL).is_some()).map(text).collect();
+    assert_eq!(fed, proposed);
+    let leader = &members.all[members.until_led()];
+    assert_eq!(leader.status()["group"]["ingested"], PROPOSALS);
+    let metrics = leader.metrics();
+    assert!(metrics.contains("decree_raft_unpublished"), "{metrics}");
+    println!("{} decisions, {} of them proposed on Kafka", decided.len(), fed.len());
+}

@@ -1,0 +1,26 @@
+//! Integration tests of the sidecar, in one binary to save link time.
+//!
+//! An ignored test either needs Kafka (`DECREE_KAFKA` names the bootstrap servers) or, if its name starts with
+//! `child_`, is the body of a child process. Its parent test runs this binary again with the child's full name, so
+//! update that name when you move one.
+
+#![allow(clippy::unwrap_used, clippy::panic)] // clippy does not treat test helpers as tests
+
+mod support;
+
+mod app_http;
+mod full_disk;
+mod group;
+mod group_faulty_members;
+mod group_formation;
+mod group_kafka;
+mod kafka_log;
+mod kafka_replica;
+mod log_memory;
+mod malformed_records;
+mod peers;
+mod process;
+mod raft;
+mod replica;
+mod sigkill;
+mod sigkill_both;

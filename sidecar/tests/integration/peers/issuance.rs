@@ -1,0 +1,32 @@
+//! A certificate is asked for with the pod's token, over TLS to the operator and nobody else.
+
+use std::sync::Arc;
+
+use decree_sidecar::peers::identity::Identity;
+use decree_sidecar::peers::issued::{Error, Issuer, issue};
+
+use crate::support::authority::{Authority, peer, scope};
+use crate::support::issuer::{TOKEN, issues};
+
+#[tokio::test]
+async fn a_token_brings_a_certificate_whose_key_was_made_here() {
+    let (peers, serving) = (Arc::new(Authority::new("peers")), Authority::new("serving"));
+    let address = issues(peers, &serving, peer("a-1")).await;
+    let folder = tempfile::tempdir().unwrap();
+    let token = folder.path().join("token");
+    let issuer = |authorities: &Authority| Issuer {
+        address: format!("localhost:{}", address.port()),
+        authorities: authorities.certificate.clone(),
+    };
+    assert!(matches!(issue(&issuer(&serving), &token).await, Err(Error::Token(..))));
+    std::fs::write(&token, "another").unwrap();
+    let refused = issue(&issuer(&serving), &token).await;
+    assert!(matches!(refused, Err(Error::Refused { status: 401, .. })), "{refused:?}");
+    std::fs::write(&token, format!("{TOKEN}\n")).unwrap();
+    let stranger = issue(&issuer(&Authority::new("stranger")), &token).await;
+    assert!(matches!(stranger, Err(Error::Unreachable(..))), "{stranger:?}");
+    let (material, after) = issue(&issuer(&serving), &token).await.unwrap();
+    assert_eq!(after.as_secs(), 3600);
+    let identity = Identity::read(&material, scope(&peer("a-1")), "a-1").unwrap();
+    assert_eq!(*identity.own(), peer("a-1"));
+}

@@ -1,0 +1,17 @@
+//! The log among the sidecars: its store keeps what it said, and a group orders whatever happens to its members.
+
+mod barrier;
+mod catch_up;
+mod disk_watermark;
+mod faults;
+mod fsync;
+mod group;
+mod kill;
+mod log;
+mod mirror;
+mod mirror_kafka;
+mod network;
+mod recover;
+mod slow_disk;
+mod store;
+mod trim;

@@ -1,0 +1,99 @@
+//! A new member gets the whole log in pieces, compressed on its disk; one that is killed on the way goes on where it was.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use decree_sidecar::log::{Log, NewEntry};
+use decree_wire::command::Command;
+use decree_wire::position::Position;
+
+use super::group::{Group, address, append, eventually, id, read, shared};
+
+const ENTRIES: usize = 100_000;
+/// Of the log's pieces on their way: one is a mebibyte, and one more entry.
+const PIECE: usize = (1 << 20) + ENTRY;
+/// What is on its way when a member is killed is sent again.
+const AGAIN: u64 = 3 * 4_096;
+/// A command's payload: JSON as people write it, whose names are the same in each.
+const ENTRY: usize = 200;
+const CLIENTS: usize = 256;
+
+fn entry(n: usize) -> NewEntry {
+    let event = serde_json::json!({
+        "customer": format!("customer-{:06}", n * 7919 % 100_000),
+        "order": uuid::Uuid::from_u64_pair((n as u64).wrapping_mul(0x9E37_79B9_7F4A_7C15), n as u64).to_string(),
+        "amount": n * 31 % 100_000, "currency": "EUR", "channel": "web", "approved": n.is_multiple_of(3),
+    });
+    let mut payload = event.to_string();
+    payload.extend(std::iter::repeat_n(' ', ENTRY.saturating_sub(payload.len())));
+    NewEntry::Command(Command { id: Some(n.to_string()), payload: payload.into(), ..Command::default() })
+}
+
+/// Appends all of them, each once: nothing disturbs the group meanwhile.
+async fn fill(group: &Group) {
+    let log: Arc<dyn Log> = shared(group.at(group.leader().await));
+    let clients = (0..CLIENTS).map(|client| {
+        let log = log.clone();
+        tokio::spawn(async move {
+            for n in (client..ENTRIES).step_by(CLIENTS) {
+                log.append(&entry(n)).await.unwrap();
+            }
+        })
+    });
+    for client in clients.collect::<Vec<_>>() {
+        client.await.unwrap();
+    }
+}
+
+/// What the tables of a store's keyspaces take, and what the journal before them does; of files only.
+fn used(folder: &Path) -> (u64, u64) {
+    let (mut tables, mut journal) = (0, 0);
+    let mut folders = vec![folder.to_owned()];
+    while let Some(folder) = folders.pop() {
+        for entry in std::fs::read_dir(folder).unwrap().map(Result::unwrap) {
+            let (path, metadata) = (entry.path(), entry.metadata().unwrap());
+            if metadata.is_dir() {
+                folders.push(path);
+            } else if path.extension().is_some_and(|extension| extension == "jnl") {
+                journal += metadata.len();
+            } else {
+                tables += metadata.len();
+            }
+        }
+    }
+    (tables, journal)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_member_that_is_killed_on_the_way_goes_on_where_it_was() {
+    let mut group = Group::of(1).await;
+    fill(&group).await;
+    let last = append(group.at(0), "last").await;
+
+    // So slow that it can be killed on the way, however late this thread has its turn.
+    group.lines.slow(Duration::from_millis(200));
+    let new = group.admit().await;
+    let half = Position(last.0 / 2);
+    let held = async |group: &Group| group.at(new).view().last.unwrap_or_default();
+    eventually("the new member has half of the log", async || held(&group).await > half.0).await;
+    group.kill(new);
+    let killed = group.lines.sent(&address(new));
+    assert!(killed.entries < last.0, "{killed:?}");
+    group.lines.slow(Duration::ZERO);
+    group.revive(new).await;
+    eventually("the new member has all of the log", async || held(&group).await >= last.0).await;
+
+    let sent = group.lines.sent(&address(new));
+    println!("{} entries; killed after {}; sent {} in all", last.0 + 1, killed.entries, sent.entries);
+    println!("the largest piece had {} bytes", sent.largest);
+    assert!(sent.entries <= last.0 + 1 + AGAIN, "it was not sent from the start: {sent:?}");
+    assert!(sent.largest <= PIECE, "{sent:?}");
+    let entries = read(group.at(new), Position(0), last.next()).await;
+    assert_eq!(entries.iter().filter(|stored| id(stored) != "last").count(), ENTRIES, "all, and each once");
+    let (tables, journal) = used(&group.folder(0));
+    println!("{} bytes of tables for each entry of {ENTRY}; {journal} of a journal", tables / (last.0 + 1));
+    assert!(tables > 1 << 20, "most of it is in tables by now: {tables}");
+    assert!(tables < (ENTRIES * ENTRY / 2) as u64, "they are compressed: {tables}");
+    group.close().await;
+}

@@ -1,0 +1,76 @@
+//! Nothing is answered before the disk says that it has it: who is killed finds what was written either way, and who loses
+//! the machine's power does not.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use decree_sidecar::log::raft::genesis::Genesis;
+use decree_sidecar::log::raft::measures::Measures;
+use decree_sidecar::log::raft::store::Store;
+use decree_sidecar::log::raft::types::Vote;
+use decree_wire::position::Incarnation;
+use openraft::storage::RaftLogStorage;
+use tokio::time::{sleep, timeout};
+
+use super::group::{LIMIT, append, eventually, member, open_member};
+use super::network::Lines;
+
+const FOLDER: &str = "DECREE_TEST_RAFT_SYNCED";
+/// Who does not wait for the disk answers within this.
+const MEANWHILE: Duration = Duration::from_millis(300);
+
+/// Gives an answer that comes once the disk has what it is about, and not before.
+async fn kept<T: Send + 'static>(folder: &Path, answer: impl Future<Output = T> + Send + 'static) -> T {
+    let (hold, held) = (folder.join("hold"), folder.join("held"));
+    fs::write(&hold, "").unwrap();
+    let answer = tokio::spawn(answer);
+    eventually("the disk is asked to keep it", async || {
+        assert!(!answer.is_finished(), "it was answered, and the disk was never asked to keep it");
+        held.exists()
+    })
+    .await;
+    sleep(MEANWHILE).await;
+    assert!(!answer.is_finished(), "it was answered before the disk had it");
+    fs::remove_file(hold).unwrap();
+    let answer = timeout(LIMIT, answer).await.expect("it is answered once the disk has it").unwrap();
+    fs::remove_file(held).unwrap();
+    answer
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "run by the test below, in a process whose disk can be held"]
+async fn child_on_a_stalled_disk() {
+    let Some(folder) = std::env::var_os(FOLDER).map(PathBuf::from) else { return };
+    let mut store = Store::open(&folder.join("votes"), Measures::default().synced, || 7).unwrap();
+    kept(&folder, async move { store.save_vote(&Vote::new(3, 7)).await }).await.unwrap();
+
+    let genesis = Genesis::fixed(Incarnation("synced".into()));
+    let log = open_member(&folder.join("log"), &genesis, Lines::default().of("x")).await.unwrap();
+    log.initialize(member(0)).await.unwrap();
+    let before = append(&log, "before").await;
+    let proposer = log.clone();
+    let position = kept(&folder, async move { append(&proposer, "held").await }).await;
+    assert!(position > before);
+    log.close().await;
+}
+
+#[test]
+fn votes_and_appends_are_answered_once_the_disk_has_them() {
+    let folder = tempfile::tempdir().unwrap();
+    let [source, library] = ["hold.c", "hold.so"].map(|name| folder.path().join(name));
+    fs::write(&source, include_str!("hold.c")).unwrap();
+    let compiled = Command::new("cc").args(["-shared", "-fPIC", "-o"]).args([&library, &source]).output();
+    let compiled = compiled.unwrap();
+    assert!(compiled.status.success(), "{}", String::from_utf8_lossy(&compiled.stderr));
+    let ended = Command::new(std::env::current_exe().unwrap())
+        .args(["--exact", "raft::fsync::child_on_a_stalled_disk", "--ignored", "--nocapture"])
+        .current_dir(folder.path())
+        .env(FOLDER, folder.path())
+        .env("LD_PRELOAD", &library)
+        .output()
+        .unwrap();
+    let said = [ended.stdout, ended.stderr].map(|said| String::from_utf8_lossy(&said).into_owned()).concat();
+    assert!(ended.status.success() && said.contains("1 passed"), "{said}");
+}

@@ -1,0 +1,248 @@
+//! Topics feed a group and mirror it while its leaders are killed and cut off: every proposal is decided once, and every
+//! decision is on the topic once, in the order of the group.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use decree_sidecar::log::raft::lead::Certain;
+use decree_sidecar::log::refusals::Refusals;
+use decree_sidecar::log::{Error, Log, Stored};
+use decree_sidecar::mirror::decisions::Decisions;
+use decree_sidecar::mirror::feed::Feed;
+use decree_sidecar::mirror::memory::{MemoryDecisions, MemoryFeed};
+use decree_sidecar::mirror::{ingest, publish};
+use decree_wire::delivery::format_time;
+use decree_wire::entry::Body;
+use decree_wire::group::Durability;
+use decree_wire::position::Position;
+use decree_wire::record::Record;
+use tokio::time::{sleep, timeout};
+
+use super::group::{Group, LIMIT, TIMEOUT, append, command, eventually, read};
+
+const PROPOSALS: u64 = 2000;
+
+/// A topic of proposals and one of decisions.
+#[async_trait]
+pub(crate) trait Topics: Clone + Send + Sync + 'static {
+    fn ports(&self) -> (Arc<dyn Feed>, Arc<dyn Decisions>);
+    /// Gives the offset, once it is kept.
+    async fn propose(&self, record: Record) -> u64;
+    /// The offsets of all proposals that are on the topic.
+    async fn proposed(&self) -> Vec<u64>;
+    /// All that a reader of what is committed gets, and the offset of each proposal.
+    async fn decided(&self) -> Vec<(Decision, Option<u64>)>;
+}
+
+/// Position, log time and payload.
+pub(crate) type Decision = (Position, String, String);
+
+#[derive(Clone, Debug, Default)]
+struct InMemory {
+    feed: MemoryFeed,
+    decisions: MemoryDecisions,
+}
+
+#[async_trait]
+impl Topics for InMemory {
+    fn ports(&self) -> (Arc<dyn Feed>, Arc<dyn Decisions>) {
+        (Arc::new(self.feed.clone()), Arc::new(self.decisions.clone()))
+    }
+
+    async fn propose(&self, record: Record) -> u64 {
+        self.feed.append(record)
+    }
+
+    async fn proposed(&self) -> Vec<u64> {
+        (0..self.feed.count()).collect()
+    }
+
+    async fn decided(&self) -> Vec<(Decision, Option<u64>)> {
+        let offset = |entry: &Certain| entry.proposal.as_ref().map(|(_, offset)| *offset);
+        self.decisions.entries().iter().map(|entry| (as_published(entry), offset(entry))).collect()
+    }
+}
+
+fn as_published(entry: &Certain) -> Decision {
+    (entry.position, format_time(entry.log_time), text(entry.record.value.clone().unwrap_or_default()))
+}
+
+/// What readers of the log get, as the topic has to have it.
+pub(crate) fn as_read(stored: &Stored) -> Decision {
+    let payload = match &stored.entry.body {
+        Body::Command(command) => command.payload.clone(),
+        Body::Control(control) => control.encode().unwrap().into(),
+        Body::Void(_) => panic!("{stored:?}"),
+    };
+    (stored.entry.position, format_time(stored.entry.log_time), text(payload))
+}
+
+pub(crate) fn text(bytes: Bytes) -> String {
+    String::from_utf8(bytes.to_vec()).unwrap()
+}
+
+async fn all(group: &Group, n: usize, end: Position) -> Vec<Decision> {
+    read(group.at(n), Position(0), end).await.iter().map(as_read).collect()
+}
+
+/// Thousands of them say less than where they part.
+fn ensure_same(found: &[Decision], expected: &[Decision], what: &str) {
+    let parted = found.iter().zip(expected).position(|(found, expected)| found != expected);
+    let parted = parted.unwrap_or(found.len().min(expected.len()));
+    let rest = |all: &[Decision]| all[parted..].iter().take(3).cloned().collect::<Vec<_>>();
+    assert!(
+        found == expected,
+        "{what}: {} and {}, that part behind {parted}: {:?} and {:?}",
+        found.len(),
+        expected.len(),
+        rest(found),
+        rest(expected)
+    );
+}
+
+/// Has a member feed and mirror the group, whenever it leads.
+pub(crate) fn attend(group: &Group, n: usize, (feed, decisions): &(Arc<dyn Feed>, Arc<dyn Decisions>)) {
+    let log = group.at(n).clone();
+    group.run_at(n, ingest::run(log.clone(), feed.clone(), Refusals::default()));
+    group.run_at(n, publish::run(log, decisions.clone(), Refusals::default()));
+}
+
+/// A leader is killed, cut off or paused; a while later all is well again.
+async fn fault(group: &mut Group, round: usize, attend: impl Fn(&Group, usize)) {
+    let leader = group.leader().await;
+    match round % 3 {
+        0 => {
+            group.kill(leader);
+            sleep(2 * TIMEOUT).await;
+            group.revive(leader).await;
+            attend(group, leader);
+        }
+        1 => {
+            group.cut_off(leader);
+            sleep(4 * TIMEOUT).await;
+            group.lines.mend();
+        }
+        _ => {
+            group.pause(leader, 3 * TIMEOUT);
+            sleep(4 * TIMEOUT).await;
+        }
+    }
+}
+
+/// Proposals come all the time, and leaders go; then everything is where it has to be.
+pub(crate) async fn under_faults(topics: impl Topics, durability: Durability) {
+    let ports = topics.ports();
+    let mut group = Group::lasting(3, durability, |group, n| attend(group, n, &ports)).await;
+    let proposer = topics.clone();
+    let producer = tokio::spawn(async move {
+        let mut offsets = Vec::new();
+        for n in 0..PROPOSALS {
+            let value = Some(Bytes::from(format!("fed-{n}")));
+            offsets.push(proposer.propose(Record { value, headers: vec![] }).await);
+            sleep(Duration::from_millis(4)).await;
+        }
+        offsets
+    });
+    for round in 0..5 {
+        fault(&mut group, round, |group, n| attend(group, n, &ports)).await;
+        append(group.at(round % 3), format!("direct-{round}")).await;
+    }
+    let acknowledged = producer.await.unwrap();
+    let offsets = topics.proposed().await;
+    assert!(acknowledged.iter().all(|offset| offsets.contains(offset)), "the topic itself has lost some");
+    let last = append(group.at(0), "last").await;
+    eventually("all is published", async || {
+        let decided = topics.decided().await;
+        let fed = decided.iter().filter(|(_, offset)| offset.is_some()).count();
+        fed >= offsets.len() && decided.iter().any(|((position, ..), _)| *position == last)
+    })
+    .await;
+
+    let (decided, proposals): (Vec<_>, Vec<_>) = topics.decided().await.into_iter().unzip();
+    let published = decided.last().unwrap().0;
+    // It is published, and so nobody was told of it before; that it is goes round the group behind that.
+    eventually("the group knows what is published", async || {
+        group.at(0).head().await.is_ok_and(|head| head > published)
+    })
+    .await;
+    let end = group.at(0).head().await.unwrap();
+    let seen = all(&group, 0, end).await;
+    for n in 1..3 {
+        ensure_same(&all(&group, n, end).await, &seen, "one order");
+    }
+    ensure_same(&decided, &seen, "no gap, no repeat, and the order of the group");
+    let fed: Vec<u64> = proposals.into_iter().flatten().collect();
+    assert_eq!(fed, offsets, "each proposal once, as they stood on the topic");
+    for round in 0..5 {
+        let direct = format!("direct-{round}");
+        assert!(seen.iter().any(|(.., payload)| *payload == direct), "{direct} was acknowledged");
+    }
+    println!("{} entries up to position {end}, {} of them fed", seen.len(), fed.len());
+    group.close().await;
+}
+
+fn shaky() -> InMemory {
+    InMemory { decisions: MemoryDecisions::shaky(5), ..InMemory::default() }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_proposal_is_decided_and_published_once_whoever_leads() {
+    under_faults(shaky(), Durability::Quorum).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_same_where_nothing_counts_before_it_is_published() {
+    under_faults(shaky(), Durability::Published).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nothing_is_acknowledged_or_read_before_it_is_published() {
+    let topics = InMemory::default();
+    let (topic, ports) = (topics.decisions.clone(), topics.ports());
+    let mut group = Group::lasting(3, Durability::Published, |group, n| attend(group, n, &ports)).await;
+    let ids = async |group: &Group, n: usize| -> Vec<String> {
+        let head = timeout(LIMIT, async {
+            loop {
+                if let Ok(head) = group.at(n).head().await {
+                    return head;
+                }
+            }
+        });
+        let head = head.await.unwrap();
+        let mut ids: Vec<_> = all(group, n, head).await.into_iter().map(|(.., id)| id).collect();
+        ids.dedup(); // what an election cut off was appended again
+        ids
+    };
+    let told = append(group.at(1), "first").await;
+    assert!(topic.entries().iter().any(|entry| entry.position == told));
+
+    topic.away(true);
+    let refused = group.at(2).append(&command("second")).await;
+    assert!(matches!(refused, Err(Error::Unknown(_) | Error::Unreachable(_))), "{refused:?}");
+    eventually("proposers are told at once", async || {
+        let soon = timeout(Duration::from_secs(1), group.at(2).append(&command("third"))).await;
+        matches!(soon, Ok(Err(Error::Unreachable(_))))
+    })
+    .await;
+    // Reads go on: nobody was told of what is not published.
+    assert_eq!(ids(&group, 2).await, ["first"]);
+    // Also by who was away meanwhile.
+    let leader = group.leader().await;
+    group.kill(leader);
+    group.revive(leader).await;
+    attend(&group, leader, &ports);
+    assert_eq!(ids(&group, leader).await, ["first"]);
+
+    topic.away(false);
+    append(group.at(0), "last").await;
+    let published: Vec<_> = topic.entries().iter().map(as_published).collect();
+    let head = group.at(0).head().await.unwrap();
+    assert_eq!(all(&group, 0, head).await, published);
+    assert!(
+        published.iter().any(|(.., id)| id == "second"),
+        "what was ordered is published once that can be"
+    );
+    group.close().await;
+}

@@ -1,0 +1,72 @@
+//! A leader whose disk takes long for each write, and not long enough for another one to lead: barriers take long, too, and pass.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Wake, Waker};
+use std::thread;
+use std::time::Duration;
+
+use decree_sidecar::log::Log;
+use decree_sidecar::log::raft::store::Store;
+use futures::future::join_all;
+
+use super::group::{Group, append};
+
+/// Longer than a quorum may take, and so short that a few of them are through before a barrier is given up.
+const WRITE: Duration = Duration::from_millis(1_100);
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Holds up whoever writes the log when it is told what it has written, and nobody else.
+struct Slow;
+
+impl Wake for Slow {
+    fn wake(self: Arc<Self>) {
+        if thread::current().name() == Some("raft-log") {
+            thread::sleep(WRITE);
+        }
+    }
+}
+
+/// Each write takes so long until `stop`.
+fn slow(store: &Store, stop: &Arc<AtomicBool>) -> thread::JoinHandle<()> {
+    let (mut readable, stop) = (store.readable(), stop.clone());
+    thread::spawn(move || {
+        let waker = Waker::from(Arc::new(Slow));
+        while !stop.load(Ordering::SeqCst) {
+            let mut changed = pin!(readable.changed());
+            while changed.as_mut().poll(&mut Context::from_waker(&waker)).is_pending()
+                && !stop.load(Ordering::SeqCst)
+            {
+                thread::sleep(Duration::from_millis(1));
+            }
+        }
+    })
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn barriers_pass_while_each_write_of_the_leaders_disk_takes_longer_than_a_quorum() {
+    let group = Group::patient(3, TIMEOUT).await;
+    let leader = group.leader().await;
+    let stop = Arc::new(AtomicBool::new(false));
+    let slowing = slow(group.disk(leader).store(), &stop);
+    let load = async {
+        for n in 0.. {
+            append(group.at((leader + 1) % 3), n).await;
+            if stop.load(Ordering::SeqCst) {
+                return;
+            }
+        }
+    };
+    let barriers = async {
+        for _ in 0..3 {
+            let heads = join_all(group.all().map(|log| log.head())).await;
+            assert!(heads.iter().all(Result::is_ok), "{heads:?}");
+        }
+        assert_eq!(group.leader().await, leader, "the others need not lead for that");
+        stop.store(true, Ordering::SeqCst);
+    };
+    tokio::join!(load, barriers);
+    slowing.join().unwrap();
+    group.close().await;
+}

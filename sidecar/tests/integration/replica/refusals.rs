@@ -1,0 +1,202 @@
+//! An application that refuses a command for a while: it is given time, and what halts the agent can mend itself.
+
+use std::time::Duration;
+
+use decree_sidecar::app::scripted::Act;
+use decree_sidecar::replica::{Application, Progress, Resolution};
+use decree_wire::control::Control;
+use decree_wire::heartbeat::State;
+use decree_wire::position::Position;
+use decree_wire::settings::{ClassSettings, Settings};
+use tokio::time::Instant;
+
+use crate::support::agent::{World, settings};
+
+/// As often a command may fail in [`World::new`].
+const MOST: u32 = 3;
+
+fn refusals(times: usize) -> impl Iterator<Item = Act> {
+    (0..times).map(|_| Act::Answer(500, ""))
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_application_that_fails_for_a_minute_halts_nobody() {
+    let world = World::empty();
+    let classes = [("opa".to_owned(), ClassSettings::default())].into();
+    world.control(Control::Settings(Settings { classes, ..settings() })).await;
+    world.app.then(refusals(7));
+    let agent = world.start();
+    let begun = Instant::now();
+    let position = world.command("a", "1").await;
+    let told = agent.handle.resolved(position).await.unwrap();
+    assert!(matches!(told, Resolution::Applied { .. }), "{told:?}");
+    assert!(begun.elapsed() > Duration::from_secs(60), "{:?}", begun.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_halted_agent_goes_on_by_itself_once_the_command_is_no_longer_refused() {
+    let world = World::new().await;
+    world.app.then(refusals(4));
+    let agent = world.start();
+    let refused = world.command("a", "1").await;
+    let behind = world.command("b", "2").await;
+    let halted = agent.halted().await;
+    assert!(halted.message.contains("tried again once a minute"), "{}", halted.message);
+    tokio::time::sleep(Duration::from_secs(50)).await;
+    assert_eq!(world.app.positions(), [1, 1, 1]);
+    assert!(matches!(agent.handle.resolved(behind).await.unwrap(), Resolution::Halted(_)));
+    let again = agent.until(|p| p.counts.retries == 4).await;
+    assert_eq!((again.state, again.trouble), (State::Halted, Some(halted.clone())), "in the same words");
+    agent.stop().await;
+    let agent = world.start();
+    assert_eq!(agent.halted().await, halted, "another sidecar knows it");
+    tokio::time::sleep(Duration::from_secs(50)).await;
+    assert_eq!(world.app.positions(), [1, 1, 1, 1]);
+    let progress = agent.until(|p| p.state == State::Running && p.caught_up()).await;
+    assert_eq!((progress.position, progress.trouble), (Some(behind), None));
+    assert_eq!(world.app.positions(), [1, 1, 1, 1, 1, 2]);
+    for position in [refused, behind] {
+        let told = agent.handle.resolved(position).await.unwrap();
+        assert!(matches!(told, Resolution::Applied { .. }), "{told:?}");
+    }
+    agent.stop().await;
+    let agent = world.start();
+    agent.until(|p| p.state == State::Running).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_application_that_was_restarted_is_asked_at_once() {
+    let world = World::new().await;
+    world.app.then([Act::Answer(200, "")].into_iter().chain(refusals(3)));
+    let agent = world.start();
+    world.command("a", "1").await;
+    world.command("b", "2").await;
+    agent.halted().await;
+    let restarted = Instant::now();
+    world.restart_application(2);
+    agent.until(|p| p.state == State::Running && p.caught_up()).await;
+    assert_eq!(world.app.alive(), [1, 2]);
+    assert!(restarted.elapsed() < Duration::from_secs(10), "{:?}", restarted.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_that_restarts_while_it_is_given_time_is_rebuilt_at_once() {
+    let world = World::new().await;
+    world.app.then([Act::Answer(200, "")].into_iter().chain(refusals(2)));
+    let agent = world.start();
+    world.command("a", "1").await;
+    let refused = world.command("b", "2").await;
+    agent.until(|p| p.counts.retries == 2).await;
+    let restarted = Instant::now();
+    world.restart_application(2);
+    agent.until(|p| p.tally.rebuilds == 1).await;
+    assert!(restarted.elapsed() < Duration::from_secs(1), "{:?}", restarted.elapsed());
+    agent.at(refused).await;
+    assert_eq!(world.app.alive(), [1, 2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_command_that_then_kills_is_tried_no_more() {
+    let world = World::new().await;
+    world.app.then([Act::Answer(200, "")].into_iter().chain(refusals(3)).chain([Act::Lost]));
+    let agent = world.start();
+    world.command("a", "1").await;
+    world.command("b", "2").await;
+    agent.until(|p| p.tally.doubts == 1).await;
+    world.restart_application(2);
+    agent.until(|p| p.tally.rebuilds == 1 && p.position == Some(Position(1))).await;
+    tokio::time::sleep(Duration::from_secs(300)).await;
+    assert_eq!(world.app.alive(), [1]);
+    let halted = agent.halted().await;
+    assert!(
+        halted.message.contains("failed 4 times") && halted.message.contains("delete the pod"),
+        "{halted:?}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refusal_that_comes_late_is_in_doubt() {
+    let world = World::new().await;
+    let late = |ms| Act::Late(503, Duration::from_millis(ms));
+    world.app.then([late(900), late(1000)]);
+    let agent = world.start();
+    let position = world.command("a", "1").await;
+    let doubt = agent.until(|p| p.calls_for.is_some()).await;
+    assert_eq!((doubt.counts.retries, doubt.tally.doubts), (1, 1));
+    assert_eq!(world.app.positions(), [1, 1], "the first one came soon enough");
+    world.restart_application(2);
+    agent.at(position).await;
+    assert_eq!(world.app.alive(), [1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn what_is_refused_late_each_time_halts_and_is_tried_again_after_a_while() {
+    let world = World::new().await;
+    world.app.then((0..MOST).map(|_| Act::Late(503, Duration::from_secs(1))));
+    let agent = world.start();
+    let position = world.command("a", "1").await;
+    for doubts in 1..=MOST {
+        agent.until(|p| p.tally.doubts == u64::from(doubts)).await;
+        world.restart_application(doubts + 1);
+    }
+    let halted = agent.halted().await;
+    assert_eq!(world.app.positions().len(), MOST as usize, "{halted:?}");
+    agent.at(position).await;
+    assert_eq!(world.app.alive(), [1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn what_is_never_taken_is_overdue_after_a_while() {
+    let world = World::new().await;
+    world.app.then((0..1_000).map(|_| Act::Answer(429, "")));
+    let agent = world.start();
+    agent.until(|p| p.state == State::Running).await;
+    world.command("a", "1").await;
+    let begun = Instant::now();
+    let refusing = |reason: &'static str| move |p: &Progress| matches!(&p.application, Application::Refusing(t) if t.reason == reason);
+    agent.until(refusing("ApplicationNotProcessing")).await;
+    let overdue = agent.until(refusing("ApplicationOverdue")).await;
+    assert!((30..40).contains(&begun.elapsed().as_secs()), "{:?}", begun.elapsed());
+    let Application::Refusing(trouble) = overdue.application else { panic!("{overdue:?}") };
+    assert!(
+        trouble.message.contains("position 1 ") && trouble.message.contains("429"),
+        "{}",
+        trouble.message
+    );
+    tokio::time::sleep(Duration::from_secs(3600)).await;
+    let later = agent.handle.progress().borrow().clone();
+    assert_eq!((later.state, later.application), (State::Running, Application::Refusing(trouble)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_application_that_does_not_know_who_delivers_yet_misses_nothing() {
+    let world = World::new().await;
+    world.app.give_credentials();
+    world.app.then((0..3).map(|_| Act::Answer(401, "")));
+    let agent = world.start();
+    let status = async |id: &str| {
+        let position = world.command(id, "1").await;
+        match agent.handle.resolved(position).await.unwrap() {
+            Resolution::Applied { outcome } => (position, outcome.status),
+            other => panic!("{other:?}"),
+        }
+    };
+    let (first, applied) = status("a").await;
+    assert_eq!((applied, world.app.positions()), (200, vec![first.0; 4]));
+    world.app.then([Act::Answer(401, "")]);
+    assert_eq!(status("b").await.1, 401, "it knows them by now: this is its answer");
+    world.app.change_credentials();
+    world.app.then([Act::Answer(401, "")]);
+    assert_eq!(status("c").await.1, 200, "it knows those of before");
+    world.app.then([Act::Answer(401, ""), Act::Answer(401, "")]);
+    assert_eq!(status("d").await.1, 401, "it refuses both");
+
+    // One that never knows them is believed in the end.
+    let world = World::new().await;
+    world.app.give_credentials();
+    world.app.then((0..1000).map(|_| Act::Answer(401, "")));
+    let (agent, begun) = (world.start(), Instant::now());
+    let told = agent.handle.resolved(world.command("a", "1").await).await.unwrap();
+    assert!(matches!(&told, Resolution::Applied { outcome } if outcome.status == 401), "{told:?}");
+    assert!(begun.elapsed() >= Duration::from_secs(180), "{:?}", begun.elapsed());
+}

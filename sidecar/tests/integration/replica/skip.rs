@@ -1,0 +1,190 @@
+//! A command that is given up: who has not applied it won't, and once it is given up it is passed over everywhere.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use decree_sidecar::app::scripted::Act;
+use decree_sidecar::metrics::Metrics;
+use decree_sidecar::propose::{self, DEFAULT_WAIT, Proposer, Wait};
+use decree_sidecar::replica::{Progress, Resolution};
+use decree_wire::control::Control;
+use decree_wire::document::skips::{Place, Skips, Withheld};
+use decree_wire::heartbeat::{self, CallsFor, State};
+use decree_wire::position::{Incarnation, Position};
+use decree_wire::settings::{Dedup, Settings};
+use tokio_util::sync::CancellationToken;
+
+use crate::support::agent::{UNDERSTOOD, World, command, engine, settings};
+
+fn place(position: Position) -> Place {
+    Place { log: Incarnation("memory-1".into()), position }
+}
+
+fn withheld(position: Position, asked: i64) -> Skips {
+    let withheld = Withheld { place: place(position), asked, released: false, of_itself: false };
+    Skips { withheld: Some(withheld), ..Skips::default() }
+}
+
+fn skipped(position: Position) -> Skips {
+    Skips { skipped: vec![place(position)], ..Skips::default() }
+}
+
+fn says(progress: &Progress, position: Position, asked: i64, applied: bool) -> bool {
+    progress.withheld == Some(heartbeat::Withheld { position, asked, applied })
+}
+
+fn goes_on(progress: &Progress) -> bool {
+    progress.state == State::Running && progress.caught_up()
+}
+
+fn refusals() -> impl Iterator<Item = Act> {
+    (0..3).map(|_| Act::Answer(500, ""))
+}
+
+#[tokio::test(start_paused = true)]
+async fn who_has_not_applied_what_is_withheld_does_not_until_that_is_taken_back() {
+    let world = World::new().await;
+    world.app.then(refusals());
+    let agent = world.start();
+    let deadly = world.command("a", "1").await;
+    let poisoned = agent.until(|p| p.state == State::Halted).await;
+    assert_eq!((poisoned.poisoned, poisoned.withheld), (Some(deadly), None));
+    world.skips.send_replace(withheld(deadly, 1));
+    agent.until(|p| says(p, deadly, 1, false)).await;
+    tokio::time::sleep(Duration::from_secs(300)).await;
+    assert_eq!(world.app.positions(), [1, 1, 1], "nor is it tried once a minute");
+
+    agent.kill().await;
+    let agent = world.start();
+    agent.until(|p| says(p, deadly, 1, false)).await;
+    // One that never tried it stands there as well.
+    let folder = tempfile::tempdir().unwrap();
+    let other = world.start_as(false, folder.path());
+    assert_eq!(other.halted().await.reason, "Withheld");
+    world.skips.send_replace(withheld(deadly, 2));
+    other.until(|p| says(p, deadly, 2, false)).await;
+    assert_eq!(world.app.positions(), [1, 1, 1]);
+
+    world.skips.send_replace(Skips::default());
+    for agent in [agent, other] {
+        let progress = agent.until(goes_on).await;
+        assert_eq!((progress.position, progress.trouble, progress.poisoned), (Some(deadly), None, None));
+        agent.until(|p| p.withheld.is_none()).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn who_stands_before_a_command_of_a_log_that_is_given_up_sees_that_it_is() {
+    let world = World::new().await;
+    world.app.then(refusals());
+    let agent = world.start();
+    world.command("a", "1").await;
+    assert_eq!(agent.halted().await.reason, "Poisoned");
+    world.log.recreate();
+    world.expected.send_replace(Some(Incarnation("memory-2".into())));
+    let is_replaced =
+        |p: &Progress| p.trouble.as_ref().is_some_and(|trouble| trouble.reason == "LogReplaced");
+    assert_eq!(agent.until(is_replaced).await.state, State::Halted);
+}
+
+#[tokio::test(start_paused = true)]
+async fn what_is_given_up_is_passed_over_and_its_proposer_is_told() {
+    let world = World::new().await;
+    world.app.then(refusals());
+    let agent = world.start();
+    let deadly = world.command("a", "1").await;
+    let behind = world.command("b", "2").await;
+    agent.halted().await;
+    let another = Place { log: Incarnation("memory-0".into()), position: deadly };
+    world.skips.send_replace(Skips { skipped: vec![another], ..Skips::default() });
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    assert_eq!(agent.halted().await.reason, "Poisoned", "that is said of another log");
+
+    world.skips.send_replace(skipped(deadly));
+    let first = agent.until(|p| goes_on(p) && p.position == Some(behind)).await;
+    assert_eq!((first.poisoned, first.trouble, first.counts.void), (None, None, 1));
+    assert_eq!(world.app.positions(), [1, 1, 1, 2]);
+    let repeat = world.command("a", "1").await;
+    agent.at(repeat).await;
+    agent.stop().await;
+
+    let agent = world.start();
+    for position in [deadly, repeat] {
+        assert_eq!(agent.handle.resolved(position).await.unwrap(), Resolution::Skipped { of: deadly });
+    }
+    let (log, given_up) = (Arc::new(world.log.clone()), CancellationToken::new());
+    let proposer =
+        Proposer::new(engine(), UNDERSTOOD, log, agent.handle.clone(), Metrics::default(), given_up);
+    let told = proposer.propose(command("a", "1"), Wait::Applied(DEFAULT_WAIT)).await;
+    assert!(matches!(told, Err(propose::Error::Skipped { of, .. }) if of == deadly), "{told:?}");
+    drop(proposer);
+    world.skips.send_replace(Skips { skipped: vec![place(deadly)], ..withheld(deadly, 7) });
+    agent.until(|p| says(p, deadly, 7, false)).await;
+
+    let folder = tempfile::tempdir().unwrap();
+    let other = world.start_as(false, folder.path());
+    let digest = agent.until(|p| p.digest.is_some()).await.digest;
+    assert_eq!(other.at(repeat).await.digest, digest);
+    assert_eq!(world.app.positions(), [1, 1, 1, 2, 2], "nobody else is given it");
+}
+
+#[tokio::test(start_paused = true)]
+async fn who_has_applied_it_says_so_and_is_built_anew_where_it_is_given_up_all_the_same() {
+    let world = World::new().await;
+    let agent = world.start();
+    let first = world.command("a", "1").await;
+    let last = world.command("b", "2").await;
+    agent.at(last).await;
+    world.skips.send_replace(withheld(first, 1));
+    agent.until(|p| says(p, first, 1, true)).await;
+    world.skips.send_replace(skipped(first));
+    let calls = agent.until(|p| p.calls_for.is_some()).await;
+    assert_eq!(calls.calls_for, Some(CallsFor::ContainerRestart));
+    assert!(calls.trouble.unwrap().message.contains("the command at position 1 was given up"));
+    world.restart_application(2);
+    let progress = agent.until(|p| p.tally.rebuilds == 1 && goes_on(p)).await;
+    assert_eq!((world.app.alive(), progress.suspicion), (vec![last.0], None));
+    assert_eq!(agent.handle.resolved(first).await.unwrap(), Resolution::Skipped { of: first });
+}
+
+#[tokio::test(start_paused = true)]
+async fn who_has_applied_it_is_known_when_its_outcome_is_no_longer_kept() {
+    let world = World::empty();
+    let dedup = Dedup { outcomes: 1, ..settings().dedup };
+    world.control(Control::Settings(Settings { dedup, ..settings() })).await;
+    let folder = tempfile::tempdir().unwrap();
+    let (applies, passes) = (world.start(), world.start_as(true, folder.path()));
+    let first = world.command("a", "1").await;
+    world.command("b", "2").await;
+    let last = world.command("c", "3").await;
+    applies.at(last).await;
+    passes.at(last).await;
+    world.skips.send_replace(withheld(first, 1));
+    applies.until(|p| says(p, first, 1, true)).await;
+    passes.until(|p| says(p, first, 1, false)).await; // it is void there
+    world.skips.send_replace(skipped(first));
+    applies.until(|p| p.calls_for.is_some()).await;
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    assert_eq!(passes.handle.progress().borrow().calls_for, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn nothing_is_said_while_it_is_being_delivered() {
+    let world = World::new().await;
+    world.app.then([Act::Hang]);
+    let agent = world.start();
+    let slow = world.command("a", "1").await;
+    let next = world.command("b", "2").await;
+    while world.app.positions().is_empty() {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    world.skips.send_replace(withheld(slow, 1));
+    tokio::time::sleep(Duration::from_secs(60)).await;
+    assert_eq!(agent.handle.progress().borrow().withheld, None);
+    world.skips.send_replace(withheld(next, 2));
+    agent.until(|p| says(p, next, 2, false)).await;
+    world.skips.send_replace(withheld(slow, 3));
+    world.app.release();
+    agent.until(|p| says(p, slow, 3, true)).await;
+    agent.until(|p| p.position == Some(next)).await;
+}

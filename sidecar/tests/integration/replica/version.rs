@@ -1,0 +1,75 @@
+//! The log's version: nothing above it is proposed, and an agent that does not understand it stands before it.
+
+use std::sync::Arc;
+
+use decree_sidecar::log::{Log, NewEntry};
+use decree_sidecar::metrics::Metrics;
+use decree_sidecar::propose::{DEFAULT_WAIT, Proposer, Wait};
+use decree_sidecar::replica::Resolution;
+use decree_wire::command::Command;
+use decree_wire::control::Control;
+use decree_wire::entry::Body;
+use decree_wire::heartbeat::State;
+use decree_wire::position::Position;
+use decree_wire::settings::Settings;
+use tokio_util::sync::CancellationToken;
+
+use crate::support::agent::{UNDERSTOOD, World, command, engine, settings};
+
+fn barrier(version: u32) -> Control {
+    Control::Settings(Settings { version: Some(version), ..settings() })
+}
+
+#[tokio::test(start_paused = true)]
+async fn what_is_proposed_is_of_the_logs_version_at_most() {
+    let world = World::new().await;
+    let agent = world.start();
+    let log: Arc<dyn Log> = Arc::new(world.log.clone());
+    let (replica, given_up) = (agent.handle.clone(), CancellationToken::new());
+    let proposer = Proposer::new(engine(), UNDERSTOOD, log.clone(), replica, Metrics::default(), given_up);
+    let proposed = async || {
+        let answer = proposer.propose(Command::default(), Wait::Applied(DEFAULT_WAIT)).await.unwrap();
+        let batch = log.read(answer.position).await.unwrap().next(DEFAULT_WAIT).await.unwrap();
+        let Body::Command(command) = &batch.entries[0].entry.body else { panic!("{batch:?}") };
+        command.version
+    };
+    assert_eq!(proposed().await, Some(UNDERSTOOD), "the log has none");
+    for version in [1, UNDERSTOOD] {
+        agent.at(world.control(barrier(version)).await).await;
+        assert_eq!(proposed().await, Some(version));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn what_a_sidecar_proposed_before_it_knew_of_the_barrier_is_not_void() {
+    let world = World::new().await;
+    let agent = world.start();
+    world.control(barrier(1)).await;
+    let proposed = async |id, head| {
+        let command = Command { version: Some(UNDERSTOOD), head, ..command(id, "x") };
+        let position = world.log.append(&NewEntry::Command(command)).await.unwrap();
+        agent.handle.resolved(position).await.unwrap()
+    };
+    assert!(matches!(proposed("a", Some(Position(1))).await, Resolution::Applied { .. }));
+    assert!(matches!(proposed("b", None).await, Resolution::Void(_)), "no sidecar proposed it");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_agent_stands_before_what_it_does_not_understand() {
+    let world = World::new().await;
+    let agent = world.start();
+    world.control(barrier(UNDERSTOOD)).await;
+    let last = world.command("a", "1").await;
+    agent.at(last).await;
+    agent.stop().await;
+    let agent = world.start();
+    let running = agent.until(|progress| progress.state == State::Running).await;
+    assert_eq!(running.version, Some(UNDERSTOOD), "it is written down");
+    world.control(barrier(UNDERSTOOD + 1)).await;
+    let behind = world.command("b", "2").await;
+    let trouble = agent.halted().await;
+    assert_eq!(trouble.reason, "VersionBehind");
+    assert_eq!(agent.handle.progress().borrow().position, Some(last));
+    assert!(matches!(agent.handle.resolved(behind).await.unwrap(), Resolution::Halted(_)));
+    assert_eq!(world.app.positions(), [last.0]);
+}

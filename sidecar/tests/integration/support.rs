@@ -1,0 +1,11 @@
+//! Fixtures that several test modules share.
+
+pub(crate) mod agent;
+pub(crate) mod application;
+pub(crate) mod authority;
+pub(crate) mod client;
+pub(crate) mod corpus;
+pub(crate) mod insecure_client;
+pub(crate) mod issuer;
+pub(crate) mod member;
+pub(crate) mod operator;

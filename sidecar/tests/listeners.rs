@@ -1,0 +1,15 @@
+//! The sidecar's listeners, over real HTTP on localhost, with an in-memory log and a scripted application.
+//!
+//! A binary of its own, because `malformed` asserts on the resident memory of the test process.
+
+#![allow(clippy::unwrap_used, clippy::panic)] // a test that cannot go on says so
+
+mod listeners {
+    pub(crate) mod agent;
+    mod client_limits;
+    pub(crate) mod http;
+    mod http_replication;
+    mod local_api;
+    mod malformed;
+    pub(crate) mod raw;
+}
