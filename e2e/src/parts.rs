@@ -1,6 +1,7 @@
 //! The bed's ingredients: what is built from package registries, once, into a cache outside the work tree.
 
 mod cache;
+mod conda;
 mod debian;
 mod go;
 mod kafka;
@@ -13,12 +14,55 @@ use std::path::{Path, PathBuf};
 use anyhow::{Result, anyhow};
 
 use cache::Recipe;
+use conda::CondaPart;
+use go::GoPart;
 use progress::Progress;
+
+/// Where a Go program comes from.
+#[derive(Debug, Clone, Copy)]
+enum Source {
+    Prebuilt(&'static CondaPart),
+    Go(&'static GoPart),
+}
+
+impl Source {
+    /// Kubernetes, Helm and OPA: prebuilt if micromamba is available, otherwise built with Go.
+    ///
+    /// A prebuilt part that is already cached is used either way, so a shell with another `PATH` finds the programs
+    /// that a running test cluster was started with.
+    fn choose(cache: &Path, micromamba: bool) -> [Self; 3] {
+        [(&conda::KUBERNETES, &go::KUBERNETES), (&conda::HELM, &go::HELM), (&conda::OPA, &go::OPA)].map(
+            |(prebuilt, source)| {
+                let cached = directory(cache, &prebuilt.recipe()).exists();
+                if micromamba || cached { Self::Prebuilt(prebuilt) } else { Self::Go(source) }
+            },
+        )
+    }
+
+    fn recipe(self) -> Recipe {
+        match self {
+            Self::Prebuilt(part) => part.recipe(),
+            Self::Go(part) => part.recipe(),
+        }
+    }
+
+    fn ensure(self, cache: &Path, progress: &Progress) -> Result<()> {
+        cache::ensure(cache, &self.recipe(), progress, |order| match self {
+            Self::Prebuilt(part) => part.install(order),
+            Self::Go(part) => part.build(order),
+        })
+    }
+}
+
+fn directory(cache: &Path, recipe: &Recipe) -> PathBuf {
+    cache.join("parts").join(recipe.directory())
+}
 
 /// Where each part is, or will be: the directory of its binaries.
 #[derive(Debug, Clone)]
 pub struct Parts {
     cache: PathBuf,
+    sources: [Source; 3],
     pub kubernetes: PathBuf,
     pub etcd: PathBuf,
     pub helm: PathBuf,
@@ -32,19 +76,26 @@ pub struct Parts {
 impl Parts {
     /// Where the parts of this version of the bed belong.
     pub fn locate() -> Result<Self> {
-        let cache = decree_start::cache()?;
-        let at = |recipe: &Recipe| cache.join("parts").join(recipe.directory());
-        Ok(Self {
-            kubernetes: at(&go::KUBERNETES.recipe()),
+        let micromamba = conda::is_available(&std::env::var_os("PATH").unwrap_or_default());
+        Ok(Self::in_cache(decree_start::cache()?, micromamba))
+    }
+
+    fn in_cache(cache: PathBuf, micromamba: bool) -> Self {
+        let at = |recipe: &Recipe| directory(&cache, recipe);
+        let sources = Source::choose(&cache, micromamba);
+        let [kubernetes, helm, opa] = sources.map(|source| at(&source.recipe()));
+        Self {
+            kubernetes,
             etcd: at(&go::ETCD.recipe()),
-            helm: at(&go::HELM.recipe()),
+            helm,
             coredns: at(&go::COREDNS.recipe()),
-            opa: at(&go::OPA.recipe()),
+            opa,
             kafka: at(&kafka::recipe()),
             pause: at(&pause::recipe()),
             kafka_python: at(&python::recipe()),
+            sources,
             cache,
-        })
+        }
     }
 
     /// The cache itself.
@@ -69,12 +120,23 @@ impl Parts {
 
     /// Only etcd: what a group of sidecars is measured beside.
     pub fn ensure_etcd(&self, progress: &Progress) -> Result<()> {
-        cache::ensure(&self.cache, &go::ETCD.recipe(), progress, |order| go::ETCD.build(order))
+        Source::Go(&go::ETCD).ensure(&self.cache, progress)
+    }
+
+    /// Only the compilers and libraries that Decree and its local tests need. Does nothing on a system other than Debian.
+    pub fn ensure_build_tools(progress: &Progress) -> Result<()> {
+        if debian::is_available() { debian::ensure(debian::BUILD, progress) } else { Ok(()) }
+    }
+
+    /// Only what a test cluster without Kubernetes needs. Go is not required.
+    pub fn ensure_brokers(&self, progress: &Progress) -> Result<()> {
+        debian::ensure(&[debian::NETWORK, debian::KAFKA].concat(), progress)?;
+        self.ensure_kafka_tools(progress)
     }
 
     /// Builds what is missing, and installs the Debian packages that are.
     pub fn ensure(&self, progress: &Progress) -> Result<()> {
-        debian::ensure(&[debian::BASE, debian::KAFKA].concat(), progress)?;
+        debian::ensure(&[debian::BUILD, debian::NETWORK, debian::NODES, debian::KAFKA].concat(), progress)?;
         // Maven mostly waits for the network, the Go builds take every core: one beside the others, those in turn.
         std::thread::scope(|scope| {
             let jars = scope.spawn(|| self.ensure_kafka_tools(progress));
@@ -86,14 +148,32 @@ impl Parts {
 
     /// The same for a bed without brokers: neither Java nor Maven is needed, nor asked for.
     pub fn ensure_without_kafka(&self, progress: &Progress) -> Result<()> {
-        debian::ensure(debian::BASE, progress)?;
+        debian::ensure(&[debian::BUILD, debian::NETWORK, debian::NODES].concat(), progress)?;
         self.ensure_built(progress)
     }
 
     fn ensure_built(&self, progress: &Progress) -> Result<()> {
         cache::ensure(&self.cache, &pause::recipe(), progress, pause::build)?;
-        [&go::ETCD, &go::KUBERNETES, &go::COREDNS, &go::HELM, &go::OPA].into_iter().try_for_each(|part| {
-            cache::ensure(&self.cache, &part.recipe(), progress, |order| part.build(order))
-        })
+        // conda-forge's etcd and CoreDNS are too old, so those two are always built.
+        let built = [Source::Go(&go::ETCD), Source::Go(&go::COREDNS)];
+        built.into_iter().chain(self.sources).try_for_each(|source| source.ensure(&self.cache, progress))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn programs_are_built_with_go_unless_micromamba_is_available_or_has_installed_them() {
+        let cache = tempfile::tempdir().unwrap();
+        let parts = |micromamba| Parts::in_cache(cache.path().to_owned(), micromamba);
+        assert!(matches!(parts(false).sources, [Source::Go(_), Source::Go(_), Source::Go(_)]));
+        assert!(parts(true).sources.iter().all(|source| matches!(source, Source::Prebuilt(_))));
+        assert_eq!(parts(false).kubernetes, directory(cache.path(), &go::KUBERNETES.recipe()));
+
+        std::fs::create_dir_all(parts(true).kubernetes).unwrap();
+        assert_eq!(parts(false).kubernetes, parts(true).kubernetes);
+        assert_ne!(parts(false).helm, parts(true).helm);
     }
 }

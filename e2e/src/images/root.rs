@@ -100,6 +100,18 @@ mod tests {
     }
 
     #[test]
+    fn a_program_without_libraries_still_gets_its_loader() {
+        let directory = tempfile::tempdir().unwrap();
+        let (source, program) = (directory.path().join("bare.c"), directory.path().join("bare"));
+        fs::write(&source, "void _start(void) {}").unwrap();
+        let compiled =
+            Command::new("cc").args(["-nostdlib", "-fPIE", "-pie", "-o"]).args([&program, &source]).status();
+        assert!(compiled.unwrap().success());
+        let root = RootFiles::of_program(&program).unwrap();
+        assert!(root.files().any(|(path, ..)| path.contains("ld-linux")));
+    }
+
+    #[test]
     fn what_is_no_program_is_refused() {
         RootFiles::of_program(Path::new("/nowhere")).unwrap_err();
     }

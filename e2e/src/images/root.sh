@@ -22,6 +22,10 @@ if libraries=$(ldd "$binary" 2>&1); then
     case $libraries in
     *"not found"*) echo "libraries of $binary are missing: $libraries" >&2; exit 1 ;;
     esac
+    # A program may need the loader and no library, as conda-forge's Go programs do. ldd then lists nothing.
+    case $libraries in
+    *"statically linked"*) libraries=$(readelf --program-headers "$binary" 2> /dev/null | grep interpreter | tr -d ']') ;;
+    esac
     printf '%s\n' "$libraries" | grep -o '/[^ ]*' | while read -r library; do
         install -D -m 755 "$library" "$root$library"
     done

@@ -8,20 +8,8 @@ use anyhow::{Context, Result, bail};
 use super::cache::run_logged;
 use super::progress::Progress;
 
-/// What every bed and every build of Decree needs.
-pub(super) const BASE: &[&str] = &[
-    // the nodes
-    "containerd",
-    "runc",
-    "containernetworking-plugins",
-    "iproute2",
-    "iptables",
-    "conntrack",
-    "kmod",
-    "util-linux",
-    "mount",
-    "ca-certificates",
-    // Decree itself, and images of it
+/// Needed to compile Decree and run its local tests.
+pub(super) const BUILD: &[&str] = &[
     "gcc",
     "g++",
     "make",
@@ -30,15 +18,19 @@ pub(super) const BASE: &[&str] = &[
     "libssl-dev",
     "zlib1g-dev",
     "binutils",
-    // its tests
     "procps",
     "libfaketime",
+    "util-linux",
+    "mount",
 ];
-/// And brokers beside that.
+/// Needed for the network namespaces of any test cluster.
+pub(super) const NETWORK: &[&str] = &["iproute2", "iptables", "kmod", "ca-certificates"];
+/// Needed for Kubernetes nodes.
+pub(super) const NODES: &[&str] = &["containerd", "runc", "containernetworking-plugins", "conntrack"];
+/// Needed for Kafka brokers and their clients.
 pub(super) const KAFKA: &[&str] = &["openjdk-17-jre-headless", "maven", "python3", "python3-pip"];
 
 pub(super) fn ensure(packages: &[&'static str], progress: &Progress) -> Result<()> {
-    go()?;
     let missing = missing(packages)?;
     if missing.is_empty() {
         return Ok(());
@@ -52,16 +44,9 @@ pub(super) fn ensure(packages: &[&'static str], progress: &Progress) -> Result<(
     progress.step(&format!("installing Debian packages: {names}"), None, || install(&missing))
 }
 
-/// Debian's own Go is too old for the parts, so it is asked for, not installed.
-fn go() -> Result<()> {
-    let found =
-        Command::new("go").args(["env", "GOVERSION"]).output().context("start go: Go 1.26 is needed")?;
-    let version = String::from_utf8_lossy(&found.stdout).trim().to_owned();
-    let minor = version.strip_prefix("go1.").and_then(|rest| rest.split('.').next()?.parse::<u32>().ok());
-    if minor.is_none_or(|minor| minor < 26) {
-        bail!("Go 1.26 or later is needed, here is {version:?}");
-    }
-    Ok(())
+/// Whether this machine has Debian's package manager.
+pub(super) fn is_available() -> bool {
+    Command::new("dpkg-query").arg("--version").output().is_ok()
 }
 
 fn missing(packages: &[&'static str]) -> Result<Vec<&'static str>> {

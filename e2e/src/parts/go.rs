@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use anyhow::Result;
+use anyhow::{Context, Result, ensure};
 
 use super::cache::{Order, Recipe};
 
@@ -104,10 +104,21 @@ impl GoPart {
     }
 
     pub(super) fn build(&self, order: &Order<'_>) -> Result<()> {
+        ensure_toolchain()?;
         let mut command = Command::new("go");
         command.arg("build").args(self.flags()).arg("-o").arg(order.output.join(self.binary));
         command.args(self.packages).current_dir(order.source);
         // The caller's flags and workspace are not the part's; static, so that it runs in any root file system.
         order.run(command.env("CGO_ENABLED", "0").env("GOFLAGS", "").env("GOWORK", "off"))
     }
+}
+
+/// Debian's Go is too old for these modules, so the user has to install a newer one.
+fn ensure_toolchain() -> Result<()> {
+    let found =
+        Command::new("go").args(["env", "GOVERSION"]).output().context("start go: Go 1.26 is needed")?;
+    let version = String::from_utf8_lossy(&found.stdout).trim().to_owned();
+    let minor = version.strip_prefix("go1.").and_then(|rest| rest.split('.').next()?.parse::<u32>().ok());
+    ensure!(minor.is_some_and(|minor| minor >= 26), "Go 1.26 or later is needed, found {version:?}");
+    Ok(())
 }

@@ -1,0 +1,94 @@
+//! Prebuilt programs from conda-forge. They install in seconds, where building Kubernetes with Go takes ten minutes.
+
+use std::ffi::OsStr;
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::process::Command;
+
+use anyhow::{Context, Result};
+
+use super::cache::{Order, Recipe};
+
+const MICROMAMBA: &str = "micromamba";
+
+/// Programs that come from conda-forge packages of one pinned version.
+#[derive(Debug)]
+pub(super) struct CondaPart {
+    name: &'static str,
+    version: &'static str,
+    packages: &'static [&'static str],
+    programs: &'static [&'static str],
+}
+
+/// Stays below 1.35, whose kubelet refuses to start on hosts with cgroup v1.
+pub(super) const KUBERNETES: CondaPart = CondaPart {
+    name: "kubernetes-conda",
+    version: "1.34.3",
+    packages: &["kubernetes-client", "kubernetes-node", "kubernetes-server"],
+    programs: &[
+        "kube-apiserver",
+        "kube-controller-manager",
+        "kube-proxy",
+        "kube-scheduler",
+        "kubectl",
+        "kubelet",
+    ],
+};
+
+pub(super) const HELM: CondaPart =
+    CondaPart { name: "helm-conda", version: "3.19.0", packages: &["kubernetes-helm"], programs: &["helm"] };
+
+pub(super) const OPA: CondaPart =
+    CondaPart { name: "opa-conda", version: "1.17.0", packages: &["opa"], programs: &["opa"] };
+
+/// Whether `micromamba` is in one of the directories of `path`, a value of `PATH`.
+pub(super) fn is_available(path: &OsStr) -> bool {
+    std::env::split_paths(path).any(|directory| {
+        fs::metadata(directory.join(MICROMAMBA))
+            .is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0)
+    })
+}
+
+impl CondaPart {
+    pub(super) fn recipe(&self) -> Recipe {
+        let flags = self.specs().chain(self.programs.iter().map(|&program| program.to_owned())).collect();
+        Recipe { name: self.name, version: self.version, files: Vec::new(), flags }
+    }
+
+    fn specs(&self) -> impl Iterator<Item = String> {
+        self.packages.iter().map(|package| format!("{package}=={}", self.version))
+    }
+
+    /// Installs the packages into a temporary environment and keeps only the programs.
+    pub(super) fn install(&self, order: &Order<'_>) -> Result<()> {
+        let environment = order.source.join("environment");
+        let mut create = Command::new(MICROMAMBA);
+        // The programs link against glibc at most, so the packages' unpinned dependencies are not needed.
+        create.args(["create", "--yes", "--no-deps", "--override-channels", "--channel", "conda-forge"]);
+        order.run(create.arg("--prefix").arg(&environment).args(self.specs())).with_context(|| {
+            format!("install {}; to build it with Go instead, remove {MICROMAMBA} from PATH", self.name)
+        })?;
+        self.programs.iter().try_for_each(|program| {
+            fs::copy(environment.join("bin").join(program), order.output.join(program))
+                .map(drop)
+                .with_context(|| format!("copy {program} out of its conda package"))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn micromamba_is_available_only_as_an_executable_on_the_path() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = std::env::join_paths([directory.path().join("missing"), directory.path().into()]).unwrap();
+        assert!(!is_available(&path));
+        let program = directory.path().join(MICROMAMBA);
+        fs::write(&program, "").unwrap();
+        assert!(!is_available(&path));
+        fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();
+        assert!(is_available(&path));
+    }
+}
