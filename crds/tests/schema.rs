@@ -61,9 +61,9 @@ fn one_thing_orders_and_goes_on_to() {
     let spec = &crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"];
     let rules = spec["x-kubernetes-validations"].to_string();
     for part in [
-        "one of kafka and consensusGroup is needed",
-        "kafka.topic is the log that Kafka orders",
-        "the order can't change",
+        "one of kafka and consensusGroup is required",
+        "kafka.topic cannot be combined with consensusGroup",
+        "consensusGroup cannot be added, removed or changed",
     ] {
         assert!(rules.contains(part), "{part} in {rules}");
     }
@@ -76,7 +76,7 @@ fn what_was_adopted_is_not_deleted() {
     let kafka =
         &crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"]["properties"]["kafka"];
     let rules = kafka["x-kubernetes-validations"].to_string();
-    assert!(rules.contains("deletionPolicy Delete does not go with topic.adopt"), "{rules}");
+    assert!(rules.contains("deletionPolicy Delete cannot be combined with topic.adopt"), "{rules}");
     assert_eq!(kafka["properties"]["deletionPolicy"]["default"], "Retain");
 }
 
@@ -88,7 +88,7 @@ fn a_group_has_the_columns_and_rules_that_it_promises() {
     let text = crd.to_string();
     assert!(text.contains(r#""x-kubernetes-list-map-keys":["id"]"#), "members is a map list");
     assert!(text.contains("voters must be odd"));
-    assert!(text.contains("ingest.topic and publish.topic are the same"));
+    assert!(text.contains("ingest.topic and publish.topic must differ"));
     assert!(!text.contains(r#""format":"uint"#), "Kubernetes knows no unsigned formats");
     assert!(!text.contains(r#""$ref""#), "a structural schema has no references");
 }

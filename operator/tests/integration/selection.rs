@@ -88,7 +88,7 @@ fn what_can_not_be_an_agent_is_refused_with_the_remedy() {
             pod(&of("named"), &json!({"containers": [{"name": "log"}]})),
             &["\"app\"", "only: log"],
         ),
-        ("HostNetwork", pod(&of("single"), &with("hostNetwork", json!(true))), &["remove hostNetwork"]),
+        ("HostNetwork", pod(&of("single"), &with("hostNetwork", json!(true))), &["Remove hostNetwork"]),
         (
             "PortTaken",
             pod(&of("single"), &in_app("ports", json!([{"containerPort": 80}, {"containerPort": 7072}]))),
@@ -105,12 +105,12 @@ fn what_can_not_be_an_agent_is_refused_with_the_remedy() {
         (
             "ContainerTaken",
             pod(&of("named"), &json!({"containers": [{"name": "app"}, {"name": "decree"}]})),
-            &["rename it", "template"],
+            &["Rename it", "template"],
         ),
         (
             "VolumeTaken",
             pod(&of("single"), &with("volumes", json!([{"name": "decree-state", "emptyDir": {}}]))),
-            &["\"decree-state\"", "rename it"],
+            &["\"decree-state\"", "Rename it"],
         ),
         (
             "MountTaken",
@@ -131,7 +131,7 @@ fn what_can_not_be_an_agent_is_refused_with_the_remedy() {
                     "volumes": [{"name": "state", "emptyDir": {}}]
                 }),
             ),
-            &["\"log\"", "\"state\"", "another one"],
+            &["\"log\"", "\"state\"", "dedicated volume"],
         ),
         ("Windows", pod(&of("single"), &with("os", json!({"name": "windows"}))), &["Linux"]),
         (
@@ -294,7 +294,7 @@ fn where_there_is_no_engine_the_refusal_says_so() {
     let pod: Pod = serde_json::from_value(pod(&of("policy"), &app())).unwrap();
     let none: [DecisionEngine; 0] = [];
     let Answer::Refused(refusal) = answer(&pod, "shop", &none, &Sidecar::new("s")) else { panic!() };
-    assert!(refusal.to_string().contains("there is none"), "{refusal}");
+    assert!(refusal.to_string().contains("it has no engines"), "{refusal}");
 }
 
 #[test]

@@ -156,7 +156,7 @@ async fn a_refusal_says_what_to_do() {
     let response = &review["response"];
     assert_eq!(response["allowed"], false);
     assert_eq!(response["status"]["code"], 422);
-    assert!(response["status"]["message"].as_str().unwrap().contains("there is only policy"), "{response}");
+    assert!(response["status"]["message"].as_str().unwrap().contains("(available: policy)"), "{response}");
     assert!(response["patch"].is_null());
 }
 

@@ -124,7 +124,7 @@ fn another_engines_certificate_is_refused_and_named_whoever_has_it() {
     members.certify_as(2, &other, When::Now);
     members.all[2].start();
     members.all[0].orders("first", "first");
-    let why = "the certificate is of decree://c/shop/other/a-2";
+    let why = "the certificate identifies decree://c/shop/other/a-2";
     until("it says what is wrong", || members.all[2].said().contains(why));
     members.certify(2);
     for member in &mut members.all {
@@ -175,7 +175,7 @@ fn refused(member: &Member, reason: &str, claimed: &str) -> bool {
         .lines()
         .any(|line| line.contains(&format!("reason=\"{reason}\"")) && !line.ends_with(" 0"));
     let told = |line: &str| {
-        line.contains("refused a peer")
+        line.contains("rejected a peer")
             && line.contains(&format!("\"reason\":\"{reason}\""))
             && line.contains(claimed)
     };

@@ -114,7 +114,7 @@ impl Forming {
             let said = self.operator.post(self.at(leader), path, &what(seen.membership.unwrap().at));
             assert!(matches!(said.0, 0 | 200 | 409 | 421 | 503 | 504), "{path}: {said:?}");
             // Or it was done before, and the answer was lost.
-            said.0 == 200 || said.1.contains("nobody can take its place")
+            said.0 == 200 || said.1.contains("so it cannot be replaced")
         });
     }
 
@@ -224,7 +224,7 @@ fn a_change_is_of_the_membership_that_was_seen_and_of_the_leader_alone() {
     assert!(stranger.0 == 409 && stranger.1.contains("does not belong"), "{stranger:?}");
     assert_eq!(learner(old, &place).0, 200);
     let stale = learner(old, &place);
-    assert!(stale.0 == 409 && stale.1.contains("another one by now"), "{stale:?}");
+    assert!(stale.0 == 409 && stale.1.contains("has changed since it was read"), "{stale:?}");
     let now = || group.leader(&[0, 1]).1.membership.unwrap();
     assert_eq!(learner(now().at, &place).0, 200, "as it should be");
     let moved = Place { zone: "elsewhere".into(), ..place.clone() };
@@ -289,7 +289,7 @@ fn an_agent_speaks_for_no_member_but_its_own() {
     };
     assert_eq!(letter("a-1", 7).0, 200, "one of whom the membership knows nothing");
     let other = letter("a-1", to);
-    assert!(other.0 == 409 && other.1.contains("pod a-1 does not speak for"), "{other:?}");
+    assert!(other.0 == 409 && other.1.contains("pod a-1 is not authorized to act as"), "{other:?}");
     assert_eq!(letter("a-0", to).0, 200);
 }
 

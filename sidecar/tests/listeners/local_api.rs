@@ -271,7 +271,7 @@ async fn an_agent_in_doubt_says_why_takes_nothing_and_has_its_application_restar
     assert!(doubt.text().contains("position 1"), "{}", doubt.text());
     let restart = alive().await;
     assert_eq!(restart.status, 503);
-    assert!(restart.text().contains("nobody can say"), "{}", restart.text());
+    assert!(restart.text().contains("is in doubt"), "{}", restart.text());
     let refused = propose(&agent, &[], "y").await;
     assert_eq!((refused.status.as_u16(), refused.problem().as_str()), (503, "unavailable"));
     let ready = send("GET", &format!("{}/readyz", agent.health), &[], "").await;

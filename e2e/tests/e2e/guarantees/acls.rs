@@ -48,7 +48,7 @@ fn each_missing_right_is_named() -> Result<()> {
         apply_engine_with_passwords(namespace)?;
 
         // One after the other, each named until it is given.
-        let refused = |right: &str| says(namespace, "KafkaUnauthorized", &[right, "README"]);
+        let refused = |right: &str| says(namespace, "KafkaUnauthorized", &[right, "docs/how-to/kafka.md"]);
         refused(&format!("DESCRIBE on topic {log}"))?;
         operator(&["DESCRIBE"], &topic)?;
         refused(&format!("DESCRIBE on topic {heartbeats}"))?;

@@ -46,11 +46,11 @@ fn passwords_are_named_healed_and_rotated() -> Result<()> {
 
         // Wrong for the agents: what they have goes on, and they say what is wrong.
         secret(namespace, "agents", &[("username", &user("agents")), ("password", "second")])?;
-        troubled(namespace, &agents, "do not take these credentials")?;
+        troubled(namespace, &agents, "rejected the credentials")?;
         propose(&agents, 20..40)?;
         // The engine says so too, whether there are agents or not, and is as ready as before.
-        says(namespace, "KafkaUnauthenticated", &["what spec.kafka gives the agents", "spec.kafka.sasl"])?;
-        says(namespace, "KafkaRefuses", &["do not take these credentials"])?;
+        says(namespace, "KafkaUnauthenticated", &["Agents cannot connect to Kafka", "spec.kafka.sasl"])?;
+        says(namespace, "KafkaRefuses", &["rejected the credentials"])?;
         namespace.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
         // Mended at the other end: nobody has to touch anything here.
         set_password(namespace, &user("agents"), "second")?;
@@ -250,7 +250,7 @@ fn went_over(namespace: &Namespace, agents: &[Agent], times: usize) -> Result<()
     for agent in agents {
         namespace.wait(&format!("{} goes over to the new credentials", agent.pod), LIMIT, || {
             let log = namespace.logs(&agent.pod, "decree")?;
-            let seen = log.matches("went over to another connection").count();
+            let seen = log.matches("switched to the new broker connection").count();
             ensure!(seen >= times, "{seen} of {times} times");
             Ok(Some(()))
         })?;

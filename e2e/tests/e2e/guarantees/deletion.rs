@@ -35,7 +35,7 @@ fn retain_keeps_the_topic_and_an_engine_of_that_name_goes_on_with_it() -> Result
         // Nor does that one take it along, and it says why.
         change_policy_to_delete(namespace)?;
         namespace.kubectl(&["delete", "decisionengine", ENGINE, "--timeout=60s"])?;
-        println!("{}", namespace.wait_event(ENGINE, "was there before this engine", LIMIT)?["message"]);
+        println!("{}", namespace.wait_event(ENGINE, "existed before this engine", LIMIT)?["message"]);
         ensure!(topic_exists(namespace)?, "the topic went with an engine that had not made it");
         Ok(())
     })

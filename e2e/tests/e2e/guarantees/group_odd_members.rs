@@ -135,7 +135,7 @@ fn tells(namespace: &Namespace, member: &Agent, reason: &str, whose: &str) -> Re
     let mut refusals = metrics.lines().filter(|line| line.starts_with("decree_peer_refusals_total"));
     ensure!(refusals.any(|line| line.contains(&label)), "no refusal is counted for {reason}");
     let log = namespace.logs(&member.pod, CONTAINER)?;
-    let words = ["refused a peer", &format!("\"reason\":\"{reason}\""), whose];
+    let words = ["rejected a peer", &format!("\"reason\":\"{reason}\""), whose];
     let told = log.lines().any(|line| words.iter().all(|word| line.contains(word)));
     ensure!(told, "no line of its log has {words:?}");
     Ok(())

@@ -29,7 +29,7 @@ fn a_leader_hands_over_before_its_eviction_and_all_at_once_are_evicted_one_by_on
             agent.read_after_barrier("/count")?;
         }
         let mut evicted = 1;
-        while !evicted_leader(namespace)?.contains("was asked to lead") {
+        while !evicted_leader(namespace)?.contains("after a leadership transfer to member") {
             // Another one led by then, or it took too long to hand over: it is evicted all the same.
             evicted += 1;
             ensure!(evicted <= LEADERS, "none of {LEADERS} leaders handed over");

@@ -73,10 +73,7 @@ fn a_command_that_kills_halts_all_at_its_position() -> Result<()> {
         }
         give_up(namespace, &condition, position)?;
         let reply = service.send(&deadly)?;
-        ensure!(
-            reply.status == 422 && reply.body.contains("was given up"),
-            "its proposer was told {reply:?}"
-        );
+        ensure!(reply.status == 422 && reply.body.contains("was skipped"), "its proposer was told {reply:?}");
         Ok(())
     })
 }

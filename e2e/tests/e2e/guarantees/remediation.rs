@@ -229,7 +229,7 @@ fn what_outlives_its_container_is_evicted_and_a_lone_pod_is_reported() -> Result
             said(&condition).contains("lone") && said(&condition).contains("no controller"),
             "{condition}"
         );
-        namespace.wait_event("lone", "no controller owns it", LIMIT)?;
+        namespace.wait_event("lone", "no controller owns the pod", LIMIT)?;
         ensure!(
             namespace.get_json("pod", "lone")?["metadata"]["deletionTimestamp"].is_null(),
             "lone is ending"

@@ -25,7 +25,7 @@ const ENGINE_FAULTS: [Fault; 21] = [
     (
         "a port of the sidecar's",
         |e| class(e)["app"]["port"] = json!(7072),
-        &["spec.agents[0].app.port", "let the application listen on another port"],
+        &["spec.agents[0].app.port", "Run the application on a different port"],
     ),
     ("no port at all", |e| class(e)["app"]["port"] = json!(70000), &["spec.agents[0].app.port", "65535"]),
     (
@@ -36,7 +36,7 @@ const ENGINE_FAULTS: [Fault; 21] = [
     (
         "a duration in words",
         |e| class(e)["app"]["overdueAfter"] = json!("soon"),
-        &["app.overdueAfter", "as 30s"],
+        &["app.overdueAfter", "for example 30s"],
     ),
     (
         "a method in lower case",
@@ -46,7 +46,7 @@ const ENGINE_FAULTS: [Fault; 21] = [
     (
         "a prefix with a query",
         |e| class(e)["replicate"]["rules"][0]["pathPrefix"] = json!("/v1?x"),
-        &["rules[0].pathPrefix", "without a query"],
+        &["rules[0].pathPrefix", "must not contain ? or #"],
     ),
     ("no rules", |e| class(e)["replicate"]["rules"] = json!([]), &["replicate.rules", "at least 1"]),
     (
@@ -72,12 +72,12 @@ const ENGINE_FAULTS: [Fault; 21] = [
     (
         "a setting that is Decree's",
         |e| kafka(e)["topic"] = json!({"config": {"retention.ms": "1"}}),
-        &["spec.kafka.topic.config", "remove them from topic.config"],
+        &["spec.kafka.topic.config", "Remove them from topic.config"],
     ),
     (
         "nothing that orders",
         |e| drop(e["spec"].as_object_mut().and_then(|s| s.remove("kafka"))),
-        &["spec", "one of kafka and consensusGroup is needed"],
+        &["spec", "one of kafka and consensusGroup is required"],
     ),
     (
         "two things that order",
@@ -85,7 +85,7 @@ const ENGINE_FAULTS: [Fault; 21] = [
             e["spec"]["consensusGroup"] = json!({"name": "policy"});
             kafka(e)["topic"] = json!({"name": "log"});
         },
-        &["spec", "kafka.topic is the log that Kafka orders, and consensusGroup orders"],
+        &["spec", "kafka.topic cannot be combined with consensusGroup"],
     ),
     ("no agents", |e| e["spec"]["agents"] = json!([]), &["spec.agents", "at least 1"]),
     (
@@ -100,7 +100,7 @@ const ENGINE_FAULTS: [Fault; 21] = [
             other["class"] = json!("other");
             e["spec"]["agents"] = json!([class(e).clone(), other]);
         },
-        &["spec", "a Service name of its own"],
+        &["spec", "its own Service name"],
     ),
     (
         "a heartbeat that is too fast",
@@ -149,17 +149,17 @@ fn an_invalid_engine_is_refused() -> Result<()> {
             (
                 "another topic",
                 |e| kafka(e)["topic"] = json!({"name": "other"}),
-                &["kafka.topic.name", "make a new DecisionEngine"],
+                &["kafka.topic.name", "Create a new DecisionEngine"],
             ),
             (
                 "another class",
                 |e| class(e)["class"] = json!("other"),
-                &["class names", "make a new DecisionEngine"],
+                &["agent classes cannot be added, removed or renamed", "Create a new DecisionEngine"],
             ),
             (
                 "a group that orders from now on",
                 |e| e["spec"]["consensusGroup"] = json!({"name": "one"}),
-                &["the order can't change", "make a new DecisionEngine"],
+                &["consensusGroup cannot be added, removed or changed", "Create a new DecisionEngine"],
             ),
         ];
         refuse_each(namespace, &good, &changes)?;
@@ -171,12 +171,12 @@ fn an_invalid_engine_is_refused() -> Result<()> {
             (
                 "a group that orders no more",
                 |e| drop(e["spec"].as_object_mut().and_then(|s| s.remove("consensusGroup"))),
-                &["the order can't change", "make a new DecisionEngine"],
+                &["consensusGroup cannot be added, removed or changed", "Create a new DecisionEngine"],
             ),
             (
                 "another group",
                 |e| e["spec"]["consensusGroup"]["name"] = json!("other"),
-                &["the order can't change", "make a new DecisionEngine"],
+                &["consensusGroup cannot be added, removed or changed", "Create a new DecisionEngine"],
             ),
         ];
         refuse_each(namespace, &grouped, &changes)

@@ -158,7 +158,7 @@ async fn whoever_belongs_to_no_group_says_so_and_keeps_few_waiting() {
     for append in appends.collect::<Vec<_>>() {
         match tokio::time::timeout(LIMIT, append).await.expect("in time").unwrap() {
             Err(Error::Full) => full += 1,
-            Err(Error::Unreachable(why)) if why.contains("nobody leads") => unreachable += 1,
+            Err(Error::Unreachable(why)) if why.contains("has no leader") => unreachable += 1,
             other => panic!("{other:?}"),
         }
     }

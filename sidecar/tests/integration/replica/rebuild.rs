@@ -236,7 +236,7 @@ async fn an_application_that_outlives_its_container_calls_for_eviction() {
     world.restart_application(3);
     let progress = agent.until(|p| p.calls_for.is_some()).await;
     assert_eq!((progress.calls_for, progress.state), (Some(CallsFor::Eviction), State::Rebuilding));
-    assert!(progress.trouble.unwrap().message.contains("evicts"));
+    assert!(progress.trouble.unwrap().message.contains("operator to evict it"));
     assert!(agent.handle.application_known().is_err());
     tokio::time::sleep(Duration::from_secs(60)).await;
     assert!(world.app.alive().is_empty());
@@ -342,7 +342,7 @@ async fn an_application_that_answers_otherwise_than_before_is_reported() {
     let progress = agent.until(|p| p.suspicion.is_some()).await;
     let suspicion = progress.suspicion.unwrap();
     assert_eq!(suspicion.reason, "NotDeterministic");
-    assert!(suspicion.message.contains("up to position 3"), "{}", suspicion.message);
+    assert!(suspicion.message.contains("at or before position 3"), "{}", suspicion.message);
     running(&agent).await;
     agent.stop().await;
     let agent = world.start();

@@ -41,7 +41,7 @@ async fn a_halted_agent_goes_on_by_itself_once_the_command_is_no_longer_refused(
     let refused = world.command("a", "1").await;
     let behind = world.command("b", "2").await;
     let halted = agent.halted().await;
-    assert!(halted.message.contains("tried again once a minute"), "{}", halted.message);
+    assert!(halted.message.contains("retries once a minute"), "{}", halted.message);
     tokio::time::sleep(Duration::from_secs(50)).await;
     assert_eq!(world.app.positions(), [1, 1, 1]);
     assert!(matches!(agent.handle.resolved(behind).await.unwrap(), Resolution::Halted(_)));
@@ -109,7 +109,8 @@ async fn a_refused_command_that_then_kills_is_tried_no_more() {
     assert_eq!(world.app.alive(), [1]);
     let halted = agent.halted().await;
     assert!(
-        halted.message.contains("failed 4 times") && halted.message.contains("delete the pod"),
+        halted.message.contains("failed 4 times")
+            && halted.message.contains("delete the halted pods one at a time"),
         "{halted:?}"
     );
 }

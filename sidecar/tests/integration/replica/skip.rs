@@ -140,7 +140,7 @@ async fn who_has_applied_it_says_so_and_is_built_anew_where_it_is_given_up_all_t
     world.skips.send_replace(skipped(first));
     let calls = agent.until(|p| p.calls_for.is_some()).await;
     assert_eq!(calls.calls_for, Some(CallsFor::ContainerRestart));
-    assert!(calls.trouble.unwrap().message.contains("the command at position 1 was given up"));
+    assert!(calls.trouble.unwrap().message.contains("the command at position 1 was skipped"));
     world.restart_application(2);
     let progress = agent.until(|p| p.tally.rebuilds == 1 && goes_on(p)).await;
     assert_eq!((world.app.alive(), progress.suspicion), (vec![last.0], None));
