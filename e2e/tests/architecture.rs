@@ -1,16 +1,18 @@
-//! The layout is a promise: crates import only downwards, no import cycle, no orphan file, a purpose atop every file.
+//! Checks the layout: crates depend only downwards, modules import each other without cycles, and every file is
+//! compiled and has a module header.
 
-#![allow(clippy::unwrap_used, clippy::panic)] // a test that cannot go on says so
+#![allow(clippy::unwrap_used, clippy::panic)] // in tests, a panic is a failure report
 
 mod architecture {
     pub(crate) mod imports;
     pub(crate) mod tree;
 }
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use architecture::{imports, tree};
+use architecture::imports::{self, Edges};
+use architecture::tree;
 
 /// Each crate, its folder, and the crates of the workspace that it may use.
 const CRATES: [(&str, &str, &[&str]); 8] = [
@@ -58,12 +60,36 @@ fn every_file_is_compiled_and_opens_with_its_purpose() {
 #[test]
 fn modules_import_without_cycles() {
     for (name, folder, _) in CRATES {
-        let crate_root = root().join(folder);
-        for entry in tree::entry_points(&crate_root) {
-            let modules = tree::modules(&entry);
-            let edges = imports::edges(&modules);
+        for entry in tree::entry_points(&root().join(folder)) {
+            let edges = imports::edges(&tree::modules(&entry));
             if let Some(cycle) = cycle(&edges) {
-                panic!("{name}: modules import each other in a circle: {}", cycle.join(" -> "));
+                panic!("{name}: import cycle: {}", cycle.join(" -> "));
+            }
+        }
+    }
+}
+
+/// Two folders can import each other through different files, which the file-level check does not see. The second
+/// level keeps siblings such as `controller::engine` and `controller::group` apart.
+#[test]
+fn top_level_modules_and_their_children_import_without_cycles() {
+    for (name, folder, _) in CRATES {
+        let edges = imports::edges(&tree::modules(&root().join(folder).join("src/lib.rs")));
+        for depth in [1, 2] {
+            if let Some(cycle) = cycle(&imports::between_siblings(&edges, depth)) {
+                panic!("{name}: import cycle between folders: {}", cycle.join(" -> "));
+            }
+        }
+    }
+}
+
+#[test]
+fn only_compatibility_re_exports_name_the_compat_module() {
+    for folder in ["sidecar", "operator"] {
+        for file in tree::files(&root().join(folder)) {
+            let text = std::fs::read_to_string(&file).unwrap();
+            for line in text.lines().filter(|line| line.contains("compat::")) {
+                assert!(line.starts_with("pub use ") && line.ends_with("::*;"), "{}: {line}", file.display());
             }
         }
     }
@@ -77,7 +103,7 @@ fn unsafe_code_is_in_one_module() {
         .filter(|file| !file.ends_with("e2e/tests/architecture.rs"))
         .filter(|file| std::fs::read_to_string(file).unwrap().contains("allow(unsafe_code)"))
         .collect();
-    assert!(allowing.len() <= 1, "one module may hold what only a C library can say, not {allowing:?}");
+    assert!(allowing.len() <= 1, "only one module may allow unsafe code, found {allowing:?}");
     assert!(allowing.iter().all(|file| file.starts_with(root().join("sidecar/kafka"))), "{allowing:?}");
 }
 
@@ -90,10 +116,10 @@ fn one_tls_provider() {
     );
 }
 
-fn cycle(edges: &BTreeMap<String, BTreeSet<String>>) -> Option<Vec<String>> {
+fn cycle(edges: &Edges) -> Option<Vec<String>> {
     fn visit(
         at: &str,
-        edges: &BTreeMap<String, BTreeSet<String>>,
+        edges: &Edges,
         path: &mut Vec<String>,
         done: &mut BTreeSet<String>,
     ) -> Option<Vec<String>> {
@@ -114,16 +140,27 @@ fn cycle(edges: &BTreeMap<String, BTreeSet<String>>) -> Option<Vec<String>> {
     edges.keys().find_map(|start| visit(start, edges, &mut Vec::new(), &mut done))
 }
 
+fn graph(pairs: &[(&str, &str)]) -> Edges {
+    let mut edges = Edges::new();
+    for (from, to) in pairs {
+        edges.entry((*from).into()).or_default().insert((*to).into());
+    }
+    edges
+}
+
 #[test]
-fn the_cycle_finder_finds() {
-    let edges = |pairs: &[(&str, &str)]| {
-        let mut edges: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
-        for (from, to) in pairs {
-            edges.entry((*from).into()).or_default().insert((*to).into());
-        }
-        edges
-    };
-    assert_eq!(cycle(&edges(&[("a", "b"), ("b", "c"), ("a", "c")])), None);
-    let found = cycle(&edges(&[("a", "b"), ("b", "c"), ("c", "b")])).unwrap();
-    assert_eq!(found, ["b", "c", "b"]);
+fn finds_a_cycle_between_files() {
+    assert_eq!(cycle(&graph(&[("a", "b"), ("b", "c"), ("a", "c")])), None);
+    assert_eq!(cycle(&graph(&[("a", "b"), ("b", "c"), ("c", "b")])).unwrap(), ["b", "c", "b"]);
+}
+
+#[test]
+fn finds_a_cycle_between_folders_whose_files_have_none() {
+    let top = graph(&[("a::x", "b::x"), ("b::y", "a::y"), ("a", "a::x")]);
+    assert_eq!(cycle(&top), None);
+    assert_eq!(cycle(&imports::between_siblings(&top, 1)).unwrap(), ["a", "b", "a"]);
+
+    let nested = graph(&[("a::b::x", "a::c::x"), ("a::c::y", "a::b::y")]);
+    assert_eq!(cycle(&imports::between_siblings(&nested, 1)), None);
+    assert_eq!(cycle(&imports::between_siblings(&nested, 2)).unwrap(), ["a::b", "a::c", "a::b"]);
 }

@@ -1,42 +1,40 @@
-//! The operator: provisions each engine's log, tells its sidecars what to do, and reports what it hears of them.
+//! The operator provisions each engine's log, configures its sidecars and reports their state.
 //!
 //! ```text
-//!  API server ──watch──▶ run ──▶ engine::reconcile: fetch ▶ validate ▶ plan ▶ apply ▶ status
-//!                         │                │     ▲                      │
-//!                         │                │     └── detector ◀─┐       ├─▶ render ──▶ Secret, Services
-//!                         │                ▼                   │       └─▶ topics ──▶ Kafka
-//!                         │             events ──▶ Events      └── heartbeats topics
-//!                         ├─▶ group::reconcile: the same five steps ──call──▶ sidecars: who orders an engine's commands
-//!                         ├─▶ lease: which of several operators leads, and so reconciles
-//!                         ├─▶ webhook ──▶ inject: the sidecar into labelled pods (certs: how the API server trusts it)
-//!                         │       └─────▶ identity: certificates for sidecars that show their token
-//!                         └─▶ health: /livez /readyz /metrics
+//!  API server ─ watch ─▶ controller ─┬─▶ resources ─▶ Secrets, Services, PodDisruptionBudgets
+//!      │                             ├─▶ backend ─▶ Kafka topics, Raft membership
+//!      │                             └─▶ remediation ─▶ evictions
+//!      └─ admission review ─▶ admission ─▶ pod with a sidecar
 //! ```
 //!
-//! In order of dependency: [`crds`], [`cluster`], [`metrics`], [`crowd`], [`health`], [`spec`], [`credentials`], [`topics`],
-//! [`detector`], [`render`], [`events`], [`lease`], [`finalizers`], [`engine`], [`group`], [`inject`], [`certs`], [`identity`],
-//! [`webhook`], [`run`], [`uninstall`].
+//! Each module imports only modules that are listed before it:
+//!
+//! | Module | Role |
+//! | --- | --- |
+//! | [`model`] | The validated spec and the problems reported as conditions |
+//! | [`kubernetes`] | API client, leader election, Events, evictions and pod helpers |
+//! | [`connection_limit`] | The connection limiter of the operator's listeners |
+//! | [`telemetry`] | Metrics and health endpoints |
+//! | [`pki`] | Webhook and peer certificates |
+//! | [`admission`] | The webhook and sidecar injection |
+//! | [`backend`] | Kafka topic administration and Raft membership planning |
+//! | [`resources`] | The Kubernetes objects that the operator renders |
+//! | [`remediation`] | Failure detection and eviction planning |
+//! | [`controller`] | The engine and group reconcilers |
+//! | [`runtime`] | Watches, task wiring, shutdown and uninstallation |
 
-pub mod care;
-pub mod certs;
-pub mod cluster;
-pub mod crds;
-pub mod credentials;
-pub mod crowd;
-pub mod detector;
-pub mod engine;
-pub mod events;
-pub mod evictor;
-pub mod finalizers;
-pub mod group;
-pub mod health;
-pub mod identity;
-pub mod inject;
-pub mod lease;
-pub mod metrics;
-pub mod render;
-pub mod run;
-pub mod spec;
-pub mod topics;
-pub mod uninstall;
-pub mod webhook;
+pub mod admission;
+pub mod backend;
+pub mod connection_limit;
+pub mod controller;
+pub mod kubernetes;
+pub mod model;
+pub mod pki;
+pub mod remediation;
+pub mod resources;
+pub mod runtime;
+pub mod telemetry;
+
+mod compat;
+#[doc(hidden)]
+pub use compat::*;

@@ -2,7 +2,8 @@
 
 use anyhow::Context;
 use clap::{Parser, Subcommand};
-use decree_operator::{crds, run, uninstall};
+use decree_operator::resources::crds;
+use decree_operator::runtime::{self, uninstall};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 use tracing_subscriber::EnvFilter;
@@ -18,7 +19,7 @@ struct Arguments {
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Run the operator.
-    Run(Box<run::Config>),
+    Run(Box<runtime::Config>),
     /// Print the CustomResourceDefinitions as YAML.
     Crds,
     /// Remove the operator's finalizers, so that namespaces can be deleted without it. Topics, Secrets and
@@ -29,7 +30,7 @@ enum Command {
 fn main() -> anyhow::Result<()> {
     match Arguments::parse().command {
         Command::Crds => print_crds(),
-        Command::Run(config) => start(|stop| run::run(*config, stop), "the operator failed"),
+        Command::Run(config) => start(|stop| runtime::run(*config, stop), "the operator failed"),
         Command::Uninstall(config) => start(|_| uninstall::uninstall(*config), "uninstall failed"),
     }
 }

@@ -14,7 +14,7 @@ use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use clap::Parser;
 use decree_sidecar::app::http::{HttpApp, Settings as AppSettings, Target};
-use decree_sidecar::life::system::System;
+use decree_sidecar::app::instance::system::KernelDetector;
 use decree_sidecar::log::NewEntry;
 use decree_sidecar::log::memory::MemoryLog;
 use decree_sidecar::replica::{Config, Replica, Resolution};
@@ -150,7 +150,8 @@ async fn replicate(port: u16, commands: u64, there: u64) -> Result<Turn> {
     };
     let log = log(engine, there)?;
     let app = Arc::new(HttpApp::new(app));
-    let (replica, handle) = Replica::open(config, Arc::new(log.clone()), app, Arc::new(System::new(port)))?;
+    let (replica, handle) =
+        Replica::open(config, Arc::new(log.clone()), app, Arc::new(KernelDetector::new(port)))?;
     let stop = CancellationToken::new();
     let run = tokio::spawn(replica.run(stop.clone()));
     // Looked at, not listened to: a listener would be woken by every command.

@@ -13,20 +13,23 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::barrier;
+use crate::agent::readiness::ReadinessInputs;
+use crate::agent::shutdown::{Phase, ProposalListener};
+use crate::app::probe::Probe;
+use crate::backend::raft::RaftLog;
+use crate::backend::raft::member::LocalMember;
 use crate::config::Pod;
-use crate::config::document::Documents;
+use crate::config::watcher::Documents;
 use crate::log::Log;
-use crate::log::raft::RaftLog;
-use crate::log::refusals::Refusals;
-use crate::member::Seat;
-use crate::metrics::Metrics;
-use crate::probe::Probe;
-use crate::problem::Problem;
-use crate::propose::{self, Proposer};
-use crate::readiness::{self, Facts};
-use crate::replica::{self, Application, Progress};
-use crate::shutdown::{self, Door, Phase};
+use crate::log::failures::BlockedOperations;
+use crate::proposal::barrier;
+use crate::proposal::{self, Proposer};
+use crate::replica::{self, ApplicationHealth, Progress};
+use crate::telemetry::metrics::Metrics;
+
+pub mod readiness;
+pub mod shutdown;
+pub mod status;
 
 /// The log and the replica that applies it. Opened once the sidecar configuration is loaded.
 #[derive(Debug)]
@@ -57,11 +60,11 @@ struct Inner {
     metrics: Metrics,
     probe: Probe,
     engine: watch::Sender<Option<Arc<Engine>>>,
-    seat: OnceLock<Seat>,
+    seat: OnceLock<LocalMember>,
     heartbeats: watch::Sender<Heartbeats>,
     was_ready: AtomicBool,
     given_up: CancellationToken,
-    refusals: Refusals,
+    refusals: BlockedOperations,
 }
 
 /// Status of heartbeat publishing.
@@ -92,7 +95,7 @@ impl Agent {
             heartbeats: watch::Sender::default(),
             was_ready: AtomicBool::new(false),
             given_up: CancellationToken::new(),
-            refusals: Refusals::default(),
+            refusals: BlockedOperations::default(),
         }))
     }
 
@@ -133,13 +136,13 @@ impl Agent {
     }
 
     /// Stores the local Raft member. It is opened once per process, so later calls are ignored.
-    pub fn set_seat(&self, seat: Seat) {
+    pub fn set_seat(&self, seat: LocalMember) {
         let _ = self.0.seat.set(seat);
     }
 
     /// The local Raft member. `None` until it is opened, and with the Kafka backend.
     #[must_use]
-    pub fn seat(&self) -> Option<&Seat> {
+    pub fn seat(&self) -> Option<&LocalMember> {
         self.0.seat.get()
     }
 
@@ -152,17 +155,6 @@ impl Agent {
     #[must_use]
     pub fn engine(&self) -> Option<Arc<Engine>> {
         self.0.engine.borrow().clone()
-    }
-
-    /// The engine, for use in a request handler.
-    ///
-    /// # Errors
-    /// Returns a 503 problem that says what the agent is waiting for.
-    pub fn engine_now(&self) -> Result<Arc<Engine>, Problem> {
-        self.engine().ok_or_else(|| match self.troubles().into_iter().next() {
-            Some(trouble) => Problem::troubled(&trouble),
-            None => Problem::unavailable("the replica is starting; try again"),
-        })
     }
 
     /// The latest valid sidecar configuration.
@@ -195,11 +187,11 @@ impl Agent {
     ///
     /// # Errors
     /// Fails if the agent is shutting down.
-    pub fn accepts(&self, listener: Door) -> Result<(), propose::Error> {
+    pub fn accepts(&self, listener: ProposalListener) -> Result<(), proposal::Error> {
         let shutdown = self.0.shutdown.now();
         let application = shutdown.phase == Phase::Running || !self.application_gone();
         let accepts = shutdown.accepts(listener, application, Instant::now());
-        if accepts { Ok(()) } else { Err(propose::Error::Draining) }
+        if accepts { Ok(()) } else { Err(proposal::Error::Draining) }
     }
 
     /// Canceled when pending proposals can no longer get an outcome from this agent.
@@ -235,7 +227,7 @@ impl Agent {
         let is_unwell = |engine: &Engine| {
             let progress = engine.replica.progress();
             let application = &progress.borrow().application;
-            matches!(application, Application::Unwell(_) | Application::Refusing(_))
+            matches!(application, ApplicationHealth::Unwell(_) | ApplicationHealth::Refusing(_))
         };
         self.is_alone() || self.engine().is_some_and(|engine| is_unwell(&engine))
     }
@@ -256,13 +248,13 @@ impl Agent {
     pub fn troubles(&self) -> Vec<Trouble> {
         let mut troubles = self.with_facts(readiness::troubles);
         troubles.extend(self.0.refusals.troubles());
-        troubles.extend(self.seat().and_then(Seat::log).and_then(RaftLog::fills_up));
+        troubles.extend(self.seat().and_then(LocalMember::log).and_then(RaftLog::fills_up));
         troubles
     }
 
     /// Operations that the Kafka brokers currently deny.
     #[must_use]
-    pub fn refusals(&self) -> &Refusals {
+    pub fn refusals(&self) -> &BlockedOperations {
         &self.0.refusals
     }
 
@@ -292,12 +284,12 @@ impl Agent {
         });
     }
 
-    fn with_facts<T>(&self, judge: impl FnOnce(Facts<'_>, Option<&str>) -> T) -> T {
+    fn with_facts<T>(&self, judge: impl FnOnce(ReadinessInputs<'_>, Option<&str>) -> T) -> T {
         let documents = self.0.documents.borrow().clone();
         let class = class(&documents, self.0.pod.class.as_deref());
         let progress = self.progress();
-        let group = self.seat().and_then(Seat::waits);
-        let facts = Facts {
+        let group = self.seat().and_then(LocalMember::waits);
+        let facts = ReadinessInputs {
             phase: self.phase(),
             document: class.as_ref().map(drop).map_err(String::as_str),
             group: group.as_ref(),
@@ -307,7 +299,7 @@ impl Agent {
     }
 }
 
-fn class(state: &crate::config::document::State, name: Option<&str>) -> Result<Class, String> {
+fn class(state: &crate::config::watcher::State, name: Option<&str>) -> Result<Class, String> {
     let Some(document) = &state.current else {
         return Err(state
             .trouble

@@ -8,9 +8,14 @@ use bytes::Bytes;
 use decree_wire::command::{Command, Identity};
 use decree_wire::delivery::Place;
 
-pub mod end;
+pub mod classify;
 pub mod http;
+pub mod instance;
+pub mod probe;
 pub mod scripted;
+
+#[doc(hidden)]
+pub use crate::compat::in_app::*;
 
 /// Client for the application that runs in this sidecar's pod.
 #[async_trait]
@@ -22,7 +27,7 @@ pub trait App: Send + Sync + fmt::Debug {
     ///
     /// MUST run the health check before reconnecting after an idle period, and return [`Connected::Silent`]
     /// if the check times out.
-    async fn connect(&self) -> Result<Connected, Unwell>;
+    async fn connect(&self) -> Result<Connected, HealthError>;
 
     /// Closes the connection. The next [`App::connect`] opens a new one.
     async fn disconnect(&self);
@@ -30,16 +35,16 @@ pub trait App: Send + Sync + fmt::Debug {
     /// Sends a delivery over the connection opened by [`App::connect`] and waits for as long as it stays
     /// open.
     ///
-    /// MUST NOT use another connection, and MUST NOT return [`End::NotConnected`] once any byte of the
+    /// MUST NOT use another connection, and MUST NOT return [`DeliveryError::NotConnected`] once any byte of the
     /// request has been written. Callers MUST NOT run two deliveries concurrently. Dropping the future leaves
     /// the delivery in doubt.
-    async fn deliver(&self, delivery: &Delivery<'_>) -> Result<Outcome, End>;
+    async fn deliver(&self, delivery: &Delivery<'_>) -> Result<Outcome, DeliveryError>;
 
     /// Runs the application's health check, with a timeout.
     ///
     /// The application may serve only one connection at a time, so implementations MUST close an idle
     /// delivery connection that blocks the check.
-    async fn healthy(&self) -> Result<(), Unwell>;
+    async fn healthy(&self) -> Result<(), HealthError>;
 
     /// Whether deliveries carry credentials. The application and the sidecar may see a rotation at different
     /// times.
@@ -66,7 +71,7 @@ pub enum Connected {
     /// A new connection.
     Fresh,
     /// A new connection to an application whose health check timed out. It is busy or unhealthy.
-    Silent(Unwell),
+    Silent(HealthError),
 }
 
 /// A command to deliver to the application.
@@ -113,7 +118,7 @@ pub struct Omitted {
 
 /// A delivery that ended without a response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum End {
+pub enum DeliveryError {
     /// No byte of the request was written, so nothing was delivered.
     #[error("the connection to the application closed before the request was sent: {0}")]
     NotConnected(String),
@@ -124,7 +129,7 @@ pub enum End {
 
 /// Why the application cannot take deliveries.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Unwell {
+pub enum HealthError {
     /// The application's port refuses connections.
     #[error("cannot connect to port {port} ({detail}); check agents[].app.port and the application's log")]
     Unreachable {
@@ -147,7 +152,7 @@ pub enum Unwell {
     },
 }
 
-impl Unwell {
+impl HealthError {
     /// The reason used in Events and metrics.
     #[must_use]
     pub fn reason(&self) -> &'static str {

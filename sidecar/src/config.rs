@@ -8,7 +8,10 @@ use decree_wire::pod::{env, path, port};
 use decree_wire::probe::{Liveness, Restart};
 
 pub mod credentials;
-pub mod document;
+pub mod watcher;
+
+#[doc(hidden)]
+pub use crate::compat::in_config::*;
 
 /// Settings that are fixed at process start.
 #[derive(Clone, Debug, clap::Args)]
@@ -18,7 +21,7 @@ pub struct Config {
     pub pod: Pod,
     /// File paths and listen addresses.
     #[command(flatten)]
-    pub places: Places,
+    pub places: Locations,
 }
 
 /// Per-pod settings, set at injection.
@@ -89,7 +92,7 @@ impl Pod {
 
 /// File paths and listen addresses. The defaults suit a pod. Set the flags to run without Kubernetes.
 #[derive(Clone, Debug, clap::Args)]
-pub struct Places {
+pub struct Locations {
     /// The sidecar configuration: a file, or the directory where its Secret is mounted.
     #[arg(long, env = "DECREE_DOCUMENT", default_value = path::DOCUMENT)]
     pub document: PathBuf,
@@ -123,7 +126,7 @@ pub struct Places {
     pub peers: SocketAddr,
 }
 
-impl Places {
+impl Locations {
     /// The local API's Unix socket.
     #[must_use]
     pub fn socket(&self) -> PathBuf {

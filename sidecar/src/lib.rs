@@ -1,48 +1,41 @@
-//! The sidecar: orders its application's commands in the engine's log, and applies the log to its application.
+//! The sidecar appends its application's commands to the engine's log and applies that log to the application.
 //!
 //! ```text
-//!                propose ─▶ ┌─────┐           ┌─────────┐ ─▶ app ─▶ application
-//!   api, replicate ───────▶ │ log │ ─ read ─▶ │ replica │
-//!                barrier ─▶ └─────┘           └─────────┘ ◀─ life (which life of the application it is)
-//!        ▲                                         │
-//!        └────────────── Handle ◀──────────────────┘  journal, dedup window, outcomes, digest
+//!  client ─▶ server ─▶ proposal ─▶ log (backend: kafka or raft) ─▶ replica ─▶ app ─▶ application
+//!               ▲                                                     │
+//!               └────────────────────── outcome ◀─────────────────────┘
 //! ```
 //!
-//! In order of dependency: `memtable` (of the stores), [`log`], [`app`], [`life`] (three ports), [`replica`] (the state machine); then what stands
-//! around it: [`shutdown`], [`metrics`], [`peers`] (between sidecars), [`member`] (this agent in its group), [`mirror`] (its topics), [`config`], [`probe`], [`readiness`], [`propose`] (and what clients `prefer`), [`barrier`], [`problem`] (the one table
-//! to HTTP), [`agent`] (what the doors share), [`status`], [`intake`], [`answer`], the doors [`api`], [`health`] and
-//! [`replicate`], [`heartbeat`], [`serve`] (`observed` streams), [`descriptors`], [`follow`] (opens and keeps the engine), [`run`] (wires the process).
+//! Each module imports only modules that are listed before it:
+//!
+//! | Module | Role |
+//! | --- | --- |
+//! | [`log`] | The log trait and its conformance suite |
+//! | [`app`] | The application's HTTP client, instance detection and probes |
+//! | [`backend`] | The Kafka and Raft implementations of the log |
+//! | [`replica`] | The apply loop, delivery, journal and deduplication |
+//! | [`telemetry`] | Metrics |
+//! | [`config`] | Flags, the sidecar configuration and credentials |
+//! | [`proposal`] | Proposals and read barriers |
+//! | [`agent`] | State that the listeners share: readiness, status and shutdown |
+//! | [`server`] | The local API, the proxy and the admin endpoints |
+//! | [`runtime`] | Startup, heartbeats and task supervision |
 
-// Optimizing looks deeper into futures that hold futures than compiling does: what a debug build takes, every build takes.
+// Release builds need a higher recursion limit than debug builds to lay out deeply nested futures.
 #![cfg_attr(not(debug_assertions), recursion_limit = "512")]
 
 pub mod agent;
-pub mod answer;
-pub mod api;
 pub mod app;
-pub mod barrier;
+pub mod backend;
 pub mod config;
-pub mod descriptors;
-pub mod follow;
-pub mod health;
-pub mod heartbeat;
-pub mod intake;
-pub mod life;
 pub mod log;
-pub mod member;
-mod memtable;
-pub mod metrics;
-pub mod mirror;
-mod observed;
-pub mod peers;
-mod prefer;
-pub mod probe;
-pub mod problem;
-pub mod propose;
-pub mod readiness;
+pub mod proposal;
 pub mod replica;
-pub mod replicate;
-pub mod run;
-pub mod serve;
-pub mod shutdown;
-pub mod status;
+pub mod runtime;
+pub mod server;
+pub mod telemetry;
+mod util;
+
+mod compat;
+#[doc(hidden)]
+pub use compat::*;

@@ -14,12 +14,13 @@ use decree_wire::position::{Incarnation, Position};
 use decree_wire::record::{self, Record};
 use sha2::{Digest, Sha256};
 
-pub mod kafka;
+pub mod conformance;
+pub mod failures;
 pub mod memory;
-pub mod raft;
-pub mod refusals;
-pub mod suite;
 pub mod switch;
+
+#[doc(hidden)]
+pub use crate::compat::in_log::*;
 
 /// One engine's totally ordered log.
 ///
@@ -101,7 +102,7 @@ pub trait Reader: Send + fmt::Debug {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Batch {
     /// The entries, in log order.
-    pub entries: Vec<Stored>,
+    pub entries: Vec<StoredEntry>,
     /// The position to read next. There are no entries between the last one in the batch and this position.
     pub next: Position,
     /// The end of the log, if the backend has reported it yet. The reader has caught up when `next >= end`.
@@ -110,23 +111,23 @@ pub struct Batch {
 
 /// An entry read from the log, with its fingerprint.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Stored {
+pub struct StoredEntry {
     /// The decoded entry.
     pub entry: Entry,
     /// The fingerprint that identifies the entry when it is read again.
-    pub mark: Mark,
+    pub mark: EntryFingerprint,
 }
 
 /// A fingerprint that distinguishes an entry from a different entry at the same position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub struct Mark {
+pub struct EntryFingerprint {
     /// SHA-256 over the log time and the record.
     pub hash: [u8; 32],
     /// The epoch of the leader that appended the entry, if the backend reports one.
     pub leader_epoch: Option<i32>,
 }
 
-impl Mark {
+impl EntryFingerprint {
     /// Computes the fingerprint of a record.
     #[must_use]
     pub fn of(record: &Record, log_time: i64, leader_epoch: Option<i32>) -> Self {

@@ -11,7 +11,8 @@ use std::time::Duration;
 use anyhow::Context;
 use clap::{Parser, Subcommand};
 use decree_sidecar::config::Config;
-use decree_sidecar::{api, health, run};
+use decree_sidecar::runtime;
+use decree_sidecar::server::{admin, api};
 use decree_wire::pod::{self, env, path, port};
 
 /// The Decree sidecar. Appends commands to the engine's log and applies the log to the application.
@@ -44,14 +45,14 @@ enum Command {
 }
 
 /// Default log filter. openraft would otherwise log every failed RPC to a dead member, ten times a second.
-const LOGS: &str = "info,openraft=error";
+const DEFAULT_LOG_FILTER: &str = "info,openraft=error";
 
 /// Time to wait at exit for threads blocked in librdkafka or storage before abandoning them.
-const END_LIMIT: Duration = Duration::from_millis(500);
+const RUNTIME_SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(500);
 
 fn main() -> ExitCode {
     decree_kafka::prepare_heap();
-    logs();
+    init_logging();
     match start(arguments()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
@@ -76,7 +77,7 @@ fn arguments() -> Command {
 
 fn start(command: Command) -> anyhow::Result<()> {
     match command {
-        Command::Run(config) => block_on(run::run(*config), "the sidecar failed"),
+        Command::Run(config) => block_on(runtime::run(*config), "the sidecar failed"),
         Command::PreStop { run, linger_seconds } => {
             let socket = run.join(std::path::Path::new(path::SOCKET).file_name().unwrap_or_default());
             block_on(
@@ -84,7 +85,7 @@ fn start(command: Command) -> anyhow::Result<()> {
                 "cannot drain the sidecar",
             )
         }
-        Command::Alive { health } => health::wait_alive(health).context("the startup probe failed"),
+        Command::Alive { health } => admin::wait_alive(health).context("the startup probe failed"),
     }
 }
 
@@ -103,12 +104,12 @@ fn block_on<E: std::error::Error + Send + Sync + 'static>(
         .build()
         .context("cannot start the async runtime")?;
     let result = runtime.block_on(work).context(what);
-    runtime.shutdown_timeout(END_LIMIT);
+    runtime.shutdown_timeout(RUNTIME_SHUTDOWN_TIMEOUT);
     result
 }
 
-fn logs() {
+fn init_logging() {
     let filter = tracing_subscriber::EnvFilter::try_from_env("DECREE_LOG")
-        .unwrap_or_else(|_| tracing_subscriber::EnvFilter::new(LOGS));
+        .unwrap_or_else(|_| tracing_subscriber::EnvFilter::new(DEFAULT_LOG_FILTER));
     tracing_subscriber::fmt().json().flatten_event(true).with_env_filter(filter).init();
 }

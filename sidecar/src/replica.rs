@@ -14,46 +14,49 @@ use decree_wire::settings::{ClassSettings, Settings};
 use tokio_util::sync::CancellationToken;
 
 use crate::app::App;
-use crate::app::end::Way;
-use crate::life::Life;
-use crate::life::verdict::{Seen, Standing, Verdict, verdict};
+use crate::app::classify::DeliveryMode;
+use crate::app::instance::InstanceDetector;
+use crate::app::instance::verdict::{Observation, RecordedState, Verdict, verdict};
 use crate::log::Log;
 
-mod board;
+mod apply_loop;
 mod config;
-mod deliver;
+mod delivery;
+mod diagnosis;
 mod digest;
-mod follow;
 mod halt;
 mod handle;
 mod idempotent;
-mod ledger;
-mod origin;
-mod pace;
+mod journal;
+mod monitor;
 mod progress;
+mod replay_rate;
 mod resolution;
-mod rows;
+mod resume;
+mod schema;
+mod state;
 mod step;
-mod store;
-mod trouble;
-mod watch;
+mod waiters;
 
-use board::Board;
-use deliver::Courier;
-use follow::Follower;
-use rows::{Begun, Bookmark};
-use store::{Left, Store};
+use apply_loop::ApplyLoop;
+use delivery::Dispatcher;
+use journal::{Recovered, Store};
+use schema::{Checkpoint, DeliveryIntent};
+use state::ReplicaState;
 
 pub use config::Config;
 pub use handle::Handle;
-pub use progress::{Application, Counts, Progress, Tally};
-pub use resolution::{Known, Resolution};
-pub use store::Error;
+pub use journal::Error;
+pub use progress::{ApplicationHealth, Counts, Progress, Tally};
+pub use resolution::{KnownCommand, Resolution};
+
+#[doc(hidden)]
+pub use crate::compat::in_replica::*;
 
 /// The state machine of one agent.
 #[derive(Debug)]
 pub struct Replica {
-    follower: Follower,
+    follower: ApplyLoop,
     app: Arc<dyn App>,
 }
 
@@ -66,40 +69,48 @@ impl Replica {
         config: Config,
         log: Arc<dyn Log>,
         app: Arc<dyn App>,
-        life: Arc<dyn Life>,
+        life: Arc<dyn InstanceDetector>,
     ) -> Result<(Self, Handle), Error> {
         let boot = life.boot().map_err(|e| Error { attempt: "open", detail: e.to_string() })?;
         let (store, left) = Store::open(&config.state, &boot, &config.pod)?;
-        let Left { bookmark, settings, begun, attempts, remembered, differs, rebooted } = left;
-        let standing = Standing {
+        let Recovered { bookmark, settings, begun, attempts, remembered, differs, rebooted } = left;
+        let standing = RecordedState {
             life: bookmark.as_ref().and_then(|bookmark| bookmark.life.clone()),
-            begun: begun.as_ref().map(Begun::standing),
+            begun: begun.as_ref().map(DeliveryIntent::standing),
             haunted: rebooted && config.restart == Restart::Pod,
             lost: None,
         };
         let stands = bookmark.zip(settings);
         let position = stands.as_ref().and_then(|(bookmark, _)| bookmark.position());
         let remembered = remembered.filter(|remembered| position < Some(remembered.last.position));
-        let board = Arc::new(Board::new(store, life, standing, config.skips.clone()));
+        let board = Arc::new(ReplicaState::new(store, life, standing, config.skips.clone()));
         board.came_to(remembered.as_ref().map(|remembered| remembered.last.position));
         match (&stands, &remembered) {
             (Some((bookmark, settings)), _) => {
                 board.holds(settings);
-                board.resume(bookmark, bookmark.reached && still_stands(&board));
+                board.resume(bookmark, bookmark.reached && same_instance_listening(&board));
             }
             (None, Some(remembered)) => board.followed(&remembered.incarnation),
             (None, None) => {}
         }
-        let way = if config.replicates { Way::Replicate } else { Way::Apply };
-        let mut courier = Courier::new(Arc::clone(&app), Arc::clone(&board), way, attempts);
-        courier.resume(begun.as_ref(), most_attempts(stands.as_ref(), &config.class))?;
+        let way = if config.replicates { DeliveryMode::Replicate } else { DeliveryMode::Apply };
+        let mut courier = Dispatcher::new(Arc::clone(&app), Arc::clone(&board), way, attempts);
+        courier.resume(begun.as_ref(), attempt_limit(stands.as_ref(), &config.class))?;
         if let Some(differs) = differs {
-            board.suspect(trouble::not_deterministic(differs.position));
+            board.suspect(diagnosis::not_deterministic(differs.position));
         }
         let handle = Handle::new(Arc::clone(&board));
         Ok((
             Self {
-                follower: Follower { config, log, board, courier, stands, remembered, ancestors: Vec::new() },
+                follower: ApplyLoop {
+                    config,
+                    log,
+                    board,
+                    courier,
+                    stands,
+                    remembered,
+                    ancestors: Vec::new(),
+                },
                 app,
             },
             handle,
@@ -116,7 +127,7 @@ impl Replica {
     pub async fn run(self, stop: CancellationToken) -> Result<(), Error> {
         let board = Arc::clone(&self.follower.board);
         let log = Arc::clone(&self.follower.log);
-        let watch = watch::run(board, self.app, log);
+        let watch = monitor::run(board, self.app, log);
         tokio::select! {
             ended = Box::pin(self.follower.run(stop)) => ended,
             () = watch => Ok(()),
@@ -125,14 +136,14 @@ impl Replica {
 }
 
 /// Whether the instance recorded in the journal is still listening.
-fn still_stands(board: &Board) -> bool {
+fn same_instance_listening(board: &ReplicaState) -> bool {
     let standing = board.standing();
-    let seen = Seen::of(board.life.current());
-    let listens = matches!(seen, Seen::Life(_));
+    let seen = Observation::of(board.life.current());
+    let listens = matches!(seen, Observation::Life(_));
     standing.life.is_some() && listens && verdict(&standing, &seen) == Verdict::Known
 }
 
-fn most_attempts(stands: Option<&(Bookmark, Settings)>, class: &str) -> u32 {
+fn attempt_limit(stands: Option<&(Checkpoint, Settings)>, class: &str) -> u32 {
     let class = stands.and_then(|(_, settings)| settings.classes.get(class));
     class.map_or_else(|| ClassSettings::default().max_attempts, |class| class.max_attempts)
 }

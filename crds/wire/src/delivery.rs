@@ -13,7 +13,7 @@ use crate::position::{Incarnation, Position, seed};
 
 /// ASCII characters that the CloudEvents HTTP binding percent-encodes. Non-ASCII characters are always
 /// encoded.
-const ENCODED: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'%');
+const PERCENT_ENCODED: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'%');
 
 // Header names used in every delivery are static, because parsing a name costs more than inserting the
 // header.
@@ -42,15 +42,15 @@ pub struct Place<'a> {
 /// All CloudEvents attributes are included. A record without an ID or source gets its derived identity.
 #[must_use]
 pub fn apply_headers(command: &Command, identity: &Identity, place: Place<'_>) -> HeaderMap {
-    let mut out = room(command);
+    let mut out = preallocate(command);
     let own_type = if command.request.is_some() { TYPE_HTTP } else { TYPE_COMMAND };
     for (header, value) in command.request.iter().flat_map(|r| &r.headers) {
         append(&mut out, header, value);
     }
     out.insert(&CE_SPECVERSION, HeaderValue::from_static(SPEC_VERSION));
-    encoded(&mut out, &CE_ID, &identity.id);
-    encoded(&mut out, &CE_SOURCE, &identity.source);
-    encoded(&mut out, &CE_TYPE, command.kind.as_deref().unwrap_or(own_type));
+    insert_encoded(&mut out, &CE_ID, &identity.id);
+    insert_encoded(&mut out, &CE_SOURCE, &identity.source);
+    insert_encoded(&mut out, &CE_TYPE, command.kind.as_deref().unwrap_or(own_type));
     for (attribute, value) in &command.extensions {
         extension(&mut out, attribute, value);
     }
@@ -69,12 +69,12 @@ pub fn apply_headers(command: &Command, identity: &Identity, place: Place<'_>) -
 /// metadata.
 #[must_use]
 pub fn replicate_headers(command: &Command, identity: &Identity, place: Place<'_>) -> HeaderMap {
-    let mut out = room(command);
+    let mut out = preallocate(command);
     for (header, value) in command.request.iter().flat_map(|r| &r.headers) {
         append(&mut out, header, value);
     }
-    encoded(&mut out, &CE_ID, &identity.id);
-    encoded(&mut out, &CE_SOURCE, &identity.source);
+    insert_encoded(&mut out, &CE_ID, &identity.id);
+    insert_encoded(&mut out, &CE_SOURCE, &identity.source);
     place_headers(&mut out, command, place);
     out
 }
@@ -101,17 +101,17 @@ fn place_headers(out: &mut HeaderMap, command: &Command, place: Place<'_>) {
         (HeaderName::from_static(TRACESTATE), &command.tracestate),
     ] {
         if let Some(value) = value {
-            plain(out, &header, value);
+            insert_plain(out, &header, value);
         }
     }
     out.insert(&POSITION, place.position.0.into());
-    plain(out, &TIME, &format_time(place.log_time));
-    plain(out, &SEED, &format!("{:016x}", seed(place.incarnation, place.position)));
+    insert_plain(out, &TIME, &format_time(place.log_time));
+    insert_plain(out, &SEED, &format!("{:016x}", seed(place.incarnation, place.position)));
     out.insert(&VERSION, command.version.unwrap_or(1).into());
 }
 
 /// Allocates a map large enough for all headers of a delivery, to avoid rehashing.
-fn room(command: &Command) -> HeaderMap {
+fn preallocate(command: &Command) -> HeaderMap {
     const OWN: usize = 16;
     let request = command.request.as_ref().map_or(0, |request| request.headers.len());
     HeaderMap::with_capacity(OWN + command.extensions.len() + request)
@@ -120,16 +120,16 @@ fn room(command: &Command) -> HeaderMap {
 /// Inserts an optional CloudEvents attribute, whose header name is built at run time.
 fn extension(out: &mut HeaderMap, attribute: &str, value: &str) {
     if let Ok(header) = HeaderName::from_bytes(format!("{HTTP_PREFIX}{attribute}").as_bytes()) {
-        encoded(out, &header, value);
+        insert_encoded(out, &header, value);
     }
 }
 
-fn encoded(out: &mut HeaderMap, header: &HeaderName, value: &str) {
+fn insert_encoded(out: &mut HeaderMap, header: &HeaderName, value: &str) {
     // `Cow` avoids a copy in the common case where nothing needs encoding.
-    plain(out, header, &Cow::from(utf8_percent_encode(value, ENCODED)));
+    insert_plain(out, header, &Cow::from(utf8_percent_encode(value, PERCENT_ENCODED)));
 }
 
-fn plain(out: &mut HeaderMap, header: &HeaderName, value: &str) {
+fn insert_plain(out: &mut HeaderMap, header: &HeaderName, value: &str) {
     if let Ok(value) = HeaderValue::from_str(value) {
         out.insert(header, value);
     }

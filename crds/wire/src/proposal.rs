@@ -51,13 +51,13 @@ pub fn from_http(headers: &HeaderMap, payload: Bytes) -> Result<Command, Error> 
     let mut command = Command { payload, ..Command::default() };
     for (header, value) in headers {
         let Some(attribute) = header.as_str().strip_prefix(HTTP_PREFIX) else { continue };
-        only(headers, header)?;
+        single_value(headers, header)?;
         let text = decode(header.as_str(), value)?;
         match attribute {
             name::SPECVERSION if text == SPEC_VERSION => {}
             name::SPECVERSION => return Err(Error::SpecVersion(text)),
-            name::ID => command.id = Some(naming(header.as_str(), text)?),
-            name::SOURCE => command.source = Some(naming(header.as_str(), text)?),
+            name::ID => command.id = Some(validate_id(header.as_str(), text)?),
+            name::SOURCE => command.source = Some(validate_id(header.as_str(), text)?),
             name::TYPE if text.starts_with(TYPE_RESERVED) => return Err(Error::Reserved(text)),
             name::TYPE => command.kind = Some(non_empty(header.as_str(), text)?),
             name::TIME => command.time = Some(text),
@@ -86,11 +86,11 @@ pub fn from_http(headers: &HeaderMap, payload: Bytes) -> Result<Command, Error> 
 pub fn idempotency_key(headers: &HeaderMap) -> Result<Option<String>, Error> {
     let Some(key) = plain(headers, &IDEMPOTENCY_KEY)? else { return Ok(None) };
     let key = key.strip_prefix('"').and_then(|k| k.strip_suffix('"')).unwrap_or(key);
-    naming(IDEMPOTENCY_KEY.as_str(), key.to_owned()).map(Some)
+    validate_id(IDEMPOTENCY_KEY.as_str(), key.to_owned()).map(Some)
 }
 
 fn plain<'a>(headers: &'a HeaderMap, header: &HeaderName) -> Result<Option<&'a str>, Error> {
-    let text = only(headers, header)?.map(HeaderValue::to_str).transpose();
+    let text = single_value(headers, header)?.map(HeaderValue::to_str).transpose();
     text.map_err(|_| Error::Unreadable(header.to_string()))
 }
 
@@ -102,13 +102,13 @@ fn decode(header: &str, value: &HeaderValue) -> Result<String, Error> {
 
 /// Returns a header's single value. Repeats are rejected because an upstream proxy may have checked a
 /// different one.
-fn only<'a>(headers: &'a HeaderMap, header: &HeaderName) -> Result<Option<&'a HeaderValue>, Error> {
+fn single_value<'a>(headers: &'a HeaderMap, header: &HeaderName) -> Result<Option<&'a HeaderValue>, Error> {
     let mut values = headers.get_all(header).iter();
     let value = values.next();
     if values.next().is_none() { Ok(value) } else { Err(Error::Twice(header.to_string())) }
 }
 
-fn naming(header: &str, text: String) -> Result<String, Error> {
+fn validate_id(header: &str, text: String) -> Result<String, Error> {
     if text.len() > MAX_ID {
         return Err(Error::TooLong(header.to_owned()));
     }

@@ -121,7 +121,7 @@ pub fn fits(record: &Record) -> Result<(), String> {
     if record.headers.len() > MAX_HEADERS {
         return Err(format!("the record has more than {MAX_HEADERS} headers"));
     }
-    let own = || record.headers.iter().filter(|(header, _)| is_own(header));
+    let own = || record.headers.iter().filter(|(header, _)| is_command_header(header));
     let count = own().count();
     if count > MAX_OWN_HEADERS {
         return Err(format!("the command has {count} headers, over the limit of {MAX_OWN_HEADERS}"));
@@ -136,7 +136,7 @@ pub fn fits(record: &Record) -> Result<(), String> {
 }
 
 /// Returns whether a header is part of the command. Headers added by other tools are ignored.
-fn is_own(header: &str) -> bool {
+fn is_command_header(header: &str) -> bool {
     header.starts_with(RECORD_PREFIX)
         || header.starts_with(REQUEST_HEADER_PREFIX)
         || [CONTENT_TYPE, TRACEPARENT, TRACESTATE].contains(&header)
@@ -157,14 +157,14 @@ fn read(record: &Record) -> Result<Body, String> {
                 name::SPECVERSION => {
                     return Err(format!("ce_specversion is {:?}, not {SPEC_VERSION:?}", shown(text)));
                 }
-                name::ID => once(&mut command.id, header, naming(header, text)?)?,
-                name::SOURCE => once(&mut command.source, header, naming(header, text)?)?,
-                name::TYPE => once(&mut kind, header, text)?,
-                name::TIME => once(&mut command.time, header, text.to_owned())?,
-                name::VERSION => once(&mut command.version, header, number(header, text)?)?,
-                name::HEAD => once(&mut command.head, header, Position(number(header, text)?))?,
-                name::METHOD => once(&mut method, header, text.to_owned())?,
-                name::TARGET => once(&mut target, header, text.to_owned())?,
+                name::ID => set_once(&mut command.id, header, validate_id(header, text)?)?,
+                name::SOURCE => set_once(&mut command.source, header, validate_id(header, text)?)?,
+                name::TYPE => set_once(&mut kind, header, text)?,
+                name::TIME => set_once(&mut command.time, header, text.to_owned())?,
+                name::VERSION => set_once(&mut command.version, header, number(header, text)?)?,
+                name::HEAD => set_once(&mut command.head, header, Position(number(header, text)?))?,
+                name::METHOD => set_once(&mut method, header, text.to_owned())?,
+                name::TARGET => set_once(&mut target, header, text.to_owned())?,
                 _ if attribute.starts_with(name::RESERVED) => {
                     return Err(format!("attribute {} is reserved", shown(attribute)));
                 }
@@ -179,7 +179,7 @@ fn read(record: &Record) -> Result<Body, String> {
             }
         } else {
             match header {
-                CONTENT_TYPE => once(&mut command.content_type, header, header_text(header, bytes)?)?,
+                CONTENT_TYPE => set_once(&mut command.content_type, header, header_text(header, bytes)?)?,
                 TRACEPARENT => command.traceparent = header_text(header, bytes).ok(),
                 TRACESTATE => command.tracestate = header_text(header, bytes).ok(),
                 _ => {} // added by another tool
@@ -202,7 +202,7 @@ fn read(record: &Record) -> Result<Body, String> {
     Ok(Body::Command(command))
 }
 
-fn once<T>(slot: &mut Option<T>, header: &str, value: T) -> Result<(), String> {
+fn set_once<T>(slot: &mut Option<T>, header: &str, value: T) -> Result<(), String> {
     match slot.replace(value) {
         None => Ok(()),
         Some(_) => Err(format!("header {} appears more than once", shown(header))),
@@ -214,7 +214,7 @@ fn text<'a>(header: &str, value: &'a [u8]) -> Result<&'a str, String> {
 }
 
 /// Validates the length of an ID or source.
-fn naming(header: &str, text: &str) -> Result<String, String> {
+fn validate_id(header: &str, text: &str) -> Result<String, String> {
     match text.len() {
         0 => Err(format!("header {header} is empty")),
         1..=MAX_ID => Ok(text.to_owned()),
@@ -273,6 +273,6 @@ fn request(
 }
 
 #[cfg(test)]
-mod odd;
+mod proptests;
 #[cfg(test)]
 mod tests;

@@ -1,12 +1,12 @@
 //! Truncates untrusted text for messages, so that one record cannot fill a status or heartbeat.
 
 /// Maximum number of characters kept.
-const CHARACTERS: usize = 80;
+const MAX_CHARS: usize = 80;
 
 /// Returns `text`, or its beginning and total size if it is too long.
 #[must_use]
 pub fn shown(text: &str) -> String {
-    match text.char_indices().nth(CHARACTERS) {
+    match text.char_indices().nth(MAX_CHARS) {
         None => text.to_owned(),
         Some((end, _)) => format!("{}… ({} bytes)", &text[..end], text.len()),
     }

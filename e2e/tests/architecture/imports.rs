@@ -1,4 +1,4 @@
-//! Which module's file names which other's, outside of tests.
+//! The import graph of a crate, without test code.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,10 +6,13 @@ use syn::visit::Visit;
 
 use super::tree::{Modules, parse};
 
-/// From each module to those that it names. The root, which declares and wires all of them, is left out.
-pub(crate) fn edges(modules: &Modules) -> BTreeMap<String, BTreeSet<String>> {
-    let mut edges = BTreeMap::new();
-    for (name, file) in modules.iter().filter(|(name, _)| !name.is_empty()) {
+/// For each module, the modules that it imports.
+pub(crate) type Edges = BTreeMap<String, BTreeSet<String>>;
+
+/// Leaves out the crate root and `compat`, which re-export from every module.
+pub(crate) fn edges(modules: &Modules) -> Edges {
+    let mut edges = Edges::new();
+    for (name, file) in modules.iter().filter(|(name, _)| !name.is_empty() && *name != "compat") {
         let mut paths = Paths { at: name.split("::").map(str::to_owned).collect(), found: Vec::new() };
         paths.visit_file(&parse(file));
         let named = paths.found.iter().filter_map(|path| deepest(path, modules));
@@ -18,7 +21,23 @@ pub(crate) fn edges(modules: &Modules) -> BTreeMap<String, BTreeSet<String>> {
     edges
 }
 
-/// The module that a path leads into: the longest part of it that names one.
+/// Merges each module at `depth` with its descendants, and keeps the imports between modules with the same parent.
+pub(crate) fn between_siblings(edges: &Edges, depth: usize) -> Edges {
+    let ancestor = |name: &str| -> Option<(String, String)> {
+        let segments: Vec<&str> = name.split("::").collect();
+        Some((segments.get(..depth)?.join("::"), segments[..depth - 1].join("::")))
+    };
+    let mut merged = Edges::new();
+    for (from, targets) in edges {
+        let Some((from, parent)) = ancestor(from) else { continue };
+        let siblings =
+            targets.iter().filter_map(|to| ancestor(to)).filter(|(to, of)| *of == parent && *to != from);
+        merged.entry(from.clone()).or_default().extend(siblings.map(|(to, _)| to));
+    }
+    merged
+}
+
+/// The longest prefix of `path` that names a module.
 fn deepest(path: &[String], modules: &Modules) -> Option<String> {
     (1..=path.len()).rev().map(|n| path[..n].join("::")).find(|name| modules.contains_key(name))
 }
@@ -34,7 +53,7 @@ impl Paths {
             Some("crate") => Vec::new(),
             Some("self") => self.at.clone(),
             Some("super") => self.at[..self.at.len() - 1].to_vec(),
-            Some(_) => self.at.clone(), // perhaps a child; an outside crate leads to no module
+            Some(_) => self.at.clone(), // a child module, or an external crate that matches no module
             None => return,
         };
         for (i, segment) in segments.iter().enumerate() {
@@ -86,7 +105,7 @@ impl<'ast> Visit<'ast> for Paths {
         self.add_use(&[], &item.tree);
     }
 
-    /// `pub(in a::b)` says who may use this, not what this uses.
+    /// `pub(in a::b)` is a visibility, not an import.
     fn visit_vis_restricted(&mut self, _: &'ast syn::VisRestricted) {}
 
     fn visit_path(&mut self, path: &'ast syn::Path) {

@@ -6,7 +6,7 @@ use std::path::Path;
 #[test]
 fn the_charts_definitions_are_the_generated_ones() {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../charts/decree-crds/files/crds.yaml");
-    let generated = decree_operator::crds::yaml().unwrap();
+    let generated = decree_operator::resources::crds::yaml().unwrap();
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
         std::fs::write(&file, &generated).unwrap();
     }

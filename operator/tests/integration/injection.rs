@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use decree_crds::DecisionEngine;
-use decree_operator::inject::select::Skip;
-use decree_operator::inject::sidecar::Sidecar;
-use decree_operator::inject::{Answer, answer};
+use decree_operator::admission::inject::select::Skip;
+use decree_operator::admission::inject::sidecar::Sidecar;
+use decree_operator::admission::inject::{Answer, answer};
 use k8s_openapi::api::core::v1::Pod;
 use serde::Deserialize;
 use serde_json::Value;

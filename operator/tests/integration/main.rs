@@ -4,5 +4,6 @@
 
 mod charts;
 mod injection;
+mod released_paths;
 mod selection;
 mod webhook;

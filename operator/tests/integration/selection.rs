@@ -1,9 +1,9 @@
 //! The injection's decision as a table: every refusal with its remedy, every skip; and that it never injects twice.
 
 use decree_crds::DecisionEngine;
-use decree_operator::inject::select::Skip;
-use decree_operator::inject::sidecar::Sidecar;
-use decree_operator::inject::{Answer, answer};
+use decree_operator::admission::inject::select::Skip;
+use decree_operator::admission::inject::sidecar::Sidecar;
+use decree_operator::admission::inject::{Answer, answer};
 use k8s_openapi::api::core::v1::Pod;
 use proptest::prelude::*;
 use serde_json::{Value, json};

@@ -8,14 +8,14 @@ use std::time::{Duration, SystemTime};
 use async_trait::async_trait;
 use axum_server::tls_rustls::RustlsConfig;
 use decree_crds::DecisionEngine;
-use decree_operator::certs::authority::{self, Material};
-use decree_operator::certs::profile::Profile;
-use decree_operator::certs::tls;
-use decree_operator::inject::sidecar::Sidecar;
-use decree_operator::metrics::Metrics;
-use decree_operator::webhook;
-use decree_operator::webhook::engines::{Engines, Error};
-use decree_operator::webhook::review::Reviewer;
+use decree_operator::admission::inject::sidecar::Sidecar;
+use decree_operator::admission::webhook;
+use decree_operator::admission::webhook::engines::{Engines, Error};
+use decree_operator::admission::webhook::review::Reviewer;
+use decree_operator::pki::ca::{self, Material};
+use decree_operator::pki::profile::Profile;
+use decree_operator::pki::webhook::tls;
+use decree_operator::telemetry::metrics::Metrics;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
 use serde_json::{Value, json};
@@ -45,7 +45,7 @@ struct Served {
 
 impl Served {
     fn begin(engines: Option<Vec<Arc<DecisionEngine>>>) -> Self {
-        let material = authority::found(&Profile::webhook([NAME.to_owned()]), SystemTime::now()).unwrap();
+        let material = ca::generate(&Profile::webhook([NAME.to_owned()]), SystemTime::now()).unwrap();
         let certificates = RustlsConfig::from_config(tls::server(&material).unwrap());
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         listener.set_nonblocking(true).unwrap();
@@ -185,11 +185,11 @@ async fn before_the_engines_are_known_nobody_is_refused_for_good() {
 async fn certificates_change_without_a_restart() {
     let served = Served::begin(engines());
     let profile = Profile::webhook([NAME.to_owned()]);
-    let renewed = authority::renew(&served.material, &profile, SystemTime::now()).unwrap();
+    let renewed = ca::renew(&served.material, &profile, SystemTime::now()).unwrap();
     served.certificates.reload_from_config(tls::server(&renewed).unwrap());
     served.review(&question("policy")).await;
 
-    let foreign = authority::found(&profile, SystemTime::now()).unwrap();
+    let foreign = ca::generate(&profile, SystemTime::now()).unwrap();
     served.certificates.reload_from_config(tls::server(&foreign).unwrap());
     let body = question("policy").to_string();
     assert!(

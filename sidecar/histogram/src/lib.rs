@@ -57,7 +57,7 @@ impl<T> Histogram<T> {
             seen += count;
             seen >= wanted.max(1)
         });
-        found.map_or(0, least)
+        found.map_or(0, lower_bound)
     }
 
     /// Returns the common percentiles.
@@ -86,7 +86,7 @@ fn bucket(value: u64) -> usize {
     }
 }
 
-fn least(bucket: usize) -> u64 {
+fn lower_bound(bucket: usize) -> u64 {
     match bucket {
         0..4 => bucket as u64,
         _ => (4 + bucket as u64 % 4) << (bucket / 4 - 1),
@@ -150,9 +150,9 @@ mod tests {
         let edges = (0..64).flat_map(|power| [1_u64 << power, (1_u64 << power) - 1, (1_u64 << power) + 1]);
         for value in edges.chain([0, 5, 6, 7, 1000, u64::MAX]) {
             let bucket = bucket(value);
-            assert!(bucket < BUCKETS && least(bucket) <= value, "{value} in {bucket}");
+            assert!(bucket < BUCKETS && lower_bound(bucket) <= value, "{value} in {bucket}");
             let next = bucket + 1;
-            assert!(next >= BUCKETS - 4 || least(next) > value, "{value} in {bucket}");
+            assert!(next >= BUCKETS - 4 || lower_bound(next) > value, "{value} in {bucket}");
         }
     }
 

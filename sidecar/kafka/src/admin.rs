@@ -15,14 +15,14 @@ use tokio::sync::Semaphore;
 use crate::client::{self, Context};
 use crate::connection::Connection;
 use crate::error::{Attempt, Error, Result};
-use crate::native::{self, Event, Refusal};
+use crate::native::{self, Event, NativeError};
 
 /// Maximum number of concurrent blocking librdkafka calls, such as watermark queries.
-const BLOCKING: usize = 4;
+const MAX_BLOCKING_CALLS: usize = 4;
 /// Interval for draining librdkafka's unbounded log queue, which grows with every failed connection attempt.
-const HEAR: Duration = Duration::from_secs(10);
+const LOG_DRAIN_INTERVAL: Duration = Duration::from_secs(10);
 /// Time without a response after which metadata is refreshed, in case the controller is down.
-const OVERDUE: Duration = Duration::from_secs(1);
+const METADATA_REFRESH_DELAY: Duration = Duration::from_secs(1);
 
 /// Inspects and manages topics and consumer groups. Clones are cheap and share one client.
 #[derive(Clone)]
@@ -49,15 +49,15 @@ impl Admin {
     pub fn open(connection: &Connection, limit: Duration) -> Result<Self> {
         let client = client::admin(connection)?
             .create_with_context(Context::default())
-            .map_err(|error| client::refused(connection, &error))?;
+            .map_err(|error| client::creation_error(connection, &error))?;
         let inner = Arc::new(Inner {
             client: Some(client),
             brokers: connection.brokers(),
             limit,
-            blocking: Semaphore::new(BLOCKING),
+            blocking: Semaphore::new(MAX_BLOCKING_CALLS),
         });
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            runtime.spawn(keep_hearing(Arc::downgrade(&inner)));
+            runtime.spawn(drain_logs_periodically(Arc::downgrade(&inner)));
         }
         Ok(Self { inner })
     }
@@ -128,7 +128,7 @@ impl Admin {
     pub(crate) async fn request<T>(
         &self,
         attempt: &Attempt,
-        answer: impl Future<Output = Result<T, Refusal>>,
+        answer: impl Future<Output = Result<T, NativeError>>,
     ) -> Result<T> {
         self.drain_logs();
         let troubled = self.client().context().trouble().is_some();
@@ -138,8 +138,8 @@ impl Admin {
         let mut answer = pin!(answer);
         let answer = loop {
             let overdue = async {
-                tokio::time::sleep(OVERDUE).await;
-                self.refresh_metadata(&attempt.topic, OVERDUE).await
+                tokio::time::sleep(METADATA_REFRESH_DELAY).await;
+                self.refresh_metadata(&attempt.topic, METADATA_REFRESH_DELAY).await
             };
             tokio::select! {
                 biased;
@@ -161,7 +161,7 @@ impl Admin {
             .is_ok()
     }
 
-    pub(crate) fn answered<T>(&self, attempt: &Attempt, answer: Result<T, Refusal>) -> Result<T> {
+    pub(crate) fn answered<T>(&self, attempt: &Attempt, answer: Result<T, NativeError>) -> Result<T> {
         match answer {
             Ok(value) => {
                 self.drain_logs();
@@ -193,10 +193,10 @@ impl Admin {
     async fn run_blocking<T: Send + 'static>(
         &self,
         call: impl FnOnce(&Client<Context>) -> Result<T, KafkaError> + Send + 'static,
-    ) -> Result<T, Refusal> {
+    ) -> Result<T, NativeError> {
         let permit = tokio::time::timeout(self.inner.limit, self.inner.blocking.acquire());
         let Ok(Ok(_permit)) = permit.await else {
-            return Err(Refusal {
+            return Err(NativeError {
                 code: Code::OperationTimedOut,
                 detail: "too many concurrent calls".into(),
             });
@@ -208,21 +208,21 @@ impl Admin {
 }
 
 /// Periodically drains the logs of an idle client, until the client is dropped.
-async fn keep_hearing(inner: Weak<Inner>) {
+async fn drain_logs_periodically(inner: Weak<Inner>) {
     loop {
-        tokio::time::sleep(HEAR).await;
+        tokio::time::sleep(LOG_DRAIN_INTERVAL).await;
         let Some(inner) = inner.upgrade() else { return };
         Admin { inner }.drain_logs();
     }
 }
 
-pub(crate) fn refusal(error: &KafkaError) -> Refusal {
+pub(crate) fn refusal(error: &KafkaError) -> NativeError {
     let code = error.rdkafka_error_code().unwrap_or(match error {
         KafkaError::AdminOp(code) => *code,
         KafkaError::AdminOpCreation(_) | KafkaError::Nul(_) => Code::InvalidArgument,
         _ => Code::Fail,
     });
-    Refusal { code, detail: error.to_string() }
+    NativeError { code, detail: error.to_string() }
 }
 
 impl Drop for Inner {

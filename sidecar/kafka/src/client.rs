@@ -11,8 +11,8 @@ use rdkafka::error::KafkaError;
 use rdkafka::types::RDKafkaErrorCode as Code;
 
 use crate::connection::{ClientCertificate, Connection, ProducerSettings, Sasl, Tls};
+use crate::connection_failure::{ConnectionFailure, LastFailure};
 use crate::error::{Error, Result};
-use crate::trouble::{Lasting, Trouble};
 
 /// Fetch size, chosen to fit a record of the brokers' default maximum size.
 const FETCH_BYTES: usize = 1024 * 1024;
@@ -24,7 +24,7 @@ fn base(connection: &Connection) -> Result<ClientConfig> {
         .set("bootstrap.servers", connection.brokers())
         .set("client.id", &connection.client_id)
         .set("socket.keepalive.enable", "true")
-        .set("socket.connection.setup.timeout.ms", millis(setup_limit(connection)))
+        .set("socket.connection.setup.timeout.ms", millis(setup_timeout(connection)))
         // Detect a broker that vanished without a FIN after 10 seconds instead of the default 60.
         .set("socket.timeout.ms", "10000")
         .set("reconnect.backoff.ms", "100")
@@ -58,7 +58,7 @@ fn base(connection: &Connection) -> Result<ClientConfig> {
 
 /// Returns the connection setup timeout. TLS and SASL add round trips that are slow on a CPU-starved broker,
 /// and with too short a timeout no connection would ever complete.
-fn setup_limit(connection: &Connection) -> Duration {
+fn setup_timeout(connection: &Connection) -> Duration {
     let secured = connection.tls.is_some() || connection.sasl.is_some();
     Duration::from_secs(if secured { 20 } else { 5 })
 }
@@ -167,7 +167,7 @@ pub(crate) fn millis(limit: Duration) -> String {
     limit.as_millis().clamp(1, i32::MAX as u128).to_string()
 }
 
-pub(crate) fn refused(connection: &Connection, error: &KafkaError) -> Error {
+pub(crate) fn creation_error(connection: &Connection, error: &KafkaError) -> Error {
     let attempt = format!("create a Kafka client for {}", connection.brokers());
     let detail = error.to_string();
     // Certificates and keys are the only user input that has not been validated yet.
@@ -188,15 +188,15 @@ pub(crate) fn close<T: Send + 'static>(client: T) {
 /// Forwards librdkafka's logs and keeps the last connection error until a broker responds again.
 #[derive(Debug, Default)]
 pub(crate) struct Context {
-    trouble: Mutex<Lasting>,
+    trouble: Mutex<LastFailure>,
     /// Whether a broker has responded since all brokers were last down.
     reachable: AtomicBool,
-    throttle: Mutex<Quiet>,
+    throttle: Mutex<LogThrottle>,
 }
 
 impl Context {
     /// Returns the last connection error, which explains requests that time out without a cause.
-    pub(crate) fn trouble(&self) -> Option<Trouble> {
+    pub(crate) fn trouble(&self) -> Option<ConnectionFailure> {
         self.trouble.lock().unwrap_or_else(PoisonError::into_inner).now()
     }
 
@@ -207,7 +207,7 @@ impl Context {
 
     pub(crate) fn answered(&self) {
         self.reachable.store(true, Ordering::Relaxed);
-        *self.trouble.lock().unwrap_or_else(PoisonError::into_inner) = Lasting::default();
+        *self.trouble.lock().unwrap_or_else(PoisonError::into_inner) = LastFailure::default();
     }
 
     pub(crate) fn note(&self, code: Code, detail: &str) {
@@ -222,7 +222,7 @@ impl Context {
             | Code::BrokerTransportFailure
             | Code::Resolve
             | Code::Authentication
-            | Code::SSL => trouble.note(Trouble::of(code, detail), Instant::now()),
+            | Code::SSL => trouble.note(ConnectionFailure::of(code, detail), Instant::now()),
             _ => (),
         }
     }
@@ -230,22 +230,22 @@ impl Context {
 
 /// Limits connection warnings to one line per minute during an outage.
 #[derive(Debug, Default)]
-struct Quiet {
+struct LogThrottle {
     until: Option<Instant>,
     left_out: u64,
 }
 
 /// Minimum interval between connection warnings.
-const QUIET: Duration = Duration::from_secs(60);
+const LOG_THROTTLE_INTERVAL: Duration = Duration::from_secs(60);
 
-impl Quiet {
+impl LogThrottle {
     /// Returns the number of suppressed lines if a line may be logged now.
     fn may(&mut self, now: Instant) -> Option<u64> {
         if self.until.is_some_and(|until| now < until) {
             self.left_out += 1;
             return None;
         }
-        self.until = Some(now + QUIET);
+        self.until = Some(now + LOG_THROTTLE_INTERVAL);
         Some(std::mem::take(&mut self.left_out))
     }
 }
@@ -304,7 +304,7 @@ mod tests {
 
     #[test]
     fn an_hour_away_is_a_line_a_minute() {
-        let (mut quiet, start) = (Quiet::default(), Instant::now());
+        let (mut quiet, start) = (LogThrottle::default(), Instant::now());
         let lines = (0..7200).filter_map(|half| quiet.may(start + Duration::from_millis(500 * half)));
         let lines: Vec<u64> = lines.collect();
         assert_eq!((lines.len(), lines[0], lines[1]), (60, 0, 119));
@@ -315,7 +315,7 @@ mod tests {
         let tls = Tls { ca: Some("no certificate".into()), client: None };
         let connection = Connection::plain(["127.0.0.1:1"], "test").secured(Some(tls), None);
         let native = admin(&connection).unwrap().create_with_context::<_, AdminClient<_>>(Context::default());
-        let error = refused(&connection, &native.err().unwrap());
+        let error = creation_error(&connection, &native.err().unwrap());
         assert!(matches!(error, Error::Unusable { .. }), "{error}");
     }
 
@@ -333,7 +333,7 @@ mod tests {
             mirror(&connection, None, settings.delivery_limit),
         ] {
             let native = config.and_then(|config| {
-                config.create_native_config().map_err(|error| refused(&connection, &error))
+                config.create_native_config().map_err(|error| creation_error(&connection, &error))
             });
             assert!(native.is_ok());
         }

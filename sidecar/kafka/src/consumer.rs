@@ -20,10 +20,10 @@ use crate::client::{self, Context};
 use crate::connection::Connection;
 use crate::error::{Attempt, Error, Result};
 use crate::native::{self, Event, EventQueue};
-use crate::topic::as_kafka_prints;
+use crate::topic::to_url_safe_base64;
 
 /// Fallback poll interval, in case an edge-triggered wakeup is missed.
-const LOOK_AGAIN: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 pub(crate) struct Consumer {
     client: Option<(EventQueue, Arc<BaseConsumer<Context>>)>,
@@ -33,7 +33,7 @@ pub(crate) struct Consumer {
 
 impl Consumer {
     pub(crate) fn open(connection: &Connection, config: &ClientConfig) -> Result<Self> {
-        let refused = |error| client::refused(connection, &error);
+        let refused = |error| client::creation_error(connection, &error);
         let mut client: BaseConsumer<Context> =
             config.create_with_context(Context::default()).map_err(refused)?;
         let arrived = Arc::new(Notify::new());
@@ -64,7 +64,7 @@ impl Consumer {
     /// Waits until an event may be available. Returns false once `deadline` has passed. Call it only after
     /// `poll` returned `None`. Cancel-safe.
     pub(crate) async fn arrived(&self, deadline: Instant) -> bool {
-        let look_again = Instant::now() + LOOK_AGAIN;
+        let look_again = Instant::now() + POLL_INTERVAL;
         let _ = timeout_at(deadline.min(look_again), self.arrived.notified()).await;
         Instant::now() < deadline
     }
@@ -75,18 +75,18 @@ impl Consumer {
 
     /// Starts reading `topic` at `offset`. Call at most once per consumer; see `Reader::seek`.
     pub(crate) fn assign(&self, topic: &str, offset: Offset) -> KafkaResult<()> {
-        self.client().assign(&at(topic, offset)?)
+        self.client().assign(&partition_list(topic, offset)?)
     }
 
     /// Seeks asynchronously in an assigned topic. Prefetched records are dropped and EOF is reported again.
     /// Has no effect if fetching has stopped.
     pub(crate) fn seek(&self, topic: &str, offset: Offset) -> KafkaResult<()> {
-        self.client().seek_partitions(at(topic, offset)?, Duration::ZERO).map(|_| ())
+        self.client().seek_partitions(partition_list(topic, offset)?, Duration::ZERO).map(|_| ())
     }
 
     /// Commits an offset asynchronously. Failures are logged.
     pub(crate) fn commit(&self, topic: &str, position: i64) -> KafkaResult<()> {
-        self.client().commit(&at(topic, Offset::Offset(position))?, CommitMode::Async)
+        self.client().commit(&partition_list(topic, Offset::Offset(position))?, CommitMode::Async)
     }
 
     pub(crate) fn watermarks(&self, topic: &str) -> Option<(i64, i64)> {
@@ -135,7 +135,7 @@ impl Drop for Consumer {
     }
 }
 
-pub(crate) fn at(topic: &str, offset: Offset) -> KafkaResult<TopicPartitionList> {
+pub(crate) fn partition_list(topic: &str, offset: Offset) -> KafkaResult<TopicPartitionList> {
     let mut list = TopicPartitionList::with_capacity(1);
     list.add_partition_offset(topic, PARTITION, offset)?;
     Ok(list)
@@ -148,7 +148,7 @@ pub(crate) fn at(topic: &str, offset: Offset) -> KafkaResult<TopicPartitionList>
 pub(crate) fn changed_id(message: &str, topic: &str) -> Option<String> {
     let change = message.split_once(&format!("Topic {topic} changed id from "))?.1;
     let (_, found) = change.split_once(" to ")?;
-    Some(as_kafka_prints(found.trim()))
+    Some(to_url_safe_base64(found.trim()))
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rdkafka::types::RDKafkaErrorCode as Code;
 
-use crate::trouble::{Kind, Trouble};
+use crate::connection_failure::{ConnectionFailure, Kind};
 
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
@@ -123,7 +123,7 @@ impl Attempt {
     }
 
     /// Builds an error from the connection failure that caused a timeout.
-    pub(crate) fn caused_by(&self, trouble: &Trouble) -> Error {
+    pub(crate) fn caused_by(&self, trouble: &ConnectionFailure) -> Error {
         let (attempt, brokers, detail) = (self.what.clone(), self.brokers.clone(), trouble.detail.clone());
         match trouble.kind {
             Kind::Unreachable => Error::Unreachable { attempt, brokers, detail },
@@ -147,7 +147,7 @@ impl Attempt {
             | Code::SSL
             | Code::SaslAuthenticationFailed
             | Code::UnsupportedSASLMechanism
-            | Code::IllegalSASLState => self.caused_by(&Trouble::of(code, detail)),
+            | Code::IllegalSASLState => self.caused_by(&ConnectionFailure::of(code, detail)),
             Code::TopicAuthorizationFailed
             | Code::GroupAuthorizationFailed
             | Code::ClusterAuthorizationFailed

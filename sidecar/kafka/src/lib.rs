@@ -21,30 +21,30 @@ mod record;
 mod topic;
 
 mod client;
+mod connection_failure;
 mod native;
-mod trouble;
 
 mod admin;
-mod everywhere;
 mod offsets;
+mod propagation;
 mod topics;
 
+mod allocator;
 mod consumer;
-mod memory;
-mod mirror;
-mod multi;
+mod multi_reader;
 mod producer;
+mod publisher;
 mod reader;
 
 pub use admin::Admin;
+pub use allocator::{give_back, prepare_heap, share_heap};
 pub use connection::{ClientCertificate, Connection, Mechanism, ProducerSettings, Sasl, Tls};
 pub use error::{Error, Result};
-pub use everywhere::Everywhere;
-pub use memory::{give_back, prepare_heap, share_heap};
-pub use mirror::{Guarantee, Mirror};
-pub use multi::{Heard, MultiReader, Start};
+pub use multi_reader::{Heard, MultiReader, Start};
 pub use offsets::Watermarks;
 pub use producer::{Delivery, Producer};
+pub use propagation::Everywhere;
+pub use publisher::{Guarantee, Mirror};
 pub use reader::{Fetched, Reader, ReaderSettings, read_one};
 pub use record::{Header, MAX_HEADERS, MAX_VALUE, NewRecord, Record, Sent};
 pub use topic::{ConfigEntry, NewTopic, Right, Topic};

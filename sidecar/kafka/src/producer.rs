@@ -21,10 +21,10 @@ use tokio::sync::oneshot;
 use crate::PARTITION;
 use crate::client::{self, Context};
 use crate::connection::{Connection, ProducerSettings};
+use crate::connection_failure::{ConnectionFailure, Kind};
 use crate::error::{Attempt, Error, Result};
 use crate::native;
 use crate::record::{NewRecord, Sent};
-use crate::trouble::{Kind, Trouble};
 
 /// Appends records. Clones are cheap and share one client and one ordered queue.
 #[derive(Clone)]
@@ -32,7 +32,7 @@ pub struct Producer {
     inner: Arc<Inner>,
 }
 
-pub(crate) type Client = ThreadedProducer<Reports>;
+pub(crate) type Client = ThreadedProducer<DeliveryContext>;
 
 struct Inner {
     config: ClientConfig,
@@ -52,7 +52,7 @@ impl Producer {
     /// Creates the producer. It connects in the background, so this succeeds while brokers are down.
     pub fn open(connection: &Connection, settings: &ProducerSettings) -> Result<Self> {
         let config = client::producer(connection, settings)?;
-        let client = create(&config).map_err(|error| client::refused(connection, &error))?;
+        let client = create(&config).map_err(|error| client::creation_error(connection, &error))?;
         Ok(Self {
             inner: Arc::new(Inner {
                 config,
@@ -85,16 +85,17 @@ impl Producer {
                 Ok(sent) => return Ok(sent),
                 Err(failure) => failure,
             };
-            kept |= failure.persisted || may_be_kept(failure.code);
+            kept |= failure.persisted || may_be_persisted(failure.code);
             self.inner.replace_if_stalled(topic).await;
             // An unacknowledged batch times out with its oldest record, so newer records may have time left
             // to retry.
-            let passing = passing(failure.code) || failure.persisted && failure.code == Code::MessageTimedOut;
-            if !passing || begun.elapsed() + PAUSE >= self.inner.delivery_limit {
+            let passing =
+                is_transient(failure.code) || failure.persisted && failure.code == Code::MessageTimedOut;
+            if !passing || begun.elapsed() + RETRY_DELAY >= self.inner.delivery_limit {
                 failure.persisted = kept;
-                return Err(undelivered(&delivery.attempt, delivery.bytes, &failure));
+                return Err(delivery_error(&delivery.attempt, delivery.bytes, &failure));
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 
@@ -135,7 +136,7 @@ pub(crate) fn enqueue(
 ) -> Result<Delivery> {
     let headers = native_headers(record, &attempt)?;
     let (report, reported) = oneshot::channel();
-    let waiting = Waiting { report, reachable: client.client().context().context.is_reachable() };
+    let waiting = PendingDelivery { report, reachable: client.client().context().context.is_reachable() };
     let mut native = BaseRecord::<[u8], [u8], _>::with_opaque_to(attempt.topic.as_str(), Box::new(waiting))
         .partition(PARTITION);
     native.headers = headers;
@@ -146,33 +147,36 @@ pub(crate) fn enqueue(
         Ok(()) => Ok(Delivery {
             reported,
             // Fallback in case librdkafka never sends a delivery report.
-            overdue: Box::pin(tokio::time::sleep(delivery_limit + OVERDUE)),
+            overdue: Box::pin(tokio::time::sleep(delivery_limit + REPORT_GRACE)),
             attempt,
             bytes: record.size(),
         }),
         Err((error, _)) => {
             let code = error.rdkafka_error_code().unwrap_or(Code::InvalidArgument);
-            let failure =
-                Undelivered { code, persisted: false, trouble: client.client().context().context.trouble() };
-            Err(undelivered(&attempt, record.size(), &failure))
+            let failure = DeliveryFailure {
+                code,
+                persisted: false,
+                trouble: client.client().context().context.trouble(),
+            };
+            Err(delivery_error(&attempt, record.size(), &failure))
         }
     }
 }
 
 /// Delay between delivery attempts.
-const PAUSE: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// Extra time to wait for a delivery report beyond librdkafka's own timeout.
-const OVERDUE: Duration = Duration::from_secs(2);
+const REPORT_GRACE: Duration = Duration::from_secs(2);
 
 /// How long deliveries to a topic may fail before the client is replaced, provided the partition has a
 /// leader. The delivery limit applies instead if it is longer.
 ///
 /// librdkafka can permanently lose a partition's leader after a brief leaderless period (librdkafka issue
 /// 5430) or keep using a former leader (issue 4976).
-const STILL: Duration = Duration::from_secs(10);
+const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for looking up the partition's leader.
-const NAMED: Duration = Duration::from_secs(2);
+const LEADER_LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Inner {
     fn attempt(&self, topic: &str) -> Attempt {
@@ -203,14 +207,14 @@ impl Inner {
     /// Replaces the client if deliveries have stalled although the partition has a leader.
     async fn replace_if_stalled(&self, topic: &str) {
         let current = self.client.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let timeout = self.delivery_limit.max(STILL);
+        let timeout = self.delivery_limit.max(STALL_TIMEOUT);
         let Some(client) = current.filter(|client| client.client().context().is_stalled(topic, timeout))
         else {
             return;
         };
         let (asked, name) = (client.clone(), topic.to_owned());
         let led = tokio::task::spawn_blocking(move || {
-            let metadata = asked.client().fetch_metadata(Some(&name), NAMED).ok()?;
+            let metadata = asked.client().fetch_metadata(Some(&name), LEADER_LOOKUP_TIMEOUT).ok()?;
             let partitions = metadata.topics().iter().flat_map(|topic| topic.partitions());
             let mut own = partitions.filter(|partition| partition.id() == PARTITION);
             own.next().map(|partition| partition.leader() >= 0 && partition.error().is_none())
@@ -243,7 +247,7 @@ impl Drop for Inner {
 }
 
 pub(crate) fn create(config: &ClientConfig) -> Result<Arc<Client>, KafkaError> {
-    config.create_with_context(Reports::default()).map(Arc::new)
+    config.create_with_context(DeliveryContext::default()).map(Arc::new)
 }
 
 fn native_headers(record: &NewRecord, attempt: &Attempt) -> Result<Option<OwnedHeaders>> {
@@ -263,19 +267,19 @@ fn native_headers(record: &NewRecord, attempt: &Attempt) -> Result<Option<OwnedH
 /// A future for the result of an append. Dropping it does not cancel the append.
 #[derive(Debug)]
 pub struct Delivery {
-    reported: oneshot::Receiver<Result<Sent, Undelivered>>,
+    reported: oneshot::Receiver<Result<Sent, DeliveryFailure>>,
     overdue: Pin<Box<tokio::time::Sleep>>,
     attempt: Attempt,
     bytes: usize,
 }
 
 impl Delivery {
-    fn report(&mut self, context: &mut TaskContext<'_>) -> Poll<Result<Sent, Undelivered>> {
-        let unknown = Undelivered { code: Code::MessageTimedOut, persisted: true, trouble: None };
+    fn report(&mut self, context: &mut TaskContext<'_>) -> Poll<Result<Sent, DeliveryFailure>> {
+        let unknown = DeliveryFailure { code: Code::MessageTimedOut, persisted: true, trouble: None };
         let report = match Pin::new(&mut self.reported).poll(context) {
             Poll::Ready(Ok(report)) => report,
             Poll::Ready(Err(_)) => {
-                Err(Undelivered { code: Code::PurgeInflight, persisted: true, trouble: None })
+                Err(DeliveryFailure { code: Code::PurgeInflight, persisted: true, trouble: None })
             }
             Poll::Pending => match self.overdue.as_mut().poll(context) {
                 Poll::Ready(()) => Err(unknown),
@@ -291,22 +295,22 @@ impl Future for Delivery {
 
     fn poll(mut self: Pin<&mut Self>, context: &mut TaskContext<'_>) -> Poll<Self::Output> {
         let report = self.report(context);
-        report.map_err(|failure| undelivered(&self.attempt, self.bytes, &failure))
+        report.map_err(|failure| delivery_error(&self.attempt, self.bytes, &failure))
     }
 }
 
 /// A failed delivery, and whether the record may still have been persisted.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Undelivered {
+pub(crate) struct DeliveryFailure {
     code: Code,
     persisted: bool,
     /// The connection error at the time, if any.
-    trouble: Option<Trouble>,
+    trouble: Option<ConnectionFailure>,
 }
 
 /// Returns whether an error is transient: a leader change, a broken connection, lagging replicas, or a client
 /// that was replaced while the record was queued.
-fn passing(code: Code) -> bool {
+fn is_transient(code: Code) -> bool {
     matches!(
         code,
         Code::BrokerTransportFailure
@@ -328,11 +332,11 @@ fn passing(code: Code) -> bool {
 ///
 /// A leader can return these errors after appending. `NotEnoughReplicas` can also come from a new leader,
 /// after the old one appended the record and stepped down and librdkafka retried silently.
-fn may_be_kept(code: Code) -> bool {
+fn may_be_persisted(code: Code) -> bool {
     matches!(code, Code::KafkaStorageError | Code::Unknown | Code::NotEnoughReplicas)
 }
 
-fn undelivered(attempt: &Attempt, bytes: usize, failure: &Undelivered) -> Error {
+fn delivery_error(attempt: &Attempt, bytes: usize, failure: &DeliveryFailure) -> Error {
     let topic = attempt.topic.clone();
     let why = failure.trouble.as_ref().map(|trouble| format!(": {}", trouble.detail)).unwrap_or_default();
     let detail = format!("{} on {}{why}", failure.code, attempt.brokers);
@@ -356,22 +360,22 @@ fn undelivered(attempt: &Attempt, bytes: usize, failure: &Undelivered) -> Error 
 }
 
 /// Per-record state for the delivery callback.
-pub(crate) struct Waiting {
-    report: oneshot::Sender<Result<Sent, Undelivered>>,
+pub(crate) struct PendingDelivery {
+    report: oneshot::Sender<Result<Sent, DeliveryFailure>>,
     /// Whether a broker was reachable at enqueue time, and so may have received the record before an outage.
     reachable: bool,
 }
 
 /// The producer context, which forwards each delivery report to its waiter.
 #[derive(Default)]
-pub(crate) struct Reports {
+pub(crate) struct DeliveryContext {
     pub(crate) context: Context,
     fatal: AtomicBool,
     /// Per topic, when leader-related delivery failures began. Cleared by a successful delivery.
     failing: Mutex<HashMap<String, Instant>>,
 }
 
-impl Reports {
+impl DeliveryContext {
     /// Returns whether deliveries to `topic` have failed for `timeout`. Returns true at most once per such
     /// period.
     fn is_stalled(&self, topic: &str, timeout: Duration) -> bool {
@@ -393,7 +397,7 @@ impl Reports {
     }
 }
 
-impl ClientContext for Reports {
+impl ClientContext for DeliveryContext {
     fn log(&self, level: RDKafkaLogLevel, facility: &str, message: &str) {
         self.context.log(level, facility, message);
     }
@@ -407,8 +411,8 @@ impl ClientContext for Reports {
     }
 }
 
-impl ProducerContext for Reports {
-    type DeliveryOpaque = Box<Waiting>;
+impl ProducerContext for DeliveryContext {
+    type DeliveryOpaque = Box<PendingDelivery>;
 
     fn delivery(&self, result: &DeliveryResult<'_>, waiting: Self::DeliveryOpaque) {
         let report = match result {
@@ -429,7 +433,7 @@ impl ProducerContext for Reports {
                 let reachable = waiting.reachable || self.context.is_reachable();
                 let persisted = native::message_status(message) != Status::RD_KAFKA_MSG_STATUS_NOT_PERSISTED
                     || matches!(code, Code::MessageTimedOut | Code::PurgeQueue) && reachable;
-                Err(Undelivered { code, persisted, trouble })
+                Err(DeliveryFailure { code, persisted, trouble })
             }
         };
         // The waiter may be gone, which does not affect the append.
@@ -463,8 +467,11 @@ mod tests {
         let refusal = RDKafkaRespErr::RD_KAFKA_RESP_ERR_NOT_LEADER_FOR_PARTITION;
         cluster.request_errors(RDKafkaApiKey::Produce, &vec![refusal; 100_000]);
         let begun = Instant::now();
-        while begun.elapsed() < STILL + 3 * settings.delivery_limit {
-            assert!(first.ptr_eq(&client()) || begun.elapsed() >= STILL, "the client was replaced too early");
+        while begun.elapsed() < STALL_TIMEOUT + 3 * settings.delivery_limit {
+            assert!(
+                first.ptr_eq(&client()) || begun.elapsed() >= STALL_TIMEOUT,
+                "the client was replaced too early"
+            );
             producer.send("t", &record).await.expect_err("the broker rejects the append");
         }
         assert!(!first.ptr_eq(&client()), "the client was never replaced");
@@ -476,7 +483,7 @@ mod tests {
         reason_behind(code, persisted, None)
     }
 
-    fn reason_behind(code: Code, persisted: bool, trouble: Option<Trouble>) -> &'static str {
+    fn reason_behind(code: Code, persisted: bool, trouble: Option<ConnectionFailure>) -> &'static str {
         let attempt = Attempt {
             what: "append".into(),
             brokers: "b:1".into(),
@@ -484,7 +491,7 @@ mod tests {
             limit: Duration::from_secs(1),
             needs: "WRITE on topic t".into(),
         };
-        undelivered(&attempt, 7, &Undelivered { code, persisted, trouble }).reason()
+        delivery_error(&attempt, 7, &DeliveryFailure { code, persisted, trouble }).reason()
     }
 
     #[test]
@@ -501,7 +508,7 @@ mod tests {
         assert_eq!(reason(Code::MessageSizeTooLarge, false), "TooLarge");
         assert_eq!(reason(Code::UnknownTopic, false), "TopicMissing");
         assert_eq!(reason(Code::TopicAuthorizationFailed, false), "KafkaUnauthorized");
-        let refused = Trouble::of(Code::Authentication, "wrong password");
+        let refused = ConnectionFailure::of(Code::Authentication, "wrong password");
         let reason = reason_behind(Code::MessageTimedOut, false, Some(refused));
         assert_eq!(reason, "KafkaUnauthenticated", "the cause replaces the timeout");
     }

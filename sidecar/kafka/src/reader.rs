@@ -13,7 +13,7 @@ use crate::client;
 use crate::connection::Connection;
 use crate::consumer::{Consumer, changed_id};
 use crate::error::{Attempt, Error, Result};
-use crate::native::{Event, Refusal};
+use crate::native::{Event, NativeError};
 use crate::record::Record;
 
 /// Settings for a [`Reader`].
@@ -62,7 +62,7 @@ impl Fetched {
 }
 
 /// Timeout for fetching the watermarks that an error message includes.
-const WATERMARKS_LIMIT: Duration = Duration::from_secs(5);
+const WATERMARKS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A consumer of one topic's partition 0.
 pub struct Reader {
@@ -88,14 +88,14 @@ pub struct Reader {
 }
 
 /// During an outage: the interval between `Unreachable` errors, and the timeout for watermark queries.
-const AWAY: Duration = Duration::from_secs(1);
+const OUTAGE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Idle time after which the reader queries the watermarks.
-const SILENCE: Duration = Duration::from_secs(5);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Number of consecutive watermark queries that may show unread records before the client is replaced.
 ///
 /// librdkafka can permanently lose a partition's leader after a brief leaderless period (librdkafka issue
 /// 5430) or keep using a former leader (issue 4976).
-const STILL: u32 = 4;
+const MAX_STALLED_CHECKS: u32 = 4;
 
 /// Why reading has stopped until the next `seek`.
 #[derive(Debug, Clone)]
@@ -104,7 +104,7 @@ enum Stopped {
     OutOfRange,
     Truncated(String),
     Replaced(String),
-    Refused(Refusal),
+    Refused(NativeError),
 }
 
 impl fmt::Debug for Reader {
@@ -208,7 +208,7 @@ impl Reader {
 
     fn attempt_from(&self, position: i64) -> Result<Attempt> {
         let what = format!("read topic {} from {position}", self.topic);
-        let attempt = self.consumer.attempt(what, &self.topic, WATERMARKS_LIMIT);
+        let attempt = self.consumer.attempt(what, &self.topic, WATERMARKS_TIMEOUT);
         if position < 0 {
             return Err(attempt.error(Code::InvalidArgument, "the position must not be negative"));
         }
@@ -220,7 +220,7 @@ impl Reader {
         let attempt = self.consumer.attempt(
             format!("commit position {position} of topic {}", self.topic),
             &self.topic,
-            WATERMARKS_LIMIT,
+            WATERMARKS_TIMEOUT,
         );
         self.consumer.commit(&self.topic, position).map_err(|error| {
             attempt.error(error.rdkafka_error_code().unwrap_or(Code::Fail), error.to_string())
@@ -232,7 +232,7 @@ impl Reader {
         let why = self.uncommitted.take()?;
         let group = self.config.get("group.id").unwrap_or_default();
         let what = format!("commit a position of topic {} to group {group}", self.topic);
-        let attempt = self.consumer.attempt(what, &self.topic, WATERMARKS_LIMIT);
+        let attempt = self.consumer.attempt(what, &self.topic, WATERMARKS_TIMEOUT);
         let (attempt, code) = match why.contains("Group authorization failed") {
             true => (attempt.needs("READ", &format!("group {group}")), Code::GroupAuthorizationFailed),
             false if why.contains("Topic authorization failed") => (attempt, Code::TopicAuthorizationFailed),
@@ -304,7 +304,7 @@ impl Reader {
     }
 
     /// Records an error and returns it if it must be reported immediately.
-    fn fail(&mut self, topic: Option<String>, refusal: Refusal) -> Option<Error> {
+    fn fail(&mut self, topic: Option<String>, refusal: NativeError) -> Option<Error> {
         match refusal.code {
             Code::AutoOffsetReset if refusal.detail.to_lowercase().contains("truncat") => {
                 self.stopped = Some(Stopped::Truncated(refusal.detail));
@@ -334,12 +334,12 @@ impl Reader {
     fn mark_unreachable(&mut self, code: Code, detail: &str) -> Option<Error> {
         let now = Instant::now();
         self.end = None;
-        if self.lost.is_some_and(|told| now - told < AWAY) {
+        if self.lost.is_some_and(|told| now - told < OUTAGE_POLL_INTERVAL) {
             return None;
         }
         self.lost = Some(now);
         let attempt =
-            self.consumer.attempt(format!("read topic {}", self.topic), &self.topic, WATERMARKS_LIMIT);
+            self.consumer.attempt(format!("read topic {}", self.topic), &self.topic, WATERMARKS_TIMEOUT);
         Some(self.consumer.failed(&attempt, code, detail))
     }
 
@@ -350,8 +350,8 @@ impl Reader {
     /// leader is unreachable.
     async fn poll_end(&mut self) -> Result<bool> {
         let Some(asked) = &mut self.end_query else {
-            let limit = if self.lost.is_some() { AWAY } else { SILENCE };
-            if self.lost.is_some() || self.last_active.elapsed() >= SILENCE {
+            let limit = if self.lost.is_some() { OUTAGE_POLL_INTERVAL } else { IDLE_TIMEOUT };
+            if self.lost.is_some() || self.last_active.elapsed() >= IDLE_TIMEOUT {
                 self.end_query = Some(self.consumer.start_query(&self.topic, limit));
             }
             return Ok(false);
@@ -365,7 +365,7 @@ impl Reader {
             Ok(Ok((_, high))) => {
                 self.mark_active();
                 self.stalled_checks = if high > self.next { self.stalled_checks + 1 } else { 0 };
-                if self.stalled_checks >= STILL {
+                if self.stalled_checks >= MAX_STALLED_CHECKS {
                     tracing::warn!(self.topic, self.next, high, "fetching stalled; reconnecting");
                     self.seek(self.next)?;
                     // Report a lost connection, so that the caller verifies that the log is unchanged.
@@ -404,10 +404,11 @@ impl Reader {
                 Error::TopicReplaced { topic, expected: self.expected_id.clone().unwrap_or_default(), found }
             }
             Stopped::Refused(refusal) => {
-                let attempt = self.consumer.attempt(format!("read topic {topic}"), &topic, WATERMARKS_LIMIT);
+                let attempt =
+                    self.consumer.attempt(format!("read topic {topic}"), &topic, WATERMARKS_TIMEOUT);
                 attempt.error(refusal.code, refusal.detail)
             }
-            Stopped::OutOfRange => match self.consumer.query_watermarks(&topic, WATERMARKS_LIMIT).await {
+            Stopped::OutOfRange => match self.consumer.query_watermarks(&topic, WATERMARKS_TIMEOUT).await {
                 Ok((low, high)) => Error::OutOfRange { topic, asked: self.next, low, high },
                 Err(error) => error,
             },
@@ -463,8 +464,8 @@ mod tests {
         ] {
             // Record the error as `Consumer::poll` would.
             reader.consumer.client().context().note(code, detail);
-            assert_eq!(reader.fail(None, Refusal { code, detail: detail.into() }), None, "{detail}");
-            let all = Refusal { code: Code::AllBrokersDown, detail: "3/3 brokers are down".into() };
+            assert_eq!(reader.fail(None, NativeError { code, detail: detail.into() }), None, "{detail}");
+            let all = NativeError { code: Code::AllBrokersDown, detail: "3/3 brokers are down".into() };
             assert_eq!(reader.fail(None, all).map(|error| error.reason()), Some(reason));
             reader.mark_active();
         }
@@ -484,26 +485,31 @@ mod tests {
         let mut reader = Reader::open(&connection, ReaderSettings::new("t", 0, "g")).expect("open");
         let mut read = 0;
         while read < 1 {
-            read += reader.next(10, 1000, SILENCE).await.expect("the brokers are reachable").records.len();
+            read +=
+                reader.next(10, 1000, IDLE_TIMEOUT).await.expect("the brokers are reachable").records.len();
         }
-        cluster.broker_round_trip_time(2, 4 * STILL * SILENCE).expect("stall the follower");
+        cluster.broker_round_trip_time(2, 4 * MAX_STALLED_CHECKS * IDLE_TIMEOUT).expect("stall the follower");
         producer.send("t", &record).await.expect("append");
 
         let first = Arc::downgrade(reader.consumer.client());
         let begun = Instant::now();
         while first.ptr_eq(&Arc::downgrade(reader.consumer.client())) {
-            assert!(begun.elapsed() < 3 * STILL * SILENCE, "the client was never replaced");
+            assert!(begun.elapsed() < 3 * MAX_STALLED_CHECKS * IDLE_TIMEOUT, "the client was never replaced");
             match reader.next(10, 1000, Duration::from_millis(200)).await {
                 Ok(fetched) => read += fetched.records.len(),
                 Err(error) => assert!(matches!(error, Error::Unreachable { .. }), "{error:?}"),
             }
         }
-        assert!(begun.elapsed() >= (STILL - 1) * SILENCE, "the client was replaced too early");
+        assert!(
+            begun.elapsed() >= (MAX_STALLED_CHECKS - 1) * IDLE_TIMEOUT,
+            "the client was replaced too early"
+        );
         assert_eq!((read, reader.position()), (1, 1));
         cluster.broker_round_trip_time(2, Duration::ZERO).expect("resume the follower");
         while read < 2 {
-            assert!(begun.elapsed() < 4 * STILL * SILENCE, "reading never resumed");
-            read += reader.next(10, 1000, SILENCE).await.expect("the brokers are reachable").records.len();
+            assert!(begun.elapsed() < 4 * MAX_STALLED_CHECKS * IDLE_TIMEOUT, "reading never resumed");
+            read +=
+                reader.next(10, 1000, IDLE_TIMEOUT).await.expect("the brokers are reachable").records.len();
         }
     }
 }

@@ -50,6 +50,6 @@ impl fmt::Display for Right {
 
 /// Converts a topic ID from librdkafka's standard base64 to Kafka's URL-safe base64, so that users can copy
 /// IDs between tools.
-pub(crate) fn as_kafka_prints(id: &str) -> String {
+pub(crate) fn to_url_safe_base64(id: &str) -> String {
     id.replace('+', "-").replace('/', "_")
 }

@@ -10,23 +10,23 @@ use http::HeaderMap;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
-use super::{App, Connected, Delivery, End, Outcome, Unwell};
+use super::{App, Connected, Delivery, DeliveryError, HealthError, Outcome};
 
-mod answer;
 mod connection;
 mod health;
 mod request;
+mod response;
 mod settings;
 
-use connection::{Connection, Failure, IDLE_LIMIT};
+use connection::{Connection, Failure, IDLE_TIMEOUT};
 pub use settings::{Settings, Target};
 
 /// A connection that is unused for this long counts as idle.
-const REST: Duration = Duration::from_millis(20);
+const IDLE_THRESHOLD: Duration = Duration::from_millis(20);
 /// A server that closes connections after each response has done so within this time.
-const AT_ONCE: Duration = Duration::from_millis(100);
+const IMMEDIATE_CLOSE_WINDOW: Duration = Duration::from_millis(100);
 /// A health check that takes this long may be queued behind the keep-alive connection.
-const WAITS: Duration = Duration::from_secs(1);
+const HEALTH_CHECK_STALL: Duration = Duration::from_secs(1);
 
 /// [`App`] over HTTP/1.1.
 #[derive(Debug)]
@@ -90,7 +90,7 @@ impl HttpApp {
 
 #[async_trait]
 impl App for HttpApp {
-    async fn connect(&self) -> Result<Connected, Unwell> {
+    async fn connect(&self) -> Result<Connected, HealthError> {
         let mut kept = self.connection.lock().await;
         let mut usable = false;
         if let Some(connection) = kept.as_mut() {
@@ -108,11 +108,11 @@ impl App for HttpApp {
         };
         let connected = match health {
             Ok(()) => Connected::Fresh,
-            Err(silent @ Unwell::Silent { .. }) => Connected::Silent(silent),
+            Err(silent @ HealthError::Silent { .. }) => Connected::Silent(silent),
             Err(unwell) => return Err(unwell),
         };
         let port = settings.port;
-        let connection = Connection::open(port).await.map_err(|error| health::unconnected(port, &error))?;
+        let connection = Connection::open(port).await.map_err(|error| health::connect_error(port, &error))?;
         *kept = Some(connection);
         Ok(connected)
     }
@@ -121,36 +121,38 @@ impl App for HttpApp {
         *self.connection.lock().await = None;
     }
 
-    async fn deliver(&self, delivery: &Delivery<'_>) -> Result<Outcome, End> {
+    async fn deliver(&self, delivery: &Delivery<'_>) -> Result<Outcome, DeliveryError> {
         let mut kept = self.connection.lock().await;
         // Take the connection, so that it is not reused if this future ends before the response does.
         let Some(mut connection) = kept.take() else {
-            return Err(End::NotConnected("no connection is open".into()));
+            return Err(DeliveryError::NotConnected("no connection is open".into()));
         };
         if !connection.usable().await {
-            return Err(End::NotConnected("the application closed it".into()));
+            return Err(DeliveryError::NotConnected("the application closed it".into()));
         }
         let settings = self.settings();
-        let Some(request) = request::of(delivery, &settings) else {
-            return Err(End::NotConnected("the command cannot be encoded as an HTTP request".into()));
+        let Some(request) = request::build(delivery, &settings) else {
+            return Err(DeliveryError::NotConnected(
+                "the command cannot be encoded as an HTTP request".into(),
+            ));
         };
         let sent = Instant::now();
         let answer = match connection.send(request).await {
             Ok(answer) => answer,
-            Err(Failure::Unsent(detail)) => return Err(End::NotConnected(detail)),
+            Err(Failure::Unsent(detail)) => return Err(DeliveryError::NotConnected(detail)),
             Err(Failure::Sent(detail)) => {
                 // Rule out a crash caused by the command: a crashed server stops listening, and a crashed
                 // worker takes longer to drop the connection.
-                let at_once = connection.has_answered() && sent.elapsed() < AT_ONCE;
+                let at_once = connection.has_answered() && sent.elapsed() < IMMEDIATE_CLOSE_WINDOW;
                 if at_once && Connection::open(settings.port).await.is_ok() {
                     self.closes.store(true, Ordering::Relaxed);
                 }
-                return Err(End::Lost(detail));
+                return Err(DeliveryError::Lost(detail));
             }
         };
         let (head, body) = answer.into_parts();
-        let body = connection.drive(answer::body(body)).await;
-        let (body, omitted) = body.map_err(|e| End::Lost(connection::describe(&e)))?;
+        let body = connection.drive(response::body(body)).await;
+        let (body, omitted) = body.map_err(|e| DeliveryError::Lost(connection::describe(&e)))?;
         connection.rest();
         // A rejection proves nothing about the credentials: it may have preceded authentication.
         if head.status.is_success() && !settings.deliver_headers.is_empty() {
@@ -159,22 +161,22 @@ impl App for HttpApp {
         *kept = Some(connection).filter(|_| !self.closes.load(Ordering::Relaxed));
         Ok(Outcome {
             status: head.status.as_u16(),
-            headers: answer::end_to_end(&head.headers),
+            headers: response::end_to_end(&head.headers),
             body,
             omitted,
         })
     }
 
-    async fn healthy(&self) -> Result<(), Unwell> {
+    async fn healthy(&self) -> Result<(), HealthError> {
         // An expired connection is never reused, and would block an application that serves one connection at
         // a time.
-        self.close_rested(IDLE_LIMIT);
+        self.close_rested(IDLE_TIMEOUT);
         let settings = self.settings();
         let mut check = pin!(health::check(&settings));
-        if let Ok(healthy) = timeout(WAITS, &mut check).await {
+        if let Ok(healthy) = timeout(HEALTH_CHECK_STALL, &mut check).await {
             return healthy;
         }
-        self.close_rested(REST);
+        self.close_rested(IDLE_THRESHOLD);
         check.await
     }
 

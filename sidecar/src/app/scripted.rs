@@ -9,11 +9,14 @@ use bytes::Bytes;
 use decree_wire::position::Position;
 use tokio::sync::Notify;
 
-use super::{App, Connected, Delivery, End, Omitted, Outcome, Unwell};
+use super::{App, Connected, Delivery, DeliveryError, HealthError, Omitted, Outcome};
+
+#[doc(hidden)]
+pub use crate::compat::in_app_scripted::*;
 
 /// The scripted result of one delivery.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Act {
+pub enum ScriptedResponse {
     /// Respond with this status and body.
     Answer(u16, &'static str),
     /// Respond with this status and no body after a delay.
@@ -37,8 +40,8 @@ pub struct ScriptedApp {
 
 #[derive(Debug, Default)]
 struct State {
-    acts: VecDeque<Act>,
-    unwell: Option<Unwell>,
+    acts: VecDeque<ScriptedResponse>,
+    unwell: Option<HealthError>,
     has_credentials: bool,
     has_others: bool,
     connected: bool,
@@ -51,12 +54,12 @@ struct State {
 
 impl ScriptedApp {
     /// Appends to the script.
-    pub fn then(&self, acts: impl IntoIterator<Item = Act>) {
+    pub fn then(&self, acts: impl IntoIterator<Item = ScriptedResponse>) {
         self.state().acts.extend(acts);
     }
 
     /// Makes the application unhealthy, or healthy with `None`.
-    pub fn set_unwell(&self, unwell: Option<Unwell>) {
+    pub fn set_unwell(&self, unwell: Option<HealthError>) {
         let mut state = self.state();
         state.connected = false;
         state.unwell = unwell;
@@ -97,7 +100,7 @@ impl ScriptedApp {
         state.delivered.iter().skip(state.lost).map(|(position, _)| position.0).collect()
     }
 
-    /// Lets one [`Act::Hang`] respond.
+    /// Lets one [`ScriptedResponse::Hang`] respond.
     pub fn release(&self) {
         self.released.notify_one();
     }
@@ -125,11 +128,11 @@ fn answer(status: u16, body: Bytes) -> Outcome {
 
 #[async_trait]
 impl App for ScriptedApp {
-    async fn connect(&self) -> Result<Connected, Unwell> {
+    async fn connect(&self) -> Result<Connected, HealthError> {
         let mut state = self.state();
         let connected = match state.unwell.clone() {
             None => Connected::Fresh,
-            Some(silent @ Unwell::Silent { .. }) => Connected::Silent(silent),
+            Some(silent @ HealthError::Silent { .. }) => Connected::Silent(silent),
             Some(unwell) => return Err(unwell),
         };
         let kept = std::mem::replace(&mut state.connected, true);
@@ -141,32 +144,34 @@ impl App for ScriptedApp {
         self.hang_up();
     }
 
-    async fn deliver(&self, delivery: &Delivery<'_>) -> Result<Outcome, End> {
+    async fn deliver(&self, delivery: &Delivery<'_>) -> Result<Outcome, DeliveryError> {
         let act = {
             let mut state = self.state();
             let act = state.acts.pop_front();
-            if act == Some(Act::NotConnected) {
+            if act == Some(ScriptedResponse::NotConnected) {
                 state.connected = false;
-                return Err(End::NotConnected("scripted failure".into()));
+                return Err(DeliveryError::NotConnected("scripted failure".into()));
             }
             state.delivered.push((delivery.place.position, delivery.command.payload.clone()));
-            if act == Some(Act::Lost) {
+            if act == Some(ScriptedResponse::Lost) {
                 state.connected = false;
-                return Err(End::Lost("scripted failure".into()));
+                return Err(DeliveryError::Lost("scripted failure".into()));
             }
             act
         };
         match act {
-            Some(Act::Answer(status, body)) => Ok(answer(status, Bytes::from_static(body.as_bytes()))),
-            Some(Act::Late(status, after)) => {
+            Some(ScriptedResponse::Answer(status, body)) => {
+                Ok(answer(status, Bytes::from_static(body.as_bytes())))
+            }
+            Some(ScriptedResponse::Late(status, after)) => {
                 tokio::time::sleep(after).await;
                 Ok(answer(status, Bytes::new()))
             }
-            Some(Act::Large(status, bytes)) => Ok(Outcome {
+            Some(ScriptedResponse::Large(status, bytes)) => Ok(Outcome {
                 omitted: Some(Omitted { bytes, sha256: [0; 32] }),
                 ..answer(status, Bytes::new())
             }),
-            Some(Act::Hang) => {
+            Some(ScriptedResponse::Hang) => {
                 self.released.notified().await;
                 Ok(answer(200, delivery.command.payload.clone()))
             }
@@ -174,7 +179,7 @@ impl App for ScriptedApp {
         }
     }
 
-    async fn healthy(&self) -> Result<(), Unwell> {
+    async fn healthy(&self) -> Result<(), HealthError> {
         self.state().unwell.clone().map_or(Ok(()), Err)
     }
 

@@ -8,8 +8,11 @@ use decree_wire::document::group::IdentityFiles;
 use decree_wire::document::{self, Document};
 use http::{HeaderMap, HeaderName, HeaderValue};
 
-use crate::peers::identity::Material;
-use crate::peers::issued::Issuer;
+use crate::backend::raft::peers::identity::Material;
+use crate::backend::raft::peers::issuance::Issuer;
+
+#[doc(hidden)]
+pub use crate::compat::in_config_credentials::*;
 
 /// The loaded credentials. They are never logged.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -51,7 +54,7 @@ impl Credentials {
 ///
 /// # Errors
 /// If a file is missing or invalid.
-pub fn of<'a>(
+pub fn load<'a>(
     document: &Document,
     class: Option<&str>,
     beside: impl Fn(&str) -> Option<&'a [u8]>,

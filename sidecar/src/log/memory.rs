@@ -10,7 +10,7 @@ use decree_wire::position::{Incarnation, Position};
 use decree_wire::record::{self, Record};
 use tokio::sync::watch;
 
-use super::{Batch, Error, Log, Mark, NewEntry, Reader, Stored};
+use super::{Batch, EntryFingerprint, Error, Log, NewEntry, Reader, StoredEntry};
 
 /// Maximum number of entries per batch.
 const BATCH: usize = 500;
@@ -23,7 +23,7 @@ pub struct MemoryLog {
 
 #[derive(Debug)]
 struct Inner {
-    held: Mutex<Held>,
+    held: Mutex<LogData>,
     /// Incremented on every change to wake readers.
     changed: watch::Sender<u64>,
     away: AtomicBool,
@@ -32,7 +32,7 @@ struct Inner {
 }
 
 #[derive(Debug, Default)]
-struct Held {
+struct LogData {
     life: u64,
     /// The position of the oldest retained record.
     base: u64,
@@ -44,7 +44,7 @@ struct Held {
     unanswered: usize,
 }
 
-impl Held {
+impl LogData {
     fn head(&self) -> Position {
         Position(self.base + self.records.len() as u64)
     }
@@ -70,10 +70,10 @@ impl Held {
     }
 }
 
-fn stored(((log_time, record), position): (&(i64, Record), u64)) -> Stored {
-    Stored {
+fn stored(((log_time, record), position): (&(i64, Record), u64)) -> StoredEntry {
+    StoredEntry {
         entry: Entry { position: Position(position), log_time: *log_time, body: record::decode(record) },
-        mark: Mark::of(record, *log_time, None),
+        mark: EntryFingerprint::of(record, *log_time, None),
     }
 }
 
@@ -88,7 +88,7 @@ impl MemoryLog {
     #[must_use]
     pub fn new() -> Self {
         let inner = Inner {
-            held: Mutex::new(Held { life: 1, ..Held::default() }),
+            held: Mutex::new(LogData { life: 1, ..LogData::default() }),
             changed: watch::channel(0).0,
             away: AtomicBool::new(false),
             twice: AtomicBool::new(false),
@@ -111,7 +111,7 @@ impl MemoryLog {
     pub fn recreate(&self) {
         {
             let mut held = self.held();
-            *held = Held { life: held.life + 1, ..Held::default() };
+            *held = LogData { life: held.life + 1, ..LogData::default() };
         }
         self.inner.changed.send_modify(|count| *count += 1);
     }
@@ -155,11 +155,11 @@ impl MemoryLog {
         self.held().committed
     }
 
-    fn held(&self) -> MutexGuard<'_, Held> {
+    fn held(&self) -> MutexGuard<'_, LogData> {
         self.inner.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn reach(&self) -> Result<MutexGuard<'_, Held>, Error> {
+    fn reach(&self) -> Result<MutexGuard<'_, LogData>, Error> {
         if self.inner.away.load(Ordering::SeqCst) {
             return Err(Error::Unreachable("simulated outage".into()));
         }

@@ -11,11 +11,14 @@ use tokio::sync::watch;
 
 use super::{Batch, Error, Log, NewEntry, Reader};
 
+#[doc(hidden)]
+pub use crate::compat::in_log_switch::*;
+
 /// Delegates every call to the current connection.
 #[derive(Debug)]
-pub struct Switch(watch::Sender<Arc<dyn Log>>);
+pub struct SwitchableLog(watch::Sender<Arc<dyn Log>>);
 
-impl Switch {
+impl SwitchableLog {
     /// Wraps the initial connection.
     #[must_use]
     pub fn new(log: Arc<dyn Log>) -> Self {
@@ -34,7 +37,7 @@ impl Switch {
 }
 
 #[async_trait]
-impl Log for Switch {
+impl Log for SwitchableLog {
     async fn append(&self, entry: &NewEntry) -> Result<Position, Error> {
         self.now().append(entry).await
     }
@@ -113,7 +116,7 @@ mod tests {
     #[tokio::test]
     async fn a_reader_of_the_old_connection_is_told_and_the_next_one_goes_on() {
         let log = MemoryLog::new();
-        let switch = Switch::new(Arc::new(log.clone()));
+        let switch = SwitchableLog::new(Arc::new(log.clone()));
         let command = NewEntry::Command(Command::default());
         switch.append(&command).await.unwrap();
         let mut reader = switch.read(Position(0)).await.unwrap();

@@ -10,7 +10,7 @@ use decree_wire::position::Position;
 use decree_wire::settings::DigestOf;
 use sha2::{Digest, Sha256};
 
-use super::rows::Chain;
+use super::schema::Chain;
 use crate::app::Outcome;
 
 /// Digests are reported at the first entry past each multiple of this.

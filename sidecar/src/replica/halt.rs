@@ -6,7 +6,7 @@ use decree_wire::heartbeat::Trouble;
 use decree_wire::position::Position;
 use tokio_util::sync::CancellationToken;
 
-use super::store;
+use super::journal;
 
 /// Why the apply loop stopped, temporarily or permanently.
 #[derive(Debug)]
@@ -27,46 +27,46 @@ pub(super) enum Halt {
     /// The next command is held pending a skip decision.
     Withheld(Trouble),
     /// The log entered a new epoch and lost entries that this replica had applied.
-    Beyond(Beyond),
+    Beyond(LostEntries),
     /// The application's state is unknown.
     Unknown,
     /// The store failed.
-    Failed(store::Error),
+    Failed(journal::Error),
 }
 
 /// Applied entries that were lost when the log forked.
 #[derive(Debug)]
-pub(super) struct Beyond {
+pub(super) struct LostEntries {
     /// The last surviving position, or `None` if nothing survived.
     pub(super) fork: Option<Position>,
     /// A human-readable description.
     pub(super) why: String,
 }
 
-impl From<store::Error> for Halt {
-    fn from(error: store::Error) -> Self {
+impl From<journal::Error> for Halt {
+    fn from(error: journal::Error) -> Self {
         Self::Failed(error)
     }
 }
 
-const FIRST: Duration = Duration::from_millis(50);
-const LAST: Duration = Duration::from_secs(5);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
+const MAX_BACKOFF: Duration = Duration::from_secs(5);
 /// Maximum backoff while the application is not listening, so that its startup is noticed quickly.
-const ABSENT: Duration = Duration::from_millis(500);
+const MAX_CONNECT_BACKOFF: Duration = Duration::from_millis(500);
 /// Backoff after the first counted rejection. It quadruples with each further one.
-const REFUSED: Duration = Duration::from_millis(250);
+const INITIAL_REJECTION_BACKOFF: Duration = Duration::from_millis(250);
 /// Maximum backoff after a rejection.
-const REFUSED_LAST: Duration = Duration::from_secs(30);
+const MAX_REJECTION_BACKOFF: Duration = Duration::from_secs(30);
 
 /// The backoff after `times` counted rejections. The allowed attempts must outlast an outage of the
 /// application's own dependencies.
-pub(super) fn refused(times: u32) -> Duration {
+pub(super) fn rejection_backoff(times: u32) -> Duration {
     let longer = 4_u32.saturating_pow(times.saturating_sub(1));
-    REFUSED.saturating_mul(longer).min(REFUSED_LAST)
+    INITIAL_REJECTION_BACKOFF.saturating_mul(longer).min(MAX_REJECTION_BACKOFF)
 }
 
 /// Sleeps for `time`, or fails if `stop` is canceled.
-pub(super) async fn rest(stop: &CancellationToken, time: Duration) -> Result<(), Halt> {
+pub(super) async fn sleep_or_stop(stop: &CancellationToken, time: Duration) -> Result<(), Halt> {
     tokio::select! {
         biased;
         () = stop.cancelled() => Err(Halt::Stopped),
@@ -80,25 +80,25 @@ pub(super) struct Backoff(Duration);
 
 impl Default for Backoff {
     fn default() -> Self {
-        Self(FIRST)
+        Self(INITIAL_BACKOFF)
     }
 }
 
 impl Backoff {
     /// Sleeps for the next backoff interval, or fails if `stop` is canceled.
     pub(super) async fn pause(&mut self, stop: &CancellationToken) -> Result<(), Halt> {
-        self.pause_until(stop, LAST).await
+        self.pause_until(stop, MAX_BACKOFF).await
     }
 
     /// Like [`Backoff::pause`], with the lower cap for an application that is not listening.
     pub(super) async fn absent(&mut self, stop: &CancellationToken) -> Result<(), Halt> {
-        self.pause_until(stop, ABSENT).await
+        self.pause_until(stop, MAX_CONNECT_BACKOFF).await
     }
 
     async fn pause_until(&mut self, stop: &CancellationToken, last: Duration) -> Result<(), Halt> {
         let wait = self.0.min(last);
         self.0 = (wait * 2).min(last);
-        rest(stop, wait).await
+        sleep_or_stop(stop, wait).await
     }
 }
 
@@ -110,10 +110,10 @@ mod tests {
 
     #[test]
     fn the_attempts_that_are_allowed_by_default_last_for_two_minutes() {
-        assert_eq!(refused(1), Duration::from_millis(250), "a brief failure is retried quickly");
+        assert_eq!(rejection_backoff(1), Duration::from_millis(250), "a brief failure is retried quickly");
         let pauses = 1..ClassSettings::default().max_attempts;
-        let all: Duration = pauses.map(refused).sum();
+        let all: Duration = pauses.map(rejection_backoff).sum();
         assert!((100..=120).contains(&all.as_secs()), "{all:?}");
-        assert_eq!(refused(u32::MAX), REFUSED_LAST);
+        assert_eq!(rejection_backoff(u32::MAX), MAX_REJECTION_BACKOFF);
     }
 }

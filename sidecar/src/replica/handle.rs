@@ -10,28 +10,28 @@ use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
-use super::board::Board;
-use super::ledger::{Reach, Wait};
+use super::diagnosis;
+use super::journal::{Error, IdentityKey};
 use super::progress::Progress;
-use super::resolution::{Known, Resolution};
-use super::rows::Fate;
-use super::store::{Error, Name};
-use super::trouble;
-use crate::life::verdict::{Seen, Verdict, verdict};
+use super::resolution::{KnownCommand, Resolution};
+use super::schema::ApplyResult;
+use super::state::ReplicaState;
+use super::waiters::{Wait, Watermarks};
+use crate::app::instance::verdict::{Observation, Verdict, verdict};
 
 /// The time within which an outcome is usually recorded.
-const RECORDED: Duration = Duration::from_millis(100);
+const RECORD_LATENCY: Duration = Duration::from_millis(100);
 
 /// A handle for querying a replica. Cheap to clone.
 ///
 /// The journal stays open while any handle exists, so no other replica can open the same directory.
 #[derive(Clone, Debug)]
 pub struct Handle {
-    board: Arc<Board>,
+    board: Arc<ReplicaState>,
 }
 
 impl Handle {
-    pub(super) fn new(board: Arc<Board>) -> Self {
+    pub(super) fn new(board: Arc<ReplicaState>) -> Self {
         Self { board }
     }
 
@@ -39,8 +39,8 @@ impl Handle {
     ///
     /// # Errors
     /// If the store cannot be read.
-    pub async fn known(&self, identity: &Identity) -> Result<Option<Known>, Error> {
-        let name = Name::of(identity);
+    pub async fn known(&self, identity: &Identity) -> Result<Option<KnownCommand>, Error> {
+        let name = IdentityKey::of(identity);
         // The in-memory filter rules out most commands, which is cheaper than waking another thread.
         if !self.board.store.may_hold(&name) {
             return Ok(None);
@@ -53,9 +53,9 @@ impl Handle {
                 return Ok(None);
             }
             let fate = own.board.store.fate(position)?;
-            let skipped = fate == Some(Fate::Skipped);
-            let outcome = if let Some(Fate::Applied(outcome)) = fate { Some(outcome) } else { None };
-            Ok(Some(Known { position, fingerprint, outcome, skipped }))
+            let skipped = fate == Some(ApplyResult::Skipped);
+            let outcome = if let Some(ApplyResult::Applied(outcome)) = fate { Some(outcome) } else { None };
+            Ok(Some(KnownCommand { position, fingerprint, outcome, skipped }))
         };
         self.read(known).await
     }
@@ -88,7 +88,7 @@ impl Handle {
             Wait::Over(reach) => self.read(move |own| own.remembered(position, reach)).await,
             Wait::No(resolution) => Ok(resolution),
             Wait::For(receiver) => {
-                Ok(receiver.await.unwrap_or_else(|_| Resolution::Halted(trouble::ended())))
+                Ok(receiver.await.unwrap_or_else(|_| Resolution::Halted(diagnosis::ended())))
             }
         }
     }
@@ -102,9 +102,9 @@ impl Handle {
     /// Tracks a pass-through request until the guard is dropped, so that a busy application is not reported
     /// unhealthy.
     #[must_use]
-    pub fn asks(&self) -> Asks {
+    pub fn asks(&self) -> PassThroughGuard {
         self.board.ask(true);
-        Asks(Arc::clone(&self.board))
+        PassThroughGuard(Arc::clone(&self.board))
     }
 
     /// Checks that the listening instance has a known state. Cheap. Call it before every pass-through
@@ -114,8 +114,8 @@ impl Handle {
     /// The problem to return to the client with status 503.
     pub fn application_known(&self) -> Result<(), Trouble> {
         match self.look()? {
-            Seen::Nobody => Err(trouble::nothing_listens()),
-            Seen::Life(_) | Seen::Hidden => Ok(()),
+            Observation::Nobody => Err(diagnosis::nothing_listens()),
+            Observation::Life(_) | Observation::Hidden => Ok(()),
         }
     }
 
@@ -129,18 +129,18 @@ impl Handle {
     }
 
     /// Observes the application's port. Fails if the application's state is unknown.
-    fn look(&self) -> Result<Seen, Trouble> {
+    fn look(&self) -> Result<Observation, Trouble> {
         // Read this first, so that the next check catches a replay that starts in between.
         let standing = self.board.standing();
         if let Some(unknown) = self.board.not_known() {
             return Err(unknown);
         }
-        let seen = Seen::of(self.board.life.current());
+        let seen = Observation::of(self.board.life.current());
         match verdict(&standing, &seen) {
             // If the instance cannot be identified, the next delivery's connection decides.
             Verdict::Known | Verdict::Hidden(_) => Ok(seen),
             Verdict::New(why) | Verdict::Alive(why) | Verdict::Gone(why) => {
-                Err(trouble::state_unknown(&why, None))
+                Err(diagnosis::state_unknown(&why, None))
             }
         }
     }
@@ -149,10 +149,10 @@ impl Handle {
     /// notified.
     #[must_use]
     pub fn delivers(&self) -> bool {
-        self.board.worked_since(Instant::now() - RECORDED)
+        self.board.worked_since(Instant::now() - RECORD_LATENCY)
     }
 
-    fn remembered(&self, position: Position, reach: Reach) -> Result<Resolution, Error> {
+    fn remembered(&self, position: Position, reach: Watermarks) -> Result<Resolution, Error> {
         Ok(match self.board.store.fate(position)? {
             Some(fate) => resolution(position, fate, |of| self.board.store.fate(of))?,
             None if position >= reach.kept => Resolution::Passed,
@@ -164,34 +164,34 @@ impl Handle {
 /// Converts a stored result to a [`Resolution`]. `earlier` looks up the original of a duplicate.
 pub(super) fn resolution(
     position: Position,
-    fate: Fate,
-    earlier: impl FnOnce(Position) -> Result<Option<Fate>, Error>,
+    fate: ApplyResult,
+    earlier: impl FnOnce(Position) -> Result<Option<ApplyResult>, Error>,
 ) -> Result<Resolution, Error> {
     Ok(match fate {
-        Fate::Applied(outcome) => Resolution::Applied { outcome },
-        Fate::Duplicate(of) => match earlier(of)? {
-            Some(Fate::Applied(outcome)) => Resolution::Duplicate { of, outcome: Some(outcome) },
-            Some(Fate::Skipped) => Resolution::Skipped { of },
+        ApplyResult::Applied(outcome) => Resolution::Applied { outcome },
+        ApplyResult::Duplicate(of) => match earlier(of)? {
+            Some(ApplyResult::Applied(outcome)) => Resolution::Duplicate { of, outcome: Some(outcome) },
+            Some(ApplyResult::Skipped) => Resolution::Skipped { of },
             _ => Resolution::Duplicate { of, outcome: None },
         },
-        Fate::Reused(of) => Resolution::Reused { of },
-        Fate::Void(why) => Resolution::Void(why),
-        Fate::Skipped => Resolution::Skipped { of: position },
+        ApplyResult::Reused(of) => Resolution::Reused { of },
+        ApplyResult::Void(why) => Resolution::Void(why),
+        ApplyResult::Skipped => Resolution::Skipped { of: position },
     })
 }
 
 /// Guard for a pass-through request that awaits the application's response.
 #[derive(Debug)]
-pub struct Asks(Arc<Board>);
+pub struct PassThroughGuard(Arc<ReplicaState>);
 
-impl Asks {
+impl PassThroughGuard {
     /// Records that the application responded.
     pub fn answered(self) {
         self.0.answers();
     }
 }
 
-impl Drop for Asks {
+impl Drop for PassThroughGuard {
     fn drop(&mut self) {
         self.0.ask(false);
     }

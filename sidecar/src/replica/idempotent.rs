@@ -14,7 +14,7 @@ pub(super) fn idempotent(command: &Command, class: &ClassSettings) -> bool {
 }
 
 fn allowed(request: &Request, rules: &[IdempotentRule]) -> bool {
-    let Some(path) = plain(request) else { return false };
+    let Some(path) = unambiguous_path(request) else { return false };
     // Match non-idempotent rules as loosely as any server might route the path.
     let applies = |rule: &IdempotentRule| match rule.idempotent {
         true => is_under(&rule.path_prefix, path),
@@ -25,7 +25,7 @@ fn allowed(request: &Request, rules: &[IdempotentRule]) -> bool {
 }
 
 /// Returns the path, unless servers could interpret the path or the method differently.
-fn plain(request: &Request) -> Option<&str> {
+fn unambiguous_path(request: &Request) -> Option<&str> {
     let path = request.target.split(['?', '#']).next().unwrap_or_default();
     let odd = path.contains(['%', '\\', ';']) || path.contains("//") || path.contains("/.");
     let overridden = request.headers.iter().any(|(name, _)| METHOD_OVERRIDES.contains(&name.as_str()));

@@ -55,7 +55,7 @@ pub struct Progress {
     /// Progress of the rebuild, if one is running.
     pub rebuild: Option<Rebuild>,
     /// The application's health.
-    pub application: Application,
+    pub application: ApplicationHealth,
     /// Entry counts since the sidecar started.
     pub counts: Counts,
     /// Rebuild and in-doubt counts since the journal was created.
@@ -64,7 +64,7 @@ pub struct Progress {
 
 /// The application's health.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Application {
+pub enum ApplicationHealth {
     /// Not checked yet.
     Unknown,
     /// Its health check passes.
@@ -147,7 +147,7 @@ impl Default for Progress {
             poisoned: None,
             withheld: None,
             rebuild: None,
-            application: Application::Unknown,
+            application: ApplicationHealth::Unknown,
             counts: Counts::default(),
             tally: Tally::default(),
         }

@@ -45,7 +45,7 @@ pub enum Resolution {
 
 /// A command found in the deduplication window.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Known {
+pub struct KnownCommand {
     /// The command's position.
     pub position: Position,
     /// The fingerprint that a duplicate must match.

@@ -7,7 +7,7 @@ use decree_wire::heartbeat::Trouble;
 use decree_wire::position::{EngineName, Incarnation, Position};
 use decree_wire::settings::Settings;
 
-use super::trouble;
+use super::diagnosis;
 
 /// What to do with an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,17 +67,17 @@ pub(super) fn step(
         Body::Command(command) => match found {
             Some((of, earlier)) if Some(earlier) == fingerprint => Action::Duplicate(of),
             Some((of, _)) => Action::Reused(of),
-            None => new(command, entry.position, context),
+            None => admit_command(command, entry.position, context),
         },
         Body::Control(Control::Settings(settings)) if owns(settings, context) => {
-            obey(settings, entry.position, context)
+            adopt_settings(settings, entry.position, context)
         }
         Body::Control(Control::Settings(settings)) => {
-            Action::HaltAll(trouble::foreign(settings, context.engine))
+            Action::HaltAll(diagnosis::foreign(settings, context.engine))
         }
         Body::Control(Control::Barrier(_)) => Action::Pass,
         Body::Control(Control::Unknown { kind, reason }) => {
-            Action::Halt(trouble::unknown_control(entry.position, kind, reason))
+            Action::Halt(diagnosis::unknown_control(entry.position, kind, reason))
         }
         Body::Void(why) => Action::Void(why.clone()),
     }
@@ -87,7 +87,7 @@ pub(super) fn step(
 ///
 /// A higher version means that the proposer's replica had not reached the version barrier yet. The client may
 /// already have an acknowledgment, so the command must not become void.
-pub(super) fn lower(entry: &mut Entry, settings: &Settings) {
+pub(super) fn cap_version(entry: &mut Entry, settings: &Settings) {
     if let (Body::Command(command), Some(version)) = (&mut entry.body, settings.version)
         && command.head.is_some()
     {
@@ -102,17 +102,17 @@ fn owns(settings: &Settings, context: Context<'_>) -> bool {
 
 /// Adopts new settings. The log's version never decreases, even if the operator wrote them unaware of the
 /// last barrier.
-fn obey(settings: &Settings, position: Position, context: Context<'_>) -> Action {
+fn adopt_settings(settings: &Settings, position: Position, context: Context<'_>) -> Action {
     let version = settings.version.max(context.settings.version);
     match version {
         Some(version) if version > context.version => {
-            Action::Halt(trouble::version_behind(position, version, context.version))
+            Action::Halt(diagnosis::version_behind(position, version, context.version))
         }
         _ => Action::Settings(Settings { version, ..settings.clone() }),
     }
 }
 
-fn new(command: &Command, position: Position, context: Context<'_>) -> Action {
+fn admit_command(command: &Command, position: Position, context: Context<'_>) -> Action {
     let window = context.settings.dedup.window;
     let own = command.version.unwrap_or(1);
     if let Some(version) = context.settings.version.filter(|version| own > *version) {
@@ -256,7 +256,7 @@ mod tests {
         let of = |head, version| {
             let command = Command { head, version: Some(2), ..command() };
             let mut entry = Entry { position: Position(100), log_time: 0, body: Body::Command(command) };
-            lower(&mut entry, &Settings { version, ..settings() });
+            cap_version(&mut entry, &Settings { version, ..settings() });
             let Body::Command(command) = entry.body else { panic!("it was a command") };
             command.version
         };

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use decree_sidecar::app::http::{HttpApp, Settings, Target};
-use decree_sidecar::app::{App, Connected, Delivery, End, Outcome, Unwell};
+use decree_sidecar::app::{App, Connected, Delivery, DeliveryError, HealthError, Outcome};
 use decree_wire::command::{Command, Identity, Request};
 use decree_wire::delivery::Place;
 use decree_wire::position::{Incarnation, Position};
@@ -106,7 +106,7 @@ async fn read(stream: &mut TcpStream) -> Option<String> {
     }
 }
 
-async fn deliver(app: &HttpApp, command: &Command) -> Result<Outcome, End> {
+async fn deliver(app: &HttpApp, command: &Command) -> Result<Outcome, DeliveryError> {
     let incarnation = Incarnation("t".into());
     let identity = Identity { source: "s".into(), id: "1".into() };
     let place = Place { incarnation: &incarnation, position: Position(7), log_time: 0 };
@@ -220,7 +220,7 @@ async fn a_connection_that_rests_makes_way_for_the_health_check_and_others() {
         deliver(&app, &command()).await.unwrap();
         assert_eq!(app.healthy().await, Ok(()));
     }
-    assert!(matches!(deliver(&app, &command()).await, Err(End::NotConnected(_))));
+    assert!(matches!(deliver(&app, &command()).await, Err(DeliveryError::NotConnected(_))));
     assert_eq!(app.connect().await, Ok(Connected::Fresh));
 }
 
@@ -281,7 +281,7 @@ async fn nothing_goes_over_a_connection_that_was_given_up() {
     let (server, app, connected) = deliveries(1).await;
     assert_eq!(connected, [Connected::Fresh, Connected::Kept]);
     app.disconnect().await;
-    assert!(matches!(deliver(&app, &command()).await, Err(End::NotConnected(_))));
+    assert!(matches!(deliver(&app, &command()).await, Err(DeliveryError::NotConnected(_))));
     assert_eq!(app.connect().await, Ok(Connected::Fresh));
     deliver(&app, &command()).await.unwrap();
     assert_eq!(server.connections.load(Ordering::SeqCst), 2);
@@ -311,11 +311,14 @@ async fn closed_before_the_first_byte_is_not_connected() {
         overdue_after: Duration::from_secs(1),
         deliver_headers: http::HeaderMap::new(),
     });
-    assert!(matches!(deliver(&app, &command()).await, Err(End::NotConnected(_))), "nothing was connected");
+    assert!(
+        matches!(deliver(&app, &command()).await, Err(DeliveryError::NotConnected(_))),
+        "nothing was connected"
+    );
     app.connect().await.unwrap();
     drop(listener.accept().await.unwrap());
     tokio::time::sleep(Duration::from_millis(10)).await;
-    assert!(matches!(deliver(&app, &command()).await, Err(End::NotConnected(_))));
+    assert!(matches!(deliver(&app, &command()).await, Err(DeliveryError::NotConnected(_))));
 }
 
 #[tokio::test]
@@ -325,7 +328,7 @@ async fn lost_after_the_first_byte_is_in_doubt() {
         let app = server.apply();
         app.connect().await.unwrap();
         let end = deliver(&app, &command()).await;
-        assert!(matches!(end, Err(End::Lost(_))), "after {answer:?}: {end:?}");
+        assert!(matches!(end, Err(DeliveryError::Lost(_))), "after {answer:?}: {end:?}");
         assert_eq!(app.connect().await, Ok(Connected::Fresh));
     }
 }
@@ -375,7 +378,7 @@ async fn one_that_is_too_busy_to_accept_is_there() {
         overdue_after: Duration::from_secs(30),
         deliver_headers: http::HeaderMap::new(),
     });
-    assert!(matches!(app.connect().await, Err(Unwell::Silent { .. })));
+    assert!(matches!(app.connect().await, Err(HealthError::Silent { .. })));
 }
 
 #[tokio::test]
@@ -392,21 +395,21 @@ async fn delivery_waits_behind_health() {
     });
     assert_eq!(app.healthy().await, Ok(()), "its port accepts");
     drop(listener);
-    assert!(matches!(app.connect().await, Err(Unwell::Unreachable { .. })));
-    assert!(matches!(app.healthy().await, Err(Unwell::Unreachable { .. })));
+    assert!(matches!(app.connect().await, Err(HealthError::Unreachable { .. })));
+    assert!(matches!(app.healthy().await, Err(HealthError::Unreachable { .. })));
 
     let mut sick = Server::start("HTTP/1.1 500 No\r\ncontent-length: 0\r\n\r\n", false).await;
     let app = sick.app(Target::Replicate, Some("/health?full"));
-    assert!(matches!(app.connect().await, Err(Unwell::Unhealthy { .. })));
+    assert!(matches!(app.connect().await, Err(HealthError::Unhealthy { .. })));
     assert!(sick.requests.recv().await.unwrap().starts_with("GET /health?full HTTP/1.1"));
 
     let busy = Server::start("", false).await;
     let app = busy.app(Target::Replicate, Some("/health"));
     assert!(
-        matches!(app.healthy().await, Err(Unwell::Silent { .. })),
+        matches!(app.healthy().await, Err(HealthError::Silent { .. })),
         "it took the request and says nothing"
     );
-    assert!(matches!(app.connect().await, Ok(Connected::Silent(Unwell::Silent { .. }))));
+    assert!(matches!(app.connect().await, Ok(Connected::Silent(HealthError::Silent { .. }))));
 
     let well = Server::start("HTTP/1.1 204 Yes\r\n\r\n", false).await;
     let app = well.app(Target::Replicate, Some("/health"));

@@ -15,8 +15,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use decree_sidecar::app::{App, Connected, Delivery, End, Outcome, Unwell};
-use decree_sidecar::life::scripted::ScriptedLife;
+use decree_sidecar::app::instance::scripted::ScriptedDetector;
+use decree_sidecar::app::{App, Connected, Delivery, DeliveryError, HealthError, Outcome};
 use decree_sidecar::log::NewEntry;
 use decree_sidecar::log::memory::MemoryLog;
 use decree_sidecar::replica::{Config, Replica};
@@ -55,19 +55,19 @@ impl fmt::Debug for Lines {
 
 #[async_trait]
 impl App for Lines {
-    async fn connect(&self) -> Result<Connected, Unwell> {
+    async fn connect(&self) -> Result<Connected, HealthError> {
         Ok(Connected::Fresh)
     }
 
     async fn disconnect(&self) {}
 
-    async fn deliver(&self, delivery: &Delivery<'_>) -> Result<Outcome, End> {
+    async fn deliver(&self, delivery: &Delivery<'_>) -> Result<Outcome, DeliveryError> {
         let mut lines = OpenOptions::new().create(true).append(true).open(&self.0).unwrap();
         writeln!(lines, "{}", delivery.place.position).unwrap();
         Ok(Outcome { status: 200, headers: vec![], body: Bytes::from(vec![b'x'; 500]), omitted: None })
     }
 
-    async fn healthy(&self) -> Result<(), Unwell> {
+    async fn healthy(&self) -> Result<(), HealthError> {
         Ok(())
     }
 
@@ -113,7 +113,7 @@ async fn child_sidecar() {
         skips: watch::channel(Default::default()).1,
     };
     let app = Arc::new(Lines(folder.join("lines")));
-    let opened = Replica::open(config, Arc::new(log()), app, Arc::new(ScriptedLife::new(life)));
+    let opened = Replica::open(config, Arc::new(log()), app, Arc::new(ScriptedDetector::new(life)));
     let ended = async {
         let (replica, handle) = opened?;
         let mut progress = handle.progress();

@@ -9,7 +9,7 @@ use crate::support::authority::{Authority, When};
 use crate::support::client::{request, until};
 use crate::support::member::Members;
 use crate::support::operator::{Operator, Said};
-use decree_sidecar::log::raft::ask::{Letter, Question};
+use decree_sidecar::backend::raft::transport::rpc::{RpcEnvelope, RpcRequest};
 use decree_wire::group::{Durability, Genesis, MemberId};
 use decree_wire::heartbeat::Told;
 use decree_wire::member::{
@@ -283,7 +283,7 @@ fn an_agent_speaks_for_no_member_but_its_own() {
     group.leader(&[0]);
     let MemberId(to) = genesis.first;
     let letter = |pod: &str, from| {
-        let letter = Letter { incarnation: "one".into(), from, to, question: Question::Head };
+        let letter = RpcEnvelope { incarnation: "one".into(), from, to, question: RpcRequest::Head };
         let peer = Operator::new(&group.members.authority.sign(&authority::peer(pod), When::Now));
         peer.post_bytes(group.at(0), "/raft/v1/head", postcard::to_stdvec(&letter).unwrap())
     };

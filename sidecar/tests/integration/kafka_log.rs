@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use decree_kafka::{Admin, Connection, Everywhere, Header, NewRecord, NewTopic, Producer, ProducerSettings};
-use decree_sidecar::log::kafka::{KafkaLog, Settings};
-use decree_sidecar::log::refusals::Refusals;
-use decree_sidecar::log::suite::{self, Factory};
+use decree_sidecar::backend::kafka::{KafkaLog, Settings};
+use decree_sidecar::log::conformance::{self, Factory};
+use decree_sidecar::log::failures::BlockedOperations;
 use decree_sidecar::log::{Log, NewEntry, Reader};
 use decree_wire::command::Command;
 use decree_wire::position::Position;
@@ -50,7 +50,7 @@ impl Topics {
 
     fn log(&self, topic: &str) -> KafkaLog {
         let (connection, topic) = (self.connection.clone(), topic.to_owned());
-        let refusals = Refusals::default();
+        let refusals = BlockedOperations::default();
         KafkaLog::new(Settings { connection, group: topic.clone(), topic, refusals }).unwrap()
     }
 
@@ -93,7 +93,7 @@ impl Factory for Topics {
 #[ignore = "needs Kafka: cargo verify"]
 async fn it_is_a_log() {
     let topics = Topics::new();
-    suite::all(&topics).await;
+    conformance::all(&topics).await;
     topics.clean().await;
 }
 

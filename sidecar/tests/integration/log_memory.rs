@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use decree_sidecar::log::Log;
+use decree_sidecar::log::conformance::{self, Factory};
 use decree_sidecar::log::memory::MemoryLog;
-use decree_sidecar::log::suite::{self, Factory};
 use decree_wire::position::Position;
 use decree_wire::record::Record;
 use tokio::sync::Mutex;
@@ -34,5 +34,5 @@ impl Factory for Memory {
 
 #[tokio::test]
 async fn it_is_a_log() {
-    suite::all(&Memory::default()).await;
+    conformance::all(&Memory::default()).await;
 }

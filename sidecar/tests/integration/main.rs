@@ -21,6 +21,7 @@ mod malformed_records;
 mod peers;
 mod process;
 mod raft;
+mod released_paths;
 mod replica;
 mod sigkill;
 mod sigkill_both;

@@ -11,10 +11,10 @@ mod version;
 use std::time::Duration;
 
 use bytes::Bytes;
-use decree_sidecar::app::Unwell;
-use decree_sidecar::app::scripted::Act;
+use decree_sidecar::app::HealthError;
+use decree_sidecar::app::scripted::ScriptedResponse;
 use decree_sidecar::log::Log;
-use decree_sidecar::replica::{Application, Resolution};
+use decree_sidecar::replica::{ApplicationHealth, Resolution};
 use decree_wire::command::{Command, Request};
 use decree_wire::control::{Barrier, Control};
 use decree_wire::heartbeat::State;
@@ -42,7 +42,7 @@ async fn commands_are_applied_once_and_in_order() {
     assert_eq!((progress.counts.applied, progress.counts.control), (300, 1));
     assert_eq!(progress.digest.unwrap().position, last);
     assert_eq!(progress.compared.unwrap().position, Position(256));
-    let progress = agent.until(|p| p.caught_up() && p.application == Application::Healthy).await;
+    let progress = agent.until(|p| p.caught_up() && p.application == ApplicationHealth::Healthy).await;
     assert_eq!((progress.state, progress.lag, progress.lag_ms), (State::Running, Some(0), Some(0)));
     tokio::time::sleep(Duration::from_secs(2)).await;
     assert_eq!(world.log.committed(), last.next());
@@ -54,7 +54,7 @@ async fn a_command_after_a_long_rest_does_not_lag_by_the_rest() {
     let agent = world.start();
     let old = world.log.append_record(record::encode_command(&command("old", "x")), 0);
     agent.until(|p| p.position == Some(old) && p.caught_up()).await;
-    world.app.then([Act::Hang]);
+    world.app.then([ScriptedResponse::Hang]);
     world.command("new", "x").await;
     let progress = agent.until(|p| !p.caught_up()).await;
     assert!(progress.lag_ms.is_some_and(|ms| ms < 3_600_000), "{progress:?}");
@@ -157,8 +157,15 @@ async fn a_class_that_replicates_voids_what_is_no_request() {
 #[tokio::test(start_paused = true)]
 async fn what_was_not_processed_is_delivered_again_and_not_counted() {
     let world = World::new().await;
-    let full = || Act::Answer(429, "");
-    world.app.then([Act::NotConnected, full(), full(), full(), full(), Act::Answer(201, "done")]);
+    let full = || ScriptedResponse::Answer(429, "");
+    world.app.then([
+        ScriptedResponse::NotConnected,
+        full(),
+        full(),
+        full(),
+        full(),
+        ScriptedResponse::Answer(201, "done"),
+    ]);
     let agent = world.start();
     let position = world.command("a", "1").await;
     assert_eq!(applied(agent.handle.resolved(position).await.unwrap()), (201, "done".into()));
@@ -168,12 +175,12 @@ async fn what_was_not_processed_is_delivered_again_and_not_counted() {
 #[tokio::test(start_paused = true)]
 async fn poison_halts_the_agent_and_stays_counted() {
     let world = World::new().await;
-    world.app.then([Act::Answer(500, ""), Act::Answer(500, "")]);
+    world.app.then([ScriptedResponse::Answer(500, ""), ScriptedResponse::Answer(500, "")]);
     let agent = world.start();
     let position = world.command("a", "1").await;
     agent.until(|p| p.counts.retries == 2).await;
     agent.kill().await;
-    world.app.then([Act::Answer(500, "")]);
+    world.app.then([ScriptedResponse::Answer(500, "")]);
     let agent = world.start();
     let waiter = agent.handle.resolved(position).await.unwrap();
     let Resolution::Halted(trouble) = waiter else { panic!("{waiter:?}") };
@@ -188,7 +195,7 @@ async fn poison_halts_the_agent_and_stays_counted() {
 #[tokio::test(start_paused = true)]
 async fn a_503_counts_only_where_the_application_says_that_it_is_well() {
     let world = World::new().await;
-    world.app.then((0..3).map(|_| Act::Answer(503, "")));
+    world.app.then((0..3).map(|_| ScriptedResponse::Answer(503, "")));
     let agent = world.start();
     world.command("a", "1").await;
     assert_eq!(agent.halted().await.reason, "Poisoned");
@@ -197,56 +204,56 @@ async fn a_503_counts_only_where_the_application_says_that_it_is_well() {
 #[tokio::test(start_paused = true)]
 async fn an_overdue_delivery_goes_on() {
     let world = World::new().await;
-    world.app.then([Act::Hang]);
+    world.app.then([ScriptedResponse::Hang]);
     let agent = world.start();
     let position = world.command("a", "1").await;
-    agent.until(|p| matches!(p.application, Application::Overdue(_))).await;
-    world.app.set_unwell(Some(Unwell::Unhealthy { detail: "it says so".into() }));
-    let unwell = agent.until(|p| matches!(p.application, Application::Unwell(_))).await;
-    let Application::Unwell(both) = unwell.application else { panic!("{unwell:?}") };
+    agent.until(|p| matches!(p.application, ApplicationHealth::Overdue(_))).await;
+    world.app.set_unwell(Some(HealthError::Unhealthy { detail: "it says so".into() }));
+    let unwell = agent.until(|p| matches!(p.application, ApplicationHealth::Unwell(_))).await;
+    let ApplicationHealth::Unwell(both) = unwell.application else { panic!("{unwell:?}") };
     assert_eq!(both.reason, "ApplicationOverdue");
     assert!(both.message.contains("position 1 ") && both.message.contains("it says so"), "{}", both.message);
     world.app.set_unwell(None);
-    agent.until(|p| matches!(p.application, Application::Overdue(_))).await;
+    agent.until(|p| matches!(p.application, ApplicationHealth::Overdue(_))).await;
     world.app.release();
     assert_eq!(applied(agent.handle.resolved(position).await.unwrap()).0, 200);
-    agent.until(|p| p.application == Application::Healthy).await;
+    agent.until(|p| p.application == ApplicationHealth::Healthy).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_application_at_work_that_leaves_its_health_check_unanswered_is_well() {
     let world = World::new().await;
     let agent = world.start();
-    agent.until(|p| p.application == Application::Healthy).await;
-    world.app.then([Act::Hang]);
+    agent.until(|p| p.application == ApplicationHealth::Healthy).await;
+    world.app.then([ScriptedResponse::Hang]);
     let position = world.command("a", "1").await;
     while world.app.positions().is_empty() {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    let silent = || Some(Unwell::Silent { detail: "no answer".into() });
+    let silent = || Some(HealthError::Silent { detail: "no answer".into() });
     world.app.set_unwell(silent());
     tokio::time::sleep(Duration::from_secs(20)).await;
-    assert_eq!(agent.handle.progress().borrow().application, Application::Healthy);
-    world.app.set_unwell(Some(Unwell::Unhealthy { detail: "it says so".into() }));
-    agent.until(|p| matches!(p.application, Application::Unwell(_))).await;
+    assert_eq!(agent.handle.progress().borrow().application, ApplicationHealth::Healthy);
+    world.app.set_unwell(Some(HealthError::Unhealthy { detail: "it says so".into() }));
+    agent.until(|p| matches!(p.application, ApplicationHealth::Unwell(_))).await;
     world.app.set_unwell(None);
-    agent.until(|p| p.application == Application::Healthy).await;
+    agent.until(|p| p.application == ApplicationHealth::Healthy).await;
     world.app.release();
     agent.at(position).await;
     world.app.set_unwell(silent());
-    agent.until(|p| matches!(p.application, Application::Unwell(_))).await; // it has nothing else to do
+    agent.until(|p| matches!(p.application, ApplicationHealth::Unwell(_))).await; // it has nothing else to do
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_application_that_is_busy_with_reads_is_well_until_they_wait_in_vain() {
     let world = World::new().await;
     let agent = world.start();
-    agent.until(|p| p.application == Application::Healthy).await;
+    agent.until(|p| p.application == ApplicationHealth::Healthy).await;
     let first = agent.handle.asks();
-    world.app.set_unwell(Some(Unwell::Silent { detail: "no answer".into() }));
+    world.app.set_unwell(Some(HealthError::Silent { detail: "no answer".into() }));
     let is_well = async || {
         tokio::time::sleep(Duration::from_secs(20)).await;
-        agent.handle.progress().borrow().application == Application::Healthy
+        agent.handle.progress().borrow().application == ApplicationHealth::Healthy
     };
     assert!(is_well().await);
     let _second = agent.handle.asks();
@@ -255,13 +262,13 @@ async fn an_application_that_is_busy_with_reads_is_well_until_they_wait_in_vain(
     for _ in 0..3 {
         drop(agent.handle.asks()); // a client that gave up has no answer
     }
-    agent.until(|p| matches!(p.application, Application::Unwell(_))).await;
+    agent.until(|p| matches!(p.application, ApplicationHealth::Unwell(_))).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_overloaded_application_gets_commands_once_it_has_taken_one() {
     let world = World::new().await;
-    let silent = || Some(Unwell::Silent { detail: "no answer".into() });
+    let silent = || Some(HealthError::Silent { detail: "no answer".into() });
     world.app.set_unwell(silent());
     let agent = world.start();
     let first = world.command("a", "1").await;
@@ -272,7 +279,7 @@ async fn an_overloaded_application_gets_commands_once_it_has_taken_one() {
     world.app.set_unwell(silent());
     let second = world.command("b", "2").await;
     agent.at(second).await;
-    world.app.set_unwell(Some(Unwell::Unhealthy { detail: "it says so".into() }));
+    world.app.set_unwell(Some(HealthError::Unhealthy { detail: "it says so".into() }));
     world.command("c", "3").await;
     tokio::time::sleep(Duration::from_secs(60)).await;
     assert_eq!(world.app.positions(), [first.0, second.0]);
@@ -494,19 +501,19 @@ async fn a_log_that_was_trimmed_past_what_is_needed_halts() {
 async fn it_waits_for_the_topic_and_for_the_application() {
     let world = World::new().await;
     world.expected.send_replace(None);
-    world.app.set_unwell(Some(Unwell::Unreachable { port: 80, detail: "refused".into() }));
+    world.app.set_unwell(Some(HealthError::Unreachable { port: 80, detail: "refused".into() }));
     let agent = world.start();
     assert_eq!(agent.until(|p| p.trouble.is_some()).await.trouble.unwrap().reason, "WaitingForTopic");
     world.expected.send_replace(Some(Incarnation("memory-1".into())));
     let position = world.command("a", "1").await;
     agent
-        .until(|p| matches!(&p.application, Application::Unwell(t) if t.reason == "ApplicationUnreachable"))
+        .until(|p| matches!(&p.application, ApplicationHealth::Unwell(t) if t.reason == "ApplicationUnreachable"))
         .await;
     tokio::time::sleep(Duration::from_secs(60)).await;
     assert!(world.app.positions().is_empty());
-    world.app.then([Act::Hang]);
+    world.app.then([ScriptedResponse::Hang]);
     world.app.set_unwell(None);
-    agent.until(|p| p.application == Application::Healthy).await;
+    agent.until(|p| p.application == ApplicationHealth::Healthy).await;
     assert_eq!(world.app.positions(), [position.0], "it is well before it has answered");
     world.app.release();
     assert_eq!(applied(agent.handle.resolved(position).await.unwrap()).0, 200);

@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use decree_sidecar::app::{App, Connected, Delivery, End, Outcome, Unwell};
-use decree_sidecar::life::scripted::ScriptedLife;
+use decree_sidecar::app::instance::scripted::ScriptedDetector;
+use decree_sidecar::app::{App, Connected, Delivery, DeliveryError, HealthError, Outcome};
 use decree_sidecar::log::memory::MemoryLog;
 use decree_sidecar::log::{Log, NewEntry};
 use decree_sidecar::replica::{Config, Replica};
@@ -40,19 +40,19 @@ impl fmt::Debug for Lines {
 
 #[async_trait]
 impl App for Lines {
-    async fn connect(&self) -> Result<Connected, Unwell> {
+    async fn connect(&self) -> Result<Connected, HealthError> {
         Ok(Connected::Kept)
     }
 
     async fn disconnect(&self) {}
 
-    async fn deliver(&self, delivery: &Delivery<'_>) -> Result<Outcome, End> {
+    async fn deliver(&self, delivery: &Delivery<'_>) -> Result<Outcome, DeliveryError> {
         let line = format!("{}\n", delivery.place.position);
         (&self.0).write_all(line.as_bytes()).unwrap();
         Ok(Outcome { status: 200, headers: vec![], body: Bytes::from(line), omitted: None })
     }
 
-    async fn healthy(&self) -> Result<(), Unwell> {
+    async fn healthy(&self) -> Result<(), HealthError> {
         Ok(())
     }
 
@@ -67,17 +67,17 @@ struct Away;
 
 #[async_trait]
 impl App for Away {
-    async fn connect(&self) -> Result<Connected, Unwell> {
-        Err(Unwell::Unhealthy { detail: "it is only looked at".into() })
+    async fn connect(&self) -> Result<Connected, HealthError> {
+        Err(HealthError::Unhealthy { detail: "it is only looked at".into() })
     }
 
     async fn disconnect(&self) {}
 
-    async fn deliver(&self, _: &Delivery<'_>) -> Result<Outcome, End> {
-        Err(End::NotConnected("it is only looked at".into()))
+    async fn deliver(&self, _: &Delivery<'_>) -> Result<Outcome, DeliveryError> {
+        Err(DeliveryError::NotConnected("it is only looked at".into()))
     }
 
-    async fn healthy(&self) -> Result<(), Unwell> {
+    async fn healthy(&self) -> Result<(), HealthError> {
         self.connect().await.map(drop)
     }
 
@@ -115,7 +115,7 @@ async fn open(folder: &Path, app: Arc<dyn App>) -> (Replica, decree_sidecar::rep
         expected: watch::channel(Some(Incarnation("memory-1".into()))).1,
         skips: watch::channel(Default::default()).1,
     };
-    Replica::open(config, log, app, Arc::new(ScriptedLife::new(1))).unwrap()
+    Replica::open(config, log, app, Arc::new(ScriptedDetector::new(1))).unwrap()
 }
 
 #[tokio::test]

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use decree_sidecar::app::http::{HttpApp, Settings as AppSettings, Target};
-use decree_sidecar::life::system::System;
+use decree_sidecar::app::instance::system::KernelDetector;
 use decree_sidecar::log::NewEntry;
 use decree_sidecar::log::memory::MemoryLog;
 use decree_sidecar::replica::{Config, Progress, Replica};
@@ -116,7 +116,8 @@ async fn child_sidecar() {
         deliver_headers: Default::default(),
     };
     let app = Arc::new(HttpApp::new(app));
-    let (replica, handle) = Replica::open(config, Arc::new(log()), app, Arc::new(System::new(port))).unwrap();
+    let (replica, handle) =
+        Replica::open(config, Arc::new(log()), app, Arc::new(KernelDetector::new(port))).unwrap();
     let stop = CancellationToken::new();
     let run = tokio::spawn(replica.run(stop));
     loop {

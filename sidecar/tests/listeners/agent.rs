@@ -4,17 +4,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use decree_sidecar::agent::Agent;
+use decree_sidecar::app::instance::scripted::ScriptedDetector;
 use decree_sidecar::app::scripted::ScriptedApp;
-use decree_sidecar::config::document::Watch;
-use decree_sidecar::config::{Places, Pod};
-use decree_sidecar::follow::{Ports, Told, open};
-use decree_sidecar::intake::Intake;
-use decree_sidecar::life::scripted::ScriptedLife;
+use decree_sidecar::config::watcher::Watch;
+use decree_sidecar::config::{Locations, Pod};
 use decree_sidecar::log::memory::MemoryLog;
 use decree_sidecar::log::{Log, NewEntry};
-use decree_sidecar::metrics::Metrics;
-use decree_sidecar::serve::{Limits, serve};
-use decree_sidecar::{api, health, replicate};
+use decree_sidecar::runtime::bootstrap::{Dependencies, LiveConfig, open};
+use decree_sidecar::server::body::BodyBudget;
+use decree_sidecar::server::listener::{Limits, serve};
+use decree_sidecar::server::{admin, api, proxy};
+use decree_sidecar::telemetry::metrics::Metrics;
 use decree_wire::control::Control;
 use decree_wire::document::{Class, Document, Kafka, Mode, Reads, Rule};
 use decree_wire::position::EngineName;
@@ -31,7 +31,7 @@ pub(crate) struct Running {
     pub(crate) agent: Agent,
     pub(crate) log: MemoryLog,
     pub(crate) app: Arc<ScriptedApp>,
-    pub(crate) life: Arc<ScriptedLife>,
+    pub(crate) life: Arc<ScriptedDetector>,
     /// `http://…` of each door.
     pub(crate) api: String,
     pub(crate) health: String,
@@ -150,16 +150,16 @@ async fn doors_within(
     let agent = Agent::new(pod, documents, Metrics::default());
     let stop = CancellationToken::new();
     tokio::spawn(watch.run(stop.clone()));
-    let intake = Intake::default();
+    let intake = BodyBudget::default();
     let (local, _) = api::routers(agent.clone(), intake.clone());
     Running {
         api: listen(local, limits, &stop).await,
-        health: listen(health::router(agent.clone()), limits, &stop).await,
-        replicate: listen(replicate::router(agent.clone(), intake), limits, &stop).await,
+        health: listen(admin::router(agent.clone()), limits, &stop).await,
+        replicate: listen(proxy::router(agent.clone(), intake), limits, &stop).await,
         agent,
         log,
         app: Arc::default(),
-        life: Arc::new(ScriptedLife::new(1)),
+        life: Arc::new(ScriptedDetector::new(1)),
         stop,
         folder,
     }
@@ -190,7 +190,7 @@ impl Running {
         let document = self.agent.document().unwrap();
         let class = self.agent.class().unwrap();
         let nowhere = ([127, 0, 0, 1], 0).into();
-        let places = Places {
+        let places = Locations {
             state_limit: None,
             document: self.folder.path().into(),
             state: self.folder.path().join("state"),
@@ -203,8 +203,9 @@ impl Running {
             peers: nowhere,
         };
         std::fs::create_dir_all(&places.state).unwrap();
-        let ports = Ports { log: Arc::new(self.log.clone()), app: self.app.clone(), life: self.life.clone() };
-        let told = Told {
+        let ports =
+            Dependencies { log: Arc::new(self.log.clone()), app: self.app.clone(), life: self.life.clone() };
+        let told = LiveConfig {
             cluster: watch::Sender::new("c".into()),
             expected: watch::Sender::new(Some(self.log.incarnation().await.unwrap())),
             skips: watch::Sender::default(),

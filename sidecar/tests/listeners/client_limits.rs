@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use decree_sidecar::app::scripted::Act;
-use decree_sidecar::serve::{Limits, Patience};
+use decree_sidecar::app::scripted::ScriptedResponse;
+use decree_sidecar::server::listener::{Limits, Timeouts};
 use decree_wire::document::Reads;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
@@ -12,8 +12,8 @@ use super::agent::{apply, replicating, start_within};
 use super::http::send;
 use super::raw::{closes, connect, exchange, read_until};
 
-const SHORT: Patience =
-    Patience { head: Duration::from_secs(1), idle: Duration::from_secs(3), pause: Duration::from_secs(2) };
+const SHORT: Timeouts =
+    Timeouts { head: Duration::from_secs(1), idle: Duration::from_secs(3), pause: Duration::from_secs(2) };
 
 fn limits(connections: usize) -> Limits {
     Limits { connections, patience: SHORT }
@@ -22,7 +22,7 @@ fn limits(connections: usize) -> Limits {
 #[tokio::test]
 async fn a_dribbled_head_and_an_idle_connection_are_ended_and_a_working_one_is_not() {
     let agent = start_within(apply(), 1, limits(64)).await;
-    agent.app.then([Act::Hang]);
+    agent.app.then([ScriptedResponse::Hang]);
     let mut works = connect(&agent.api).await;
     let request = b"POST /v1/commands HTTP/1.1\r\nhost: a\r\ncontent-length: 1\r\n\r\nx";
     works.write_all(request).await.unwrap();
@@ -86,7 +86,7 @@ async fn the_one_that_is_idle_for_longest_makes_room_and_among_working_ones_the_
         assert!(read_until(stream, "ok\n").await.starts_with("HTTP/1.1 200 OK"), "the others did not");
     }
 
-    agent.app.then([Act::Hang]);
+    agent.app.then([ScriptedResponse::Hang]);
     let mut works = Vec::new();
     for _ in 0..4 {
         let mut stream = connect(&agent.api).await;
@@ -120,10 +120,10 @@ async fn slow(door: &str, request: &str, takes: u32) -> TcpStream {
 
 #[tokio::test]
 async fn a_long_download_is_no_rest() {
-    let patience = Patience { idle: Duration::from_secs(2), pause: Duration::from_secs(20), ..SHORT };
+    let patience = Timeouts { idle: Duration::from_secs(2), pause: Duration::from_secs(20), ..SHORT };
     let agent = start_within(apply(), 1, Limits { connections: 64, patience }).await;
     let large: &'static str = "x".repeat(8 << 20).leak();
-    agent.app.then([Act::Answer(200, large)]);
+    agent.app.then([ScriptedResponse::Answer(200, large)]);
     let request = "POST /v1/commands HTTP/1.1\r\nhost: a\r\ncontent-length: 1\r\n\r\nx";
     let mut stream = slow(&agent.api, request, 64 << 10).await;
     let (mut taken, mut piece) = (0, vec![0; 64 << 10]);
@@ -140,7 +140,7 @@ async fn a_long_download_is_no_rest() {
 #[tokio::test]
 async fn who_does_not_read_loses_the_stream_and_others_get_its_place() {
     // All of them have to stand at once, also where a busy machine takes seconds to fill what the kernel takes for each.
-    let patience = Patience { pause: Duration::from_secs(12), ..SHORT };
+    let patience = Timeouts { pause: Duration::from_secs(12), ..SHORT };
     let agent = start_within(apply(), 1, Limits { connections: 64, patience }).await;
     let url = format!("{}/v1/commands", agent.api);
     for _ in 0..16 {

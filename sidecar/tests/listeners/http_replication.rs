@@ -8,7 +8,7 @@ use super::http::{Answer, send};
 use super::raw;
 use axum::Router;
 use axum::extract::{Request, State};
-use decree_sidecar::app::scripted::Act;
+use decree_sidecar::app::scripted::ScriptedResponse;
 use decree_sidecar::log::{Log, NewEntry};
 use decree_wire::control::Control;
 use decree_wire::document::{Mode, Reads, Rule};
@@ -56,7 +56,7 @@ async fn request(
 async fn what_matches_is_ordered_and_answered_by_the_application() {
     let (port, seen) = application().await;
     let agent = start(replicating(Reads::Local), port).await;
-    agent.app.then([Act::Answer(204, "")]);
+    agent.app.then([ScriptedResponse::Answer(204, "")]);
     let put = request(&agent, "PUT", "/v1/data/x?a=1", &[("idempotency-key", "k")], "5").await;
     assert_eq!((put.status.as_u16(), put.header("decree-position")), (204, Some("1")));
     assert_eq!(put.header("decree-id"), Some("k"));
@@ -64,7 +64,7 @@ async fn what_matches_is_ordered_and_answered_by_the_application() {
     assert_eq!((again.status.as_u16(), again.header("decree-duplicate")), (204, Some("true")));
     let other = request(&agent, "PUT", "/v1/data/y", &[("idempotency-key", "k")], "5").await;
     assert_eq!((other.status.as_u16(), other.problem().as_str()), (409, "id-reused"));
-    agent.app.then([Act::Large(200, 9 << 20)]);
+    agent.app.then([ScriptedResponse::Large(200, 9 << 20)]);
     let large = request(&agent, "PUT", "/v1/data/z", &[], "6").await;
     assert_eq!(
         (large.status.as_u16(), large.problem().as_str()),
@@ -178,7 +178,7 @@ async fn an_unknown_state_answers_nothing_reads_included() {
     let agent = start(replicating(Reads::Local), port).await;
     request(&agent, "PUT", "/v1/data", &[], "5").await;
     // What it is sent again does not end: its state stays unknown.
-    agent.app.then([Act::Hang]);
+    agent.app.then([ScriptedResponse::Hang]);
     agent.life.restart(2);
     for method in ["GET", "PUT"] {
         let refused = request(&agent, method, "/v1/data", &[], "").await;
@@ -216,7 +216,7 @@ async fn who_keeps_a_connection_is_led_away_from_an_agent_that_does_not_serve() 
         let answer = raw::read_until(&mut kept, "GET /v1/data ").await;
         assert!(answer.starts_with("HTTP/1.1 200 ") && !answer.contains("connection: close"), "{answer}");
     }
-    agent.app.then([Act::Hang]); // it does not serve again before it was asked
+    agent.app.then([ScriptedResponse::Hang]); // it does not serve again before it was asked
     agent.life.restart(2);
     kept.write_all(get).await.unwrap();
     let refused = raw::read_until(&mut kept, "the other side closes it").await;
@@ -302,7 +302,7 @@ async fn a_command_whose_body_comes_too_late_for_the_drain_is_not_ordered() {
 async fn an_application_that_closes_its_port_and_ends_its_work_is_waited_for() {
     let (port, _) = application().await;
     let agent = start(replicating(Reads::Local), port).await;
-    agent.app.then([Act::Hang]);
+    agent.app.then([ScriptedResponse::Hang]);
     let url = format!("{}/v1/data", agent.replicate);
     let asked = tokio::spawn(async move { send("PUT", &url, &[], "5").await });
     until("it is delivered", || agent.app.positions().len() == 1).await;

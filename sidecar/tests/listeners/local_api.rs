@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::agent::{Running, apply, doors, start};
 use super::http::{Answer, send, stream};
-use decree_sidecar::app::scripted::Act;
+use decree_sidecar::app::scripted::ScriptedResponse;
 use decree_sidecar::log::Log;
 use decree_sidecar::log::memory::MemoryLog;
 use serde_json::Value;
@@ -16,7 +16,7 @@ async fn propose(agent: &Running, headers: &[(&str, &str)], body: &'static str) 
 #[tokio::test]
 async fn a_proposer_gets_the_applications_answer() {
     let agent = start(apply(), 1).await;
-    agent.app.then([Act::Answer(201, "done")]);
+    agent.app.then([ScriptedResponse::Answer(201, "done")]);
     let answer = propose(&agent, &[("ce-id", "a%20b")], "x").await;
     assert_eq!((answer.status.as_u16(), answer.text()), (201, "done"));
     assert_eq!(answer.header("content-type"), Some("text/plain"));
@@ -30,7 +30,7 @@ async fn a_proposer_gets_the_applications_answer() {
 #[tokio::test]
 async fn the_same_id_is_the_same_command() {
     let agent = start(apply(), 1).await;
-    agent.app.then([Act::Answer(200, "first")]);
+    agent.app.then([ScriptedResponse::Answer(200, "first")]);
     propose(&agent, &[("idempotency-key", "\"k\"")], "x").await;
     let again = propose(&agent, &[("ce-id", "k")], "x").await;
     assert_eq!(again.text(), "first");
@@ -63,7 +63,7 @@ async fn an_outcome_that_is_no_longer_kept_is_gone() {
 #[tokio::test]
 async fn who_does_not_want_to_wait_is_told_so_in_time() {
     let agent = start(apply(), 1).await;
-    agent.app.then([Act::Hang]);
+    agent.app.then([ScriptedResponse::Hang]);
     let late = propose(&agent, &[("ce-id", "a"), ("prefer", "wait=1")], "x").await;
     assert_eq!((late.status.as_u16(), late.problem().as_str()), (504, "not-applied-in-time"));
     assert_eq!(late.json()["id"], "a");
@@ -86,7 +86,7 @@ async fn who_does_not_want_to_wait_is_told_so_in_time() {
 #[tokio::test]
 async fn a_repeat_of_what_is_not_applied_yet_is_the_first_one() {
     let agent = start(apply(), 1).await;
-    agent.app.then([Act::Hang]);
+    agent.app.then([ScriptedResponse::Hang]);
     let asynchronously = [("ce-id", "a"), ("prefer", "respond-async")];
     let first = propose(&agent, &asynchronously, "x").await;
     assert_eq!((first.status.as_u16(), first.header("decree-duplicate")), (202, None));
@@ -210,7 +210,7 @@ async fn no_barrier_is_passed_for_an_application_that_is_not_the_one_that_applie
 #[tokio::test]
 async fn a_barrier_is_passed_behind_what_was_ordered_before() {
     let agent = start(apply(), 1).await;
-    agent.app.then([Act::Hang]);
+    agent.app.then([ScriptedResponse::Hang]);
     propose(&agent, &[("prefer", "respond-async")], "x").await;
     let url = format!("{}/v1/barrier", agent.api);
     let late = send("POST", &url, &[("prefer", "wait=1")], "").await;
@@ -265,7 +265,7 @@ async fn an_agent_in_doubt_says_why_takes_nothing_and_has_its_application_restar
     let url = format!("{}/application/livez", agent.health);
     let alive = || send("GET", &url, &[], "");
     assert_eq!(alive().await.status, 200);
-    agent.app.then([Act::Lost]);
+    agent.app.then([ScriptedResponse::Lost]);
     let doubt = propose(&agent, &[("ce-id", "a"), ("prefer", "wait=2")], "x").await;
     assert_eq!(doubt.status.as_u16(), 504);
     assert!(doubt.text().contains("position 1"), "{}", doubt.text());

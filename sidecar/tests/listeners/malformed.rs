@@ -1,7 +1,7 @@
 //! What is no request, half of one or two at once: each door answers it clearly, and serves the next client.
 
 use axum::Router;
-use decree_sidecar::serve::HEADERS;
+use decree_sidecar::server::listener::HEADERS;
 use decree_wire::document::Reads;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpListener;

@@ -6,13 +6,13 @@ use rdkafka::bindings as c;
 use rdkafka::client::Client;
 use rdkafka::types::RDKafkaErrorCode as Code;
 
-use super::call::Call;
-use super::refusal::Refusal;
+use super::admin_request::Call;
+use super::error::NativeError;
 use crate::client::Context;
 
 /// Returns the IDs of the live brokers. A metadata request would also list all topics, or auto-create the one
 /// it names.
-pub(crate) async fn brokers(client: &Client<Context>, limit: Duration) -> Result<Vec<i32>, Refusal> {
+pub(crate) async fn brokers(client: &Client<Context>, limit: Duration) -> Result<Vec<i32>, NativeError> {
     let operation = c::rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_DESCRIBECLUSTER;
     let call = Call::begin(client, operation, limit, |client, options, queue| {
         // SAFETY: the client, options and queue outlive the call.
@@ -24,7 +24,7 @@ pub(crate) async fn brokers(client: &Client<Context>, limit: Duration) -> Result
     unsafe {
         let result = c::rd_kafka_event_DescribeCluster_result(answer.as_ptr());
         if result.is_null() {
-            return Err(Refusal::new(Code::Fail, "unexpected response to DescribeCluster"));
+            return Err(NativeError::new(Code::Fail, "unexpected response to DescribeCluster"));
         }
         let mut count = 0;
         let nodes = c::rd_kafka_DescribeCluster_result_nodes(result, &mut count);

@@ -8,8 +8,8 @@ use rdkafka::bindings as c;
 use rdkafka::client::Client;
 use rdkafka::types::RDKafkaErrorCode as Code;
 
-use super::call::{Answer, Call};
-use super::refusal::{Refusal, strings, text};
+use super::admin_request::{Call, ResultEvent};
+use super::error::{NativeError, strings, text};
 use crate::client::Context;
 use crate::topic::ConfigEntry;
 
@@ -21,11 +21,11 @@ pub(crate) async fn topic_config(
     name: &str,
     broker: Option<i32>,
     limit: Duration,
-) -> Result<BTreeMap<String, ConfigEntry>, Refusal> {
+) -> Result<BTreeMap<String, ConfigEntry>, NativeError> {
     let name = CString::new(name)?;
     let broker = broker.map(|id| CString::new(id.to_string())).transpose()?;
     let call = begin_describe(client, &name, broker.as_deref(), limit);
-    described(&call.answer().await?)
+    parse_describe_result(&call.answer().await?)
 }
 
 fn begin_describe<'a>(
@@ -50,7 +50,7 @@ fn begin_describe<'a>(
     })
 }
 
-fn described(answer: &Answer) -> Result<BTreeMap<String, ConfigEntry>, Refusal> {
+fn parse_describe_result(answer: &ResultEvent) -> Result<BTreeMap<String, ConfigEntry>, NativeError> {
     let set_here = c::rd_kafka_ConfigSource_t::RD_KAFKA_CONFIG_SOURCE_DYNAMIC_TOPIC_CONFIG;
     let mut config = BTreeMap::new();
     // SAFETY: `answer` owns all data read here and outlives this function. The result is null-checked, and
@@ -58,7 +58,7 @@ fn described(answer: &Answer) -> Result<BTreeMap<String, ConfigEntry>, Refusal> 
     unsafe {
         let result = c::rd_kafka_event_DescribeConfigs_result(answer.as_ptr());
         if result.is_null() {
-            return Err(Refusal::new(Code::Fail, "unexpected response to DescribeConfigs"));
+            return Err(NativeError::new(Code::Fail, "unexpected response to DescribeConfigs"));
         }
         let mut count = 0;
         let resources = c::rd_kafka_DescribeConfigs_result_resources(result, &mut count);
@@ -67,7 +67,7 @@ fn described(answer: &Answer) -> Result<BTreeMap<String, ConfigEntry>, Refusal> 
             if c::rd_kafka_ConfigResource_type(resource) != TOPIC {
                 continue;
             }
-            refused(resource)?;
+            check_resource(resource)?;
             let mut count = 0;
             let entries = c::rd_kafka_ConfigResource_configs(resource, &mut count);
             for index in 0..count {
@@ -93,11 +93,11 @@ pub(crate) async fn set_topic_config(
     name: &str,
     entries: &BTreeMap<String, String>,
     limit: Duration,
-) -> Result<(), Refusal> {
+) -> Result<(), NativeError> {
     let name = CString::new(name)?;
     let entries = strings(entries)?;
     let call = begin_alter(client, &name, &entries, limit);
-    altered(&call.answer().await?)
+    parse_alter_result(&call.answer().await?)
 }
 
 fn begin_alter<'a>(
@@ -131,17 +131,17 @@ fn begin_alter<'a>(
     })
 }
 
-fn altered(answer: &Answer) -> Result<(), Refusal> {
-    // SAFETY: as in [`described`].
+fn parse_alter_result(answer: &ResultEvent) -> Result<(), NativeError> {
+    // SAFETY: as in [`parse_describe_result`].
     unsafe {
         let result = c::rd_kafka_event_IncrementalAlterConfigs_result(answer.as_ptr());
         if result.is_null() {
-            return Err(Refusal::new(Code::Fail, "unexpected response to IncrementalAlterConfigs"));
+            return Err(NativeError::new(Code::Fail, "unexpected response to IncrementalAlterConfigs"));
         }
         let mut count = 0;
         let resources = c::rd_kafka_IncrementalAlterConfigs_result_resources(result, &mut count);
         for index in 0..count {
-            refused(*resources.add(index))?;
+            check_resource(*resources.add(index))?;
         }
     }
     Ok(())
@@ -152,13 +152,13 @@ const BROKER: c::rd_kafka_ResourceType_t = c::rd_kafka_ResourceType_t::RD_KAFKA_
 
 /// # Safety
 /// `resource` must point to a resource in a live result event.
-unsafe fn refused(resource: *const c::rd_kafka_ConfigResource_t) -> Result<(), Refusal> {
+unsafe fn check_resource(resource: *const c::rd_kafka_ConfigResource_t) -> Result<(), NativeError> {
     // SAFETY: the caller guarantees that the resource, and thus its error string, is valid.
     let (code, detail) = unsafe {
         (c::rd_kafka_ConfigResource_error(resource), text(c::rd_kafka_ConfigResource_error_string(resource)))
     };
     match Code::from(code) {
         Code::NoError => Ok(()),
-        code => Err(Refusal::new(code, detail)),
+        code => Err(NativeError::new(code, detail)),
     }
 }

@@ -8,13 +8,13 @@ use rdkafka::bindings as c;
 use rdkafka::client::Client;
 use rdkafka::types::RDKafkaErrorCode as Code;
 
-use super::call::{Answer, Call};
-use super::refusal::{Refusal, text};
+use super::admin_request::{Call, ResultEvent};
+use super::error::{NativeError, text};
 use crate::PARTITION;
 use crate::client::Context;
 
 /// Returns the names of all consumer groups visible to the client.
-pub(crate) async fn groups(client: &Client<Context>, limit: Duration) -> Result<Vec<String>, Refusal> {
+pub(crate) async fn groups(client: &Client<Context>, limit: Duration) -> Result<Vec<String>, NativeError> {
     let operation = c::rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_LISTCONSUMERGROUPS;
     let call = Call::begin(client, operation, limit, |client, options, queue| {
         // SAFETY: the client, options and queue outlive the call; the request copies the options.
@@ -23,19 +23,19 @@ pub(crate) async fn groups(client: &Client<Context>, limit: Duration) -> Result<
     names(&call.answer().await?)
 }
 
-fn names(answer: &Answer) -> Result<Vec<String>, Refusal> {
+fn names(answer: &ResultEvent) -> Result<Vec<String>, NativeError> {
     // SAFETY: `answer` owns all data read here and outlives this function. Pointers are null-checked, and
     // array lengths come from librdkafka.
     unsafe {
         let result = c::rd_kafka_event_ListConsumerGroups_result(answer.as_ptr());
         if result.is_null() {
-            return Err(Refusal::new(Code::Fail, "unexpected response to ListConsumerGroups"));
+            return Err(NativeError::new(Code::Fail, "unexpected response to ListConsumerGroups"));
         }
         let mut count = 0;
         let errors = c::rd_kafka_ListConsumerGroups_result_errors(result, &mut count);
         if count > 0 && !errors.is_null() {
             let code = Code::from(c::rd_kafka_error_code(*errors));
-            return Err(Refusal::new(code, text(c::rd_kafka_error_string(*errors))));
+            return Err(NativeError::new(code, text(c::rd_kafka_error_string(*errors))));
         }
         let mut count = 0;
         let listed = c::rd_kafka_ListConsumerGroups_result_valid(result, &mut count);
@@ -53,7 +53,7 @@ pub(crate) async fn committed(
     group: &str,
     topic: &str,
     limit: Duration,
-) -> Result<Option<i64>, Refusal> {
+) -> Result<Option<i64>, NativeError> {
     let group = CString::new(group)?;
     let topic = CString::new(topic)?;
     let call = begin(client, &group, &topic, limit);
@@ -75,25 +75,28 @@ fn begin<'a>(client: &'a Client<Context>, group: &CString, topic: &CString, limi
     })
 }
 
-fn offset(answer: &Answer) -> Result<Option<i64>, Refusal> {
+fn offset(answer: &ResultEvent) -> Result<Option<i64>, NativeError> {
     // SAFETY: `answer` owns all data read here and outlives this function. Pointers are null-checked, and
     // array lengths come from librdkafka.
     unsafe {
         let result = c::rd_kafka_event_ListConsumerGroupOffsets_result(answer.as_ptr());
         if result.is_null() {
-            return Err(Refusal::new(Code::Fail, "unexpected response to ListConsumerGroupOffsets"));
+            return Err(NativeError::new(Code::Fail, "unexpected response to ListConsumerGroupOffsets"));
         }
         let mut count = 0;
         let groups = c::rd_kafka_ListConsumerGroupOffsets_result_groups(result, &mut count);
         if groups.is_null() || count != 1 {
-            return Err(Refusal::new(Code::Fail, format!("expected one group in the response, got {count}")));
+            return Err(NativeError::new(
+                Code::Fail,
+                format!("expected one group in the response, got {count}"),
+            ));
         }
         let error = c::rd_kafka_group_result_error(*groups);
         if !error.is_null() {
             let code = Code::from(c::rd_kafka_error_code(error));
             return match code {
                 Code::GroupIdNotFound => Ok(None),
-                code => Err(Refusal::new(code, text(c::rd_kafka_error_string(error)))),
+                code => Err(NativeError::new(code, text(c::rd_kafka_error_string(error)))),
             };
         }
         let partitions = c::rd_kafka_group_result_partitions(*groups);
@@ -104,7 +107,7 @@ fn offset(answer: &Answer) -> Result<Option<i64>, Refusal> {
         match Code::from(partition.err) {
             Code::NoError => Ok((partition.offset >= 0).then_some(partition.offset)),
             Code::UnknownTopicOrPartition => Ok(None),
-            code => Err(Refusal::new(code, "list group offsets")),
+            code => Err(NativeError::new(code, "list group offsets")),
         }
     }
 }

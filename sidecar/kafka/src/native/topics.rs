@@ -7,20 +7,20 @@ use rdkafka::bindings as c;
 use rdkafka::client::Client;
 use rdkafka::types::RDKafkaErrorCode as Code;
 
-use super::call::{Answer, Call};
-use super::refusal::{Refusal, strings, text};
+use super::admin_request::{Call, ResultEvent};
+use super::error::{NativeError, strings, text};
 use crate::client::Context;
-use crate::topic::{NewTopic, Right, Topic, as_kafka_prints};
+use crate::topic::{NewTopic, Right, Topic, to_url_safe_base64};
 
 /// Describes a topic. Returns `None` if the broker does not know it.
 pub(crate) async fn describe_topic(
     client: &Client<Context>,
     name: &str,
     limit: Duration,
-) -> Result<Option<Topic>, Refusal> {
+) -> Result<Option<Topic>, NativeError> {
     let name = CString::new(name)?;
-    let call = begin_describe(client, &name, Asked::Metadata, limit);
-    match described(&call.answer().await?) {
+    let call = begin_describe(client, &name, DescribeMode::Metadata, limit);
+    match parse_describe_result(&call.answer().await?) {
         Ok(topic) => Ok(Some(topic)),
         Err(refusal) if refusal.code == Code::UnknownTopicOrPartition => Ok(None),
         Err(refusal) => Err(refusal),
@@ -33,16 +33,16 @@ pub(crate) async fn topic_rights(
     client: &Client<Context>,
     name: &str,
     limit: Duration,
-) -> Result<Option<Vec<Right>>, Refusal> {
+) -> Result<Option<Vec<Right>>, NativeError> {
     let name = CString::new(name)?;
-    let call = begin_describe(client, &name, Asked::WithAcls, limit);
-    allowed(&call.answer().await?)
+    let call = begin_describe(client, &name, DescribeMode::WithAcls, limit);
+    parse_authorized_operations(&call.answer().await?)
 }
 
 /// What to include in a topic description. Authorized operations are optional because each costs the broker
 /// an ACL scan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Asked {
+enum DescribeMode {
     Metadata,
     WithAcls,
 }
@@ -50,7 +50,7 @@ enum Asked {
 fn begin_describe<'a>(
     client: &'a Client<Context>,
     name: &CString,
-    asked: Asked,
+    asked: DescribeMode,
     limit: Duration,
 ) -> Call<'a> {
     let operation = c::rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_DESCRIBETOPICS;
@@ -60,7 +60,7 @@ fn begin_describe<'a>(
         // collection, which is destroyed here. The option is valid for this operation, and
         // `rd_kafka_error_destroy` accepts null.
         unsafe {
-            if asked == Asked::WithAcls {
+            if asked == DescribeMode::WithAcls {
                 let options = options.cast_mut();
                 c::rd_kafka_error_destroy(c::rd_kafka_AdminOptions_set_include_authorized_operations(
                     options, 1,
@@ -74,25 +74,28 @@ fn begin_describe<'a>(
 }
 
 /// Returns the single topic description in `answer`, valid as long as `answer` is.
-fn description(answer: &Answer) -> Result<*const c::rd_kafka_TopicDescription_t, Refusal> {
+fn description(answer: &ResultEvent) -> Result<*const c::rd_kafka_TopicDescription_t, NativeError> {
     // SAFETY: `answer` owns all data read here and outlives this function. Pointers are null-checked, and
     // array lengths come from librdkafka.
     unsafe {
         let result = c::rd_kafka_event_DescribeTopics_result(answer.as_ptr());
         if result.is_null() {
-            return Err(Refusal::new(Code::Fail, "unexpected response to DescribeTopics"));
+            return Err(NativeError::new(Code::Fail, "unexpected response to DescribeTopics"));
         }
         let mut count = 0;
         let topics = c::rd_kafka_DescribeTopics_result_topics(result, &mut count);
         if topics.is_null() || count != 1 {
-            return Err(Refusal::new(Code::Fail, format!("expected one topic in the response, got {count}")));
+            return Err(NativeError::new(
+                Code::Fail,
+                format!("expected one topic in the response, got {count}"),
+            ));
         }
         let topic = *topics;
         let error = c::rd_kafka_TopicDescription_error(topic);
         if !error.is_null()
             && c::rd_kafka_error_code(error) != c::rd_kafka_resp_err_t::RD_KAFKA_RESP_ERR_NO_ERROR
         {
-            return Err(Refusal::new(
+            return Err(NativeError::new(
                 Code::from(c::rd_kafka_error_code(error)),
                 text(c::rd_kafka_error_string(error)),
             ));
@@ -101,7 +104,7 @@ fn description(answer: &Answer) -> Result<*const c::rd_kafka_TopicDescription_t,
     }
 }
 
-fn allowed(answer: &Answer) -> Result<Option<Vec<Right>>, Refusal> {
+fn parse_authorized_operations(answer: &ResultEvent) -> Result<Option<Vec<Right>>, NativeError> {
     let topic = description(answer)?;
     // SAFETY: as in `description`. librdkafka lists only operations from its own header, so all enum values
     // are valid.
@@ -124,7 +127,7 @@ fn right(operation: c::rd_kafka_AclOperation_t) -> Option<Right> {
     }
 }
 
-fn described(answer: &Answer) -> Result<Topic, Refusal> {
+fn parse_describe_result(answer: &ResultEvent) -> Result<Topic, NativeError> {
     let topic = description(answer)?;
     // SAFETY: as in `description`.
     unsafe {
@@ -137,7 +140,7 @@ fn described(answer: &Answer) -> Result<Topic, Refusal> {
             has_leader = !c::rd_kafka_TopicPartitionInfo_leader(*infos).is_null();
         }
         Ok(Topic {
-            id: as_kafka_prints(&text(c::rd_kafka_Uuid_base64str(c::rd_kafka_TopicDescription_topic_id(
+            id: to_url_safe_base64(&text(c::rd_kafka_Uuid_base64str(c::rd_kafka_TopicDescription_topic_id(
                 topic,
             )))),
             partitions: i32::try_from(partitions).unwrap_or(i32::MAX),
@@ -153,20 +156,24 @@ pub(crate) async fn create_topic(
     name: &str,
     topic: &NewTopic,
     limit: Duration,
-) -> Result<(), Refusal> {
+) -> Result<(), NativeError> {
     let name = CString::new(name)?;
     let entries = strings(&topic.config)?;
-    let call = begin_create(client, &name, topic, &entries, Making::Create, limit)?;
-    created(&call.answer().await?)
+    let call = begin_create(client, &name, topic, &entries, CreateMode::Create, limit)?;
+    parse_create_result(&call.answer().await?)
 }
 
 /// Returns whether the controller knows the topic. Broker metadata may be stale, so this sends a
 /// validate-only create request, which only the controller answers.
-pub(crate) async fn is_taken(client: &Client<Context>, name: &str, limit: Duration) -> Result<bool, Refusal> {
+pub(crate) async fn is_taken(
+    client: &Client<Context>,
+    name: &str,
+    limit: Duration,
+) -> Result<bool, NativeError> {
     let name = CString::new(name)?;
     let topic = NewTopic { partitions: 1, replication: 1, config: [].into() };
-    let call = begin_create(client, &name, &topic, &[], Making::ValidateOnly, limit)?;
-    match created(&call.answer().await?) {
+    let call = begin_create(client, &name, &topic, &[], CreateMode::ValidateOnly, limit)?;
+    match parse_create_result(&call.answer().await?) {
         Ok(()) => Ok(false),
         Err(refusal) if refusal.code == Code::TopicAlreadyExists => Ok(true),
         // Topic creation policies are checked only if the name is free.
@@ -177,7 +184,7 @@ pub(crate) async fn is_taken(client: &Client<Context>, name: &str, limit: Durati
 
 /// Whether a create request takes effect or is only validated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Making {
+enum CreateMode {
     Create,
     ValidateOnly,
 }
@@ -187,9 +194,9 @@ fn begin_create<'a>(
     name: &CString,
     topic: &NewTopic,
     entries: &[(CString, CString)],
-    making: Making,
+    making: CreateMode,
     limit: Duration,
-) -> Result<Call<'a>, Refusal> {
+) -> Result<Call<'a>, NativeError> {
     let operation = c::rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_CREATETOPICS;
     let mut error = [0; 256];
     // SAFETY: the name outlives the call and is copied; the buffer length is correct.
@@ -204,7 +211,7 @@ fn begin_create<'a>(
     };
     if native.is_null() {
         // SAFETY: librdkafka wrote a terminated string into the buffer.
-        return Err(Refusal::new(Code::InvalidArgument, unsafe { text(error.as_ptr()) }));
+        return Err(NativeError::new(Code::InvalidArgument, unsafe { text(error.as_ptr()) }));
     }
     Ok(Call::begin(client, operation, limit, |client, options, queue| {
         let mut native = native;
@@ -212,7 +219,7 @@ fn begin_create<'a>(
         // which is destroyed here. `set_config` fails only for an empty name, which the broker also rejects.
         // `validate_only` is valid for this operation, and the buffer length is correct.
         unsafe {
-            if making == Making::ValidateOnly {
+            if making == CreateMode::ValidateOnly {
                 let (options, mut error) = (options.cast_mut(), [0; 128]);
                 c::rd_kafka_AdminOptions_set_validate_only(options, 1, error.as_mut_ptr(), error.len());
             }
@@ -225,12 +232,12 @@ fn begin_create<'a>(
     }))
 }
 
-fn created(answer: &Answer) -> Result<(), Refusal> {
+fn parse_create_result(answer: &ResultEvent) -> Result<(), NativeError> {
     // SAFETY: as in `description`.
     unsafe {
         let result = c::rd_kafka_event_CreateTopics_result(answer.as_ptr());
         if result.is_null() {
-            return Err(Refusal::new(Code::Fail, "unexpected response to CreateTopics"));
+            return Err(NativeError::new(Code::Fail, "unexpected response to CreateTopics"));
         }
         let mut count = 0;
         let topics = c::rd_kafka_CreateTopics_result_topics(result, &mut count);
@@ -238,7 +245,9 @@ fn created(answer: &Answer) -> Result<(), Refusal> {
             let topic = *topics.add(index);
             match Code::from(c::rd_kafka_topic_result_error(topic)) {
                 Code::NoError => (),
-                code => return Err(Refusal::new(code, text(c::rd_kafka_topic_result_error_string(topic)))),
+                code => {
+                    return Err(NativeError::new(code, text(c::rd_kafka_topic_result_error_string(topic))));
+                }
             }
         }
     }

@@ -18,21 +18,21 @@ use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
-use crate::observed::{Observed, Observer};
+use crate::util::observed_stream::{Observed, Observer};
 
 /// Connect timeout. The application is on localhost, so a slower connect means that it is not accepting.
-const CONNECT_LIMIT: Duration = Duration::from_secs(2);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Idle timeout. A server may close an idle connection just as a request is sent, leaving the delivery in
 /// doubt.
-pub(super) const IDLE_LIMIT: Duration = Duration::from_secs(1);
+pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum age of a connection, so that an application that serves one at a time also gets to other clients.
-const TURN: Duration = Duration::from_millis(500);
+const MAX_AGE: Duration = Duration::from_millis(500);
 /// How long the result of an open-socket check is reused. Each check costs two system calls.
-const JUST_NOW: Duration = Duration::from_micros(100);
+const OPEN_CHECK_TTL: Duration = Duration::from_micros(100);
 
 /// Maximum number of response headers. A response with more is unreadable and leaves the delivery in doubt.
 /// Kept low because hyper allocates this many slots for each response.
-const HEADERS: usize = 256;
+const MAX_HEADERS: usize = 256;
 
 /// An HTTP/1.1 connection that carries one request at a time.
 #[derive(Debug)]
@@ -87,7 +87,7 @@ impl Connection {
         let stream = TcpStream::from_std(stream)?;
         let io = TokioIo::new(Observed::new(stream, Written(Arc::clone(&written))));
         let (sender, driver) =
-            http1::Builder::new().max_headers(HEADERS).handshake(io).await.map_err(io::Error::other)?;
+            http1::Builder::new().max_headers(MAX_HEADERS).handshake(io).await.map_err(io::Error::other)?;
         let now = Instant::now();
         Ok(Self {
             sender,
@@ -104,7 +104,7 @@ impl Connection {
     /// Whether the connection is still open and within its idle timeout.
     pub(super) async fn usable(&mut self) -> bool {
         let rested = self.used.elapsed();
-        if self.found_open && rested < JUST_NOW {
+        if self.found_open && rested < OPEN_CHECK_TTL {
             return true;
         }
         // Poll the driver to pick up a close that came with or after the last response.
@@ -113,14 +113,14 @@ impl Connection {
             Err(error) => error.kind() != ErrorKind::WouldBlock,
             Ok(_) => true, // EOF or unsolicited data
         };
-        let usable = !closed && !self.sender.is_closed() && rested < IDLE_LIMIT;
+        let usable = !closed && !self.sender.is_closed() && rested < IDLE_TIMEOUT;
         (self.used, self.found_open) = (Instant::now(), usable);
         usable
     }
 
     /// Whether the connection has reached its maximum age.
     pub(super) fn had_its_turn(&self) -> bool {
-        self.opened.elapsed() >= TURN
+        self.opened.elapsed() >= MAX_AGE
     }
 
     /// Whether the connection has carried a complete response.
@@ -175,10 +175,10 @@ async fn drive<F: Future>(driver: &mut Option<Driver>, what: F) -> F::Output {
 }
 
 async fn connect(port: u16) -> io::Result<TcpStream> {
-    let stream = match timeout(CONNECT_LIMIT, dial(port)).await {
+    let stream = match timeout(CONNECT_TIMEOUT, dial(port)).await {
         Ok(stream) => stream?,
         Err(_) => {
-            let late = format!("no connection within {CONNECT_LIMIT:?}");
+            let late = format!("no connection within {CONNECT_TIMEOUT:?}");
             return Err(io::Error::new(ErrorKind::TimedOut, late));
         }
     };

@@ -11,38 +11,38 @@ use tokio::time::timeout;
 
 use super::connection::{Connection, Failure};
 use super::settings::Settings;
-use crate::app::Unwell;
+use crate::app::HealthError;
 
 /// Timeout for the health check's response.
-const LIMIT: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Classifies a failure of [`Connection::open`]. A timeout means that the application is running but busy.
-pub(super) fn unconnected(port: u16, error: &io::Error) -> Unwell {
+pub(super) fn connect_error(port: u16, error: &io::Error) -> HealthError {
     let detail = error.to_string();
     match error.kind() {
-        ErrorKind::TimedOut => Unwell::Silent { detail },
-        _ => Unwell::Unreachable { port, detail },
+        ErrorKind::TimedOut => HealthError::Silent { detail },
+        _ => HealthError::Unreachable { port, detail },
     }
 }
 
 /// Runs one health check on a separate connection.
-pub(super) async fn check(settings: &Settings) -> Result<(), Unwell> {
+pub(super) async fn check(settings: &Settings) -> Result<(), HealthError> {
     let port = settings.port;
-    let mut connection = Connection::open(port).await.map_err(|error| unconnected(port, &error))?;
+    let mut connection = Connection::open(port).await.map_err(|error| connect_error(port, &error))?;
     let Some(path) = &settings.health_path else { return Ok(()) };
-    let unhealthy = |detail| Unwell::Unhealthy { detail };
+    let unhealthy = |detail| HealthError::Unhealthy { detail };
     let mut request = Request::new(Full::new(Bytes::new()));
     *request.uri_mut() = path.parse().map_err(|_| unhealthy(format!("{path:?} is not a valid path")))?;
     let host = HeaderValue::from_str(&format!("127.0.0.1:{port}"));
     request.headers_mut().insert(HOST, host.map_err(|e| unhealthy(e.to_string()))?);
-    let answer = match timeout(LIMIT, connection.send(request)).await {
+    let answer = match timeout(RESPONSE_TIMEOUT, connection.send(request)).await {
         Ok(Ok(answer)) => answer,
         Ok(Err(Failure::Unsent(detail) | Failure::Sent(detail))) => {
             return Err(unhealthy(format!("GET {path}: {detail}")));
         }
         Err(_) => {
-            let detail = format!("GET {path} timed out after {LIMIT:?}");
-            return Err(Unwell::Silent { detail });
+            let detail = format!("GET {path} timed out after {RESPONSE_TIMEOUT:?}");
+            return Err(HealthError::Silent { detail });
         }
     };
     let status = answer.status();

@@ -7,13 +7,13 @@ use http::uri::PathAndQuery;
 use http::{Method, Request, Uri};
 use http_body_util::Full;
 
-use super::answer::HOP_BY_HOP;
+use super::response::HOP_BY_HOP;
 use super::settings::{Settings, Target};
 use crate::app::Delivery;
 
 /// Returns `None` if no request can be built, as when the class replicates HTTP and the command holds no
 /// request.
-pub(super) fn of(delivery: &Delivery<'_>, settings: &Settings) -> Option<Request<Full<Bytes>>> {
+pub(super) fn build(delivery: &Delivery<'_>, settings: &Settings) -> Option<Request<Full<Bytes>>> {
     let Delivery { command, identity, place } = *delivery;
     let (method, target, mut headers) = match &settings.target {
         Target::Apply { path } => (Method::POST, path.as_str(), apply_headers(command, identity, place)),

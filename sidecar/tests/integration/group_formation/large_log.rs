@@ -1,9 +1,9 @@
 //! A log that others made, and that is larger than what a sidecar may have in memory.
 
 use bytes::Bytes;
-use decree_sidecar::log::raft::sealed::seal;
-use decree_sidecar::log::raft::store::Seed;
-use decree_sidecar::log::raft::types::{self, CommittedLeaderId, Entry, Proposal};
+use decree_sidecar::backend::raft::codec::encode_record;
+use decree_sidecar::backend::raft::storage::log_store::OfflineStore;
+use decree_sidecar::backend::raft::types::{self, CommittedLeaderId, Entry, Proposal};
 use decree_wire::record::Record;
 use openraft::EntryPayload;
 
@@ -15,7 +15,7 @@ const ENTRY: usize = 1 << 20;
 const MOST_KIB: u64 = 128 << 10;
 
 fn entry(index: u64) -> Entry {
-    let record = seal(&Record { value: Some(Bytes::from(vec![b'x'; ENTRY])), headers: Vec::new() });
+    let record = encode_record(&Record { value: Some(Bytes::from(vec![b'x'; ENTRY])), headers: Vec::new() });
     let log_id = types::LogId::new(CommittedLeaderId::new(1), index);
     Entry { log_id, payload: EntryPayload::Normal(Proposal { log_time: 0, record }) }
 }
@@ -27,7 +27,7 @@ fn a_member_begins_with_a_log_that_does_not_fit_into_memory() {
     let genesis = Genesis { durability: Durability::Published, ..group.genesis(0, "one") };
     let Place { pod, address, zone } = group.place(0);
     group.members.all[0].kill();
-    let mut seed = Seed::open(&group.members.all[0].log(), || 0).unwrap();
+    let mut seed = OfflineStore::open(&group.members.all[0].log(), || 0).unwrap();
     (0..ENTRIES).for_each(|index| seed.append([entry(index)]).unwrap());
     seed.begin(&genesis.into(), types::Member { agent: pod, address, zone }).unwrap();
 

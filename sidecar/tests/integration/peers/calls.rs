@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use decree_sidecar::peers::{BODY_BYTES, Error};
+use decree_sidecar::backend::raft::peers::{Error, MAX_BODY_BYTES};
 
 use super::listener::{Caller, Door, LIMIT};
 use super::proxy::Proxy;
@@ -35,10 +35,10 @@ async fn large_bodies_pass_and_too_large_ones_are_refused_unread() {
     let door = Door::open(authority.agent("a-0")).await;
     let caller = Caller::new(authority.agent("a-1"));
     caller.reach(&door.target("a-0")).await;
-    let large = Bytes::from(vec![7; BODY_BYTES]);
+    let large = Bytes::from(vec![7; MAX_BODY_BYTES]);
     let answer = caller.peers.call(&door.target("a-0"), "/size", large, LIMIT * 4).await.unwrap();
-    assert_eq!(answer, BODY_BYTES.to_string());
-    let larger = Bytes::from(vec![7; BODY_BYTES + 1]);
+    assert_eq!(answer, MAX_BODY_BYTES.to_string());
+    let larger = Bytes::from(vec![7; MAX_BODY_BYTES + 1]);
     let refused = caller.peers.call(&door.target("a-0"), "/size", larger, LIMIT).await;
     assert!(matches!(refused, Err(Error::Refused { status: 413, .. })), "{refused:?}");
     let unknown = caller.peers.call(&door.target("a-0"), "/nothing", Bytes::new(), LIMIT).await;

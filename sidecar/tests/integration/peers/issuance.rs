@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use decree_sidecar::peers::identity::Identity;
-use decree_sidecar::peers::issued::{Error, Issuer, issue};
+use decree_sidecar::backend::raft::peers::identity::Identity;
+use decree_sidecar::backend::raft::peers::issuance::{Error, Issuer, issue};
 
 use crate::support::authority::{Authority, peer, scope};
 use crate::support::issuer::{TOKEN, issues};

@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 use axum::routing::post;
 use axum::{Extension, Router};
 use bytes::Bytes;
-use decree_sidecar::metrics::Metrics;
-use decree_sidecar::peers::client::Peers;
-use decree_sidecar::peers::identity::Identity;
-use decree_sidecar::peers::refusal::Refusals;
-use decree_sidecar::peers::server::serve;
-use decree_sidecar::peers::{Error, Target};
+use decree_sidecar::backend::raft::peers::client::PeerClient;
+use decree_sidecar::backend::raft::peers::identity::Identity;
+use decree_sidecar::backend::raft::peers::rejection::Refusals;
+use decree_sidecar::backend::raft::peers::server::serve;
+use decree_sidecar::backend::raft::peers::{Error, Target};
+use decree_sidecar::telemetry::metrics::Metrics;
 use decree_wire::identity::Peer;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -76,7 +76,7 @@ pub(crate) fn refused(metrics: &Metrics, reason: &str) -> u64 {
 
 /// Another agent's side.
 pub(crate) struct Caller {
-    pub(crate) peers: Peers,
+    pub(crate) peers: PeerClient,
     pub(crate) metrics: Metrics,
     pub(crate) identity: watch::Sender<Option<Arc<Identity>>>,
 }
@@ -85,7 +85,7 @@ impl Caller {
     pub(crate) fn new(identity: Arc<Identity>) -> Self {
         let (identity, identities) = watch::channel(Some(identity));
         let metrics = Metrics::default();
-        let peers = Peers::new(identities, Refusals::new(metrics.clone()));
+        let peers = PeerClient::new(identities, Refusals::new(metrics.clone()));
         Self { peers, metrics, identity }
     }
 

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use decree_sidecar::peers::Error;
-use decree_sidecar::peers::identity::{Identity, Scope};
+use decree_sidecar::backend::raft::peers::Error;
+use decree_sidecar::backend::raft::peers::identity::{Identity, Scope};
 use decree_wire::identity::Peer;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;

@@ -1,7 +1,7 @@
 //! Certificates and authorities are exchanged while calls are under way.
 
 use bytes::Bytes;
-use decree_sidecar::peers::identity::{Identity, Material};
+use decree_sidecar::backend::raft::peers::identity::{Identity, Material};
 use std::time::{Duration, Instant};
 
 use super::listener::{Caller, Door, LIMIT};

@@ -3,7 +3,7 @@
 use std::os::unix::fs::PermissionsExt;
 use std::time::{Duration, SystemTime};
 
-use decree_sidecar::peers::kept::{Error, Kept, keep, kept};
+use decree_sidecar::backend::raft::peers::certificate_cache::{CachedCertificate, Error, load, store};
 use decree_wire::identity::Peer;
 
 use crate::support::authority::{Authority, When, peer};
@@ -14,40 +14,42 @@ const HOUR: Duration = Duration::from_secs(3600);
 async fn what_was_issued_is_taken_up_again_by_the_same_pod_alone_and_while_it_is_good() {
     let (folder, authority, now) = (tempfile::tempdir().unwrap(), Authority::new("ca"), SystemTime::now());
     let (own, folder) = (peer("a-1"), folder.path());
-    assert!(kept(folder, &own, now).await.unwrap().is_none(), "nothing was issued yet");
-    let issued = |when| Kept::new(authority.sign(&own, when), 8 * HOUR, now);
+    assert!(load(folder, &own, now).await.unwrap().is_none(), "nothing was issued yet");
+    let issued = |when| CachedCertificate::new(authority.sign(&own, when), 8 * HOUR, now);
 
     let good = issued(When::Today);
-    keep(folder, &good).await.unwrap();
-    assert_eq!(kept(folder, &own, now + HOUR).await.unwrap(), Some(good));
+    store(folder, &good).await.unwrap();
+    assert_eq!(load(folder, &own, now + HOUR).await.unwrap(), Some(good));
     let files: Vec<_> = std::fs::read_dir(folder).unwrap().map(Result::unwrap).collect();
     assert_eq!(files.len(), 1, "{files:?}");
     assert_eq!(files[0].metadata().unwrap().permissions().mode() & 0o777, 0o600);
 
     let next = Peer { uid: "uid-of-the-next".into(), ..own.clone() };
-    assert!(matches!(kept(folder, &next, now).await, Err(Error::OtherPod(_))));
-    assert!(matches!(kept(folder, &peer("a-2"), now).await, Err(Error::Unusable(_))));
-    let late = kept(folder, &own, now + 30 * HOUR).await;
+    assert!(matches!(load(folder, &next, now).await, Err(Error::OtherPod(_))));
+    assert!(matches!(load(folder, &peer("a-2"), now).await, Err(Error::Unusable(_))));
+    let late = load(folder, &own, now + 30 * HOUR).await;
     assert!(matches!(late, Err(Error::Refused(_))), "{late:?}");
 
     std::fs::write(files[0].path(), "{").unwrap();
-    assert!(matches!(kept(folder, &own, now).await, Err(Error::Unreadable(_))));
-    keep(folder, &issued(When::Now)).await.unwrap();
-    assert!(kept(folder, &own, now).await.unwrap().is_some(), "what was damaged is written over");
+    assert!(matches!(load(folder, &own, now).await, Err(Error::Unreadable(_))));
+    store(folder, &issued(When::Now)).await.unwrap();
+    assert!(load(folder, &own, now).await.unwrap().is_some(), "what was damaged is written over");
 }
 
 #[tokio::test]
 async fn a_pod_that_was_made_before_there_was_a_folder_keeps_nothing_and_goes_on() {
     let (authority, now) = (Authority::new("ca"), SystemTime::now());
     let folder = tempfile::tempdir().unwrap().path().join("none");
-    keep(&folder, &Kept::new(authority.sign(&peer("a-1"), When::Now), HOUR, now)).await.unwrap();
-    assert!(kept(&folder, &peer("a-1"), now).await.unwrap().is_none());
+    store(&folder, &CachedCertificate::new(authority.sign(&peer("a-1"), When::Now), HOUR, now))
+        .await
+        .unwrap();
+    assert!(load(&folder, &peer("a-1"), now).await.unwrap().is_none());
 }
 
 #[test]
 fn the_next_one_is_due_when_it_was_whatever_the_clock_does() {
     let now = SystemTime::now();
-    let kept = Kept::new(Authority::new("ca").sign(&peer("a-1"), When::Now), 8 * HOUR, now);
+    let kept = CachedCertificate::new(Authority::new("ca").sign(&peer("a-1"), When::Now), 8 * HOUR, now);
     for (later, due) in [(0, 8), (3, 5), (8, 0), (20, 0)] {
         assert_eq!(kept.due(now + later * HOUR), due * HOUR, "{later} hours later");
     }

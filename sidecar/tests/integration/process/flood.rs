@@ -43,7 +43,7 @@ fn noise(seed: u32, size: usize) -> Vec<u8> {
 
 #[test]
 fn garbage_and_crowds_on_every_port_leave_it_small_and_answering() {
-    decree_sidecar::descriptors::raise();
+    decree_sidecar::runtime::fd_limit::raise();
     let application = Application::start();
     let mut pod = Pod::without_kafka(application.port());
     pod.start();

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use decree_sidecar::app::instance::scripted::ScriptedDetector;
 use decree_sidecar::app::scripted::ScriptedApp;
-use decree_sidecar::barrier::Barriers;
-use decree_sidecar::life::scripted::ScriptedLife;
 use decree_sidecar::log::{Log, NewEntry};
+use decree_sidecar::proposal::barrier::Barriers;
 use decree_sidecar::replica::{Config, Replica};
 use decree_wire::control::Control;
 use decree_wire::position::EngineName;
@@ -41,7 +41,7 @@ async fn a_barrier_is_no_entry_and_waits_for_all_that_was_ordered_anywhere() {
         skips: watch::channel(Default::default()).1,
     };
     let app = Arc::new(ScriptedApp::default());
-    let life = Arc::new(ScriptedLife::new(1));
+    let life = Arc::new(ScriptedDetector::new(1));
     let (replica, handle) = Replica::open(config, log.clone(), app.clone(), life).unwrap();
     let (barriers, barrier) = Barriers::new("a".into(), log.clone(), handle);
     let stop = CancellationToken::new();

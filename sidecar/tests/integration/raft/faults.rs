@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use decree_sidecar::log::raft::ask::{Answer, Letter, Proposed, Question};
-use decree_sidecar::log::raft::sealed;
+use decree_sidecar::backend::raft::codec;
+use decree_sidecar::backend::raft::transport::rpc::{ProposeResult, RpcEnvelope, RpcRequest, RpcResponse};
 use decree_sidecar::log::{Error, Log};
 use decree_wire::position::Position;
 use decree_wire::record::Record;
@@ -253,15 +253,15 @@ async fn a_leader_that_is_cut_off_takes_no_more_than_it_may_lose() {
     let (incarnation, id) = (member.incarnation().await.unwrap().0, member.id());
     let record = Record { value: Some(Bytes::from(vec![0; 1 << 20])), headers: Vec::new() };
     let propose = || {
-        let question = Question::Propose(vec![sealed::seal(&record)]);
-        member.answer(Letter { incarnation: incarnation.clone(), from: id, to: id, question })
+        let question = RpcRequest::Propose(vec![codec::encode_record(&record)]);
+        member.answer(RpcEnvelope { incarnation: incarnation.clone(), from: id, to: id, question })
     };
     let first = join_all((0..20).map(|_| propose()));
     let then = async {
         eventually("it is full", async || {
             // Until it is, nobody is told what becomes of one that was taken.
             let soon = tokio::time::timeout(Duration::from_millis(100), propose()).await;
-            soon.is_ok_and(|answer| answer == Ok(Answer::Propose(vec![Proposed::Full])))
+            soon.is_ok_and(|answer| answer == Ok(RpcResponse::Propose(vec![ProposeResult::Full])))
         })
         .await;
     };

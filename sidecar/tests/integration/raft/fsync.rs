@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use decree_sidecar::log::raft::genesis::Genesis;
-use decree_sidecar::log::raft::measures::Measures;
-use decree_sidecar::log::raft::store::Store;
-use decree_sidecar::log::raft::types::Vote;
+use decree_sidecar::backend::raft::metrics::MemberMetrics;
+use decree_sidecar::backend::raft::storage::genesis::Genesis;
+use decree_sidecar::backend::raft::storage::log_store::Store;
+use decree_sidecar::backend::raft::types::Vote;
 use decree_wire::position::Incarnation;
 use openraft::storage::RaftLogStorage;
 use tokio::time::{sleep, timeout};
@@ -43,7 +43,7 @@ async fn kept<T: Send + 'static>(folder: &Path, answer: impl Future<Output = T> 
 #[ignore = "run by the test below, in a process whose disk can be held"]
 async fn child_on_a_stalled_disk() {
     let Some(folder) = std::env::var_os(FOLDER).map(PathBuf::from) else { return };
-    let mut store = Store::open(&folder.join("votes"), Measures::default().synced, || 7).unwrap();
+    let mut store = Store::open(&folder.join("votes"), MemberMetrics::default().synced, || 7).unwrap();
     kept(&folder, async move { store.save_vote(&Vote::new(3, 7)).await }).await.unwrap();
 
     let genesis = Genesis::fixed(Incarnation("synced".into()));

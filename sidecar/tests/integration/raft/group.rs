@@ -6,15 +6,15 @@ use std::sync::mpsc::{Sender, channel};
 use std::time::Duration;
 
 use bytes::Bytes;
-use decree_sidecar::log::raft::ask::Ask;
-use decree_sidecar::log::raft::disk::Disk;
-use decree_sidecar::log::raft::genesis::Genesis;
-use decree_sidecar::log::raft::measures::Measures;
-use decree_sidecar::log::raft::membership::{Change, Error};
-use decree_sidecar::log::raft::room::Allowance;
-use decree_sidecar::log::raft::types::Member;
-use decree_sidecar::log::raft::{RaftLog, Settings};
-use decree_sidecar::log::{self, Log, NewEntry, Stored};
+use decree_sidecar::backend::raft::membership::{Change, Error};
+use decree_sidecar::backend::raft::metrics::MemberMetrics;
+use decree_sidecar::backend::raft::storage::disk::Disk;
+use decree_sidecar::backend::raft::storage::genesis::Genesis;
+use decree_sidecar::backend::raft::storage::watermark::VolumeLimit;
+use decree_sidecar::backend::raft::transport::rpc::RaftTransport;
+use decree_sidecar::backend::raft::types::Member;
+use decree_sidecar::backend::raft::{RaftLog, Settings};
+use decree_sidecar::log::{self, Log, NewEntry, StoredEntry};
 use decree_wire::command::Command;
 use decree_wire::entry::Body;
 use decree_wire::group::Durability;
@@ -67,16 +67,16 @@ pub(crate) fn member(n: usize) -> Member {
 pub(crate) async fn open_member(
     folder: &Path,
     genesis: &Genesis,
-    ask: Arc<dyn Ask>,
+    ask: Arc<dyn RaftTransport>,
 ) -> Result<RaftLog, log::Error> {
-    let disk = Disk::open(folder.to_owned(), Measures::default()).await?;
+    let disk = Disk::open(folder.to_owned(), MemberMetrics::default()).await?;
     open_patient(&disk, genesis, ask, TIMEOUT).await
 }
 
 async fn open_patient(
     disk: &Disk,
     genesis: &Genesis,
-    ask: Arc<dyn Ask>,
+    ask: Arc<dyn RaftTransport>,
     election_timeout: Duration,
 ) -> Result<RaftLog, log::Error> {
     disk.adopt(genesis.clone()).await?;
@@ -85,8 +85,8 @@ async fn open_patient(
 }
 
 /// A member's disk has so much room as is not taken there, beside its log.
-fn allowance(folder: &Path) -> Allowance {
-    Allowance { folder: folder.with_extension("taken"), bytes: 8 << 20 }
+fn allowance(folder: &Path) -> VolumeLimit {
+    VolumeLimit { folder: folder.with_extension("taken"), bytes: 8 << 20 }
 }
 
 pub(crate) fn genesis(base: u64) -> Genesis {
@@ -178,7 +178,7 @@ impl Group {
 
     /// There is no room for proposals any more on the disk of a member, and some for what a leader sends.
     pub(crate) fn fill(&self, n: usize) {
-        let Allowance { folder, bytes } = allowance(&self.folder(n));
+        let VolumeLimit { folder, bytes } = allowance(&self.folder(n));
         std::fs::create_dir(&folder).unwrap();
         std::fs::write(folder.join("ballast"), vec![1; bytes as usize / 32 * 29]).unwrap();
     }
@@ -282,11 +282,16 @@ impl Group {
 }
 
 /// What was closed may hold its folder a little longer.
-async fn open(folder: &Path, genesis: &Genesis, ask: Arc<dyn Ask>, timeout: Duration) -> (RaftLog, Disk) {
+async fn open(
+    folder: &Path,
+    genesis: &Genesis,
+    ask: Arc<dyn RaftTransport>,
+    timeout: Duration,
+) -> (RaftLog, Disk) {
     let until = Instant::now() + LIMIT;
     loop {
         let opened = async {
-            let disk = Disk::open(folder.to_owned(), Measures::default()).await?;
+            let disk = Disk::open(folder.to_owned(), MemberMetrics::default()).await?;
             let disk = disk.within(Some(allowance(folder)));
             Ok::<_, log::Error>((open_patient(&disk, genesis, ask.clone(), timeout).await?, disk))
         };
@@ -328,7 +333,7 @@ pub(crate) async fn append(log: &dyn Log, id: impl ToString) -> Position {
 }
 
 /// All entries up to a position, exclusive.
-pub(crate) async fn read(log: &dyn Log, from: Position, to: Position) -> Vec<Stored> {
+pub(crate) async fn read(log: &dyn Log, from: Position, to: Position) -> Vec<StoredEntry> {
     let mut reader = log.read(from).await.unwrap();
     let mut read = Vec::new();
     timeout(LIMIT, async {
@@ -342,11 +347,11 @@ pub(crate) async fn read(log: &dyn Log, from: Position, to: Position) -> Vec<Sto
     })
     .await
     .expect("the log is read in time");
-    read.retain(|stored: &Stored| stored.entry.position < to);
+    read.retain(|stored: &StoredEntry| stored.entry.position < to);
     read
 }
 
-pub(crate) fn id(stored: &Stored) -> String {
+pub(crate) fn id(stored: &StoredEntry) -> String {
     match &stored.entry.body {
         Body::Command(command) => command.id.clone().unwrap(),
         other => panic!("{other:?}"),

@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use decree_sidecar::backend::raft::RaftLog;
+use decree_sidecar::backend::raft::storage::genesis::Genesis;
 use decree_sidecar::log::Log;
-use decree_sidecar::log::raft::RaftLog;
-use decree_sidecar::log::raft::genesis::Genesis;
 use decree_wire::position::{Incarnation, Position};
 
 use super::group::{append, id, member, open_member, read};

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use decree_sidecar::log::raft::ask::{Answer, Letter, Proposed, Question};
-use decree_sidecar::log::raft::genesis::Genesis;
-use decree_sidecar::log::raft::sealed;
-use decree_sidecar::log::suite::{self, Factory};
+use decree_sidecar::backend::raft::codec;
+use decree_sidecar::backend::raft::storage::genesis::Genesis;
+use decree_sidecar::backend::raft::transport::rpc::{ProposeResult, RpcEnvelope, RpcRequest, RpcResponse};
+use decree_sidecar::log::conformance::{self, Factory};
 use decree_sidecar::log::{Error, Log};
 use decree_wire::position::Position;
 use decree_wire::record::Record;
@@ -43,12 +43,12 @@ impl Factory for Groups {
         let group = self.last.lock().await;
         let group = group.as_ref().unwrap();
         let leader = group.at(group.leader().await);
-        let question = Question::Propose(vec![sealed::seal(&record)]);
+        let question = RpcRequest::Propose(vec![codec::encode_record(&record)]);
         let incarnation = leader.incarnation().await.unwrap().0;
-        let letter = Letter { incarnation, from: 0, to: leader.id(), question };
+        let letter = RpcEnvelope { incarnation, from: 0, to: leader.id(), question };
         match leader.answer(letter).await.unwrap() {
-            Answer::Propose(answers) => match answers.as_slice() {
-                [Proposed::Ordered(index)] => Position(*index),
+            RpcResponse::Propose(answers) => match answers.as_slice() {
+                [ProposeResult::Ordered(index)] => Position(*index),
                 other => panic!("{other:?}"),
             },
             other => panic!("{other:?}"),
@@ -57,7 +57,7 @@ impl Factory for Groups {
 }
 
 async fn suite_of(size: usize, member: usize) {
-    suite::all(&Groups { size, member, last: Mutex::default() }).await;
+    conformance::all(&Groups { size, member, last: Mutex::default() }).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -136,11 +136,11 @@ async fn another_groups_member_is_refused() {
     let (one, other) = (Group::of(1).await, Group::of(1).await);
     let member = one.at(0);
     let incarnation = other.at(0).incarnation().await.unwrap().0;
-    let letter = Letter { incarnation, from: 7, to: member.id(), question: Question::Head };
+    let letter = RpcEnvelope { incarnation, from: 7, to: member.id(), question: RpcRequest::Head };
     let refused = member.answer(letter).await.unwrap_err().to_string();
     assert!(refused.contains("incarnation"), "{refused}");
     let incarnation = member.incarnation().await.unwrap().0;
-    let letter = Letter { incarnation, from: 7, to: member.id() + 1, question: Question::Head };
+    let letter = RpcEnvelope { incarnation, from: 7, to: member.id() + 1, question: RpcRequest::Head };
     assert!(member.answer(letter).await.is_err(), "an address may have become another member's");
     one.close().await;
     other.close().await;

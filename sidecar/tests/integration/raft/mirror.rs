@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use decree_sidecar::log::raft::lead::Certain;
-use decree_sidecar::log::refusals::Refusals;
-use decree_sidecar::log::{Error, Log, Stored};
-use decree_sidecar::mirror::decisions::Decisions;
-use decree_sidecar::mirror::feed::Feed;
-use decree_sidecar::mirror::memory::{MemoryDecisions, MemoryFeed};
-use decree_sidecar::mirror::{ingest, publish};
+use decree_sidecar::backend::raft::leader::CommittedEntry;
+use decree_sidecar::backend::raft::mirror::decisions::Decisions;
+use decree_sidecar::backend::raft::mirror::memory::{MemoryDecisions, MemoryProposalSource};
+use decree_sidecar::backend::raft::mirror::proposals::ProposalSource;
+use decree_sidecar::backend::raft::mirror::{ingest, publish};
+use decree_sidecar::log::failures::BlockedOperations;
+use decree_sidecar::log::{Error, Log, StoredEntry};
 use decree_wire::delivery::format_time;
 use decree_wire::entry::Body;
 use decree_wire::group::Durability;
@@ -27,7 +27,7 @@ const PROPOSALS: u64 = 2000;
 /// A topic of proposals and one of decisions.
 #[async_trait]
 pub(crate) trait Topics: Clone + Send + Sync + 'static {
-    fn ports(&self) -> (Arc<dyn Feed>, Arc<dyn Decisions>);
+    fn ports(&self) -> (Arc<dyn ProposalSource>, Arc<dyn Decisions>);
     /// Gives the offset, once it is kept.
     async fn propose(&self, record: Record) -> u64;
     /// The offsets of all proposals that are on the topic.
@@ -41,13 +41,13 @@ pub(crate) type Decision = (Position, String, String);
 
 #[derive(Clone, Debug, Default)]
 struct InMemory {
-    feed: MemoryFeed,
+    feed: MemoryProposalSource,
     decisions: MemoryDecisions,
 }
 
 #[async_trait]
 impl Topics for InMemory {
-    fn ports(&self) -> (Arc<dyn Feed>, Arc<dyn Decisions>) {
+    fn ports(&self) -> (Arc<dyn ProposalSource>, Arc<dyn Decisions>) {
         (Arc::new(self.feed.clone()), Arc::new(self.decisions.clone()))
     }
 
@@ -60,17 +60,17 @@ impl Topics for InMemory {
     }
 
     async fn decided(&self) -> Vec<(Decision, Option<u64>)> {
-        let offset = |entry: &Certain| entry.proposal.as_ref().map(|(_, offset)| *offset);
+        let offset = |entry: &CommittedEntry| entry.proposal.as_ref().map(|(_, offset)| *offset);
         self.decisions.entries().iter().map(|entry| (as_published(entry), offset(entry))).collect()
     }
 }
 
-fn as_published(entry: &Certain) -> Decision {
+fn as_published(entry: &CommittedEntry) -> Decision {
     (entry.position, format_time(entry.log_time), text(entry.record.value.clone().unwrap_or_default()))
 }
 
 /// What readers of the log get, as the topic has to have it.
-pub(crate) fn as_read(stored: &Stored) -> Decision {
+pub(crate) fn as_read(stored: &StoredEntry) -> Decision {
     let payload = match &stored.entry.body {
         Body::Command(command) => command.payload.clone(),
         Body::Control(control) => control.encode().unwrap().into(),
@@ -103,10 +103,14 @@ fn ensure_same(found: &[Decision], expected: &[Decision], what: &str) {
 }
 
 /// Has a member feed and mirror the group, whenever it leads.
-pub(crate) fn attend(group: &Group, n: usize, (feed, decisions): &(Arc<dyn Feed>, Arc<dyn Decisions>)) {
+pub(crate) fn attend(
+    group: &Group,
+    n: usize,
+    (feed, decisions): &(Arc<dyn ProposalSource>, Arc<dyn Decisions>),
+) {
     let log = group.at(n).clone();
-    group.run_at(n, ingest::run(log.clone(), feed.clone(), Refusals::default()));
-    group.run_at(n, publish::run(log, decisions.clone(), Refusals::default()));
+    group.run_at(n, ingest::run(log.clone(), feed.clone(), BlockedOperations::default()));
+    group.run_at(n, publish::run(log, decisions.clone(), BlockedOperations::default()));
 }
 
 /// A leader is killed, cut off or paused; a while later all is well again.

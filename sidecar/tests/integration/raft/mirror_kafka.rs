@@ -9,18 +9,18 @@ use decree_kafka::{
     Admin, Connection, Everywhere, Guarantee, NewRecord, NewTopic, Producer, ProducerSettings, Reader,
     ReaderSettings,
 };
-use decree_sidecar::log::raft::lead::Certain;
-use decree_sidecar::log::raft::measures::Measures;
-use decree_sidecar::log::refusals::Refusals;
+use decree_sidecar::backend::raft::leader::CommittedEntry;
+use decree_sidecar::backend::raft::metrics::MemberMetrics;
+use decree_sidecar::backend::raft::mirror::decisions::Decisions;
+use decree_sidecar::backend::raft::mirror::kafka::Topic;
+use decree_sidecar::backend::raft::mirror::kafka::decisions::KafkaDecisions;
+use decree_sidecar::backend::raft::mirror::kafka::epochs::find;
+use decree_sidecar::backend::raft::mirror::kafka::proposals::KafkaProposalSource;
+use decree_sidecar::backend::raft::mirror::kafka::restore::restore;
+use decree_sidecar::backend::raft::mirror::proposals::ProposalSource;
+use decree_sidecar::backend::raft::mirror::{Error, ingest, publish};
+use decree_sidecar::log::failures::BlockedOperations;
 use decree_sidecar::log::{self, Log, NewEntry};
-use decree_sidecar::mirror::decisions::Decisions;
-use decree_sidecar::mirror::feed::Feed;
-use decree_sidecar::mirror::kafka::Topic;
-use decree_sidecar::mirror::kafka::decisions::KafkaDecisions;
-use decree_sidecar::mirror::kafka::feed::KafkaFeed;
-use decree_sidecar::mirror::kafka::lives::find;
-use decree_sidecar::mirror::kafka::restored::restore;
-use decree_sidecar::mirror::{Error, ingest, publish};
 use decree_wire::attributes::header;
 use decree_wire::control::Control;
 use decree_wire::group::{self, Durability, MemberId};
@@ -134,8 +134,8 @@ impl OnKafka {
 
 #[async_trait]
 impl Topics for OnKafka {
-    fn ports(&self) -> (Arc<dyn Feed>, Arc<dyn Decisions>) {
-        let feed = KafkaFeed::new(self.topic(self.proposals()), Measures::default().lost);
+    fn ports(&self) -> (Arc<dyn ProposalSource>, Arc<dyn Decisions>) {
+        let feed = KafkaProposalSource::new(self.topic(self.proposals()), MemberMetrics::default().lost);
         (Arc::new(feed), Arc::new(self.of(&self.genesis())))
     }
 
@@ -193,7 +193,7 @@ struct Dropped(OnKafka);
 
 #[async_trait]
 impl Topics for Dropped {
-    fn ports(&self) -> (Arc<dyn Feed>, Arc<dyn Decisions>) {
+    fn ports(&self) -> (Arc<dyn ProposalSource>, Arc<dyn Decisions>) {
         self.0.ports()
     }
 
@@ -239,9 +239,9 @@ async fn found(topics: &OnKafka) -> Found {
     }
 }
 
-fn entry(position: u64) -> Certain {
+fn entry(position: u64) -> CommittedEntry {
     let record = Record { value: Some("x".into()), headers: vec![] };
-    Certain { position: Position(position), log_time: 0, term: 1, record, proposal: None }
+    CommittedEntry { position: Position(position), log_time: 0, term: 1, record, proposal: None }
 }
 
 /// Its leader is cut off, and hears nothing of a life that goes on without it.
@@ -340,7 +340,7 @@ async fn on_kafka_what_was_published_begins_the_next_life_and_nobody_publishes_i
         let log = log.clone();
         async move {
             let (feeding, refusals) =
-                (ingest::run(log.clone(), feed, Refusals::default()), Refusals::default());
+                (ingest::run(log.clone(), feed, BlockedOperations::default()), BlockedOperations::default());
             tokio::join!(feeding, publish::run(log, decisions, refusals));
         }
     });

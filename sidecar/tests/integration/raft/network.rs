@@ -5,9 +5,11 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use decree_sidecar::log::raft::RaftLog;
-use decree_sidecar::log::raft::ask::{Answer, Ask, Error, Letter, Question};
-use decree_sidecar::log::raft::types::{Entry, Member};
+use decree_sidecar::backend::raft::RaftLog;
+use decree_sidecar::backend::raft::transport::rpc::{
+    Error, RaftTransport, RpcEnvelope, RpcRequest, RpcResponse,
+};
+use decree_sidecar::backend::raft::types::{Entry, Member};
 use openraft::EntryPayload;
 
 /// All lines.
@@ -40,7 +42,7 @@ impl Lines {
     }
 
     /// As `address` asks.
-    pub(crate) fn of(&self, address: &str) -> Arc<dyn Ask> {
+    pub(crate) fn of(&self, address: &str) -> Arc<dyn RaftTransport> {
         Arc::new(Line { lines: self.clone(), own: address.to_owned() })
     }
 
@@ -95,8 +97,8 @@ struct Line {
 }
 
 #[async_trait]
-impl Ask for Line {
-    async fn ask(&self, to: &Member, letter: Letter, limit: Duration) -> Result<Answer, Error> {
+impl RaftTransport for Line {
+    async fn ask(&self, to: &Member, letter: RpcEnvelope, limit: Duration) -> Result<RpcResponse, Error> {
         let silence = async {
             tokio::time::sleep(limit).await;
             Err(Error::NoAnswer("nothing came back".into()))
@@ -106,8 +108,8 @@ impl Ask for Line {
         }
         let there = self.lines.state().members.get(&to.address).cloned();
         let Some(there) = there else { return Err(Error::NotSent("nobody is there".into())) };
-        let entries = matches!(&letter.question, Question::Append(append) if !append.entries.is_empty());
-        if let Question::Append(append) = &letter.question {
+        let entries = matches!(&letter.question, RpcRequest::Append(append) if !append.entries.is_empty());
+        if let RpcRequest::Append(append) = &letter.question {
             self.lines.count(&to.address, &append.entries);
         }
         let slow = if entries { self.lines.state().slow } else { Duration::ZERO };

@@ -5,16 +5,16 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use decree_sidecar::app::instance::scripted::ScriptedDetector;
 use decree_sidecar::app::scripted::ScriptedApp;
-use decree_sidecar::life::scripted::ScriptedLife;
-use decree_sidecar::log::raft::disk::Disk;
-use decree_sidecar::log::raft::genesis::Genesis;
-use decree_sidecar::log::raft::measures::Measures;
-use decree_sidecar::log::raft::recovery::{self, Note};
-use decree_sidecar::log::raft::sealed::{Ingested, seal_ingested};
-use decree_sidecar::log::raft::store::{Seed, renew};
-use decree_sidecar::log::raft::types::{CommittedLeaderId, Entry, LogId, Proposal};
-use decree_sidecar::log::raft::{RaftLog, Settings as Pace, sealed};
+use decree_sidecar::backend::raft::codec::{Ingested, encode_ingested};
+use decree_sidecar::backend::raft::metrics::MemberMetrics;
+use decree_sidecar::backend::raft::recovery::{self, RecoveryStep};
+use decree_sidecar::backend::raft::storage::disk::Disk;
+use decree_sidecar::backend::raft::storage::genesis::Genesis;
+use decree_sidecar::backend::raft::storage::log_store::{OfflineStore, renew};
+use decree_sidecar::backend::raft::types::{CommittedLeaderId, Entry, LogId, Proposal};
+use decree_sidecar::backend::raft::{RaftLog, Settings as Pace, codec};
 use decree_sidecar::log::{self, Log, NewEntry};
 use decree_sidecar::replica::{Config, Handle, Progress, Replica};
 use decree_wire::ancestor::MARGIN;
@@ -45,7 +45,7 @@ fn engine() -> EngineName {
 async fn disk(folder: &Path) -> Disk {
     let until = Instant::now() + LIMIT;
     loop {
-        match Disk::open(folder.to_owned(), Measures::default()).await {
+        match Disk::open(folder.to_owned(), MemberMetrics::default()).await {
             Err(error) if error.to_string().contains("ock") && Instant::now() < until => {
                 sleep(Duration::from_millis(20)).await;
             }
@@ -194,7 +194,7 @@ async fn a_disk_is_renewed_whole_wherever_that_was_cut_short() {
         drop((disk, log));
         self::disk(folder.path()).await;
         let at = |name: &str| folder.path().join(name);
-        recovery::note(folder.path(), &Note::Renew(Box::new(next.clone()))).unwrap();
+        recovery::note(folder.path(), &RecoveryStep::Renew(Box::new(next.clone()))).unwrap();
         match state {
             "the old one aside" => fs::rename(at("log"), at("log.old")).unwrap(),
             "both there" | "half of the old one left" => {
@@ -217,19 +217,19 @@ async fn a_log_that_others_made_is_seeded_with_blanks_between() {
         let NewEntry::Command(command) = command(index) else { unreachable!() };
         let record = NewEntry::Command(command).record().unwrap();
         let of = Ingested { number: 0, topic: "t".into(), offset: 70 };
-        let record = if index == 7 { seal_ingested(&of, &record) } else { sealed::seal(&record) };
+        let record = if index == 7 { encode_ingested(&of, &record) } else { codec::encode_record(&record) };
         let log_time = i64::try_from(index).unwrap();
         let log_id = LogId::new(CommittedLeaderId::new(term), index);
         Entry { log_id, payload: EntryPayload::Normal(Proposal { log_time, record }) }
     };
-    let mut seed = Seed::open(&folder.path().join("log"), || 9).unwrap();
+    let mut seed = OfflineStore::open(&folder.path().join("log"), || 9).unwrap();
     seed.append([proposal(2, 1), proposal(3, 1)]).unwrap();
     seed.append([proposal(7, 4)]).unwrap();
     assert!(seed.append([proposal(7, 4)]).is_err() && seed.append([proposal(9, 3)]).is_err(), "not in order");
     assert_eq!((seed.id(), seed.last().unwrap().index()), (9, 7));
     let genesis = Genesis::fixed(name("restored"));
     seed.begin(&genesis, member(0)).unwrap();
-    Seed::open(&folder.path().join("log"), || 10).unwrap().begin(&genesis, member(0)).unwrap();
+    OfflineStore::open(&folder.path().join("log"), || 10).unwrap().begin(&genesis, member(0)).unwrap();
     let disk = self::disk(folder.path()).await;
     assert_eq!((disk.id(), disk.genesis()), (9, Some(&genesis)));
     assert_eq!(*disk.store().certain().borrow(), 8, "all of it is certain, and need not be applied at once");
@@ -255,7 +255,7 @@ impl Agent {
         folder: &Path,
         log: &RaftLog,
         of: &str,
-        (app, life): (&Arc<ScriptedApp>, &Arc<ScriptedLife>),
+        (app, life): (&Arc<ScriptedApp>, &Arc<ScriptedDetector>),
     ) -> Self {
         let config = Config {
             engine: engine(),
@@ -300,10 +300,11 @@ async fn a_replica_that_has_no_more_than_lives_on_goes_on_and_one_that_has_more_
     let folder = tempfile::tempdir().unwrap();
     let raft = folder.path().join("raft");
     let (disk, log, genesis) = begun(&raft).await;
-    let both =
-        |of: &str| (folder.path().join(of), Arc::new(ScriptedApp::default()), Arc::new(ScriptedLife::new(1)));
+    let both = |of: &str| {
+        (folder.path().join(of), Arc::new(ScriptedApp::default()), Arc::new(ScriptedDetector::new(1)))
+    };
     let (short, long) = (both("short"), both("long"));
-    let start = |(folder, app, life): &(std::path::PathBuf, Arc<ScriptedApp>, Arc<ScriptedLife>),
+    let start = |(folder, app, life): &(std::path::PathBuf, Arc<ScriptedApp>, Arc<ScriptedDetector>),
                  log: &RaftLog,
                  of: &str| { Agent::start(folder, log, of, (app, life)) };
     let (first, second) = (start(&short, &log, "one"), start(&long, &log, "one"));
@@ -372,7 +373,7 @@ async fn with_nothing_left_a_replica_begins_anew_in_an_empty_log() {
     let folder = tempfile::tempdir().unwrap();
     let (old, new) = (folder.path().join("old"), folder.path().join("new"));
     let (disk, log, genesis) = begun(&old).await;
-    let (app, life) = (Arc::new(ScriptedApp::default()), Arc::new(ScriptedLife::new(1)));
+    let (app, life) = (Arc::new(ScriptedApp::default()), Arc::new(ScriptedDetector::new(1)));
     let agent = Agent::start(folder.path(), &log, "one", (&app, &life));
     let at = append(&log, "a").await;
     agent.at(at).await;

@@ -7,8 +7,8 @@ use std::task::{Context, Wake, Waker};
 use std::thread;
 use std::time::Duration;
 
+use decree_sidecar::backend::raft::storage::log_store::Store;
 use decree_sidecar::log::Log;
-use decree_sidecar::log::raft::store::Store;
 use futures::future::join_all;
 
 use super::group::{Group, append};

@@ -8,12 +8,12 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Wake, Waker};
 
 use bytes::Bytes;
-use decree_sidecar::log::raft::genesis::Genesis;
-use decree_sidecar::log::raft::machine::{Machine, Upto};
-use decree_sidecar::log::raft::measures::Measures;
-use decree_sidecar::log::raft::sealed::Kind;
-use decree_sidecar::log::raft::store::{Error, Store};
-use decree_sidecar::log::raft::types::{
+use decree_sidecar::backend::raft::codec::Kind;
+use decree_sidecar::backend::raft::metrics::MemberMetrics;
+use decree_sidecar::backend::raft::storage::genesis::Genesis;
+use decree_sidecar::backend::raft::storage::log_store::{Error, Store};
+use decree_sidecar::backend::raft::storage::state_machine::{SnapshotBound, StateMachine};
+use decree_sidecar::backend::raft::types::{
     CommittedLeaderId, Entry, Flushed, LogId, Proposal, TypeConfig, Vote,
 };
 use decree_wire::group::Durability;
@@ -28,11 +28,11 @@ use tokio::sync::watch;
 
 struct Builder;
 
-impl StoreBuilder<TypeConfig, Store, Machine, TempDir> for Builder {
-    async fn build(&self) -> Result<(TempDir, Store, Machine), StorageError<TypeConfig>> {
+impl StoreBuilder<TypeConfig, Store, StateMachine, TempDir> for Builder {
+    async fn build(&self) -> Result<(TempDir, Store, StateMachine), StorageError<TypeConfig>> {
         let folder = tempfile::tempdir().unwrap();
         let store = open(folder.path()).unwrap();
-        let machine = Machine::new(store.clone(), Upto::default());
+        let machine = StateMachine::new(store.clone(), SnapshotBound::default());
         Ok((folder, store, machine))
     }
 }
@@ -43,7 +43,7 @@ async fn it_is_what_openraft_wants() {
 }
 
 fn open(folder: &Path) -> Result<Store, Error> {
-    Store::open(folder, Measures::default().synced, || 7)
+    Store::open(folder, MemberMetrics::default().synced, || 7)
 }
 
 /// The last handle was dropped, and its thread ends in a moment.
@@ -185,7 +185,7 @@ async fn what_is_to_be_applied_is_read_as_that_goes_on_and_noted_on_the_way() {
             read.map(|entry| (entry, None))
         }
     });
-    Machine::new(store.clone(), Upto::default()).apply(Box::pin(stream)).await.unwrap();
+    StateMachine::new(store.clone(), SnapshotBound::default()).apply(Box::pin(stream)).await.unwrap();
     assert_eq!(store.applied().0, Some(id(1, 9_999)));
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use decree_sidecar::log::raft::membership::Change;
+use decree_sidecar::backend::raft::membership::Change;
 use decree_sidecar::log::{Error, Log};
 use decree_wire::position::Position;
 

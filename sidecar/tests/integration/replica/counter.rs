@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use decree_sidecar::app::{App, Connected, Delivery, End, Outcome, Unwell};
-use decree_sidecar::life::{self, Incarnation, Life};
+use decree_sidecar::app::instance::{self, InstanceDetector, InstanceId};
+use decree_sidecar::app::{App, Connected, Delivery, DeliveryError, HealthError, Outcome};
 
 /// The same numbers for the same seed.
 #[derive(Debug)]
@@ -83,18 +83,18 @@ impl State {
         self.given.clear();
     }
 
-    fn lost(&mut self, why: &str) -> End {
+    fn lost(&mut self, why: &str) -> DeliveryError {
         self.connected = None;
-        End::Lost(why.into())
+        DeliveryError::Lost(why.into())
     }
 }
 
 #[async_trait]
 impl App for Counter {
-    async fn connect(&self) -> Result<Connected, Unwell> {
+    async fn connect(&self) -> Result<Connected, HealthError> {
         let mut state = self.state();
         if !state.alive {
-            return Err(Unwell::Unreachable { port: 80, detail: "refused".into() });
+            return Err(HealthError::Unreachable { port: 80, detail: "refused".into() });
         }
         let life = state.life;
         Ok(if state.connected.replace(life) == Some(life) { Connected::Kept } else { Connected::Fresh })
@@ -104,11 +104,11 @@ impl App for Counter {
         self.state().connected = None;
     }
 
-    async fn deliver(&self, delivery: &Delivery<'_>) -> Result<Outcome, End> {
+    async fn deliver(&self, delivery: &Delivery<'_>) -> Result<Outcome, DeliveryError> {
         let (life, fate) = {
             let mut state = self.state();
             let Some(life) = state.connected.filter(|life| state.alive && *life == state.life) else {
-                return Err(End::NotConnected("it ended".into()));
+                return Err(DeliveryError::NotConnected("it ended".into()));
             };
             let (bound, trouble) = (state.dice.below(100), state.trouble);
             let fate = if bound < trouble { state.dice.below(6) } else { 9 };
@@ -117,11 +117,11 @@ impl App for Counter {
         match fate {
             0 => {
                 self.state().connected = None;
-                return Err(End::NotConnected("closed at rest".into()));
+                return Err(DeliveryError::NotConnected("closed at rest".into()));
             }
             1 => {
                 self.die();
-                return Err(End::Lost("it died of it".into()));
+                return Err(DeliveryError::Lost("it died of it".into()));
             }
             2 => return Err(self.state().lost("it hung up before it counted")),
             _ => {}
@@ -145,7 +145,7 @@ impl App for Counter {
         match fate {
             4 => {
                 state.die();
-                return Err(End::Lost("it died behind it".into()));
+                return Err(DeliveryError::Lost("it died behind it".into()));
             }
             5 => return Err(state.lost("it hung up after it counted")),
             _ if !state.alive || state.life != life => return Err(state.lost("it was killed")),
@@ -154,9 +154,9 @@ impl App for Counter {
         Ok(Outcome { status: 200, headers: vec![], body: Bytes::from(count.to_string()), omitted: None })
     }
 
-    async fn healthy(&self) -> Result<(), Unwell> {
+    async fn healthy(&self) -> Result<(), HealthError> {
         // 503s are no attempts then.
-        Err(Unwell::Unhealthy { detail: "nobody knows".into() })
+        Err(HealthError::Unhealthy { detail: "nobody knows".into() })
     }
 
     fn overdue_after(&self) -> Duration {
@@ -164,14 +164,14 @@ impl App for Counter {
     }
 }
 
-impl Life for Counter {
-    fn current(&self) -> Result<Option<Incarnation>, life::Error> {
+impl InstanceDetector for Counter {
+    fn current(&self) -> Result<Option<InstanceId>, instance::Error> {
         let state = self.state();
         let listeners = BTreeSet::from([state.life]);
-        Ok(state.alive.then(|| Incarnation { boot: "boot".into(), listeners }))
+        Ok(state.alive.then(|| InstanceId { boot: "boot".into(), listeners }))
     }
 
-    fn boot(&self) -> Result<String, life::Error> {
+    fn boot(&self) -> Result<String, instance::Error> {
         Ok("boot".into())
     }
 }

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use decree_sidecar::app::scripted::Act;
+use decree_sidecar::app::scripted::ScriptedResponse;
 use decree_sidecar::log::Log;
-use decree_sidecar::replica::{Application, Progress, Resolution};
+use decree_sidecar::replica::{ApplicationHealth, Progress, Resolution};
 use decree_wire::control::Control;
 use decree_wire::heartbeat::{CallsFor, State};
 use decree_wire::position::Position;
@@ -72,7 +72,7 @@ async fn a_new_life_is_reached_over_a_connection_of_its_own() {
 #[tokio::test(start_paused = true)]
 async fn a_delivery_in_doubt_calls_for_a_restart_and_is_rebuilt() {
     let world = World::new().await;
-    world.app.then([Act::Answer(200, "a"), Act::Lost]);
+    world.app.then([ScriptedResponse::Answer(200, "a"), ScriptedResponse::Lost]);
     let agent = world.start();
     world.command("a", "1").await;
     let doubtful = world.command("b", "2").await;
@@ -100,10 +100,10 @@ async fn a_delivery_in_doubt_calls_for_a_restart_and_is_rebuilt() {
 #[tokio::test(start_paused = true)]
 async fn a_sidecar_that_ends_in_the_middle_of_a_delivery_leaves_it_in_doubt() {
     let world = World::new().await;
-    world.app.then([Act::Hang]);
+    world.app.then([ScriptedResponse::Hang]);
     let agent = world.start();
     world.command("a", "1").await;
-    agent.until(|p| matches!(p.application, Application::Overdue(_))).await;
+    agent.until(|p| matches!(p.application, ApplicationHealth::Overdue(_))).await;
     agent.kill().await;
     let agent = world.start();
     let progress = agent.until(|p| p.calls_for.is_some()).await;
@@ -124,8 +124,10 @@ async fn killed_at_any_point_of_a_rebuild_it_ends_where_the_log_does() {
     for kill in 0..20 {
         world.restart_application(kill + 2);
         // In the middle of the delivery of each position in turn.
-        world.app.then((0..kill % 20).map(|_| Act::Answer(200, "x")).chain([Act::Hang]));
-        agent.until(|p| matches!(p.application, Application::Overdue(_))).await;
+        world
+            .app
+            .then((0..kill % 20).map(|_| ScriptedResponse::Answer(200, "x")).chain([ScriptedResponse::Hang]));
+        agent.until(|p| matches!(p.application, ApplicationHealth::Overdue(_))).await;
         agent.kill().await;
         agent = world.start();
         let doubt = agent.until(|p| p.calls_for.is_some()).await;
@@ -143,7 +145,7 @@ async fn an_application_that_dies_in_the_middle_of_a_rebuild_is_rebuilt_again() 
     let world = World::new().await;
     let agent = settled(&world, 10).await;
     world.restart_application(2);
-    world.app.then((0..4).map(|_| Act::Answer(200, "x")).chain([Act::Lost]));
+    world.app.then((0..4).map(|_| ScriptedResponse::Answer(200, "x")).chain([ScriptedResponse::Lost]));
     agent.until(|p| p.calls_for.is_some()).await;
     world.restart_application(3);
     let progress = running(&agent).await;
@@ -161,8 +163,8 @@ async fn the_window_and_the_outcomes_are_rebuilt_too() {
     let last = world.command("b", "3").await;
     agent.at(last).await;
     world.restart_application(2);
-    world.app.then([Act::Hang]);
-    agent.until(|p| p.rebuild.is_some() && matches!(p.application, Application::Overdue(_))).await;
+    world.app.then([ScriptedResponse::Hang]);
+    agent.until(|p| p.rebuild.is_some() && matches!(p.application, ApplicationHealth::Overdue(_))).await;
     assert_eq!(agent.handle.known(&identity("a")).await.unwrap(), None, "not yet applied to this life");
     world.app.release();
     running(&agent).await;
@@ -181,9 +183,9 @@ async fn a_command_that_kills_the_application_each_time_halts_the_agent_before_i
     world.command("behind", "x").await;
     for attempt in 1..=3 {
         if attempt > 1 {
-            world.app.then([Act::Answer(200, "x"), Act::Answer(200, "x")]);
+            world.app.then([ScriptedResponse::Answer(200, "x"), ScriptedResponse::Answer(200, "x")]);
         }
-        world.app.then([Act::Lost]);
+        world.app.then([ScriptedResponse::Lost]);
         let lost = |p: &Progress| p.tally.doubts == attempt;
         if attempt == 1 {
             world.app.hang_up();
@@ -213,12 +215,14 @@ async fn a_command_that_kills_the_application_each_time_halts_the_agent_before_i
 async fn attempts_outlive_a_replay_that_fails_before_them() {
     let world = World::new().await;
     let agent = settled(&world, 3).await;
-    world.app.then([Act::Lost]);
+    world.app.then([ScriptedResponse::Lost]);
     world.command("poison", "x").await;
     // In each next life, how many positions are applied before one is in doubt.
     for (life, applied) in [(2, 2), (3, 3), (4, 1), (5, 3)] {
         agent.until(|p| p.calls_for.is_some() && p.tally.doubts == u64::from(life) - 1).await;
-        world.app.then((0..applied).map(|_| Act::Answer(200, "x")).chain([Act::Lost]));
+        world
+            .app
+            .then((0..applied).map(|_| ScriptedResponse::Answer(200, "x")).chain([ScriptedResponse::Lost]));
         world.restart_application(life);
     }
     let trouble = agent.halted().await;
@@ -257,7 +261,7 @@ async fn idempotent() -> World {
 #[tokio::test(start_paused = true)]
 async fn what_is_idempotent_is_delivered_again_to_the_same_life() {
     let world = idempotent().await;
-    world.app.then([Act::Lost, Act::Answer(200, "second")]);
+    world.app.then([ScriptedResponse::Lost, ScriptedResponse::Answer(200, "second")]);
     let agent = world.start();
     let first = world.command("a", "1").await;
     assert_eq!(applied(&agent, first).await, (200, "second".into()));
@@ -265,20 +269,20 @@ async fn what_is_idempotent_is_delivered_again_to_the_same_life() {
     assert_eq!((progress.tally.doubts, progress.tally.rebuilds), (1, 0));
     // Its answer is no part of the digest, in any agent.
     let other = idempotent().await;
-    other.app.then([Act::Answer(200, "first")]);
+    other.app.then([ScriptedResponse::Answer(200, "first")]);
     let peer = other.start();
     other.command("a", "1").await;
     assert_eq!(peer.at(first).await.digest, progress.digest);
 
-    world.app.then([Act::Hang]);
+    world.app.then([ScriptedResponse::Hang]);
     let second = world.command("b", "2").await;
-    agent.until(|p| matches!(p.application, Application::Overdue(_))).await;
+    agent.until(|p| matches!(p.application, ApplicationHealth::Overdue(_))).await;
     agent.kill().await;
     let agent = world.start();
     assert_eq!(applied(&agent, second).await, (200, "2".into()));
     assert_eq!(world.app.alive(), [1, 1, 2, 2]);
 
-    world.app.then([Act::Lost]);
+    world.app.then([ScriptedResponse::Lost]);
     let third = world.command("c", "3").await;
     agent.until(|p| p.tally.doubts == 3).await;
     world.restart_application(2);
@@ -290,7 +294,7 @@ async fn what_is_idempotent_is_delivered_again_to_the_same_life() {
 #[tokio::test(start_paused = true)]
 async fn what_is_idempotent_and_always_in_doubt_is_poison() {
     let world = idempotent().await;
-    world.app.then([Act::Lost, Act::Lost, Act::Lost]);
+    world.app.then([ScriptedResponse::Lost, ScriptedResponse::Lost, ScriptedResponse::Lost]);
     let agent = world.start();
     world.command("a", "1").await;
     assert_eq!(agent.halted().await.reason, "Poisoned");
@@ -323,8 +327,8 @@ async fn a_log_that_changes_under_a_replay_is_found_out() {
     let world = World::new().await;
     let agent = settled(&world, 5).await;
     world.restart_application(2);
-    world.app.then([Act::Answer(200, "x"), Act::Hang]);
-    agent.until(|p| matches!(p.application, Application::Overdue(_))).await;
+    world.app.then([ScriptedResponse::Answer(200, "x"), ScriptedResponse::Hang]);
+    agent.until(|p| matches!(p.application, ApplicationHealth::Overdue(_))).await;
     agent.kill().await;
     world.log.lose_end(Position(5));
     world.command("other", "y").await;
@@ -337,7 +341,7 @@ async fn a_log_that_changes_under_a_replay_is_found_out() {
 async fn an_application_that_answers_otherwise_than_before_is_reported() {
     let world = World::new().await;
     let agent = settled(&world, 3).await;
-    world.app.then([Act::Answer(200, "x"), Act::Answer(200, "another answer")]);
+    world.app.then([ScriptedResponse::Answer(200, "x"), ScriptedResponse::Answer(200, "another answer")]);
     world.restart_application(2);
     let progress = agent.until(|p| p.suspicion.is_some()).await;
     let suspicion = progress.suspicion.unwrap();
@@ -353,9 +357,9 @@ async fn an_application_that_answers_otherwise_than_before_is_reported() {
 async fn it_says_how_far_a_rebuild_is() {
     let world = World::new().await;
     let agent = settled(&world, 100).await;
-    world.app.then((0..50).map(|_| Act::Answer(200, "x")).chain([Act::Hang]));
+    world.app.then((0..50).map(|_| ScriptedResponse::Answer(200, "x")).chain([ScriptedResponse::Hang]));
     world.restart_application(2);
-    agent.until(|p| matches!(p.application, Application::Overdue(_))).await;
+    agent.until(|p| matches!(p.application, ApplicationHealth::Overdue(_))).await;
     let progress = agent.handle.progress().borrow().clone();
     let rebuild = progress.rebuild.unwrap();
     assert_eq!((rebuild.target, rebuild.position), (Position(101), Position(51)));

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use decree_sidecar::app::scripted::Act;
-use decree_sidecar::replica::{Application, Progress, Resolution};
+use decree_sidecar::app::scripted::ScriptedResponse;
+use decree_sidecar::replica::{ApplicationHealth, Progress, Resolution};
 use decree_wire::control::Control;
 use decree_wire::heartbeat::State;
 use decree_wire::position::Position;
@@ -15,8 +15,8 @@ use crate::support::agent::{World, settings};
 /// As often a command may fail in [`World::new`].
 const MOST: u32 = 3;
 
-fn refusals(times: usize) -> impl Iterator<Item = Act> {
-    (0..times).map(|_| Act::Answer(500, ""))
+fn refusals(times: usize) -> impl Iterator<Item = ScriptedResponse> {
+    (0..times).map(|_| ScriptedResponse::Answer(500, ""))
 }
 
 #[tokio::test(start_paused = true)]
@@ -67,7 +67,7 @@ async fn a_halted_agent_goes_on_by_itself_once_the_command_is_no_longer_refused(
 #[tokio::test(start_paused = true)]
 async fn an_application_that_was_restarted_is_asked_at_once() {
     let world = World::new().await;
-    world.app.then([Act::Answer(200, "")].into_iter().chain(refusals(3)));
+    world.app.then([ScriptedResponse::Answer(200, "")].into_iter().chain(refusals(3)));
     let agent = world.start();
     world.command("a", "1").await;
     world.command("b", "2").await;
@@ -82,7 +82,7 @@ async fn an_application_that_was_restarted_is_asked_at_once() {
 #[tokio::test(start_paused = true)]
 async fn one_that_restarts_while_it_is_given_time_is_rebuilt_at_once() {
     let world = World::new().await;
-    world.app.then([Act::Answer(200, "")].into_iter().chain(refusals(2)));
+    world.app.then([ScriptedResponse::Answer(200, "")].into_iter().chain(refusals(2)));
     let agent = world.start();
     world.command("a", "1").await;
     let refused = world.command("b", "2").await;
@@ -98,7 +98,9 @@ async fn one_that_restarts_while_it_is_given_time_is_rebuilt_at_once() {
 #[tokio::test(start_paused = true)]
 async fn a_refused_command_that_then_kills_is_tried_no_more() {
     let world = World::new().await;
-    world.app.then([Act::Answer(200, "")].into_iter().chain(refusals(3)).chain([Act::Lost]));
+    world.app.then(
+        [ScriptedResponse::Answer(200, "")].into_iter().chain(refusals(3)).chain([ScriptedResponse::Lost]),
+    );
     let agent = world.start();
     world.command("a", "1").await;
     world.command("b", "2").await;
@@ -118,7 +120,7 @@ async fn a_refused_command_that_then_kills_is_tried_no_more() {
 #[tokio::test(start_paused = true)]
 async fn a_refusal_that_comes_late_is_in_doubt() {
     let world = World::new().await;
-    let late = |ms| Act::Late(503, Duration::from_millis(ms));
+    let late = |ms| ScriptedResponse::Late(503, Duration::from_millis(ms));
     world.app.then([late(900), late(1000)]);
     let agent = world.start();
     let position = world.command("a", "1").await;
@@ -133,7 +135,7 @@ async fn a_refusal_that_comes_late_is_in_doubt() {
 #[tokio::test(start_paused = true)]
 async fn what_is_refused_late_each_time_halts_and_is_tried_again_after_a_while() {
     let world = World::new().await;
-    world.app.then((0..MOST).map(|_| Act::Late(503, Duration::from_secs(1))));
+    world.app.then((0..MOST).map(|_| ScriptedResponse::Late(503, Duration::from_secs(1))));
     let agent = world.start();
     let position = world.command("a", "1").await;
     for doubts in 1..=MOST {
@@ -149,16 +151,16 @@ async fn what_is_refused_late_each_time_halts_and_is_tried_again_after_a_while()
 #[tokio::test(start_paused = true)]
 async fn what_is_never_taken_is_overdue_after_a_while() {
     let world = World::new().await;
-    world.app.then((0..1_000).map(|_| Act::Answer(429, "")));
+    world.app.then((0..1_000).map(|_| ScriptedResponse::Answer(429, "")));
     let agent = world.start();
     agent.until(|p| p.state == State::Running).await;
     world.command("a", "1").await;
     let begun = Instant::now();
-    let refusing = |reason: &'static str| move |p: &Progress| matches!(&p.application, Application::Refusing(t) if t.reason == reason);
+    let refusing = |reason: &'static str| move |p: &Progress| matches!(&p.application, ApplicationHealth::Refusing(t) if t.reason == reason);
     agent.until(refusing("ApplicationNotProcessing")).await;
     let overdue = agent.until(refusing("ApplicationOverdue")).await;
     assert!((30..40).contains(&begun.elapsed().as_secs()), "{:?}", begun.elapsed());
-    let Application::Refusing(trouble) = overdue.application else { panic!("{overdue:?}") };
+    let ApplicationHealth::Refusing(trouble) = overdue.application else { panic!("{overdue:?}") };
     assert!(
         trouble.message.contains("position 1 ") && trouble.message.contains("429"),
         "{}",
@@ -166,14 +168,14 @@ async fn what_is_never_taken_is_overdue_after_a_while() {
     );
     tokio::time::sleep(Duration::from_secs(3600)).await;
     let later = agent.handle.progress().borrow().clone();
-    assert_eq!((later.state, later.application), (State::Running, Application::Refusing(trouble)));
+    assert_eq!((later.state, later.application), (State::Running, ApplicationHealth::Refusing(trouble)));
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_application_that_does_not_know_who_delivers_yet_misses_nothing() {
     let world = World::new().await;
     world.app.give_credentials();
-    world.app.then((0..3).map(|_| Act::Answer(401, "")));
+    world.app.then((0..3).map(|_| ScriptedResponse::Answer(401, "")));
     let agent = world.start();
     let status = async |id: &str| {
         let position = world.command(id, "1").await;
@@ -184,18 +186,18 @@ async fn an_application_that_does_not_know_who_delivers_yet_misses_nothing() {
     };
     let (first, applied) = status("a").await;
     assert_eq!((applied, world.app.positions()), (200, vec![first.0; 4]));
-    world.app.then([Act::Answer(401, "")]);
+    world.app.then([ScriptedResponse::Answer(401, "")]);
     assert_eq!(status("b").await.1, 401, "it knows them by now: this is its answer");
     world.app.change_credentials();
-    world.app.then([Act::Answer(401, "")]);
+    world.app.then([ScriptedResponse::Answer(401, "")]);
     assert_eq!(status("c").await.1, 200, "it knows those of before");
-    world.app.then([Act::Answer(401, ""), Act::Answer(401, "")]);
+    world.app.then([ScriptedResponse::Answer(401, ""), ScriptedResponse::Answer(401, "")]);
     assert_eq!(status("d").await.1, 401, "it refuses both");
 
     // One that never knows them is believed in the end.
     let world = World::new().await;
     world.app.give_credentials();
-    world.app.then((0..1000).map(|_| Act::Answer(401, "")));
+    world.app.then((0..1000).map(|_| ScriptedResponse::Answer(401, "")));
     let (agent, begun) = (world.start(), Instant::now());
     let told = agent.handle.resolved(world.command("a", "1").await).await.unwrap();
     assert!(matches!(&told, Resolution::Applied { outcome } if outcome.status == 401), "{told:?}");

@@ -1,7 +1,7 @@
 //! Settings entries that follow the first take effect at their position, in every replica alike, replayed or not.
 
 use bytes::Bytes;
-use decree_sidecar::app::scripted::Act;
+use decree_sidecar::app::scripted::ScriptedResponse;
 use decree_sidecar::replica::Resolution;
 use decree_wire::control::Control;
 use decree_wire::heartbeat::State;
@@ -23,7 +23,7 @@ async fn the_digest_covers_what_they_say_from_there_on() {
     let mut digests = vec![];
     for (first, second) in [("x", "y"), ("x", "z"), ("other", "y")] {
         let folder = tempfile::tempdir().unwrap();
-        world.app.then([Act::Answer(200, first), Act::Answer(200, second)]);
+        world.app.then([ScriptedResponse::Answer(200, first), ScriptedResponse::Answer(200, second)]);
         let agent = world.start_as(false, folder.path());
         digests.push(agent.at(last).await.digest.unwrap().hash);
         agent.stop().await;
@@ -40,16 +40,20 @@ async fn as_many_attempts_as_they_say_and_the_same_digest_after_a_replay() {
     world
         .control(class(ClassSettings { max_attempts: 5, idempotent: true, ..ClassSettings::default() }))
         .await;
-    world.app.then([Act::Answer(200, "1"), Act::Lost, Act::Answer(200, "one")]);
+    world.app.then([
+        ScriptedResponse::Answer(200, "1"),
+        ScriptedResponse::Lost,
+        ScriptedResponse::Answer(200, "one"),
+    ]);
     let second = world.command("b", "2").await;
     let before = agent.at(second).await;
     assert_eq!(before.tally.doubts, 1);
     // The answer of the idempotent one may be another after a rebuild: it counts for nothing.
-    world.app.then([Act::Answer(200, "1"), Act::Answer(200, "another")]);
+    world.app.then([ScriptedResponse::Answer(200, "1"), ScriptedResponse::Answer(200, "another")]);
     world.restart_application(2);
     let after = agent.until(|p| p.tally.rebuilds == 1 && p.state == State::Running && p.caught_up()).await;
     assert_eq!((after.digest, after.suspicion), (before.digest, None));
-    world.app.then((0..5).map(|_| Act::Answer(500, "")));
+    world.app.then((0..5).map(|_| ScriptedResponse::Answer(500, "")));
     world.command("poison", "3").await;
     let trouble = agent.halted().await;
     assert!(trouble.message.contains("failed 5 times"), "{}", trouble.message);

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use decree_sidecar::app::scripted::Act;
-use decree_sidecar::metrics::Metrics;
-use decree_sidecar::propose::{self, DEFAULT_WAIT, Proposer, Wait};
+use decree_sidecar::app::scripted::ScriptedResponse;
+use decree_sidecar::proposal::{self, DEFAULT_WAIT, Proposer, Wait};
 use decree_sidecar::replica::{Progress, Resolution};
+use decree_sidecar::telemetry::metrics::Metrics;
 use decree_wire::control::Control;
 use decree_wire::document::skips::{Place, Skips, Withheld};
 use decree_wire::heartbeat::{self, CallsFor, State};
@@ -37,8 +37,8 @@ fn goes_on(progress: &Progress) -> bool {
     progress.state == State::Running && progress.caught_up()
 }
 
-fn refusals() -> impl Iterator<Item = Act> {
-    (0..3).map(|_| Act::Answer(500, ""))
+fn refusals() -> impl Iterator<Item = ScriptedResponse> {
+    (0..3).map(|_| ScriptedResponse::Answer(500, ""))
 }
 
 #[tokio::test(start_paused = true)]
@@ -116,7 +116,7 @@ async fn what_is_given_up_is_passed_over_and_its_proposer_is_told() {
     let proposer =
         Proposer::new(engine(), UNDERSTOOD, log, agent.handle.clone(), Metrics::default(), given_up);
     let told = proposer.propose(command("a", "1"), Wait::Applied(DEFAULT_WAIT)).await;
-    assert!(matches!(told, Err(propose::Error::Skipped { of, .. }) if of == deadly), "{told:?}");
+    assert!(matches!(told, Err(proposal::Error::Skipped { of, .. }) if of == deadly), "{told:?}");
     drop(proposer);
     world.skips.send_replace(Skips { skipped: vec![place(deadly)], ..withheld(deadly, 7) });
     agent.until(|p| says(p, deadly, 7, false)).await;
@@ -171,7 +171,7 @@ async fn who_has_applied_it_is_known_when_its_outcome_is_no_longer_kept() {
 #[tokio::test(start_paused = true)]
 async fn nothing_is_said_while_it_is_being_delivered() {
     let world = World::new().await;
-    world.app.then([Act::Hang]);
+    world.app.then([ScriptedResponse::Hang]);
     let agent = world.start();
     let slow = world.command("a", "1").await;
     let next = world.command("b", "2").await;

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use decree_sidecar::log::{Log, NewEntry};
-use decree_sidecar::metrics::Metrics;
-use decree_sidecar::propose::{DEFAULT_WAIT, Proposer, Wait};
+use decree_sidecar::proposal::{DEFAULT_WAIT, Proposer, Wait};
 use decree_sidecar::replica::Resolution;
+use decree_sidecar::telemetry::metrics::Metrics;
 use decree_wire::command::Command;
 use decree_wire::control::Control;
 use decree_wire::entry::Body;

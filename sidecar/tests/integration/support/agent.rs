@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use decree_sidecar::app::App;
+use decree_sidecar::app::instance::InstanceDetector;
+use decree_sidecar::app::instance::scripted::ScriptedDetector;
 use decree_sidecar::app::scripted::ScriptedApp;
-use decree_sidecar::life::Life;
-use decree_sidecar::life::scripted::ScriptedLife;
 use decree_sidecar::log::memory::MemoryLog;
 use decree_sidecar::log::{Log, NewEntry};
 use decree_sidecar::replica::{Config, Handle, Progress, Replica};
@@ -58,7 +58,7 @@ pub(crate) fn identity(id: &str) -> Identity {
 pub(crate) struct World {
     pub(crate) log: MemoryLog,
     pub(crate) app: Arc<ScriptedApp>,
-    pub(crate) life: Arc<ScriptedLife>,
+    pub(crate) life: Arc<ScriptedDetector>,
     pub(crate) cluster: watch::Sender<String>,
     pub(crate) expected: watch::Sender<Option<Incarnation>>,
     pub(crate) skips: watch::Sender<Skips>,
@@ -76,7 +76,7 @@ impl World {
         Self {
             log,
             app: Arc::new(ScriptedApp::default()),
-            life: Arc::new(ScriptedLife::new(1)),
+            life: Arc::new(ScriptedDetector::new(1)),
             cluster: watch::Sender::new("cluster".into()),
             expected: watch::Sender::new(Some(Incarnation("memory-1".into()))),
             skips: watch::Sender::default(),
@@ -119,7 +119,11 @@ impl World {
     }
 
     /// With an application that is its own life.
-    pub(crate) fn start_living<A: App + Life + 'static>(&self, app: &Arc<A>, state: &Path) -> Agent {
+    pub(crate) fn start_living<A: App + InstanceDetector + 'static>(
+        &self,
+        app: &Arc<A>,
+        state: &Path,
+    ) -> Agent {
         self.open(Restart::Container, false, state, app.clone(), app.clone())
     }
 
@@ -133,7 +137,7 @@ impl World {
         replicates: bool,
         state: &Path,
         app: Arc<dyn App>,
-        life: Arc<dyn Life>,
+        life: Arc<dyn InstanceDetector>,
     ) -> Agent {
         let config = Config {
             engine: engine(),

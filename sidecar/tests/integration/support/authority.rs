@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use decree_sidecar::peers::identity::{Identity, Material, Scope};
+use decree_sidecar::backend::raft::peers::identity::{Identity, Material, Scope};
 use decree_wire::identity::Peer;
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,

@@ -1,6 +1,6 @@
 //! A client that does not care who answers.
 
-use decree_sidecar::peers::identity::Material;
+use decree_sidecar::backend::raft::peers::identity::Material;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::ring::default_provider;
 use rustls::pki_types::pem::PemObject;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use decree_sidecar::peers::identity::Material;
+use decree_sidecar::backend::raft::peers::identity::Material;
 use decree_wire::member::{self, path};
 use http::Request;
 use http_body_util::{BodyExt, Full};

@@ -1,0 +1,88 @@
+//! Sidecar injection: computes the patch that turns a labeled pod into an agent, or the reason to refuse it.
+//!
+//! ```text
+//!  pod ─▶ selection ─▶ injection ─▶ patch ◀─ container, volumes, ports, metadata
+//!            │ └─────▶ skip or refusal
+//!            └─ inspects volumes, the liveness probe and the preStop hook
+//! ```
+//! No I/O. The webhook supplies the inputs and returns the result to the API server.
+
+pub mod container;
+pub mod injection;
+pub mod liveness;
+pub mod metadata;
+pub mod patch;
+pub mod persistence;
+pub mod pinned;
+pub mod ports;
+mod pre_stop;
+mod quantity;
+pub mod rejection;
+pub mod select;
+pub mod sidecar;
+pub mod volumes;
+
+use std::borrow::Borrow;
+
+use decree_crds::DecisionEngine;
+use json_patch::Patch;
+use k8s_openapi::api::core::v1::Pod;
+
+use injection::Injection;
+use rejection::Refusal;
+use select::{Decision, Skip};
+use sidecar::Sidecar;
+
+/// The admission result for a pod.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Answer {
+    /// The pod is admitted unchanged.
+    Unchanged(Skip),
+    /// The pod is rejected.
+    Refused(Refusal),
+    /// The sidecar is injected.
+    Injected {
+        /// The injection parameters.
+        injection: Box<Injection>,
+        /// The JSON patch to apply.
+        patch: Patch,
+    },
+    /// The pod is already injected, but another webhook has since changed how it must be restarted.
+    Amended {
+        /// The patch that updates the pod's injection status.
+        patch: Patch,
+    },
+}
+
+impl Answer {
+    /// The label value for metrics and logs.
+    #[must_use]
+    pub fn reason(&self) -> &'static str {
+        match self {
+            Self::Unchanged(skip) => skip.reason(),
+            Self::Refused(refusal) => refusal.reason(),
+            Self::Injected { .. } => "injected",
+            Self::Amended { .. } => "amended",
+        }
+    }
+}
+
+/// Decides how to admit a new pod in `namespace`, given that namespace's `engines`.
+///
+/// `installed` holds the default sidecar settings from the operator's installation.
+pub fn answer<E: Borrow<DecisionEngine>>(
+    pod: &Pod,
+    namespace: &str,
+    engines: &[E],
+    installed: &Sidecar,
+) -> Answer {
+    match select::select(pod, namespace, engines, installed) {
+        Decision::Skip(skip) => Answer::Unchanged(skip),
+        Decision::Refuse(refusal) => Answer::Refused(refusal),
+        Decision::Inject(injection) => {
+            let patch = patch::patch(pod, &injection);
+            Answer::Injected { injection, patch }
+        }
+        Decision::Amend(status) => Answer::Amended { patch: patch::amend(pod, &status) },
+    }
+}

@@ -1,0 +1,158 @@
+//! Builds the sidecar container and chooses its position among the init containers.
+
+use decree_wire::pod::{self, env, path, port};
+use k8s_openapi::api::core::v1::{
+    Capabilities, Container, ContainerPort, EnvVar, EnvVarSource, ExecAction, HTTPGetAction, Lifecycle,
+    LifecycleHandler, ObjectFieldSelector, Pod, Probe, SeccompProfile, SecurityContext,
+};
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+
+use super::injection::Injection;
+use super::liveness::LivenessMode;
+use super::volumes;
+
+/// Service mesh proxies. If one runs as a native sidecar, the pod's traffic is refused until it has started.
+pub const MESH: [&str; 2] = ["istio-proxy", "linkerd-proxy"];
+
+/// The sidecar's index among the init containers: after any mesh proxy, otherwise first.
+#[must_use]
+pub fn place(pod: &Pod) -> usize {
+    let init = pod.spec.as_ref().and_then(|spec| spec.init_containers.as_deref()).unwrap_or_default();
+    init.iter().rposition(|container| MESH.contains(&container.name.as_str())).map_or(0, |mesh| mesh + 1)
+}
+
+/// Builds a native sidecar container that meets the `restricted` Pod Security Standard.
+#[must_use]
+pub fn container(injection: &Injection) -> Container {
+    Container {
+        name: pod::CONTAINER.to_owned(),
+        image: Some(injection.sidecar.image.clone()),
+        image_pull_policy: Some(injection.sidecar.pull_policy.clone()),
+        restart_policy: Some("Always".to_owned()),
+        env: Some(environment(injection)),
+        ports: Some(ports(injection)),
+        resources: Some(injection.sidecar.resources.clone()),
+        startup_probe: Some(startup_probe()),
+        // The threshold is generous because a mesh proxy may serve this probe, and may still be waiting for
+        // earlier containers' images. A restart at that point is harmless, and a hung sidecar must not hang
+        // for long.
+        liveness_probe: Some(Probe { failure_threshold: Some(6), ..probe("/livez", 10) }),
+        readiness_probe: Some(Probe { failure_threshold: Some(2), ..probe("/readyz", 1) }),
+        lifecycle: Some(Lifecycle { pre_stop: Some(pre_stop()), ..Lifecycle::default() }),
+        security_context: Some(restricted(injection.sidecar.user)),
+        volume_mounts: Some(volumes::of_sidecar(injection.member, injection.sidecar.volume.as_deref())),
+        ..Container::default()
+    }
+}
+
+fn ports(injection: &Injection) -> Vec<ContainerPort> {
+    let peers = injection.member.then(|| exposed("decree-peers", port::PEERS));
+    let both = [exposed("decree-health", port::HEALTH), exposed("decree-http", port::REPLICATE)];
+    both.into_iter().chain(peers).collect()
+}
+
+fn environment(injection: &Injection) -> Vec<EnvVar> {
+    let mut variables = vec![
+        from_field(env::POD, "metadata.name"),
+        from_field(env::UID, "metadata.uid"),
+        from_field(env::NAMESPACE, "metadata.namespace"),
+        from_field(env::IP, "status.podIP"),
+        literal(env::CLASS, &injection.class),
+        literal(env::APP_PORT, &injection.pinned.port.to_string()),
+        literal(env::VERSION, &injection.version.to_string()),
+        literal(env::RESTART, injection.guard.restart().as_str()),
+    ];
+    if let Some(path) = &injection.pinned.path {
+        variables.push(literal(env::APPLY_PATH, path));
+    }
+    if let Some(bytes) = injection.state_limit.filter(|_| injection.member) {
+        variables.push(literal(env::STATE_LIMIT, &bytes.to_string()));
+    }
+    if let Some(seconds) = injection.grace {
+        variables.push(literal(env::GRACE, &seconds.to_string()));
+    }
+    if injection.linger > 0 {
+        variables.push(literal(env::LINGER, &injection.linger.to_string()));
+    }
+    if let LivenessMode::Sidecar { check: Some(check), .. } = &injection.guard {
+        let check = serde_json::to_string(check).expect("a liveness check always serializes to JSON");
+        variables.push(literal(env::LIVENESS, &check));
+    }
+    variables
+}
+
+/// A literal variable. Escapes `$`, because the kubelet would expand `$(NAME)`.
+fn literal(name: &str, value: &str) -> EnvVar {
+    EnvVar { name: name.to_owned(), value: Some(value.replace('$', "$$")), value_from: None }
+}
+
+fn from_field(name: &str, path: &str) -> EnvVar {
+    let field = ObjectFieldSelector { field_path: path.to_owned(), ..ObjectFieldSelector::default() };
+    let source = EnvVarSource { field_ref: Some(field), ..EnvVarSource::default() };
+    EnvVar { name: name.to_owned(), value: None, value_from: Some(source) }
+}
+
+fn exposed(name: &str, port: u16) -> ContainerPort {
+    ContainerPort {
+        name: Some(name.to_owned()),
+        container_port: i32::from(port),
+        protocol: Some("TCP".to_owned()),
+        ..ContainerPort::default()
+    }
+}
+
+/// The startup probe. It checks `/livez`, which has no external dependencies, because the pod's startup waits
+/// for it.
+///
+/// This is an exec probe: a mesh routes HTTP probes through its proxy, which may itself be waiting for this
+/// container.
+fn startup_probe() -> Probe {
+    Probe {
+        exec: Some(exec_sidecar(pod::ALIVE)),
+        period_seconds: Some(1),
+        // Slightly longer than the probe command's own timeout.
+        timeout_seconds: Some(5),
+        failure_threshold: Some(15),
+        ..Probe::default()
+    }
+}
+
+fn probe(path: &str, period: i32) -> Probe {
+    Probe {
+        http_get: Some(HTTPGetAction {
+            path: Some(path.to_owned()),
+            port: IntOrString::Int(i32::from(port::HEALTH)),
+            ..HTTPGetAction::default()
+        }),
+        period_seconds: Some(period),
+        timeout_seconds: Some(2),
+        ..Probe::default()
+    }
+}
+
+/// Draining starts in `preStop`, because a native sidecar gets SIGTERM last, possibly with only two seconds
+/// left.
+fn pre_stop() -> LifecycleHandler {
+    LifecycleHandler { exec: Some(exec_sidecar(pod::PRE_STOP)), ..LifecycleHandler::default() }
+}
+
+/// Runs the sidecar binary as a second process with `argument`.
+fn exec_sidecar(argument: &str) -> ExecAction {
+    ExecAction { command: Some(vec![path::PROGRAM.to_owned(), argument.to_owned()]) }
+}
+
+fn restricted(user: Option<i64>) -> SecurityContext {
+    SecurityContext {
+        run_as_non_root: Some(true),
+        run_as_user: user,
+        run_as_group: user,
+        read_only_root_filesystem: Some(true),
+        allow_privilege_escalation: Some(false),
+        capabilities: Some(Capabilities { add: None, drop: Some(vec!["ALL".to_owned()]) }),
+        seccomp_profile: Some(SeccompProfile {
+            type_: "RuntimeDefault".to_owned(),
+            ..SeccompProfile::default()
+        }),
+        ..SecurityContext::default()
+    }
+}

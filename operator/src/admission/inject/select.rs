@@ -1,0 +1,267 @@
+//! Selects a pod's engine, class and application container, and checks that the pod can be injected.
+
+use std::borrow::Borrow;
+
+use decree_crds::engine::agents::Agent;
+use decree_crds::{DecisionEngine, labels};
+use decree_wire::pod;
+use decree_wire::probe::Restart;
+use k8s_openapi::api::core::v1::{Container, Pod, PodSpec, ResourceRequirements};
+use kube::ResourceExt;
+
+use super::container::MESH;
+use super::injection::Injection;
+use super::liveness::{LivenessMode, guard};
+use super::metadata::Status;
+use super::persistence::{SurvivingVolumes, outliving};
+use super::pinned::Pinned;
+use super::pre_stop::linger;
+use super::rejection::Refusal;
+use super::sidecar::{Sidecar, USER, disk_for_state, limits_disk, with_disk};
+use super::volumes;
+
+/// The action to take for a pod.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Decision {
+    /// Admit the pod unchanged.
+    Skip(Skip),
+    /// Reject the pod.
+    Refuse(Refusal),
+    /// Inject the sidecar.
+    Inject(Box<Injection>),
+    /// The pod is already injected, but its restart mode is outdated. Replace its status with this one.
+    Amend(Box<Status>),
+}
+
+/// The reason a pod is left unchanged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Skip {
+    /// The pod has no engine label.
+    NotLabelled,
+    /// The pod already has its sidecar: the webhook was reinvoked.
+    AlreadyInjected,
+}
+
+impl Skip {
+    /// The label value for metrics and logs.
+    #[must_use]
+    pub fn reason(self) -> &'static str {
+        match self {
+            Self::NotLabelled => "NotLabelled",
+            Self::AlreadyInjected => "AlreadyInjected",
+        }
+    }
+}
+
+/// Chooses the action for a new pod in `namespace`, given that namespace's `engines`.
+pub fn select<E: Borrow<DecisionEngine>>(
+    pod: &Pod,
+    namespace: &str,
+    engines: &[E],
+    installed: &Sidecar,
+) -> Decision {
+    let Some(wanted) = pod.labels().get(labels::ENGINE) else { return Decision::Skip(Skip::NotLabelled) };
+    let named = engines.iter().map(Borrow::borrow).find(|engine| engine.name_any() == *wanted);
+    let Some(engine) = named else {
+        let mut engines: Vec<_> = engines.iter().map(|engine| engine.borrow().name_any()).collect();
+        engines.sort();
+        let (wanted, namespace) = (wanted.clone(), namespace.to_owned());
+        return Decision::Refuse(Refusal::UnknownEngine { wanted, namespace, engines });
+    };
+    of_engine(pod, engine, installed).unwrap_or_else(Decision::Refuse)
+}
+
+fn of_engine(pod: &Pod, engine: &DecisionEngine, installed: &Sidecar) -> Result<Decision, Refusal> {
+    let spec = pod.spec.clone().unwrap_or_default();
+    let agent = class(pod, engine)?;
+    if has_container(&spec) {
+        let ours = |status: &Status| status.engine == engine.name_any() && status.class == agent.class;
+        let status = Status::of(pod).filter(ours).ok_or(Refusal::ContainerTaken)?;
+        return recheck_injected(&spec, engine, agent, &status);
+    }
+    let version = version(pod)?;
+    let application = application(&spec, engine, agent)?;
+    check_platform(pod, &spec)?;
+    check_conflicts(&spec, application)?;
+    let mut sidecar = installed.overlaid(&engine.spec.sidecar);
+    let pinned = Pinned::new(agent, &application.name, &sidecar);
+    check_state_volume(&spec, engine, sidecar.volume.as_deref())?;
+    if spec.resources.is_some() && engine.spec.sidecar.resources.is_none() {
+        // Pod-level resources cover the sidecar too. Adding container-level ones could make the pod invalid.
+        sidecar.resources = ResourceRequirements::default();
+    }
+    let state_limit = state_limit(&spec, &mut sidecar);
+    if spec.security_context.as_ref().and_then(|context| context.run_as_user) == Some(0) {
+        // Do not let the sidecar inherit root. A pod that may run as root may use any UID, even if the
+        // cluster assigns them.
+        sidecar.user = Some(USER);
+    }
+    Ok(Decision::Inject(Box::new(Injection {
+        engine: engine.name_any(),
+        class: agent.class.clone(),
+        version,
+        application: application.name.clone(),
+        replicated: agent.replicate.is_some().then_some(agent.app.port),
+        member: engine.spec.consensus_group.is_some(),
+        // Kubernetes treats a negative value as one second.
+        grace: spec.termination_grace_period_seconds.map(|seconds| u64::try_from(seconds).unwrap_or(1)),
+        linger: linger(application),
+        guard: guard(&spec, application, &surviving_volumes(&spec, application, engine, agent)?),
+        pinned,
+        claim: sidecar.volume.as_ref().and_then(|volume| volumes::claim(&spec, volume)),
+        state_limit,
+        sidecar,
+    })))
+}
+
+/// Checks that the volume for the sidecar's state exists and that no other container mounts it.
+fn check_state_volume(spec: &PodSpec, engine: &DecisionEngine, volume: Option<&str>) -> Result<(), Refusal> {
+    let Some(volume) = volume else { return Ok(()) };
+    let (engine, volume) = (engine.name_any(), volume.to_owned());
+    if !spec.volumes.iter().flatten().any(|known| known.name == volume) {
+        return Err(Refusal::SidecarVolumeMissing { engine, volume });
+    }
+    let mounts = |container: &&Container| {
+        container.volume_mounts.iter().flatten().any(|mount| mount.name == volume)
+            || container.volume_devices.iter().flatten().any(|device| device.name == volume)
+    };
+    match all_containers(spec).find(mounts) {
+        Some(container) => {
+            Err(Refusal::SidecarVolumeShared { engine, volume, container: container.name.clone() })
+        }
+        None => Ok(()),
+    }
+}
+
+/// The size limit for the sidecar's state in bytes, or `None` to use the volume's capacity.
+///
+/// If any container has an ephemeral storage limit, this also gives the sidecar one that fits its state,
+/// unless one is configured.
+fn state_limit(spec: &PodSpec, sidecar: &mut Sidecar) -> Option<u64> {
+    let volume = volumes::state_limit(spec, sidecar.volume.as_deref())?;
+    if all_containers(spec).any(limits_disk) {
+        with_disk(&mut sidecar.resources, volume);
+    }
+    Some(disk_for_state(&sidecar.resources).map_or(volume, |left| left.min(volume)))
+}
+
+/// Rechecks an injected pod, because another webhook may have changed it, for example by adding a volume.
+fn recheck_injected(
+    spec: &PodSpec,
+    engine: &DecisionEngine,
+    agent: &Agent,
+    status: &Status,
+) -> Result<Decision, Refusal> {
+    let application = spec.containers.iter().find(|container| container.name == status.application);
+    let Some(application) = application else { return Ok(Decision::Skip(Skip::AlreadyInjected)) };
+    Ok(match guard(spec, application, &surviving_volumes(spec, application, engine, agent)?) {
+        LivenessMode::User { because } if status.restart == Restart::Container => {
+            Decision::Amend(Box::new(Status {
+                restart: Restart::Pod,
+                because: Some(because),
+                ..status.clone()
+            }))
+        }
+        LivenessMode::User { .. } | LivenessMode::Sidecar { .. } => Decision::Skip(Skip::AlreadyInjected),
+    })
+}
+
+/// The application's volumes that survive a container restart. Refuses the pod if any outlives the pod.
+fn surviving_volumes(
+    spec: &PodSpec,
+    application: &Container,
+    engine: &DecisionEngine,
+    agent: &Agent,
+) -> Result<SurvivingVolumes, Refusal> {
+    let outliving = outliving(spec, application, &agent.app.scratch);
+    if outliving.pod.is_empty() {
+        return Ok(outliving);
+    }
+    let (container, engine) = (application.name.clone(), engine.name_any());
+    Err(Refusal::OutlivingVolume { container, engine, volumes: outliving.pod })
+}
+
+fn class<'a>(pod: &Pod, engine: &'a DecisionEngine) -> Result<&'a Agent, Refusal> {
+    let agents = engine.spec.agents.as_slice();
+    let classes = || agents.iter().map(|agent| agent.class.clone()).collect();
+    match (pod.labels().get(labels::CLASS), agents) {
+        (None, [only]) => Ok(only),
+        (None, _) => Err(Refusal::MissingClass { engine: engine.name_any(), classes: classes() }),
+        (Some(wanted), _) => agents.iter().find(|agent| agent.class == *wanted).ok_or_else(|| {
+            Refusal::UnknownClass { engine: engine.name_any(), wanted: wanted.clone(), classes: classes() }
+        }),
+    }
+}
+
+fn version(pod: &Pod) -> Result<u32, Refusal> {
+    let Some(value) = pod.annotations().get(labels::VERSION) else { return Ok(1) };
+    let version = value.parse().ok().filter(|version| *version >= 1);
+    version.ok_or_else(|| Refusal::InvalidVersion { value: value.clone() })
+}
+
+fn application<'a>(
+    spec: &'a PodSpec,
+    engine: &DecisionEngine,
+    agent: &Agent,
+) -> Result<&'a Container, Refusal> {
+    // A mesh proxy is never the application, whether or not it is a native sidecar.
+    let candidates: Vec<_> =
+        spec.containers.iter().filter(|container| !MESH.contains(&container.name.as_str())).collect();
+    let (engine, class) = (engine.name_any(), agent.class.clone());
+    let containers = candidates.iter().map(|container| container.name.clone()).collect();
+    match (&agent.app.container, candidates.as_slice()) {
+        (None, &[only]) => Ok(only),
+        (None, _) => Err(Refusal::ContainerNotNamed { engine, class, containers }),
+        (Some(wanted), candidates) => {
+            let found = candidates.iter().find(|container| container.name == *wanted).copied();
+            found.ok_or_else(|| Refusal::NoSuchContainer {
+                engine,
+                class,
+                wanted: wanted.clone(),
+                containers,
+            })
+        }
+    }
+}
+
+fn check_platform(pod: &Pod, spec: &PodSpec) -> Result<(), Refusal> {
+    // The kubelet runs a static pod from its manifest file. The API server only sees a mirror pod.
+    if pod.annotations().contains_key(labels::MIRROR) {
+        return Err(Refusal::StaticPod);
+    }
+    let selected = spec.node_selector.as_ref().and_then(|labels| labels.get(labels::OS)).map(String::as_str);
+    let stated = spec.os.as_ref().map(|os| os.name.as_str());
+    if stated.or(selected) == Some("windows") {
+        return Err(Refusal::Windows);
+    }
+    Ok(())
+}
+
+fn check_conflicts(spec: &PodSpec, application: &Container) -> Result<(), Refusal> {
+    if spec.host_network == Some(true) {
+        return Err(Refusal::HostNetwork);
+    }
+    for container in all_containers(spec) {
+        let mut ports = container.ports.iter().flatten().map(|port| port.container_port);
+        if let Some(port) = ports.find(|port| pod::port::ALL.iter().any(|own| i32::from(*own) == *port)) {
+            return Err(Refusal::PortTaken { container: container.name.clone(), port });
+        }
+    }
+    let mut names = spec.volumes.iter().flatten().map(|volume| &volume.name);
+    if let Some(volume) = names.find(|name| volumes::NAMES.contains(&name.as_str())) {
+        return Err(Refusal::VolumeTaken { volume: volume.clone() });
+    }
+    let mut mounts = application.volume_mounts.iter().flatten();
+    if mounts.any(|mount| mount.mount_path.trim_end_matches('/') == pod::path::RUN) {
+        return Err(Refusal::MountTaken { container: application.name.clone() });
+    }
+    Ok(())
+}
+
+fn has_container(spec: &PodSpec) -> bool {
+    all_containers(spec).any(|container| container.name == pod::CONTAINER)
+}
+
+fn all_containers(spec: &PodSpec) -> impl Iterator<Item = &Container> {
+    spec.init_containers.iter().flatten().chain(&spec.containers)
+}

@@ -1,0 +1,140 @@
+//! The sidecar's image and resources: installation defaults, overridden per engine.
+
+use std::collections::BTreeMap;
+
+use decree_crds::engine::sidecar::Sidecar as Spec;
+use k8s_openapi::api::core::v1::{Container, ResourceRequirements};
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+
+use super::quantity::bytes;
+
+/// The configurable settings of the injected container.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Sidecar {
+    /// The container image.
+    pub image: String,
+    /// The image pull policy.
+    pub pull_policy: String,
+    /// Resource requests and limits.
+    pub resources: ResourceRequirements,
+    /// The pod volume for the sidecar's state, or `None` for an injected `emptyDir`.
+    pub volume: Option<String>,
+    /// The UID and GID to run as, or `None` to let the cluster assign them.
+    pub user: Option<i64>,
+}
+
+/// The UID and GID of the sidecar image.
+pub const USER: i64 = 65_532;
+
+/// The resource under which the kubelet accounts for `emptyDir` volumes, logs and writable container layers.
+const DISK: &str = "ephemeral-storage";
+const MIB: u64 = 1 << 20;
+/// Disk space reserved for the sidecar's log output.
+const LOG_OUTPUT_BYTES: u64 = 64 * MIB;
+
+impl Sidecar {
+    /// Settings for `image` with the default pull policy and resources.
+    #[must_use]
+    pub fn new(image: impl Into<String>) -> Self {
+        let (pull_policy, resources) = ("IfNotPresent".to_owned(), default_resources());
+        Self { image: image.into(), pull_policy, resources, volume: None, user: Some(USER) }
+    }
+
+    /// Applies an engine's overrides to these settings.
+    #[must_use]
+    pub fn overlaid(&self, spec: &Spec) -> Self {
+        let Spec { image, resources, volume } = spec;
+        Self {
+            image: image.clone().filter(|image| !image.is_empty()).unwrap_or_else(|| self.image.clone()),
+            pull_policy: self.pull_policy.clone(),
+            // Replace as a whole: an engine's request could exceed a default limit, making the pod invalid.
+            resources: resources
+                .clone()
+                .filter(|own| *own != ResourceRequirements::default())
+                .unwrap_or_else(|| self.resources.clone()),
+            volume: volume.as_ref().map(|volume| volume.name.clone()),
+            user: self.user,
+        }
+    }
+}
+
+/// Adds an ephemeral storage request and limit for `state` bytes plus log output. Existing values are kept.
+///
+/// The kubelet limits a pod to the sum of its containers' limits. If another container has one and the
+/// sidecar does not, the growing log would get the pod evicted.
+pub fn with_disk(resources: &mut ResourceRequirements, state: u64) {
+    let chosen = |all: &Option<BTreeMap<String, Quantity>>| bytes(all.as_ref()?.get(DISK)?);
+    let (limit, request) = (chosen(&resources.limits), chosen(&resources.requests));
+    let entry = |all: &mut Option<BTreeMap<String, Quantity>>, bytes: u64| {
+        let value = || Quantity(format!("{}Mi", bytes.div_ceil(MIB)));
+        all.get_or_insert_default().entry(DISK.to_owned()).or_insert_with(value);
+    };
+    // A request above the limit makes the pod invalid, whichever of the two the user set.
+    entry(&mut resources.limits, state.saturating_add(LOG_OUTPUT_BYTES).max(request.unwrap_or(0)));
+    if limit.is_none_or(|limit| limit >= LOG_OUTPUT_BYTES) {
+        // Without this, the request would default to the limit.
+        entry(&mut resources.requests, LOG_OUTPUT_BYTES);
+    }
+}
+
+/// The bytes that the sidecar's ephemeral storage limit leaves for its state, or `None` if it has no limit.
+#[must_use]
+pub fn disk_for_state(resources: &ResourceRequirements) -> Option<u64> {
+    let limit = bytes(resources.limits.as_ref()?.get(DISK)?)?;
+    // The state gets at least half of a small limit.
+    Some(limit.saturating_sub(LOG_OUTPUT_BYTES).max(limit / 2))
+}
+
+/// Whether `container` has an ephemeral storage limit.
+#[must_use]
+pub fn limits_disk(container: &Container) -> bool {
+    let limits = container.resources.as_ref().and_then(|resources| resources.limits.as_ref());
+    limits.is_some_and(|limits| limits.contains_key(DISK))
+}
+
+/// Sets requests and limits for both CPU and memory, because a ResourceQuota rejects containers that lack
+/// them.
+fn default_resources() -> ResourceRequirements {
+    ResourceRequirements {
+        requests: Some(quantities(&[("cpu", "20m"), ("memory", "40Mi")])),
+        limits: Some(quantities(&[("cpu", "1"), ("memory", "128Mi")])),
+        ..ResourceRequirements::default()
+    }
+}
+
+fn quantities(of: &[(&str, &str)]) -> BTreeMap<String, Quantity> {
+    of.iter().map(|(name, value)| ((*name).to_owned(), Quantity((*value).to_owned()))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_engine_overrides_what_it_names_and_nothing_else() {
+        let installed = Sidecar::new("decree/sidecar:1");
+        let own = ResourceRequirements {
+            requests: Some(quantities(&[("memory", "256Mi")])),
+            ..ResourceRequirements::default()
+        };
+        let spec = Spec { resources: Some(own.clone()), ..Spec::default() };
+        let overlaid = installed.overlaid(&spec);
+        assert_eq!(overlaid.image, "decree/sidecar:1");
+        assert_eq!(overlaid.resources, own);
+        assert_eq!(installed.overlaid(&Spec::default()), installed);
+        let image = |image: &str| Spec { image: Some(image.into()), ..Spec::default() };
+        assert_eq!(installed.overlaid(&image("own/sidecar:2")).image, "own/sidecar:2");
+        let empty = Spec { resources: Some(ResourceRequirements::default()), ..image("") };
+        assert_eq!(installed.overlaid(&empty), installed, "as examples have it");
+    }
+
+    #[test]
+    fn a_limit_on_disk_space_leaves_the_state_what_its_output_does_not_take() {
+        let left = |limit: &str| {
+            let limits = Some(quantities(&[(DISK, limit)]));
+            disk_for_state(&ResourceRequirements { limits, ..ResourceRequirements::default() })
+        };
+        assert_eq!((left("1088Mi"), left("100Mi")), (Some(1 << 30), Some(50 << 20)));
+        assert_eq!(disk_for_state(&default_resources()), None);
+    }
+}

@@ -1,0 +1,141 @@
+//! Looks up a namespace's engines for the webhook, from the operator's cache or the API server.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use decree_crds::DecisionEngine;
+use kube::runtime::reflector::{ObjectRef, Store};
+use kube::{Api, Client, ResourceExt};
+use tokio::time::timeout;
+
+/// Timeout for the cache to sync, and for one API request.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
+/// Interval for polling the cache's readiness. kube wakes only the most recent of several waiters.
+const SYNC_POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// A failure to look up engines.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The cache has not synced yet, because the operator has just started.
+    #[error("the operator has not loaded the DecisionEngines yet; retry shortly")]
+    NotListed,
+    /// The API request failed or timed out.
+    #[error("cannot get the DecisionEngine from the API server")]
+    Unreachable(#[source] Option<kube::Error>),
+}
+
+/// A source of engines.
+#[async_trait]
+pub trait Engines: Send + Sync + fmt::Debug {
+    /// The engines in `namespace`. The result must include `wanted` if it exists, even if it was only just
+    /// created. Other engines may be slightly stale. Must return within seconds.
+    async fn of_namespace(&self, namespace: &str, wanted: &str) -> Result<Vec<Arc<DecisionEngine>>, Error>;
+}
+
+/// Reads the operator's cache, and falls back to the API server on a miss.
+#[derive(Clone)]
+pub struct Cached {
+    store: Store<DecisionEngine>,
+    client: Client,
+}
+
+impl Cached {
+    /// The caller keeps `store` up to date.
+    #[must_use]
+    pub fn new(store: Store<DecisionEngine>, client: Client) -> Self {
+        Self { store, client }
+    }
+
+    /// Waits for the cache to sync. Returns false if its writer was dropped.
+    async fn listed(&self) -> bool {
+        loop {
+            if let Ok(ready) = timeout(SYNC_POLL_INTERVAL, self.store.wait_until_ready()).await {
+                return ready.is_ok();
+            }
+        }
+    }
+
+    async fn asked(&self, namespace: &str, name: &str) -> Result<Option<DecisionEngine>, Error> {
+        let api: Api<DecisionEngine> = Api::namespaced(self.client.clone(), namespace);
+        let asked = timeout(LOOKUP_TIMEOUT, api.get_opt(name)).await;
+        asked.map_err(|_| Error::Unreachable(None))?.map_err(|error| Error::Unreachable(Some(error)))
+    }
+}
+
+#[async_trait]
+impl Engines for Cached {
+    async fn of_namespace(&self, namespace: &str, wanted: &str) -> Result<Vec<Arc<DecisionEngine>>, Error> {
+        if !timeout(LOOKUP_TIMEOUT, self.listed()).await.unwrap_or(false) {
+            return Err(Error::NotListed);
+        }
+        let mut engines = self.store.state_filter(|engine| engine.namespace().as_deref() == Some(namespace));
+        // An engine and its workload are often applied together, faster than the watch delivers the engine.
+        // Refusing the pod would delay it by its controller's backoff.
+        let cached = self.store.get(&ObjectRef::new(wanted).within(namespace)).is_some();
+        if !cached && !wanted.is_empty() {
+            engines.extend(self.asked(namespace, wanted).await?.map(Arc::new));
+        }
+        Ok(engines)
+    }
+}
+
+impl fmt::Debug for Cached {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Cached").field("engines", &self.store.len()).finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kube::runtime::{reflector, watcher};
+
+    use super::*;
+
+    fn cached() -> (Cached, reflector::store::Writer<DecisionEngine>) {
+        let (store, writer) = reflector::store();
+        // Nothing listens on this port, so API requests fail immediately.
+        let nowhere = kube::Config::new("http://127.0.0.1:1".parse().unwrap());
+        (Cached::new(store, Client::try_from(nowhere).unwrap()), writer)
+    }
+
+    fn filled(writer: &mut reflector::store::Writer<DecisionEngine>, engines: &[(&str, &str)]) {
+        writer.apply_watcher_event(&watcher::Event::Init);
+        for (namespace, name) in engines {
+            let engine = serde_json::json!({
+                "apiVersion": "decree.dev/v1alpha1", "kind": "DecisionEngine",
+                "metadata": {"name": name, "namespace": namespace},
+                "spec": {"kafka": {"bootstrapServers": ["k:9092"]}, "agents": []}
+            });
+            writer.apply_watcher_event(&watcher::Event::InitApply(serde_json::from_value(engine).unwrap()));
+        }
+        writer.apply_watcher_event(&watcher::Event::InitDone);
+    }
+
+    #[tokio::test]
+    async fn all_that_wait_for_the_list_are_answered() {
+        let (cached, mut writer) = cached();
+        let waiting: Vec<_> = (0..5)
+            .map(|_| {
+                let cached = cached.clone();
+                tokio::spawn(
+                    async move { cached.of_namespace("shop", "policy").await.map(|found| found.len()) },
+                )
+            })
+            .collect();
+        tokio::time::sleep(Duration::from_millis(20)).await;
+        filled(&mut writer, &[("shop", "policy"), ("elsewhere", "policy")]);
+        for waits in waiting {
+            assert_eq!(waits.await.unwrap().unwrap(), 1);
+        }
+    }
+
+    #[tokio::test]
+    async fn an_engine_that_the_cache_does_not_know_is_asked_for() {
+        let (cached, mut writer) = cached();
+        filled(&mut writer, &[]);
+        let asked = cached.of_namespace("shop", "policy").await;
+        assert!(matches!(asked, Err(Error::Unreachable(_))), "{asked:?}");
+    }
+}

@@ -1,0 +1,4 @@
+//! The operator's side of each ordering backend.
+
+pub mod kafka;
+pub mod raft;

@@ -1,0 +1,81 @@
+//! Maps Kafka errors to conditions.
+
+use crate::backend::kafka::topics;
+use crate::model::conditions::{Alert, Problem, Resolution};
+
+impl Alert {
+    /// The warning for a failed check of the agents' Kafka credentials. Returns `None` if the error is
+    /// unrelated to them.
+    #[must_use]
+    pub fn agents(error: &topics::Error) -> Option<Self> {
+        let prefix = "Agents cannot connect to Kafka";
+        let message = match error {
+            topics::Error::Unreachable(_) => format!(
+                "{prefix}: no broker responds. Check that the brokers are running and that spec.kafka.tls \
+                 and spec.kafka.sasl match their listener."
+            ),
+            topics::Error::Unauthenticated(why) => format!(
+                "{prefix}: {why}. Check that the Secrets in spec.kafka.sasl and spec.kafka.tls hold \
+                 credentials that the brokers accept."
+            ),
+            topics::Error::Untrusted(why) => {
+                format!("{prefix}: {why}. Set spec.kafka.tls.caSecret to the brokers' CA.")
+            }
+            topics::Error::Unusable(why) => {
+                format!("{prefix}: {why}. Fix the Secrets in spec.kafka.tls.")
+            }
+            topics::Error::Unauthorized(why) => {
+                format!(
+                    "The agents are missing a Kafka ACL: {why}. Grant it to their principal (see \
+                     docs/how-to/kafka.md)."
+                )
+            }
+            topics::Error::NoCredentials { .. }
+            | topics::Error::Exists(_)
+            | topics::Error::Missing(_)
+            | topics::Error::Replaced(_)
+            | topics::Error::InUse(_)
+            | topics::Error::Invalid(_)
+            | topics::Error::Failed(_) => return None,
+        };
+        Some(Self { reason: error.reason(), message })
+    }
+}
+
+impl Problem {
+    /// The problem for a failed Kafka request by the operator.
+    #[must_use]
+    pub fn kafka(error: &topics::Error, servers: &[String]) -> Self {
+        let message = match error {
+            topics::Error::Unreachable(_) => {
+                let servers = servers.join(", ");
+                format!(
+                    "The operator cannot reach any broker in spec.kafka.bootstrapServers ({servers}). Check \
+                     that the brokers are running, the addresses are correct and no NetworkPolicy blocks \
+                     them."
+                )
+            }
+            topics::Error::Unauthenticated(why) => {
+                format!(
+                    "The operator cannot authenticate to Kafka: {why}. Check that the Secrets in spec.kafka \
+                     hold credentials that the brokers accept."
+                )
+            }
+            topics::Error::Untrusted(why) => {
+                format!(
+                    "The operator cannot connect to Kafka: {why}. Set spec.kafka.tls.caSecret to the \
+                     brokers' CA."
+                )
+            }
+            topics::Error::Unauthorized(why) => {
+                format!(
+                    "The operator is missing a Kafka ACL: {why}. Grant it to the operator's principal (see \
+                     docs/how-to/kafka.md)."
+                )
+            }
+            error => error.to_string(),
+        };
+        let cure = if error.retryable() { Resolution::Time } else { Resolution::Person };
+        Self { reason: error.reason(), message, cure }
+    }
+}

@@ -1,0 +1,169 @@
+//! The desired configuration of an engine's Kafka topics, and drift detection.
+
+use std::collections::BTreeMap;
+
+use crate::backend::kafka::topics::{NewTopic, Topic};
+use crate::model::spec::Kafka;
+
+const HOUR: &str = "3600000";
+const WEEK: &str = "604800000";
+const IN_SYNC: &str = "min.insync.replicas";
+/// Kafka's default `max.message.bytes`.
+const PROPOSAL_BYTES: &str = "1048588";
+/// The proposal limit plus room for the metadata that a decision adds.
+const DECISION_BYTES: &str = "1114112";
+/// Makes the broker decompress records, so that `max.message.bytes` bounds what consumers receive. A megabyte
+/// of gzip could otherwise expand to a gigabyte in every agent.
+const UNCOMPRESSED: (&str, &str) = ("compression.type", "uncompressed");
+
+/// The log topic. Its records must never be deleted, lost or reordered.
+#[must_use]
+pub fn log(kafka: &Kafka) -> NewTopic {
+    let mut config = entries([(IN_SYNC, in_sync(kafka.replication)), UNCOMPRESSED]);
+    config.extend(kafka.config.clone());
+    config.extend(entries([
+        ("cleanup.policy", "delete"),
+        ("retention.ms", "-1"),
+        ("retention.bytes", "-1"),
+        ("unclean.leader.election.enable", "false"),
+        ("message.timestamp.type", "LogAppendTime"),
+    ]));
+    NewTopic { replication: kafka.replication, config }
+}
+
+/// The heartbeats topic. Retention is short, because old heartbeats are useless.
+#[must_use]
+pub fn heartbeats(kafka: &Kafka) -> NewTopic {
+    let config =
+        entries([("cleanup.policy", "delete"), ("retention.ms", HOUR), ("segment.ms", HOUR), UNCOMPRESSED]);
+    NewTopic { replication: kafka.replication, config }
+}
+
+/// The decisions topic: configured like the log, with room for each record's metadata.
+#[must_use]
+pub fn decisions(kafka: &Kafka) -> NewTopic {
+    let NewTopic { replication, mut config } = log(kafka);
+    config.extend(entries([("max.message.bytes", DECISION_BYTES)]));
+    NewTopic { replication, config }
+}
+
+/// The proposals topic at creation. The user may change its retention afterward.
+#[must_use]
+pub fn proposals(kafka: &Kafka) -> NewTopic {
+    let NewTopic { replication, mut config } = enforced_proposals(kafka);
+    config.extend(entries([("cleanup.policy", "delete"), ("retention.ms", WEEK)]));
+    NewTopic { replication, config }
+}
+
+/// The enforced settings of the proposals topic. An acknowledged proposal must survive until it is ingested,
+/// and must fit into a decision.
+#[must_use]
+pub fn enforced_proposals(kafka: &Kafka) -> NewTopic {
+    let config = entries([
+        (IN_SYNC, in_sync(kafka.replication)),
+        ("unclean.leader.election.enable", "false"),
+        ("max.message.bytes", PROPOSAL_BYTES),
+        UNCOMPRESSED,
+    ]);
+    NewTopic { replication: kafka.replication, config }
+}
+
+/// The default `min.insync.replicas`. With fewer than two, losing one broker can lose acknowledged records.
+fn in_sync(replication: i32) -> &'static str {
+    if replication == 1 { "1" } else { "2" }
+}
+
+/// The settings of `topic` that must be corrected. The default `min.insync.replicas` follows the topic's
+/// actual replication factor, which may differ from the spec because the operator does not reassign replicas.
+#[must_use]
+pub fn config_drift(kafka: &Kafka, wanted: &NewTopic, topic: &Topic) -> BTreeMap<String, String> {
+    let mut config = wanted.config.clone();
+    if let Some(value) = config.get_mut(IN_SYNC).filter(|_| !kafka.config.contains_key(IN_SYNC)) {
+        in_sync(topic.replication).clone_into(value);
+    }
+    drift(&config, &topic.config)
+}
+
+/// Every setting that the operator itself configures. Other settings need not be cached unless the user sets
+/// them.
+const MANAGED_KEYS: [&str; 9] = [
+    "cleanup.policy",
+    "compression.type",
+    "max.message.bytes",
+    "message.timestamp.type",
+    "min.insync.replicas",
+    "retention.bytes",
+    "retention.ms",
+    "segment.ms",
+    "unclean.leader.election.enable",
+];
+
+/// Whether the operator itself configures `key` on any topic.
+#[must_use]
+pub fn is_managed(key: &str) -> bool {
+    MANAGED_KEYS.contains(&key)
+}
+
+/// The entries of `desired` that are missing or different in `existing`.
+#[must_use]
+pub fn drift(
+    desired: &BTreeMap<String, String>,
+    existing: &BTreeMap<String, String>,
+) -> BTreeMap<String, String> {
+    let differs = |(key, value): &(&String, &String)| existing.get(*key) != Some(value);
+    desired.iter().filter(differs).map(|(key, value)| (key.clone(), value.clone())).collect()
+}
+
+fn entries<const N: usize>(entries: [(&str, &str); N]) -> BTreeMap<String, String> {
+    entries.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::spec::example_kafka;
+
+    #[test]
+    fn what_is_set_is_known_beforehand() {
+        let kafka = example_kafka();
+        for topic in [
+            log(&kafka),
+            heartbeats(&kafka),
+            decisions(&kafka),
+            proposals(&kafka),
+            enforced_proposals(&kafka),
+        ] {
+            for key in topic.config.keys().filter(|key| !kafka.config.contains_key(*key)) {
+                assert!(is_managed(key), "{key}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_user_may_add_and_raise_but_not_loosen() {
+        let mut kafka = example_kafka();
+        assert_eq!(log(&kafka).config["min.insync.replicas"], "2");
+        kafka.config = entries([("min.insync.replicas", "3"), ("retention.ms", "1"), ("x", "y")]);
+        let config = log(&kafka).config;
+        assert_eq!(config["min.insync.replicas"], "3");
+        assert_eq!(config["retention.ms"], "-1");
+        assert_eq!(config["x"], "y");
+        assert_eq!(config["compression.type"], "uncompressed");
+        let alone = Kafka { replication: 1, config: BTreeMap::new(), ..kafka };
+        assert_eq!(log(&alone).config["min.insync.replicas"], "1");
+    }
+
+    #[test]
+    fn drift_is_what_differs_and_nothing_else() {
+        let desired = log(&example_kafka()).config;
+        let mut existing = desired.clone();
+        existing.insert("somebody.elses".into(), "1".into());
+        assert!(drift(&desired, &existing).is_empty());
+        existing.insert("retention.ms".into(), "604800000".into());
+        existing.remove("cleanup.policy");
+        assert_eq!(
+            drift(&desired, &existing),
+            entries([("retention.ms", "-1"), ("cleanup.policy", "delete")])
+        );
+    }
+}

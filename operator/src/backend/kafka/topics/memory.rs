@@ -1,0 +1,207 @@
+//! An in-memory implementation of [`Topics`] with fault injection, for tests.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use async_trait::async_trait;
+use decree_kafka::Right;
+use decree_wire::settings::Settings;
+
+use super::{Error, NewTopic, Scan, Topic, Topics};
+
+/// A fake Kafka cluster.
+#[derive(Debug, Default)]
+pub struct MemoryTopics {
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    made: u64,
+    away: bool,
+    mute: bool,
+    topics: BTreeMap<String, (Topic, Vec<Option<Settings>>)>,
+    /// Denied operations, by topic.
+    forbidden: BTreeSet<(String, Right)>,
+    /// For each consumer group, the topic it committed an offset in and whether it has members.
+    groups: BTreeMap<String, (String, bool)>,
+}
+
+impl MemoryTopics {
+    /// Starts or ends a simulated outage.
+    pub fn set_away(&self, away: bool) {
+        self.state().away = away;
+    }
+
+    /// While set, creating a topic succeeds but its response is lost.
+    pub fn set_mute(&self, mute: bool) {
+        self.state().mute = mute;
+    }
+
+    /// Denies or allows `right` on a topic.
+    pub fn set_forbidden(&self, name: &str, right: Right, forbidden: bool) {
+        let (mut state, right) = (self.state(), (name.to_owned(), right));
+        _ = if forbidden { state.forbidden.insert(right) } else { state.forbidden.remove(&right) };
+    }
+
+    /// Appends a command, as an external producer would.
+    pub fn append_command(&self, name: &str) {
+        if let Some((_, records)) = self.state().topics.get_mut(name) {
+            records.push(None);
+        }
+    }
+
+    /// Commits an offset for `group` in `topic`. `member` is whether the group has members.
+    pub fn commit(&self, group: &str, topic: &str, member: bool) {
+        self.state().groups.insert(group.to_owned(), (topic.to_owned(), member));
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn answering(&self) -> Result<MutexGuard<'_, State>, Error> {
+        let state = self.state();
+        if state.away {
+            Err(Error::Unreachable("the in-memory cluster is unavailable".into()))
+        } else {
+            Ok(state)
+        }
+    }
+}
+
+fn found<'a>(state: &'a mut State, name: &str) -> Result<&'a mut (Topic, Vec<Option<Settings>>), Error> {
+    state.topics.get_mut(name).ok_or_else(|| Error::Missing(name.to_owned()))
+}
+
+#[async_trait]
+impl Topics for MemoryTopics {
+    async fn brokers(&self) -> Result<usize, Error> {
+        self.answering().map(|_| 3)
+    }
+
+    async fn topic(&self, name: &str) -> Result<Option<Topic>, Error> {
+        Ok(self.answering()?.topics.get(name).map(|(topic, _)| topic.clone()))
+    }
+
+    async fn create(&self, name: &str, topic: &NewTopic) -> Result<Topic, Error> {
+        let mut state = self.answering()?;
+        if state.topics.contains_key(name) {
+            return Err(Error::Exists(name.to_owned()));
+        }
+        state.made += 1;
+        let NewTopic { replication, config } = topic.clone();
+        let id = format!("id-{}", state.made);
+        let topic = Topic { id, partitions: 1, replication, config: config.into() };
+        state.topics.insert(name.to_owned(), (topic.clone(), Vec::new()));
+        if state.mute {
+            Err(Error::Unreachable(format!("create topic {name}: no response")))
+        } else {
+            Ok(topic)
+        }
+    }
+
+    async fn set_config(&self, name: &str, entries: &BTreeMap<String, String>) -> Result<(), Error> {
+        let mut state = self.answering()?;
+        let (topic, _) = found(&mut state, name)?;
+        Arc::make_mut(&mut topic.config).extend(entries.clone());
+        Ok(())
+    }
+
+    async fn may(&self, name: &str, rights: &[Right]) -> Result<(), Error> {
+        let mut state = self.answering()?;
+        found(&mut state, name)?;
+        match rights.iter().find(|right| state.forbidden.contains(&(name.to_owned(), **right))) {
+            Some(right) => Err(Error::Unauthorized(format!("{right} on topic {name} is not allowed"))),
+            None => Ok(()),
+        }
+    }
+
+    async fn start(&self, name: &str) -> Result<u64, Error> {
+        found(&mut *self.answering()?, name).map(|_| 0)
+    }
+
+    async fn delete(&self, name: &str, id: Option<&str>) -> Result<(), Error> {
+        let mut state = self.answering()?;
+        match state.topics.get(name) {
+            Some((topic, _)) if id.is_some_and(|id| topic.id != id) => Err(Error::Replaced(name.to_owned())),
+            Some(_) | None => {
+                state.topics.remove(name);
+                Ok(())
+            }
+        }
+    }
+
+    async fn scan(&self, name: &str, id: &str, from: Option<u64>) -> Result<Scan, Error> {
+        let mut state = self.answering()?;
+        let (topic, records) = found(&mut state, name)?;
+        if topic.id != id {
+            return Err(Error::Replaced(name.to_owned()));
+        }
+        let from = from.unwrap_or(0);
+        let mut entries = (0_u64..).zip(records.iter());
+        let found = entries.find_map(|(at, entry)| Some((at, entry.as_ref().filter(|_| at >= from)?)));
+        Ok(match found {
+            Some((position, settings)) => Scan::Settings { position, settings: Box::new(settings.clone()) },
+            None => Scan::None { next: u64::try_from(records.len()).unwrap_or(u64::MAX) },
+        })
+    }
+
+    async fn append_settings(&self, name: &str, settings: &Settings) -> Result<(), Error> {
+        let mut state = self.answering()?;
+        found(&mut state, name)?.1.push(Some(settings.clone()));
+        Ok(())
+    }
+
+    async fn groups(&self, prefix: &str) -> Result<Vec<String>, Error> {
+        let state = self.answering()?;
+        Ok(state.groups.keys().filter(|group| group.starts_with(prefix)).cloned().collect())
+    }
+
+    async fn committed(&self, groups: &[String], topic: &str) -> Result<Vec<String>, Error> {
+        let state = self.answering()?;
+        let there = |group: &&String| state.groups.get(*group).is_some_and(|(there, _)| there == topic);
+        Ok(groups.iter().filter(there).cloned().collect())
+    }
+
+    async fn delete_groups(&self, groups: &[String]) -> Result<(), Error> {
+        self.answering()?.groups.retain(|group, (_, member)| *member || !groups.contains(group));
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::backend::kafka::topics::conformance;
+
+    #[tokio::test]
+    async fn passes_the_suite() {
+        conformance::all(&MemoryTopics::default(), "suite").await;
+    }
+
+    #[tokio::test]
+    async fn groups_with_members_stay() {
+        let topics = MemoryTopics::default();
+        topics.commit("decree.a.b.gone", "t", false);
+        topics.commit("decree.a.b.busy", "t", true);
+        let groups = topics.groups("decree.a.b.").await.unwrap();
+        assert_eq!(groups.len(), 2);
+        topics.delete_groups(&groups).await.unwrap();
+        assert_eq!(topics.groups("").await.unwrap(), ["decree.a.b.busy"]);
+    }
+
+    #[tokio::test]
+    async fn a_topic_that_is_made_again_is_another() {
+        let topics = MemoryTopics::default();
+        let new = NewTopic { replication: 1, config: BTreeMap::new() };
+        let first = topics.create("t", &new).await.unwrap();
+        topics.append_command("t");
+        assert_eq!(topics.scan("t", &first.id, None).await, Ok(Scan::None { next: 1 }));
+        topics.delete("t", None).await.unwrap();
+        assert_eq!(topics.topic("t").await, Ok(None));
+        assert_ne!(topics.create("t", &new).await.unwrap().id, first.id);
+        topics.set_away(true);
+        assert_eq!(topics.brokers().await.unwrap_err().reason(), "KafkaUnreachable");
+    }
+}

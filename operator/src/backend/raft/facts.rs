@@ -1,0 +1,154 @@
+//! The planner's input: the spec, the stored status, the pods and the state that their sidecars report.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use decree_wire::group::{Durability, Genesis, MemberId};
+use decree_wire::member::{Found, Member, Place, Surveyed};
+use decree_wire::position::{Incarnation, Position};
+use k8s_openapi::jiff::Timestamp;
+
+use crate::backend::raft::name::GroupName;
+
+/// Everything that the planner knows about a group.
+#[derive(Clone, Debug)]
+pub struct Facts {
+    /// The group's namespace and name, for the commands in condition messages.
+    pub name: GroupName,
+    /// `spec.voters`.
+    pub voters: usize,
+    /// `spec.electionTimeout`.
+    pub election_timeout: Duration,
+    /// The durability for a group that starts now, or that restarts from its decisions topic alone.
+    pub durability: Durability,
+    /// `status.genesis`.
+    pub genesis: Option<Genesis>,
+    /// The first member was asked to start the epoch and may have done so.
+    pub asked: bool,
+    /// The epoch is fenced on the decisions topic, or is about to be, and can never continue.
+    pub ending: bool,
+    /// `status.members`: the last known members.
+    pub remembered: Vec<RecordedMember>,
+    /// The epoch that those members belonged to.
+    pub remembered_of: Option<Incarnation>,
+    /// The PersistentVolumeClaims that still exist for members whose pods are missing, not started or
+    /// terminating.
+    pub claims: BTreeSet<String>,
+    /// Names of the pods that should exist, including those a StatefulSet will re-create. Only populated if
+    /// `claims` is not empty.
+    pub wanted: BTreeSet<String>,
+    /// `status.committed`: the last position known to be committed.
+    pub committed: Option<Position>,
+    /// The highest position that any agent has reported.
+    pub heard: Option<Position>,
+    /// When the leader last heard from a member, according to `status.members`. Entries ordered later may be
+    /// unknown to the operator.
+    pub seen: Option<Timestamp>,
+    /// The highest position that an agent is known to have processed.
+    pub dealt: Option<Position>,
+    /// The epoch whose loss an administrator accepts through the recover annotation.
+    pub recover: Option<Incarnation>,
+    /// `status.genesis.lost`: the loss that was accepted when this epoch started.
+    pub lost: Option<Lost>,
+    /// The publish guarantee is exactly-once and the engine has a Kafka cluster.
+    pub published_once: bool,
+    /// The final state of the decisions topic, once a sidecar has surveyed it for this epoch.
+    pub surveyed: Option<Surveyed>,
+    /// The survey has been failing for so long that an accepted recovery no longer waits for it.
+    pub unread: bool,
+    /// The decisions topic of a group that starts now, or `None` if it does not publish.
+    pub decisions: Option<DecisionsTopic>,
+    /// The engine's pods that are not in a terminal phase.
+    pub pods: Vec<Pod>,
+    /// An unused incarnation id for a new epoch, generated for this round.
+    pub fresh: Incarnation,
+}
+
+impl Facts {
+    /// The last known members, or none if they belong to another epoch.
+    #[must_use]
+    pub fn members_of(&self, genesis: &Genesis) -> &[RecordedMember] {
+        let own = self.remembered_of.as_ref().is_none_or(|of| *of == genesis.incarnation);
+        if own { &self.remembered } else { &[] }
+    }
+
+    /// The genesis that each responding pod reports.
+    pub fn histories(&self) -> impl Iterator<Item = &Genesis> {
+        self.pods.iter().filter_map(|pod| pod.answer.as_ref()?.genesis.as_ref())
+    }
+
+    /// The durability of the next epoch, which is normally inherited. The spec decides again if this epoch is
+    /// known only from its topic and is not `Published`, because nothing else of it remains.
+    #[must_use]
+    pub fn durability_after(&self, genesis: &Genesis) -> Durability {
+        match genesis.durability {
+            Durability::Quorum if genesis.first == MemberId::NOBODY => self.durability,
+            own => own,
+        }
+    }
+
+    /// The highest position known to have been assigned.
+    #[must_use]
+    pub fn known(&self) -> Position {
+        self.committed.max(self.heard).unwrap_or_default()
+    }
+}
+
+/// A member as recorded in the status.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RecordedMember {
+    /// Member id.
+    pub id: MemberId,
+    /// Pod name.
+    pub pod: String,
+    /// Whether the member was a voter.
+    pub votes: bool,
+    /// The PersistentVolumeClaim of its disk, or `None` if the disk is ephemeral.
+    pub claim: Option<String>,
+}
+
+/// What is known about a decisions topic before a group starts writing to it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DecisionsTopic {
+    /// Topic name.
+    pub topic: String,
+    /// Which log the topic holds, or `None` if that is not known yet.
+    pub found: Option<Found>,
+    /// Whether a lookup is due.
+    pub due: bool,
+    /// Why the last lookup failed.
+    pub why: Option<String>,
+}
+
+/// The positions that were lost when a new epoch replaced the previous one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Lost {
+    /// The first lost position. It may never have held an entry.
+    pub from: Position,
+    /// The highest position known to have been assigned.
+    pub known: Position,
+}
+
+/// A pod of the engine.
+///
+/// A member's disk survives container restarts. Without a claim, it is deleted with the pod.
+#[derive(Clone, Debug)]
+pub struct Pod {
+    /// Pod name.
+    pub name: String,
+    /// The sidecar's location, once the pod has an IP and a node.
+    pub place: Option<Place>,
+    /// The pod is terminating.
+    pub ending: bool,
+    /// The sidecar has started at least once, so its disk may hold data.
+    pub begun: bool,
+    /// The running pod or its claim predates the ConsensusGroup, so it may hold an epoch that the status does
+    /// not record.
+    pub elder: bool,
+    /// The readiness gate is open.
+    pub open: bool,
+    /// The PersistentVolumeClaim that holds the sidecar's state, or `None` if the disk is ephemeral.
+    pub claim: Option<String>,
+    /// The member state that the sidecar reported, or `None` if it did not respond in this round.
+    pub answer: Option<Member>,
+}

@@ -1,0 +1,225 @@
+//! Plans automatic recovery from quorum loss when every acknowledged entry is on the decisions topic exactly
+//! once.
+//!
+//! 1. Hold the surviving members.
+//! 2. Survey the topic, which fences the old epoch's writers and finds the last entry.
+//! 3. Store the next epoch's genesis.
+//! 4. Start its first member: from its own log if that has every published entry, and otherwise from the
+//!    topic.
+
+use decree_wire::ancestor;
+use decree_wire::group::{Durability, Genesis, MemberId};
+use decree_wire::member::{LogId, Member, Surveyed};
+use decree_wire::position::Position;
+
+use super::survivors::{self, Survivor, belongs, waiting};
+use super::wait::none;
+use crate::backend::raft::facts::{DecisionsTopic, Facts, Lost, Pod};
+use crate::backend::raft::step::{Plan, Step};
+use crate::backend::raft::view::{Health, quorum};
+use crate::model::conditions::Problem;
+
+/// Maximum number of log entries after the last published one. These are ordered but unpublished entries,
+/// which the leader limits to half this number, and internal entries.
+const MAX_UNPUBLISHED: u64 = 20_000;
+
+/// The next step of a recovery from the decisions topic. Returns `None` if an administrator must accept a
+/// loss first, or if the loss is `accepted` and the topic cannot be used.
+///
+/// Unresponsive members may hold more entries, but those were never acknowledged.
+pub(super) fn next_epoch(facts: &Facts, genesis: &Genesis, accepted: bool) -> Option<Plan> {
+    let all = is_once(facts, genesis);
+    if !(all || accepted && is_all_that_is_left(facts, genesis))
+        || !voters_are_gone(facts, genesis)
+        || (accepted && facts.unread)
+    {
+        return None;
+    }
+    if facts
+        .surveyed
+        .is_some_and(|surveyed| !has_start(surveyed) || (!accepted && is_short(facts, genesis, surveyed)))
+    {
+        return None;
+    }
+    Some(survivors::hold(facts, genesis).unwrap_or_else(|| match facts.surveyed {
+        None => survey(facts, genesis),
+        Some(surveyed) => decide(facts, genesis, surveyed),
+    }))
+}
+
+/// Whether the decisions topic has every acknowledged entry exactly once.
+pub(super) fn is_once(facts: &Facts, genesis: &Genesis) -> bool {
+    genesis.durability == Durability::Published && facts.published_once
+}
+
+/// Whether the topic is the only remaining copy. It may lack the last acknowledged entries, but is better
+/// than an empty log.
+fn is_all_that_is_left(facts: &Facts, genesis: &Genesis) -> bool {
+    let nobody =
+        || survivors::survivors(facts, genesis).next().is_none() && survivors::unknown(facts).is_none();
+    facts.published_once && facts.decisions.is_some() && nobody()
+}
+
+/// Advice to switch to exactly-once publishing, if only that prevents recovery from the topic. Otherwise
+/// empty. The text starts with a space.
+pub(super) fn remedy(facts: &Facts, genesis: &Genesis) -> String {
+    let decisions = facts.decisions.as_ref().filter(|_| !facts.published_once);
+    let goes_on = || next_epoch(&Facts { published_once: true, ..facts.clone() }, genesis, true).is_some();
+    let Some(DecisionsTopic { topic, .. }) = decisions.filter(|_| goes_on()) else { return String::new() };
+    // If the loss is accepted before the pods see the new setting, the group starts without the topic.
+    format!(
+        " Before accepting a loss, set spec.publish.guarantee on the ConsensusGroup to ExactlyOnce and wait \
+         two minutes, so that the group can recover from the log on topic {topic}."
+    )
+}
+
+/// Whether the topic is known to be incomplete. Either its start is missing, or it ends before a reported
+/// position, as a newly configured topic does while it is backfilled.
+pub(super) fn is_incomplete(facts: &Facts, genesis: &Genesis) -> bool {
+    let cut = |surveyed: Surveyed| !has_start(surveyed) || is_short(facts, genesis, surveyed);
+    is_once(facts, genesis) && facts.surveyed.is_some_and(cut)
+}
+
+fn has_start(surveyed: Surveyed) -> bool {
+    surveyed.whole && surveyed.last.is_some()
+}
+
+fn is_short(facts: &Facts, genesis: &Genesis, Surveyed { last, .. }: Surveyed) -> bool {
+    let index = |at: Position| ancestor::index(genesis.base, &genesis.ancestors, at);
+    let ends = last.map_or(0, |last| last.index);
+    // An agent only processes entries that are already published.
+    facts.dealt.is_some_and(|dealt| index(dealt) > ends)
+        || facts.heard.is_some_and(|heard| index(heard) > ends.saturating_add(MAX_UNPUBLISHED))
+}
+
+/// Whether the voters recorded in the status have lost their quorum too, since responding members may only
+/// know an old membership.
+///
+/// If every survivor responds, no newer membership can exist. That case matters because the status does not
+/// record which set of a joint configuration a voter is in.
+pub(super) fn voters_are_gone(facts: &Facts, genesis: &Genesis) -> bool {
+    let voters: Vec<_> = facts.members_of(genesis).iter().filter(|member| member.votes).collect();
+    let gone = voters.iter().filter(|member| facts.health(member.id, &member.pod) == Health::Lost).count();
+    let is_hopeless = voters.is_empty() || voters.len() - gone < quorum(voters.len());
+    facts.ending || is_hopeless || survivors::unknown(facts).is_none()
+}
+
+/// A sentence for the condition message that describes how recovery proceeds.
+pub(super) fn recovery_outlook(facts: &Facts, genesis: &Genesis) -> &'static str {
+    match facts.surveyed {
+        _ if genesis.durability == Durability::Quorum => {
+            "The loss was accepted by annotation, and the group is recovering from the decisions topic."
+        }
+        Some(surveyed) if is_short(facts, genesis, surveyed) => {
+            "The decisions topic ends before the last known position, and the loss was accepted by \
+             annotation. The group is recovering from the available entries."
+        }
+        Some(_) => {
+            "No acknowledged entry is lost, and the group is recovering automatically from the decisions \
+             topic."
+        }
+        None => {
+            "All acknowledged entries were published, so the group recovers automatically once it has read \
+                 the decisions topic."
+        }
+    }
+}
+
+fn survey(facts: &Facts, genesis: &Genesis) -> Plan {
+    let Some(pod) = fit(facts).map(|(pod, _)| pod.name.clone()).min() else { return wait_for_pod() };
+    let step = Step::Survey { pod, genesis: genesis.clone() };
+    Plan { step: Some(step), ..waiting("Inspecting the decisions topic.") }
+}
+
+/// Chooses the next epoch's genesis. Its log has every published entry, plus any later entries from a
+/// survivor that has them all.
+fn decide(facts: &Facts, genesis: &Genesis, surveyed: Surveyed) -> Plan {
+    let last = surveyed.last;
+    let has_all = |survivor: &Survivor<'_>| {
+        is_fit(survivor.pod) && last.is_none_or(|last| has(survivor, genesis, last))
+    };
+    let survivor = survivors::most_up_to_date(survivors::survivors(facts, genesis).filter(has_all));
+    let (first, log) = match &survivor {
+        Some(Survivor { answer, genesis, last, .. }) => {
+            (Some(answer.id), Some((&genesis.incarnation, last.index)))
+        }
+        None => (first(facts, genesis, last), last.map(|last| (&genesis.incarnation, last.index))),
+    };
+    let Some(first) = first else { return wait_for_pod() };
+    let from = log.map_or(Position(0), |(_, last)| genesis.position(last).next());
+    let lacks = genesis.durability == Durability::Quorum || is_short(facts, genesis, surveyed);
+    let lost = lacks.then(|| Lost { from, known: facts.known() });
+    let durability = facts.durability_after(genesis);
+    let genesis = Genesis { durability, ..genesis.child(facts.fresh.clone(), first, log, facts.known()) };
+    Plan { step: Some(Step::Remember { genesis, lost }), ..waiting("Recording the next incarnation.") }
+}
+
+/// Whether the survivor's log definitely contains `entry`: its last entry is from the same term, or its
+/// commit index covers the entry.
+///
+/// An entry from a later term proves nothing. That term's leader may have been elected without `entry`,
+/// before it was committed.
+fn has(survivor: &Survivor<'_>, genesis: &Genesis, entry: LogId) -> bool {
+    let certain = survivor.answer.committed.is_some_and(|certain| certain >= entry.index);
+    let ends_behind = survivor.last.index >= entry.index;
+    survivor.genesis == genesis && ends_behind && (certain || survivor.last.term == entry.term)
+}
+
+/// The member that restores from the topic. Prefers one without a log over one that must discard its own.
+fn first(facts: &Facts, genesis: &Genesis, last: Option<LogId>) -> Option<MemberId> {
+    let blank = |answer: &Member| answer.genesis.is_none() && answer.last.is_none();
+    // A log that ends at the same index, possibly with a different entry, would be mistaken for a complete
+    // one.
+    let ends_there = |answer: &Member| last.is_some_and(|last| answer.last == Some(last.index));
+    let of_before =
+        |answer: &Member| answer.genesis.as_ref().is_some_and(|own| belongs(genesis, &own.incarnation));
+    let may = |answer: &Member| blank(answer) || (answer.held && of_before(answer) && !ends_there(answer));
+    let may = fit(facts).filter(|(_, answer)| may(answer));
+    may.min_by_key(|(pod, answer)| (!blank(answer), &pod.name)).map(|(_, answer)| answer.id)
+}
+
+fn fit(facts: &Facts) -> impl Iterator<Item = (&Pod, &Member)> {
+    facts.pods.iter().filter(|pod| is_fit(pod)).filter_map(|pod| Some((pod, pod.answer.as_ref()?)))
+}
+
+fn is_fit(pod: &Pod) -> bool {
+    !pod.ending && pod.place.is_some()
+}
+
+fn wait_for_pod() -> Plan {
+    let message = "No pod has a responding sidecar. Recovery continues as soon as one does.";
+    Plan { waiting: Some("Waiting for a pod to start the group."), ..none("QuorumLost", message) }
+}
+
+/// Whether the epoch's first member lacks the log that it must start with, and so has to restore it.
+pub(super) fn is_missing(answer: &Member, genesis: &Genesis) -> bool {
+    let Some(end) = ancestor::last(&genesis.ancestors) else { return false };
+    let own = answer.genesis.as_ref();
+    // Compare both index and position: an epoch known only from its topic numbers its entries differently
+    // than its members did.
+    let last = own.zip(answer.last).map(|(own, last)| (last, own.position(last)));
+    own != Some(genesis) && last != Some(end)
+}
+
+/// Asks the first member to restore the log from the topic and start the epoch, or waits for the restore to
+/// finish.
+pub(super) fn restore(facts: &Facts, first: &Pod, answer: &Member, genesis: &Genesis) -> Plan {
+    let loss = match facts.lost {
+        None => "No acknowledged entry is lost.",
+        Some(_) => "The loss was accepted by annotation.",
+    };
+    let message = format!(
+        "The group lost its quorum and is recovering as incarnation {}. Member {} in pod {} is restoring \
+         the log from the decisions topic. {loss}",
+        genesis.incarnation, genesis.first, first.name
+    );
+    let (step, what) = match (&first.place, answer.restores.as_ref() == Some(&genesis.incarnation)) {
+        (_, true) => (None, "Restoring the log from Kafka."),
+        (None, false) => (None, "Waiting for the first member to get an address."),
+        (Some(place), false) => {
+            let (pod, genesis, place) = (first.name.clone(), genesis.clone(), place.clone());
+            (Some(Step::Restore { pod, genesis, place }), "Starting the group from the decisions topic.")
+        }
+    };
+    Plan { step, problems: vec![Problem::time("QuorumLost", message)], ..waiting(what) }
+}

@@ -1,0 +1,180 @@
+//! Diagnoses a group without a leader, and warns when its quorum or log is at risk.
+
+use std::collections::BTreeMap;
+
+use decree_wire::group::{Durability, Genesis, MemberId};
+use decree_wire::member::Membership;
+
+use super::wait::none;
+use super::{addresses, gates, published, recover};
+use crate::backend::raft::facts::{Facts, Pod};
+use crate::backend::raft::step::Plan;
+use crate::backend::raft::view::{Health, View, quorum};
+use crate::kubernetes::pods;
+use crate::model::conditions::Alert;
+
+const UNPUBLISHED: &str = "acknowledged entries that only they held are lost";
+
+/// Warns in advance if losing pods could lose the log or require manual recovery.
+pub(super) fn ephemeral(facts: &Facts, genesis: &Genesis) -> Option<Alert> {
+    if published::is_once(facts, genesis) {
+        // Kafka has every acknowledged entry, and the group recovers from it automatically.
+        return None;
+    }
+    let stays: Vec<_> = facts.pods.iter().filter(|pod| !pod.ending).collect();
+    let ephemeral: Vec<&str> =
+        stays.iter().filter(|pod| pod.claim.is_none()).map(|pod| pod.name.as_str()).collect();
+    let voters = facts.voters.min(stays.len());
+    let safe = stays.len() - ephemeral.len() >= quorum(voters);
+    let (loss, or) = match genesis.durability {
+        Durability::Published => (
+            "cannot recover automatically from the decisions topic",
+            " Alternatively, set spec.publish.guarantee on the ConsensusGroup to ExactlyOnce.",
+        ),
+        // The engine has a Kafka cluster, but the group does not publish to it.
+        Durability::Quorum if facts.published_once && facts.decisions.is_none() => (
+            UNPUBLISHED,
+            " Alternatively, set spec.publish on the ConsensusGroup to limit the loss to unpublished \
+             entries.",
+        ),
+        Durability::Quorum => (UNPUBLISHED, ""),
+    };
+    (!safe && !ephemeral.is_empty()).then(|| Alert {
+        reason: "LogEphemeral",
+        message: format!(
+            "The log is on ephemeral storage ({}): if {} of {voters} voters are lost at once, the group \
+             stops and {loss}. Run the agents as a StatefulSet with a volumeClaimTemplate, and name it in \
+             spec.sidecar.volume on the DecisionEngine.{or}",
+            pods::named(ephemeral.iter().copied()),
+            quorum(voters),
+        ),
+    })
+}
+
+/// Plans for a started group that has no confirmed leader.
+pub(super) fn without_leader(facts: &Facts, genesis: &Genesis) -> Plan {
+    let voters = voters(facts, genesis);
+    let gone = |set: &BTreeMap<MemberId, String>| {
+        let lost = set.iter().filter(|(id, pod)| facts.health(**id, pod) == Health::Lost);
+        lost.map(|(_, pod)| pod.clone()).collect::<Vec<_>>()
+    };
+    let hopeless = voters.iter().find(|set| set.len() - gone(set).len() < quorum(set.len()));
+    let Some(set) = hopeless.filter(|set| !set.is_empty() && !may_be_old(facts, genesis, set)) else {
+        let opens = gates::open_without_leader(facts, genesis, &voters);
+        return Plan {
+            waiting: Some("Waiting for a leader election."),
+            tells: addresses::address_updates(facts, genesis, |_| false),
+            ..no_leader(facts, &voters, opens)
+        };
+    };
+    let gone = gone(set);
+    let message = format!(
+        "{} of {} voters were lost with their disks ({})",
+        gone.len(),
+        set.len(),
+        pods::named(gone.iter().map(String::as_str))
+    );
+    recover::lost(facts, genesis, message)
+}
+
+/// Whether an unreachable voter may know a newer membership than `voters`. A responding member may still be
+/// catching up and report an old one. False if the voters in the status have lost their quorum too.
+fn may_be_old(facts: &Facts, genesis: &Genesis, voters: &BTreeMap<MemberId, String>) -> bool {
+    if published::voters_are_gone(facts, genesis) {
+        return false;
+    }
+    let answers = |id| facts.answers(genesis).any(|(_, answer)| answer.id == id);
+    let others =
+        facts.members_of(genesis).iter().filter(|other| other.votes && !voters.contains_key(&other.id));
+    others.into_iter().any(|other| !answers(other.id) && facts.health(other.id, &other.pod) != Health::Lost)
+}
+
+/// The plan for a leaderless group that may still reach a quorum. Opens the gates of `opens`.
+fn no_leader(facts: &Facts, voters: &[BTreeMap<MemberId, String>], opens: Vec<String>) -> Plan {
+    let waits = |pod: &&Pod| !pod.open && !pod.ending && !opens.contains(&pod.name);
+    let waits: Vec<&str> = facts.pods.iter().filter(waits).map(|pod| pod.name.as_str()).collect();
+    let away = |(id, pod): &(&MemberId, &String)| facts.health(**id, pod) == Health::Away;
+    let away: Vec<&str> = voters.iter().flatten().filter(away).map(|(_, pod)| pod.as_str()).collect();
+    let message = match (away.is_empty(), waits.is_empty()) {
+        (true, _) => {
+            "The group has no leader. An election is in progress, or too few voters are reachable.".to_owned()
+        }
+        (false, true) => format!(
+            "The group has no leader and is waiting for missing pods whose volumes still exist ({}).",
+            pods::named(away)
+        ),
+        (false, false) => format!(
+            "The group has no leader and is waiting for missing pods whose volumes still exist ({}). An \
+             OrderedReady StatefulSet creates them only after {} is ready, which in turn needs them. Delete \
+             the StatefulSet with --cascade=orphan and apply it again with podManagementPolicy: Parallel.",
+            pods::named(away),
+            pods::named(waits)
+        ),
+    };
+    Plan { opens, ..none("NoLeader", message + &unheard(facts, voters)) }
+}
+
+/// Advice about unresponsive voters that are needed for a quorum. Empty if there are none, and otherwise
+/// starts with a space.
+///
+/// The pods of a lost node stay in this state until an administrator deletes them or the Node.
+fn unheard(facts: &Facts, voters: &[BTreeMap<MemberId, String>]) -> String {
+    let answers =
+        |id: &MemberId| facts.pods.iter().filter_map(|pod| pod.answer.as_ref()).any(|a| a.id == *id);
+    let is_quorum =
+        |set: &BTreeMap<MemberId, String>| set.keys().filter(|id| answers(id)).count() >= quorum(set.len());
+    let votes = |pod: &&Pod| voters.iter().flatten().any(|(_, at)| *at == pod.name);
+    let silent = facts.pods.iter().filter(|pod| pod.begun && pod.answer.is_none()).filter(votes);
+    let names: Vec<&str> = silent.clone().map(|pod| pod.name.as_str()).collect();
+    let silent = silent.map(|pod| match &pod.place {
+        Some(place) => format!("{} on node {}", pod.name, place.zone),
+        None => pod.name.clone(),
+    });
+    let silent: Vec<String> = silent.collect();
+    if silent.is_empty() || voters.iter().all(is_quorum) {
+        return String::new();
+    }
+    format!(
+        " Unresponsive voters: {}. If a node is permanently gone, delete the Node. Only if all of these \
+         nodes are permanently gone, you can instead run `kubectl -n {} delete pod {} --force \
+         --grace-period=0`.",
+        pods::named(silent.iter().map(String::as_str)),
+        facts.name.namespace,
+        names.join(" ")
+    )
+}
+
+/// The voter sets with their pod names, from the newest membership that a member reports, or else from the
+/// status.
+pub(super) fn voters(facts: &Facts, genesis: &Genesis) -> Vec<BTreeMap<MemberId, String>> {
+    let memberships = facts.answers(genesis).filter_map(|(_, answer)| answer.membership.as_ref());
+    if let Some(membership) = memberships.max_by_key(|membership| membership.at) {
+        return membership.voters.iter().map(|set| with_pods(set, membership)).collect();
+    }
+    let voters = facts.members_of(genesis).iter().filter(|member| member.votes);
+    vec![voters.map(|member| (member.id, member.pod.clone())).collect()]
+}
+
+fn with_pods(set: &[MemberId], membership: &Membership) -> BTreeMap<MemberId, String> {
+    let pod = |id: &MemberId| membership.members.get(id).map(|place| place.pod.clone()).unwrap_or_default();
+    set.iter().map(|id| (*id, pod(id))).collect()
+}
+
+/// Warns if fewer voters are healthy than `spec.voters` requires.
+pub(super) fn below_voters(view: &View<'_>) -> Vec<Alert> {
+    let voters = view.voters();
+    let well = voters.iter().filter(|id| view.serves(**id)).count();
+    let wanted = view.facts.voters;
+    let more = wanted.saturating_sub(well);
+    (more > 0)
+        .then(|| Alert {
+            reason: "BelowVoters",
+            message: format!(
+                "Only {well} of {wanted} voters are available and caught up, so the group can tolerate \
+                 losing {} of them. Bring up {more} more to reach spec.voters.",
+                well.saturating_sub(quorum(voters.len())),
+            ),
+        })
+        .into_iter()
+        .collect()
+}

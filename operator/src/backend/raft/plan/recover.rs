@@ -1,0 +1,221 @@
+//! Plans recovery from quorum loss once an administrator has accepted the data loss.
+//!
+//! 1. Hold the surviving members, so that the old epoch makes no more progress.
+//! 2. Store the next epoch's genesis by compare-and-swap.
+//! 3. Start the member with the most up-to-date log as the only voter.
+//! 4. Reset the other members and add them again.
+
+use decree_crds::labels;
+use decree_wire::ancestor;
+use decree_wire::group::{Genesis, MemberId};
+use decree_wire::member::Member;
+use decree_wire::position::Position;
+
+use super::published;
+use super::survivors::{Survivor, belongs, hold, most_up_to_date, survivors, unknown, waiting};
+use super::wait::none;
+use crate::backend::raft::facts::{Facts, Lost, Pod};
+use crate::backend::raft::step::{Plan, Step};
+use crate::backend::raft::view::View;
+use crate::model::conditions::{Alert, Problem};
+
+/// Plans for an epoch that has permanently lost its quorum. Reports what remains, and starts recovery if
+/// everything was published or the loss was accepted.
+///
+/// `message` states the cause, as a sentence without its final period.
+pub(super) fn lost(facts: &Facts, genesis: &Genesis, message: String) -> Plan {
+    let left = match most_up_to_date(survivors(facts, genesis)) {
+        Some(Survivor { pod, genesis, last, .. }) => {
+            format!("Pod {} holds the log up to position {}", pod.name, genesis.position(last.index))
+        }
+        None => "No responding pod has a copy of the log".to_owned(),
+    };
+    let when = facts.seen.map(|seen| format!(", at about {seen}")).unwrap_or_default();
+    let known = match facts.known() {
+        Position(0) => String::new(),
+        known => format!(" (last known position: {known}{when})"),
+    };
+    let message = format!("{message}. {left}{known}.");
+    // Replacing an epoch that was never started loses nothing beyond what was already accepted.
+    let unbegun = facts.lost.is_some() && !facts.asked;
+    let accepted = unbegun || facts.recover.as_ref() == Some(&genesis.incarnation);
+    if let Some(plan) = published::next_epoch(facts, genesis, accepted) {
+        let problem =
+            Problem::time("QuorumLost", format!("{message} {}", published::recovery_outlook(facts, genesis)));
+        return Plan { problems: vec![problem], ..plan };
+    }
+    let message = match published::is_incomplete(facts, genesis) {
+        true => format!(
+            "{message} The decisions topic lacks the start or end of the log, so entries may be lost."
+        ),
+        false => message,
+    };
+    if accepted {
+        let plan = next_epoch(facts, genesis);
+        let problem = Problem::time("QuorumLost", format!("{message} The loss was accepted by annotation."));
+        return Plan { problems: vec![problem], ..plan };
+    }
+    let message = format!(
+        "{message}{} Restore the disks, or confirm that the lost pods have stopped and accept the loss to \
+         {}: `{}`.",
+        published::remedy(facts, genesis),
+        acceptance_effect(facts, genesis),
+        facts.name.recover_command(&genesis.incarnation)
+    );
+    let problems = vec![Problem::person("QuorumLost", message.clone())];
+    Plan { problems, ..none("QuorumLost", message) }
+}
+
+/// Describes what accepting the loss would do.
+fn acceptance_effect(facts: &Facts, genesis: &Genesis) -> &'static str {
+    if published::next_epoch(facts, genesis, true).is_some() {
+        return "continue from the decisions topic";
+    }
+    match survivors(facts, genesis).next().is_none() && unknown(facts).is_none() {
+        true => "restart with an empty log",
+        false => "continue with the remaining log",
+    }
+}
+
+/// The next step of an accepted recovery from the surviving logs.
+pub(super) fn next_epoch(facts: &Facts, genesis: &Genesis) -> Plan {
+    if let Some(unknown) = unknown(facts) {
+        let message = format!(
+            "Recovery is waiting for {unknown}, which may hold more of the log. If it is permanently lost, \
+             delete the pod and its PersistentVolumeClaim, if any."
+        );
+        return Plan {
+            waiting: Some("Waiting for a member that may hold more of the log."),
+            ..none("QuorumLost", message)
+        };
+    }
+    if let Some(plan) = hold(facts, genesis) {
+        return plan;
+    }
+    let known = facts.known();
+    let greatest = most_up_to_date(survivors(facts, genesis));
+    if let Some(Survivor { pod, .. }) = greatest.as_ref().filter(|survivor| survivor.pod.ending) {
+        // A terminating pod is never asked to start an epoch. Its log is either deleted with it or returns
+        // with its replacement.
+        let message = format!(
+            "Recovery is waiting for pod {} to terminate, because it has the most up-to-date log.",
+            pod.name
+        );
+        let waiting = Some("Waiting for the pod with the most up-to-date log to terminate.");
+        return Plan { waiting, ..none("QuorumLost", message) };
+    }
+    let first = match &greatest {
+        Some(survivor) => Some(survivor.answer.id),
+        None => blank(facts, |own| own.as_ref().is_none_or(|own| belongs(genesis, &own.incarnation))),
+    };
+    let Some(first) = first else {
+        let message = "No copy of the log remains, and no pod has a responding sidecar. The group restarts \
+                       with an empty log as soon as one responds.";
+        return Plan {
+            waiting: Some("Waiting for a pod to start the group."),
+            ..none("QuorumLost", message)
+        };
+    };
+    let log = greatest.as_ref().map(|survivor| (&survivor.genesis.incarnation, survivor.last.index));
+    let fork = greatest.as_ref().map(|survivor| survivor.genesis.position(survivor.last.index));
+    let lost =
+        Lost { from: fork.map_or(Position(0), Position::next), known: known.max(fork.unwrap_or_default()) };
+    // Prefer a member's own genesis, which has the original entry numbering. The status may know the epoch
+    // only from its topic.
+    let lived = greatest.as_ref().map(|survivor| survivor.genesis);
+    let of = lived.filter(|lived| lived.incarnation == genesis.incarnation).unwrap_or(genesis);
+    let durability = if log.is_some() { of.durability } else { facts.durability_after(of) };
+    let genesis = Genesis { durability, ..of.child(facts.fresh.clone(), first, log, lost.known) };
+    let step = Step::Remember { genesis, lost: Some(lost) };
+    Plan { step: Some(step), ..waiting("Recording the next incarnation.") }
+}
+
+/// The member that starts an empty log: one that has no entries and whose genesis satisfies `may`.
+pub(super) fn blank(facts: &Facts, may: impl Fn(&Option<Genesis>) -> bool) -> Option<MemberId> {
+    let fit = facts.pods.iter().filter(|pod| !pod.ending && pod.place.is_some());
+    let blank = |answer: &&Member| answer.last.is_none() && may(&answer.genesis);
+    let blank = |pod: &Pod| pod.answer.as_ref().filter(blank).map(|answer| answer.id);
+    fit.filter_map(|pod| Some((&pod.name, blank(pod)?))).min().map(|(_, id)| id)
+}
+
+/// Pods of a superseded epoch that should be reset to join the current one, which has a leader.
+///
+/// The pod with the most of the old log keeps it until two current members have all inherited entries,
+/// provided that another pod can receive them first.
+pub(super) fn members_to_reset(view: &View<'_>, genesis: &Genesis) -> Vec<String> {
+    let survivors =
+        survivors(view.facts, genesis).filter(|one| genesis.descends_from(&one.genesis.incarnation));
+    let kept = most_up_to_date(survivors).map(|one| one.pod.name.as_str());
+    let end = ancestor::first(&genesis.ancestors);
+    let has_all = |id: &&MemberId| view.matched(**id).is_some_and(|last| last + 1 >= end);
+    let is_safe = end == 0 || view.membership.members.keys().filter(has_all).count() > 1;
+    let belongs =
+        |answer: &Member| answer.genesis.as_ref().is_none_or(|own| belongs(genesis, &own.incarnation));
+    let may_come = |pod: &&Pod| {
+        let is_other = pod.name != view.pod.name && Some(pod.name.as_str()) != kept;
+        is_other && pod.place.is_some() && !pod.ending && pod.answer.as_ref().is_some_and(belongs)
+    };
+    let can_wait = view.facts.pods.iter().any(|pod| may_come(&pod));
+    let before =
+        |answer: &Member| answer.genesis.as_ref().is_some_and(|own| genesis.descends_from(&own.incarnation));
+    let pods = view.facts.pods.iter().filter(|pod| pod.place.is_some());
+    pods.filter(|pod| pod.answer.as_ref().is_some_and(before))
+        .filter(|pod| is_safe || !can_wait || Some(pod.name.as_str()) != kept)
+        .map(|pod| pod.name.clone())
+        .collect()
+}
+
+/// Warnings about an accepted loss, and about a recover annotation that was set by mistake.
+pub(super) fn recovery_warnings(facts: &Facts, genesis: &Genesis, plan: &Plan) -> Vec<Alert> {
+    let mut alerts: Vec<Alert> = facts.lost.iter().map(|lost| recovered(genesis, *lost)).collect();
+    let is_lost = plan.problems.iter().any(|problem| problem.reason == "QuorumLost");
+    let Some(named) = &facts.recover else { return alerts };
+    if *named == genesis.incarnation && !is_lost && genesis.parent().is_none_or(|_| facts.asked) {
+        let then = match &plan.no_quorum {
+            Some((_, why)) => format!("It has no effect until then. {why}"),
+            None => "Remove the annotation, or the next loss will be accepted without review.".to_owned(),
+        };
+        alerts.push(Alert {
+            reason: "RecoverTooEarly",
+            message: format!(
+                "The {} annotation names the current incarnation, which has not definitely lost its \
+                 quorum. {then}",
+                labels::RECOVER
+            ),
+        });
+    }
+    if !belongs(genesis, named) {
+        alerts.push(Alert {
+            reason: "RecoverUnknown",
+            message: format!(
+                "The {} annotation has no effect, because {named} is not an incarnation of this group. The \
+                 current incarnation is {}.",
+                labels::RECOVER,
+                genesis.incarnation
+            ),
+        });
+    }
+    alerts
+}
+
+fn recovered(genesis: &Genesis, Lost { from, known }: Lost) -> Alert {
+    let parent = genesis.parent().map(|parent| parent.incarnation.to_string()).unwrap_or_default();
+    let what = match (from, known) {
+        (Position(0), known) => format!("The entire log was lost (last known position: {known})."),
+        (from, known) if known >= from => {
+            format!("Positions {from} to {known}, the last known position, were lost.")
+        }
+        (from, _) => {
+            format!("No known entry was lost, but any entries from position {from} onward were.")
+        }
+    };
+    Alert {
+        reason: "Recovered",
+        message: format!(
+            "The group continues as incarnation {} after incarnation {parent} lost its quorum. {what} This \
+             was accepted by the annotation {}={parent}.",
+            genesis.incarnation,
+            labels::RECOVER
+        ),
+    }
+}

@@ -1,0 +1,8 @@
+//! Builds the plan for a group that currently has no quorum.
+
+use crate::backend::raft::step::Plan;
+
+/// A plan with no step that reports why nothing can be ordered.
+pub(super) fn none(reason: &'static str, message: impl Into<String>) -> Plan {
+    Plan { no_quorum: Some((reason, message.into())), ..Plan::default() }
+}

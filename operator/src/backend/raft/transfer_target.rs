@@ -1,0 +1,59 @@
+//! Selects the leadership transfer target before the leader's pod is evicted.
+
+use std::cmp::Reverse;
+
+use decree_wire::group::MemberId;
+use decree_wire::member::{Member, Role};
+
+/// A voter that has been silent for longer than this many milliseconds may itself be unavailable.
+const MAX_SILENCE_MS: u64 = 2000;
+
+/// The most up-to-date other voter that the leader has heard from recently. Returns `None` if `member` is not
+/// the leader or no voter qualifies.
+#[must_use]
+pub fn transfer_target(member: &Member) -> Option<MemberId> {
+    let (membership, leads) = (member.membership.as_ref()?, member.leads.as_ref()?);
+    if member.role != Role::Leader {
+        return None;
+    }
+    let votes = |id: &MemberId| membership.voters.iter().all(|voters| voters.contains(id));
+    let others = leads.others.iter().filter(|(id, other)| {
+        **id != member.id && votes(id) && other.seen_ms.is_some_and(|seen| seen <= MAX_SILENCE_MS)
+    });
+    others.max_by_key(|(_, other)| (other.matched, Reverse(other.seen_ms))).map(|(id, _)| *id)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::backend::raft::plan::tests::group;
+
+    fn leader() -> Member {
+        let leads =
+            |pod: &crate::backend::raft::facts::Pod| pod.answer.clone().filter(|a| a.role == Role::Leader);
+        group(&[1, 2, 3], &[4]).pods.iter().find_map(leads).unwrap()
+    }
+
+    #[test]
+    fn the_voter_that_is_farthest_and_was_just_heard_takes_over() {
+        let mut leader = leader();
+        let set = |leader: &mut Member, id: u64, matched: u64, seen_ms: Option<u64>| {
+            let other = leader.leads.as_mut().unwrap().others.get_mut(&MemberId(id)).unwrap();
+            (other.matched, other.seen_ms) = (Some(matched), seen_ms);
+        };
+        set(&mut leader, 2, 10, Some(5));
+        set(&mut leader, 3, 11, Some(90));
+        set(&mut leader, 4, 99, Some(1));
+        assert_eq!(transfer_target(&leader), Some(MemberId(3)), "a learner can't lead");
+        set(&mut leader, 3, 11, Some(MAX_SILENCE_MS + 1));
+        assert_eq!(transfer_target(&leader), Some(MemberId(2)));
+        set(&mut leader, 2, 10, None);
+        assert_eq!(transfer_target(&leader), None);
+    }
+
+    #[test]
+    fn who_does_not_lead_has_nothing_to_hand_over() {
+        assert_eq!(transfer_target(&Member { role: Role::Follower, ..leader() }), None);
+        assert_eq!(transfer_target(&Member { leads: None, ..leader() }), None);
+    }
+}

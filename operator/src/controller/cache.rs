@@ -1,0 +1,7 @@
+//! State kept in memory between reconciles. All of it can be rebuilt after a restart.
+
+pub mod acls;
+pub mod engines;
+pub mod groups;
+pub mod secrets;
+pub mod sidecar_configs;

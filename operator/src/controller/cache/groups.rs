@@ -1,0 +1,206 @@
+//! Per-group cache kept between reconciles. All of it can be lost safely.
+
+use std::collections::HashMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use decree_wire::member::{Found, Surveyed};
+use decree_wire::position::Incarnation;
+
+use crate::backend::raft::facts::DecisionsTopic;
+use crate::backend::raft::name::GroupName;
+
+/// Minimum interval between status writes that only update positions and timestamps.
+const PROGRESS_WRITE_INTERVAL: Duration = Duration::from_secs(30);
+/// After the survey has failed for this long, the decisions topic may be permanently unreadable.
+const SURVEY_TIMEOUT: Duration = Duration::from_secs(60);
+/// Interval between checks of a decisions topic that holds another log.
+const CONFLICT_RECHECK_INTERVAL: Duration = Duration::from_secs(30);
+
+/// The reconcile cache for all groups.
+#[derive(Debug, Default)]
+pub struct GroupCache(Mutex<HashMap<GroupName, CacheEntry>>);
+
+#[derive(Debug, Default)]
+struct CacheEntry {
+    numbers: Option<Instant>,
+    /// The resource version that our last write produced.
+    written: Option<u64>,
+    /// The surveyed epoch, when the survey succeeded or first failed, and its result.
+    survey: Option<(Incarnation, Instant, Option<Surveyed>)>,
+    /// The last decisions topic lookup: group UID, topic, result and time.
+    decisions: Option<(String, String, Result<Found, String>, Instant)>,
+}
+
+/// What is known about the entries that an epoch published.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Survey {
+    /// The survey result, or `None` if it is not known yet.
+    pub surveyed: Option<Surveyed>,
+    /// The survey has been failing for a long time.
+    pub unread: bool,
+}
+
+impl GroupCache {
+    /// Whether positions and timestamps in the status are due for an update.
+    pub fn numbers_due(&self, name: &GroupName, now: Instant) -> bool {
+        let last = self.all().get(name).and_then(|note| note.numbers);
+        last.is_none_or(|last| now.saturating_duration_since(last) >= PROGRESS_WRITE_INTERVAL)
+    }
+
+    /// Records that positions and timestamps were written.
+    pub fn numbers_written(&self, name: &GroupName, now: Instant) {
+        self.all().entry(name.clone()).or_default().numbers = Some(now);
+    }
+
+    /// Whether `version` is at least as new as our last write. Relies on an object's resource versions being
+    /// increasing numbers.
+    pub fn is_current(&self, name: &GroupName, version: &str) -> bool {
+        let written = self.all().get(name).and_then(|note| note.written);
+        written.is_none_or(|written| version.parse::<u64>().is_ok_and(|version| version >= written))
+    }
+
+    /// Records the resource version that a write produced.
+    pub fn wrote(&self, name: &GroupName, version: &str) {
+        // A non-numeric version is never considered reached, so every read then goes to the API server.
+        let version = version.parse().unwrap_or(u64::MAX);
+        self.all().entry(name.clone()).or_default().written = Some(version);
+    }
+
+    /// The cached survey of this epoch.
+    pub fn survey(&self, name: &GroupName, of: &Incarnation, now: Instant) -> Survey {
+        let all = self.all();
+        let survey = all.get(name).and_then(|note| note.survey.as_ref()).filter(|survey| survey.0 == *of);
+        survey.map_or_else(Survey::default, |(_, since, surveyed)| {
+            let long = now.saturating_duration_since(*since) >= SURVEY_TIMEOUT;
+            // An incomplete result expires: lagging brokers or a new sidecar configuration may reveal the
+            // missing entries later.
+            let surveyed = surveyed.filter(|surveyed| surveyed.whole || !long);
+            Survey { surveyed, unread: surveyed.is_none() && long }
+        })
+    }
+
+    /// Records a survey of this epoch. `None` means that it failed.
+    pub fn asked(&self, name: &GroupName, of: &Incarnation, surveyed: Option<Surveyed>, now: Instant) {
+        let mut all = self.all();
+        let survey = &mut all.entry(name.clone()).or_default().survey;
+        let since = survey.as_ref().filter(|survey| survey.0 == *of && surveyed.is_none());
+        let since = since.map_or(now, |survey| survey.1);
+        *survey = Some((of.clone(), since, surveyed));
+    }
+
+    /// The cached lookup of the group's decisions topic. It is only valid for the same group UID, because a
+    /// deleted predecessor may have written to the topic since.
+    pub fn decisions(&self, name: &GroupName, (uid, topic): (&str, String), now: Instant) -> DecisionsTopic {
+        let all = self.all();
+        let looked = all.get(name).and_then(|note| note.decisions.as_ref());
+        let looked = looked.filter(|(of, at, ..)| of == uid && *at == topic);
+        let (found, why, due) = match looked {
+            None => (None, None, true),
+            Some((_, _, Err(why), _)) => (None, Some(why.clone()), true),
+            Some((_, _, Ok(found), at)) => {
+                let passes = matches!(found, Found::Other { .. });
+                (
+                    Some(found.clone()),
+                    None,
+                    passes && now.saturating_duration_since(*at) >= CONFLICT_RECHECK_INTERVAL,
+                )
+            }
+        };
+        DecisionsTopic { topic, found, due, why }
+    }
+
+    /// Records a decisions topic lookup.
+    pub fn looked(
+        &self,
+        name: &GroupName,
+        (uid, topic): (String, String),
+        found: Result<Found, String>,
+        now: Instant,
+    ) {
+        self.all().entry(name.clone()).or_default().decisions = Some((uid, topic, found, now));
+    }
+
+    /// Drops the cached topic state, because the group has a leader that may publish more.
+    pub fn led(&self, name: &GroupName) {
+        if let Some(note) = self.all().get_mut(name) {
+            (note.survey, note.decisions) = (None, None);
+        }
+    }
+
+    /// Drops the cache entry of a deleted group.
+    pub fn forget(&self, name: &GroupName) {
+        self.all().remove(name);
+    }
+
+    fn all(&self) -> MutexGuard<'_, HashMap<GroupName, CacheEntry>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn numbers_are_written_seldom_and_old_sights_are_not_believed() {
+        let (notes, now) = (GroupCache::default(), Instant::now());
+        let name = GroupName { namespace: "a".into(), name: "b".into() };
+        assert!(notes.numbers_due(&name, now) && notes.is_current(&name, "7"));
+        notes.numbers_written(&name, now);
+        notes.wrote(&name, "9");
+        assert!(
+            !notes.numbers_due(&name, now + PROGRESS_WRITE_INTERVAL / 2)
+                && notes.numbers_due(&name, now + PROGRESS_WRITE_INTERVAL)
+        );
+        assert!(!notes.is_current(&name, "8") && notes.is_current(&name, "9"));
+        notes.forget(&name);
+        assert!(notes.is_current(&name, "1"));
+    }
+
+    #[test]
+    fn whose_log_a_topic_holds_is_known_of_one_group_and_one_topic() {
+        let (notes, now) = (GroupCache::default(), Instant::now());
+        let name = GroupName { namespace: "a".into(), name: "b".into() };
+        let seen = |uid: &str, topic: &str, now| {
+            let DecisionsTopic { found, due, .. } = notes.decisions(&name, (uid, topic.to_owned()), now);
+            (found.is_some(), due)
+        };
+        assert_eq!(seen("u", "t", now), (false, true));
+        notes.looked(&name, ("u".into(), "t".into()), Ok(Found::Nothing), now);
+        assert_eq!(
+            (seen("u", "t", now + CONFLICT_RECHECK_INTERVAL), seen("v", "t", now)),
+            ((true, false), (false, true))
+        );
+        assert_eq!(seen("u", "other", now), (false, true));
+        notes.looked(&name, ("u".into(), "t".into()), Ok(Found::Other { why: String::new() }), now);
+        assert_eq!(
+            (seen("u", "t", now), seen("u", "t", now + CONFLICT_RECHECK_INTERVAL)),
+            ((true, false), (true, true))
+        );
+        notes.looked(&name, ("u".into(), "t".into()), Err("away".into()), now);
+        assert_eq!(seen("u", "t", now), (false, true));
+    }
+
+    #[test]
+    fn a_survey_is_of_one_life_and_ends_when_somebody_leads() {
+        let (notes, now) = (GroupCache::default(), Instant::now());
+        let name = GroupName { namespace: "a".into(), name: "b".into() };
+        let (one, two) = (Incarnation("one".into()), Incarnation("two".into()));
+        let seen = |of: &Incarnation, now| {
+            let Survey { surveyed, unread } = notes.survey(&name, of, now);
+            (surveyed.is_some(), unread)
+        };
+        notes.asked(&name, &one, None, now);
+        notes.asked(&name, &one, None, now + SURVEY_TIMEOUT / 2);
+        assert_eq!(
+            (seen(&one, now + SURVEY_TIMEOUT / 2), seen(&one, now + SURVEY_TIMEOUT)),
+            ((false, false), (false, true))
+        );
+        assert_eq!(seen(&two, now + SURVEY_TIMEOUT), (false, false));
+        notes.asked(&name, &one, Some(Surveyed { last: None, whole: true }), now);
+        assert_eq!((seen(&one, now + SURVEY_TIMEOUT), seen(&two, now)), ((true, false), (false, false)));
+        notes.led(&name);
+        assert_eq!(seen(&one, now), (false, false));
+    }
+}

@@ -1,0 +1,142 @@
+//! State shared by all reconciles: clients, watch stores and in-memory caches.
+
+use std::hash::Hash;
+use std::sync::Arc;
+use std::time::Duration;
+
+use decree_crds::{ConsensusGroup, DecisionEngine};
+use decree_wire::position::EngineName;
+use k8s_openapi::api::core::v1::{Pod, Service};
+use k8s_openapi::api::networking::v1::NetworkPolicy;
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use kube::Client;
+use kube::runtime::reflector::{Lookup, Store};
+use tokio::sync::{OnceCell, mpsc};
+
+use super::cache::acls::AclChecker;
+use super::cache::engines::EngineCache;
+use super::cache::secrets::Secrets;
+use super::cache::sidecar_configs::SidecarConfigCache;
+use crate::admission::inject::sidecar::Sidecar;
+use crate::backend::kafka::topics::Clusters;
+use crate::backend::raft::client::PeerClient;
+use crate::controller::cache::groups::GroupCache as GroupNotes;
+use crate::kubernetes::events::Events;
+use crate::kubernetes::evictor::Evictor;
+use crate::kubernetes::lease::Leadership;
+use crate::pki::webhook;
+use crate::remediation::detector::heartbeats::Heartbeats;
+use crate::telemetry::metrics::Metrics;
+
+/// Interval between checks that a store has synced.
+const SYNC_POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The reconcilers' shared context, built once at startup.
+pub struct Context {
+    /// The Kubernetes API client.
+    pub client: Client,
+    /// The watch caches.
+    pub stores: Stores,
+    /// Provides Kafka clients.
+    pub clusters: Arc<dyn Clusters>,
+    /// The agents' heartbeats.
+    pub heartbeats: Heartbeats,
+    /// Publishes Events.
+    pub events: Events,
+    /// The operator's metrics.
+    pub metrics: Metrics,
+    /// Evicts pods.
+    pub evictor: Evictor,
+    /// The sidecar settings that the operator was installed with.
+    pub installed: Sidecar,
+    /// Whether this operator replica holds the leader lease.
+    pub leads: Leadership,
+    /// Cache of the Secrets that engine specs reference.
+    pub secrets: Secrets,
+    /// Cache of the sidecar configuration Secrets.
+    pub documents: SidecarConfigCache,
+    /// Per-engine reconcile cache.
+    pub notes: EngineCache,
+    /// Checks the agents' Kafka credentials and ACLs.
+    pub rights: AclChecker,
+    /// Location of the operator's certificates, and the Service through which sidecars reach it.
+    pub certs: webhook::Config,
+    /// Client for requests to sidecars.
+    pub calls: PeerClient,
+    /// Per-group reconcile cache.
+    pub group_notes: GroupNotes,
+    /// Triggers a reconcile of an engine whose group changed.
+    pub engines_due: mpsc::Sender<EngineName>,
+    /// The UID of the `kube-system` namespace, which identifies the cluster. Fetched on first use.
+    pub cluster: OnceCell<String>,
+}
+
+/// The reflector stores that the watches fill.
+#[derive(Clone)]
+pub struct Stores {
+    /// All engines.
+    pub engines: Store<DecisionEngine>,
+    /// All groups.
+    pub groups: Store<ConsensusGroup>,
+    /// Pods with the engine label.
+    pub pods: Store<Pod>,
+    /// Services. For those that Decree does not manage, only their targets are kept.
+    pub services: Store<Service>,
+    /// PodDisruptionBudgets. For those that Decree does not manage, only their selectors are kept.
+    pub budgets: Store<PodDisruptionBudget>,
+    /// NetworkPolicies. For those that Decree does not manage, only their selectors are kept.
+    pub policies: Store<NetworkPolicy>,
+}
+
+impl std::fmt::Debug for Context {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Context").field("clusters", &self.clusters).finish_non_exhaustive()
+    }
+}
+
+impl std::fmt::Debug for Stores {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Stores").finish_non_exhaustive()
+    }
+}
+
+impl Stores {
+    /// Waits for every store's initial sync. Returns `false` if a watch ended.
+    pub async fn seen(&self) -> bool {
+        let Self { engines, groups, pods, services, budgets, policies } = self;
+        let kinds = futures::join!(seen(engines), seen(groups));
+        let (pods, services, budgets, policies) =
+            futures::join!(seen(pods), seen(services), seen(budgets), seen(policies));
+        kinds == (true, true) && pods && services && budgets && policies
+    }
+}
+
+/// Waits for one store's initial sync. This polls because kube wakes only the most recent of several waiters.
+async fn seen<K>(store: &Store<K>) -> bool
+where
+    K: Lookup + Clone + 'static,
+    K::DynamicType: Eq + Hash + Clone,
+{
+    loop {
+        if let Ok(ready) = tokio::time::timeout(SYNC_POLL_INTERVAL, store.wait_until_ready()).await {
+            return ready.is_ok();
+        }
+    }
+}
+
+impl Context {
+    /// Requests a reconcile of the engine. If the queue is full, the engine waits for its next periodic one.
+    pub fn nudge(&self, name: EngineName) {
+        if self.engines_due.try_send(name).is_err() {
+            tracing::debug!("reconcile queue is full; dropping the trigger");
+        }
+    }
+
+    /// Drops all cached state of a deleted engine. Its topics are not affected.
+    pub fn forget(&self, name: &EngineName) {
+        self.notes.forget(name);
+        self.rights.forget(name);
+        self.documents.forget(name);
+        self.heartbeats.forget(name);
+    }
+}

@@ -1,0 +1,306 @@
+//! The `DecisionEngine` reconciler: fetch, validate, plan, apply, remediate, then write the status.
+
+pub mod apply;
+pub mod bound_group;
+pub mod ca_bundle;
+pub mod events;
+pub mod evict;
+pub mod fetch;
+pub mod lifecycle;
+pub mod mirror;
+pub mod plan;
+pub mod remediate;
+pub mod status;
+pub mod validate;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use decree_crds::DecisionEngine;
+use decree_crds::engine::status::DecisionEngineStatus;
+use decree_wire::position::EngineName;
+use k8s_openapi::jiff::Timestamp;
+use kube::runtime::controller::Action;
+use kube::{Resource, ResourceExt};
+
+use self::fetch::Fetched;
+use self::plan::Plan;
+use crate::controller::context::Context;
+use crate::model::conditions::Problem;
+use crate::telemetry::metrics::ResultLabel;
+
+/// Maximum rounds per reconcile. Provisioning takes several: for example, a new topic must be inspected
+/// before its first settings entry is appended.
+const MAX_ROUNDS: usize = 6;
+/// Timeout for one round, so that a hung call delays only this engine and only for this long.
+const ROUND_TIMEOUT: Duration = Duration::from_secs(60);
+/// Requeue delay after a reconcile that failed with an [`Error`].
+const RETRY_DELAY: Duration = Duration::from_secs(10);
+
+/// A failure that aborts a reconcile. All other failures are reported as conditions.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The engine's state could not be read.
+    #[error("failed to fetch the state of engine {0}")]
+    Fetch(EngineName, #[source] Box<fetch::Error>),
+    /// The status or the finalizer could not be written.
+    #[error("failed to write the status of engine {0}")]
+    Status(EngineName, #[source] Box<apply::Error>),
+    /// A round timed out.
+    #[error("reconcile of engine {0} timed out after {ROUND_TIMEOUT:?}")]
+    Late(EngineName),
+}
+
+impl Error {
+    /// The CamelCase reason used in metrics and in the `Ready` condition.
+    #[must_use]
+    pub fn reason(&self) -> &'static str {
+        match self {
+            Self::Fetch(..) => "FetchFailed",
+            Self::Status(..) => "StatusFailed",
+            Self::Late(_) => "TimedOut",
+        }
+    }
+}
+
+/// Moves one engine toward its desired state and updates its status.
+///
+/// # Errors
+/// Fails if the API server cannot be read or written, or if a round times out.
+pub async fn reconcile(object: Arc<DecisionEngine>, context: Arc<Context>) -> Result<Action, Error> {
+    let begun = Instant::now();
+    let name = name_of(object.as_ref());
+    let result = tokio::select! {
+        biased;
+        // Leadership was lost: another operator replica is taking over.
+        () = context.leads.lost() => return Ok(Action::await_change()),
+        result = reconcile_or_finalize(&object, &name, &context) => result,
+    };
+    context.metrics.reconcile_seconds.observe(begun.elapsed().as_secs_f64());
+    let ended = match &result {
+        Ok(Next::Gone | Next::Again | Next::Later(_) | Next::Done { problem: None, .. }) => "ok",
+        Ok(Next::Done { problem: Some(reason), .. }) => reason,
+        Err(error) => error.reason(),
+    };
+    context.metrics.reconciles.get_or_create(&ResultLabel { result: ended }).inc();
+    Ok(match result? {
+        Next::Gone => Action::await_change(),
+        Next::Again => Action::requeue(Duration::from_millis(500)),
+        Next::Later(after) => Action::requeue(after),
+        Next::Done { agents, again, .. } => {
+            let due = context.notes.due(&name, agents, Instant::now());
+            Action::requeue(again.map_or(due, |again| again.min(due)))
+        }
+    })
+}
+
+async fn reconcile_or_finalize(
+    object: &DecisionEngine,
+    name: &EngineName,
+    context: &Context,
+) -> Result<Next, Error> {
+    if object.metadata.deletion_timestamp.is_none() && !lifecycle::is_paused(object) {
+        let next = rounds(name, context).await;
+        match &next {
+            Ok(_) => context.notes.finished(name),
+            // Most failures are transient, so report only the second in a row.
+            Err(error) if context.notes.fails_again(name) => report_failure(name, error, context).await,
+            Err(_) => {}
+        }
+        return next;
+    }
+    let looked =
+        tokio::time::timeout(ROUND_TIMEOUT, Box::pin(lifecycle::finalize_or_pause(name, context))).await;
+    match looked.map_err(|_| Error::Late(name.clone()))? {
+        Ok(Some(after)) => Ok(Next::Later(after)),
+        Ok(None) => Ok(Next::Gone),
+        Err(error) => Err(Error::Status(name.clone(), Box::new(error))),
+    }
+}
+
+/// Reports a failed reconcile in the `Ready` condition, on a best-effort basis.
+async fn report_failure(name: &EngineName, error: &Error, context: &Context) {
+    let message = causes(error).pop().map_or_else(|| error.to_string(), |cause| format!("{error}: {cause}"));
+    if let Err(error) = Box::pin(lifecycle::set_not_ready(name, error.reason(), message, context)).await {
+        tracing::debug!(engine = %name, %error, "failed to report the reconcile error in the status");
+    }
+}
+
+/// The error's source chain, outermost first.
+fn causes(error: &Error) -> Vec<String> {
+    let causes = std::iter::successors(std::error::Error::source(error), |error| error.source());
+    causes.map(ToString::to_string).collect()
+}
+
+async fn rounds(name: &EngineName, context: &Context) -> Result<Next, Error> {
+    for _ in 0..MAX_ROUNDS {
+        let round = tokio::time::timeout(ROUND_TIMEOUT, Box::pin(round(name, context))).await;
+        let next = round.unwrap_or_else(|_| Err(Error::Late(name.clone())))?;
+        if !matches!(next, Next::Again) {
+            return Ok(next);
+        }
+    }
+    Ok(Next::Again)
+}
+
+/// What to do after a round.
+enum Next {
+    /// The engine is gone, or needs no work until it changes.
+    Gone,
+    /// Run another round to observe the changes just made.
+    Again,
+    /// The engine is paused or being deleted. Requeue after this delay.
+    Later(Duration),
+    /// No further progress is possible for now.
+    Done { problem: Option<&'static str>, agents: bool, again: Option<Duration> },
+}
+
+async fn round(name: &EngineName, context: &Context) -> Result<Next, Error> {
+    let fetched =
+        fetch::fetch(name, context).await.map_err(|error| Error::Fetch(name.clone(), Box::new(error)))?;
+    let Some(fetched) = fetched else {
+        context.forget(name);
+        return Ok(Next::Gone);
+    };
+    let held = lifecycle::sync_finalizer(name, &fetched.object, context).await;
+    held.map_err(|error| Error::Status(name.clone(), Box::new(error)))?;
+    let mut tended = remediate::RemediationResult::default();
+    let (mut plan, applied) = match validate::validate(&fetched.object) {
+        Ok(engine) => {
+            let plan = plan::plan(&engine, &fetched);
+            let mut applied = apply::apply(&engine, &plan, &fetched, context).await;
+            tended = remediate::remediate(&engine, &fetched, context).await;
+            applied.problems.append(&mut tended.problems);
+            (plan, applied)
+        }
+        Err(problem) => {
+            if let Err(error) = ca_bundle::renew(name, &fetched.object, context).await {
+                tracing::warn!(engine = %name, %error, "failed to refresh the sidecars' issuer CA bundle");
+            }
+            (invalid_spec_plan(&fetched, problem), apply::Applied::default())
+        }
+    };
+    plan.alerts.append(&mut tended.alerts);
+    let problems = [plan.problems.as_slice(), &applied.problems].concat();
+    let waiting = applied.look_again.then_some("Provisioning the log.");
+    let waiting = waiting.or(applied.waiting).or(plan.waiting);
+    let outcome = Outcome { plan, applied, tended, problems, waiting };
+    write(name, &fetched, &outcome, context).await?;
+    Ok(outcome.next(&fetched, name, context))
+}
+
+struct Outcome {
+    plan: Plan,
+    applied: apply::Applied,
+    tended: remediate::RemediationResult,
+    problems: Vec<Problem>,
+    waiting: Option<&'static str>,
+}
+
+impl Outcome {
+    fn next(&self, fetched: &Fetched, name: &EngineName, context: &Context) -> Next {
+        // If the next Kafka poll is not due yet, yield to other engines.
+        let due = context.notes.is_due(name, Instant::now());
+        if due && self.waiting.is_some() && self.applied.problems.is_empty() {
+            return Next::Again;
+        }
+        if !self.problems.is_empty() {
+            context.notes.unsettled(name, Instant::now());
+        }
+        let problem = self.problems.first().map(|problem| problem.reason);
+        let agents = plan::agents(&fetched.pods).next().is_some();
+        let again = [self.applied.again, self.tended.again].into_iter().flatten().min();
+        Next::Done { problem, agents, again }
+    }
+}
+
+/// The plan for an invalid spec: no actions, and the log identity carried over from the status.
+fn invalid_spec_plan(fetched: &Fetched, problem: Problem) -> Plan {
+    let status = fetched.object.status.as_ref();
+    let (topic, log) = status.map(|status| (status.topic.clone(), status.log.clone())).unwrap_or_default();
+    Plan { problems: vec![problem], topic, log, ..Plan::default() }
+}
+
+/// Writes the status if it changed, and publishes Events.
+async fn write(
+    name: &EngineName,
+    fetched: &Fetched,
+    outcome: &Outcome,
+    context: &Context,
+) -> Result<(), Error> {
+    let previous = fetched.object.status.as_ref();
+    let numbers = context.notes.numbers_due(name, Instant::now());
+    let now = Timestamp::now();
+    let status = status::status(&status::StatusInputs {
+        previous,
+        generation: fetched.object.metadata.generation,
+        problems: &outcome.problems,
+        alerts: &outcome.plan.alerts,
+        waiting: outcome.waiting,
+        order: if fetched.object.spec.consensus_group.is_some() { "raft" } else { "kafka" },
+        topic: outcome.applied.made.clone().or(outcome.plan.topic.clone()),
+        log: outcome.plan.log.clone(),
+        pods: &fetched.pods,
+        view: &fetched.view,
+        poisoned: &outcome.tended.poisoned,
+        attempts: outcome.tended.attempts.as_deref(),
+        skipped: outcome.plan.skipped.as_deref(),
+        passed: outcome.plan.passed.as_ref(),
+        numbers,
+        now,
+    });
+    let passing = is_transient(fetched, outcome, previous, &status);
+    let passing = context.notes.keeps_back(name, passing, Instant::now());
+    if previous != Some(&status) && !passing {
+        let written = apply::status(name, &fetched.object, &status, context).await;
+        written.map_err(|error| Error::Status(name.clone(), Box::new(error)))?;
+        if numbers {
+            context.notes.numbers_written(name, Instant::now());
+        }
+    }
+    let mut notes = if passing { vec![] } else { events::changes(&fetched.object, previous, &status) };
+    notes.extend(events::action_events(&fetched.object, outcome.applied.told.clone()));
+    notes.extend(outcome.tended.notes.clone());
+    notes.extend(events::pod_warnings(Some(&fetched.object), &fetched.pods, &fetched.view));
+    context.events.tell(notes).await;
+    Ok(())
+}
+
+/// Whether the new status is transient and not worth writing. That covers routine work on a ready engine, and
+/// the first reconciles after an operator restart, before any heartbeat has arrived.
+fn is_transient(
+    fetched: &Fetched,
+    outcome: &Outcome,
+    previous: Option<&DecisionEngineStatus>,
+    status: &DecisionEngineStatus,
+) -> bool {
+    let known = previous.filter(|previous| {
+        previous.observed_generation == status.observed_generation
+            && previous.topic == status.topic
+            && previous.log == status.log
+            && previous.skipped == status.skipped
+    });
+    let work = outcome.waiting.is_some();
+    let unheard = plan::agents(&fetched.pods).next().is_some()
+        && fetched.view.agents.values().all(|agent| agent.heartbeat.is_none());
+    outcome.problems.is_empty()
+        && known.is_some_and(|previous| {
+            (work && (fetched.topics.is_none() || status::is_ready(previous)))
+                || (unheard && status::only_drops_conditions(previous, status))
+        })
+}
+
+/// The controller's error policy: logs the error and requeues after a fixed delay.
+#[must_use]
+#[allow(clippy::needless_pass_by_value)] // the controller dictates this signature
+pub fn on_error(object: Arc<DecisionEngine>, error: &Error, _: Arc<Context>) -> Action {
+    let cause = causes(error).join(": ");
+    tracing::warn!(engine = %name_of(object.as_ref()), %error, cause, "reconcile failed");
+    Action::requeue(RETRY_DELAY)
+}
+
+/// The object's namespace and name.
+#[must_use]
+pub fn name_of<K: Resource>(object: &K) -> EngineName {
+    EngineName { namespace: object.namespace().unwrap_or_default(), name: object.name_any() }
+}

@@ -1,0 +1,252 @@
+//! Builds Events for status changes on an engine and for problems with its pods. No I/O.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use decree_crds::DecisionEngine;
+use decree_crds::engine::status::DecisionEngineStatus;
+use decree_wire::heartbeat::Trouble;
+use decree_wire::pod;
+use k8s_openapi::api::core::v1::Pod;
+use kube::{Resource, ResourceExt};
+
+use super::plan::agents;
+use crate::kubernetes::events::PendingEvent;
+use crate::remediation::detector::suspect::{AgentView, View};
+
+/// How long an agent may take to send its first heartbeat.
+const FIRST_HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(30);
+const STANDARD_CONDITIONS: [&str; 3] = ["Ready", "Reconciling", "Stalled"];
+
+/// Events for conditions that became true and for newly skipped commands.
+#[must_use]
+pub fn changes(
+    object: &DecisionEngine,
+    previous: Option<&DecisionEngineStatus>,
+    status: &DecisionEngineStatus,
+) -> Vec<PendingEvent> {
+    let holds = |status: &DecisionEngineStatus, type_: &str| {
+        status.conditions.iter().any(|c| c.type_ == type_ && c.status == "True")
+    };
+    let before = |type_: &str| previous.is_some_and(|previous| holds(previous, type_));
+    let is_new = |type_: &str| holds(status, type_) && !before(type_);
+    let news = status.conditions.iter().filter(|c| is_new(&c.type_));
+    let news = news.filter_map(|condition| {
+        let warning = !STANDARD_CONDITIONS.contains(&condition.type_.as_str());
+        (warning || condition.type_ == STANDARD_CONDITIONS[0]).then(|| PendingEvent {
+            about: object.object_ref(&()),
+            warning,
+            reason: condition.reason.clone(),
+            message: condition.message.clone(),
+        })
+    });
+    let known = previous.map_or(&[][..], |previous| &previous.skipped);
+    let skipped = status.skipped.iter().filter(|of| !known.contains(of));
+    let skipped = skipped.map(|of| PendingEvent {
+        about: object.object_ref(&()),
+        warning: false,
+        reason: "CommandSkipped".into(),
+        message: format!("The command at position {} was skipped. No agent will apply it.", of.position),
+    });
+    news.chain(skipped).collect()
+}
+
+/// Normal Events for the actions that the operator took.
+#[must_use]
+pub fn action_events(object: &DecisionEngine, told: Vec<(&'static str, String)>) -> Vec<PendingEvent> {
+    let note = |(reason, message): (&str, String)| PendingEvent {
+        about: object.object_ref(&()),
+        warning: false,
+        reason: reason.into(),
+        message,
+    };
+    told.into_iter().map(note).collect()
+}
+
+/// Warning Events for unhealthy pods, from the agent's heartbeat or, without one, from the pod itself.
+///
+/// The advice in them is not specific to a backend.
+#[must_use]
+pub fn pods(pods: &[Arc<Pod>], view: &View) -> Vec<PendingEvent> {
+    pod_warnings(None, pods, view)
+}
+
+/// Like [`pods()`], but with advice for the backend of `engine`, if given.
+pub(crate) fn pod_warnings(
+    engine: Option<&DecisionEngine>,
+    pods: &[Arc<Pod>],
+    view: &View,
+) -> Vec<PendingEvent> {
+    agents(pods)
+        .flat_map(|pod| {
+            let uid = pod.uid().unwrap_or_default();
+            pod_troubles(engine, pod, view.agents.get(&uid), view.unheard.get(&uid)).into_iter().map(
+                |Trouble { reason, message }| PendingEvent {
+                    about: pod.object_ref(&()),
+                    warning: true,
+                    reason,
+                    message,
+                },
+            )
+        })
+        .collect()
+}
+
+fn pod_troubles(
+    engine: Option<&DecisionEngine>,
+    pod: &Pod,
+    agent: Option<&AgentView>,
+    unheard: Option<&Duration>,
+) -> Vec<Trouble> {
+    let (namespace, name) = (pod.namespace().unwrap_or_default(), pod.name_any());
+    let trouble = |reason: &str, message: String| vec![Trouble { reason: reason.into(), message }];
+    if !crate::kubernetes::pods::is_injected(pod) {
+        return trouble(
+            "NotInjected",
+            format!(
+                "The pod has the label {} but no {} container: it was created while the webhook was \
+                 unavailable, or labeled later. Make sure the label is in the pod template, then run: \
+                 kubectl -n {namespace} delete pod {name}",
+                decree_crds::labels::ENGINE,
+                pod::CONTAINER
+            ),
+        );
+    }
+    let heartbeat = agent.and_then(|agent| agent.heartbeat.as_ref());
+    match (agent, heartbeat) {
+        // Report these for ready agents too: an agent stays ready while its application is overdue.
+        (Some(agent), Some(_)) => agent.lasting.clone(),
+        _ if unheard.is_some_and(|time| *time > FIRST_HEARTBEAT_TIMEOUT) => trouble(
+            "NotHeard",
+            format!(
+                "No heartbeat has arrived from this agent in {} s. Check that the pod can reach {}, and read \
+                 the sidecar's log: kubectl -n {namespace} logs {name} -c {}",
+                FIRST_HEARTBEAT_TIMEOUT.as_secs(),
+                backend_endpoint(engine),
+                pod::CONTAINER
+            ),
+        ),
+        _ => vec![],
+    }
+}
+
+/// Describes what an agent must be able to reach for its heartbeats to arrive.
+fn backend_endpoint(engine: Option<&DecisionEngine>) -> String {
+    match engine.map(|engine| engine.spec.consensus_group.is_some()) {
+        Some(true) => format!("the other agents on port {}", pod::port::PEERS),
+        Some(false) => "the brokers in the engine's spec.kafka.bootstrapServers".into(),
+        None => "the engine's backend".into(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use decree_crds::engine::status::PlaceStatus;
+    use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
+    use k8s_openapi::jiff::Timestamp;
+    use serde_json::json;
+
+    use super::*;
+
+    fn status(types: &[(&str, &str)]) -> DecisionEngineStatus {
+        let condition = |(type_, status): &(&str, &str)| Condition {
+            type_: (*type_).into(),
+            status: (*status).into(),
+            reason: format!("{type_}Reason"),
+            message: String::new(),
+            observed_generation: None,
+            last_transition_time: Time(Timestamp::UNIX_EPOCH),
+        };
+        DecisionEngineStatus {
+            conditions: types.iter().map(condition).collect(),
+            ..DecisionEngineStatus::default()
+        }
+    }
+
+    fn engine() -> DecisionEngine {
+        serde_json::from_value(json!({
+            "apiVersion": "decree.dev/v1alpha1", "kind": "DecisionEngine",
+            "metadata": {"name": "policy", "namespace": "shop", "uid": "u"},
+            "spec": {"kafka": {"bootstrapServers": ["a:1"]}, "agents": []},
+        }))
+        .unwrap()
+    }
+
+    #[test]
+    fn what_became_true_is_told_once() {
+        let before = status(&[("Ready", "True")]);
+        let after = status(&[("Ready", "False"), ("Stalled", "True"), ("TopicConflict", "True")]);
+        let notes = changes(&engine(), Some(&before), &after);
+        assert_eq!(notes.len(), 1, "{notes:?}");
+        assert!(notes[0].warning && notes[0].reason == "TopicConflictReason");
+        assert!(changes(&engine(), Some(&after), &after).is_empty());
+        let healed = changes(&engine(), Some(&after), &before);
+        assert!(matches!(healed.as_slice(), [note] if !note.warning && note.reason == "ReadyReason"));
+    }
+
+    #[test]
+    fn that_a_command_is_given_up_is_told_once() {
+        let skipped = vec![PlaceStatus { log: "one".into(), position: 7 }];
+        let after = DecisionEngineStatus { skipped, ..status(&[]) };
+        let notes = changes(&engine(), Some(&status(&[])), &after);
+        assert!(matches!(notes.as_slice(), [note] if note.message.contains("position 7 ")), "{notes:?}");
+        assert!(changes(&engine(), Some(&after), &after).is_empty());
+    }
+
+    #[test]
+    fn a_pod_without_a_sidecar_or_a_word_is_explained() {
+        let pod = |init: serde_json::Value| {
+            let pod = json!({
+                "metadata": {"name": "opa-1", "uid": "p"},
+                "spec": {"containers": [], "initContainers": init},
+                "status": {"initContainerStatuses": [{
+                    "name": "decree", "image": "", "imageID": "", "ready": true, "restartCount": 0, "started": true,
+                    "state": {"running": {"startedAt": "1970-01-01T00:00:00Z"}},
+                }]},
+            });
+            [Arc::new(serde_json::from_value::<Pod>(pod).unwrap())]
+        };
+        let reasons = |pods_: &[Arc<Pod>], unheard: Option<u64>| {
+            let unheard = unheard.map(|seconds| ("p".to_owned(), Duration::from_secs(seconds)));
+            let notes = pods(pods_, &View { unheard: unheard.into_iter().collect(), ..View::default() });
+            notes.into_iter().map(|note| note.reason).collect::<Vec<_>>()
+        };
+        assert_eq!(reasons(&pod(json!([])), None), ["NotInjected"]);
+        let injected = pod(json!([{"name": "decree"}]));
+        assert!(reasons(&injected, None).is_empty(), "nobody has listened yet");
+        assert!(reasons(&injected, Some(10)).is_empty(), "it has just started");
+        assert_eq!(reasons(&injected, Some(60)), ["NotHeard"]);
+    }
+
+    /// The message of the only warning for a pod that has sent no heartbeat for a minute.
+    fn warning(engine: &DecisionEngine, init_containers: &serde_json::Value) -> String {
+        let pod = json!({
+            "metadata": {"name": "opa-1", "namespace": "shop", "uid": "p"},
+            "spec": {"containers": [], "initContainers": init_containers},
+        });
+        let all = [Arc::new(serde_json::from_value::<Pod>(pod).unwrap())];
+        let unheard = [("p".to_owned(), Duration::from_secs(60))].into_iter().collect();
+        let notes = pod_warnings(Some(engine), &all, &View { unheard, ..View::default() });
+        let [note] = notes.as_slice() else { panic!("expected one warning, got {notes:?}") };
+        note.message.clone()
+    }
+
+    #[test]
+    fn advice_for_missing_heartbeats_fits_the_backend() {
+        let (mut engine, sidecar) = (engine(), json!([{"name": "decree"}]));
+        let kafka = warning(&engine, &sidecar);
+        assert!(kafka.contains("spec.kafka.bootstrapServers") && !kafka.contains("7073"), "{kafka}");
+        // A Raft engine can also have `spec.kafka`, for its proposals and decisions topics.
+        engine.spec.consensus_group = serde_json::from_value(json!({"name": "policy"})).unwrap();
+        let raft = warning(&engine, &sidecar);
+        assert!(raft.contains("port 7073") && !raft.contains("spec.kafka"), "{raft}");
+    }
+
+    #[test]
+    fn commands_name_the_pod_and_its_namespace() {
+        let silent = warning(&engine(), &json!([{"name": "decree"}]));
+        assert!(silent.ends_with("kubectl -n shop logs opa-1 -c decree"), "{silent}");
+        let uninjected = warning(&engine(), &json!([]));
+        assert!(uninjected.ends_with("kubectl -n shop delete pod opa-1"), "{uninjected}");
+    }
+}

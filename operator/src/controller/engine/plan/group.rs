@@ -1,0 +1,241 @@
+//! Checks that an engine's group is bound to it and ready, and that the group's log belongs to it. No I/O.
+
+use decree_crds::ConsensusGroup;
+use decree_wire::settings::Settings;
+use kube::ResourceExt;
+
+use crate::backend::kafka::topics::Scan;
+use crate::controller::engine::bound_group::GroupView;
+use crate::model::conditions::Problem;
+use crate::model::spec::Engine;
+
+/// The state of the group from the engine's point of view.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// The group is missing or cannot be used.
+    Refused(Problem),
+    /// The group is bound to the engine, but has no members yet or no leader.
+    Unled,
+    /// The first settings entry is not known yet. Scan from this position, or from the start.
+    Reading(Option<u64>),
+    /// The log has no settings entry.
+    Unsettled,
+    /// The position and content of the log's first settings entry.
+    Settled(u64, Box<Settings>),
+}
+
+/// Classifies the named group.
+#[must_use]
+pub fn classify(engine: &Engine, cluster: &str, name: &str, ledger: &GroupView) -> Verdict {
+    let Some(object) = &ledger.object else {
+        return Verdict::Refused(Problem::time(
+            "GroupMissing",
+            format!(
+                "ConsensusGroup {name}, named in spec.consensusGroup, does not exist. Create it in namespace \
+                 {}.",
+                engine.name.namespace
+            ),
+        ));
+    };
+    if let Some(problem) = unbound(engine, name, object).or_else(|| not_ready(object)) {
+        return Verdict::Refused(problem);
+    }
+    if ledger.begun.is_none() || ledger.leader.is_none() {
+        return Verdict::Unled;
+    }
+    match &ledger.first {
+        None => Verdict::Reading(None),
+        Some(Scan::Unfinished { next, .. }) => Verdict::Reading(Some(*next)),
+        Some(Scan::None { .. }) => Verdict::Unsettled,
+        Some(Scan::Unreadable(why)) => Verdict::Refused(Problem::person(
+            "SettingsUnreadable",
+            format!(
+                "Cannot parse the settings entry in the log of group {name}: {why}. Upgrade the operator."
+            ),
+        )),
+        Some(Scan::Settings { position, settings })
+            if settings.engine == engine.name && settings.cluster == cluster =>
+        {
+            Verdict::Settled(*position, settings.clone())
+        }
+        Some(Scan::Settings { settings, .. }) => Verdict::Refused(Problem::person(
+            "GroupInUse",
+            format!(
+                "The log of group {name} belongs to engine {} on the cluster with kube-system UID {}. Create \
+                 a new engine with a different ConsensusGroup.",
+                settings.engine, settings.cluster
+            ),
+        )),
+    }
+}
+
+/// Reports a problem unless the group is bound to this engine. A group serves only one engine.
+fn unbound(engine: &Engine, name: &str, group: &ConsensusGroup) -> Option<Problem> {
+    let bound = group.status.as_ref().and_then(|status| status.engine.as_ref());
+    match bound {
+        Some(bound) if bound.uid == engine.uid => None,
+        Some(bound) if bound.name != engine.name.name => Some(Problem::person(
+            "GroupInUse",
+            format!(
+                "ConsensusGroup {name} is bound to engine {}, and a group serves only one engine. Create \
+                 another group and a new engine that references it.",
+                bound.name
+            ),
+        )),
+        // The group is unbound, or still bound to an earlier engine with the same name.
+        Some(_) | None => Some(Problem::time(
+            "GroupNotBound",
+            format!(
+                "ConsensusGroup {name} is not bound to this engine yet. If this persists, check its \
+                 conditions: kubectl -n {} describe consensusgroup {name}",
+                engine.name.namespace
+            ),
+        )),
+    }
+}
+
+fn not_ready(group: &ConsensusGroup) -> Option<Problem> {
+    let ready = group.status.iter().flat_map(|status| &status.conditions).find(|c| c.type_ == "Ready")?;
+    (ready.status != "True").then(|| {
+        Problem::time(
+            "GroupNotReady",
+            format!("ConsensusGroup {} is not ready ({}): {}", group.name_any(), ready.reason, ready.message),
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    use decree_wire::document::{Document, FILE};
+    use k8s_openapi::api::core::v1::Secret;
+    use serde_json::{Value, json};
+
+    use super::super::tests::{deeds, fetched};
+    use super::super::{Action, Plan, plan};
+    use super::*;
+    use crate::backend::raft::client::Agent;
+    use crate::backend::raft::genesis;
+    use crate::controller::engine::fetch::Fetched;
+    use crate::kubernetes::pods::example as pod;
+    use crate::model::spec::{Backend, example};
+    use crate::remediation::detector::leader_poll;
+
+    fn engine() -> Engine {
+        Engine { order: Backend::Group("policy".into()), ..example() }
+    }
+
+    fn begun(uid: &str, members: bool) -> Value {
+        let members = if members { json!([{"id": "000000000000001f", "pod": "opa-0"}]) } else { json!([]) };
+        json!({
+            "engine": {"name": if uid == "engine-uid" { "policy" } else { "other" }, "uid": uid},
+            "genesis": {"incarnation": "one", "base": 0, "first": "000000000000001f", "durability": "Quorum"},
+            "members": members,
+        })
+    }
+
+    /// Observed state with this group status and settings scan.
+    fn of(status: Option<Value>, first: Option<Scan>) -> Fetched {
+        let group = status.map(|status| {
+            let group = json!({"apiVersion": "decree.dev/v1alpha1", "kind": "ConsensusGroup",
+                "metadata": {"name": "policy", "namespace": "shop"}, "spec": {}, "status": status});
+            Arc::new(serde_json::from_value::<ConsensusGroup>(group).unwrap())
+        });
+        let status = group.as_ref().and_then(|group| group.status.clone()).unwrap_or_default();
+        let decided = status.genesis.as_ref().map(|decided| genesis::read(decided).unwrap());
+        let begun = decided.clone().filter(|_| !status.members.is_empty());
+        let leader = begun.as_ref().map(|_| Agent {
+            namespace: "shop".into(),
+            engine: "policy".into(),
+            pod: "opa-0".into(),
+            uid: "u".into(),
+            address: "10.0.0.1:7073".into(),
+        });
+        let issuer = "decree-webhook.decree.svc:443".into();
+        let ledger = GroupView { object: group, decided, begun, leader, first, issuer, authorities: None };
+        Fetched { group: Some(ledger), ..fetched(None) }
+    }
+
+    fn planned(status: Option<Value>, first: Option<Scan>) -> Plan {
+        plan(&engine(), &of(status, first))
+    }
+
+    #[test]
+    fn sidecars_are_told_whose_pods_are_gone_and_a_new_operator_knows_it_too() {
+        let pods = |names: &[&str]| names.iter().map(|name| Arc::new(pod(name, true))).collect::<Vec<_>>();
+        let look = |names: &[&str], secret: Option<Secret>| {
+            let status = Some(begun("engine-uid", true));
+            plan(&engine(), &Fetched { pods: pods(names), secret, ..of(status, None) })
+        };
+        let written = |plan: &Plan| match plan.actions.first() {
+            Some(Action::ApplySecret(secret)) => Some(secret.as_ref().clone()),
+            _ => None,
+        };
+        let gone = |secret: &Secret| {
+            let document = Document::read(&secret.data.as_ref().unwrap()[FILE].0).unwrap();
+            document.group.unwrap().gone
+        };
+        let first = written(&look(&["a", "b"], None)).unwrap();
+        assert_eq!(gone(&first), Vec::<String>::new());
+        assert_eq!(written(&look(&["a", "b"], Some(first.clone()))), None, "nothing has changed");
+        let second = written(&look(&["b", "c"], Some(first))).unwrap();
+        assert_eq!(gone(&second), ["uid-a"]);
+        assert_eq!(written(&look(&["b", "c"], Some(second))), None);
+    }
+
+    fn reason(plan: &Plan) -> Option<&'static str> {
+        plan.problems.first().map(|problem| problem.reason)
+    }
+
+    #[test]
+    fn without_its_group_an_engine_has_its_secret_and_says_what_is_missing() {
+        let missing = planned(None, None);
+        assert_eq!(deeds(&missing), ["secret", "service"]);
+        assert_eq!(reason(&missing), Some("GroupMissing"));
+        assert!(missing.problems[0].message.contains("Create it in namespace shop."));
+        let unbound = planned(Some(json!({})), None);
+        assert_eq!(reason(&unbound), Some("GroupNotBound"));
+        assert!(unbound.problems[0].message.ends_with("kubectl -n shop describe consensusgroup policy"));
+        let taken = planned(Some(begun("another", true)), None);
+        assert_eq!(reason(&taken), Some("GroupInUse"));
+        assert!(taken.leader.is_none(), "and it is asked nothing");
+    }
+
+    #[test]
+    fn a_group_without_members_is_well() {
+        let empty = planned(Some(begun("engine-uid", false)), None);
+        assert!(empty.problems.is_empty() && empty.waiting.is_none(), "{empty:?}");
+        assert_eq!(deeds(&empty), ["secret", "service"]);
+        assert_eq!(empty.log, None);
+    }
+
+    #[test]
+    fn nobody_is_missed_more_often_than_the_leader_is_asked_for_heartbeats() {
+        let interval = |heartbeat| {
+            let engine = Engine { heartbeat, ..engine() };
+            plan(&engine, &of(None, None)).follow.unwrap().interval
+        };
+        let slow = Duration::from_secs(5);
+        assert_eq!(
+            [interval(Duration::from_millis(200)), interval(slow)],
+            [leader_poll::POLL_INTERVAL, slow]
+        );
+    }
+
+    #[test]
+    fn a_log_gets_its_settings_once_somebody_leads() {
+        let status = || Some(begun("engine-uid", true));
+        assert_eq!(deeds(&planned(status(), None)), ["secret", "service", "find"]);
+        let none = planned(status(), Some(Scan::None { next: 3 }));
+        assert_eq!(deeds(&none), ["secret", "service", "settings"]);
+        let own = || Scan::Settings { position: 3, settings: Box::new(engine().settings("cluster")) };
+        let settled = planned(status(), Some(own()));
+        assert_eq!(deeds(&settled), ["secret", "service"]);
+        let log = settled.log.unwrap();
+        assert_eq!((log.incarnation.as_str(), log.settings.unwrap().position), ("one", 3));
+        let foreign = Scan::Settings { position: 3, settings: Box::new(engine().settings("another")) };
+        assert_eq!(reason(&planned(status(), Some(foreign))), Some("GroupInUse"));
+    }
+}

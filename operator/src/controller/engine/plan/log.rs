@@ -1,0 +1,409 @@
+//! Decides whether the log topic belongs to the engine, belongs to someone else, or was lost. No I/O.
+
+use decree_crds::engine::status::TopicStatus;
+use decree_crds::labels;
+use decree_wire::position::EngineName;
+use decree_wire::settings::Settings;
+
+use crate::backend::kafka::topics::{Scan, Topic};
+use crate::model::conditions::Problem;
+use crate::model::spec::Kafka;
+
+/// The state of the log topic from the engine's point of view.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// The topic does not exist and should be created.
+    Absent,
+    /// Undecided: the scan has only reached this position.
+    Reading(u64),
+    /// The topic is lost or cannot be used.
+    Refused(Problem),
+    /// The topic is the engine's log.
+    Ours {
+        /// What to record in the status.
+        topic: TopicStatus,
+        /// The position and content of the first settings entry, if one has been written.
+        settings: Option<(u64, Box<Settings>)>,
+    },
+}
+
+/// The inputs to the ownership decision.
+#[derive(Clone, Copy, Debug)]
+pub struct Evidence<'a> {
+    /// The topic recorded in the status.
+    pub remembered: Option<&'a TopicStatus>,
+    /// The topic found in Kafka, and its settings scan.
+    pub found: Option<&'a (Topic, Scan)>,
+    /// The earliest position that the log retains.
+    pub start: u64,
+    /// The topic ID or cluster UID whose loss an administrator accepted by annotation.
+    pub accepted: Option<&'a str>,
+    /// Whether this engine requested the topic's creation.
+    pub asked: bool,
+}
+
+/// Classifies the topic by its ID or, if the status records none, by its contents.
+#[must_use]
+pub fn classify(engine: &EngineName, kafka: &Kafka, cluster: &str, known: &Evidence<'_>) -> Verdict {
+    let name = &kafka.topic;
+    let given_up = |remembered: &TopicStatus| known.accepted == Some(&remembered.id);
+    let chosen = |remembered: &TopicStatus, scan: &Scan| {
+        let Scan::Settings { settings, .. } = scan else { return false };
+        let of = &settings.cluster;
+        kafka.adopt && known.accepted == Some(of) && remembered.cluster.as_ref() != Some(of)
+    };
+    let (remembered, topic, scan) = match (known.remembered, known.found) {
+        (None, None) => return Verdict::Absent,
+        (Some(remembered), None) if given_up(remembered) => return Verdict::Absent,
+        (Some(remembered), None) => return Verdict::Refused(lost(engine, remembered)),
+        (Some(remembered), Some((topic, scan))) if remembered.id != topic.id => {
+            // The annotation must name the old ID, because it stays on the engine and must not approve a
+            // later replacement. It holds only one value, so naming the cluster that started the found log
+            // also counts as choosing that log over the recorded one.
+            if !given_up(remembered) && !chosen(remembered, scan) {
+                return Verdict::Refused(replaced(engine, remembered, topic));
+            }
+            (None, topic, scan)
+        }
+        (remembered, Some((topic, scan))) => (remembered, topic, scan),
+    };
+    if topic.partitions != 1 {
+        return conflict(format!(
+            "Topic {name} has {} partitions, but a total order requires exactly one. Delete the topic, or \
+             recreate the engine with a different spec.kafka.topic.name.",
+            topic.partitions
+        ));
+    }
+    // An accepted replacement for the old log is adopted with whatever records it has.
+    let adopts = kafka.adopt || known.remembered.is_some();
+    // Once the status records an adoption, it holds regardless of the current spec.
+    let continues = |of: &str| {
+        let given_up = kafka.adopt && known.accepted == Some(of);
+        of == cluster || given_up || remembered.is_some_and(|topic| topic.cluster.as_deref() == Some(of))
+    };
+    let ours = |settings: Option<(u64, Box<Settings>)>, created| {
+        if known.start > 0 {
+            let own = remembered.is_some() || settings.is_some();
+            let problem =
+                if own { trimmed(name, known.start) } else { trimmed_before_adoption(name, known.start) };
+            return Verdict::Refused(problem);
+        }
+        let (name, id) = (name.clone(), topic.id.clone());
+        let of_found = || TopicStatus { name, id, created, ..TopicStatus::default() };
+        let other = settings.as_ref().map(|(_, first)| first.cluster.clone()).filter(|of| of != cluster);
+        let topic = TopicStatus { cluster: other, ..remembered.cloned().unwrap_or_else(of_found) };
+        Verdict::Ours { topic, settings }
+    };
+    match scan {
+        Scan::Unfinished { next, .. } => Verdict::Reading(*next),
+        Scan::Settings { position, settings }
+            if settings.engine == *engine && continues(&settings.cluster) =>
+        {
+            ours(Some((*position, settings.clone())), known.asked)
+        }
+        Scan::Settings { settings, .. } if settings.engine == *engine => conflict(format!(
+            "Topic {name} is the log of an engine with this name on another cluster (kube-system UID {}). If \
+             that cluster or a successor still uses it, recreate this engine with a different \
+             spec.kafka.topic.name. If they and all their agents are permanently gone, or this cluster is \
+             the successor, set spec.kafka.topic.adopt: true and run: {}",
+            settings.cluster,
+            accept_command(engine, &settings.cluster)
+        )),
+        Scan::Settings { settings, .. } => conflict(format!(
+            "Topic {name} is the log of engine {} on the cluster with kube-system UID {}. Recreate this \
+             engine with a different spec.kafka.topic.name.",
+            settings.engine, settings.cluster
+        )),
+        Scan::Unreadable(reason) => Verdict::Refused(Problem::person(
+            "SettingsUnreadable",
+            format!("Cannot parse the settings entry in topic {name}: {reason}. Upgrade the operator."),
+        )),
+        // An empty topic was just created by this operator, by one that exited before writing the status, or
+        // in advance by an administrator.
+        Scan::None { next: 0 } => ours(None, known.asked),
+        // A plain producer wrote before the settings entry, or an existing topic is being adopted.
+        Scan::None { .. } if adopts => ours(None, false),
+        Scan::None { .. } => conflict(format!(
+            "Topic {name} has records but no settings entry for this engine. To apply them as commands, set \
+             spec.kafka.topic.adopt: true. Otherwise recreate the engine with a different \
+             spec.kafka.topic.name, or delete the topic if it is not needed."
+        )),
+    }
+}
+
+fn conflict(message: String) -> Verdict {
+    Verdict::Refused(Problem::person("TopicConflict", message))
+}
+
+fn lost(engine: &EngineName, remembered: &TopicStatus) -> Problem {
+    let TopicStatus { name, id, .. } = remembered;
+    Problem::person(
+        "LogLost",
+        format!(
+            "Topic {name} (ID {id}) and its commands no longer exist, and the operator does not recreate it \
+             automatically. To accept the loss and rebuild every agent from an empty log, run: {}",
+            accept_command(engine, id)
+        ),
+    )
+}
+
+fn replaced(engine: &EngineName, remembered: &TopicStatus, topic: &Topic) -> Problem {
+    let TopicStatus { name, id, .. } = remembered;
+    Problem::person(
+        "LogReplaced",
+        format!(
+            "Topic {name} was deleted and recreated (ID {id}, now {new}), and agents do not switch logs \
+             automatically. To accept the loss of the old log and rebuild every agent from the new one, run: \
+             {}",
+            accept_command(engine, id),
+            new = topic.id
+        ),
+    )
+}
+
+/// The command that accepts the loss of log `id`. It overwrites, because the annotation may still hold an
+/// earlier ID.
+fn accept_command(EngineName { namespace, name }: &EngineName, id: &str) -> String {
+    let key = labels::ACCEPT_NEW_LOG;
+    format!("kubectl -n {namespace} annotate decisionengine {name} --overwrite {key}={id}")
+}
+
+fn trimmed(name: &str, start: u64) -> Problem {
+    Problem::person(
+        "LogTrimmed",
+        format!(
+            "Topic {name} was trimmed and now starts at position {start}. Agents past that position keep \
+             running, but new agents cannot replay the log. Find what trimmed it (retention settings or \
+             kafka-delete-records), then create a new engine."
+        ),
+    )
+}
+
+/// The problem for a trimmed topic that is not the engine's log yet.
+fn trimmed_before_adoption(name: &str, start: u64) -> Problem {
+    Problem::person(
+        "LogTrimmed",
+        format!(
+            "Topic {name} cannot become the log because it was trimmed and starts at position {start}. Copy \
+             the records to a new topic and set spec.kafka.topic.name to it in a new engine, or let a new \
+             engine create an empty topic."
+        ),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::model::spec::{example, example_kafka};
+
+    fn topic(id: &str, partitions: i32) -> Topic {
+        Topic { id: id.into(), partitions, replication: 3, config: Arc::default() }
+    }
+
+    fn remembered() -> TopicStatus {
+        let (name, id) = ("decree.shop.policy".into(), "one".into());
+        TopicStatus { name, id, created: true, ..TopicStatus::default() }
+    }
+
+    fn of(settings: Settings) -> Scan {
+        Scan::Settings { position: 0, settings: Box::new(settings) }
+    }
+
+    fn own() -> Scan {
+        of(example().settings("cluster"))
+    }
+
+    fn verdict(remembered: Option<&TopicStatus>, found: Option<(Topic, Scan)>) -> Verdict {
+        let known = Evidence { remembered, found: found.as_ref(), start: 0, accepted: None, asked: false };
+        classify(&example().name, &example_kafka(), "cluster", &known)
+    }
+
+    fn reason(verdict: Verdict) -> &'static str {
+        match verdict {
+            Verdict::Refused(problem) => problem.reason,
+            other => panic!("refused, not {other:?}"),
+        }
+    }
+
+    #[test]
+    fn a_log_that_is_remembered_is_known_by_its_id() {
+        assert_eq!(verdict(None, None), Verdict::Absent);
+        assert_eq!(reason(verdict(Some(&remembered()), None)), "LogLost");
+        assert_eq!(reason(verdict(Some(&remembered()), Some((topic("two", 1), own())))), "LogReplaced");
+        for scan in [own(), Scan::None { next: 0 }, Scan::None { next: 7 }] {
+            let settings = match &scan {
+                Scan::Settings { position, settings } => Some((*position, settings.clone())),
+                _ => None,
+            };
+            assert_eq!(
+                verdict(Some(&remembered()), Some((topic("one", 1), scan))),
+                Verdict::Ours { topic: remembered(), settings }
+            );
+        }
+    }
+
+    #[test]
+    fn a_log_met_for_the_first_time_is_known_by_what_stands_in_it() {
+        let adopted = TopicStatus { created: false, ..remembered() };
+        let first = |scan| verdict(None, Some((topic("one", 1), scan)));
+        assert!(matches!(first(own()), Verdict::Ours { topic, settings: Some(_) } if topic == adopted));
+        assert!(matches!(first(Scan::None { next: 0 }), Verdict::Ours { settings: None, .. }));
+        assert_eq!(reason(first(Scan::None { next: 7 })), "TopicConflict");
+        assert_eq!(first(Scan::Unfinished { next: 7, end: 9 }), Verdict::Reading(7));
+        let foreign = |settings: Settings| reason(first(of(settings)));
+        assert_eq!(foreign(example().settings("another")), "TopicConflict", "the same name elsewhere");
+        let mut other = example().settings("cluster");
+        other.engine.name = "other".into();
+        assert_eq!(foreign(other), "TopicConflict");
+    }
+
+    #[test]
+    fn a_log_that_this_engine_asked_for_is_its_own_work() {
+        let judged = |asked, scan| {
+            let found = (topic("one", 1), scan);
+            let known = Evidence { remembered: None, found: Some(&found), start: 0, accepted: None, asked };
+            classify(&example().name, &example_kafka(), "cluster", &known)
+        };
+        for asked in [true, false] {
+            for scan in [Scan::None { next: 0 }, own()] {
+                let verdict = judged(asked, scan);
+                assert!(
+                    matches!(&verdict, Verdict::Ours { topic, .. } if topic.created == asked),
+                    "{verdict:?}"
+                );
+            }
+            assert_eq!(reason(judged(asked, Scan::None { next: 7 })), "TopicConflict", "that was another's");
+        }
+    }
+
+    #[test]
+    fn who_lost_a_log_is_told_the_whole_command_that_gives_it_up() {
+        let command =
+            "kubectl -n shop annotate decisionengine policy --overwrite decree.dev/accept-new-log=one";
+        for found in [None, Some((topic("two", 1), own()))] {
+            let Verdict::Refused(refused) = verdict(Some(&remembered()), found) else {
+                panic!("it is gone");
+            };
+            assert!(refused.message.ends_with(command), "{}", refused.message);
+        }
+    }
+
+    #[test]
+    fn several_partitions_are_refused() {
+        for known in [None, Some(&remembered())] {
+            assert_eq!(reason(verdict(known, Some((topic("one", 2), own())))), "TopicConflict");
+        }
+    }
+
+    #[test]
+    fn a_persons_word_puts_a_new_log_in_the_place_of_the_old_one() {
+        let old = remembered();
+        let judged = |accepted, found: Option<&(Topic, Scan)>| {
+            let known = Evidence { remembered: Some(&old), found, start: 0, accepted, asked: false };
+            classify(&example().name, &example_kafka(), "cluster", &known)
+        };
+        assert_eq!(judged(Some("one"), None), Verdict::Absent);
+        assert_eq!(reason(judged(Some("other"), None)), "LogLost");
+        let strange = (topic("two", 1), Scan::None { next: 7 });
+        assert_eq!(reason(judged(None, Some(&strange))), "LogReplaced");
+        let taken = judged(Some("one"), Some(&strange));
+        assert!(
+            matches!(&taken, Verdict::Ours { topic, settings: None } if topic.id == "two" && !topic.created),
+            "{taken:?}"
+        );
+        // The annotation approves a replacement only if it names the old log.
+        assert_eq!(reason(judged(Some("two"), Some(&strange))), "LogReplaced");
+        let mut other = example().settings("cluster");
+        other.engine.name = "other".into();
+        let foreign = (topic("two", 1), of(other));
+        assert_eq!(
+            reason(judged(Some("one"), Some(&foreign))),
+            "TopicConflict",
+            "another engine's stays its own"
+        );
+    }
+
+    #[test]
+    fn somebodys_topic_is_adopted_where_the_spec_says_so() {
+        let (engine, mut kafka) = (example().name, example_kafka());
+        let found = (topic("one", 1), Scan::None { next: 7 });
+        let known =
+            Evidence { remembered: None, found: Some(&found), start: 0, accepted: None, asked: false };
+        assert_eq!(reason(classify(&engine, &kafka, "cluster", &known)), "TopicConflict");
+        kafka.adopt = true;
+        let adopted = classify(&engine, &kafka, "cluster", &known);
+        assert!(matches!(&adopted, Verdict::Ours { topic, settings: None } if !topic.created), "{adopted:?}");
+        let trimmed = Evidence { start: 3, ..known };
+        let Verdict::Refused(refused) = classify(&engine, &kafka, "cluster", &trimmed) else {
+            panic!("its history is gone");
+        };
+        assert_eq!(refused.reason, "LogTrimmed");
+        assert!(refused.message.contains("Copy the records"), "{}", refused.message);
+    }
+
+    #[test]
+    fn the_log_of_a_lost_cluster_is_taken_where_the_spec_says_so_and_then_kept() {
+        let (engine, mut kafka) = (example().name, example_kafka());
+        let found = (topic("one", 1), of(example().settings("lost")));
+        let known =
+            Evidence { remembered: None, found: Some(&found), start: 0, accepted: None, asked: false };
+        let Verdict::Refused(refused) = classify(&engine, &kafka, "cluster", &known) else {
+            panic!("that cluster may be there");
+        };
+        let told = ["UID lost", "permanently gone", "topic.adopt: true"];
+        assert!(told.iter().all(|part| refused.message.contains(part)), "{}", refused.message);
+        kafka.adopt = true;
+        assert_eq!(
+            reason(classify(&engine, &kafka, "cluster", &known)),
+            "TopicConflict",
+            "nobody gave it up"
+        );
+        let known = Evidence { accepted: Some("lost"), ..known };
+        let adopted = classify(&engine, &kafka, "cluster", &known);
+        let Verdict::Ours { topic: taken, settings: Some(_) } = &adopted else { panic!("{adopted:?}") };
+        assert_eq!((taken.cluster.as_deref(), taken.created), (Some("lost"), false));
+        let (made, known_before) = (TopicStatus { id: "made".into(), ..remembered() }, known);
+        let known = Evidence { remembered: Some(&made), ..known_before };
+        assert_eq!(
+            classify(&engine, &kafka, "cluster", &known),
+            adopted,
+            "the engine had begun another here meanwhile"
+        );
+        let again = TopicStatus { id: "before".into(), ..taken.clone() };
+        let known = Evidence { remembered: Some(&again), ..known_before };
+        assert_eq!(
+            reason(classify(&engine, &kafka, "cluster", &known)),
+            "LogReplaced",
+            "that was said of the one before"
+        );
+        kafka.adopt = false;
+        let known = Evidence { remembered: Some(taken), accepted: None, ..known };
+        let kept = classify(&engine, &kafka, "cluster", &known);
+        assert!(matches!(&kept, Verdict::Ours { topic, .. } if topic == taken), "{kept:?}");
+
+        kafka.adopt = true;
+        let mut other = example().settings("lost");
+        other.engine.name = "other".into();
+        let found = (topic("one", 1), of(other));
+        let known =
+            Evidence { remembered: None, found: Some(&found), start: 0, accepted: None, asked: false };
+        assert_eq!(reason(classify(&engine, &kafka, "cluster", &known)), "TopicConflict", "another engine's");
+    }
+
+    #[test]
+    fn a_log_without_its_beginning_is_not_begun_again() {
+        for scan in [own(), Scan::None { next: 7 }] {
+            let found = (topic("one", 1), scan);
+            let known = Evidence {
+                remembered: Some(&remembered()),
+                found: Some(&found),
+                start: 5,
+                accepted: None,
+                asked: false,
+            };
+            assert_eq!(reason(classify(&example().name, &example_kafka(), "cluster", &known)), "LogTrimmed");
+        }
+    }
+}

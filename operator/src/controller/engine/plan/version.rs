@@ -1,0 +1,201 @@
+//! Decides the command version in the log's settings, and reports what blocks an increase. No I/O.
+
+use decree_crds::engine::status::SettingsStatus;
+use decree_wire::heartbeat::Heartbeat;
+use decree_wire::settings::VERSION_LEVEL;
+use k8s_openapi::api::core::v1::Pod;
+
+use crate::controller::cache::engines::SettingsScan;
+use crate::controller::engine::fetch::Fetched;
+use crate::kubernetes::pods;
+use crate::model::conditions::Alert;
+use crate::model::spec::{Class, Engine};
+use crate::remediation::detector::suspect::{Liveness, View};
+
+/// The version that every agent supports.
+const MIN_VERSION: u32 = 1;
+
+/// The highest version known to be in the log. The scan is consulted too, because a recreated engine has lost
+/// its status.
+#[must_use]
+pub fn known(remembered: Option<&SettingsStatus>, read: Option<&SettingsScan>) -> Option<u32> {
+    let remembered = remembered.and_then(|settings| u32::try_from(settings.version?).ok());
+    let read = read.and_then(|read| read.last.as_ref()?.1.version);
+    remembered.max(read)
+}
+
+/// Returns the version that the log should have, and a warning if it differs from the spec. `known` is the
+/// log's current version, and `level` is the protocol level that every sidecar supports.
+///
+/// A new log has no version, because it has no agents yet. Entries before the first version barrier may be of
+/// any version. The version never decreases. It increases once every class can run without the agents that do
+/// not support it, because those stop at the barrier.
+#[must_use]
+pub fn next(
+    engine: &Engine,
+    fetched: &Fetched,
+    level: u32,
+    known: Option<u32>,
+) -> (Option<u32>, Option<Alert>) {
+    let least = engine.version.unwrap_or(MIN_VERSION);
+    if let Some(known) = known.filter(|known| *known >= least) {
+        return (Some(known), (known > least).then(|| behind(engine.version, known)));
+    }
+    let Some(wanted) = engine.version else { return (known, None) };
+    match waits_for(engine, fetched, level, wanted) {
+        None => (Some(wanted), None),
+        // Do not warn before the first heartbeat: the agents may not exist yet.
+        Some(whom) => (known, heard(fetched).next().map(|_| pending(wanted, &whom))),
+    }
+}
+
+fn behind(wanted: Option<u32>, known: u32) -> Alert {
+    let wanted = wanted.map_or("not set".to_owned(), |version| version.to_string());
+    Alert {
+        reason: "VersionBehindLog",
+        message: format!(
+            "spec.version is {wanted}, but the log is at version {known} and cannot be downgraded. Agents \
+             with a lower decree.dev/version annotation stop applying commands. Deploy an application that \
+             supports version {known} and set spec.version to {known}."
+        ),
+    }
+}
+
+fn pending(wanted: u32, whom: &str) -> Alert {
+    Alert {
+        reason: "VersionPending",
+        message: format!("The log has not reached spec.version {wanted} yet. Waiting for {whom}."),
+    }
+}
+
+/// Describes what blocks the version increase, or returns `None` if nothing does.
+fn waits_for(engine: &Engine, fetched: &Fetched, level: u32, wanted: u32) -> Option<String> {
+    if level < VERSION_LEVEL {
+        return Some(
+            "heartbeats showing that all sidecars support versions. Restart the pods listed in \
+             SidecarsOutdated, and check any pods that have never sent a heartbeat"
+                .into(),
+        );
+    }
+    let classes = engine.classes.iter().filter(|_| wanted > MIN_VERSION);
+    let few: Vec<String> = classes.filter_map(|class| shortfall(engine, class, fetched, wanted)).collect();
+    (!few.is_empty()).then(|| {
+        format!("ready agents with a decree.dev/version annotation of {wanted} or higher: {}", few.join(", "))
+    })
+}
+
+/// Describes the shortfall if too few agents of the class support the version.
+fn shortfall(engine: &Engine, class: &Class, fetched: &Fetched, wanted: u32) -> Option<String> {
+    let there = fetched.pods.iter().filter(|pod| !pods::is_terminating(pod) && !pods::is_terminal(pod));
+    let agents: Vec<_> =
+        there.filter(|pod| pods::is_injected(pod) && pods::class(pod, engine) == Some(class)).collect();
+    let able = agents.iter().filter(|pod| supports_version(pod, &fetched.view, wanted)).count();
+    // Tolerate as many unavailable agents as an eviction does.
+    let needed = agents.len().saturating_sub(engine.max_unavailable).max(1);
+    (able < needed).then(|| format!("class {} has {able} of {needed} needed", class.name))
+}
+
+fn heard(fetched: &Fetched) -> impl Iterator<Item = &Heartbeat> {
+    fetched.view.agents.values().filter_map(|agent| agent.heartbeat.as_ref())
+}
+
+fn supports_version(pod: &Pod, view: &View, version: u32) -> bool {
+    let agent = pod.metadata.uid.as_ref().and_then(|uid| view.agents.get(uid));
+    let live = agent.filter(|agent| agent.liveness == Liveness::Live);
+    let heartbeat = live.and_then(|agent| agent.heartbeat.as_ref());
+    pods::is_ready(pod) && heartbeat.is_some_and(|heartbeat| heartbeat.version >= version)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use decree_wire::PROTOCOL_LEVEL;
+    use decree_wire::settings::Settings;
+    use serde_json::json;
+
+    use super::super::tests::fetched;
+    use super::*;
+    use crate::model::spec::example;
+    use crate::remediation::detector::suspect::AgentView;
+
+    fn engine(version: Option<u32>) -> Engine {
+        Engine { version, ..example() }
+    }
+
+    /// Ready agents whose applications support these versions.
+    fn agents(versions: &[u32]) -> Fetched {
+        let mut all = fetched(None);
+        for (number, version) in versions.iter().enumerate() {
+            let name = format!("opa-{number}");
+            let pod = pods::example(&name, true);
+            let uid = pod.metadata.uid.clone().unwrap();
+            let heartbeat = json!({
+                "level": PROTOCOL_LEVEL, "pod": name, "uid": uid, "class": "opa", "sequence": 0, "version": version,
+                "state": "Running", "ready": true,
+            });
+            let heartbeat = Some(serde_json::from_value(heartbeat).unwrap());
+            let (class, liveness, lasting) = ("opa".into(), Liveness::Live, vec![]);
+            all.view.agents.insert(uid, AgentView { pod: name, class, liveness, heartbeat, lasting });
+            all.pods.push(Arc::new(pod));
+        }
+        all
+    }
+
+    /// The next version and the warning's reason.
+    fn after(
+        wanted: Option<u32>,
+        known: Option<u32>,
+        versions: &[u32],
+    ) -> (Option<u32>, Option<&'static str>) {
+        let (version, alert) = next(&engine(wanted), &agents(versions), PROTOCOL_LEVEL, known);
+        (version, alert.map(|alert| alert.reason))
+    }
+
+    #[test]
+    fn it_rises_once_a_class_can_go_on_without_the_others() {
+        let (few, enough): ([&[u32]; 3], [&[u32]; 3]) =
+            ([&[1], &[1, 1, 2], &[1, 1, 2, 2]], [&[2], &[1, 2], &[1, 2, 3]]);
+        for few in few {
+            assert_eq!(after(Some(2), Some(1), few), (Some(1), Some("VersionPending")), "{few:?}");
+        }
+        for enough in enough {
+            assert_eq!(after(Some(2), Some(1), enough), (Some(2), None), "{enough:?}");
+        }
+        let mut silent = agents(&[2]);
+        silent.view.agents.clear();
+        assert_eq!(next(&engine(Some(2)), &silent, PROTOCOL_LEVEL, None), (None, None), "who comes?");
+    }
+
+    #[test]
+    fn it_never_falls_and_who_says_nothing_leaves_it() {
+        assert_eq!(after(Some(1), Some(2), &[1]), (Some(2), Some("VersionBehindLog")));
+        assert_eq!(after(Some(2), Some(2), &[1]), (Some(2), None));
+        assert_eq!(
+            after(None, Some(2), &[1]),
+            (Some(2), Some("VersionBehindLog")),
+            "a rollback may leave it out"
+        );
+        assert_eq!(after(None, Some(1), &[1]), (Some(1), None));
+        assert_eq!(after(None, None, &[2]), (None, None));
+    }
+
+    #[test]
+    fn it_has_none_before_every_sidecar_knows_of_versions() {
+        assert_eq!(after(Some(1), None, &[1]), (Some(1), None), "every application understands it");
+        let old = |wanted| next(&engine(Some(wanted)), &agents(&[2]), 1, None);
+        assert_eq!(old(2).0, None);
+        assert!(old(2).1.unwrap().message.contains("SidecarsOutdated"));
+        assert_eq!(old(1).1.unwrap().reason, "VersionPending", "until then any version is delivered");
+    }
+
+    #[test]
+    fn known_is_the_highest_that_is_written_anywhere() {
+        let remembered = SettingsStatus { version: Some(2), ..SettingsStatus::default() };
+        let settings = Settings { version: Some(3), ..example().settings("cluster") };
+        let read = SettingsScan { last: Some((7, Box::new(settings))), ..SettingsScan::default() };
+        assert_eq!(known(None, None), None);
+        assert_eq!(known(Some(&remembered), None), Some(2));
+        assert_eq!(known(Some(&remembered), Some(&read)), Some(3));
+    }
+}

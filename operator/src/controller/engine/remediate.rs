@@ -1,0 +1,402 @@
+//! Remediation, which runs between the apply and status steps. It maintains disruption budgets and
+//! NetworkPolicies, runs the evictions that [`crate::remediation`] selects, and deletes orphaned consumer groups.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use decree_crds::engine::status::AttemptsStatus;
+use decree_crds::labels;
+use decree_wire::heartbeat::Trouble;
+use decree_wire::position::EngineName;
+use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::networking::v1::NetworkPolicy;
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use kube::runtime::reflector::Store;
+use kube::{Resource, ResourceExt};
+
+use super::apply;
+use super::evict::{self, release};
+use super::fetch::Fetched;
+use super::plan::skip;
+use crate::backend::kafka::consumer_groups;
+use crate::backend::kafka::topics::{self, Topics};
+use crate::backend::raft::disruption::DisruptionAllowance;
+use crate::controller::context::Context;
+use crate::kubernetes::events::PendingEvent;
+use crate::kubernetes::evictor;
+use crate::kubernetes::pods;
+use crate::model::conditions::ENGINE_CONDITIONS;
+use crate::model::conditions::{Alert, Problem};
+use crate::model::spec::Engine;
+use crate::remediation::evict::{
+    Cause, Decision, Eviction, PendingEviction, decide, eviction_requests, on_replaced_log, present,
+};
+use crate::remediation::history::AwaitedReplacement;
+use crate::remediation::{bypass, outdated, protection, uninjected};
+use crate::resources;
+
+/// Requeue delay when the pod list read just before an eviction disagrees with the watch cache.
+const STALE_CACHE_DELAY: Duration = Duration::from_secs(1);
+
+/// The result of a remediation pass.
+#[derive(Debug, Default)]
+pub struct RemediationResult {
+    /// Warnings to report as conditions.
+    pub alerts: Vec<Alert>,
+    /// Events for actions that were taken or blocked.
+    pub notes: Vec<PendingEvent>,
+    /// Writes that failed.
+    pub problems: Vec<Problem>,
+    /// The delay until the next remediation action is due.
+    pub again: Option<Duration>,
+    /// Agents that the operator considers halted by a poison command, by pod UID, with the cause. Their
+    /// sidecars cannot tell, because the attempts span several pods.
+    pub poisoned: BTreeMap<String, Trouble>,
+    /// Delivery attempts counted across successive pods. `None` if remediation did not run.
+    pub attempts: Option<Vec<AttemptsStatus>>,
+}
+
+/// Runs one remediation pass. It evicts at most one pod, and the next pass starts from fresh state.
+pub async fn remediate(engine: &Engine, fetched: &Fetched, context: &Context) -> RemediationResult {
+    let mut tended = RemediationResult::default();
+    let budgets = of_namespace(&context.stores.budgets, engine);
+    guard(engine, fetched, &budgets, context, &mut tended).await;
+    let services = of_namespace(&context.stores.services, engine);
+    tended.alerts.extend(bypass::bypassed(engine, &fetched.pods, &services));
+    tended.alerts.extend(group_warnings(fetched));
+    tended.alerts.extend(outdated::sidecars(&fetched.view));
+    tended.alerts.extend(outdated::pods(&fetched.object, &fetched.pods, &context.installed));
+    replace(engine, fetched, &budgets, context, &mut tended).await;
+    tended.attempts = Some(context.notes.care(&engine.name, |memory| memory.attempts.counted()));
+    clean_consumer_groups(engine, fetched, context, &mut tended).await;
+    tended
+}
+
+/// Copies the group's conditions that also matter to someone who only looks at the engine.
+fn group_warnings(fetched: &Fetched) -> Vec<Alert> {
+    let object = fetched.group.as_ref().and_then(|ledger| ledger.object.as_ref());
+    let conditions = object.and_then(|object| object.status.as_ref()).map(|status| &status.conditions);
+    let told = |reason: &'static str| {
+        let is = |condition: &&Condition| condition.type_ == reason && condition.status == "True";
+        let condition = conditions?.iter().find(is)?;
+        Some(Alert { reason, message: condition.message.clone() })
+    };
+    ENGINE_CONDITIONS.into_iter().filter_map(told).collect()
+}
+
+fn of_namespace<K>(store: &Store<K>, engine: &Engine) -> Vec<Arc<K>>
+where
+    K: Resource<DynamicType = ()> + Clone + 'static,
+{
+    let namespace = &engine.name.namespace;
+    store.state_filter(|object| object.meta().namespace.as_ref() == Some(namespace))
+}
+
+async fn guard(
+    engine: &Engine,
+    fetched: &Fetched,
+    budgets: &[Arc<PodDisruptionBudget>],
+    context: &Context,
+    tended: &mut RemediationResult,
+) {
+    let policies = of_namespace(&context.stores.policies, engine);
+    let guards = protection::guards(engine, &fetched.pods, budgets, &policies, spared(fetched));
+    let mut results = vec![];
+    for budget in &guards.budgets {
+        results.push(apply::put(&engine.name, budget, context).await);
+    }
+    for policy in &guards.policies {
+        results.push(apply::put(&engine.name, policy, context).await);
+    }
+    for (name, uid) in &guards.budgets_gone {
+        results.push(apply::delete::<PodDisruptionBudget>(&engine.name, name, uid, context).await);
+    }
+    for (name, uid) in &guards.policies_gone {
+        results.push(apply::delete::<NetworkPolicy>(&engine.name, name, uid, context).await);
+    }
+    let failed = results.into_iter().filter_map(Result::err);
+    tended.problems.extend(failed.map(|message| Problem::time("ApplyFailed", message)));
+    tended.alerts.extend(guards.alerts);
+}
+
+/// How many members the engine's group can spare. `None` on the Kafka backend.
+fn spared(fetched: &Fetched) -> Option<DisruptionAllowance> {
+    let object = fetched.group.as_ref()?.object.as_deref();
+    let ending =
+        fetched.pods.iter().filter(|pod| pods::is_terminating(pod)).map(|pod| pod.name_any()).collect();
+    Some(DisruptionAllowance::of(object, fetched.object.spec.kafka.is_some(), &ending))
+}
+
+/// The group state needed for an eviction. `None` on the Kafka backend.
+fn group<'a>(
+    engine: &Engine,
+    fetched: &Fetched,
+    all: &'a [Arc<Pod>],
+    budgets: &[Arc<PodDisruptionBudget>],
+) -> Option<evict::Group<'a>> {
+    let object = fetched.group.as_ref()?.object.as_ref()?;
+    let mut budget = protection::budget_of_group(engine, spared(fetched)?, all);
+    let own = budgets.iter().find(|own| {
+        own.metadata.name == budget.metadata.name && resources::belongs_to(own.meta(), &engine.name.name)
+    });
+    // Pin the UID, so that a budget that was removed in favor of the user's own is not recreated.
+    let budget = own.map(|own| {
+        budget.metadata.uid = own.uid();
+        budget
+    });
+    Some(evict::Group { all, budget, election_timeout: object.spec.election_timeout.into() })
+}
+
+/// Evicts the next pod that needs replacing, if an eviction is allowed.
+async fn replace(
+    engine: &Engine,
+    fetched: &Fetched,
+    budgets: &[Arc<PodDisruptionBudget>],
+    context: &Context,
+    tended: &mut RemediationResult,
+) {
+    let mut decision = decide_eviction(engine, fetched, &fetched.pods, budgets, context);
+    if let Some(next) = decision.next.take() {
+        let uid = next.uid.clone();
+        let went = evict(engine, fetched, &next, context).await;
+        match went {
+            Ok(Some(note)) => tended.notes.push(note),
+            Ok(None) => tended.again = Some(STALE_CACHE_DELAY),
+            Err(why) => {
+                let told = decision.outstanding.iter_mut().filter(|out| out.uid == uid);
+                told.for_each(|out| out.hindrance = Some(why.clone()));
+                context.notes.care(&engine.name, |memory| memory.refused(&uid, why.clone(), Instant::now()));
+                tended.again = Some(Duration::from_secs(10));
+            }
+        }
+    }
+    tended.again = [tended.again, decision.again].into_iter().flatten().min();
+    let about = |uid: &str| fetched.pods.iter().find(|pod| pod.uid().as_deref() == Some(uid));
+    for out in decision.outstanding.iter().filter(|out| out.hindrance.is_some() && !out.cause.bare) {
+        let Some(pod) = about(&out.uid) else { continue };
+        tended.notes.push(PendingEvent {
+            about: pod.object_ref(&()),
+            warning: true,
+            reason: "EvictionCalledFor".into(),
+            message: describe_eviction(out),
+        });
+    }
+    for (uid, trouble) in &decision.poisoned {
+        let Some(pod) = about(uid) else { continue };
+        let (reason, message) = (trouble.reason.clone(), trouble.message.clone());
+        tended.notes.push(PendingEvent { about: pod.object_ref(&()), warning: true, reason, message });
+    }
+    tended.poisoned = decision.poisoned;
+    tended.alerts.extend(evictions(&decision.outstanding));
+    tended.alerts.extend(without_sidecar(&fetched.pods, &decision.outstanding));
+}
+
+fn decide_eviction(
+    engine: &Engine,
+    fetched: &Fetched,
+    all: &[Arc<Pod>],
+    budgets: &[Arc<PodDisruptionBudget>],
+    context: &Context,
+) -> Decision {
+    let now = Instant::now();
+    context.notes.care(&engine.name, |memory| {
+        memory.look(all, now);
+        memory.settle(engine, all);
+        let complete = protection::complete(engine, all, budgets);
+        let present = present(engine, all, &complete);
+        complete.iter().for_each(|class| memory.complete(class, &present));
+        let status = fetched.object.status.as_ref();
+        let counted = status.map(|status| status.attempts.as_slice()).unwrap_or_default();
+        memory.attempts.resume(counted, all.iter().filter_map(|pod| pod.uid()), now);
+        let mut causes = eviction_requests(&fetched.view);
+        let mut poisoned = memory.attempts.poisoned(engine, &fetched.view, now);
+        // A skipped command cannot crash the replacement pod.
+        poisoned.retain(|uid, _| !skip::in_doubt_is_skipped(fetched, uid));
+        causes.retain(|uid, _| !poisoned.contains_key(uid));
+        let topic = status.and_then(|status| Some(status.topic.as_ref()?.id.as_str()));
+        let log = topic.or(status.and_then(|status| Some(status.log.as_ref()?.incarnation.as_str())));
+        causes.extend(on_replaced_log(&fetched.view, log));
+        for pod in uninjected::replaceable(all, memory) {
+            let cause = Cause { why: "it has no sidecar".to_owned(), bare: true, doubt: None };
+            causes.insert(pod.uid().unwrap_or_default(), cause);
+        }
+        Decision { poisoned, ..decide(engine, &present, &causes, memory, now) }
+    })
+}
+
+/// Evicts the pod if a fresh pod list from the API server confirms the decision. Returns `None` if it does
+/// not.
+async fn evict(
+    engine: &Engine,
+    fetched: &Fetched,
+    next: &Eviction,
+    context: &Context,
+) -> Result<Option<PendingEvent>, String> {
+    let all = context.evictor.pods(&engine.name).await.map_err(|error| error.to_string())?;
+    let budgets = of_namespace(&context.stores.budgets, engine);
+    if decide_eviction(engine, fetched, &all, &budgets, context).next.as_ref() != Some(next) {
+        return Ok(None);
+    }
+    let Some(pod) = all.iter().find(|pod| pod.uid().as_deref() == Some(&next.uid)) else { return Ok(None) };
+    uninjected::would_be_injected(pod, &fetched.object, &context.installed)?;
+    if next.cause.bare {
+        let injects = context.evictor.injects().await;
+        injects.map_err(|why| format!("eviction is deferred until sidecar injection works: {why}"))?;
+    }
+    let group = group(engine, fetched, &all, &budgets);
+    let yielded = match release(engine, group.as_ref(), pod, context).await {
+        Ok(yielded) => yielded,
+        Err(evictor::Error::Gone) => return Ok(None),
+        Err(error) => return Err(error.to_string()),
+    };
+    tracing::info!(engine = %engine.name, pod = next.pod, why = next.cause.why, "evicted pod");
+    let there: BTreeSet<String> = all.iter().filter_map(|pod| pod.uid()).collect();
+    context.notes.care(&engine.name, |memory| {
+        memory.evicted(&next.uid, &next.owner, Instant::now());
+        if let Some(doubt) = &next.cause.doubt {
+            memory.attempts.evicted(doubt, &next.uid, &there, Instant::now());
+        }
+        if next.cause.bare {
+            memory.tried(&next.owner, there);
+        } else {
+            let (pod, owner, class) = (next.pod.clone(), next.owned_by.clone(), next.class.clone());
+            memory.awaits(&next.uid, AwaitedReplacement { pod, owner, class, there });
+        }
+    });
+    let first = yielded.map_or_else(String::new, |to| format!(" after a leadership transfer to member {to}"));
+    Ok(Some(PendingEvent {
+        about: pod.object_ref(&()),
+        warning: true,
+        reason: "Evicted".into(),
+        message: format!(
+            "Pod evicted by Decree{first}, so that its controller recreates it. Cause: {}",
+            next.cause.why
+        ),
+    }))
+}
+
+fn describe_eviction(out: &PendingEviction) -> String {
+    let hindrance = out.hindrance.as_deref().unwrap_or("in progress");
+    format!("Eviction required ({}): {hindrance}", out.cause.why)
+}
+
+fn evictions(outstanding: &[PendingEviction]) -> Option<Alert> {
+    const MOST: usize = 5;
+    let calls: Vec<&PendingEviction> = outstanding.iter().filter(|out| !out.cause.bare).collect();
+    let some = calls.iter().take(MOST).map(|out| format!("{}: {}", out.pod, describe_eviction(out)));
+    let more = calls.len().saturating_sub(MOST);
+    let more = if more == 0 { String::new() } else { format!("; and {more} more") };
+    (!calls.is_empty()).then(|| Alert {
+        reason: "EvictionCalledFor",
+        message: format!("{}{more}", some.collect::<Vec<_>>().join("; ")),
+    })
+}
+
+fn without_sidecar(all: &[Arc<Pod>], outstanding: &[PendingEviction]) -> Option<Alert> {
+    let names: Vec<String> = uninjected::bare(all).map(|pod| pod.name_any()).collect();
+    let hindrances: BTreeSet<String> = outstanding
+        .iter()
+        .filter(|out| out.cause.bare)
+        .filter_map(|out| Some(format!("{}: {}", out.pod, out.hindrance.as_ref()?)))
+        .collect();
+    let hindrances: Vec<&str> = hindrances.iter().take(3).map(String::as_str).collect();
+    let hindrances = match hindrances.as_slice() {
+        [] => String::new(),
+        some => format!(" Not evicted yet: {}", some.join("; ")),
+    };
+    (!names.is_empty()).then(|| Alert {
+        reason: "BareAgents",
+        message: format!(
+            "These pods have the engine label but no sidecar, so they receive no commands and do not count \
+             as ready: {}. Make sure the label is in the pod template, then delete them so that they are \
+             recreated.{hindrances}",
+            pods::named(names.iter().map(String::as_str))
+        ),
+    })
+}
+
+/// Deletes the consumer groups of pods that are gone: immediately if the operator saw the pod go, and
+/// otherwise at the next periodic listing.
+async fn clean_consumer_groups(
+    engine: &Engine,
+    fetched: &Fetched,
+    context: &Context,
+    tended: &mut RemediationResult,
+) {
+    let log = fetched.object.status.as_ref().and_then(|status| status.topic.as_ref());
+    let (Some(log), Some(cluster)) = (log, context.notes.cluster(&engine.name)) else { return };
+    if !matches!(fetched.topics, Some(Ok(_))) {
+        return;
+    }
+    let name = &engine.name;
+    let (gone, list) =
+        context.notes.care(name, |memory| (memory.gone(&fetched.pods), memory.groups_due(Instant::now())));
+    let there = list.then(|| fetched.pods.iter().map(|pod| pod.name_any()).collect());
+    let deleted = groups_of_gone_pods(name, &log.name, &gone, there, cluster.as_ref()).await;
+    // Retry a failure on each reconcile until the next listing, which finds any leftovers.
+    if deleted.is_ok() || list {
+        context.notes.care(name, |memory| memory.cleaned(&gone));
+    }
+    match deleted {
+        Ok(groups) if groups.is_empty() => {}
+        Ok(groups) => {
+            tracing::info!(engine = %name, ?groups, "deleted orphaned consumer groups")
+        }
+        Err(error) => tended.notes.push(PendingEvent {
+            about: fetched.object.object_ref(&()),
+            warning: true,
+            reason: "GroupsNotDeleted".into(),
+            message: format!("Failed to delete orphaned consumer groups, which are harmless: {error}"),
+        }),
+    }
+}
+
+/// Deletes the consumer groups of the `gone` pods. If `there` holds the names of all current pods, also lists
+/// the groups and deletes any other orphans.
+async fn groups_of_gone_pods(
+    name: &EngineName,
+    log: &str,
+    gone: &BTreeSet<String>,
+    there: Option<BTreeSet<String>>,
+    cluster: &dyn Topics,
+) -> Result<Vec<String>, topics::Error> {
+    let mut groups: Vec<String> =
+        gone.iter().map(|pod| labels::consumer_group(&name.namespace, &name.name, pod)).collect();
+    if let Some(there) = there {
+        groups.extend(consumer_groups::orphaned(
+            name,
+            &cluster.groups(&consumer_groups::prefix(name)).await?,
+            &there,
+        ));
+    }
+    // Keep only groups with offsets on this log, because an engine with the same name on another cluster has
+    // its own. Kafka expires groups that never committed.
+    let groups = cluster.committed(&groups, log).await?;
+    if !groups.is_empty() {
+        cluster.delete_groups(&groups).await?;
+    }
+    Ok(groups)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::backend::kafka::topics::memory::MemoryTopics;
+
+    #[tokio::test]
+    async fn groups_of_an_engine_of_that_name_on_another_cluster_stay() {
+        let cluster = MemoryTopics::default();
+        let own = ["decree.shop.policy.ended", "decree.shop.policy.missed", "decree.shop.policy.runs"];
+        own.iter().for_each(|group| cluster.commit(group, "log", false));
+        cluster.commit("decree.shop.policy.other", "log-of-another", false);
+        let name = EngineName { namespace: "shop".into(), name: "policy".into() };
+        let [gone, there] = ["ended", "runs"].map(|pod| BTreeSet::from([pod.to_owned()]));
+        let mut deleted = groups_of_gone_pods(&name, "log", &gone, Some(there), &cluster).await.unwrap();
+        deleted.dedup();
+        assert_eq!(deleted, own[..2]);
+        let left = ["decree.shop.policy.other", "decree.shop.policy.runs"];
+        assert_eq!(cluster.groups("decree.").await.unwrap(), left);
+    }
+}

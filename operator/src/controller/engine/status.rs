@@ -1,0 +1,335 @@
+//! Reconcile step 5: builds the status from whatever is known, even if earlier steps failed. No I/O: the
+//! current time is an input.
+
+mod agents;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use decree_crds::engine::status::{
+    AttemptsStatus, DecisionEngineStatus, LogStatus, PlaceStatus, TopicStatus,
+};
+use decree_wire::heartbeat::Trouble;
+use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
+use k8s_openapi::jiff::Timestamp;
+
+use crate::model::conditions::{Alert, Problem, Resolution};
+use crate::remediation::detector::suspect::View;
+
+const READY: &str = "Ready";
+const RECONCILING: &str = "Reconciling";
+const STALLED: &str = "Stalled";
+const PROVISIONED: &str = "Provisioned";
+const PROVISIONING: &str = "Provisioning";
+
+/// The inputs to the status.
+#[derive(Debug)]
+pub struct StatusInputs<'a> {
+    /// The current status.
+    pub previous: Option<&'a DecisionEngineStatus>,
+    /// The generation that was reconciled.
+    pub generation: Option<i64>,
+    /// Why the engine is not ready.
+    pub problems: &'a [Problem],
+    /// Warnings that do not affect readiness.
+    pub alerts: &'a [Alert],
+    /// A message for work still in progress.
+    pub waiting: Option<&'static str>,
+    /// The backend: `kafka` or `raft`.
+    pub order: &'static str,
+    /// The log topic (Kafka backend).
+    pub topic: Option<TopicStatus>,
+    /// The group's log (Raft backend).
+    pub log: Option<LogStatus>,
+    /// The engine's pods.
+    pub pods: &'a [Arc<Pod>],
+    /// The failure detector's view of the agents.
+    pub view: &'a View,
+    /// Agents that the operator considers halted by a poison command, by pod UID, with the cause. Their
+    /// sidecars cannot tell, because the attempts span several pods.
+    pub poisoned: &'a BTreeMap<String, Trouble>,
+    /// Delivery attempts counted across successive pods. `None` keeps the previous value.
+    pub attempts: Option<&'a [AttemptsStatus]>,
+    /// Skipped commands. `None` keeps the previous value.
+    pub skipped: Option<&'a [PlaceStatus]>,
+    /// The highest position that any agent has ever reported. `None` keeps the previous value.
+    pub passed: Option<&'a PlaceStatus>,
+    /// Whether fast-changing numbers may be updated, which happens at most every 30 s.
+    pub numbers: bool,
+    /// The time for `lastTransitionTime`.
+    pub now: Timestamp,
+}
+
+/// Builds the engine's status.
+#[must_use]
+pub fn status(facts: &StatusInputs<'_>) -> DecisionEngineStatus {
+    let heard = agents::agents(facts.pods, facts.view, facts.poisoned, facts.order == "kafka");
+    let none = DecisionEngineStatus::default();
+    let previous = facts.previous.unwrap_or(&none);
+    let mut counted = heard.agents;
+    let (mut head, mut lag) = (heard.head.or(previous.head), heard.lag);
+    // With no agents left, `head` and `slowest` keep their last values. A group uses them to detect that its
+    // decisions topic is missing the end of the log.
+    let slowest = previous.agents.as_ref().and_then(|agents| agents.slowest.clone());
+    counted.slowest = counted.slowest.filter(|_| facts.numbers).or(slowest);
+    let before = previous.passed.as_ref();
+    if !facts.numbers {
+        head = previous.head;
+        lag = previous.lag.clone();
+    }
+    let settings = facts.topic.as_ref().and_then(|topic| topic.settings.as_ref());
+    let settings = settings.or(facts.log.as_ref().and_then(|log| log.settings.as_ref()));
+    DecisionEngineStatus {
+        observed_generation: facts.generation,
+        conditions: conditions(facts, previous, &heard.alerts),
+        topic: facts.topic.clone(),
+        log: facts.log.clone(),
+        order: Some(facts.order.into()),
+        version: settings.and_then(|settings| settings.version),
+        head,
+        agents: Some(counted),
+        lag,
+        digests: Some(heard.digests),
+        attempts: facts.attempts.unwrap_or(&previous.attempts).to_vec(),
+        skipped: facts.skipped.unwrap_or(&previous.skipped).to_vec(),
+        // Write the first value immediately: until one is recorded, the whole log counts as passed.
+        passed: facts.passed.filter(|_| facts.numbers || before.is_none()).or(before).cloned(),
+    }
+}
+
+fn conditions(facts: &StatusInputs<'_>, previous: &DecisionEngineStatus, heard: &[Alert]) -> Vec<Condition> {
+    let mut conditions = Vec::new();
+    let mut put = |type_: &str, status: bool, reason: &str, message: String| {
+        conditions.push(condition(facts, previous, type_, status, reason, message));
+    };
+    let messages = || {
+        let mut all = String::new();
+        facts.problems.iter().for_each(|problem| append_message(&mut all, &problem.message));
+        all
+    };
+    let stalled = facts.problems.iter().find(|problem| problem.cure == Resolution::Person);
+    match (stalled.or(facts.problems.first()), facts.waiting) {
+        (Some(problem), _) => {
+            put(READY, false, problem.reason, messages());
+            let type_ = if stalled.is_some() { STALLED } else { RECONCILING };
+            put(type_, true, problem.reason, messages());
+        }
+        // Work in progress does not make a provisioned engine unready.
+        (None, Some(waiting)) => {
+            let was = previous.conditions.iter().find(|c| c.type_ == READY && c.status == "True");
+            match was {
+                Some(was) => put(READY, true, &was.reason, was.message.clone()),
+                None => put(READY, false, PROVISIONING, waiting.into()),
+            }
+            put(RECONCILING, true, PROVISIONING, waiting.into());
+        }
+        (None, None) => {
+            let message = "The log, its settings, the sidecar configuration and the Services are ready.";
+            put(READY, true, PROVISIONED, message.into());
+        }
+    }
+    for problem in facts.problems {
+        put(problem.reason, true, problem.reason, problem.message.clone());
+    }
+    for alert in facts.alerts.iter().chain(heard) {
+        put(alert.reason, true, alert.reason, alert.message.clone());
+    }
+    // Each condition type may appear only once, so merge the messages of duplicates.
+    conditions.sort_by(|a, b| a.type_.cmp(&b.type_));
+    conditions.dedup_by(|later, first| {
+        let same = later.type_ == first.type_;
+        if same {
+            append_message(&mut first.message, &later.message);
+        }
+        same
+    });
+    conditions
+}
+
+/// Appends `next` to a condition message. A semicolon separates the two unless `message` ends in a full stop,
+/// so that a trailing command stays distinct from the text after it.
+fn append_message(message: &mut String, next: &str) {
+    if !message.is_empty() {
+        message.push_str(if message.ends_with('.') { " " } else { "; " });
+    }
+    message.push_str(next);
+}
+
+fn condition(
+    facts: &StatusInputs<'_>,
+    previous: &DecisionEngineStatus,
+    type_: &str,
+    status: bool,
+    reason: &str,
+    message: String,
+) -> Condition {
+    let status = if status { "True" } else { "False" };
+    let before = previous.conditions.iter().find(|c| c.type_ == type_ && c.status == status);
+    Condition {
+        type_: type_.into(),
+        status: status.into(),
+        reason: reason.into(),
+        message,
+        observed_generation: facts.generation,
+        last_transition_time: before.map_or(Time(facts.now), |before| before.last_transition_time.clone()),
+    }
+}
+
+/// Whether the status has `Ready=True`.
+#[must_use]
+pub fn is_ready(status: &DecisionEngineStatus) -> bool {
+    status.conditions.iter().any(|c| c.type_ == READY && c.status == "True")
+}
+
+/// Whether the engine was ready and idle, and the new status removes condition types without adding any.
+#[must_use]
+pub fn only_drops_conditions(previous: &DecisionEngineStatus, status: &DecisionEngineStatus) -> bool {
+    let has = |status: &DecisionEngineStatus, type_: &str| status.conditions.iter().any(|c| c.type_ == type_);
+    is_ready(previous)
+        && !has(previous, RECONCILING)
+        && previous.conditions.iter().any(|c| !has(status, &c.type_))
+        && status.conditions.iter().all(|c| has(previous, &c.type_))
+}
+
+#[cfg(test)]
+mod tests {
+    use decree_crds::engine::status::{AgentsStatus, SlowestAgent};
+
+    use super::*;
+
+    static NONE: BTreeMap<String, Trouble> = BTreeMap::new();
+
+    fn facts<'a>(previous: Option<&'a DecisionEngineStatus>, view: &'a View) -> StatusInputs<'a> {
+        StatusInputs {
+            previous,
+            generation: Some(2),
+            problems: &[],
+            alerts: &[],
+            waiting: None,
+            order: "kafka",
+            topic: None,
+            log: None,
+            pods: &[],
+            view,
+            poisoned: &NONE,
+            attempts: None,
+            skipped: None,
+            passed: None,
+            numbers: true,
+            now: Timestamp::from_second(1000).unwrap(),
+        }
+    }
+
+    fn brief(status: &DecisionEngineStatus) -> Vec<(&str, &str, &str)> {
+        status.conditions.iter().map(|c| (c.type_.as_str(), c.status.as_str(), c.reason.as_str())).collect()
+    }
+
+    #[test]
+    fn joined_messages_keep_sentences_and_commands_apart() {
+        let problems =
+            ["First.", "Run: kubectl get pods", "Last."].map(|text| Problem::time("X", text.into()));
+        let status = status(&StatusInputs { problems: &problems, ..facts(None, &View::default()) });
+        assert_eq!(status.conditions.len(), 3);
+        for condition in &status.conditions {
+            assert_eq!(condition.message, "First. Run: kubectl get pods; Last.");
+        }
+    }
+
+    #[test]
+    fn as_kstatus_reads_it() {
+        let view = View::default();
+        let ready = status(&facts(None, &view));
+        assert_eq!(brief(&ready), [("Ready", "True", "Provisioned")]);
+        assert_eq!(ready.agents.as_ref().unwrap().summary, "0/0");
+
+        let away = [Problem::time("KafkaUnreachable", "away".into())];
+        let unreachable = status(&StatusInputs { problems: &away, ..facts(Some(&ready), &view) });
+        assert_eq!(
+            brief(&unreachable),
+            [
+                ("KafkaUnreachable", "True", "KafkaUnreachable"),
+                ("Ready", "False", "KafkaUnreachable"),
+                ("Reconciling", "True", "KafkaUnreachable")
+            ]
+        );
+        let conflict = [away[0].clone(), Problem::person("TopicConflict", "two".into())];
+        let stalled = status(&StatusInputs { problems: &conflict, ..facts(Some(&ready), &view) });
+        assert_eq!(
+            brief(&stalled),
+            [
+                ("KafkaUnreachable", "True", "KafkaUnreachable"),
+                ("Ready", "False", "TopicConflict"),
+                ("Stalled", "True", "TopicConflict"),
+                ("TopicConflict", "True", "TopicConflict")
+            ]
+        );
+    }
+
+    #[test]
+    fn work_on_a_provisioned_engine_leaves_it_ready() {
+        let view = View::default();
+        let first = status(&StatusInputs { waiting: Some("at work"), ..facts(None, &view) });
+        assert_eq!(
+            brief(&first),
+            [("Ready", "False", "Provisioning"), ("Reconciling", "True", "Provisioning")]
+        );
+        let ready = status(&facts(Some(&first), &view));
+        let again = status(&StatusInputs { waiting: Some("at work"), ..facts(Some(&ready), &view) });
+        assert_eq!(
+            brief(&again),
+            [("Ready", "True", "Provisioned"), ("Reconciling", "True", "Provisioning")]
+        );
+    }
+
+    #[test]
+    fn how_far_the_log_went_is_remembered_when_nobody_is_heard() {
+        let view = View::default();
+        let slowest = Some(SlowestAgent { pod: "opa-a".into(), position: 9 });
+        let agents = Some(AgentsStatus { slowest: slowest.clone(), ..AgentsStatus::default() });
+        let before = DecisionEngineStatus { head: Some(10), agents, ..status(&facts(None, &view)) };
+        for numbers in [false, true] {
+            let after = status(&StatusInputs { numbers, ..facts(Some(&before), &view) });
+            assert_eq!((after.head, after.agents.unwrap().slowest), (Some(10), slowest.clone()));
+        }
+    }
+
+    #[test]
+    fn how_far_agents_came_is_a_number_but_for_the_first_time() {
+        let (view, mut before) = (View::default(), status(&facts(None, &View::default())));
+        for (at, numbers, is) in [(5, false, 5), (6, false, 5), (7, true, 7)] {
+            let passed = PlaceStatus { log: "one".into(), position: at };
+            before = status(&StatusInputs { passed: Some(&passed), numbers, ..facts(Some(&before), &view) });
+            assert_eq!(before.passed.as_ref().map(|passed| passed.position), Some(is));
+        }
+        assert!(status(&facts(Some(&before), &view)).passed.is_some());
+    }
+
+    #[test]
+    fn what_is_no_longer_said_is_told_from_what_is_new() {
+        let (view, alert) = (View::default(), |reason| [Alert { reason, message: String::new() }]);
+        let (halted, pending) = (alert("AgentHalted"), alert("VersionPending"));
+        let ready = status(&facts(None, &view));
+        let before = status(&StatusInputs { alerts: &halted, ..facts(Some(&ready), &view) });
+        assert!(
+            only_drops_conditions(&before, &ready)
+                && !only_drops_conditions(&ready, &before)
+                && !only_drops_conditions(&before, &before)
+        );
+        let other = status(&StatusInputs { alerts: &pending, ..facts(Some(&before), &view) });
+        assert!(!only_drops_conditions(&before, &other), "that is news");
+        let works = status(&StatusInputs { waiting: Some("at work"), ..facts(Some(&ready), &view) });
+        assert!(!only_drops_conditions(&works, &ready), "who waits for it need not wait longer");
+    }
+
+    #[test]
+    fn the_same_facts_later_give_the_same_status() {
+        let view = View::default();
+        let first = status(&facts(None, &view));
+        let later = Timestamp::from_second(2000).unwrap();
+        assert_eq!(status(&StatusInputs { now: later, ..facts(Some(&first), &view) }), first);
+        let away = [Problem::time("KafkaUnreachable", "away".into())];
+        let changed = status(&StatusInputs { now: later, problems: &away, ..facts(Some(&first), &view) });
+        assert!(changed.conditions.iter().all(|c| c.last_transition_time.0 == later));
+    }
+}

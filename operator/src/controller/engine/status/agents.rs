@@ -1,0 +1,399 @@
+//! The agents' part of the status: counts from the pods, health from the heartbeats.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use decree_crds::engine::status::{AgentsStatus, Digests, SlowestAgent};
+use decree_wire::heartbeat::{Heartbeat, Trouble, reason};
+use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt;
+
+use crate::controller::engine::plan;
+use crate::kubernetes::pods;
+use crate::model::conditions::Alert;
+use crate::remediation::detector::digests::Agreement;
+use crate::remediation::detector::suspect::{AgentView, Liveness, View};
+use crate::remediation::volumes;
+
+/// The status fields and warnings derived from an engine's agents.
+pub(super) struct AgentSummary {
+    pub(super) agents: AgentsStatus,
+    pub(super) head: Option<i64>,
+    pub(super) lag: Option<String>,
+    pub(super) digests: Digests,
+    pub(super) alerts: Vec<Alert>,
+}
+
+/// Summarizes the agents. `on_kafka` selects advice for the Kafka backend.
+pub(super) fn agents(
+    all: &[Arc<Pod>],
+    view: &View,
+    poisoned: &BTreeMap<String, Trouble>,
+    on_kafka: bool,
+) -> AgentSummary {
+    let pods: BTreeMap<String, &Pod> =
+        plan::agents(all).map(|pod| (pod.uid().unwrap_or_default(), pod)).collect();
+    let views: Vec<&AgentView> =
+        view.agents.iter().filter(|(uid, _)| pods.contains_key(*uid)).map(|(_, agent)| agent).collect();
+    let live: Vec<&Heartbeat> = views
+        .iter()
+        .filter(|agent| agent.liveness == Liveness::Live)
+        .filter_map(|agent| agent.heartbeat.as_ref())
+        .collect();
+    let total = count(pods.len());
+    let ready = count(pods.values().filter(|pod| pods::is_ready(pod)).count());
+    let suspect: Vec<&AgentView> =
+        views.iter().copied().filter(|agent| agent.liveness == Liveness::Suspect).collect();
+    let those = view.agents.iter().filter(|(uid, _)| pods.contains_key(*uid));
+    // The operator's attempt count takes precedence, because a sidecar knows only its own attempts.
+    let why = |uid: &String, agent: &AgentView| match poisoned.get(uid) {
+        Some(trouble) => Some(Some(trouble.clone())),
+        None => agent.halted().map(Option::<&Trouble>::cloned),
+    };
+    let halted: Vec<(&str, Option<Trouble>)> =
+        those.filter_map(|(uid, agent)| Some((agent.pod.as_str(), why(uid, agent)?))).collect();
+    let agents = AgentsStatus {
+        summary: format!("{ready}/{total}"),
+        total,
+        ready,
+        halted: count(halted.len()),
+        suspect: count(suspect.len()),
+        slowest: slowest(&live),
+    };
+    let diverged = view.agreement.iter().filter_map(|(class, agreement)| diverged(class, agreement));
+    AgentSummary {
+        agents,
+        head: live.iter().filter_map(|heartbeat| heartbeat.head).max().map(|head| number(head.0)),
+        lag: live.iter().filter_map(|heartbeat| heartbeat.lag_ms).max().map(seconds),
+        digests: digests(view),
+        alerts: suspects(&suspect)
+            .into_iter()
+            .chain(halts(&halted))
+            .chain(overdue(&views))
+            .chain(trimmed(&views, on_kafka))
+            .chain(not_deterministic(&views))
+            .chain(refused(&views))
+            .chain(diverged)
+            .chain(volumes::volume_warnings(view))
+            .collect(),
+    }
+}
+
+fn slowest(live: &[&Heartbeat]) -> Option<SlowestAgent> {
+    let positions = live.iter().filter_map(|heartbeat| Some((heartbeat.position?, &heartbeat.pod)));
+    positions.min().map(|(position, pod)| SlowestAgent { pod: pod.clone(), position: number(position.0) })
+}
+
+fn suspects(suspect: &[&AgentView]) -> Option<Alert> {
+    (!suspect.is_empty()).then(|| Alert {
+        reason: "AgentSuspect",
+        message: format!(
+            "No heartbeats from {}, although other agents are reporting. Check these pods and their nodes.",
+            pods::named(suspect.iter().map(|agent| agent.pod.as_str()))
+        ),
+    })
+}
+
+fn halts(halted: &[(&str, Option<Trouble>)]) -> Option<Alert> {
+    let say = |(pod, why): &(&str, Option<Trouble>)| {
+        let said = |trouble: &Trouble| format!("{}: {}", trouble.reason, trouble.message);
+        format!("{pod} ({})", why.as_ref().map_or_else(|| "no reason reported".into(), said))
+    };
+    (!halted.is_empty()).then(|| Alert {
+        reason: "AgentHalted",
+        message: format!(
+            "Halted agents: {}.",
+            pods::named(halted.iter().map(say).collect::<Vec<_>>().iter().map(String::as_str))
+        ),
+    })
+}
+
+/// Warns about applications that neither process nor permanently reject a command, which blocks all later
+/// ones.
+fn overdue(views: &[&AgentView]) -> Option<Alert> {
+    let says = |agent: &&AgentView| {
+        let why = agent.lasting.iter().find(|trouble| trouble.reason == reason::APPLICATION_OVERDUE)?;
+        Some(format!("{} ({})", agent.pod, why.message))
+    };
+    let overdue: Vec<String> = views.iter().filter_map(says).collect();
+    (!overdue.is_empty()).then(|| Alert {
+        reason: "AgentOverdue",
+        message: format!("Overdue agents: {}.", pods::named(overdue.iter().map(String::as_str))),
+    })
+}
+
+/// Warns about agents whose next entry was trimmed from the log: halted ones, or new ones that need its
+/// start.
+fn trimmed(views: &[&AgentView], on_kafka: bool) -> Option<Alert> {
+    let trimmed = |agent: &&AgentView| {
+        let mut troubles = agent.heartbeat.iter().flat_map(|heartbeat| &heartbeat.troubles);
+        let why = troubles.find(|trouble| trouble.reason == "LogTrimmed")?;
+        Some(format!("{} ({})", agent.pod, why.message))
+    };
+    let trimmed: Vec<String> = views.iter().filter_map(trimmed).collect();
+    let kafka_advice = " To prevent trimming, keep retention.ms and retention.bytes at -1 and do not run \
+                        kafka-delete-records.";
+    (!trimmed.is_empty()).then(|| Alert {
+        reason: "LogTrimmed",
+        message: format!(
+            "The log no longer has the entries that these agents need: {}. Agents that are caught up keep \
+             running, but new pods need a new engine.{}",
+            pods::named(trimmed.iter().map(String::as_str)),
+            if on_kafka { kafka_advice } else { "" }
+        ),
+    })
+}
+
+/// Warns about applications whose outcomes during replay differ from their original ones.
+fn not_deterministic(views: &[&AgentView]) -> Option<Alert> {
+    let says = |agent: &&AgentView| {
+        let mut troubles = agent.heartbeat.iter().flat_map(|heartbeat| &heartbeat.troubles);
+        let why = troubles.find(|trouble| trouble.reason == "NotDeterministic")?;
+        Some(format!("{} ({})", agent.pod, why.message))
+    };
+    let those: Vec<String> = views.iter().filter_map(says).collect();
+    (!those.is_empty()).then(|| Alert {
+        reason: "Diverged",
+        message: format!(
+            "These agents produced different outcomes after a rebuild: {}.",
+            pods::named(those.iter().map(String::as_str))
+        ),
+    })
+}
+
+/// Warns about live agents whose requests Kafka rejects.
+fn refused(views: &[&AgentView]) -> Option<Alert> {
+    let says = |agent: &&AgentView| {
+        let why = agent.lasting.iter().find(|trouble| trouble.reason == reason::KAFKA_REFUSES)?;
+        // Drop the broker's own text in parentheses, which changes between attempts.
+        let brief = why.message.split(" (").next().unwrap_or_default();
+        Some(format!("{} ({brief})", agent.pod))
+    };
+    let live = views.iter().filter(|agent| agent.liveness == Liveness::Live);
+    let those: Vec<String> = live.filter_map(says).collect();
+    (!those.is_empty()).then(|| Alert {
+        reason: reason::KAFKA_REFUSES,
+        message: format!(
+            "Kafka is rejecting requests from running agents: {}. Check their ACLs and the Secrets in \
+             spec.kafka (see docs/how-to/kafka.md).",
+            pods::named(those.iter().map(String::as_str))
+        ),
+    })
+}
+
+fn diverged(class: &str, agreement: &Agreement) -> Option<Alert> {
+    let Agreement::Diverged { position, groups } = agreement else { return None };
+    let group = |(hash, pods): &(String, Vec<String>)| {
+        format!("{} has {}", pods::named(pods.iter().map(String::as_str)), hash.get(..8).unwrap_or(hash))
+    };
+    let groups: Vec<String> = groups.iter().map(group).collect();
+    Some(Alert {
+        reason: "Diverged",
+        message: format!(
+            "Agents of class {class} produced different outcomes at or before position {position}: {}. If \
+             only the responses differ (timestamps, random IDs), create a new engine with agents[].digest \
+             set to Status or None. If the state differs, make the application use decree-time and \
+             decree-seed, or restart the pods if it was modified outside the log.",
+            groups.join(", ")
+        ),
+    })
+}
+
+fn digests(view: &View) -> Digests {
+    let all = || view.agreement.values();
+    if all().any(|agreement| matches!(agreement, Agreement::Diverged { .. })) {
+        Digests::Diverged
+    } else if all().any(|agreement| *agreement == Agreement::Equal) {
+        Digests::Equal
+    } else {
+        Digests::Unknown
+    }
+}
+
+fn count(count: usize) -> i32 {
+    i32::try_from(count).unwrap_or(i32::MAX)
+}
+
+fn number(number: u64) -> i64 {
+    i64::try_from(number).unwrap_or(i64::MAX)
+}
+
+fn seconds(milliseconds: u64) -> String {
+    format!("{}.{}s", milliseconds / 1000, milliseconds % 1000 / 100)
+}
+
+#[cfg(test)]
+mod tests {
+    use decree_wire::heartbeat::State;
+    use decree_wire::position::Position;
+    use serde_json::json;
+
+    use super::*;
+
+    fn pod(uid: &str, ready: bool) -> Arc<Pod> {
+        let pod = json!({
+            "metadata": {"name": format!("opa-{uid}"), "uid": uid},
+            "spec": {"containers": [], "initContainers": [{"name": "decree"}]},
+            "status": {"conditions": [{"type": "Ready", "status": if ready { "True" } else { "False" }}]},
+        });
+        Arc::new(serde_json::from_value(pod).unwrap())
+    }
+
+    fn agent(uid: &str, liveness: Liveness, position: u64, lag_ms: u64) -> (String, AgentView) {
+        let heartbeat = Heartbeat {
+            level: 1,
+            pod: format!("opa-{uid}"),
+            uid: uid.into(),
+            class: "opa".into(),
+            sequence: 0,
+            incarnation: None,
+            position: Some(Position(position)),
+            head: Some(Position(10)),
+            lag: None,
+            lag_ms: Some(lag_ms),
+            digest: None,
+            version: 1,
+            state: State::Running,
+            ready: true,
+            troubles: vec![],
+            calls_for: None,
+            in_doubt: None,
+            poisoned: None,
+            withheld: None,
+            rebuild: None,
+            build: String::new(),
+        };
+        let (pod, class) = (heartbeat.pod.clone(), heartbeat.class.clone());
+        (uid.into(), AgentView { pod, class, liveness, heartbeat: Some(heartbeat), lasting: vec![] })
+    }
+
+    #[test]
+    fn an_agent_that_answers_otherwise_than_before_its_rebuild_has_diverged() {
+        let (uid, mut differs) = agent("a", Liveness::Live, 9, 0);
+        if let Some(heartbeat) = &mut differs.heartbeat {
+            let message = "it did not give the answers that it gave before".into();
+            heartbeat.troubles = vec![Trouble { reason: "NotDeterministic".into(), message }];
+        }
+        let heard = agents(
+            &[pod("a", true)],
+            &View { agents: [(uid, differs)].into(), ..View::default() },
+            &BTreeMap::new(),
+            true,
+        );
+        assert_eq!(heard.alerts[0].reason, "Diverged");
+        assert!(heard.alerts[0].message.contains("opa-a (it did not give"), "{}", heard.alerts[0].message);
+    }
+
+    #[test]
+    fn what_brokers_refuse_to_an_agent_that_is_heard_is_told_in_words_that_stay() {
+        let (uid, mut refused) = agent("a", Liveness::Live, 9, 0);
+        let message = "describe topic t: b:1 do not take these credentials (after 3 ms)".into();
+        refused.lasting = vec![Trouble { reason: "KafkaRefuses".into(), message }];
+        let silent = AgentView { liveness: Liveness::Suspect, ..refused.clone() };
+        let alerts = |agent: AgentView| {
+            let view = View { agents: [(uid.clone(), agent)].into(), ..View::default() };
+            agents(&[pod("a", true)], &view, &BTreeMap::new(), true).alerts
+        };
+        let told = alerts(refused);
+        assert_eq!(told[0].reason, "KafkaRefuses");
+        assert!(told[0].message.contains("opa-a (describe topic t: b:1 do not take these credentials)"));
+        assert!(alerts(silent).iter().all(|alert| alert.reason != "KafkaRefuses"), "that is long ago");
+    }
+
+    #[test]
+    fn the_silent_are_named_and_their_numbers_do_not_count() {
+        let pods = [pod("a", true), pod("b", false)];
+        let view = View {
+            agents: [agent("a", Liveness::Live, 9, 250), agent("b", Liveness::Suspect, 1, 9000)].into(),
+            ..View::default()
+        };
+        let heard = agents(&pods, &view, &BTreeMap::new(), true);
+        assert_eq!(heard.agents.summary, "1/2");
+        assert_eq!(heard.agents.suspect, 1);
+        assert_eq!(heard.agents.slowest.unwrap().position, 9);
+        assert_eq!((heard.head, heard.lag.as_deref()), (Some(10), Some("0.2s")));
+        assert_eq!(heard.alerts[0].reason, "AgentSuspect");
+        assert!(heard.alerts[0].message.contains("opa-b"));
+        assert_eq!(heard.digests, Digests::Unknown);
+    }
+
+    #[test]
+    fn an_agent_behind_a_trimmed_log_is_named_as_such() {
+        let (uid, mut behind) = agent("a", Liveness::Live, 4, 0);
+        let why = Trouble { reason: "LogTrimmed".into(), message: "it begins at 9".into() };
+        behind.heartbeat.as_mut().unwrap().troubles = vec![why];
+        let other = agent("b", Liveness::Live, 9, 0);
+        let view = View { agents: [(uid, behind), other].into(), ..View::default() };
+        let (pods, poisoned) = ([pod("a", false), pod("b", true)], BTreeMap::new());
+        for on_kafka in [true, false] {
+            let heard = agents(&pods, &view, &poisoned, on_kafka);
+            let [alert] = &heard.alerts[..] else { panic!("one alert, not {:?}", heard.alerts) };
+            assert_eq!(alert.reason, "LogTrimmed");
+            assert!(alert.message.contains("opa-a (it begins at 9)") && !alert.message.contains("opa-b"));
+            assert_eq!(alert.message.contains("retention.ms"), on_kafka, "{}", alert.message);
+        }
+    }
+
+    #[test]
+    fn a_halted_agent_is_named_with_its_reason() {
+        let (uid, mut halted) = agent("a", Liveness::Live, 4, 0);
+        let heartbeat = halted.heartbeat.as_mut().unwrap();
+        heartbeat.state = State::Halted;
+        heartbeat.troubles = vec![Trouble { reason: "InDoubt".into(), message: "restart the pod".into() }];
+        let heard = agents(
+            &[pod("a", false)],
+            &View { agents: [(uid, halted)].into(), ..View::default() },
+            &BTreeMap::new(),
+            true,
+        );
+        assert_eq!(heard.agents.halted, 1);
+        assert_eq!(heard.alerts[0].message, "Halted agents: opa-a (InDoubt: restart the pod).");
+    }
+
+    #[test]
+    fn an_agent_whose_application_is_overdue_is_named_once_that_lasts() {
+        let (uid, mut overdue) = agent("a", Liveness::Live, 4, 0);
+        let why =
+            Trouble { reason: "ApplicationOverdue".into(), message: "position 5, it answered 429".into() };
+        overdue.heartbeat.as_mut().unwrap().troubles = vec![why.clone()];
+        let heard = |overdue: &AgentView| {
+            let both = [(uid.clone(), overdue.clone()), agent("b", Liveness::Live, 9, 0)].into();
+            let view = View { agents: both, ..View::default() };
+            agents(&[pod("a", false), pod("b", true)], &view, &BTreeMap::new(), true).alerts
+        };
+        assert!(heard(&overdue).is_empty(), "a moment ago");
+        overdue.lasting = vec![why];
+        let alerts = heard(&overdue);
+        let [alert] = &alerts[..] else { panic!("one alert, not {alerts:?}") };
+        let told = (alert.reason, alert.message.as_str());
+        assert_eq!(told, ("AgentOverdue", "Overdue agents: opa-a (position 5, it answered 429)."));
+    }
+
+    #[test]
+    fn one_whose_predecessors_died_of_the_same_command_is_halted_too() {
+        let view = View { agents: [agent("a", Liveness::Live, 4, 0)].into(), ..View::default() };
+        let why = Trouble { reason: "Poisoned".into(), message: "position 5".into() };
+        let heard = agents(&[pod("a", false)], &view, &[("a".into(), why.clone())].into(), true);
+        assert_eq!(heard.agents.halted, 1);
+        assert_eq!(
+            (heard.alerts[0].reason, heard.alerts[0].message.as_str()),
+            ("AgentHalted", "Halted agents: opa-a (Poisoned: position 5).")
+        );
+        assert_eq!(agents(&[], &view, &[("a".into(), why)].into(), true).agents.halted, 0, "it is gone");
+    }
+
+    #[test]
+    fn one_class_that_differs_is_diverged() {
+        let groups = vec![("aaaaaaaaaa".into(), vec!["x".into()]), ("b".into(), vec!["y".into()])];
+        let agreement = [
+            ("one".into(), Agreement::Equal),
+            ("two".into(), Agreement::Diverged { position: Position(7), groups }),
+        ];
+        let heard =
+            agents(&[], &View { agreement: agreement.into(), ..View::default() }, &BTreeMap::new(), true);
+        assert_eq!(heard.digests, Digests::Diverged);
+        assert!(heard.alerts[0].message.contains("class two"));
+        assert!(heard.alerts[0].message.contains("x has aaaaaaaa, y has b"));
+        assert!(heard.alerts[0].message.contains("create a new engine with agents[].digest"));
+    }
+}

@@ -1,0 +1,338 @@
+//! The ConsensusGroup reconciler. It manages the Raft membership that orders an engine's commands.
+//!
+//! Each round has five phases and takes at most one membership step. After a step, all state is read again.
+//!
+//! ```text
+//!  fetch ─▶ validate ─▶ plan ─▶ apply ─▶ status
+//!    │                            │
+//!    └──mutual TLS─▶ sidecars ◀───┘
+//! ```
+
+pub mod agent_warnings;
+pub mod apply;
+pub mod binding;
+pub mod events;
+pub mod expected_pods;
+pub mod fetch;
+pub mod status;
+pub mod timings;
+pub mod validate;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use decree_crds::group::status::ConsensusGroupStatus;
+use decree_crds::{ConsensusGroup, labels};
+use decree_wire::position::EngineName;
+use k8s_openapi::jiff::Timestamp;
+use kube::ResourceExt;
+use kube::runtime::controller::Action;
+
+use self::apply::Applied;
+use self::fetch::Fetched;
+use self::validate::Valid;
+use crate::backend::raft::deletion_cost;
+use crate::backend::raft::name::GroupName;
+use crate::backend::raft::plan;
+use crate::backend::raft::step::Plan;
+use crate::backend::raft::view::View;
+use crate::controller::context::Context;
+use crate::model::conditions;
+use crate::model::conditions::{Alert, Problem, Resolution};
+use crate::telemetry::metrics::ResultLabel;
+
+/// Maximum rounds per reconcile, after which other groups get a turn.
+const MAX_ROUNDS: usize = 8;
+/// Timeout for one round. A hung round blocks only this group.
+const ROUND_TIMEOUT: Duration = Duration::from_secs(60);
+/// Requeue delay while a membership change commits or learners catch up. Both usually finish within it.
+const REQUEUE_CHANGING: Duration = Duration::from_millis(300);
+/// Requeue delay while the group has no quorum.
+const REQUEUE_NO_QUORUM: Duration = Duration::from_secs(1);
+/// Requeue delay in the steady state. Polling is needed because the leader can change at any time.
+const REQUEUE_STABLE: Duration = Duration::from_secs(5);
+/// Requeue delay after a failed reconcile.
+const RETRY_DELAY: Duration = Duration::from_secs(5);
+
+/// A failure that aborts the reconcile. All other problems are reported in the status.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The group's state could not be read.
+    #[error("fetch the state of group {0}")]
+    Fetch(GroupName, #[source] Box<fetch::Error>),
+    /// The status could not be written.
+    #[error("write the status of group {0}")]
+    Status(GroupName, #[source] Box<apply::Error>),
+    /// A round timed out.
+    #[error("reconcile group {0}: timed out after {ROUND_TIMEOUT:?}")]
+    Late(GroupName),
+}
+
+impl Error {
+    /// The label value for metrics.
+    #[must_use]
+    pub fn reason(&self) -> &'static str {
+        match self {
+            Self::Fetch(..) => "FetchFailed",
+            Self::Status(..) => "StatusFailed",
+            Self::Late(_) => "TimedOut",
+        }
+    }
+}
+
+/// Moves one group toward its desired state and updates its status.
+///
+/// # Errors
+/// If reading from or writing to the API server fails, or a round times out.
+pub async fn reconcile(object: Arc<ConsensusGroup>, context: Arc<Context>) -> Result<Action, Error> {
+    let begun = Instant::now();
+    let name = name_of(object.as_ref());
+    let result = tokio::select! {
+        biased;
+        // The leader lease was lost. Another operator has taken over or is about to.
+        () = context.leads.lost() => return Ok(Action::await_change()),
+        result = rounds(&name, &context) => result,
+    };
+    context.metrics.group_reconcile_seconds.observe(begun.elapsed().as_secs_f64());
+    let ended = match &result {
+        Ok(Next::Gone | Next::Again | Next::Done { problem: None, .. }) => "ok",
+        Ok(Next::Done { problem: Some(reason), .. }) => reason,
+        Err(error) => error.reason(),
+    };
+    context.metrics.group_reconciles.get_or_create(&ResultLabel { result: ended }).inc();
+    Ok(match result? {
+        Next::Gone => Action::await_change(),
+        Next::Again => Action::requeue(Duration::from_millis(100)),
+        Next::Done { again, .. } => Action::requeue(again),
+    })
+}
+
+async fn rounds(name: &GroupName, context: &Context) -> Result<Next, Error> {
+    for _ in 0..MAX_ROUNDS {
+        let round = tokio::time::timeout(ROUND_TIMEOUT, Box::pin(round(name, context))).await;
+        let next = round.unwrap_or_else(|_| Err(Error::Late(name.clone())))?;
+        if !matches!(next, Next::Again) {
+            return Ok(next);
+        }
+    }
+    Ok(Next::Again)
+}
+
+/// What to do after a round.
+enum Next {
+    /// The group has been deleted or is being deleted.
+    Gone,
+    /// Something changed, so run another round.
+    Again,
+    /// Nothing more to do until the requeue delay has passed.
+    Done { problem: Option<&'static str>, again: Duration },
+}
+
+async fn round(name: &GroupName, context: &Context) -> Result<Next, Error> {
+    let fetched = fetch::fetch(name, context).await;
+    let fetched = fetched.map_err(|error| Error::Fetch(name.clone(), Box::new(error)))?;
+    let Some(fetched) = fetched else {
+        context.group_notes.forget(name);
+        return Ok(Next::Gone);
+    };
+    if fetched.object.annotations().get(labels::PAUSED).is_some_and(|value| value == "true") {
+        pause(name, &fetched, context).await?;
+        return Ok(Next::Done { problem: None, again: REQUEUE_STABLE });
+    }
+    let (valid, plan, applied) = match validate::validate(&fetched) {
+        Err(problem) => (None, refused(problem), Applied::default()),
+        Ok(valid) if is_bound(&valid, &fetched) => {
+            let mut plan = plan::plan(&valid.facts);
+            plan.alerts.extend(valid.alerts.clone());
+            let view = view(&valid);
+            if view.is_some() {
+                context.group_notes.led(name);
+            }
+            let costs = view.map(|view| deletion_cost::costs(&view, &fetched.pods)).unwrap_or_default();
+            let applied = apply::apply(name, &plan, &costs, &fetched, context).await;
+            (Some(valid), plan, applied)
+        }
+        Ok(valid) => {
+            let bound = apply::bind(name, &valid.engine, &fetched, context).await;
+            bound.map_err(|error| Error::Status(name.clone(), Box::new(error)))?;
+            context.nudge(engine_of(name, &valid));
+            return Ok(Next::Again);
+        }
+    };
+    let outcome = Outcome { valid, plan, applied };
+    write(name, &fetched, &outcome, context).await?;
+    Ok(outcome.next())
+}
+
+struct Outcome {
+    valid: Option<Valid>,
+    plan: Plan,
+    applied: Applied,
+}
+
+impl Outcome {
+    fn problems(&self) -> Vec<Problem> {
+        [self.plan.problems.as_slice(), &self.applied.problems].concat()
+    }
+
+    fn alerts(&self) -> Vec<Alert> {
+        [self.plan.alerts.as_slice(), &self.applied.alerts].concat()
+    }
+
+    /// The pending work, if any.
+    fn waiting(&self) -> Option<&'static str> {
+        let step = self.plan.step.as_ref().map(|_| "A membership change is in progress.");
+        self.plan.waiting.or(step)
+    }
+
+    fn next(&self) -> Next {
+        if self.applied.look_again && self.applied.problems.is_empty() {
+            return Next::Again;
+        }
+        let problem = self.problems().first().map(|problem| problem.reason);
+        let pods = self.valid.as_ref().is_some_and(|valid| !valid.facts.pods.is_empty());
+        // Transient problems are polled as often as pending work.
+        let person = self.plan.problems.iter().any(|problem| problem.cure == Resolution::Person);
+        let again = match (self.waiting(), &self.plan.no_quorum) {
+            _ if person || !self.applied.problems.is_empty() || !pods => REQUEUE_STABLE,
+            (Some(_), None) => REQUEUE_CHANGING,
+            (_, Some(_)) => REQUEUE_NO_QUORUM,
+            (None, None) => REQUEUE_STABLE,
+        };
+        Next::Done { problem, again }
+    }
+}
+
+fn refused(problem: Problem) -> Plan {
+    let no_quorum = Some((problem.reason, problem.message.clone()));
+    Plan { problems: vec![problem], no_quorum, ..Plan::default() }
+}
+
+/// Whether the status already records the group's engine. Nothing else happens until it does.
+fn is_bound(valid: &Valid, fetched: &Fetched) -> bool {
+    let bound = fetched.object.status.as_ref().and_then(|status| status.engine.as_ref());
+    bound == Some(&valid.engine)
+}
+
+/// The namespaced name of the group's engine.
+fn engine_of(name: &GroupName, valid: &Valid) -> EngineName {
+    EngineName { namespace: name.namespace.clone(), name: valid.engine.name.clone() }
+}
+
+fn view(valid: &Valid) -> Option<View<'_>> {
+    View::of(&valid.facts, valid.facts.genesis.as_ref()?)
+}
+
+/// Sets the `Paused` condition and keeps the leader up to date. The rest of the status is left unchanged.
+async fn pause(name: &GroupName, fetched: &Fetched, context: &Context) -> Result<(), Error> {
+    let message = format!(
+        "Reconciliation is paused: no members are added, promoted or removed, and the other conditions \
+         are not updated. Remove the {} annotation to resume.",
+        labels::PAUSED
+    );
+    let previous = fetched.object.status.clone().unwrap_or_default();
+    let generation = fetched.object.metadata.generation;
+    let mut paused = status::with(&previous, "Paused", &message, generation, Timestamp::now());
+    // Keep tracking the leader, because heartbeats and settings go through it.
+    let valid = validate::validate(fetched).ok();
+    if let Some(view) = valid.as_ref().and_then(view) {
+        paused.leader = Some(view.pod.name.clone());
+    }
+    if paused == previous {
+        return Ok(());
+    }
+    let written = apply::status(name, &paused, context).await;
+    written.map_err(|error| Error::Status(name.clone(), Box::new(error)))?;
+    if let Some(valid) = valid.filter(|_| paused.leader != previous.leader) {
+        context.nudge(engine_of(name, &valid));
+    }
+    Ok(())
+}
+
+/// Writes the status if it changed, and publishes Events.
+async fn write(
+    name: &GroupName,
+    fetched: &Fetched,
+    outcome: &Outcome,
+    context: &Context,
+) -> Result<(), Error> {
+    let none = ConsensusGroupStatus::default();
+    let previous = fetched.object.status.as_ref().unwrap_or(&none);
+    let numbers = context.group_notes.numbers_due(name, Instant::now());
+    let view = outcome.valid.as_ref().and_then(view);
+    let genesis = outcome.valid.as_ref().and_then(|valid| valid.facts.genesis.as_ref());
+    let (problems, mut alerts) = (outcome.problems(), outcome.alerts());
+    if let Some(valid) = &outcome.valid {
+        let heard = context.heartbeats.glance(&engine_of(name, valid), Instant::now());
+        // Without pods, no heartbeat could ever clear the previous warnings.
+        let before = if valid.facts.pods.is_empty() { &none } else { previous };
+        alerts.extend(agent_warnings::reported_warnings(&heard, &before.conditions));
+    }
+    let status = status::status(&status::Facts {
+        previous,
+        generation: fetched.object.metadata.generation,
+        engine: outcome.valid.as_ref().map(|valid| &valid.engine),
+        voters: usize::try_from(fetched.object.spec.voters).unwrap_or(1),
+        led: view.as_ref().zip(genesis),
+        no_quorum: outcome.plan.no_quorum.as_ref().map(|(reason, message)| (*reason, message.as_str())),
+        problems: &problems,
+        alerts: &alerts,
+        waiting: outcome.waiting(),
+        numbers,
+        now: Timestamp::now(),
+    });
+    let mut notes = events::action_events(&fetched.object, &outcome.applied.told);
+    if *previous != status && !is_transient(outcome, previous, &status) {
+        let written = apply::status(name, &status, context).await;
+        written.map_err(|error| Error::Status(name.clone(), Box::new(error)))?;
+        if numbers {
+            context.group_notes.numbers_written(name, Instant::now());
+        }
+        notes.extend(events::changes(&fetched.object, previous, &status));
+        // The engine may need to contact a new leader or update the sidecar configuration.
+        let engine = outcome.valid.as_ref().map(|valid| engine_of(name, valid));
+        if let Some(engine) = engine.filter(|_| concerns_engine(previous, &status)) {
+            context.nudge(engine);
+        }
+    }
+    context.events.tell(notes).await;
+    Ok(())
+}
+
+/// Whether the status is transient and need not be written, because the next step follows immediately. A
+/// leader change is always written.
+fn is_transient(outcome: &Outcome, previous: &ConsensusGroupStatus, status: &ConsensusGroupStatus) -> bool {
+    outcome.applied.look_again
+        && outcome.applied.problems.is_empty()
+        && previous.observed_generation == status.observed_generation
+        && previous.leader == status.leader
+        && previous.members.is_empty() == status.members.is_empty()
+}
+
+fn concerns_engine(previous: &ConsensusGroupStatus, status: &ConsensusGroupStatus) -> bool {
+    let is = |status: &ConsensusGroupStatus, type_: &str| {
+        status.conditions.iter().any(|c| c.type_ == type_ && c.status == "True")
+    };
+    let differs = |type_: &str| is(previous, type_) != is(status, type_);
+    previous.leader != status.leader
+        || previous.members.len() != status.members.len()
+        || differs("Quorum")
+        || differs("Ready")
+        || conditions::ENGINE_CONDITIONS.iter().any(|type_| differs(type_))
+}
+
+/// Logs a failed reconcile and schedules a retry.
+#[must_use]
+#[allow(clippy::needless_pass_by_value)] // The controller requires this signature.
+pub fn on_error(object: Arc<ConsensusGroup>, error: &Error, _: Arc<Context>) -> Action {
+    let causes = std::iter::successors(std::error::Error::source(error), |error| error.source());
+    let causes: Vec<String> = causes.map(ToString::to_string).collect();
+    tracing::warn!(group = %name_of(object.as_ref()), %error, cause = causes.join(": "), "reconcile failed");
+    Action::requeue(RETRY_DELAY)
+}
+
+/// The group's namespace and name.
+#[must_use]
+pub fn name_of(object: &ConsensusGroup) -> GroupName {
+    GroupName { namespace: object.namespace().unwrap_or_default(), name: object.name_any() }
+}

@@ -1,0 +1,505 @@
+//! Step 4: executes the plan and reports the result. Also writes the status.
+
+mod gate;
+mod recover;
+mod request;
+#[cfg(test)]
+mod tests;
+
+use std::time::Duration;
+
+use decree_crds::group::status::{ConsensusGroupStatus, EngineStatus, GenesisStatus};
+use decree_crds::{ConsensusGroup, labels};
+use decree_wire::group::Genesis;
+use decree_wire::member::{Initialize, Join, Recover, path};
+use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::jiff::Timestamp;
+use kube::api::{Patch, PatchParams};
+use kube::{Api, Client, Resource, ResourceExt};
+use serde::Serialize;
+use serde::de::IgnoredAny;
+use serde_json::{Value, json};
+use tokio::time::timeout;
+
+use super::fetch::{self, Fetched};
+use crate::backend::raft::client;
+use crate::backend::raft::genesis;
+use crate::backend::raft::name::GroupName;
+use crate::backend::raft::pod::QueriedPod;
+use crate::backend::raft::step::{Plan, Step};
+use crate::controller::context::Context;
+use crate::model::conditions::{Alert, Problem};
+
+/// Timeout for one API request. Without it, the client would retry for an hour.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// The result of executing a plan.
+#[derive(Debug, Default)]
+pub struct Applied {
+    /// Failed API server requests.
+    pub problems: Vec<Problem>,
+    /// Warnings about requests that a sidecar refused.
+    pub alerts: Vec<Alert>,
+    /// The state changed, through this plan or another writer, and must be read again.
+    pub look_again: bool,
+    /// Events to publish, as reason and message.
+    pub told: Vec<(&'static str, String)>,
+}
+
+/// Why a request to the API server failed.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The API request failed.
+    #[error(transparent)]
+    Api(#[from] kube::Error),
+    /// The request timed out.
+    #[error("no response from the API server within {REQUEST_TIMEOUT:?}")]
+    Late,
+    /// The read that precedes the write failed.
+    #[error(transparent)]
+    Fetch(#[from] fetch::Error),
+}
+
+impl Error {
+    fn is_gone(&self) -> bool {
+        matches!(self, Self::Api(kube::Error::Api(status)) if matches!(status.code, 404 | 409))
+    }
+}
+
+/// Executes the plan's step concurrently with the actions that do not change the membership.
+pub async fn apply(
+    name: &GroupName,
+    plan: &Plan,
+    costs: &[(String, &'static str)],
+    fetched: &Fetched,
+    context: &Context,
+) -> Applied {
+    let beside = Box::pin(beside(name, plan, costs, fetched, context));
+    let step = Box::pin(step(name, plan.step.as_ref(), fetched, context));
+    let (mut beside, mut step) = futures::future::join(beside, step).await;
+    step.problems.append(&mut beside.problems);
+    step.alerts.append(&mut beside.alerts);
+    let applied = Applied { look_again: step.look_again || beside.look_again, ..step };
+    if !applied.look_again {
+        // Skipped when another round follows, because the reasons would be out of date immediately.
+        Box::pin(explain(name, plan, fetched, context)).await;
+    }
+    applied
+}
+
+/// Records on each pod why its readiness gate is closed, unless the pod already has that reason.
+async fn explain(name: &GroupName, plan: &Plan, fetched: &Fetched, context: &Context) {
+    for (pod, why) in &plan.closed {
+        let closed = |asked: &QueriedPod| gate::closed(&asked.pod, *why, Timestamp::now());
+        let Some(closed) = fetched.asked(pod).and_then(closed) else { continue };
+        // The reason is only informational, so a failure does not affect the group.
+        if let Err(error) = write_gate(name, pod, &closed, context).await {
+            tracing::debug!(group = %name, pod, %error, "failed to record why a readiness gate is closed");
+        }
+    }
+}
+
+async fn beside(
+    name: &GroupName,
+    plan: &Plan,
+    costs: &[(String, &'static str)],
+    fetched: &Fetched,
+    context: &Context,
+) -> Applied {
+    let mut applied = Applied::default();
+    for pod in &plan.opens {
+        let Some(asked) = fetched.asked(pod) else { continue };
+        let open = gate::open(&asked.pod, Timestamp::now());
+        let opened = write_gate(name, pod, &open, context).await;
+        record_api_result(opened, &format!("open the readiness gate of pod {pod}"), &mut applied);
+    }
+    for (pod, cost) in costs {
+        let marked = set_deletion_cost(name, pod, cost, context).await;
+        record_api_result(marked, &format!("set the deletion cost of pod {pod}"), &mut applied);
+    }
+    join(plan, fetched, context, &mut applied).await;
+    record_results(recover::send_addresses(&plan.tells, fetched, &context.calls).await, &mut applied);
+    record_results(let_go(&plan.let_go, fetched, &context.calls).await, &mut applied);
+    record_results(recover::renew(&plan.renews, fetched, &context.calls).await, &mut applied);
+    applied
+}
+
+async fn step(name: &GroupName, step: Option<&Step>, fetched: &Fetched, context: &Context) -> Applied {
+    let mut applied = Applied::default();
+    match step {
+        None => {}
+        Some(Step::Remember { genesis, lost }) => {
+            let part = json!({"genesis": genesis_patch(genesis::written(genesis, *lost))});
+            let goes_on = decided(&fetched.object).and(genesis.parent()).is_some();
+            let told = || recover::genesis_message(genesis, *lost, goes_on);
+            remember(name, part, told, fetched, context, &mut applied).await;
+        }
+        Some(Step::Find { pod, topic }) => {
+            let Some(agent) = fetched.agent(pod) else { return applied };
+            let uid = fetched.object.uid().unwrap_or_default();
+            applied.look_again = recover::find(name, agent, (uid, topic.as_str()), context).await;
+        }
+        Some(Step::Resume { genesis, last }) => {
+            let begun = GenesisStatus { asked: 1, ..genesis::written(genesis, None) };
+            let mut part = json!({"genesis": genesis_patch(begun)});
+            if let Some(last) = last {
+                // Later epochs must not reuse a position that is on the topic.
+                part["committed"] = json!(last);
+            }
+            let told = || recover::resumed(genesis, *last);
+            remember(name, part, told, fetched, context, &mut applied).await;
+        }
+        Some(Step::Initialize { pod, genesis, place }) => {
+            let body = Initialize { genesis: genesis.clone(), place: place.clone() };
+            let first = StartRequest { pod, genesis, at: path::INITIALIZE, body: &body };
+            first.begin(name, fetched, context, &mut applied).await;
+        }
+        Some(Step::Hold { pods }) => {
+            record_results(recover::hold(pods, fetched, &context.calls).await, &mut applied)
+        }
+        Some(Step::Recover { pod, genesis, place }) => {
+            let body = Recover { genesis: genesis.clone(), place: place.clone() };
+            let first = StartRequest { pod, genesis, at: path::RECOVER, body: &body };
+            first.begin(name, fetched, context, &mut applied).await;
+        }
+        Some(Step::Survey { pod, genesis }) => {
+            let Some(agent) = fetched.agent(pod) else { return applied };
+            // The survey fences the topic permanently. Record first that the epoch is ending, so that it is
+            // never treated as live again.
+            if !ending(name, fetched, context, &mut applied).await {
+                return applied;
+            }
+            match recover::survey(name, agent, genesis, context).await {
+                Ok(()) => applied.look_again = true,
+                Err(unread) => applied.alerts.push(unread),
+            }
+        }
+        Some(Step::Restore { pod, genesis, place }) => {
+            let body = Recover { genesis: genesis.clone(), place: place.clone() };
+            let first = StartRequest { pod, genesis, at: path::RESTORE, body: &body };
+            first.begin(name, fetched, context, &mut applied).await;
+        }
+        Some(Step::Lead { pod, order }) => {
+            let Some(agent) = fetched.agent(pod) else { return applied };
+            match request::ask(agent, order, &context.calls).await {
+                Ok(()) => {
+                    applied.told.push(request::event_for(order, fetched));
+                    applied.look_again = true;
+                }
+                Err(error) => failed(&error, &mut applied),
+            }
+        }
+    }
+    applied
+}
+
+fn record_api_result(result: Result<(), Error>, what: &str, applied: &mut Applied) {
+    match result {
+        // Ignore a deleted pod or a write conflict. The next round sees the new state.
+        Err(error) if !error.is_gone() => {
+            applied.problems.push(Problem::time("ApplyFailed", format!("Failed to {what}: {error}.")));
+        }
+        Ok(()) | Err(_) => {}
+    }
+}
+
+/// Handles a failed step, which may or may not have taken effect. The next round finds out. A permanent
+/// refusal becomes a warning.
+fn failed(error: &client::Error, applied: &mut Applied) {
+    tracing::info!(%error, "group membership step failed");
+    match error {
+        // Another operator was faster, or the leader has changed.
+        client::Error::Refused { status: 409 | 421, .. } => applied.look_again = true,
+        error if error.retryable() => {}
+        error => applied.alerts.push(Alert {
+            reason: "StepRefused",
+            message: format!(
+                "A sidecar refused a membership step: {error}. Check the sidecar's logs and whether it is \
+                 older than the operator."
+            ),
+        }),
+    }
+}
+
+/// Handles a failed recovery step. A 409 becomes a warning, because it will recur unless our view of the
+/// member is stale.
+fn refused(error: &client::Error, applied: &mut Applied) {
+    match error {
+        client::Error::Refused { status: 409, .. } => {
+            tracing::info!(%error, "group recovery step refused");
+            let message = format!("A sidecar refused a recovery step: {error}.");
+            applied.alerts.push(Alert { reason: "StepRefused", message });
+        }
+        error => failed(error, applied),
+    }
+}
+
+fn record_results(results: Vec<recover::RequestResult>, applied: &mut Applied) {
+    for result in results {
+        match result {
+            Ok(what) => {
+                applied.look_again = true;
+                applied.told.extend(what);
+            }
+            Err(error) => refused(&error, applied),
+        }
+    }
+}
+
+async fn join(plan: &Plan, fetched: &Fetched, context: &Context, applied: &mut Applied) {
+    let status = fetched.object.status.as_ref().and_then(|status| status.genesis.as_ref());
+    let Some(Ok(genesis)) = status.map(genesis::read) else { return };
+    let agents = plan.joins.iter().filter_map(|pod| fetched.agent(pod));
+    let body = Join { genesis };
+    let asked = agents.map(|agent| context.calls.post::<_, IgnoredAny>(agent, path::JOIN, &body));
+    for answer in futures::future::join_all(asked).await {
+        match answer {
+            Ok(_) => applied.look_again = true,
+            Err(error) => failed(&error, applied),
+        }
+    }
+}
+
+/// Tells terminating voters that they may exit and keep their vote.
+async fn let_go(
+    pods: &[String],
+    fetched: &Fetched,
+    calls: &client::PeerClient,
+) -> Vec<recover::RequestResult> {
+    let agents = pods.iter().filter_map(|pod| fetched.agent(pod));
+    let asked = agents.map(|agent| async move {
+        calls.post::<_, IgnoredAny>(agent, path::LET_GO, &()).await.map(|_| None)
+    });
+    futures::future::join_all(asked).await
+}
+
+/// Serializes a genesis as a merge patch that replaces the previous one. Absent fields become `null`, so that
+/// old values are removed.
+fn genesis_patch(genesis: GenesisStatus) -> Value {
+    let mut part = json!(genesis);
+    for absent in ["ending", "lost", "ancestors"] {
+        part.as_object_mut().into_iter().for_each(|part| _ = part.entry(absent).or_insert(Value::Null));
+    }
+    part
+}
+
+/// Writes the status patch that holds the genesis, unless the stored genesis has changed since planning.
+async fn remember(
+    name: &GroupName,
+    part: Value,
+    told: impl FnOnce() -> String,
+    fetched: &Fetched,
+    context: &Context,
+    applied: &mut Applied,
+) {
+    let written = async {
+        let Some(fresh) = unchanged(name, fetched, context).await? else { return Ok(None) };
+        compare_and_swap(name, &fresh, part, context).await
+    };
+    match written.await {
+        Ok(written) => {
+            applied.look_again = true;
+            if written.is_some() {
+                applied.told.push(("GenesisDecided", told()));
+            }
+        }
+        Err(error) => record_api_result(Err(error), "write status.genesis", applied),
+    }
+}
+
+/// Sets `status.genesis.ending` if necessary. Returns whether it is now set.
+async fn ending(name: &GroupName, fetched: &Fetched, context: &Context, applied: &mut Applied) -> bool {
+    if decided(&fetched.object).is_some_and(|genesis| genesis.ending) {
+        return true;
+    }
+    let written = async {
+        let Some(fresh) = unchanged(name, fetched, context).await? else { return Ok(None) };
+        compare_and_swap(name, &fresh, json!({"genesis": {"ending": true}}), context).await
+    };
+    match written.await {
+        Ok(written) => {
+            applied.look_again |= written.is_none();
+            written.is_some()
+        }
+        Err(error) => {
+            record_api_result(Err(error), "write status.genesis.ending", applied);
+            false
+        }
+    }
+}
+
+/// A request for the first member of an epoch to start it.
+struct StartRequest<'a, B> {
+    pod: &'a str,
+    genesis: &'a Genesis,
+    at: &'static str,
+    body: &'a B,
+}
+
+impl<B: Serialize + Sync> StartRequest<'_, B> {
+    /// Increments `status.genesis.asked`, then sends the request.
+    async fn begin(&self, name: &GroupName, fetched: &Fetched, context: &Context, applied: &mut Applied) {
+        let Self { pod, genesis, at, body } = self;
+        let Some(agent) = fetched.agent(pod) else { return };
+        let before = asked(&fetched.object);
+        let counted = async {
+            let Some(fresh) = unchanged(name, fetched, context).await? else { return Ok(None) };
+            compare_and_swap(name, &fresh, json!({"genesis": {"asked": before + 1}}), context).await
+        };
+        let counted = match counted.await {
+            Ok(Some(counted)) => counted,
+            Ok(None) => {
+                applied.look_again = true;
+                return;
+            }
+            Err(error) => return record_api_result(Err(error), "write status.genesis.asked", applied),
+        };
+        match context.calls.post::<_, IgnoredAny>(agent, at, body).await {
+            Ok(_) => {
+                applied.look_again = true;
+                let does = match *at == path::RESTORE {
+                    true => "is restoring the log from the decisions topic to start the group",
+                    false => "started the group",
+                };
+                applied.told.push(("GroupBegun", format!("Member {} in pod {pod} {does}.", genesis.first)));
+            }
+            Err(error) => {
+                if before == 0 && error.is_unsent() {
+                    // Our request was never sent, so roll back the counter. Any other operator increments it
+                    // before sending, which makes this write fail.
+                    let taken_back =
+                        compare_and_swap(name, &counted, json!({"genesis": {"asked": 0}}), context).await;
+                    record_api_result(taken_back.map(drop), "write status.genesis.asked", applied);
+                }
+                match *at {
+                    path::RECOVER | path::RESTORE => refused(&error, applied),
+                    _ => failed(&error, applied),
+                }
+            }
+        }
+    }
+}
+
+fn asked(group: &ConsensusGroup) -> i64 {
+    decided(group).map_or(0, |genesis| genesis.asked)
+}
+
+fn decided(group: &ConsensusGroup) -> Option<&GenesisStatus> {
+    group.status.as_ref()?.genesis.as_ref()
+}
+
+/// Reads the group again, and returns it only if its UID and genesis are those that the plan was based on.
+async fn unchanged(
+    name: &GroupName,
+    fetched: &Fetched,
+    context: &Context,
+) -> Result<Option<ConsensusGroup>, Error> {
+    let fresh = fetch::now(name, context).await?;
+    Ok(fresh
+        .filter(|fresh| fresh.uid() == fetched.object.uid() && decided(fresh) == decided(&fetched.object)))
+}
+
+/// Patches the status by compare-and-swap. Returns the updated group, or `None` if it has changed since
+/// `seen` was read.
+async fn compare_and_swap(
+    name: &GroupName,
+    seen: &ConsensusGroup,
+    part: Value,
+    context: &Context,
+) -> Result<Option<ConsensusGroup>, Error> {
+    let written = compare_and_swap_uncached(&context.client, name, seen, part).await?;
+    if let Some(group) = &written {
+        context.group_notes.wrote(name, group.resource_version().as_deref().unwrap_or_default());
+    }
+    Ok(written)
+}
+
+/// Like [`compare_and_swap`], but does not update the reconcile cache.
+///
+/// This compare-and-swap, not the Lease, is what prevents two operators that both believe they are the leader
+/// from starting two different logs.
+async fn compare_and_swap_uncached(
+    client: &Client,
+    name: &GroupName,
+    seen: &ConsensusGroup,
+    part: Value,
+) -> Result<Option<ConsensusGroup>, Error> {
+    let api = Api::<ConsensusGroup>::namespaced(client.clone(), &name.namespace);
+    let patch = json!({
+        "metadata": {"uid": seen.uid(), "resourceVersion": seen.resource_version()},
+        "status": part,
+    });
+    let parameters = PatchParams {
+        field_manager: Some(labels::GENESIS_FIELD_MANAGER.to_owned()),
+        ..PatchParams::default()
+    };
+    let written =
+        timeout(REQUEST_TIMEOUT, api.patch_status(&name.name, &parameters, &Patch::Merge(patch))).await;
+    match written.map_err(|_| Error::Late)?.map_err(Error::from) {
+        Ok(group) => Ok(Some(group)),
+        Err(error) if error.is_gone() => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// Binds the group to an engine, unless another writer has changed the binding.
+///
+/// # Errors
+/// If the API request fails.
+pub async fn bind(
+    name: &GroupName,
+    engine: &EngineStatus,
+    fetched: &Fetched,
+    context: &Context,
+) -> Result<(), Error> {
+    let bound = |group: &ConsensusGroup| group.status.as_ref().and_then(|status| status.engine.clone());
+    let fresh = fetch::now(name, context).await?;
+    let Some(fresh) = fresh.filter(|fresh| bound(fresh) == bound(&fetched.object)) else { return Ok(()) };
+    compare_and_swap(name, &fresh, json!({"engine": engine}), context).await.map(drop)
+}
+
+/// Writes a pod's readiness gate condition.
+async fn write_gate(name: &GroupName, pod: &str, gate: &Value, context: &Context) -> Result<(), Error> {
+    let api = Api::<Pod>::namespaced(context.client.clone(), &name.namespace);
+    let parameters = PatchParams::apply(labels::FIELD_MANAGER).force();
+    let written = timeout(REQUEST_TIMEOUT, api.patch_status(pod, &parameters, &Patch::Apply(gate))).await;
+    Ok(written.map_err(|_| Error::Late)?.map(drop)?)
+}
+
+/// Sets a pod's deletion cost annotation. Uses the status subresource, because permission to patch whole pods
+/// would allow running arbitrary code in them.
+async fn set_deletion_cost(name: &GroupName, pod: &str, cost: &str, context: &Context) -> Result<(), Error> {
+    let patch = json!({"metadata": {"annotations": {labels::POD_DELETION_COST: cost}}});
+    let api = Api::<Pod>::namespaced(context.client.clone(), &name.namespace);
+    let parameters =
+        PatchParams { field_manager: Some(labels::FIELD_MANAGER.to_owned()), ..PatchParams::default() };
+    let written = timeout(REQUEST_TIMEOUT, api.patch_status(pod, &parameters, &Patch::Merge(patch))).await;
+    Ok(written.map_err(|_| Error::Late)?.map(drop)?)
+}
+
+/// Applies the status, except `genesis` and `engine`, which are written by compare-and-swap. A deleted group
+/// is not an error.
+///
+/// # Errors
+/// If the API request fails.
+pub async fn status(name: &GroupName, status: &ConsensusGroupStatus, context: &Context) -> Result<(), Error> {
+    let status = ConsensusGroupStatus { genesis: None, engine: None, ..status.clone() };
+    let api = Api::<ConsensusGroup>::namespaced(context.client.clone(), &name.namespace);
+    let object = json!({
+        "apiVersion": ConsensusGroup::api_version(&()),
+        "kind": ConsensusGroup::kind(&()),
+        "metadata": {"name": name.name},
+        "status": status,
+    });
+    let parameters = PatchParams::apply(labels::FIELD_MANAGER).force();
+    let written =
+        timeout(REQUEST_TIMEOUT, api.patch_status(&name.name, &parameters, &Patch::Apply(object))).await;
+    match written.map_err(|_| Error::Late)?.map_err(Error::from) {
+        Ok(group) => {
+            context.group_notes.wrote(name, group.resource_version().as_deref().unwrap_or_default());
+            Ok(())
+        }
+        Err(error) if error.is_gone() => Ok(()),
+        Err(error) => Err(error),
+    }
+}

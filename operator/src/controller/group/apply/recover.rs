@@ -1,0 +1,174 @@
+//! Recovery requests to sidecars: address updates, ending an epoch, inspecting the decisions topic and moving
+//! members to the next epoch.
+
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use decree_wire::group::{Genesis, MemberId};
+use decree_wire::member::{Find, Found, Hold, Place, Places, Recover, Survey, Surveyed, path};
+use decree_wire::position::{Incarnation, Position};
+use futures::future::join_all;
+use serde::de::IgnoredAny;
+
+use crate::backend::raft::client::{Agent, Error, PeerClient};
+use crate::backend::raft::facts::Lost;
+use crate::backend::raft::genesis;
+use crate::backend::raft::name::GroupName;
+use crate::controller::context::Context;
+use crate::controller::group::fetch::Fetched;
+use crate::model::conditions::Alert;
+
+/// The result of a request, with an optional Event as reason and message.
+pub(super) type RequestResult = Result<Option<(&'static str, String)>, Error>;
+
+/// Tells members to stop participating in an epoch that cannot continue.
+pub(super) async fn hold(
+    pods: &[(String, Incarnation)],
+    fetched: &Fetched,
+    calls: &PeerClient,
+) -> Vec<RequestResult> {
+    let asked = pods.iter().filter_map(|(pod, of)| Some((pod, fetched.agent(pod)?, of)));
+    let asked = asked.map(|(pod, agent, of)| async move {
+        let body = Hold { incarnation: of.clone() };
+        calls.post::<_, IgnoredAny>(agent, path::HOLD, &body).await?;
+        Ok(Some((
+            "MemberHeld",
+            format!("The member in pod {pod} stopped participating in incarnation {of}."),
+        )))
+    });
+    join_all(asked).await
+}
+
+/// Asks a sidecar which log the decisions topic holds, and caches the result for the group with this UID.
+/// Returns whether the lookup succeeded.
+pub(super) async fn find(
+    name: &GroupName,
+    agent: &Agent,
+    (uid, topic): (String, &str),
+    context: &Context,
+) -> bool {
+    let body = Find { topic: topic.to_owned() };
+    let answer = context.calls.post::<_, Found>(agent, path::FIND, &body).await;
+    let found = answer.map_err(|error| match error {
+        Error::Refused { status: 409 | 503, why, .. } => why,
+        error => error.to_string(),
+    });
+    let known = found.is_ok();
+    context.group_notes.looked(name, (uid, topic.to_owned()), found, Instant::now());
+    known
+}
+
+/// The Event message for a re-created group that resumes an existing epoch.
+pub(super) fn resumed(genesis: &Genesis, last: Option<Position>) -> String {
+    let of = &genesis.incarnation;
+    match last {
+        None => format!("Resumed incarnation {of}, as reported by the group's pods."),
+        Some(last) => format!(
+            "Resumed incarnation {of}. No pod has its log, but the decisions topic has it up to \
+             position {last}."
+        ),
+    }
+}
+
+/// Asks a sidecar what an ended epoch published, and caches the result. Returns a warning if the topic cannot
+/// be read yet.
+pub(super) async fn survey(
+    name: &GroupName,
+    agent: &Agent,
+    genesis: &Genesis,
+    context: &Context,
+) -> Result<(), Alert> {
+    let body = Survey { genesis: genesis.clone() };
+    let answer = context.calls.post::<_, Surveyed>(agent, path::SURVEY, &body).await;
+    let surveyed = answer.as_ref().ok().copied();
+    context.group_notes.asked(name, &genesis.incarnation, surveyed, Instant::now());
+    answer.map(drop).map_err(|error| {
+        tracing::info!(%error, "cannot read the group's decisions topic yet");
+        unread(name, &error, genesis)
+    })
+}
+
+fn unread(name: &GroupName, error: &Error, genesis: &Genesis) -> Alert {
+    let why = match error {
+        Error::Refused { status: 409 | 503, why, .. } => why.clone(),
+        error => error.to_string(),
+    };
+    Alert {
+        reason: "PublishedUnread",
+        message: format!(
+            "Cannot read the decisions topic: {why}. Recovery continues automatically once it is readable. \
+             If the topic is permanently lost, accept the loss to continue with the pods' log, or an empty \
+             one if they have none: `{}`.",
+            name.recover_command(&genesis.incarnation)
+        ),
+    }
+}
+
+/// The Event message for a newly recorded genesis. `goes_on` is true if it replaces an earlier genesis.
+pub(super) fn genesis_message(new: &Genesis, lost: Option<Lost>, goes_on: bool) -> String {
+    let (of, first) = (&new.incarnation, new.first);
+    match (new.parent().filter(|_| goes_on), lost) {
+        (None, _) => format!("Created incarnation {of} with first member {first}."),
+        (Some(parent), Some(_)) => format!(
+            "Continuing as incarnation {of} with first member {first}. The data loss in incarnation {} \
+             was accepted by annotation.",
+            parent.incarnation
+        ),
+        (Some(parent), None) => format!(
+            "Continuing as incarnation {of} with first member {first} and all published entries. No \
+             acknowledged entry of incarnation {} was lost.",
+            parent.incarnation
+        ),
+    }
+}
+
+/// Sends members the current addresses of their peers.
+pub(super) async fn send_addresses(
+    tells: &[(String, BTreeMap<MemberId, Place>)],
+    fetched: &Fetched,
+    calls: &PeerClient,
+) -> Vec<RequestResult> {
+    let Some(genesis) = decided(fetched) else { return vec![] };
+    let asked = tells.iter().filter_map(|(pod, places)| Some((fetched.agent(pod)?, places)));
+    let asked = asked.map(|(agent, places)| {
+        let body = Places { incarnation: genesis.incarnation.clone(), places: places.clone() };
+        async move { calls.post::<_, IgnoredAny>(agent, path::PLACES, &body).await.map(|_| None) }
+    });
+    join_all(asked).await
+}
+
+/// Tells members that hold an earlier epoch's log to discard it and join the current epoch.
+pub(super) async fn renew(pods: &[String], fetched: &Fetched, calls: &PeerClient) -> Vec<RequestResult> {
+    let Some(genesis) = decided(fetched) else { return vec![] };
+    let asked = pods.iter().filter_map(|pod| {
+        let asked = fetched.asked(pod)?;
+        Some((pod, asked.agent.as_ref()?, asked.place()?))
+    });
+    let asked = asked.map(|(pod, agent, place)| {
+        let body = Recover { genesis: genesis.clone(), place };
+        async move {
+            calls.post::<_, IgnoredAny>(agent, path::RECOVER, &body).await?;
+            Ok(Some(("MemberRenewed", format!("Pod {pod} is discarding its old log to rejoin the group."))))
+        }
+    });
+    join_all(asked).await
+}
+
+fn decided(fetched: &Fetched) -> Option<Genesis> {
+    genesis::read(fetched.object.status.as_ref()?.genesis.as_ref()?).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::backend::raft::plan::tests::group;
+
+    #[test]
+    fn an_unreadable_topic_is_reported_with_a_command_for_this_group() {
+        let facts = group(&[1], &[]);
+        let error = Error::Refused { agent: "opa-1".into(), status: 503, why: "no broker".into() };
+        let message = unread(&facts.name, &error, facts.genesis.as_ref().unwrap()).message;
+        let command = "`kubectl -n shop annotate consensusgroup policy decree.dev/recover=one --overwrite`";
+        assert!(message.contains("no broker") && message.contains(command), "{message}");
+    }
+}

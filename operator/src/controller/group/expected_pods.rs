@@ -1,0 +1,100 @@
+//! Determines which pods should exist. Only a terminating pod's StatefulSet tells a restart with the same
+//! volume from a scale-down.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt;
+
+use crate::kubernetes::pods;
+
+/// Maps existing pods and missing member pods to their StatefulSet, or to `None` for a running pod without
+/// one. Terminating pods of other controllers are omitted, because their replacements' names are unknown.
+#[must_use]
+pub fn makers<'a>(pods: &[&Pod], members: impl Iterator<Item = &'a str>) -> BTreeMap<String, Option<String>> {
+    let of = |pod: &&Pod| {
+        let owner = pods::owner(pod).filter(|o| o.kind == "StatefulSet" && o.api_version == "apps/v1");
+        let set = owner.map(|owner| owner.name.clone());
+        (set.is_some() || !pods::is_terminating(pod)).then(|| (pod.name_any(), set))
+    };
+    let absent = members.filter(|member| pods.iter().all(|pod| pod.name_any() != *member));
+    let absent = absent.filter_map(|member| Some((member.to_owned(), Some(numbered(member)?.0.to_owned()))));
+    pods.iter().filter_map(of).chain(absent).collect()
+}
+
+/// The pods in `makers` that should exist. A StatefulSet that is not in `sets` has been deleted.
+#[must_use]
+pub fn wanted(
+    makers: &BTreeMap<String, Option<String>>,
+    sets: &BTreeMap<String, StatefulSet>,
+) -> BTreeSet<String> {
+    let is_to_be = |(pod, set): &(&String, &Option<String>)| {
+        set.as_ref().is_none_or(|set| sets.get(set).is_some_and(|set| makes(set, pod)))
+    };
+    makers.iter().filter(is_to_be).map(|(pod, _)| pod.clone()).collect()
+}
+
+fn makes(set: &StatefulSet, pod: &str) -> bool {
+    let Some(spec) = set.spec.as_ref().filter(|_| set.metadata.deletion_timestamp.is_none()) else {
+        return false;
+    };
+    let first = spec.ordinals.as_ref().and_then(|ordinals| ordinals.start).unwrap_or(0);
+    let pods = first..first.saturating_add(spec.replicas.unwrap_or(1));
+    numbered(pod).is_some_and(|(_, number)| pods.contains(&number))
+}
+
+/// Splits a pod name into StatefulSet name and ordinal.
+fn numbered(pod: &str) -> Option<(&str, i32)> {
+    let (set, number) = pod.rsplit_once('-')?;
+    Some((set, number.parse().ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn pod(name: &str, (version, kind): (&str, &str), ending: bool) -> Pod {
+        let mut pod = pods::example(name, true);
+        let owner = &mut pod.metadata.owner_references.as_mut().unwrap()[0];
+        (owner.api_version, owner.kind, owner.name) = (version.into(), kind.into(), "opa".into());
+        pod.metadata.deletion_timestamp =
+            ending.then(|| serde_json::from_value(json!("2026-01-01T00:00:00Z")).unwrap());
+        pod
+    }
+
+    fn set(spec: &Value) -> BTreeMap<String, StatefulSet> {
+        let set = json!({"metadata": {"name": "opa"}, "spec": spec});
+        BTreeMap::from([("opa".to_owned(), serde_json::from_value(set).unwrap())])
+    }
+
+    const SET: (&str, &str) = ("apps/v1", "StatefulSet");
+
+    #[test]
+    fn a_stateful_set_says_which_of_its_pods_come_again() {
+        let all = [pod("opa-0", SET, false), pod("opa-1", SET, true)];
+        let makers = makers(&all.each_ref(), ["opa-0", "opa-2", "other-7", "lone"].into_iter());
+        let spec = |more: Value| {
+            let mut spec = json!({"selector": {}, "serviceName": "opa", "template": {}});
+            spec.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+            wanted(&makers, &set(&spec)).into_iter().collect::<Vec<_>>()
+        };
+        assert_eq!(spec(json!({"replicas": 3})), ["opa-0", "opa-1", "opa-2"]);
+        assert_eq!(spec(json!({"replicas": 2})), ["opa-0", "opa-1"]);
+        assert_eq!(spec(json!({})), ["opa-0"], "one, if nothing is said");
+        assert_eq!(spec(json!({"replicas": 2, "ordinals": {"start": 1}})), ["opa-1", "opa-2"]);
+        assert!(spec(json!({"replicas": 0})).is_empty());
+        assert!(wanted(&makers, &BTreeMap::new()).is_empty(), "it was deleted, and its pods follow");
+    }
+
+    #[test]
+    fn pods_of_others_stay_until_they_go() {
+        for other in [("apps.kruise.io/v1beta1", "StatefulSet"), ("apps/v1", "ReplicaSet")] {
+            let all = [pod("opa-0", other, false), pod("opa-1", other, true)];
+            let makers = makers(&all.each_ref(), std::iter::empty());
+            assert_eq!(wanted(&makers, &BTreeMap::new()), BTreeSet::from(["opa-0".to_owned()]), "{other:?}");
+        }
+    }
+}

@@ -1,0 +1,412 @@
+//! Step 1: fetches the group, the engines that reference it, the bound engine's pods and their sidecars'
+//! member state.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use decree_crds::group::status::EngineStatus;
+use decree_crds::{ConsensusGroup, DecisionEngine, labels};
+use decree_wire::member::{Member, path};
+use decree_wire::position::{EngineName, Incarnation, Position};
+use futures::StreamExt;
+use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kube::runtime::reflector::ObjectRef;
+use kube::{Api, ResourceExt};
+use tokio::time::timeout;
+
+use super::{binding, expected_pods};
+use crate::admission::inject::metadata::Status;
+use crate::backend::raft::client::{Agent, PeerClient};
+use crate::backend::raft::facts::DecisionsTopic;
+use crate::backend::raft::name::GroupName;
+use crate::backend::raft::pod::{QueriedPod, agent, has_begun};
+use crate::backend::raft::topics;
+use crate::controller::cache::groups::Survey;
+use crate::controller::context::Context;
+use crate::kubernetes::pods;
+
+/// Timeout for one API request.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
+/// Timeout for one member state query. A hung sidecar must not delay its own replacement.
+const MEMBER_QUERY_TIMEOUT: Duration = Duration::from_millis(1500);
+/// Maximum number of concurrent queries.
+const MAX_CONCURRENT_QUERIES: usize = 32;
+
+/// The observed state of a group.
+#[derive(Debug)]
+pub struct Fetched {
+    /// The ConsensusGroup, at least as new as the operator's last write.
+    pub object: ConsensusGroup,
+    /// The engine that the group is bound to, or should be bound to.
+    pub engine: Option<EngineStatus>,
+    /// Whether that engine has a Kafka cluster.
+    pub kafka: bool,
+    /// That engine's injected pods that are not in a terminal phase.
+    pub pods: Vec<QueriedPod>,
+    /// The claims that still exist for known members whose pods are missing, not started or terminating.
+    pub claims: BTreeSet<String>,
+    /// Names of the pods that should exist. Only populated if `claims` is not empty.
+    pub wanted: BTreeSet<String>,
+    /// Claims of unresponsive pods that are older than the group. Only populated until the group may have
+    /// started.
+    pub elders: BTreeSet<String>,
+    /// The highest position that any agent has reported.
+    pub heard: Option<Position>,
+    /// The highest position that an agent is known to have processed.
+    pub dealt: Option<Position>,
+    /// What is known about the entries that this epoch left on the decisions topic.
+    pub survey: Survey,
+    /// The decisions topic and, before the group starts, what it holds.
+    pub decisions: Option<DecisionsTopic>,
+    /// An unused incarnation id for a new epoch.
+    pub fresh: Incarnation,
+}
+
+impl Fetched {
+    /// How to reach the sidecar of the named pod.
+    #[must_use]
+    pub fn agent(&self, pod: &str) -> Option<&Agent> {
+        self.asked(pod)?.agent.as_ref()
+    }
+
+    /// Looks up a pod by name.
+    #[must_use]
+    pub fn asked(&self, pod: &str) -> Option<&QueriedPod> {
+        self.pods.iter().find(|asked| asked.pod.name_any() == pod)
+    }
+}
+
+/// Why the group's state could not be fetched.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// An API request failed.
+    #[error("read group {0}")]
+    Api(GroupName, #[source] kube::Error),
+    /// An API request timed out.
+    #[error("read group {0}: no response from the API server within {REQUEST_TIMEOUT:?}")]
+    Late(GroupName),
+    /// A watch ended.
+    #[error("wait for the watches of groups, engines and pods")]
+    Watch,
+}
+
+/// Fetches the group's state. Returns `None` if the group has been deleted or is being deleted.
+///
+/// # Errors
+/// If the API server cannot be read. An unresponsive sidecar is not an error.
+pub async fn fetch(name: &GroupName, context: &Context) -> Result<Option<Fetched>, Error> {
+    if !context.stores.seen().await {
+        return Err(Error::Watch);
+    }
+    let object = group(name, context).await?;
+    let Some(object) = object.filter(|object| object.metadata.deletion_timestamp.is_none()) else {
+        return Ok(None);
+    };
+    let naming = referencing_engines(name, context);
+    let status = object.status.as_ref();
+    let bound = status.and_then(|status| status.engine.as_ref());
+    let begun = status.and_then(|status| status.genesis.as_ref()).is_some_and(|genesis| genesis.asked > 0);
+    let engine = binding::bond(bound, begun, &naming);
+    let is_it = |object: &&Arc<DecisionEngine>| {
+        engine.as_ref().is_some_and(|engine| object.uid().is_some_and(|uid| uid == engine.uid))
+    };
+    let kafka = naming.iter().find(is_it).is_some_and(|engine| engine.spec.kafka.is_some());
+    let pods = match &engine {
+        Some(engine) => asked(name, &object, engine, context).await?,
+        None => vec![],
+    };
+    let claims = claims(name, &object, &pods, context).await?;
+    let wanted =
+        if claims.is_empty() { BTreeSet::new() } else { wanted(name, &object, &pods, context).await? };
+    let elders = elders(name, &object, &pods, context).await?;
+    let (heard, dealt) = engine.as_ref().map(|engine| heard(name, engine, context)).unwrap_or_default();
+    let fresh = Incarnation(uuid::Uuid::new_v4().to_string());
+    let survey = survey(name, &object, context);
+    let decisions = engine.as_ref().filter(|_| kafka).and_then(|engine| {
+        let engine = EngineName { namespace: name.namespace.clone(), name: engine.name.clone() };
+        let (topic, _) = topics::decisions(&engine, &object.spec, None)?;
+        Some(context.group_notes.decisions(name, (&object.uid().unwrap_or_default(), topic), Instant::now()))
+    });
+    Ok(Some(Fetched {
+        object,
+        engine,
+        kafka,
+        pods,
+        claims,
+        wanted,
+        elders,
+        heard,
+        dealt,
+        survey,
+        decisions,
+        fresh,
+    }))
+}
+
+fn survey(name: &GroupName, object: &ConsensusGroup, context: &Context) -> Survey {
+    let genesis = object.status.as_ref().and_then(|status| status.genesis.as_ref());
+    let of = genesis.map(|genesis| Incarnation(genesis.incarnation.clone()));
+    of.map(|of| context.group_notes.survey(name, &of, Instant::now())).unwrap_or_default()
+}
+
+/// The surviving claims of members whose pods are missing, not started or terminating. A replacement pod may
+/// reuse these disks.
+async fn claims(
+    name: &GroupName,
+    object: &ConsensusGroup,
+    pods: &[QueriedPod],
+    context: &Context,
+) -> Result<BTreeSet<String>, Error> {
+    let runs = |pod: &Pod| has_begun(pod) && !pods::is_terminating(pod);
+    let runs = |pod: &str| pods.iter().any(|asked| asked.pod.name_any() == pod && runs(&asked.pod));
+    let members = object.status.iter().flat_map(|status| &status.members);
+    let absent = members.filter(|member| !runs(&member.pod)).filter_map(|member| member.claim.clone());
+    let mut kept = BTreeSet::new();
+    for claim in absent.collect::<BTreeSet<_>>() {
+        // A claim that is being deleted disappears as soon as its pod does.
+        if volume(name, &claim, context).await?.is_some_and(|found| found.deletion_timestamp.is_none()) {
+            kept.insert(claim);
+        }
+    }
+    Ok(kept)
+}
+
+/// The pods that should exist, according to a fresh read of their StatefulSets. A scale-down is written there
+/// before any pod is deleted.
+async fn wanted(
+    name: &GroupName,
+    object: &ConsensusGroup,
+    pods: &[QueriedPod],
+    context: &Context,
+) -> Result<BTreeSet<String>, Error> {
+    let members = object.status.iter().flat_map(|status| &status.members).map(|member| member.pod.as_str());
+    let pods: Vec<&Pod> = pods.iter().map(|asked| asked.pod.as_ref()).collect();
+    let makers = expected_pods::makers(&pods, members);
+    let api = Api::<StatefulSet>::namespaced(context.client.clone(), &name.namespace);
+    let mut sets = BTreeMap::new();
+    for set in makers.values().flatten().collect::<BTreeSet<_>>() {
+        let found =
+            timeout(REQUEST_TIMEOUT, api.get_opt(set)).await.map_err(|_| Error::Late(name.clone()))?;
+        sets.extend(
+            found.map_err(|error| Error::Api(name.clone(), error))?.map(|found| (set.clone(), found)),
+        );
+    }
+    Ok(expected_pods::wanted(&makers, &sets))
+}
+
+/// Claims of unresponsive pods that predate the group. Volumes and their log can survive the deletion and
+/// re-creation of a group, in which case the pods are newer than the group but their claims are older.
+async fn elders(
+    name: &GroupName,
+    object: &ConsensusGroup,
+    pods: &[QueriedPod],
+    context: &Context,
+) -> Result<BTreeSet<String>, Error> {
+    let genesis = object.status.as_ref().and_then(|status| status.genesis.as_ref());
+    if genesis.is_some_and(|genesis| genesis.asked > 0) {
+        return Ok(BTreeSet::new());
+    }
+    let silent = pods.iter().filter(|asked| asked.answer.is_none());
+    let silent = silent.filter_map(|asked| Status::of(&asked.pod)?.claim);
+    let mut elders = BTreeSet::new();
+    for claim in silent.collect::<BTreeSet<_>>() {
+        let found = volume(name, &claim, context).await?;
+        // Creation timestamps have one-second resolution. A claim from the same second counts as created with
+        // the group.
+        if found.is_some_and(|found| found.creation_timestamp < object.metadata.creation_timestamp) {
+            elders.insert(claim);
+        }
+    }
+    Ok(elders)
+}
+
+/// The metadata of a PersistentVolumeClaim, if it exists.
+async fn volume(name: &GroupName, claim: &str, context: &Context) -> Result<Option<ObjectMeta>, Error> {
+    let api = Api::<PersistentVolumeClaim>::namespaced(context.client.clone(), &name.namespace);
+    let found = timeout(REQUEST_TIMEOUT, api.get_metadata_opt(claim)).await;
+    let found = found.map_err(|_| Error::Late(name.clone()))?;
+    let found = found.map_err(|error| Error::Api(name.clone(), error))?;
+    Ok(found.map(|found| found.metadata))
+}
+
+/// The highest known position and the highest processed position, from heartbeats and the engine's status.
+fn heard(name: &GroupName, engine: &EngineStatus, context: &Context) -> (Option<Position>, Option<Position>) {
+    let engine = EngineName { namespace: name.namespace.clone(), name: engine.name.clone() };
+    let view = context.heartbeats.glance(&engine, Instant::now());
+    let told = || view.agents.values().filter_map(|agent| agent.heartbeat.as_ref());
+    let dealt = told().filter_map(|heartbeat| heartbeat.position).max();
+    let head = told().filter_map(|heartbeat| heartbeat.head).max();
+    let object = context.stores.engines.get(&ObjectRef::new(&engine.name).within(&engine.namespace));
+    let status = object.as_ref().and_then(|object| object.status.as_ref());
+    let position = |number: i64| u64::try_from(number).ok().map(Position);
+    let slowest = status.and_then(|status| position(status.agents.as_ref()?.slowest.as_ref()?.position));
+    let dealt = dealt.max(slowest);
+    (head.max(dealt).max(status.and_then(|status| position(status.head?))), dealt)
+}
+
+/// Reads the group from the watch cache, or from the API server if the cache is behind our last write. The
+/// steady state makes no requests.
+async fn group(name: &GroupName, context: &Context) -> Result<Option<ConsensusGroup>, Error> {
+    let seen = context.stores.groups.get(&ObjectRef::new(&name.name).within(&name.namespace));
+    let current = |group: &Arc<ConsensusGroup>| {
+        context.group_notes.is_current(name, group.resource_version().as_deref().unwrap_or_default())
+    };
+    if let Some(group) = seen.filter(current) {
+        return Ok(Some(group.as_ref().clone()));
+    }
+    now(name, context).await
+}
+
+/// Reads the group from the API server.
+///
+/// # Errors
+/// If the request fails or times out.
+pub async fn now(name: &GroupName, context: &Context) -> Result<Option<ConsensusGroup>, Error> {
+    let groups = Api::<ConsensusGroup>::namespaced(context.client.clone(), &name.namespace);
+    let found = timeout(REQUEST_TIMEOUT, groups.get_opt(&name.name)).await;
+    found.map_err(|_| Error::Late(name.clone()))?.map_err(|error| Error::Api(name.clone(), error))
+}
+
+fn referencing_engines(name: &GroupName, context: &Context) -> Vec<Arc<DecisionEngine>> {
+    context.stores.engines.state_filter(|engine| {
+        engine.metadata.namespace.as_deref() == Some(&name.namespace)
+            && binding::group_of(engine) == Some(&name.name)
+    })
+}
+
+/// The engine's pods and their sidecars' member state.
+///
+/// A watch can stall unnoticed for minutes while pods are created and promoted. The pods of unresponsive
+/// members are therefore also looked up on the API server.
+async fn asked(
+    name: &GroupName,
+    object: &ConsensusGroup,
+    engine: &EngineStatus,
+    context: &Context,
+) -> Result<Vec<QueriedPod>, Error> {
+    let is_agent = |pod: &Pod| {
+        pod.labels().get(labels::ENGINE) == Some(&engine.name)
+            && pods::is_injected(pod)
+            && !pods::is_terminal(pod)
+    };
+    let watched = context
+        .stores
+        .pods
+        .state_filter(|pod| pod.metadata.namespace.as_deref() == Some(&name.namespace) && is_agent(pod));
+    let mut asked = ask(watched, engine, context).await;
+    let mut sought = BTreeSet::new();
+    loop {
+        // Newly found members may report further members.
+        let silent: BTreeSet<String> = silent(object, &asked).difference(&sought).cloned().collect();
+        if silent.is_empty() {
+            break;
+        }
+        let mut found = get_pods(name, silent.clone(), context).await?;
+        found.retain(|pod| is_agent(pod) && !asked.iter().any(|before| was_asked(before, pod)));
+        asked.retain(|before| found.iter().all(|pod| pod.name_any() != before.pod.name_any()));
+        asked.extend(ask(found, engine, context).await);
+        sought.extend(silent);
+    }
+    asked.sort_by_key(|asked| asked.pod.name_any());
+    Ok(asked)
+}
+
+/// Member pods, named by the status or by any sidecar, that neither respond nor are known to be running.
+/// Empty in the steady state.
+fn silent(object: &ConsensusGroup, asked: &[QueriedPod]) -> BTreeSet<String> {
+    let runs = |pod: &Pod| has_begun(pod) && !pods::is_terminating(pod);
+    let answered = asked.iter().filter(|asked| asked.answer.is_some() || runs(&asked.pod));
+    let answered: BTreeSet<String> = answered.map(|asked| asked.pod.name_any()).collect();
+    let remembered = object.status.iter().flat_map(|status| &status.members).map(|member| &member.pod);
+    let memberships = asked.iter().filter_map(|asked| asked.answer.as_ref()?.membership.as_ref());
+    let known = memberships.flat_map(|membership| membership.members.values()).map(|place| &place.pod);
+    remembered.chain(known).filter(|pod| !answered.contains(*pod)).cloned().collect()
+}
+
+/// Whether this same pod was already queried in this round.
+fn was_asked(before: &QueriedPod, pod: &Pod) -> bool {
+    before.pod.uid() == pod.uid() && has_begun(&before.pod)
+}
+
+/// Reads the named pods from the API server, omitting those that do not exist.
+async fn get_pods(
+    name: &GroupName,
+    pods: BTreeSet<String>,
+    context: &Context,
+) -> Result<Vec<Arc<Pod>>, Error> {
+    let api = Api::<Pod>::namespaced(context.client.clone(), &name.namespace);
+    let questions = pods.into_iter().map(|pod| {
+        let api = api.clone();
+        async move { timeout(REQUEST_TIMEOUT, api.get_opt(&pod)).await }
+    });
+    let answers: Vec<_> =
+        futures::stream::iter(questions).buffer_unordered(MAX_CONCURRENT_QUERIES).collect().await;
+    let mut there = Vec::new();
+    for found in answers {
+        let found = found.map_err(|_| Error::Late(name.clone()))?;
+        there.extend(found.map_err(|error| Error::Api(name.clone(), error))?.map(Arc::new));
+    }
+    Ok(there)
+}
+
+async fn ask(pods: Vec<Arc<Pod>>, engine: &EngineStatus, context: &Context) -> Vec<QueriedPod> {
+    let questions = pods.into_iter().map(|pod| async move {
+        let agent = agent(&pod, &engine.name);
+        let answer = match &agent {
+            Some(agent) if has_begun(&pod) => answer(agent, &context.calls).await,
+            Some(_) | None => None,
+        };
+        QueriedPod { pod, agent, answer }
+    });
+    futures::stream::iter(questions).buffer_unordered(MAX_CONCURRENT_QUERIES).collect().await
+}
+
+async fn answer(agent: &Agent, calls: &PeerClient) -> Option<Member> {
+    match timeout(MEMBER_QUERY_TIMEOUT, calls.get::<Member>(agent, path::MEMBER)).await {
+        Ok(Ok(member)) => Some(member),
+        Ok(Err(error)) if error.is_unreachable() => {
+            tracing::debug!(%error, "sidecar is unreachable for a member state query");
+            None
+        }
+        Ok(Err(error)) => {
+            tracing::warn!(%error, "member state query failed");
+            None
+        }
+        Err(_) => {
+            calls.forget(agent);
+            tracing::debug!(%agent, "member state query timed out");
+            None
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use decree_crds::group::ConsensusGroupSpec;
+    use decree_crds::group::status::{ConsensusGroupStatus, MemberStatus};
+
+    use super::*;
+    use crate::backend::raft::plan::tests;
+
+    #[test]
+    fn a_member_is_looked_for_where_the_watch_does_not_show_a_pod_that_answers() {
+        let of = |pod: crate::backend::raft::facts::Pod| QueriedPod {
+            pod: Arc::new(pods::example(&pod.name, true)),
+            agent: None,
+            answer: pod.answer,
+        };
+        let mut asked: Vec<QueriedPod> = tests::group(&[1, 2, 3], &[4]).pods.into_iter().map(of).collect();
+        let member = |pod: &str| MemberStatus { pod: pod.to_owned(), ..MemberStatus::default() };
+        let mut object = ConsensusGroup::new("g", ConsensusGroupSpec::default());
+        let members = vec![member("opa-1"), member("opa-4")];
+        object.status = Some(ConsensusGroupStatus { members, ..ConsensusGroupStatus::default() });
+        assert_eq!(silent(&object, &asked), BTreeSet::new(), "at rest nobody is");
+        asked.remove(2);
+        asked[1].answer = None;
+        assert_eq!(silent(&object, &asked), BTreeSet::from(["opa-2".into(), "opa-3".into()]));
+        assert_eq!(silent(&object, &[]), BTreeSet::from(["opa-1".into(), "opa-4".into()]));
+    }
+}

@@ -1,0 +1,336 @@
+//! Step 5: builds the status from whatever is known, even if earlier steps failed. Does no I/O; callers pass
+//! in the current time.
+
+use std::collections::BTreeMap;
+
+use decree_crds::group::status::{ConsensusGroupStatus, EngineStatus, MemberStatus, Role};
+use decree_wire::ancestor::MARGIN;
+use decree_wire::group::{Genesis, MemberId};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
+use k8s_openapi::jiff::{SignedDuration, Timestamp};
+
+use crate::backend::raft::view::{Health, View};
+use crate::model::conditions::{Alert, Problem, Resolution};
+
+const READY: &str = "Ready";
+const QUORUM: &str = "Quorum";
+const RECONCILING: &str = "Reconciling";
+const STALLED: &str = "Stalled";
+/// The committed position is written immediately once it has advanced by more than this.
+const MAX_COMMITTED_LAG: i64 = (MARGIN / 2).cast_signed();
+
+/// The inputs of a status.
+#[derive(Debug)]
+pub struct Facts<'a> {
+    /// The current status.
+    pub previous: &'a ConsensusGroupStatus,
+    /// The observed generation.
+    pub generation: Option<i64>,
+    /// The engine that the group is bound to.
+    pub engine: Option<&'a EngineStatus>,
+    /// The desired number of voters.
+    pub voters: usize,
+    /// The leader's view and the genesis, if there is a confirmed leader.
+    pub led: Option<(&'a View<'a>, &'a Genesis)>,
+    /// Why nothing can be ordered, as reason and message.
+    pub no_quorum: Option<(&'static str, &'a str)>,
+    /// Why the group is not ready.
+    pub problems: &'a [Problem],
+    /// Warnings that do not affect readiness.
+    pub alerts: &'a [Alert],
+    /// Work in progress.
+    pub waiting: Option<&'a str>,
+    /// Whether positions and timestamps may be updated, which happens at most every 30 s.
+    pub numbers: bool,
+    /// The current time.
+    pub now: Timestamp,
+}
+
+/// Builds the desired status. `genesis` and `engine` are carried over unchanged.
+#[must_use]
+pub fn status(facts: &Facts<'_>) -> ConsensusGroupStatus {
+    let previous = facts.previous;
+    let mut status = ConsensusGroupStatus {
+        observed_generation: facts.generation,
+        conditions: conditions(facts),
+        leader: None,
+        voters: Some(format!("0/{}", facts.voters)),
+        ..previous.clone()
+    };
+    let Some((view, genesis)) = facts.led else { return status };
+    status.leader = Some(view.pod.name.clone());
+    status.term = Some(number(view.leader.term));
+    let serving = view.voters().iter().filter(|id| view.serves(**id)).count();
+    status.voters = Some(format!("{serving}/{}", facts.voters));
+    let committed = view.leader.committed.map(|index| number(genesis.position(index).0));
+    // A recovered epoch starts a fixed margin beyond this position, so it must not lag too far behind.
+    let far = |known: i64| committed.is_some_and(|now| now.saturating_sub(known) > MAX_COMMITTED_LAG);
+    if facts.numbers || previous.committed.is_none_or(far) {
+        status.committed = committed.or(previous.committed);
+    }
+    // An uncommitted membership may still be reverted.
+    if view.membership.committed {
+        status.members = members(view, genesis, facts);
+        status.members_of = Some(genesis.incarnation.0.clone());
+    }
+    status
+}
+
+fn members(view: &View<'_>, genesis: &Genesis, facts: &Facts<'_>) -> Vec<MemberStatus> {
+    let before: BTreeMap<&str, &MemberStatus> =
+        facts.previous.members.iter().map(|member| (member.id.as_str(), member)).collect();
+    let voters = view.voters();
+    let member = |(id, pod): (MemberId, &str)| {
+        let name = id.to_string();
+        let role = if voters.contains(&id) { Role::Voter } else { Role::Learner };
+        let known = before.get(name.as_str()).filter(|_| !facts.numbers);
+        let (matched, last_seen) = match known {
+            Some(known) => (known.matched, known.last_seen.clone()),
+            None => {
+                let matched = view.matched(id).map(|index| number(genesis.position(index).0));
+                (matched, view.seen_ms(id).and_then(|ago| ago_of(ago, facts.now)))
+            }
+        };
+        let there = view.facts.pods.iter().find(|there| there.name == pod);
+        let claim = match there {
+            Some(there) => there.claim.clone(),
+            None => before.get(name.as_str()).and_then(|known| known.claim.clone()),
+        };
+        MemberStatus { id: name, pod: pod.to_owned(), role, claim, matched, last_seen }
+    };
+    let belong = view.membership.members.iter().map(|(id, place)| member((*id, place.pod.as_str())));
+    belong.chain(voted_out(view, genesis, facts.previous)).collect()
+}
+
+/// Removed members that will return with their disks. They stay in the status, because they hold the log if
+/// all other disks are lost.
+fn voted_out<'a>(
+    view: &'a View<'_>,
+    genesis: &Genesis,
+    previous: &'a ConsensusGroupStatus,
+) -> impl Iterator<Item = MemberStatus> + 'a {
+    let own = previous.members_of.as_ref() == Some(&genesis.incarnation.0);
+    let comes_back = |known: &MemberStatus, id: MemberId| match view.facts.health(id, &known.pod) {
+        Health::Lost => false,
+        Health::Away => view.facts.returns(id, &known.pod),
+        Health::Well | Health::Silent | Health::Leaving => known.claim.is_some(),
+    };
+    let gone = previous.members.iter().filter(move |known| {
+        let id = known.id.parse::<MemberId>().ok().filter(|id| !view.membership.members.contains_key(id));
+        own && id.is_some_and(|id| comes_back(known, id))
+    });
+    gone.map(|known| MemberStatus { role: Role::Learner, ..known.clone() })
+}
+
+fn ago_of(milliseconds: u64, now: Timestamp) -> Option<Time> {
+    let seconds = i64::try_from(milliseconds / 1000).ok()?;
+    let at = now.checked_sub(SignedDuration::from_secs(seconds)).ok()?;
+    // The API server truncates to whole seconds, so a finer value would never compare equal.
+    Timestamp::from_second(at.as_second()).ok().map(Time)
+}
+
+fn number(of: u64) -> i64 {
+    i64::try_from(of).unwrap_or(i64::MAX)
+}
+
+fn conditions(facts: &Facts<'_>) -> Vec<Condition> {
+    let mut conditions = Vec::new();
+    let mut put = |type_: &str, status: bool, reason: &str, message: String| {
+        conditions.push(condition(facts, type_, status, reason, message));
+    };
+    let messages = || {
+        let all: Vec<&str> = facts.problems.iter().map(|problem| problem.message.as_str()).collect();
+        all.join(" ")
+    };
+    let stalled = facts.problems.iter().find(|problem| problem.cure == Resolution::Person);
+    match (stalled.or(facts.problems.first()), facts.engine) {
+        (Some(problem), _) => {
+            put(READY, false, problem.reason, messages());
+            let type_ = if stalled.is_some() { STALLED } else { RECONCILING };
+            put(type_, true, problem.reason, messages());
+        }
+        (None, engine) => {
+            let engine = engine.map(|engine| engine.name.as_str()).unwrap_or_default();
+            put(READY, true, "Bound", format!("The group is bound to engine {engine}."));
+            if let Some(waiting) = facts.waiting {
+                put(RECONCILING, true, "Changing", waiting.to_owned());
+            }
+        }
+    }
+    match (facts.no_quorum, facts.led) {
+        (Some((reason, message)), _) => put(QUORUM, false, reason, message.to_owned()),
+        (None, Some((view, _))) => {
+            put(QUORUM, true, "Led", format!("Pod {} is the leader and has a quorum.", view.pod.name));
+        }
+        (None, None) => {
+            put(QUORUM, false, "Unknown", "The state of the group's members is unknown.".to_owned())
+        }
+    }
+    for problem in facts.problems {
+        put(problem.reason, true, problem.reason, problem.message.clone());
+    }
+    for alert in facts.alerts {
+        put(alert.reason, true, alert.reason, alert.message.clone());
+    }
+    // Each condition type may appear only once.
+    conditions.sort_by(|a, b| a.type_.cmp(&b.type_));
+    conditions.dedup_by(|later, first| {
+        let same = later.type_ == first.type_;
+        if same {
+            first.message = format!("{} {}", first.message, later.message);
+        }
+        same
+    });
+    conditions
+}
+
+fn condition(facts: &Facts<'_>, type_: &str, status: bool, reason: &str, message: String) -> Condition {
+    let status = if status { "True" } else { "False" };
+    let before = facts.previous.conditions.iter().find(|c| c.type_ == type_ && c.status == status);
+    Condition {
+        type_: type_.into(),
+        status: status.into(),
+        reason: reason.into(),
+        message,
+        observed_generation: facts.generation,
+        last_transition_time: before.map_or(Time(facts.now), |before| before.last_transition_time.clone()),
+    }
+}
+
+/// Returns `previous` with one condition added or replaced.
+#[must_use]
+pub fn with(
+    previous: &ConsensusGroupStatus,
+    type_: &str,
+    message: &str,
+    generation: Option<i64>,
+    now: Timestamp,
+) -> ConsensusGroupStatus {
+    let mut status = previous.clone();
+    if status.conditions.iter().any(|c| c.type_ == type_ && c.message == message) {
+        return status;
+    }
+    status.conditions.retain(|condition| condition.type_ != type_);
+    status.conditions.push(Condition {
+        type_: type_.into(),
+        status: "True".into(),
+        reason: type_.into(),
+        message: message.into(),
+        observed_generation: generation,
+        last_transition_time: Time(now),
+    });
+    status.conditions.sort_by(|a, b| a.type_.cmp(&b.type_));
+    status
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::backend::raft::facts::RecordedMember;
+    use crate::backend::raft::plan::tests::group;
+
+    fn facts<'a>(previous: &'a ConsensusGroupStatus, engine: &'a EngineStatus) -> Facts<'a> {
+        Facts {
+            previous,
+            generation: Some(1),
+            engine: Some(engine),
+            voters: 3,
+            led: None,
+            no_quorum: None,
+            problems: &[],
+            alerts: &[],
+            waiting: None,
+            numbers: true,
+            now: Timestamp::from_second(1000).unwrap(),
+        }
+    }
+
+    fn brief(status: &ConsensusGroupStatus) -> Vec<(&str, &str, &str)> {
+        status.conditions.iter().map(|c| (c.type_.as_str(), c.status.as_str(), c.reason.as_str())).collect()
+    }
+
+    #[test]
+    fn a_group_is_ready_when_an_engine_names_it_and_has_a_quorum_when_it_is_led() {
+        let (none, engine) = (ConsensusGroupStatus::default(), EngineStatus::default());
+        let unnamed = [Problem::time("NotNamed", "nobody names it".into())];
+        let alone = Facts { problems: &unnamed, engine: None, ..facts(&none, &engine) };
+        assert_eq!(
+            brief(&status(&Facts { no_quorum: Some(("NotNamed", "nobody names it")), ..alone })),
+            [
+                ("NotNamed", "True", "NotNamed"),
+                ("Quorum", "False", "NotNamed"),
+                ("Ready", "False", "NotNamed"),
+                ("Reconciling", "True", "NotNamed")
+            ]
+        );
+        let empty = Facts { no_quorum: Some(("NoMembers", "no pod")), ..facts(&none, &engine) };
+        assert_eq!(brief(&status(&empty)), [("Quorum", "False", "NoMembers"), ("Ready", "True", "Bound")]);
+        let known = group(&[1, 2, 3], &[]);
+        let genesis = known.genesis.as_ref().unwrap();
+        let view = View::of(&known, genesis).unwrap();
+        let led = status(&Facts { led: Some((&view, genesis)), ..facts(&none, &engine) });
+        assert_eq!(brief(&led), [("Quorum", "True", "Led"), ("Ready", "True", "Bound")]);
+        assert_eq!((led.leader.as_deref(), led.term, led.committed), (Some("opa-1"), Some(2), Some(5000)));
+        assert_eq!((led.voters.as_deref(), led.members.len()), (Some("3/3"), 3));
+        assert!(led.members.iter().all(|member| member.role == Role::Voter && member.matched == Some(5000)));
+    }
+
+    #[test]
+    fn numbers_come_seldom_and_members_only_when_they_are_certain() {
+        let (none, engine) = (ConsensusGroupStatus::default(), EngineStatus::default());
+        let seen =
+            |known: &crate::backend::raft::facts::Facts, previous: &ConsensusGroupStatus, numbers, second| {
+                let genesis = known.genesis.as_ref().unwrap();
+                let view = View::of(known, genesis).unwrap();
+                let now = Timestamp::from_second(second).unwrap();
+                status(&Facts { led: Some((&view, genesis)), numbers, now, ..facts(previous, &engine) })
+            };
+        let first = seen(&group(&[1, 2, 3], &[]), &none, true, 1000);
+        let mut more = group(&[1, 2, 3], &[]);
+        for pod in &mut more.pods {
+            let answer = pod.answer.as_mut().unwrap();
+            (answer.last, answer.committed) = (Some(6000), Some(6000));
+        }
+        assert_eq!(seen(&more, &first, false, 1010), first);
+        assert_eq!(seen(&more, &first, true, 1030).committed, Some(6000));
+        let mut uncertain = group(&[1, 2], &[3]);
+        let membership = uncertain.pods[0].answer.as_mut().unwrap().membership.as_mut().unwrap();
+        membership.committed = false;
+        assert_eq!(seen(&uncertain, &first, true, 1030).members, first.members);
+        let lost = status(&Facts { no_quorum: Some(("NoLeader", "none")), ..facts(&first, &engine) });
+        assert_eq!((lost.leader.clone(), lost.voters.as_deref()), (None, Some("0/3")));
+        assert_eq!((lost.members, lost.committed), (first.members, first.committed), "it is remembered");
+    }
+
+    #[test]
+    fn who_was_voted_out_and_comes_back_with_its_disk_is_remembered() {
+        let (none, engine) = (ConsensusGroupStatus::default(), EngineStatus::default());
+        let names = |known: &crate::backend::raft::facts::Facts, previous: &ConsensusGroupStatus| {
+            let genesis = known.genesis.as_ref().unwrap();
+            let view = View::of(known, genesis).unwrap();
+            status(&Facts { led: Some((&view, genesis)), ..facts(previous, &engine) })
+        };
+        let mut both = group(&[1, 2], &[]);
+        for pod in &mut both.pods {
+            pod.claim = Some(format!("state-{}", pod.name));
+        }
+        let before = names(&both, &none);
+        let mut alone = group(&[1], &[]);
+        let remembered = RecordedMember {
+            id: MemberId(2),
+            pod: "opa-2".into(),
+            votes: true,
+            claim: Some("state-opa-2".into()),
+        };
+        alone.remembered.push(remembered);
+        alone.wanted = ["opa-1", "opa-2"].map(str::to_owned).into();
+        let gone = names(&alone, &before);
+        assert_eq!(gone.members.len(), 1, "its volume was deleted");
+        alone.claims.insert("state-opa-2".into());
+        let away = names(&alone, &before);
+        assert_eq!((away.members.len(), away.members[1].role), (2, Role::Learner));
+        assert_eq!(names(&alone, &away), away, "it stays so until it is back");
+        assert!(alone.wanted.remove("opa-2"));
+        assert_eq!(names(&alone, &away).members.len(), 1, "no pod is to come with it");
+    }
+}

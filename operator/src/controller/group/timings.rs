@@ -1,0 +1,60 @@
+//! Detects members whose Raft timings differ from the spec. Raft reads them only once, when a member starts.
+
+use decree_crds::ConsensusGroupSpec;
+use kube::ResourceExt;
+
+use crate::backend::raft::pod::QueriedPod;
+use crate::kubernetes::pods;
+use crate::model::conditions::Alert;
+use crate::resources;
+
+/// Returns a warning that names the pods to restart.
+#[must_use]
+pub fn outdated(spec: &ConsensusGroupSpec, all: &[QueriedPod]) -> Option<Alert> {
+    let wanted = resources::group::timings(spec);
+    let differs = |asked: &&QueriedPod| {
+        let was = asked.answer.as_ref().and_then(|answer| answer.timings);
+        was.is_some_and(|was| was != wanted) && !pods::is_terminating(&asked.pod)
+    };
+    let outdated: Vec<String> = all.iter().filter(differs).map(|asked| asked.pod.name_any()).collect();
+    (!outdated.is_empty()).then(|| Alert {
+        reason: "PodsOutdated",
+        message: format!(
+            "Some pods still use the previous electionTimeout or heartbeatInterval: {}. Restart these pods \
+             to apply the change.",
+            pods::named(outdated.iter().map(String::as_str))
+        ),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    use super::*;
+    use crate::backend::raft::plan::tests::group;
+
+    #[test]
+    fn members_that_were_begun_with_other_timings_are_named() {
+        let before = ConsensusGroupSpec::default();
+        let mut all: Vec<QueriedPod> = group(&[1, 2, 3], &[])
+            .pods
+            .into_iter()
+            .map(|pod| QueriedPod {
+                pod: Arc::new(pods::example(&pod.name, true)),
+                agent: None,
+                answer: pod.answer,
+            })
+            .collect();
+        // Older sidecars do not report their timings. The outdated-build warning covers those.
+        for asked in &mut all[..2] {
+            asked.answer.as_mut().unwrap().timings = Some(resources::group::timings(&before));
+        }
+        assert_eq!(outdated(&before, &all), None);
+        let after = ConsensusGroupSpec { election_timeout: Duration::from_secs(3).into(), ..before };
+        all[0].answer.as_mut().unwrap().timings = Some(resources::group::timings(&after));
+        let message = outdated(&after, &all).unwrap().message;
+        assert!(message.contains("opa-2.") && !message.contains("opa-1"), "{message}");
+    }
+}

@@ -1,0 +1,241 @@
+//! Step 2: validates the fetched state and converts it to the planner's facts. The planner never reads the
+//! raw spec. No I/O.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use decree_crds::group::status::{ConsensusGroupStatus, EngineStatus, Role};
+use decree_crds::{ConsensusGroup, ConsensusGroupSpec, labels};
+use decree_wire::group::{Genesis, MemberId};
+use decree_wire::position::{Incarnation, Position};
+use k8s_openapi::api::core::v1::Pod as KubePod;
+use kube::ResourceExt;
+
+use super::fetch::Fetched;
+use super::timings;
+use crate::admission::inject::metadata::Status;
+use crate::backend::raft::durability;
+use crate::backend::raft::facts::{Facts, Pod, RecordedMember};
+use crate::backend::raft::genesis;
+use crate::backend::raft::pod;
+use crate::backend::raft::pod::QueriedPod;
+use crate::kubernetes::pods;
+use crate::model::conditions::{Alert, Problem, ValidationErrors};
+
+/// A validated group that an engine references.
+#[derive(Debug)]
+pub struct Valid {
+    /// The engine.
+    pub engine: EngineStatus,
+    /// The planner's input.
+    pub facts: Facts,
+    /// Warnings for spec settings that cannot take effect.
+    pub alerts: Vec<Alert>,
+}
+
+/// Validates the fetched state and builds the planner's input.
+///
+/// # Errors
+/// If no engine references the group, its status is invalid, or it has not started and its spec is invalid.
+pub fn validate(fetched: &Fetched) -> Result<Valid, Problem> {
+    let Fetched {
+        object,
+        engine,
+        kafka,
+        pods,
+        claims,
+        wanted,
+        elders,
+        heard,
+        dealt,
+        survey,
+        decisions,
+        fresh,
+    } = fetched;
+    let none = ConsensusGroupStatus::default();
+    let status = object.status.as_ref().unwrap_or(&none);
+    let engine = engine.clone().ok_or_else(|| not_referenced(&object.name_any(), status.engine.as_ref()))?;
+    let begun = status.genesis.as_ref();
+    let decided = begun.map(genesis::read).transpose().map_err(|why| {
+        Problem::person(
+            "GenesisUnreadable",
+            format!(
+                "status.genesis is invalid ({why}), so the group cannot be reconciled. Restore its previous \
+                 value."
+            ),
+        )
+    })?;
+    let faults = faults(&object.spec);
+    // A started group is reconciled despite an invalid spec. Otherwise its membership would go unmanaged.
+    if let (None, Some(faults)) = (&decided, &faults) {
+        return Err(Problem::person("InvalidSpec", faults.clone()));
+    }
+    let asked = begun.is_some_and(|genesis| genesis.asked > 0);
+    // An epoch known only from its topic does not fix the durability of the next one.
+    let lived = |genesis: &&Genesis| genesis.first != MemberId::NOBODY;
+    let facts = Facts {
+        name: super::name_of(object),
+        voters: usize::try_from(object.spec.voters).unwrap_or(1).max(1),
+        election_timeout: Duration::from(object.spec.election_timeout),
+        durability: match decided.as_ref().filter(lived) {
+            // Durability is fixed once the group has started, regardless of the current spec.
+            Some(genesis) if asked || genesis.parent().is_some() => genesis.durability,
+            Some(_) | None => durability::wanted(&object.spec, *kafka, pods)?,
+        },
+        genesis: decided,
+        asked,
+        ending: begun.is_some_and(|genesis| genesis.ending),
+        remembered: remembered(status)?,
+        remembered_of: status.members_of.clone().map(Incarnation),
+        claims: claims.clone(),
+        wanted: wanted.clone(),
+        committed: status.committed.and_then(|position| u64::try_from(position).ok()).map(Position),
+        heard: *heard,
+        seen: status.members.iter().filter_map(|member| Some(member.last_seen.as_ref()?.0)).max(),
+        dealt: *dealt,
+        recover: object.annotations().get(labels::RECOVER).map(|named| Incarnation(named.trim().to_owned())),
+        lost: begun.and_then(genesis::lost),
+        published_once: durability::once(&object.spec, *kafka),
+        surveyed: survey.surveyed,
+        unread: survey.unread,
+        decisions: decisions.clone(),
+        pods: pods.iter().map(|asked| pod(asked, object, elders)).collect(),
+        fresh: fresh.clone(),
+    };
+    let mut alerts = durability::alerts(&object.spec, *kafka, facts.genesis.as_ref().filter(lived));
+    alerts.extend(timings::outdated(&object.spec, pods));
+    alerts.extend(faults.map(|message| Alert { reason: "InvalidSpec", message }));
+    Ok(Valid { engine, facts, alerts })
+}
+
+/// The spec's validation errors. The CRD has the same rules, but the installed CRD may be older or newer than
+/// the operator.
+fn faults(spec: &ConsensusGroupSpec) -> Option<String> {
+    let mut faults = ValidationErrors::default();
+    faults.unless(matches!(spec.voters, 1 | 3 | 5 | 7), "spec.voters must be odd: 1, 3, 5 or 7");
+    let heartbeat = Duration::from(spec.heartbeat_interval);
+    faults.unless(
+        heartbeat.saturating_mul(3) <= Duration::from(spec.election_timeout),
+        "spec.heartbeatInterval must be at most a third of spec.electionTimeout",
+    );
+    faults.all()
+}
+
+fn not_referenced(group: &str, bound: Option<&EngineStatus>) -> Problem {
+    let message = match bound {
+        Some(EngineStatus { name, .. }) => format!(
+            "This group's log belongs to engine {name}, which is missing or references another group. Apply \
+             {name} again, or delete this group if you no longer need its log."
+        ),
+        None => format!(
+            "No DecisionEngine in this namespace references this group. Set spec.consensusGroup.name to \
+             {group} on the engine that should use it."
+        ),
+    };
+    Problem::time("NotNamed", message)
+}
+
+fn remembered(status: &ConsensusGroupStatus) -> Result<Vec<RecordedMember>, Problem> {
+    let members = status.members.iter().map(|member| {
+        let id = member.id.parse::<MemberId>().map_err(|error| {
+            Problem::person("MembersUnreadable", format!("status.members is invalid: {error}."))
+        })?;
+        let (pod, claim) = (member.pod.clone(), member.claim.clone());
+        Ok(RecordedMember { id, pod, votes: member.role == Role::Voter, claim })
+    });
+    members.collect()
+}
+
+/// Builds the planner's view of a pod. `elders` holds the claims that are older than the group.
+fn pod(asked: &QueriedPod, group: &ConsensusGroup, elders: &BTreeSet<String>) -> Pod {
+    let QueriedPod { pod, agent: _, answer } = asked;
+    let made = |meta: &kube::api::ObjectMeta| meta.creation_timestamp.as_ref().map(|time| time.0);
+    let begun = pod::has_begun(pod);
+    let claim = Status::of(pod).and_then(|status| status.claim);
+    // Creation timestamps have one-second resolution.
+    let ran = begun && made(&pod.metadata) <= made(&group.metadata);
+    Pod {
+        name: pod.name_any(),
+        place: asked.place(),
+        ending: pods::is_terminating(pod),
+        begun,
+        elder: ran || claim.as_ref().is_some_and(|claim| elders.contains(claim)),
+        open: is_open(pod),
+        claim,
+        answer: answer.clone(),
+    }
+}
+
+/// Whether the pod's readiness gate is open.
+fn is_open(pod: &KubePod) -> bool {
+    let conditions = pod.status.as_ref().and_then(|status| status.conditions.as_deref());
+    conditions.unwrap_or_default().iter().any(|c| c.type_ == labels::MEMBER_GATE && c.status == "True")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+    use k8s_openapi::jiff::Timestamp;
+    use serde_json::json;
+
+    use super::*;
+    use crate::controller::cache::groups::Survey;
+
+    #[test]
+    fn a_group_does_not_begin_with_what_the_definition_should_have_refused_and_goes_on_with_it() {
+        let valid = |spec: serde_json::Value, status: Option<serde_json::Value>| {
+            let mut object = ConsensusGroup::new("g", serde_json::from_value(spec).unwrap());
+            object.status = status.map(|status| serde_json::from_value(status).unwrap());
+            validate(&Fetched {
+                object,
+                engine: Some(EngineStatus::default()),
+                kafka: false,
+                pods: vec![],
+                claims: BTreeSet::new(),
+                wanted: BTreeSet::new(),
+                elders: BTreeSet::new(),
+                heard: None,
+                dealt: None,
+                survey: Survey::default(),
+                decisions: None,
+                fresh: Incarnation("fresh".into()),
+            })
+        };
+        assert!(valid(json!({"voters": 7, "heartbeatInterval": "333ms"}), None).unwrap().alerts.is_empty());
+        let bad = || json!({"voters": 4, "heartbeatInterval": "334ms"});
+        let problem = valid(bad(), None).unwrap_err();
+        assert_eq!(problem.reason, "InvalidSpec");
+        assert!(problem.message.contains("voters") && problem.message.contains("heartbeatInterval"));
+        assert_eq!(valid(json!({"voters": 9}), None).unwrap_err().reason, "InvalidSpec");
+        let begun = json!({"genesis": {"incarnation": "one", "first": "000000000000001f"}});
+        assert_eq!(valid(bad(), Some(begun)).unwrap().alerts[0].reason, "InvalidSpec");
+    }
+
+    #[test]
+    fn who_ran_before_the_group_was_made_may_know_more_and_so_may_an_older_volume() {
+        let at = |second| Some(Time(Timestamp::from_second(second).unwrap()));
+        let mut group = ConsensusGroup::new("g", decree_crds::group::ConsensusGroupSpec::default());
+        group.metadata.creation_timestamp = at(100);
+        let is_elder = |made: i64, runs: bool, elders: &[&str]| {
+            let mut asked = pods::example("a", true);
+            asked.metadata.creation_timestamp = at(made);
+            let status = json!({
+                "operator": "1", "engine": "e", "class": "c", "application": "a", "container": "decree", "image": "i",
+                "volumes": [], "claim": "state-a",
+            });
+            asked.annotations_mut().insert(labels::STATUS.into(), status.to_string());
+            let state = if runs { json!({"running": {}}) } else { json!({"waiting": {}}) };
+            let sidecar = json!([{
+                "name": "decree", "image": "i", "imageID": "i", "ready": runs, "restartCount": 0, "state": state,
+            }]);
+            asked.status.as_mut().unwrap().init_container_statuses = serde_json::from_value(sidecar).unwrap();
+            let asked = QueriedPod { pod: Arc::new(asked), agent: None, answer: None };
+            let elders: BTreeSet<String> = elders.iter().map(|claim| (*claim).to_owned()).collect();
+            pod(&asked, &group, &elders).elder
+        };
+        assert!(is_elder(100, true, &[]) && !is_elder(101, true, &[]) && !is_elder(100, false, &[]));
+        assert!(is_elder(101, false, &["state-a"]) && !is_elder(101, false, &["state-b"]));
+    }
+}

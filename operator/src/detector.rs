@@ -1,6 +1,0 @@
-//! Failure detection: collects agent heartbeats, marks silent agents as suspect, and reports changes.
-
-pub mod digests;
-pub mod heartbeats;
-pub mod leaders;
-pub mod suspect;

@@ -1,0 +1,68 @@
+//! Problems, which keep an engine or group from being ready, and warnings, which do not.
+
+/// A failure that keeps an engine from being provisioned.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Problem {
+    /// A CamelCase name, used as the condition type, the reason of `Ready`, the Event reason and a metric
+    /// label.
+    pub reason: &'static str,
+    /// What happened and what to do. Must be stable across retries, or each retry would write the status.
+    pub message: String,
+    /// How the problem gets resolved.
+    pub cure: Resolution,
+}
+
+/// Collects the validation errors of a spec.
+#[derive(Debug, Default)]
+pub struct ValidationErrors(Vec<String>);
+
+impl ValidationErrors {
+    /// Adds the error `fault` unless `fine` is true.
+    pub fn unless(&mut self, fine: bool, fault: impl Into<String>) {
+        if !fine {
+            self.0.push(fault.into());
+        }
+    }
+
+    /// Joins all errors into one message. Returns `None` if there are none.
+    #[must_use]
+    pub fn all(self) -> Option<String> {
+        (!self.0.is_empty()).then(|| self.0.join("; "))
+    }
+}
+
+/// How a problem gets resolved.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Resolution {
+    /// An administrator must act. Reported as `Stalled`. The operator keeps checking and recovers once the
+    /// cause is fixed.
+    Person,
+    /// It may resolve on its own. Reported as `Reconciling`.
+    Time,
+}
+
+/// A warning about a provisioned engine, reported as a condition that is present only while it applies.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Alert {
+    /// The condition's type.
+    pub reason: &'static str,
+    /// What happened and what to do.
+    pub message: String,
+}
+
+impl Problem {
+    /// A problem that an administrator must fix.
+    #[must_use]
+    pub fn person(reason: &'static str, message: String) -> Self {
+        Self { reason, message, cure: Resolution::Person }
+    }
+
+    /// A problem that may resolve on its own.
+    #[must_use]
+    pub fn time(reason: &'static str, message: String) -> Self {
+        Self { reason, message, cure: Resolution::Time }
+    }
+}
+
+/// Group conditions that are also shown on the engine.
+pub const ENGINE_CONDITIONS: [&str; 3] = ["LogEphemeral", "QuorumLost", "Recovered"];

@@ -1,0 +1,140 @@
+//! Stores a CA in a Secret shared by all operator replicas. The leader performs renewals and rotations.
+
+use std::fmt;
+use std::time::{Duration, SystemTime};
+
+use k8s_openapi::api::core::v1::Secret;
+use kube::api::PostParams;
+use kube::{Api, Client};
+use tokio::time::timeout;
+
+use super::ca::{self, Material};
+use super::profile::Profile;
+use super::rotation::{self, Plan, PlanInputs};
+use super::secret;
+use crate::kubernetes::lease::Leadership;
+
+/// Timeout for one API request. The client's own retries would take much longer.
+pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// A failure to read or update the certificate Secret.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The API request failed.
+    #[error("cannot read or update certificate Secret {0}")]
+    Secret(String, #[source] kube::Error),
+    /// The Secret was deleted.
+    #[error("certificate Secret {0} does not exist; reinstall the chart with helm upgrade")]
+    Gone(String),
+    /// Certificate generation failed.
+    #[error(transparent)]
+    Authority(#[from] ca::Error),
+    /// The request to the API server timed out.
+    #[error("cannot read or update certificate Secret {0}: no response within {REQUEST_TIMEOUT:?}")]
+    TooSlow(String),
+}
+
+/// A CA stored in a Secret.
+#[derive(Clone)]
+pub struct CaStore {
+    client: Client,
+    namespace: String,
+    name: String,
+    profile: Profile,
+    leads: Leadership,
+}
+
+impl fmt::Debug for CaStore {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Custody")
+            .field("name", &self.name)
+            .field("profile", &self.profile)
+            .finish_non_exhaustive()
+    }
+}
+
+impl CaStore {
+    /// Uses the existing Secret `name`. The operator never creates it.
+    #[must_use]
+    pub fn new(client: Client, namespace: String, name: String, profile: Profile, leads: Leadership) -> Self {
+        Self { client, namespace, name, profile, leads }
+    }
+
+    /// The Secrets API for the Secret's namespace.
+    #[must_use]
+    pub fn secrets(&self) -> Api<Secret> {
+        Api::namespaced(self.client.clone(), &self.namespace)
+    }
+
+    /// The Secret's name.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Fetches the Secret from the API server.
+    ///
+    /// # Errors
+    /// Fails if the Secret does not exist, or the request fails or times out.
+    pub async fn stored(&self) -> Result<Secret, Error> {
+        let found = timeout(REQUEST_TIMEOUT, self.secrets().get(&self.name)).await;
+        let found = found.map_err(|_| Error::TooSlow(self.name.clone()))?;
+        found.map_err(|source| match source {
+            kube::Error::Api(status) if status.is_not_found() => Error::Gone(self.name.clone()),
+            source => Error::Secret(self.name.clone(), source),
+        })
+    }
+
+    /// Returns the Secret's certificates. The leader first performs any due renewal or rotation step.
+    ///
+    /// Returns `None` if another replica is about to write them. `used` is the material currently in use, and
+    /// `trusted` is how long the complete CA bundle has been trusted.
+    ///
+    /// # Errors
+    /// Fails if certificates cannot be generated or stored.
+    pub async fn provided(
+        &self,
+        stored: Secret,
+        used: Option<&Material>,
+        trusted: Option<Duration>,
+    ) -> Result<Option<Material>, Error> {
+        // Refill an emptied Secret with the material in use, which clients already trust.
+        let read = secret::read(&stored);
+        let emptied = read.is_none();
+        let Some(found) = read.or_else(|| used.cloned()) else {
+            return if self.leads.now() {
+                self.write(stored, self.generate(None, &Plan::Found("no CA exists"))?).await
+            } else {
+                Ok(None)
+            };
+        };
+        if !self.leads.now() {
+            return Ok(Some(found));
+        }
+        let (now, asked) = (SystemTime::now(), secret::rotation_requested(&stored));
+        let circumstances = PlanInputs { profile: &self.profile, asked, trusted, now };
+        match rotation::plan(Some(&found), &circumstances) {
+            Plan::Keep if emptied => self.write(stored, found).await,
+            Plan::Keep => Ok(Some(found)),
+            plan => self.write(stored, self.generate(Some(&found), &plan)?).await,
+        }
+    }
+
+    fn generate(&self, old: Option<&Material>, plan: &Plan) -> Result<Material, Error> {
+        tracing::info!(secret = self.name, ?plan, "updating certificates");
+        Ok(plan.carried_out(old, &self.profile, SystemTime::now())?)
+    }
+
+    /// Writes `material` to the Secret. Returns `None` on a write conflict.
+    async fn write(&self, stored: Secret, material: Material) -> Result<Option<Material>, Error> {
+        let (api, filled) = (self.secrets(), secret::with_material(stored, &material));
+        let parameters = PostParams::default();
+        let replaced = timeout(REQUEST_TIMEOUT, api.replace(&self.name, &parameters, &filled));
+        match replaced.await.map_err(|_| Error::TooSlow(self.name.clone()))? {
+            Ok(_) => Ok(Some(material)),
+            // Another writer won. The watch will deliver its version.
+            Err(kube::Error::Api(status)) if status.is_conflict() => Ok(None),
+            Err(error) => Err(Error::Secret(self.name.clone(), error)),
+        }
+    }
+}

@@ -1,0 +1,37 @@
+//! Builds the webhook's rustls server configuration.
+
+use std::sync::Arc;
+
+use rustls::ServerConfig;
+use rustls::crypto::ring;
+use rustls::pki_types::pem::{self, PemObject};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+
+use crate::pki::ca::Material;
+
+/// The reason a certificate cannot be served.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The certificate or key is not valid PEM.
+    #[error("cannot parse the webhook's certificate")]
+    Unreadable(#[from] pem::Error),
+    /// rustls rejected the certificate, for example because the key does not match.
+    #[error("cannot serve the webhook's certificate")]
+    Unusable(#[from] rustls::Error),
+}
+
+/// Builds a server configuration for the leaf certificate of `material`.
+///
+/// # Errors
+/// Fails if the certificate or key cannot be parsed, or they do not match.
+pub fn server(material: &Material) -> Result<Arc<ServerConfig>, Error> {
+    let chain =
+        CertificateDer::pem_slice_iter(material.certificate.as_bytes()).collect::<Result<Vec<_>, _>>()?;
+    let key = PrivateKeyDer::from_pem_slice(material.key.as_bytes())?;
+    let mut config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        .with_safe_default_protocol_versions()?
+        .with_no_client_auth()
+        .with_single_cert(chain, key)?;
+    config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+    Ok(Arc::new(config))
+}

@@ -1,0 +1,72 @@
+//! Polls each group's leader for the heartbeats it has received, and feeds them to the failure detectors.
+
+use std::collections::HashSet;
+use std::time::{Duration, Instant};
+
+use decree_wire::heartbeat::{Heartbeat, Told};
+use decree_wire::member::path::HEARTBEATS;
+use decree_wire::position::EngineName;
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+
+use super::heartbeats::Heartbeats;
+use crate::backend::raft::client::{Agent, PeerClient};
+
+/// Interval between polls of a leader.
+pub const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Polls until `stop` is cancelled. An unresponsive leader does not delay the others.
+pub async fn run(heartbeats: Heartbeats, calls: PeerClient, stop: CancellationToken) {
+    let (mut asking, mut asked) = (HashSet::<EngineName>::new(), JoinSet::new());
+    let mut tick = tokio::time::interval(POLL_INTERVAL);
+    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    loop {
+        tokio::select! {
+            biased;
+            () = stop.cancelled() => return,
+            Some(ended) = asked.join_next() => match ended {
+                Ok(name) => { asking.remove(&name); }
+                Err(error) => {
+                    // The failed task's engine is unknown, so restart all polls.
+                    tracing::error!(%error, "heartbeat polling task failed");
+                    asked.abort_all();
+                    asking.clear();
+                }
+            },
+            _ = tick.tick() => for (name, leader) in heartbeats.leaders() {
+                if asking.insert(name.clone()) {
+                    asked.spawn(poll_leader(name, leader, heartbeats.clone(), calls.clone()));
+                }
+            },
+        }
+    }
+}
+
+async fn poll_leader(
+    name: EngineName,
+    leader: Agent,
+    heartbeats: Heartbeats,
+    calls: PeerClient,
+) -> EngineName {
+    match calls.get::<Vec<Told>>(&leader, HEARTBEATS).await {
+        Ok(told) => {
+            let now = Instant::now();
+            let names = [name.clone()];
+            for Told { heartbeat, age_ms } in told {
+                let at = now.checked_sub(Duration::from_millis(age_ms));
+                if let Some((at, heartbeat)) = at.zip(sanitized(&heartbeat)) {
+                    heartbeats.hear(&names, &heartbeat, at);
+                }
+            }
+        }
+        Err(error) => {
+            tracing::debug!(engine = %name, %error, "cannot fetch heartbeats from the group's leader")
+        }
+    }
+    name
+}
+
+/// Passes a heartbeat through [`Heartbeat::read`], so that it fits into a status regardless of its sender.
+fn sanitized(heartbeat: &Heartbeat) -> Option<Heartbeat> {
+    Heartbeat::read(&serde_json::to_vec(heartbeat).ok()?).ok()
+}

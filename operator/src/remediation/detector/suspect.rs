@@ -1,0 +1,548 @@
+//! A timeout-based failure detector for one engine's agents. No I/O: the caller passes the time.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use decree_wire::heartbeat::{CallsFor, Heartbeat, State, Trouble, Withheld};
+
+use super::digests::{Agreement, History, compare};
+
+/// A trouble is reported only after it has lasted this long. Every pod has transient ones at startup.
+const MIN_TROUBLE_DURATION: Duration = Duration::from_secs(5);
+
+/// A pod that is expected to send heartbeats.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ExpectedPod {
+    /// The pod's UID.
+    pub uid: String,
+    /// The pod's name.
+    pub pod: String,
+    /// The class according to the pod's metadata.
+    pub class: String,
+    /// The application's image as reported by the node. Digests are not compared across images, whose
+    /// responses may differ.
+    pub image: Option<String>,
+    /// Whether the sidecar container is running. No heartbeats are expected before that.
+    pub runs: bool,
+}
+
+/// Tracks the heartbeats of one engine's agents.
+#[derive(Clone, Debug)]
+pub struct Detector {
+    limit: Duration,
+    /// Start of the current period in which heartbeats from any agent arrived without a gap.
+    audible_since: Option<Instant>,
+    last_any: Option<Instant>,
+    agents: BTreeMap<String, Agent>,
+    /// The first divergence seen in each class. Kept while all pods involved exist.
+    diverged: BTreeMap<String, Divergence>,
+    /// The last heartbeat of the removed agent that had the highest position.
+    departed: Option<Heartbeat>,
+}
+
+#[derive(Clone, Debug)]
+struct Agent {
+    expected: ExpectedPod,
+    /// When the sidecar was first seen running.
+    runs_since: Option<Instant>,
+    last: Option<(Instant, Heartbeat)>,
+    digests: History,
+    /// When each current trouble was first reported, by reason.
+    troubled: BTreeMap<String, Instant>,
+    /// When the heartbeat source changed, if the agent was suspect then and has sent nothing since.
+    suspected: Option<Instant>,
+}
+
+/// The detector's assessment of an agent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Liveness {
+    /// Its last heartbeat is within the timeout.
+    Live,
+    /// It timed out while heartbeats from other agents kept arriving.
+    Suspect,
+    /// No agent's heartbeats are arriving, or this agent's are not due yet.
+    Unknown,
+}
+
+/// The current state of one agent.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AgentView {
+    /// The pod's name.
+    pub pod: String,
+    /// The agent's class.
+    pub class: String,
+    /// Whether the agent is sending heartbeats.
+    pub liveness: Liveness,
+    /// The last heartbeat, regardless of its age.
+    pub heartbeat: Option<Heartbeat>,
+    /// Troubles that have persisted long enough to report.
+    pub lasting: Vec<Trouble>,
+}
+
+impl AgentView {
+    /// `Some` if the agent is halted, with the trouble that halted it if it reported one.
+    #[must_use]
+    pub fn halted(&self) -> Option<Option<&Trouble>> {
+        let heartbeat = self.heartbeat.as_ref().filter(|heartbeat| heartbeat.state == State::Halted)?;
+        Some(heartbeat.troubles.first())
+    }
+}
+
+/// The current state of an engine's agents.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct View {
+    /// Agents by pod UID.
+    pub agents: BTreeMap<String, AgentView>,
+    /// The digest comparison for each class.
+    pub agreement: BTreeMap<String, Agreement>,
+    /// For agents that never sent a heartbeat, how long this process has been waiting for one, by pod UID.
+    pub unheard: BTreeMap<String, Duration>,
+    /// The last heartbeat of the removed agent that had the highest position. Covers only this process's
+    /// lifetime.
+    pub departed: Option<Heartbeat>,
+}
+
+/// The part of a [`View`] whose changes trigger an immediate status update.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Summary {
+    suspect: BTreeSet<String>,
+    halted: BTreeMap<String, Option<Trouble>>,
+    calls_for: BTreeMap<String, CallsFor>,
+    withheld: BTreeMap<String, Withheld>,
+    lasting: BTreeSet<(String, String)>,
+    agreement: BTreeMap<String, Agreement>,
+}
+
+/// A divergence, remembered until one of its pods is removed.
+#[derive(Clone, Debug)]
+struct Divergence {
+    /// Pod UIDs. Names would not do, because a StatefulSet reuses them.
+    pods: BTreeSet<String>,
+    found: Agreement,
+}
+
+impl Detector {
+    /// Creates a detector with no agents.
+    #[must_use]
+    pub fn new(interval: Duration, misses: u32) -> Self {
+        let mut new = Self {
+            limit: Duration::ZERO,
+            audible_since: None,
+            last_any: None,
+            agents: BTreeMap::new(),
+            diverged: BTreeMap::new(),
+            departed: None,
+        };
+        new.configure(interval, misses);
+        new
+    }
+
+    /// Sets the timeout to `misses` intervals, plus half an interval for transit time.
+    pub fn configure(&mut self, interval: Duration, misses: u32) {
+        self.limit = interval * misses + interval / 2;
+    }
+
+    /// Records a change of heartbeat source. The gap does not count against any agent, and suspect agents
+    /// stay suspect.
+    pub fn interrupt(&mut self, now: Instant) {
+        for uid in self.view(now).summary().suspect {
+            if let Some(agent) = self.agents.get_mut(&uid) {
+                agent.suspected = Some(now);
+            }
+        }
+        self.last_any = None;
+    }
+
+    /// Whether any agent's sidecar is running.
+    #[must_use]
+    pub fn expects_any(&self) -> bool {
+        self.agents.values().any(|agent| agent.runs_since.is_some())
+    }
+
+    /// Replaces the set of expected pods.
+    pub fn expect(&mut self, pods: Vec<ExpectedPod>, now: Instant) {
+        let mut before = std::mem::take(&mut self.agents);
+        for expected in pods {
+            let known = before.remove(&expected.uid);
+            let runs_since = known.as_ref().and_then(|agent| agent.runs_since);
+            let runs_since = if expected.runs { runs_since.or(Some(now)) } else { None };
+            let agent = match known {
+                Some(agent) => Agent { expected: expected.clone(), runs_since, ..agent },
+                None => Agent {
+                    expected: expected.clone(),
+                    runs_since,
+                    last: None,
+                    digests: History::default(),
+                    troubled: BTreeMap::new(),
+                    suspected: None,
+                },
+            };
+            self.agents.insert(expected.uid, agent);
+        }
+        // An agent that never reported a position must not replace one that did.
+        let last = before.into_values().filter_map(|gone| gone.last);
+        for (_, said) in last.filter(|(_, said)| said.position.is_some()) {
+            let farther =
+                |other: &Heartbeat| other.incarnation == said.incarnation && other.position >= said.position;
+            if !self.departed.as_ref().is_some_and(farther) {
+                self.departed = Some(said);
+            }
+        }
+        self.diverged.retain(|_, differs| differs.pods.iter().all(|uid| self.agents.contains_key(uid)));
+    }
+
+    /// Records a heartbeat received at `now`, which may be in the past. Ignores unknown pods, because other
+    /// clients may write to the topic.
+    pub fn hear(&mut self, heartbeat: Heartbeat, now: Instant) {
+        let Some(agent) = self.agents.get_mut(&heartbeat.uid) else { return };
+        if agent.last.as_ref().is_some_and(|(last, _)| *last > now) {
+            return;
+        }
+        // After a gap in all heartbeats, every agent's timeout restarts here.
+        if self.last_any.is_none_or(|last| now.saturating_duration_since(last) > self.limit) {
+            self.audible_since = Some(now);
+        }
+        self.last_any = self.last_any.max(Some(now));
+        agent.digests.note(heartbeat.incarnation.as_ref(), heartbeat.digest.as_ref());
+        agent.troubled.retain(|reason, _| heartbeat.troubles.iter().any(|t| t.reason == *reason));
+        for trouble in &heartbeat.troubles {
+            agent.troubled.entry(trouble.reason.clone()).or_insert(now);
+        }
+        let (uid, incarnation, digest) =
+            (heartbeat.uid.clone(), heartbeat.incarnation.clone(), heartbeat.digest.clone());
+        agent.last = Some((now, heartbeat));
+        // A leader also relays a dead agent's last heartbeat, so only a newer one clears suspicion.
+        agent.suspected = agent.suspected.filter(|since| now <= *since);
+        // Only the new digest can cause a new divergence. Run the full comparison only if it conflicts.
+        let others = self.agents.iter().filter(|(other, _)| **other != uid);
+        let differs = |digest| {
+            others.into_iter().any(|(_, other)| other.digests.contradicts(incarnation.as_ref(), digest))
+        };
+        if !digest.as_ref().is_some_and(differs) {
+            return;
+        }
+        for (class, found) in self.compared() {
+            if matches!(found, Agreement::Diverged { .. }) {
+                let differ = |agent: &Agent| found.pods().any(|name| *name == agent.expected.pod);
+                let pods = self.agents.iter().filter(|(_, agent)| differ(agent));
+                let pods = pods.map(|(uid, _)| uid.clone()).collect();
+                self.diverged.entry(class).or_insert(Divergence { pods, found });
+            }
+        }
+    }
+
+    /// The state of all agents at `now`.
+    #[must_use]
+    pub fn view(&self, now: Instant) -> View {
+        let heard = |since: Instant| now.saturating_duration_since(since) <= self.limit;
+        let audible = self.audible_since.filter(|_| self.last_any.is_some_and(heard));
+        let agents =
+            self.agents.iter().map(|(uid, agent)| (uid.clone(), self.agent(agent, audible, now))).collect();
+        let since = |agent: &Agent| agent.runs_since.filter(|_| agent.last.is_none());
+        let unheard = self.agents.iter().filter_map(|(uid, agent)| Some((uid, since(agent)?)));
+        let unheard = unheard.map(|(uid, since)| (uid.clone(), now.saturating_duration_since(since)));
+        View {
+            agents,
+            agreement: self.agreement(),
+            unheard: unheard.collect(),
+            departed: self.departed.clone(),
+        }
+    }
+
+    fn agent(&self, agent: &Agent, audible: Option<Instant>, now: Instant) -> AgentView {
+        let last = agent.last.as_ref().map(|(at, _)| *at);
+        let heard = |since: Instant| now.saturating_duration_since(since) <= self.limit;
+        // Earlier suspicion holds until the new source has been up long enough to confirm it.
+        let still = |since: Instant| heard(since.max(audible.unwrap_or(since)));
+        let liveness = match (last, audible, last.max(agent.runs_since)) {
+            (Some(last), _, _) if heard(last) => Liveness::Live,
+            (_, Some(audible), Some(due)) if !heard(due.max(audible)) => Liveness::Suspect,
+            _ if agent.suspected.is_some_and(still) => Liveness::Suspect,
+            _ => Liveness::Unknown,
+        };
+        let heartbeat = agent.last.as_ref().map(|(_, heartbeat)| heartbeat.clone());
+        let lasts = |trouble: &&Trouble| {
+            agent
+                .troubled
+                .get(&trouble.reason)
+                .is_some_and(|since| now.saturating_duration_since(*since) >= MIN_TROUBLE_DURATION)
+        };
+        let troubles = heartbeat.iter().flat_map(|heartbeat| &heartbeat.troubles);
+        let lasting = troubles.filter(lasts).cloned().collect();
+        let ExpectedPod { pod, class, .. } = agent.expected.clone();
+        AgentView { pod, class, liveness, heartbeat, lasting }
+    }
+
+    /// The comparison for each class. A divergence persists after its digests have left the history.
+    fn agreement(&self) -> BTreeMap<String, Agreement> {
+        let mut agreement = self.compared();
+        let lasting = self.diverged.iter().map(|(class, differs)| (class.clone(), differs.found.clone()));
+        agreement.extend(lasting);
+        agreement
+    }
+
+    fn compared(&self) -> BTreeMap<String, Agreement> {
+        let mut alike: BTreeMap<_, Vec<(&str, &History)>> = BTreeMap::new();
+        for agent in self.agents.values() {
+            // Prefer the class in the heartbeat, because the pod may lack the label.
+            let class = agent.last.as_ref().map_or(&agent.expected.class, |(_, heartbeat)| &heartbeat.class);
+            let key = (class, &agent.expected.image);
+            alike.entry(key).or_default().push((&agent.expected.pod, &agent.digests));
+        }
+        let mut classes = BTreeMap::new();
+        for ((class, _), agents) in alike {
+            let found = compare(agents);
+            let known = classes.entry(class.clone()).or_insert(Agreement::Unknown);
+            if found.tells_more_than(known) {
+                *known = found;
+            }
+        }
+        classes
+    }
+}
+
+impl View {
+    /// The part of the view whose changes trigger an immediate status update.
+    #[must_use]
+    pub fn summary(&self) -> Summary {
+        let mut summary = Summary { agreement: self.agreement.clone(), ..Summary::default() };
+        for (uid, agent) in &self.agents {
+            if agent.liveness == Liveness::Suspect {
+                summary.suspect.insert(uid.clone());
+            }
+            if let Some(trouble) = agent.halted() {
+                summary.halted.insert(uid.clone(), trouble.cloned());
+            }
+            if let Some(calls_for) = agent.heartbeat.as_ref().and_then(|heartbeat| heartbeat.calls_for) {
+                summary.calls_for.insert(uid.clone(), calls_for);
+            }
+            if let Some(withheld) = agent.heartbeat.as_ref().and_then(|heartbeat| heartbeat.withheld) {
+                summary.withheld.insert(uid.clone(), withheld);
+            }
+            let lasting = agent.lasting.iter().map(|trouble| (uid.clone(), trouble.reason.clone()));
+            summary.lasting.extend(lasting);
+        }
+        summary
+    }
+}
+
+/// A healthy agent's heartbeat, for tests.
+#[cfg(test)]
+pub(crate) fn example(uid: &str) -> Heartbeat {
+    Heartbeat {
+        level: 1,
+        pod: format!("pod-{uid}"),
+        uid: uid.into(),
+        class: "opa".into(),
+        sequence: 0,
+        incarnation: None,
+        position: None,
+        head: None,
+        lag: None,
+        lag_ms: None,
+        digest: None,
+        version: 1,
+        state: State::Running,
+        ready: true,
+        troubles: vec![],
+        calls_for: None,
+        in_doubt: None,
+        poisoned: None,
+        withheld: None,
+        rebuild: None,
+        build: String::new(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::example as heartbeat;
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    fn expected(uid: &str) -> ExpectedPod {
+        let (pod, class, image) = (format!("pod-{uid}"), "opa".into(), Some("one".into()));
+        ExpectedPod { uid: uid.into(), pod, class, image, runs: true }
+    }
+
+    fn detector(uids: &[&str], now: Instant) -> Detector {
+        let mut detector = Detector::new(SECOND, 3);
+        detector.expect(uids.iter().map(|uid| expected(uid)).collect(), now);
+        detector
+    }
+
+    fn liveness(detector: &Detector, now: Instant) -> Vec<Liveness> {
+        detector.view(now).agents.values().map(|agent| agent.liveness).collect()
+    }
+
+    #[test]
+    fn another_leader_blames_nobody_for_what_it_did_not_hear() {
+        let start = Instant::now();
+        let mut detector = detector(&["a", "b"], start);
+        detector.hear(heartbeat("a"), start);
+        detector.hear(heartbeat("b"), start);
+        let late = start + SECOND * 4;
+        detector.interrupt(late);
+        detector.hear(heartbeat("a"), late);
+        assert_eq!(liveness(&detector, late), [Liveness::Live, Liveness::Unknown]);
+        // A stale heartbeat relayed by the previous leader is ignored.
+        detector.hear(heartbeat("b"), late);
+        detector.hear(heartbeat("b"), start);
+        assert_eq!(liveness(&detector, late + SECOND), [Liveness::Live; 2]);
+        for second in 1..=4 {
+            detector.hear(heartbeat("a"), late + SECOND * second);
+        }
+        assert_eq!(liveness(&detector, late + SECOND * 4), [Liveness::Live, Liveness::Suspect]);
+    }
+
+    #[test]
+    fn who_was_suspect_stays_so_while_another_begins_to_listen() {
+        let start = Instant::now();
+        let mut detector = detector(&["a", "b"], start);
+        detector.hear(heartbeat("b"), start);
+        (0..=4).for_each(|second| detector.hear(heartbeat("a"), start + SECOND * second));
+        let suspect = [Liveness::Live, Liveness::Suspect];
+        assert_eq!(liveness(&detector, start + SECOND * 4), suspect);
+        // Two interruptions: the leader is lost, then a new one is elected.
+        detector.interrupt(start + SECOND * 4);
+        detector.interrupt(start + SECOND * 5);
+        assert_eq!(liveness(&detector, start + SECOND * 5), suspect);
+        for second in 6..=12 {
+            detector.hear(heartbeat("a"), start + SECOND * second);
+            assert_eq!(liveness(&detector, start + SECOND * second), suspect);
+        }
+        assert_eq!(liveness(&detector, start + SECOND * 60), [Liveness::Unknown; 2], "nobody is heard");
+        detector.hear(heartbeat("b"), start + SECOND * 61);
+        assert_eq!(liveness(&detector, start + SECOND * 61), [Liveness::Unknown, Liveness::Live]);
+    }
+
+    #[test]
+    fn three_missed_while_others_are_heard_is_suspect() {
+        let start = Instant::now();
+        let mut detector = detector(&["a", "b"], start);
+        detector.hear(heartbeat("a"), start);
+        detector.hear(heartbeat("b"), start);
+        for second in 1..=3 {
+            detector.hear(heartbeat("a"), start + SECOND * second);
+            assert_eq!(liveness(&detector, start + SECOND * second), [Liveness::Live; 2]);
+        }
+        let now = start + SECOND * 4;
+        detector.hear(heartbeat("a"), now);
+        assert_eq!(liveness(&detector, now), [Liveness::Live, Liveness::Suspect]);
+        detector.hear(heartbeat("b"), now);
+        assert_eq!(liveness(&detector, now), [Liveness::Live; 2], "and is no longer when it is heard");
+    }
+
+    #[test]
+    fn when_nobody_is_heard_all_are_unknown() {
+        let start = Instant::now();
+        let mut detector = detector(&["a", "b"], start);
+        assert_eq!(liveness(&detector, start + SECOND * 60), [Liveness::Unknown; 2]);
+        detector.hear(heartbeat("a"), start);
+        detector.hear(heartbeat("b"), start);
+        let later = start + SECOND * 60;
+        assert_eq!(liveness(&detector, later), [Liveness::Unknown; 2]);
+        // The first heartbeat after an outage does not immediately make the other agents suspect.
+        detector.hear(heartbeat("a"), later);
+        assert_eq!(liveness(&detector, later), [Liveness::Live, Liveness::Unknown]);
+        for second in 1..=4 {
+            detector.hear(heartbeat("a"), later + SECOND * second);
+        }
+        assert_eq!(liveness(&detector, later + SECOND * 4), [Liveness::Live, Liveness::Suspect]);
+    }
+
+    #[test]
+    fn an_agent_that_never_spoke_is_suspect_once_it_should_have() {
+        let start = Instant::now();
+        let mut detector = Detector::new(SECOND, 3);
+        let starting = ExpectedPod { runs: false, ..expected("b") };
+        detector.expect(vec![expected("a"), starting], start);
+        let speak = |detector: &mut Detector, from: u32, to: u32| {
+            (from..=to).for_each(|second| detector.hear(heartbeat("a"), start + SECOND * second));
+        };
+        speak(&mut detector, 0, 10);
+        assert_eq!(liveness(&detector, start + SECOND * 10), [Liveness::Live, Liveness::Unknown]);
+        detector.expect(vec![expected("a"), expected("b")], start + SECOND * 10);
+        speak(&mut detector, 11, 13);
+        assert_eq!(liveness(&detector, start + SECOND * 13), [Liveness::Live, Liveness::Unknown]);
+        speak(&mut detector, 14, 14);
+        assert_eq!(liveness(&detector, start + SECOND * 14), [Liveness::Live, Liveness::Suspect]);
+    }
+
+    #[test]
+    fn pods_that_are_gone_are_dropped_and_strangers_are_not_heard() {
+        let start = Instant::now();
+        let mut detector = detector(&["a", "b"], start);
+        detector.hear(heartbeat("stranger"), start);
+        assert!(detector.last_any.is_none(), "a stranger is nobody");
+        detector.expect(vec![expected("a")], start);
+        assert_eq!(detector.view(start).agents.len(), 1);
+    }
+
+    #[test]
+    fn how_far_those_had_come_that_are_gone_is_known() {
+        let start = Instant::now();
+        let mut detector = detector(&["a", "b", "c"], start);
+        let gone = |detector: &Detector| Some(detector.view(start).departed?.position?.0);
+        for (uid, position) in [("a", 5), ("b", 9), ("c", 7)] {
+            let position = Some(decree_wire::position::Position(position));
+            detector.hear(Heartbeat { position, ..heartbeat(uid) }, start);
+        }
+        detector.expect(vec![expected("a"), expected("c")], start);
+        assert_eq!(gone(&detector), Some(9));
+        detector.expect(vec![], start);
+        assert_eq!(gone(&detector), Some(9));
+    }
+
+    #[test]
+    fn agents_that_differed_stay_named_until_one_of_them_is_gone() {
+        let start = Instant::now();
+        let mut detector = detector(&["a", "b"], start);
+        let says = |uid: &str, position: u64, hash: &str| Heartbeat {
+            incarnation: Some(decree_wire::position::Incarnation("i".into())),
+            digest: Some(decree_wire::heartbeat::Digest {
+                position: decree_wire::position::Position(position),
+                hash: hash.into(),
+            }),
+            ..heartbeat(uid)
+        };
+        detector.hear(says("a", 1, "x"), start);
+        detector.hear(says("b", 1, "y"), start);
+        let first = detector.view(start).agreement["opa"].clone();
+        assert!(matches!(&first, Agreement::Diverged { position, .. } if position.0 == 1));
+        // Under load agents rarely report the same position, and the differing digests leave the history.
+        for position in 2..100 {
+            detector.hear(says(if position % 2 == 0 { "a" } else { "b" }, position, "z"), start);
+        }
+        assert_eq!(detector.view(start).agreement["opa"], first);
+        detector.expect(vec![expected("a")], start);
+        assert_eq!(detector.view(start).agreement["opa"], Agreement::Unknown);
+        // A different application version may respond differently to the same commands.
+        let other = ExpectedPod { image: Some("two".into()), ..expected("c") };
+        detector.expect(vec![expected("a"), expected("b"), other], start);
+        for (uid, hash) in [("a", "x"), ("b", "x"), ("c", "y")] {
+            detector.hear(says(uid, 200, hash), start);
+        }
+        assert_eq!(detector.view(start).agreement["opa"], Agreement::Equal);
+    }
+
+    #[test]
+    fn a_trouble_is_told_when_it_lasts() {
+        let start = Instant::now();
+        let mut detector = detector(&["a"], start);
+        let trouble = Trouble { reason: "ApplicationUnreachable".into(), message: "nothing answers".into() };
+        let troubled = Heartbeat { troubles: vec![trouble.clone()], ready: false, ..heartbeat("a") };
+        let before = detector.view(start).summary();
+        for second in 0..=5 {
+            detector.hear(troubled.clone(), start + SECOND * second);
+        }
+        let view = detector.view(start + SECOND * 4);
+        assert!(view.agents["a"].lasting.is_empty());
+        let view = detector.view(start + SECOND * 5);
+        assert_eq!(view.agents["a"].lasting, [trouble]);
+        assert_ne!(view.summary(), before, "and it is a change to be written at once");
+        detector.hear(heartbeat("a"), start + SECOND * 6);
+        assert!(detector.view(start + SECOND * 6).agents["a"].lasting.is_empty());
+    }
+}

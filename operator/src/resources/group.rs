@@ -1,0 +1,73 @@
+//! Renders the consensus group section of the sidecar configuration.
+
+use std::time::Duration;
+
+use decree_crds::ConsensusGroupSpec;
+use decree_wire::document::file;
+use decree_wire::document::group::{Group, Issuer};
+use decree_wire::group::Genesis;
+use decree_wire::member::Timings;
+
+/// The configuration for group `name`. Sidecars wait until `genesis` is set. `issuer` is the address that
+/// issues their certificates, and `authorities` is the CA bundle that verifies those.
+#[must_use]
+pub fn group(
+    name: &str,
+    spec: &ConsensusGroupSpec,
+    genesis: Option<Genesis>,
+    issuer: &str,
+    authorities: Option<String>,
+) -> Group {
+    let Timings { election_timeout_ms, heartbeat_interval_ms } = timings(spec);
+    Group {
+        name: name.to_owned(),
+        genesis,
+        election_timeout_ms,
+        heartbeat_interval_ms,
+        identity: None,
+        issuer: Some(Issuer { address: issuer.to_owned(), authorities: file::ISSUER.to_owned() }),
+        authorities,
+        gone: Vec::new(),
+        ingest: None,
+        publish: None,
+        fixed: None,
+    }
+}
+
+/// The Raft timings that members start with.
+#[must_use]
+pub fn timings(spec: &ConsensusGroupSpec) -> Timings {
+    Timings {
+        election_timeout_ms: milliseconds(spec.election_timeout.into()),
+        heartbeat_interval_ms: milliseconds(spec.heartbeat_interval.into()),
+    }
+}
+
+fn milliseconds(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use decree_wire::document::Document;
+
+    use super::*;
+    use crate::model::spec::{Backend, example};
+    use crate::resources::sidecar_config::{Log, document};
+
+    #[test]
+    fn a_sidecar_can_read_it_before_the_group_has_begun() {
+        let mut engine = example();
+        engine.order = Backend::Group("policy".into());
+        let spec = ConsensusGroupSpec::default();
+        let group = group("policy", &spec, None, "decree-webhook.decree.svc:443", Some("PEM".into()));
+        let written = document(&engine, "cluster", Log::Group(Box::new(group)));
+        let read = Document::read(&serde_json::to_vec(&written).unwrap()).unwrap();
+        assert_eq!(read, written);
+        assert!(read.kafka.is_none());
+        let group = read.group.unwrap();
+        assert_eq!((group.election_timeout_ms, group.heartbeat_interval_ms), (1000, 100));
+        assert_eq!(group.authorities.as_deref(), Some("PEM"));
+        assert_eq!(written.files().collect::<Vec<_>>(), ["issuer-ca.crt"]);
+    }
+}

@@ -1,0 +1,376 @@
+//! Wires up the operator process: its watches, controllers, background tasks and listeners.
+
+mod shutdown;
+pub mod uninstall;
+mod watches;
+
+use std::net::{AddrParseError, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum_server::tls_rustls::RustlsConfig;
+use decree_crds::{ConsensusGroup, DecisionEngine};
+use decree_wire::pod::port;
+use decree_wire::position::EngineName;
+use futures::{Stream, StreamExt};
+use k8s_openapi::api::networking::v1::NetworkPolicy;
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use kube::Client;
+use kube::runtime::controller::{self, Controller, Error as ControllerError};
+use kube::runtime::reflector::{ObjectRef, Store};
+use tokio::sync::{OnceCell, mpsc, oneshot, watch};
+use tokio::task::JoinSet;
+use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::sync::CancellationToken;
+
+use crate::admission::webhook;
+use crate::backend::kafka::topics::Clusters;
+use crate::backend::kafka::topics::client::KafkaClusters;
+use crate::backend::raft::client::PeerClient;
+use crate::backend::raft::name::GroupName;
+use crate::controller::cache::acls::AclChecker;
+use crate::controller::cache::engines::EngineCache;
+use crate::controller::cache::groups;
+use crate::controller::cache::secrets::Secrets;
+use crate::controller::cache::sidecar_configs::SidecarConfigCache;
+use crate::controller::context::{Context, Stores};
+use crate::controller::engine;
+use crate::controller::group;
+use crate::kubernetes::client;
+use crate::kubernetes::events::Events;
+use crate::kubernetes::evictor::Evictor;
+use crate::kubernetes::lease::{self, Elector, Leadership};
+use crate::kubernetes::pods;
+use crate::pki;
+use crate::pki::ca::Material;
+use crate::pki::peers;
+use crate::pki::peers::route::Issuer;
+use crate::pki::peers::token_review::ApiTokenReviewer;
+use crate::pki::webhook::WebhookCertManager;
+use crate::remediation::detector::heartbeats::Heartbeats;
+use crate::remediation::detector::leader_poll;
+use crate::telemetry::health::{self, Gate, Readiness};
+use crate::telemetry::metrics::Metrics;
+pub use shutdown::Error;
+use shutdown::{Ended, ShutdownTokens, supervise};
+
+/// The operator's startup options.
+#[derive(Clone, Debug, clap::Args)]
+#[group(skip)]
+pub struct Config {
+    /// Watch only this namespace. Default: all namespaces.
+    #[arg(long, env = "DECREE_WATCH_NAMESPACE")]
+    pub namespace: Option<String>,
+    /// Sidecar image for engines that do not specify one.
+    #[arg(long, env = "DECREE_SIDECAR_IMAGE")]
+    pub sidecar_image: String,
+    /// Listen address for probes and metrics: IP:PORT, or PORT for all addresses.
+    #[arg(long, env = "DECREE_HEALTH_ADDRESS", default_value_t = port::anywhere(8080), value_parser = address)]
+    pub health_address: SocketAddr,
+    /// Name of the operator's pod, used in Events and as the Lease holder.
+    #[arg(long, env = "DECREE_POD")]
+    pub pod: Option<String>,
+    /// Leader election options.
+    #[command(flatten)]
+    pub lease: lease::Config,
+    /// Webhook options.
+    #[command(flatten)]
+    pub webhook: webhook::Config,
+}
+
+/// Parses an address. A bare port means all addresses, in the IP families available at runtime.
+fn address(text: &str) -> Result<SocketAddr, AddrParseError> {
+    text.parse::<u16>().map(port::anywhere).or_else(|_| text.parse())
+}
+
+/// Maximum concurrent reconciles, so that an engine waiting for Kafka does not block the others.
+const CONCURRENCY: u16 = 64;
+/// Capacity of the reconcile trigger queues. The next periodic reconcile covers any dropped trigger.
+const TRIGGER_QUEUE_LEN: usize = 1024;
+/// Changes within this window cause a single reconcile. A rollout changes many pods at once.
+const DEBOUNCE: Duration = Duration::from_millis(100);
+
+/// Runs the operator until `stop` is cancelled.
+///
+/// # Errors
+/// Fails if a task fails or exits before shutdown.
+pub async fn run(config: Config, stop: CancellationToken) -> Result<(), Error> {
+    let Config { namespace, sidecar_image, health_address, pod, lease, webhook: webhook_config } = config;
+    let client = Client::try_default().await?;
+    let metrics = Metrics::new();
+    let readiness = Readiness::default();
+    let (watched, gate) = (readiness.gate("watches"), readiness.gate("webhook"));
+    let ends = ShutdownTokens::new(stop.clone());
+    let (mut tasks, mut listeners) = (JoinSet::<Ended>::new(), JoinSet::<Ended>::new());
+
+    let health = health::serve(health_address, readiness, metrics.clone(), ends.close.clone());
+    listeners.spawn(async move { ("health", health.await.map_err(Into::into)) });
+
+    let own = &webhook_config.certs.operator_namespace;
+    let (elector, leads) = Elector::new(client.clone(), own, lease, pod.as_deref());
+    tasks.spawn({
+        let release = ends.release.clone();
+        async move { ("lease", elector.run(release).await.map_err(Into::into)) }
+    });
+
+    let stopped = stop.clone().cancelled_owned();
+    tasks.spawn(async move {
+        ("memory", {
+            decree_kafka::give_back(stopped).await;
+            Ok(())
+        })
+    });
+
+    let (heartbeats, changed) = Heartbeats::new();
+    tasks.spawn({
+        let (heartbeats, stop) = (heartbeats.clone(), stop.clone());
+        async move {
+            ("heartbeats", {
+                heartbeats.run(stop).await;
+                Ok(())
+            })
+        }
+    });
+
+    let (told, authority) = watch::channel(None);
+    let (engines_due, due) = mpsc::channel(TRIGGER_QUEUE_LEN);
+    let calls = PeerClient::new(authority.clone());
+    let clusters: Arc<dyn Clusters> = Arc::new(KafkaClusters::default());
+    let (rights, questions) = AclChecker::new();
+    tasks.spawn({
+        let (rights, clusters) = (rights.clone(), clusters.clone());
+        let (changed, stop) = (engines_due.clone(), stop.clone());
+        async move {
+            ("rights", {
+                rights.run(questions, clusters, changed, stop).await;
+                Ok(())
+            })
+        }
+    });
+    tasks.spawn({
+        let (heartbeats, calls, stop) = (heartbeats.clone(), calls.clone(), stop.clone());
+        async move {
+            ("leaders", {
+                leader_poll::run(heartbeats, calls, stop).await;
+                Ok(())
+            })
+        }
+    });
+    let watches = watches::begin(&client, namespace.as_deref());
+    let in_turns = client::limited_client().await?;
+    let engines = watches.engines.0.clone();
+    let context = Arc::new(Context {
+        stores: Stores {
+            engines: engines.clone(),
+            groups: watches.groups.0.clone(),
+            pods: watches.pods.0.clone(),
+            services: watches.services.0.clone(),
+            budgets: watches.budgets.0.clone(),
+            policies: watches.policies.0.clone(),
+        },
+        clusters,
+        heartbeats,
+        events: Events::new(in_turns.clone(), pod),
+        metrics: metrics.clone(),
+        evictor: Evictor::new(webhook_config.certs.operator_namespace.clone()).await?,
+        installed: webhook_config.sidecar(sidecar_image.clone()),
+        secrets: Secrets::default(),
+        documents: SidecarConfigCache::default(),
+        notes: EngineCache::default(),
+        rights,
+        leads: leads.clone(),
+        certs: webhook_config.certs.clone(),
+        calls,
+        group_notes: groups::GroupCache::default(),
+        engines_due,
+        cluster: OnceCell::new(),
+        client: in_turns,
+    });
+    let stores = context.stores.clone();
+    let (touch, touched) = mpsc::channel(TRIGGER_QUEUE_LEN);
+    let (groups, watches) = watches.divided(&engines, &touch);
+    let grouping = run_group_controller(groups, touched, context.clone(), stop.clone());
+    tasks.spawn(async move {
+        ("groups", {
+            grouping.await;
+            Ok(())
+        })
+    });
+    let heard = futures::stream::select(ReceiverStream::new(changed), ReceiverStream::new(due));
+    let controlling = run_engine_controller(watches, heard, context, stop.clone());
+    tasks.spawn(async move {
+        ("controller", {
+            controlling.await;
+            Ok(())
+        })
+    });
+    tasks.spawn(ready_when_synced(stores, watched, stop.clone()));
+
+    let certs = webhook_config.certs.clone();
+    tasks.spawn(manage_peer_ca(client.clone(), certs.clone(), leads.clone(), told, stop.clone()));
+    let issuer = Issuer::new(Arc::new(ApiTokenReviewer::new(client.clone())), authority, metrics.clone());
+    let (served, serving) = oneshot::channel();
+    tasks.spawn(manage_webhook_certs(
+        WebhookCertManager::new(client.clone(), certs, leads, gate),
+        served,
+        stop.clone(),
+    ));
+    let sidecar = webhook_config.sidecar(sidecar_image);
+    let routes = webhook::reviews(sidecar, client, engines, metrics).merge(issuer.routes());
+    let routes = webhook::close_on_shutdown(routes, stop);
+    let webhook =
+        webhook::run(port::anywhere(webhook_config.webhook_port), routes, serving, ends.close.clone());
+    listeners.spawn(async move { ("webhook", webhook.await.map_err(Into::into)) });
+
+    supervise(tasks, listeners, ends).await
+}
+
+/// Runs the engine controller.
+async fn run_engine_controller(
+    watches: watches::EngineWatches,
+    heard: impl Stream<Item = EngineName> + Send + 'static,
+    context: Arc<Context>,
+    stop: CancellationToken,
+) {
+    let heard = heard.map(|name| ObjectRef::new(&name.name).within(&name.namespace));
+    let (engines, stream) = watches.engines;
+    // A standby replica only fills its caches. It reconciles everything when it becomes the leader.
+    let (leads, stores) = (context.leads.clone(), context.stores.clone());
+    let begun = futures::stream::once(async move { leads.begun().await });
+    let controller = Controller::for_stream(stream, engines.clone())
+        .with_config(controller::Config::default().concurrency(CONCURRENCY).debounce(DEBOUNCE))
+        .watches_stream(
+            watches.services.1,
+            watches::affected_engines(stores.clone(), "Bypassed", crate::remediation::bypass::selects),
+        )
+        .watches_stream(
+            watches.budgets.1,
+            watches::affected_engines(
+                stores.clone(),
+                "OtherDisruptionBudget",
+                |budget: &PodDisruptionBudget, pod| {
+                    pods::selects(budget.spec.as_ref().and_then(|spec| spec.selector.as_ref()), pod)
+                },
+            ),
+        )
+        .watches_stream(
+            watches.policies.1,
+            watches::affected_engines(stores, "IsolationMissing", |policy: &NetworkPolicy, pod| {
+                pods::selects(policy.spec.as_ref().and_then(|spec| spec.pod_selector.as_ref()), pod)
+            }),
+        )
+        .watches_stream(watches.pods.1, watches::engine_of)
+        .reconcile_on(heard)
+        .reconcile_all_on(begun)
+        .graceful_shutdown_on(stop.cancelled_owned());
+    let results = controller.run(engine::reconcile, engine::on_error, Arc::clone(&context));
+    results.for_each(|result| record_result(result, &engines, &context)).await;
+}
+
+type Reconciled = Result<
+    (ObjectRef<DecisionEngine>, controller::Action),
+    ControllerError<engine::Error, kube::runtime::watcher::Error>,
+>;
+
+async fn record_result(result: Reconciled, engines: &Store<DecisionEngine>, context: &Context) {
+    context.metrics.engines.set(i64::try_from(engines.len()).unwrap_or(i64::MAX));
+    match result {
+        Err(ControllerError::ObjectNotFound(gone)) => context.forget(&EngineName {
+            namespace: gone.namespace.clone().unwrap_or_default(),
+            name: gone.name.clone(),
+        }),
+        Err(ControllerError::ReconcilerFailed(..)) | Ok(_) => {} // The error policy logs failures.
+        Err(error) => tracing::warn!(%error, "engine controller error"),
+    }
+}
+
+/// Runs the group controller. A group is reconciled when it, its engine or one of its pods changes.
+async fn run_group_controller(
+    (groups, stream): watches::Watch<ConsensusGroup>,
+    touched: mpsc::Receiver<GroupName>,
+    context: Arc<Context>,
+    stop: CancellationToken,
+) {
+    let touched = ReceiverStream::new(touched).map(|name| ObjectRef::new(&name.name).within(&name.namespace));
+    let leads = context.leads.clone();
+    let begun = futures::stream::once(async move { leads.begun().await });
+    let controller = Controller::for_stream(stream, groups.clone())
+        .with_config(controller::Config::default().concurrency(CONCURRENCY).debounce(DEBOUNCE))
+        .reconcile_on(touched)
+        .reconcile_all_on(begun)
+        .graceful_shutdown_on(stop.cancelled_owned());
+    let results = controller.run(group::reconcile, group::on_error, Arc::clone(&context));
+    results
+        .for_each(async |result| {
+            context.metrics.groups.set(i64::try_from(groups.len()).unwrap_or(i64::MAX));
+            match result {
+                Err(ControllerError::ObjectNotFound(gone)) => context.group_notes.forget(&GroupName {
+                    namespace: gone.namespace.clone().unwrap_or_default(),
+                    name: gone.name.clone(),
+                }),
+                Err(ControllerError::ReconcilerFailed(..)) | Ok(_) => {} // The error policy logs failures.
+                Err(error) => tracing::warn!(%error, "group controller error"),
+            }
+        })
+        .await;
+}
+
+async fn manage_peer_ca(
+    client: Client,
+    certs: pki::webhook::Config,
+    leads: Leadership,
+    told: watch::Sender<Option<Arc<Material>>>,
+    stop: CancellationToken,
+) -> Ended {
+    let pki::webhook::Config { operator_namespace, peers_secret, .. } = certs;
+    let keeper =
+        peers::ca_manager::PeerCaManager::new(client, operator_namespace, peers_secret, leads, told, &stop)
+            .await;
+    if let Some(keeper) = keeper {
+        keeper.run(stop).await;
+    }
+    ("identity", Ok(()))
+}
+
+async fn manage_webhook_certs(
+    keeper: WebhookCertManager,
+    served: oneshot::Sender<RustlsConfig>,
+    stop: CancellationToken,
+) -> Ended {
+    if let Some(serving) = keeper.begin(&stop).await {
+        // Sending fails only if the webhook has exited, in which case the process is shutting down.
+        let _ = served.send(serving.clone());
+        keeper.run(serving, stop).await;
+    }
+    ("certificates", Ok(()))
+}
+
+/// Opens `gate` once the watch caches have synced, and closes it at shutdown.
+async fn ready_when_synced(stores: Stores, gate: Gate, stop: CancellationToken) -> Ended {
+    let seen = async {
+        if stores.seen().await {
+            gate.open();
+        }
+        std::future::pending::<()>().await;
+    };
+    tokio::select! {
+        biased;
+        () = stop.cancelled() => gate.close(),
+        () = seen => {}
+    }
+    ("gate", Ok(()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_port_alone_is_an_address() {
+        assert_eq!(address("9080"), Ok(port::anywhere(9080)));
+        assert_eq!(address("127.0.0.1:9080"), Ok(SocketAddr::from(([127, 0, 0, 1], 9080))));
+        let default = port::anywhere(8080);
+        assert_eq!(address(&default.to_string()), Ok(default));
+        assert!(address("health").is_err() && address("70000").is_err());
+    }
+}

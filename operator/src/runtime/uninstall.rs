@@ -1,0 +1,105 @@
+//! Prepares for uninstallation: stops the leading operator and removes the finalizer from every engine.
+
+use std::time::Duration;
+
+use decree_crds::DecisionEngine;
+use kube::api::{ListParams, Patch, PatchParams};
+use kube::{Api, Client, ResourceExt};
+
+use crate::kubernetes::finalizers;
+use crate::kubernetes::lease;
+
+/// How long the Lease stays blocked afterward, giving time to delete the Deployment. If it is not deleted,
+/// the operator resumes.
+const LEASE_HOLD: Duration = Duration::from_secs(20);
+/// Timeout for the whole operation.
+const UNINSTALL_TIMEOUT: Duration = Duration::from_secs(120);
+/// Page size for listing engines.
+const PAGE: u32 = 200;
+
+/// Options of the `uninstall` command.
+#[derive(Clone, Debug, clap::Args)]
+#[group(skip)]
+pub struct Config {
+    /// Remove finalizers only from engines in this namespace. Default: all namespaces.
+    #[arg(long, env = "DECREE_WATCH_NAMESPACE")]
+    pub namespace: Option<String>,
+    /// Namespace that the operator runs in.
+    #[arg(long, env = "DECREE_OPERATOR_NAMESPACE", default_value = "decree")]
+    pub operator_namespace: String,
+    /// Leader election options.
+    #[command(flatten)]
+    pub lease: lease::Config,
+}
+
+/// A failure after which some engines may still have the finalizer.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// An API request failed.
+    #[error("cannot remove the engines' finalizers")]
+    Api(#[from] kube::Error),
+    /// The operation timed out.
+    #[error("timed out after {UNINSTALL_TIMEOUT:?} while removing the engines' finalizers")]
+    Late,
+}
+
+/// Takes over the Lease and removes the finalizer from every engine.
+///
+/// # Errors
+/// Fails if an API request fails or the operation times out.
+pub async fn uninstall(config: Config) -> Result<(), Error> {
+    let work = async {
+        let client = Client::try_default().await?;
+        let unled = async |duration| {
+            lease::seize(client.clone(), &config.operator_namespace, &config.lease, duration).await
+        };
+        unled(UNINSTALL_TIMEOUT).await?;
+        // The previous leader may have just renewed and then lost its connection. Wait out its deadline.
+        tokio::time::sleep(lease::RENEW_DEADLINE).await;
+        let engines = match &config.namespace {
+            Some(namespace) => Api::namespaced(client.clone(), namespace),
+            None => Api::all(client.clone()),
+        };
+        let mut page = ListParams::default().limit(PAGE);
+        loop {
+            let listed: kube::core::ObjectList<DecisionEngine> = match engines.list(&page).await {
+                // The CRD is already deleted, so no engines remain.
+                Err(kube::Error::Api(status)) if status.code == 404 => return Ok(unled(LEASE_HOLD).await?),
+                listed => listed?,
+            };
+            for engine in &listed.items {
+                remove_finalizer(&client, engine).await?;
+            }
+            match listed.metadata.continue_.filter(|token| !token.is_empty()) {
+                Some(token) => page = page.continue_token(&token),
+                None => return Ok(unled(LEASE_HOLD).await?),
+            }
+        }
+    };
+    tokio::time::timeout(UNINSTALL_TIMEOUT, work).await.map_err(|_| Error::Late)?
+}
+
+async fn remove_finalizer(client: &Client, engine: &DecisionEngine) -> Result<(), kube::Error> {
+    let (namespace, name) = (engine.namespace().unwrap_or_default(), engine.name_any());
+    let api = Api::<DecisionEngine>::namespaced(client.clone(), &namespace);
+    let mut found = Some(engine.clone());
+    while let Some(patch) = found.as_ref().and_then(|engine| finalizers::patch(engine, false)) {
+        match api.patch(&name, &PatchParams::default(), &Patch::Json::<()>(patch)).await {
+            Ok(_) => {
+                tracing::info!(
+                    namespace,
+                    name,
+                    "removed the finalizer; deleting the engine will keep its topics"
+                );
+                return Ok(());
+            }
+            Err(kube::Error::Api(status)) if status.code == 404 => return Ok(()),
+            // The engine was modified concurrently. Fetch it and retry.
+            Err(kube::Error::Api(status)) if matches!(status.code, 409 | 422) => {
+                found = api.get_opt(&name).await?;
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,4 @@
+//! The operator's metrics and health endpoints.
+
+pub mod health;
+pub mod metrics;

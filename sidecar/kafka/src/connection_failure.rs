@@ -1,0 +1,138 @@
+//! Classifies connection failures as network, authentication or trust errors, based on librdkafka's message
+//! text.
+
+use std::time::{Duration, Instant};
+
+use rdkafka::types::RDKafkaErrorCode as Code;
+
+/// A classified connection failure with librdkafka's message.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct ConnectionFailure {
+    pub(crate) kind: Kind,
+    pub(crate) detail: String,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Unreachable,
+    /// The broker rejected our SASL credentials or client certificate.
+    Unauthenticated,
+    /// We rejected the broker's certificate.
+    Untrusted,
+}
+
+impl ConnectionFailure {
+    pub(crate) fn of(code: Code, detail: impl Into<String>) -> Self {
+        let detail = detail.into();
+        Self { kind: kind(code, &detail), detail }
+    }
+}
+
+/// Inspects the text as well as the code: connection log lines have no code, and one code is ambiguous.
+fn kind(code: Code, detail: &str) -> Kind {
+    let says = |words: &str| detail.contains(words);
+    match code {
+        // librdkafka also reports a connection that broke during setup as an authentication failure.
+        _ if says("Local: Broker transport failure") => Kind::Unreachable,
+        Code::Authentication
+        | Code::SaslAuthenticationFailed
+        | Code::UnsupportedSASLMechanism
+        | Code::IllegalSASLState => Kind::Unauthenticated,
+        _ if says("SASL authentication error") || says("SASL mechanism") => Kind::Unauthenticated,
+        // A TLS alert comes from the broker, so it means that our certificate is missing or rejected.
+        _ if says("alert") && (says("certificate") || says("unknown ca") || says("bad certificate")) => {
+            Kind::Unauthenticated
+        }
+        Code::SSL => Kind::Untrusted,
+        _ if says("certificate verify failed") || says("SSL handshake failed") => {
+            // A disconnect during the handshake is a network failure, not a trust failure.
+            if says("connection reset") || says("unexpected eof") || says("Disconnected") {
+                Kind::Unreachable
+            } else {
+                Kind::Untrusted
+            }
+        }
+        _ => Kind::Unreachable,
+    }
+}
+
+/// The latest connection failure. One unreachable broker does not mask a recent authentication or trust
+/// error.
+#[derive(Debug, Default)]
+pub(crate) struct LastFailure(Option<(ConnectionFailure, Instant)>);
+
+/// How long an authentication or trust error takes precedence over network errors.
+const AUTH_ERROR_PRECEDENCE: Duration = Duration::from_secs(10);
+
+impl LastFailure {
+    pub(crate) fn now(&self) -> Option<ConnectionFailure> {
+        self.0.as_ref().map(|(trouble, _)| trouble.clone())
+    }
+
+    pub(crate) fn note(&mut self, trouble: ConnectionFailure, now: Instant) {
+        let holds = self.0.as_ref().is_some_and(|(known, since)| {
+            known.kind != Kind::Unreachable
+                && trouble.kind == Kind::Unreachable
+                && now - *since < AUTH_ERROR_PRECEDENCE
+        });
+        if !holds {
+            self.0 = Some((trouble, now));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_librdkafka_says_is_understood() {
+        for (code, detail, expected) in [
+            (
+                Code::BrokerTransportFailure,
+                "Connect to ipv4#10.0.0.1:1 failed: Connection refused",
+                Kind::Unreachable,
+            ),
+            (
+                Code::BrokerTransportFailure,
+                "SASL authentication error: Authentication failed during authentication due to invalid credentials",
+                Kind::Unauthenticated,
+            ),
+            (
+                Code::Authentication,
+                "SASL authentication error: SaslAuthenticateRequest failed: Local: Broker transport failure",
+                Kind::Unreachable,
+            ),
+            (
+                Code::BrokerTransportFailure,
+                "SSL handshake failed: error:0A000086:SSL routines::certificate verify failed: broker certificate \
+                 could not be verified, verify that ssl.ca.location is correctly configured",
+                Kind::Untrusted,
+            ),
+            (
+                Code::SSL,
+                "ssl/record/rec_layer_s3.c: error:0A00045C:SSL routines::tlsv13 alert certificate required",
+                Kind::Unauthenticated,
+            ),
+            (
+                Code::BrokerTransportFailure,
+                "SSL handshake failed: Disconnected: connection reset by peer",
+                Kind::Unreachable,
+            ),
+        ] {
+            assert_eq!(ConnectionFailure::of(code, detail).kind, expected, "{detail}");
+        }
+    }
+
+    #[test]
+    fn a_broker_that_is_away_does_not_hide_a_refusal() {
+        let (mut lasting, start) = (LastFailure::default(), Instant::now());
+        let away = || ConnectionFailure::of(Code::BrokerTransportFailure, "refused connection");
+        lasting.note(away(), start);
+        lasting.note(ConnectionFailure::of(Code::Authentication, "wrong password"), start);
+        lasting.note(away(), start + AUTH_ERROR_PRECEDENCE / 2);
+        assert_eq!(lasting.now().unwrap().kind, Kind::Unauthenticated);
+        lasting.note(away(), start + AUTH_ERROR_PRECEDENCE);
+        assert_eq!(lasting.now().unwrap().kind, Kind::Unreachable);
+    }
+}

@@ -1,0 +1,160 @@
+//! Asynchronous admin requests. Each has its own result queue, and a librdkafka callback wakes the waiting
+//! task.
+
+use std::ffi::c_void;
+use std::marker::PhantomData;
+use std::ptr::NonNull;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rdkafka::bindings as c;
+use rdkafka::client::Client;
+use rdkafka::types::{RDKafka, RDKafkaErrorCode as Code};
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout_at};
+
+use super::error::{NativeError, text};
+use crate::client::Context;
+
+/// Extra time to wait beyond librdkafka's own request timeout.
+const TIMEOUT_GRACE: Duration = Duration::from_secs(1);
+
+/// The longest request timeout that librdkafka accepts.
+const MAX_TIMEOUT_MS: i32 = 3_600_000;
+
+/// An in-flight request and its result queue. Dropping it discards any late result.
+pub(super) struct Call<'a> {
+    queue: NonNull<c::rd_kafka_queue_t>,
+    /// Borrowed by librdkafka as a raw pointer until `drop` unregisters the callback.
+    arrived: Arc<Notify>,
+    limit: Duration,
+    client: PhantomData<&'a Client<Context>>,
+}
+
+// SAFETY: librdkafka's queues are thread-safe; the pointer is owned by this value alone.
+unsafe impl Send for Call<'_> {}
+// SAFETY: as above; `poll` may be called from several threads.
+unsafe impl Sync for Call<'_> {}
+
+unsafe extern "C" fn wake(_: *mut RDKafka, opaque: *mut c_void) {
+    // SAFETY: `opaque` is the `Notify` of a `Call`, which outlives the callback (see `Call::drop`).
+    unsafe { &*opaque.cast::<Notify>() }.notify_one();
+}
+
+impl<'a> Call<'a> {
+    /// Starts a request. `send` must submit exactly one admin request with the given options and queue.
+    pub(super) fn begin(
+        client: &'a Client<Context>,
+        operation: c::rd_kafka_admin_op_t,
+        limit: Duration,
+        send: impl FnOnce(*mut RDKafka, *const c::rd_kafka_AdminOptions_t, *mut c::rd_kafka_queue_t),
+    ) -> Self {
+        let arrived = Arc::new(Notify::new());
+        // SAFETY: the client lives as long as 'a; the queue is destroyed in `drop`.
+        let queue = NonNull::new(unsafe { c::rd_kafka_queue_new(client.native_ptr()) })
+            .expect("librdkafka aborts instead of returning a null queue");
+        // SAFETY: we own the queue, and `arrived` lives until `drop` unregisters the callback.
+        unsafe {
+            c::rd_kafka_queue_cb_event_enable(
+                queue.as_ptr(),
+                Some(wake),
+                Arc::as_ptr(&arrived).cast_mut().cast::<c_void>(),
+            );
+        }
+        let call = Self { queue, arrived, limit, client: PhantomData };
+        let options = Options::new(client, operation, limit);
+        send(client.native_ptr(), options.0.as_ptr(), queue.as_ptr());
+        call
+    }
+
+    /// Waits for the result. If this future is dropped, a late result is destroyed with the queue.
+    pub(super) async fn answer(self) -> Result<ResultEvent, NativeError> {
+        let deadline = Instant::now() + self.limit + TIMEOUT_GRACE;
+        loop {
+            if let Some(answer) = self.poll() {
+                return answer.check();
+            }
+            if timeout_at(deadline, self.arrived.notified()).await.is_err() {
+                return Err(NativeError::new(Code::OperationTimedOut, "no response"));
+            }
+        }
+    }
+
+    fn poll(&self) -> Option<ResultEvent> {
+        // SAFETY: the queue lives as long as self; the event is destroyed by `Answer`.
+        NonNull::new(unsafe { c::rd_kafka_queue_poll(self.queue.as_ptr(), 0) }).map(ResultEvent)
+    }
+}
+
+impl Drop for Call<'_> {
+    fn drop(&mut self) {
+        // SAFETY: we own the queue. librdkafka runs the callback under the queue lock, which disabling also
+        // takes, so no callback can use `arrived` afterwards. Destroying the queue also discards late
+        // results.
+        unsafe {
+            c::rd_kafka_queue_cb_event_enable(self.queue.as_ptr(), None, std::ptr::null_mut());
+            c::rd_kafka_queue_destroy(self.queue.as_ptr());
+        }
+    }
+}
+
+/// An owned result event. Pointers read from it are valid until it is dropped.
+pub(super) struct ResultEvent(NonNull<c::rd_kafka_event_t>);
+
+// SAFETY: the caller of poll owns the event; librdkafka keeps no reference to it.
+unsafe impl Send for ResultEvent {}
+
+impl ResultEvent {
+    pub(super) fn as_ptr(&self) -> *mut c::rd_kafka_event_t {
+        self.0.as_ptr()
+    }
+
+    fn check(self) -> Result<Self, NativeError> {
+        // SAFETY: the event lives as long as self, and so does its error string.
+        let (code, detail) = unsafe {
+            (c::rd_kafka_event_error(self.as_ptr()), text(c::rd_kafka_event_error_string(self.as_ptr())))
+        };
+        match Code::from(code) {
+            Code::NoError => Ok(self),
+            code => Err(NativeError::new(code, detail)),
+        }
+    }
+}
+
+impl Drop for ResultEvent {
+    fn drop(&mut self) {
+        // SAFETY: we own the event and destroy it once.
+        unsafe { c::rd_kafka_event_destroy(self.0.as_ptr()) }
+    }
+}
+
+/// Options of one admin request.
+struct Options(NonNull<c::rd_kafka_AdminOptions_t>);
+
+impl Options {
+    fn new(client: &Client<Context>, operation: c::rd_kafka_admin_op_t, limit: Duration) -> Self {
+        // SAFETY: the client lives through the call; the options are destroyed in `drop`.
+        let options = NonNull::new(unsafe { c::rd_kafka_AdminOptions_new(client.native_ptr(), operation) })
+            .expect("librdkafka creates options for every known operation");
+        let limit = i32::try_from(limit.as_millis()).unwrap_or(i32::MAX).clamp(1, MAX_TIMEOUT_MS);
+        let mut error = [0; 128];
+        // SAFETY: we own the options, the buffer length is correct, and the timeout is within librdkafka's
+        // range.
+        unsafe {
+            c::rd_kafka_AdminOptions_set_request_timeout(
+                options.as_ptr(),
+                limit,
+                error.as_mut_ptr(),
+                error.len(),
+            );
+        }
+        Self(options)
+    }
+}
+
+impl Drop for Options {
+    fn drop(&mut self) {
+        // SAFETY: we own the options and destroy them once; librdkafka copied them into the request.
+        unsafe { c::rd_kafka_AdminOptions_destroy(self.0.as_ptr()) }
+    }
+}

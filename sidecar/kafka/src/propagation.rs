@@ -1,0 +1,70 @@
+//! Test support: waits until a topic's creation or deletion has propagated to every broker.
+
+use std::time::Duration;
+
+use rdkafka::types::RDKafkaErrorCode as Code;
+use tokio::time::Instant;
+
+use crate::admin::Admin;
+use crate::connection::Connection;
+use crate::error::{Error, Result};
+use crate::native;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Queries each broker individually, unlike [`Admin`], which queries the broker currently reported as
+/// controller.
+#[derive(Debug)]
+pub struct Everywhere {
+    admin: Admin,
+    limit: Duration,
+}
+
+impl Everywhere {
+    /// Creates a client whose waits time out after `limit`.
+    pub fn open(connection: &Connection, limit: Duration) -> Result<Self> {
+        Ok(Self { admin: Admin::open(connection, limit)?, limit })
+    }
+
+    /// Waits until every broker knows the topic and returns its ID. When recreating a topic, wait for
+    /// [`gone`] first.
+    ///
+    /// [`gone`]: Self::gone
+    pub async fn known(&self, topic: &str) -> Result<String> {
+        self.until(topic, true).await?;
+        let attempt = self.admin.attempt(format!("describe topic {topic}"), topic);
+        let missing = || attempt.error(Code::UnknownTopicOrPartition, "");
+        self.admin.topic(topic).await?.map(|topic| topic.id).ok_or_else(missing)
+    }
+
+    /// Waits until no broker knows the topic.
+    pub async fn gone(&self, topic: &str) -> Result<()> {
+        self.until(topic, false).await
+    }
+
+    async fn until(&self, topic: &str, there: bool) -> Result<()> {
+        let what = format!("query every broker for topic {topic}");
+        let attempt = self.admin.attempt(what, topic);
+        let ids = self.admin.request(&attempt, native::brokers(self.admin.client(), self.limit)).await?;
+        let deadline = Instant::now() + self.limit;
+        for broker in ids {
+            while self.is_known_to(broker, topic).await? != there {
+                if Instant::now() >= deadline {
+                    return Err(attempt.error(Code::OperationTimedOut, ""));
+                }
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        }
+        Ok(())
+    }
+
+    async fn is_known_to(&self, broker: i32, topic: &str) -> Result<bool> {
+        let attempt = self.admin.attempt(format!("query broker {broker} for topic {topic}"), topic);
+        let answer = native::topic_config(self.admin.client(), topic, Some(broker), self.limit).await;
+        match self.admin.answered(&attempt, answer) {
+            Ok(_) => Ok(true),
+            Err(Error::TopicMissing { .. }) => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+}

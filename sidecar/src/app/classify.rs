@@ -1,0 +1,109 @@
+//! Classifies the result of a delivery as final, retryable or in doubt. No I/O.
+
+use std::time::Duration;
+
+use super::DeliveryError;
+
+/// A rejection that takes this long may come from a timeout, with the application still processing the
+/// command.
+const SLOW_REJECTION: Duration = Duration::from_secs(1);
+
+/// How commands reach the application.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DeliveryMode {
+    /// Each command is POSTed to a dedicated endpoint. A 5xx response means "not applied".
+    Apply,
+    /// Requests are replayed verbatim. A 5xx response is an ordinary outcome.
+    Replicate,
+}
+
+/// What the replica does with the result of a delivery.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Disposition {
+    /// The application processed the command. The replica advances.
+    Outcome,
+    /// The command was not processed. The replica retries with backoff and does not advance.
+    Again(Counted),
+    /// It is unknown whether the application processed the command.
+    InDoubt,
+}
+
+/// Whether a retry counts as a failed attempt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Counted {
+    /// The command did not cause the failure.
+    No,
+    /// Counts unless the health check also fails, which points to the application instead of the command.
+    UnlessUnwell,
+    /// The command may have caused the failure.
+    Yes,
+}
+
+/// Classifies `end`, a response status or a transport error, for a delivery that lasted `took`.
+#[must_use]
+pub fn classify(way: DeliveryMode, end: Result<u16, &DeliveryError>, took: Duration) -> Disposition {
+    match (way, end) {
+        (_, Ok(408 | 503)) | (DeliveryMode::Apply, Ok(504)) if took >= SLOW_REJECTION => Disposition::InDoubt,
+        (_, Err(DeliveryError::NotConnected(_)) | Ok(408 | 429)) => Disposition::Again(Counted::No),
+        (_, Ok(503)) => Disposition::Again(Counted::UnlessUnwell),
+        (DeliveryMode::Apply, Ok(500..=599)) => Disposition::Again(Counted::Yes),
+        (DeliveryMode::Apply | DeliveryMode::Replicate, Ok(_)) => Disposition::Outcome,
+        (_, Err(DeliveryError::Lost(_))) => Disposition::InDoubt,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_table() {
+        use Counted::{No, UnlessUnwell, Yes};
+        use Meaning::{Again, InDoubt, Outcome};
+        let (gone, lost) = (DeliveryError::NotConnected(String::new()), DeliveryError::Lost(String::new()));
+        let table: [(Result<u16, &DeliveryError>, Disposition, Disposition); 14] = [
+            // end                apply                 replicate
+            (Ok(200), Outcome, Outcome),
+            (Ok(204), Outcome, Outcome),
+            (Ok(304), Outcome, Outcome),
+            (Ok(400), Outcome, Outcome),
+            (Ok(404), Outcome, Outcome),
+            (Ok(409), Outcome, Outcome),
+            (Ok(408), Again(No), Again(No)),
+            (Ok(429), Again(No), Again(No)),
+            (Ok(503), Again(UnlessUnwell), Again(UnlessUnwell)),
+            (Ok(500), Again(Yes), Outcome),
+            (Ok(502), Again(Yes), Outcome),
+            (Ok(599), Again(Yes), Outcome),
+            (Err(&gone), Again(No), Again(No)),
+            (Err(&lost), InDoubt, InDoubt),
+        ];
+        for (end, apply, replicate) in table {
+            let took = SLOW_REJECTION - Duration::from_millis(1);
+            assert_eq!(classify(DeliveryMode::Apply, end, took), apply, "apply {end:?}");
+            assert_eq!(classify(DeliveryMode::Replicate, end, took), replicate, "replicate {end:?}");
+        }
+    }
+
+    #[test]
+    fn a_refusal_is_believed_only_if_it_comes_at_once() {
+        for status in [408, 503] {
+            for way in [DeliveryMode::Apply, DeliveryMode::Replicate] {
+                assert_eq!(
+                    classify(way, Ok(status), SLOW_REJECTION),
+                    Disposition::InDoubt,
+                    "{way:?} {status}"
+                );
+            }
+        }
+        assert_eq!(classify(DeliveryMode::Apply, Ok(504), SLOW_REJECTION), Disposition::InDoubt);
+        assert_eq!(classify(DeliveryMode::Replicate, Ok(504), SLOW_REJECTION), Disposition::Outcome);
+        assert_eq!(classify(DeliveryMode::Apply, Ok(500), SLOW_REJECTION), Disposition::Again(Counted::Yes));
+        assert_eq!(
+            classify(DeliveryMode::Apply, Ok(429), SLOW_REJECTION),
+            Disposition::Again(Counted::No),
+            "timeouts do not produce a 429"
+        );
+        assert_eq!(classify(DeliveryMode::Apply, Ok(200), SLOW_REJECTION), Disposition::Outcome);
+    }
+}

@@ -1,0 +1,48 @@
+//! A fake instance detector for tests.
+
+use std::collections::BTreeSet;
+use std::sync::{Mutex, PoisonError};
+
+use super::{Error, InstanceDetector, InstanceId};
+
+/// A [`InstanceDetector`] controlled by a test.
+#[derive(Debug)]
+pub struct ScriptedDetector(Mutex<Option<InstanceId>>);
+
+impl ScriptedDetector {
+    /// An application whose listening socket has this inode.
+    #[must_use]
+    pub fn new(inode: u32) -> Self {
+        Self(Mutex::new(Some(incarnation(inode))))
+    }
+
+    /// Simulates a restart with a new listening socket.
+    pub fn restart(&self, inode: u32) {
+        self.set(Some(incarnation(inode)));
+    }
+
+    /// Simulates an application that has stopped listening.
+    pub fn stop(&self) {
+        self.set(None);
+    }
+
+    fn set(&self, life: Option<InstanceId>) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = life;
+    }
+}
+
+fn incarnation(inode: u32) -> InstanceId {
+    InstanceId { boot: BOOT.to_owned(), listeners: BTreeSet::from([inode]) }
+}
+
+const BOOT: &str = "boot";
+
+impl InstanceDetector for ScriptedDetector {
+    fn current(&self) -> Result<Option<InstanceId>, Error> {
+        Ok(self.0.lock().unwrap_or_else(PoisonError::into_inner).clone())
+    }
+
+    fn boot(&self) -> Result<String, Error> {
+        Ok(BOOT.to_owned())
+    }
+}

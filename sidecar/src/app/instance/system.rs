@@ -1,0 +1,43 @@
+//! Identifies the application instance from kernel state.
+
+use std::sync::OnceLock;
+
+use super::{Error, InstanceDetector, InstanceId, boot_id, listener};
+
+/// Observes the listeners on one port in the pod's network namespace.
+#[derive(Debug)]
+pub struct KernelDetector {
+    port: u16,
+    /// Cached, since it cannot change while the process runs.
+    boot: OnceLock<String>,
+}
+
+impl KernelDetector {
+    /// Watches the application's port.
+    #[must_use]
+    pub fn new(port: u16) -> Self {
+        Self { port, boot: OnceLock::new() }
+    }
+
+    fn boot(&self) -> Result<String, Error> {
+        if let Some(boot) = self.boot.get() {
+            return Ok(boot.clone());
+        }
+        let boot = boot_id::id()?;
+        Ok(self.boot.get_or_init(|| boot).clone())
+    }
+}
+
+impl InstanceDetector for KernelDetector {
+    fn current(&self) -> Result<Option<InstanceId>, Error> {
+        let listeners = listener::inodes(self.port)?;
+        if listeners.is_empty() {
+            return Ok(None);
+        }
+        Ok(Some(InstanceId { boot: self.boot()?, listeners }))
+    }
+
+    fn boot(&self) -> Result<String, Error> {
+        Self::boot(self)
+    }
+}

@@ -1,0 +1,258 @@
+//! Decides from the journal and the current listeners whether the application's state is known, and how to
+//! recover if it is not. No I/O.
+
+use decree_wire::heartbeat::CallsFor;
+use decree_wire::position::Position;
+use decree_wire::probe::Restart;
+
+use super::{Error, InstanceId};
+
+/// What the journal records about the application.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RecordedState {
+    /// The instance that holds the applied commands, or `None` if nothing has been applied.
+    pub life: Option<InstanceId>,
+    /// A delivery that started but has no recorded result.
+    pub begun: Option<PendingDelivery>,
+    /// The state is dirty: data from before a reboot may remain, and the journal that described it is gone.
+    pub haunted: bool,
+    /// Why the instance's state no longer matches the log, if it does not.
+    pub lost: Option<String>,
+}
+
+/// A delivery that started but has no recorded result.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PendingDelivery {
+    /// The command's position.
+    pub position: Position,
+    /// The instance that it was sent to.
+    pub life: InstanceId,
+    /// The settings declare the command safe to deliver twice.
+    pub idempotent: bool,
+}
+
+/// An observation of the application's port.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Observation {
+    /// Nothing is listening: the application has exited or not started yet.
+    Nobody,
+    /// This instance is listening.
+    Life(InstanceId),
+    /// The instance could not be identified.
+    Hidden,
+}
+
+impl Observation {
+    /// Converts the result of [`Life::current`](super::InstanceDetector::current), logging any error.
+    #[must_use]
+    pub fn of(current: Result<Option<InstanceId>, Error>) -> Self {
+        match current {
+            Ok(Some(life)) => Self::Life(life),
+            Ok(None) => Self::Nobody,
+            Err(error) => {
+                tracing::warn!(%error, "cannot identify the application; a reconnect counts as a restart");
+                Self::Hidden
+            }
+        }
+    }
+}
+
+/// Whether the application's state is known; if not, why.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// The state reflects exactly the applied entries, or will once the application is listening.
+    Known,
+    /// A new, empty instance has replaced the one that held the applied commands.
+    New(String),
+    /// The instance whose state is or may be wrong is still listening.
+    Alive(String),
+    /// That instance has stopped, and its successor is not listening yet.
+    Gone(String),
+    /// It is impossible to tell whether the application restarted.
+    Hidden(String),
+}
+
+/// Compares an observation with the journal.
+#[must_use]
+pub fn verdict(standing: &RecordedState, seen: &Observation) -> Verdict {
+    if standing.haunted {
+        return Verdict::New(
+            "the machine rebooted, and data that the application wrote earlier may remain".into(),
+        );
+    }
+    if let Some(begun) = &standing.begun {
+        let why = format!(
+            "the delivery of position {} is in doubt, so the application may or may not have processed it",
+            begun.position
+        );
+        // Redelivery cannot fix an instance that holds entries which the log has lost.
+        let again = begun.idempotent && standing.lost.is_none();
+        return match seen {
+            Observation::Life(now) if *now == begun.life && again => Verdict::Known,
+            Observation::Life(now) if now.succeeds(&begun.life) => Verdict::New(why),
+            // The original instance was never identified, so no later one can be proven different.
+            Observation::Life(_) if begun.life.is_unseen() => Verdict::Hidden(why),
+            Observation::Life(_) => Verdict::Alive(why),
+            Observation::Nobody => Verdict::Gone(why),
+            Observation::Hidden => Verdict::Hidden(why),
+        };
+    }
+    if let (Some(why), Some(life)) = (&standing.lost, &standing.life) {
+        let why = why.clone();
+        return match seen {
+            Observation::Life(now) if now.succeeds(life) => Verdict::New(why),
+            Observation::Life(_) if life.is_unseen() => Verdict::Hidden(why),
+            Observation::Life(_) => Verdict::Alive(why),
+            Observation::Nobody => Verdict::Gone(why),
+            Observation::Hidden => Verdict::Hidden(why),
+        };
+    }
+    match (&standing.life, seen) {
+        // Nothing has been applied, so every instance is equally empty.
+        (None, _) => Verdict::Known,
+        (Some(life), Observation::Life(now)) if life == now => Verdict::Known,
+        (Some(life), Observation::Life(now)) if now.succeeds(life) => Verdict::New(format!(
+            "the application restarted and lost its applied commands ({life} before, {now} now)"
+        )),
+        (Some(life), Observation::Life(_)) if life.is_unseen() => Verdict::Hidden(String::from(
+            "the instance that received the applied commands was never identified, so a restart cannot \
+             be ruled out",
+        )),
+        (Some(life), Observation::Life(now)) => Verdict::Alive(format!(
+            "only some of the application's listening sockets changed ({life} before, {now} now)"
+        )),
+        // The next connection will show which instance it is.
+        (Some(_), Observation::Nobody) => Verdict::Known,
+        (Some(_), Observation::Hidden) => Verdict::Hidden(String::from(
+            "the connection to the application was lost, and restarts cannot be detected on this machine",
+        )),
+    }
+}
+
+/// The action to take on a verdict.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Recovery {
+    /// The next command may be delivered.
+    GoOn,
+    /// The application is empty. Replay the log, for the given reason.
+    Rebuild(String),
+    /// Wait for the next instance to listen.
+    Wait(String),
+    /// Kubernetes must first restart the container or replace the pod.
+    Call(CallsFor, String),
+}
+
+/// Chooses the action for `verdict`. `restart` says what must be restarted to reset the application's state.
+#[must_use]
+pub fn plan_recovery(verdict: Verdict, restart: Restart) -> Recovery {
+    match (verdict, restart) {
+        (Verdict::Known, _) => Recovery::GoOn,
+        (Verdict::New(why), Restart::Container) => Recovery::Rebuild(why),
+        (Verdict::Alive(why), Restart::Container) => Recovery::Call(CallsFor::ContainerRestart, why),
+        (Verdict::Gone(why), Restart::Container) => Recovery::Wait(why),
+        // A container restart would be undetectable too.
+        (Verdict::Hidden(why), _) => Recovery::Call(CallsFor::Eviction, why),
+        (Verdict::New(why) | Verdict::Alive(why) | Verdict::Gone(why), Restart::Pod) => {
+            Recovery::Call(CallsFor::Eviction, why)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    fn life(inodes: &[u32]) -> InstanceId {
+        InstanceId { boot: "b".into(), listeners: BTreeSet::from_iter(inodes.iter().copied()) }
+    }
+
+    fn seen(inodes: &[u32]) -> Observation {
+        Observation::Life(life(inodes))
+    }
+
+    #[test]
+    fn any_life_will_do_before_the_first_command() {
+        let standing = RecordedState::default();
+        for now in [seen(&[1]), Observation::Hidden, Observation::Nobody] {
+            assert_eq!(verdict(&standing, &now), Verdict::Known);
+        }
+        let haunted = RecordedState { haunted: true, ..standing };
+        assert!(matches!(verdict(&haunted, &seen(&[1])), Verdict::New(_)));
+    }
+
+    #[test]
+    fn after_it_only_the_same_life() {
+        let standing = RecordedState { life: Some(life(&[1])), ..RecordedState::default() };
+        assert_eq!(verdict(&standing, &seen(&[1])), Verdict::Known);
+        assert_eq!(verdict(&standing, &Observation::Nobody), Verdict::Known);
+        assert!(matches!(verdict(&standing, &seen(&[2])), Verdict::New(_)));
+        assert!(matches!(verdict(&standing, &Observation::Hidden), Verdict::Hidden(_)));
+    }
+
+    #[test]
+    fn a_life_of_which_a_part_goes_on_is_not_empty() {
+        let standing = RecordedState { life: Some(life(&[1, 2])), ..RecordedState::default() };
+        for now in [&[1][..], &[2, 3], &[1, 2, 3]] {
+            assert!(matches!(verdict(&standing, &seen(now)), Verdict::Alive(_)), "{now:?}");
+        }
+        let hidden = RecordedState { life: Some(InstanceId::unseen()), ..RecordedState::default() };
+        // It may be the same instance, and a container restart could never prove otherwise, so the pod must
+        // be replaced.
+        assert!(matches!(verdict(&hidden, &seen(&[1])), Verdict::Hidden(_)));
+        let begun = PendingDelivery { position: Position(3), life: InstanceId::unseen(), idempotent: false };
+        let doubt = RecordedState { begun: Some(begun), ..RecordedState::default() };
+        assert!(matches!(verdict(&doubt, &seen(&[1])), Verdict::Hidden(_)));
+        let boot = InstanceId { boot: "c".into(), ..life(&[1]) };
+        assert!(matches!(verdict(&standing, &Observation::Life(boot)), Verdict::New(_)));
+    }
+
+    #[test]
+    fn a_delivery_begun_and_not_ended_is_in_doubt_until_another_life() {
+        let begun = |idempotent| PendingDelivery { position: Position(3), life: life(&[1]), idempotent };
+        let standing = RecordedState { begun: Some(begun(false)), ..RecordedState::default() };
+        assert!(matches!(verdict(&standing, &seen(&[1])), Verdict::Alive(_)));
+        assert!(matches!(verdict(&standing, &Observation::Nobody), Verdict::Gone(_)));
+        assert!(matches!(verdict(&standing, &seen(&[2])), Verdict::New(_)));
+        let harmless = RecordedState { begun: Some(begun(true)), ..RecordedState::default() };
+        assert_eq!(verdict(&harmless, &seen(&[1])), Verdict::Known);
+        assert!(matches!(verdict(&harmless, &seen(&[2])), Verdict::New(_)));
+    }
+
+    #[test]
+    fn a_life_that_holds_what_is_lost_has_to_end() {
+        let standing =
+            RecordedState { life: Some(life(&[1])), lost: Some("lost".into()), ..RecordedState::default() };
+        assert!(matches!(verdict(&standing, &seen(&[1])), Verdict::Alive(_)));
+        assert!(matches!(verdict(&standing, &Observation::Nobody), Verdict::Gone(_)));
+        assert!(matches!(verdict(&standing, &seen(&[2])), Verdict::New(_)));
+        let begun = PendingDelivery { position: Position(3), life: life(&[1]), idempotent: true };
+        let doubt = RecordedState { begun: Some(begun), ..standing.clone() };
+        assert!(matches!(verdict(&doubt, &seen(&[1])), Verdict::Alive(_)), "redelivery cannot fix it");
+        assert!(matches!(verdict(&doubt, &seen(&[2])), Verdict::New(_)));
+        let nothing = RecordedState { life: None, ..standing };
+        assert_eq!(verdict(&nothing, &seen(&[1])), Verdict::Known, "nothing was ever applied to it");
+    }
+
+    #[test]
+    fn what_outlives_the_container_is_left_to_the_cluster() {
+        use CallsFor::{ContainerRestart, Eviction};
+        let why = String::new;
+        let of = |verdict, restart| match plan_recovery(verdict, restart) {
+            Recovery::Call(what, _) => Some(what),
+            Recovery::GoOn | Recovery::Rebuild(_) | Recovery::Wait(_) => None,
+        };
+        for (verdict, container, pod) in [
+            (Verdict::Known, None, None),
+            (Verdict::New(why()), None, Some(Eviction)),
+            (Verdict::Gone(why()), None, Some(Eviction)),
+            (Verdict::Alive(why()), Some(ContainerRestart), Some(Eviction)),
+            (Verdict::Hidden(why()), Some(Eviction), Some(Eviction)),
+        ] {
+            assert_eq!(of(verdict.clone(), Restart::Container), container, "{verdict:?}");
+            assert_eq!(of(verdict.clone(), Restart::Pod), pod, "{verdict:?}");
+        }
+        assert_eq!(plan_recovery(Verdict::New(why()), Restart::Container), Recovery::Rebuild(why()));
+    }
+}

@@ -1,0 +1,5 @@
+//! The ordering backends. Each implements [`Log`](crate::log::Log) and carries the agents' heartbeats.
+
+pub mod heartbeat;
+pub mod kafka;
+pub mod raft;

@@ -1,0 +1,178 @@
+//! The Kafka backend: a log on a single-partition topic.
+//!
+//! The broker assigns the order. Readers assign the partition directly, so there are no consumer group
+//! rebalances.
+
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use decree_kafka::{Admin, Connection, Producer, ProducerSettings, ReaderSettings};
+use decree_wire::entry::Entry;
+use decree_wire::position::{Incarnation, Position};
+use decree_wire::record;
+
+use crate::log::failures::{BlockedOperations, Operation};
+use crate::log::{Batch, EntryFingerprint, Error, Log, NewEntry, Reader, StoredEntry};
+
+mod convert;
+mod error;
+pub mod heartbeat;
+
+/// Timeout for admin requests to the brokers.
+const ADMIN_TIMEOUT: Duration = Duration::from_secs(5);
+/// Size limits of one read batch.
+const BATCH_RECORDS: usize = 500;
+const BATCH_BYTES: usize = 1 << 20;
+
+/// The topic and client settings of a Kafka log.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// How to connect to the brokers.
+    pub connection: Connection,
+    /// The engine's topic.
+    pub topic: String,
+    /// The consumer group that offsets are committed to, for monitoring only:
+    /// `decree.<namespace>.<engine>.<pod>`.
+    pub group: String,
+    /// Records authentication, authorization and TLS failures.
+    pub refusals: BlockedOperations,
+}
+
+/// A [`Log`] backed by a Kafka topic.
+#[derive(Debug)]
+pub struct KafkaLog {
+    settings: Settings,
+    admin: Admin,
+    producer: Producer,
+    /// The most recently fetched topic ID. Readers are pinned to it.
+    id: Mutex<Option<String>>,
+}
+
+impl KafkaLog {
+    /// Creates the clients. They connect in the background, so this succeeds while the brokers are
+    /// unavailable. Must be called inside a Tokio runtime.
+    ///
+    /// # Errors
+    /// Fails if the settings are invalid.
+    pub fn new(settings: Settings) -> Result<Self, Error> {
+        let admin = Admin::open(&settings.connection, ADMIN_TIMEOUT).map_err(error::error)?;
+        let producer =
+            Producer::open(&settings.connection, &ProducerSettings::default()).map_err(error::error)?;
+        Ok(Self { settings, admin, producer, id: Mutex::new(None) })
+    }
+
+    /// Returns the producer so that other writers to the same brokers can share its threads and buffers.
+    #[must_use]
+    pub fn producer(&self) -> Producer {
+        self.producer.clone()
+    }
+
+    fn known(&self) -> Option<String> {
+        self.id.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    async fn id(&self) -> Result<String, Error> {
+        let topic = &self.settings.topic;
+        let found = self.admin.topic(topic).await.map_err(error::error)?;
+        let found = found.ok_or_else(|| {
+            Error::Missing(format!("topic {topic} was not found on {}", self.settings.connection.brokers()))
+        })?;
+        *self.id.lock().unwrap_or_else(PoisonError::into_inner) = Some(found.id.clone());
+        Ok(found.id)
+    }
+}
+
+#[async_trait]
+impl Log for KafkaLog {
+    async fn append(&self, entry: &NewEntry) -> Result<Position, Error> {
+        let record = convert::to_kafka(entry.record()?);
+        let sent = self.producer.send(&self.settings.topic, &record).await;
+        // Other failures say nothing about permissions, so they leave the recorded state unchanged.
+        match &sent {
+            Ok(_) => self.settings.refusals.note(Operation::Append, None),
+            Err(error) => {
+                error::refused(error, |why| self.settings.refusals.note(Operation::Append, Some(why)))
+            }
+        }
+        let sent = sent.map_err(error::error)?;
+        // The record was delivered, but a broker that deduplicated a retry may not return the original
+        // offset.
+        convert::position(sent.offset).map_err(|error| Error::Unknown(error.to_string()))
+    }
+
+    async fn read(&self, from: Position) -> Result<Box<dyn Reader>, Error> {
+        let id = match self.known() {
+            Some(id) => id,
+            None => self.id().await?,
+        };
+        let Settings { connection, topic, group, refusals } = &self.settings;
+        let settings = ReaderSettings::new(topic, convert::offset(from)?, group).of_incarnation(id);
+        let reader = decree_kafka::Reader::open(connection, settings).map_err(error::error)?;
+        Ok(Box::new(KafkaReader { reader, refusals: refusals.clone(), fails: false }))
+    }
+
+    async fn earliest(&self) -> Result<Position, Error> {
+        let watermarks = self.admin.watermarks(&self.settings.topic).await.map_err(error::error)?;
+        convert::position(watermarks.low)
+    }
+
+    async fn head(&self) -> Result<Position, Error> {
+        let watermarks = self.admin.watermarks(&self.settings.topic).await.map_err(error::error)?;
+        convert::position(watermarks.high)
+    }
+
+    async fn incarnation(&self) -> Result<Incarnation, Error> {
+        self.id().await.map(Incarnation)
+    }
+
+    async fn trim(&self, before: Position) -> Result<(), Error> {
+        let offset = convert::offset(before)?;
+        self.admin.trim(&self.settings.topic, offset).await.map_err(error::error)?;
+        Ok(())
+    }
+}
+
+#[derive(Debug)]
+struct KafkaReader {
+    reader: decree_kafka::Reader,
+    refusals: BlockedOperations,
+    /// Whether the last offset commit failed.
+    fails: bool,
+}
+
+#[async_trait]
+impl Reader for KafkaReader {
+    async fn next(&mut self, wait: Duration) -> Result<Batch, Error> {
+        let fetched = self.reader.next(BATCH_RECORDS, BATCH_BYTES, wait).await;
+        if let Some(error) = self.reader.uncommitted() {
+            self.fails = true;
+            error::refused(&error, |why| self.refusals.note(Operation::Commit, Some(why)));
+        }
+        let fetched = fetched.map_err(error::error)?;
+        let entries = fetched.records.into_iter().map(stored).collect::<Result<_, _>>()?;
+        // An open transaction from any producer holds the last stable offset below the real end of the log.
+        let end = fetched.end.map(|end| self.reader.head().map_or(end, |head| head.max(end)));
+        let end = end.map(convert::position).transpose()?;
+        Ok(Batch { entries, next: convert::position(fetched.next)?, end })
+    }
+
+    async fn commit(&mut self, next: Position) -> Result<(), Error> {
+        // Only failures are reported. Commits are a second apart, so no failure since the last one means
+        // success.
+        if !std::mem::take(&mut self.fails) {
+            self.refusals.note(Operation::Commit, None);
+        }
+        self.reader.commit(convert::offset(next)?).map_err(error::error)
+    }
+}
+
+fn stored(record: decree_kafka::Record) -> Result<StoredEntry, Error> {
+    let position = convert::position(record.offset)?;
+    let (log_time, leader_epoch) = (record.timestamp, record.leader_epoch);
+    let record = convert::from_kafka(record);
+    Ok(StoredEntry {
+        mark: EntryFingerprint::of(&record, log_time, leader_epoch),
+        entry: Entry { position, log_time, body: record::decode(&record) },
+    })
+}

@@ -1,0 +1,44 @@
+//! Publishes heartbeats to the engine's Kafka heartbeat topic, sharing the producer with proposals.
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use decree_kafka::{NewRecord, Producer};
+use decree_wire::heartbeat::Heartbeat;
+
+use crate::backend::heartbeat::Publish;
+use crate::log::failures::{BlockedOperations, Operation};
+
+/// Publishes heartbeats to a Kafka topic.
+#[derive(Debug)]
+pub struct TopicPublisher {
+    producer: Producer,
+    name: String,
+    refusals: BlockedOperations,
+}
+
+impl TopicPublisher {
+    /// Creates a publisher for the topic `name`.
+    #[must_use]
+    pub fn new(producer: Producer, name: String, refusals: BlockedOperations) -> Self {
+        Self { producer, name, refusals }
+    }
+}
+
+#[async_trait]
+impl Publish for TopicPublisher {
+    async fn publish(&self, heartbeat: &Heartbeat) -> Result<(), String> {
+        let value =
+            serde_json::to_vec(heartbeat).map_err(|error| format!("cannot encode the heartbeat: {error}"))?;
+        let record = NewRecord {
+            key: Some(Bytes::copy_from_slice(heartbeat.pod.as_bytes())),
+            value: Some(value.into()),
+            ..NewRecord::default()
+        };
+        let sent = self.producer.send(&self.name, &record).await;
+        let refused = matches!(sent, Err(decree_kafka::Error::Unauthorized { .. }));
+        if refused || sent.is_ok() {
+            self.refusals.note(Operation::Heartbeat, sent.as_ref().err().map(ToString::to_string));
+        }
+        sent.map(drop).map_err(|error| error.to_string())
+    }
+}

@@ -1,0 +1,230 @@
+//! Batches appends on any member and routes them to the current leader.
+//!
+//! ```text
+//!   append ─▶ bounded queue ─▶ batches, a few in flight ─▶ append locally, or forward to the leader
+//!      ▲                                                                   │
+//!      └──────── index or error ◀── retry if definitely not appended ◀─────┘
+//! ```
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use super::node::{Leader, RaftNode};
+use super::sequencer::{self, Sequencer};
+use super::transport::rpc::{self, ProposeResult, RpcRequest, RpcResponse};
+use super::types::{Member, MemberId};
+use crate::log::Error;
+
+/// Queue capacity, in entries and in KiB.
+const QUEUE_ENTRIES: usize = 4096;
+const QUEUE_KIB: usize = 64 << 10;
+/// Size limits of one batch, in entries and in bytes.
+const BATCH_ENTRIES: usize = 1024;
+const BATCH_BYTES: usize = 1 << 20;
+/// Maximum number of batches in flight.
+const MAX_IN_FLIGHT: usize = 8;
+/// How long an entry waits for a leader to accept it.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
+/// Allowance for the round trip to the leader, on top of the leader's own timeout.
+const ROUND_TRIP: Duration = Duration::from_secs(1);
+
+/// A queued entry.
+#[derive(Debug)]
+struct PendingAppend {
+    record: Bytes,
+    /// The deadline after which the entry is no longer retried.
+    until: Instant,
+    answer: oneshot::Sender<Result<u64, Error>>,
+    _room: OwnedSemaphorePermit,
+}
+
+/// A handle for submitting appends.
+#[derive(Clone, Debug)]
+pub struct Handle {
+    queue: mpsc::Sender<PendingAppend>,
+    room: Arc<Semaphore>,
+}
+
+impl Handle {
+    /// Appends a record and returns its Raft index once it is committed.
+    ///
+    /// # Errors
+    /// See [`crate::log::Log::append`].
+    pub async fn append(&self, record: Bytes) -> Result<u64, Error> {
+        let kib = u32::try_from(record.len() / 1024 + 1).unwrap_or(u32::MAX);
+        let room = self.room.clone().try_acquire_many_owned(kib).map_err(|_| Error::Full)?;
+        let (answer, answered) = oneshot::channel();
+        let until = Instant::now() + RETRY_TIMEOUT;
+        let waiting = PendingAppend { record, until, answer, _room: room };
+        self.queue.try_send(waiting).map_err(|error| match error {
+            mpsc::error::TrySendError::Full(_) => Error::Full,
+            mpsc::error::TrySendError::Closed(_) => Error::Unreachable("this member has shut down".into()),
+        })?;
+        answered
+            .await
+            .unwrap_or_else(|_| Err(Error::Unknown("this member shut down during the append".into())))
+    }
+}
+
+/// The task that groups queued entries into batches.
+#[derive(Debug)]
+pub struct AppendBatcher {
+    local: Arc<RaftNode>,
+    order: Arc<Sequencer>,
+    queue: mpsc::Receiver<PendingAppend>,
+}
+
+impl AppendBatcher {
+    /// Creates the task and its handle.
+    #[must_use]
+    pub fn new(local: Arc<RaftNode>, order: Arc<Sequencer>) -> (Self, Handle) {
+        let (sender, queue) = mpsc::channel(QUEUE_ENTRIES);
+        let handle = Handle { queue: sender, room: Arc::new(Semaphore::new(QUEUE_KIB)) };
+        (Self { local, order, queue }, handle)
+    }
+
+    /// Runs until `stop` is canceled. Pending appends then fail with [`Error::Unknown`].
+    pub async fn run(mut self, stop: CancellationToken) {
+        let mut frames = JoinSet::new();
+        loop {
+            let first = tokio::select! {
+                biased;
+                () = stop.cancelled() => return,
+                first = self.queue.recv() => first,
+            };
+            let Some(first) = first else { return };
+            while frames.len() >= MAX_IN_FLIGHT {
+                tokio::select! {
+                    biased;
+                    () = stop.cancelled() => return,
+                    _ = frames.join_next() => {}
+                }
+            }
+            while frames.try_join_next().is_some() {}
+            let mut bytes = first.record.len();
+            let mut waiting = vec![first];
+            while waiting.len() < BATCH_ENTRIES
+                && bytes < BATCH_BYTES
+                && let Ok(next) = self.queue.try_recv()
+            {
+                bytes += next.record.len();
+                waiting.push(next);
+            }
+            let frame = AppendBatch { local: self.local.clone(), order: self.order.clone(), waiting };
+            frames.spawn(frame.run());
+        }
+    }
+}
+
+/// A batch of entries that are proposed together.
+struct AppendBatch {
+    local: Arc<RaftNode>,
+    order: Arc<Sequencer>,
+    waiting: Vec<PendingAppend>,
+}
+
+/// The result of proposing a batch.
+enum Outcome {
+    /// One result per entry.
+    Answers(Vec<ProposeResult>),
+    /// No entry was appended, so a retry is safe.
+    NotOrdered(String),
+    /// The entries may or may not have been appended.
+    Unknown(String),
+}
+
+impl AppendBatch {
+    async fn run(mut self) {
+        let mut why = String::from("the group has no leader");
+        loop {
+            let now = Instant::now();
+            let (late, waiting) = std::mem::take(&mut self.waiting)
+                .into_iter()
+                .filter(|waiting| !waiting.answer.is_closed())
+                .partition(|waiting| waiting.until <= now);
+            self.waiting = waiting;
+            fail_expired(late, &why);
+            if self.waiting.is_empty() {
+                return;
+            }
+            let records = self.waiting.iter().map(|waiting| waiting.record.clone()).collect();
+            let outcome = match self.local.leader() {
+                Leader::Me => Outcome::Answers(self.order.all(records).await),
+                Leader::Other(id, member) => self.propose((id, &member), records).await,
+                Leader::Unknown => Outcome::NotOrdered("the group has no leader".into()),
+            };
+            match outcome {
+                Outcome::Answers(answers) => self.answer(answers),
+                Outcome::Unknown(why) => {
+                    return self
+                        .waiting
+                        .into_iter()
+                        .for_each(|w| _ = w.answer.send(Err(Error::Unknown(why.clone()))));
+                }
+                Outcome::NotOrdered(news) => why = news,
+            }
+            if self.waiting.is_empty() {
+                return;
+            }
+            self.local.glance().await;
+        }
+    }
+
+    /// Sends each result to its caller, and keeps the entries that need a retry.
+    fn answer(&mut self, answers: Vec<ProposeResult>) {
+        let waiting = std::mem::take(&mut self.waiting);
+        for (waiting, proposed) in waiting.into_iter().zip(answers) {
+            let result = match proposed {
+                ProposeResult::Ordered(index) => Ok(index),
+                ProposeResult::NoRoom(why) => Err(Error::Unreachable(why)),
+                ProposeResult::Full => Err(Error::Full),
+                ProposeResult::Unknown(why) => Err(Error::Unknown(why)),
+                ProposeResult::NotLeader => {
+                    self.waiting.push(waiting);
+                    continue;
+                }
+            };
+            // The caller may have stopped waiting.
+            let _ = waiting.answer.send(result);
+        }
+    }
+
+    async fn propose(&self, to: (MemberId, &Member), records: Vec<Bytes>) -> Outcome {
+        let count = records.len();
+        let asked = self.local.ask(to, RpcRequest::Propose(records), sequencer::COMMIT_TIMEOUT + ROUND_TRIP);
+        let answer = tokio::select! {
+            biased;
+            answer = asked => answer,
+            () = left(&self.local, to.0) => {
+                return Outcome::Unknown(format!("{} lost leadership before responding", to.1.agent));
+            }
+        };
+        match answer {
+            Ok(RpcResponse::Propose(answers)) if answers.len() == count => Outcome::Answers(answers),
+            Ok(other) => Outcome::Unknown(format!("unexpected response from {}: {other:?}", to.1.agent)),
+            Err(error @ (rpc::Error::NotSent(_) | rpc::Error::Refused(_))) => {
+                Outcome::NotOrdered(format!("{}: {error}", to.1.agent))
+            }
+            Err(error @ rpc::Error::NoAnswer(_)) => Outcome::Unknown(format!("{}: {error}", to.1.agent)),
+        }
+    }
+}
+
+fn fail_expired(late: Vec<PendingAppend>, why: &str) {
+    for waiting in late {
+        let _ =
+            waiting.answer.send(Err(Error::Unreachable(format!("{why} (retried for {RETRY_TIMEOUT:?})"))));
+    }
+}
+
+/// Waits until another member becomes leader, plus a short grace period for an in-flight response.
+async fn left(local: &RaftNode, leader: MemberId) {
+    local.succeeded(leader).await;
+    tokio::time::sleep(ROUND_TRIP / 10).await;
+}

@@ -1,0 +1,258 @@
+//! The binary encoding of Raft entry payloads.
+//!
+//! A record is encoded once by the proposer and stays opaque until a reader decodes it. The leader also
+//! appends ingest and publish progress, which only members see.
+//!
+//! ```text
+//!   1 · record                                    record = value · header count · (name · value)…
+//!   2 · index u64                                 text   = length · bytes
+//!   3 · number u64 · offset u64 · topic · record  value  = length + 1 · bytes, or 0 if absent
+//! ```
+//!
+//! Integers are big-endian, and `u32` unless marked otherwise.
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use decree_wire::record::Record;
+use xxhash_rust::xxh3::xxh3_64;
+
+const RECORD: u8 = 1;
+const PUBLISHED: u8 = 2;
+const INGESTED: u8 = 3;
+
+/// A decoded entry payload.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum DecodedPayload {
+    /// A record proposed by a member.
+    Record(Record),
+    /// A record ingested from the proposals topic.
+    Ingested(Ingested, Record),
+    /// A marker that all entries before this Raft index are on the decisions topic.
+    Published(u64),
+}
+
+/// The origin of a record ingested from the proposals topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Ingested {
+    /// The sequence number: how many proposals were ingested before it. An out-of-sequence record is dropped.
+    pub number: u64,
+    /// The topic ID.
+    pub topic: String,
+    /// The record's offset in the topic.
+    pub offset: u64,
+}
+
+/// An entry payload's type and metadata, without the record.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// See [`DecodedPayload::Record`].
+    Record,
+    /// See [`DecodedPayload::Ingested`]. Includes the record's [checksum](sum).
+    Ingested(Ingested, u64),
+    /// See [`DecodedPayload::Published`].
+    Published(u64),
+}
+
+/// The payload is malformed or uses a format that this version does not support.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("decode a record: {0}")]
+pub struct Error(String);
+
+/// Encodes a record.
+#[must_use]
+pub fn encode_record(record: &Record) -> Bytes {
+    let mut out = BytesMut::with_capacity(1 + size(record));
+    out.put_u8(RECORD);
+    put_record(&mut out, record);
+    out.freeze()
+}
+
+/// Encodes a record ingested from the proposals topic.
+#[must_use]
+pub fn encode_ingested(of: &Ingested, record: &Record) -> Bytes {
+    let Ingested { number, topic, offset } = of;
+    let mut out = BytesMut::with_capacity(21 + topic.len() + size(record));
+    out.put_u8(INGESTED);
+    out.put_u64(*number);
+    out.put_u64(*offset);
+    put_text(&mut out, topic);
+    put_record(&mut out, record);
+    out.freeze()
+}
+
+/// Encodes a marker that all entries before this Raft index are on the decisions topic.
+#[must_use]
+pub fn encode_published(index: u64) -> Bytes {
+    let mut out = BytesMut::with_capacity(9);
+    out.put_u8(PUBLISHED);
+    out.put_u64(index);
+    out.freeze()
+}
+
+/// Returns a record's XXH3 checksum, used to recognize it later.
+#[must_use]
+pub fn sum(record: &Record) -> u64 {
+    let mut out = BytesMut::with_capacity(size(record));
+    put_record(&mut out, record);
+    xxh3_64(&out)
+}
+
+/// Decodes a payload. The record's values share memory with `bytes`.
+///
+/// # Errors
+/// Fails if the payload is malformed or its format is unsupported.
+pub fn open(mut bytes: Bytes) -> Result<DecodedPayload, Error> {
+    let sealed = match take_kind(&mut bytes)? {
+        Kind::Record => DecodedPayload::Record(take_record(&mut bytes)?),
+        Kind::Ingested(of, _) => DecodedPayload::Ingested(of, take_record(&mut bytes)?),
+        Kind::Published(index) => DecodedPayload::Published(index),
+    };
+    if bytes.is_empty() { Ok(sealed) } else { Err(Error("unexpected trailing bytes".into())) }
+}
+
+/// Decodes only the payload's type and metadata.
+///
+/// # Errors
+/// Fails if the metadata is malformed or the format is unsupported.
+pub fn kind(bytes: &Bytes) -> Result<Kind, Error> {
+    take_kind(&mut bytes.clone())
+}
+
+fn take_kind(bytes: &mut Bytes) -> Result<Kind, Error> {
+    match bytes.try_get_u8().map_err(|_| Error("the payload is empty".into()))? {
+        RECORD => Ok(Kind::Record),
+        PUBLISHED => Ok(Kind::Published(take_u64(bytes)?)),
+        INGESTED => {
+            let (number, offset) = (take_u64(bytes)?, take_u64(bytes)?);
+            let of = Ingested { number, topic: take_text(bytes)?, offset };
+            Ok(Kind::Ingested(of, xxh3_64(bytes)))
+        }
+        other => Err(Error(format!("format {other} is not supported by this version"))),
+    }
+}
+
+fn size(record: &Record) -> usize {
+    let text: usize =
+        record.headers.iter().map(|(n, v)| n.len() + 8 + v.as_ref().map_or(0, Bytes::len)).sum();
+    8 + text + record.value.as_ref().map_or(0, Bytes::len)
+}
+
+fn put_record(out: &mut BytesMut, record: &Record) {
+    put_value(out, record.value.as_ref());
+    out.put_u32(length(record.headers.len()));
+    for (name, value) in &record.headers {
+        put_text(out, name);
+        put_value(out, value.as_ref());
+    }
+}
+
+fn take_record(bytes: &mut Bytes) -> Result<Record, Error> {
+    let value = take_value(bytes)?;
+    let count = number(bytes)?;
+    let mut headers = Vec::with_capacity(count.min(64));
+    for _ in 0..count {
+        headers.push((take_text(bytes)?, take_value(bytes)?));
+    }
+    Ok(Record { value, headers })
+}
+
+fn put_text(out: &mut BytesMut, text: &str) {
+    out.put_u32(length(text.len()));
+    out.put_slice(text.as_bytes());
+}
+
+fn take_text(bytes: &mut Bytes) -> Result<String, Error> {
+    let length = number(bytes)?;
+    let text = take(bytes, length)?;
+    Ok(std::str::from_utf8(&text).map_err(|_| Error("a name is not valid UTF-8".into()))?.to_owned())
+}
+
+fn take_u64(bytes: &mut Bytes) -> Result<u64, Error> {
+    bytes.try_get_u64().map_err(|_| Error("the payload is truncated".into()))
+}
+
+fn length(of: usize) -> u32 {
+    u32::try_from(of).expect("invariant: a record is far below 4 GiB")
+}
+
+fn put_value(out: &mut BytesMut, value: Option<&Bytes>) {
+    match value {
+        None => out.put_u32(0),
+        Some(value) => {
+            out.put_u32(length(value.len() + 1));
+            out.put_slice(value);
+        }
+    }
+}
+
+fn number(bytes: &mut Bytes) -> Result<usize, Error> {
+    let number = bytes.try_get_u32().map_err(|_| Error("the payload is truncated".into()))?;
+    usize::try_from(number).map_err(|error| Error(error.to_string()))
+}
+
+fn take(bytes: &mut Bytes, length: usize) -> Result<Bytes, Error> {
+    if bytes.len() < length {
+        Err(Error("the payload is truncated".into()))
+    } else {
+        Ok(bytes.split_to(length))
+    }
+}
+
+fn take_value(bytes: &mut Bytes) -> Result<Option<Bytes>, Error> {
+    match number(bytes)? {
+        0 => Ok(None),
+        length => take(bytes, length - 1).map(Some),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn record() -> Record {
+        let headers = vec![
+            ("ce_id".into(), Some(Bytes::from_static(b"7"))),
+            ("ce_id".into(), None),
+            (String::new(), Some(Bytes::new())),
+        ];
+        Record { value: Some(Bytes::from_static(b"payload")), headers }
+    }
+
+    fn all() -> Vec<(Bytes, DecodedPayload)> {
+        let of = Ingested { number: 7, topic: "dGhlIHRvcGlj".into(), offset: u64::MAX };
+        let records = [record(), Record::default(), Record { value: Some(Bytes::new()), headers: vec![] }];
+        let mut all = vec![(encode_published(1 << 40), DecodedPayload::Published(1 << 40))];
+        for record in records {
+            all.push((encode_ingested(&of, &record), DecodedPayload::Ingested(of.clone(), record.clone())));
+            all.push((encode_record(&record), DecodedPayload::Record(record)));
+        }
+        all
+    }
+
+    #[test]
+    fn what_was_sealed_comes_back_as_it_was() {
+        for (bytes, sealed) in all() {
+            let kind = kind(&bytes).unwrap();
+            let same = match (&sealed, kind) {
+                (DecodedPayload::Record(_), Kind::Record) => true,
+                (DecodedPayload::Ingested(of, record), Kind::Ingested(found, known)) => {
+                    *of == found && known == sum(record)
+                }
+                (DecodedPayload::Published(of), Kind::Published(found)) => *of == found,
+                _ => false,
+            };
+            assert!(same, "{sealed:?}");
+            assert_eq!(open(bytes), Ok(sealed));
+        }
+    }
+
+    #[test]
+    fn what_is_cut_or_goes_on_or_is_of_another_format_is_an_error() {
+        for (whole, _) in all() {
+            for end in 0..whole.len() {
+                assert!(open(whole.slice(..end)).is_err(), "cut to {end}");
+            }
+            assert!(open([&whole[..], b"x"].concat().into()).is_err());
+            assert!(open([b"\x09", &whole[1..]].concat().into()).is_err());
+        }
+    }
+}

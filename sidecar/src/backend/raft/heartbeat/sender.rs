@@ -1,0 +1,63 @@
+//! Publishes heartbeats to the Raft leader.
+
+use std::fmt;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use decree_wire::heartbeat::Heartbeat;
+
+use super::inbox::{HeartbeatStore, PATH};
+use crate::backend::heartbeat::Publish;
+use crate::backend::raft::peers::Target;
+use crate::backend::raft::peers::client::PeerClient;
+
+const PUBLISH_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The current Raft leader.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Leader {
+    /// This agent.
+    Own,
+    /// Another agent.
+    Other(Target),
+}
+
+/// Looks up the current leader.
+pub trait LeaderLookup: Send + Sync + fmt::Debug {
+    /// The leader as known to this member, if any.
+    fn leader(&self) -> Option<Leader>;
+}
+
+/// Publishes heartbeats to the current leader.
+#[derive(Debug)]
+pub struct LeaderPublisher<L> {
+    leads: L,
+    peers: PeerClient,
+    heard: HeartbeatStore,
+}
+
+impl<L: LeaderLookup> LeaderPublisher<L> {
+    /// `heard` is the local heartbeat store, used while this agent is the leader.
+    #[must_use]
+    pub fn new(leads: L, peers: PeerClient, heard: HeartbeatStore) -> Self {
+        Self { leads, peers, heard }
+    }
+}
+
+#[async_trait]
+impl<L: LeaderLookup> Publish for LeaderPublisher<L> {
+    async fn publish(&self, heartbeat: &Heartbeat) -> Result<(), String> {
+        let target = match self.leads.leader() {
+            None => return Err("the group has no leader".into()),
+            Some(Leader::Own) => {
+                self.heard.take(heartbeat.clone());
+                return Ok(());
+            }
+            Some(Leader::Other(target)) => target,
+        };
+        let body =
+            serde_json::to_vec(heartbeat).map_err(|error| format!("cannot encode the heartbeat: {error}"))?;
+        let told = self.peers.call(&target, PATH, body.into(), PUBLISH_TIMEOUT).await;
+        told.map(drop).map_err(|error| error.to_string())
+    }
+}

@@ -1,0 +1,179 @@
+//! The interface for tasks that run only on the leader: appending entries and reading committed ones.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use decree_wire::position::{Incarnation, Position};
+use decree_wire::record::Record;
+use openraft::EntryPayload;
+use openraft::async_runtime::WatchReceiver;
+use tokio::sync::watch;
+
+use super::codec::{self, DecodedPayload};
+use super::mirror::cursors::TopicProgress;
+use super::mirror::status::MirrorStatus;
+use super::node::{Leader, RaftNode};
+use super::read_index;
+use super::sequencer::Sequencer;
+use super::transport::rpc::ProposeResult;
+use super::types::Entry;
+use crate::log::Error;
+
+/// This member's leadership for one term.
+#[derive(Clone, Debug)]
+pub struct Leadership {
+    local: Arc<RaftNode>,
+    order: Arc<Sequencer>,
+    term: u64,
+}
+
+/// A committed entry.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CommittedEntry {
+    /// The entry's position.
+    pub position: Position,
+    /// When the entry was appended, in milliseconds since the Unix epoch.
+    pub log_time: i64,
+    /// The term in which the entry was appended.
+    pub term: u64,
+    /// The entry's content.
+    pub record: Record,
+    /// The source topic ID and offset, if the entry was ingested from the proposals topic.
+    pub proposal: Option<(String, u64)>,
+}
+
+impl Leadership {
+    /// Waits until this member is the leader and has committed and applied all entries from earlier terms.
+    pub async fn of(local: &Arc<RaftNode>, order: &Arc<Sequencer>) -> Self {
+        let mut metrics = local.raft.metrics();
+        loop {
+            let term = local.metrics().current_term;
+            let lead = Self { local: local.clone(), order: order.clone(), term };
+            if lead.holds()
+                && read_index::ordered(local, read_index::READ_INDEX_TIMEOUT).await.is_some()
+                && lead.holds()
+            {
+                return lead;
+            }
+            if lead.holds() {
+                local.glance().await;
+            } else if metrics.changed().await.is_err() {
+                // openraft has shut down, so this member never becomes leader again.
+                return std::future::pending().await;
+            }
+        }
+    }
+
+    /// Waits until this member learns that it is no longer the leader of this term.
+    pub async fn lost(&self) {
+        let mut metrics = self.local.raft.metrics();
+        while self.holds() && metrics.changed().await.is_ok() {}
+    }
+
+    /// Whether this member still considers itself the leader of this term.
+    #[must_use]
+    pub fn holds(&self) -> bool {
+        self.local.leader() == Leader::Me && self.local.metrics().current_term == self.term
+    }
+
+    /// Waits until every committed entry is applied locally. Returns `false` if a quorum does not confirm
+    /// leadership.
+    pub async fn certainly(&self) -> bool {
+        read_index::ordered(&self.local, read_index::READ_INDEX_TIMEOUT).await.is_some()
+    }
+
+    /// Appends records encoded by [`codec`] and returns one result per record.
+    pub async fn order(&self, sealed: Vec<Bytes>) -> Vec<ProposeResult> {
+        self.order.all(sealed).await
+    }
+
+    /// Appends one of the leader's own bookkeeping entries, bypassing the limits on proposals.
+    pub async fn say(&self, sealed: Bytes) -> Option<ProposeResult> {
+        self.order.own(vec![sealed]).await.pop()
+    }
+
+    /// Returns the ingest and publish progress recorded by the applied entries.
+    #[must_use]
+    pub fn topics(&self) -> TopicProgress {
+        self.local.store.topics()
+    }
+
+    /// Whether the group uses `Published` durability, where entries become visible only once published.
+    #[must_use]
+    pub fn waits(&self) -> bool {
+        self.local.is_published()
+    }
+
+    /// Returns the shared ingest and publish status.
+    #[must_use]
+    pub fn mirrored(&self) -> &MirrorStatus {
+        &self.local.mirrored
+    }
+
+    /// Returns the group's incarnation.
+    #[must_use]
+    pub fn incarnation(&self) -> &Incarnation {
+        &self.local.genesis.incarnation
+    }
+
+    /// Returns the lowest position that this incarnation can assign.
+    #[must_use]
+    pub fn base(&self) -> Position {
+        self.local.genesis.base
+    }
+
+    /// Returns the Raft index of the first entry after `position`, which may belong to an earlier
+    /// incarnation.
+    #[must_use]
+    pub fn behind(&self, position: Position) -> u64 {
+        let index = self.local.index(position);
+        if self.local.position(index) <= position { index + 1 } else { index }
+    }
+
+    /// Watches the index below which all entries are committed.
+    #[must_use]
+    pub fn certain(&self) -> watch::Receiver<u64> {
+        self.local.store.certain()
+    }
+
+    /// Reads up to `many` entries or about `bytes` bytes from index `from`. Returns the entries that are
+    /// visible to readers, and the next index to read.
+    ///
+    /// # Errors
+    /// Fails if the entries were trimmed or cannot be read.
+    pub async fn read(
+        &self,
+        from: u64,
+        many: u64,
+        bytes: usize,
+    ) -> Result<(Vec<CommittedEntry>, u64), Error> {
+        let (store, certain) = (&self.local.store, *self.certain().borrow());
+        let end = certain.min(from.saturating_add(many));
+        if from >= end {
+            return Ok((Vec::new(), from));
+        }
+        let damaged = |error: &dyn std::fmt::Display| Error::Invalid(error.to_string());
+        let read = store.read(from..end, bytes).await.map_err(|error| damaged(&error))?;
+        if store.first() > from {
+            let [asked, earliest] = [from, store.first()].map(|index| self.local.position(index));
+            return Err(Error::Trimmed { asked, earliest });
+        }
+        let next = from + read.len() as u64;
+        let entries = read.into_iter().filter_map(|entry| self.entry(entry).transpose());
+        Ok((entries.collect::<Result<_, _>>().map_err(|error| damaged(&error))?, next))
+    }
+
+    /// Decodes an entry. Returns `None` if readers see it as a gap.
+    fn entry(&self, entry: Entry) -> Result<Option<CommittedEntry>, codec::Error> {
+        let (index, term) = (entry.log_id.index(), entry.log_id.committed_leader_id().term);
+        let EntryPayload::Normal(proposal) = entry.payload else { return Ok(None) };
+        let (record, proposal_of) = match codec::open(proposal.record)? {
+            DecodedPayload::Published(_) => return Ok(None),
+            DecodedPayload::Ingested(..) if self.local.store.is_dropped(index) => return Ok(None),
+            DecodedPayload::Ingested(of, record) => (record, Some((of.topic, of.offset))),
+            DecodedPayload::Record(record) => (record, None),
+        };
+        let (position, log_time) = (self.local.position(index), proposal.log_time);
+        Ok(Some(CommittedEntry { position, log_time, term, record, proposal: proposal_of }))
+    }
+}

@@ -1,0 +1,88 @@
+//! Builds the member status that the sidecar reports to the operator.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use decree_wire::PROTOCOL_LEVEL;
+use decree_wire::group::MemberId;
+use decree_wire::member::{Leads, LogId, Member, Membership, Other, Place, Role, Timings};
+
+use super::LocalMember;
+use crate::backend::raft::storage::genesis::Genesis;
+use crate::backend::raft::view::{MemberProgress, View};
+use crate::backend::raft::{Settings, types};
+
+/// Returns the local member's current status.
+pub(super) fn say(seat: &LocalMember) -> Member {
+    let last = seat.disk().last();
+    let blank = Member {
+        level: PROTOCOL_LEVEL,
+        id: seat.id(),
+        pod: seat.pod().to_owned(),
+        genesis: seat.genesis().and_then(Genesis::decided),
+        role: Role::Outside,
+        term: 0,
+        leader: None,
+        last: last.map(|last| last.index()),
+        last_term: last.map(|last| last.committed_leader_id().term),
+        held: seat.disk().hold().is_held(),
+        restores: seat.salvage().restores(),
+        let_go: Some(seat.is_let_go()),
+        timings: None,
+        places: BTreeMap::new(),
+        committed: None,
+        membership: None,
+        leads: None,
+    };
+    let Some(log) = seat.log() else { return blank };
+    let view = log.view();
+    let membership = view.at.map(|at| membership(at, &view));
+    let leads = (view.role == Role::Leader).then(|| leads(&view));
+    Member {
+        role: view.role,
+        term: view.term,
+        leader: view.leader.map(MemberId),
+        timings: Some(timings(log.settings())),
+        places: log.places().all().iter().map(|(id, member)| (MemberId(*id), place(member))).collect(),
+        committed: view.committed.checked_sub(1),
+        membership,
+        leads,
+        ..blank
+    }
+}
+
+fn membership(at: types::LogId, view: &View) -> Membership {
+    let ids = |voters: &std::collections::BTreeSet<u64>| voters.iter().copied().map(MemberId).collect();
+    Membership {
+        at: LogId { term: at.committed_leader_id().term, index: at.index() },
+        committed: view.settled,
+        voters: view.voters.iter().map(ids).collect(),
+        members: view.members.iter().map(|seen| (MemberId(seen.id), place(&seen.member))).collect(),
+    }
+}
+
+fn leads(view: &View) -> Leads {
+    let others = view.members.iter().filter(|seen| seen.id != view.id);
+    let other = |seen: &MemberProgress| Other {
+        matched: seen.matched.and_then(|next| next.checked_sub(1)),
+        seen_ms: seen.seen.map(millis),
+    };
+    let others: BTreeMap<_, _> = others.map(|seen| (MemberId(seen.id), other(seen))).collect();
+    Leads { quorum_seen_ms: view.quorum_seen.map(millis), others }
+}
+
+fn timings(Settings { election_timeout, heartbeat_interval }: Settings) -> Timings {
+    Timings {
+        election_timeout_ms: millis(election_timeout),
+        heartbeat_interval_ms: millis(heartbeat_interval),
+    }
+}
+
+fn place(member: &types::Member) -> Place {
+    let types::Member { agent, address, zone } = member.clone();
+    Place { pod: agent, address, zone }
+}
+
+fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}

@@ -1,0 +1,194 @@
+//! Plans the formation of a group with static membership. The first listed member bootstraps the group, and
+//! the leader adds the others. No I/O.
+
+use std::collections::BTreeMap;
+
+use decree_wire::document::group::FixedMember;
+
+/// A member's id.
+type Id = u64;
+
+/// The status that a listed member reports.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct PeerStatus {
+    pub(super) id: Id,
+    /// Its log is not empty.
+    pub(super) begun: bool,
+}
+
+/// A current member of the group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Member {
+    pub(super) agent: String,
+    pub(super) votes: bool,
+    /// It has caught up enough to vote without delaying commits.
+    pub(super) fit: bool,
+}
+
+/// The local member's view of the group.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Facts {
+    /// Whether the local log is non-empty.
+    pub(super) begun: bool,
+    /// Whether the local member is the leader.
+    pub(super) leads: bool,
+    /// The current membership.
+    pub(super) members: BTreeMap<Id, Member>,
+    /// The status of each pod that responded.
+    pub(super) known: BTreeMap<String, PeerStatus>,
+}
+
+/// The local member's next action.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Step {
+    Begin,
+    Add(Id, FixedMember),
+    /// Promotes a learner to voter, optionally replacing a lost voter.
+    Promote(Id, Option<Id>),
+    Remove(Id),
+    /// Waits for other members, for the given reason.
+    Wait(String),
+    /// Nothing to do: the group is complete, or another member is the leader.
+    Rest,
+}
+
+/// Chooses the next step that pod `own` takes toward the static membership.
+pub(super) fn step(own: &str, fixed: &[FixedMember], facts: &Facts) -> Step {
+    if !facts.begun {
+        return bootstrap_step(own, fixed, facts);
+    }
+    if !facts.leads {
+        return Step::Rest;
+    }
+    let mut missing = Vec::new();
+    for member in fixed {
+        let Some(known) = facts.known.get(&member.pod) else {
+            missing.push(member.pod.as_str());
+            continue;
+        };
+        // The member id is lost with the disk. The pod returns as a new member, and the old member never
+        // does.
+        let mut lost =
+            facts.members.iter().filter(|(id, other)| other.agent == member.pod && **id != known.id);
+        match facts.members.get(&known.id) {
+            None => return Step::Add(known.id, member.clone()),
+            Some(Member { votes: false, fit: true, .. }) => {
+                // Replace the lost voter in one step. Four voters with one lost would tolerate no further
+                // failure.
+                let instead_of = lost.find(|(_, other)| other.votes).map(|(id, _)| *id);
+                return Step::Promote(known.id, instead_of);
+            }
+            Some(Member { votes: false, fit: false, .. }) => {
+                return Step::Wait(format!("{} is still catching up on the log", member.pod));
+            }
+            Some(Member { votes: true, .. }) => {}
+        }
+        if let Some((id, _)) = lost.next() {
+            return Step::Remove(*id);
+        }
+    }
+    if missing.is_empty() {
+        Step::Rest
+    } else {
+        Step::Wait(format!("no response from {}", missing.join(", ")))
+    }
+}
+
+/// Bootstraps only if no member has a log. Otherwise a first member that lost its disk would start a second
+/// history under the same incarnation.
+fn bootstrap_step(own: &str, fixed: &[FixedMember], facts: &Facts) -> Step {
+    if fixed.first().is_none_or(|first| first.pod != own) {
+        return Step::Wait("waiting for the group's leader to add this member".into());
+    }
+    let others = || fixed.iter().filter(|member| member.pod != own);
+    let silent: Vec<_> = others()
+        .filter(|member| !facts.known.contains_key(&member.pod))
+        .map(|member| member.pod.as_str())
+        .collect();
+    if facts.known.values().any(|known| known.begun) {
+        return Step::Wait("the group already exists; waiting for its leader to add this member".into());
+    }
+    if !silent.is_empty() {
+        let why = "the group bootstraps once every member reports an empty log";
+        return Step::Wait(format!("{why}; no response from {}", silent.join(", ")));
+    }
+    Step::Begin
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn fixed() -> Vec<FixedMember> {
+        ["a", "b", "c"].map(|pod| FixedMember { pod: pod.into(), address: format!("{pod}:1") }).into()
+    }
+
+    fn known(of: &[(&str, Id, bool)]) -> BTreeMap<String, PeerStatus> {
+        of.iter().map(|(pod, id, begun)| ((*pod).to_owned(), PeerStatus { id: *id, begun: *begun })).collect()
+    }
+
+    #[test]
+    fn the_first_begins_when_all_others_say_that_nobody_has() {
+        let mut facts = Facts { known: known(&[("a", 1, false), ("b", 2, false)]), ..Facts::default() };
+        assert!(matches!(step("a", &fixed(), &facts), Step::Wait(why) if why.contains("from c")));
+        facts.known = known(&[("a", 1, false), ("b", 2, false), ("c", 3, false)]);
+        assert_eq!(step("a", &fixed(), &facts), Step::Begin);
+        assert!(matches!(step("b", &fixed(), &facts), Step::Wait(_)));
+        facts.known = known(&[("a", 4, false), ("b", 2, true), ("c", 3, true)]);
+        assert!(matches!(step("a", &fixed(), &facts), Step::Wait(why) if why.contains("already exists")));
+    }
+
+    #[test]
+    fn it_grows_one_by_one_whoever_leads_and_a_lost_disk_is_another_member() {
+        let mut members = BTreeMap::from([(1, "a")]);
+        let mut voters = vec![1];
+        let mut done = Vec::new();
+        loop {
+            let facts = Facts {
+                begun: true,
+                leads: true,
+                members: members
+                    .iter()
+                    .map(|(id, agent)| {
+                        (*id, Member { agent: (*agent).into(), votes: voters.contains(id), fit: true })
+                    })
+                    .collect(),
+                known: known(&[
+                    ("a", 1, true),
+                    ("b", 2, true),
+                    ("c", if done.len() < 4 { 3 } else { 9 }, true),
+                ]),
+            };
+            match step("b", &fixed(), &facts) {
+                Step::Add(id, member) => {
+                    done.push(format!("add {id}"));
+                    members.insert(id, if member.pod == "b" { "b" } else { "c" });
+                }
+                Step::Promote(id, instead_of) => {
+                    done.push(format!("promote {id} {instead_of:?}"));
+                    voters.retain(|voter| Some(*voter) != instead_of);
+                    voters.push(id);
+                }
+                Step::Remove(id) => {
+                    done.push(format!("remove {id}"));
+                    members.remove(&id);
+                    voters.retain(|voter| *voter != id);
+                }
+                other => {
+                    assert_eq!(other, Step::Rest);
+                    break;
+                }
+            }
+        }
+        let grown = "add 2, promote 2 None, add 3, promote 3 None";
+        assert_eq!(done.join(", "), format!("{grown}, add 9, promote 9 Some(3), remove 3"));
+        let behind = Member { agent: "b".into(), votes: false, fit: false };
+        let known = known(&[("a", 1, true), ("b", 2, true), ("c", 3, true)]);
+        let own = Member { agent: "a".into(), votes: true, fit: true };
+        let members = BTreeMap::from([(1, own), (2, behind)]);
+        let behind = Facts { begun: true, leads: true, members, known };
+        assert!(matches!(step("a", &fixed(), &behind), Step::Wait(why) if why.contains("b is still")));
+        let idle = Facts { begun: true, ..Facts::default() };
+        assert_eq!(step("a", &fixed(), &idle), Step::Rest, "another one leads");
+    }
+}

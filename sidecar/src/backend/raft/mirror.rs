@@ -1,0 +1,56 @@
+//! Connects a Raft group to Kafka: the leader ingests proposals from one topic and publishes every entry to
+//! another.
+//!
+//! ```text
+//!   proposals topic ─▶ ingest ─▶ leader: append … commit ─▶ publish ─▶ decisions topic
+//! ```
+//!
+//! Raft alone determines the order. Each direction has a trait, in [`proposals`] and [`decisions`], and its own
+//! task.
+
+pub mod cursors;
+pub mod decisions;
+pub mod ingest;
+pub mod kafka;
+pub mod memory;
+pub mod proposals;
+pub mod publish;
+pub mod status;
+
+use std::time::Duration;
+
+/// Why a topic cannot be read or written. Every error is retried, because a configuration change or an
+/// administrator may fix it.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Error {
+    /// The brokers are unavailable or rejected the request.
+    #[error("{0}")]
+    Away(String),
+    /// Another writer has taken over.
+    #[error("{0}")]
+    Fenced(String),
+    /// The topic does not exist or was recreated.
+    #[error("{0}")]
+    Missing(String),
+    /// The topic's contents are inconsistent with what the group has read or written.
+    #[error("{0}")]
+    Odd(String),
+}
+
+/// Exponential backoff between retries.
+#[derive(Debug)]
+struct RetryBackoff(Duration);
+
+const MIN_BACKOFF: Duration = Duration::from_millis(100);
+const MAX_BACKOFF: Duration = Duration::from_secs(3);
+
+impl RetryBackoff {
+    fn new() -> Self {
+        Self(MIN_BACKOFF)
+    }
+
+    async fn take(&mut self) {
+        tokio::time::sleep(self.0).await;
+        self.0 = (self.0 * 2).min(MAX_BACKOFF);
+    }
+}

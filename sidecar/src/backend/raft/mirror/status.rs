@@ -1,0 +1,46 @@
+//! The leader's ingest and publish status, used for metrics, status reports and admitting proposals.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// The status shared between the ingest task, the publish task and their observers. Cheap to clone.
+#[derive(Clone, Debug, Default)]
+pub struct MirrorStatus(Arc<Mutex<State>>);
+
+/// A copy of the status. It is empty on members other than the leader.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct State {
+    /// All entries before this index are on the decisions topic.
+    pub published: Option<u64>,
+    /// The number of proposals ingested from the proposals topic.
+    pub taken: Option<u64>,
+    /// Why publishing is stalled, if it is.
+    pub stalled: Option<String>,
+}
+
+impl MirrorStatus {
+    /// Returns the current status.
+    #[must_use]
+    pub fn now(&self) -> State {
+        self.state().clone()
+    }
+
+    /// Records publish progress and clears any stall. `None` means that this member stopped publishing.
+    pub fn published(&self, index: Option<u64>) {
+        let mut state = self.state();
+        (state.published, state.stalled) = (index, None);
+    }
+
+    /// Records ingest progress. `None` means that this member stopped ingesting.
+    pub fn taken(&self, count: Option<u64>) {
+        self.state().taken = count;
+    }
+
+    /// Marks publishing as stalled until the next progress update.
+    pub fn stalled(&self, why: String) {
+        self.state().stalled = Some(why);
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,141 @@
+//! The local member's shared state: the openraft node, its storage and its transport.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use decree_wire::group::Durability;
+use decree_wire::position::Position;
+use openraft::ServerState;
+use openraft::async_runtime::WatchReceiver;
+
+use super::mirror::status::MirrorStatus;
+use super::recovery::freeze::Freeze;
+use super::storage::genesis::Genesis;
+use super::storage::log_store::Store;
+use super::storage::state_machine::{Raft, SnapshotBound};
+use super::storage::watermark::DiskMonitor;
+use super::transport::addresses::AddressBook;
+use super::transport::rpc::{self, RaftTransport, RpcEnvelope, RpcRequest, RpcResponse};
+use super::types::{Member, MemberId, Metrics};
+
+/// Delay between polls, for example while waiting for a leader.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The local member's shared state.
+#[derive(Debug)]
+pub struct RaftNode {
+    /// The openraft node.
+    pub raft: Raft,
+    /// The on-disk log.
+    pub store: Store,
+    /// The group's bootstrap parameters.
+    pub genesis: Genesis,
+    /// The transport to other members.
+    pub ask: Arc<dyn RaftTransport>,
+    /// The disk space monitor.
+    pub room: DiskMonitor,
+    /// The last entry that the next snapshot covers.
+    pub upto: SnapshotBound,
+    /// Address overrides for other members.
+    pub places: AddressBook,
+    /// The freeze state.
+    pub hold: Freeze,
+    /// The ingest and publish status.
+    pub mirrored: MirrorStatus,
+}
+
+/// The current leader, as far as this member knows.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Leader {
+    /// This member. It may have been deposed without knowing it yet.
+    Me,
+    /// Another member.
+    Other(MemberId, Member),
+    /// No leader is known.
+    Unknown,
+}
+
+impl RaftNode {
+    /// Returns the member ID.
+    #[must_use]
+    pub fn id(&self) -> MemberId {
+        self.store.id()
+    }
+
+    /// Whether the group uses `Published` durability, where entries become visible only once published.
+    #[must_use]
+    pub fn is_published(&self) -> bool {
+        self.genesis.durability == Durability::Published
+    }
+
+    /// Returns a copy of openraft's current metrics.
+    #[must_use]
+    pub fn metrics(&self) -> Metrics {
+        self.raft.metrics().borrow_watched().clone()
+    }
+
+    /// Returns the current leader.
+    #[must_use]
+    pub fn leader(&self) -> Leader {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        match metrics.current_leader {
+            Some(id) if id == self.id() => {
+                if metrics.state == ServerState::Leader {
+                    Leader::Me
+                } else {
+                    Leader::Unknown
+                }
+            }
+            Some(id) => match metrics.membership_config.get_node(&id) {
+                Some(member) => Leader::Other(id, member.clone()),
+                None => Leader::Unknown,
+            },
+            None => Leader::Unknown,
+        }
+    }
+
+    /// Waits until this member learns of a leader other than `leader`.
+    pub async fn succeeded(&self, leader: MemberId) {
+        // The full metrics change with every entry and would wake every waiter each time.
+        let mut metrics = self.raft.server_metrics();
+        loop {
+            let other = metrics.borrow_watched().current_leader.is_some_and(|current| current != leader);
+            if other || metrics.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Sleeps briefly before the caller polls again.
+    pub async fn glance(&self) {
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+
+    /// Sends an RPC to another member.
+    ///
+    /// # Errors
+    /// See [`rpc::Error`].
+    pub async fn ask(
+        &self,
+        (to, member): (MemberId, &Member),
+        question: RpcRequest,
+        limit: Duration,
+    ) -> Result<RpcResponse, rpc::Error> {
+        let letter =
+            RpcEnvelope { incarnation: self.genesis.incarnation.0.clone(), from: self.id(), to, question };
+        self.ask.ask(member, letter, limit).await
+    }
+
+    /// Converts a Raft index to a position.
+    #[must_use]
+    pub fn position(&self, index: u64) -> Position {
+        self.genesis.position(index)
+    }
+
+    /// Converts a position to a Raft index. A position that was never assigned maps to the next entry.
+    #[must_use]
+    pub fn index(&self, position: Position) -> u64 {
+        self.genesis.index(position)
+    }
+}

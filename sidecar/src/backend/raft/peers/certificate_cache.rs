@@ -1,0 +1,111 @@
+//! Caches the issued certificate in the pod, so that a restarted sidecar can use it even while the operator
+//! is unavailable.
+
+use std::io::{self, ErrorKind};
+use std::path::Path;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use decree_wire::identity::Peer;
+use serde::{Deserialize, Serialize};
+use tokio::fs;
+use tokio::io::AsyncWriteExt;
+use tokio::time::timeout;
+
+use super::identity::{self, Identity, Material, Scope};
+use super::issuance::RENEWAL_BOUNDS;
+use super::rejection::Refusal;
+
+const CACHE_FILE: &str = "issued.json";
+const TEMP_FILE: &str = "issued.new";
+/// I/O timeout, so that a hung disk cannot keep the agent from connecting to its peers.
+const IO_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// An issued certificate and its renewal time.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct CachedCertificate {
+    /// The certificate and its key.
+    pub material: Material,
+    /// Unix time in seconds.
+    issued_at: u64,
+    renew_after_seconds: u64,
+}
+
+/// Why the cached certificate cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The cache file is unreadable or malformed.
+    #[error("cannot read the cached certificate: {0}")]
+    Unreadable(#[from] io::Error),
+    /// The material is not a valid identity for this agent.
+    #[error("cannot use the cached certificate: {0}")]
+    Unusable(#[from] identity::Error),
+    /// The certificate belongs to an earlier pod with the same name.
+    #[error("cannot use the cached certificate: it belongs to {0}, an earlier pod with the same name")]
+    OtherPod(Box<Peer>),
+    /// Peers would reject the certificate, for example because it has expired.
+    #[error("cannot use the cached certificate because peers would reject it: {0}")]
+    Refused(Refusal),
+}
+
+impl CachedCertificate {
+    /// Records a certificate that was issued at `now` and is due for renewal after `renew_after`.
+    #[must_use]
+    pub fn new(material: Material, renew_after: Duration, now: SystemTime) -> Self {
+        Self { material, issued_at: seconds(now), renew_after_seconds: renew_after.as_secs() }
+    }
+
+    /// Time until renewal. Never exceeds the original interval, even if the clock was set back.
+    #[must_use]
+    pub fn due(&self, now: SystemTime) -> Duration {
+        let passed = seconds(now).saturating_sub(self.issued_at);
+        Duration::from_secs(self.renew_after_seconds.saturating_sub(passed)).min(RENEWAL_BOUNDS.1)
+    }
+}
+
+/// Writes the cache atomically. Does nothing if the directory is missing, as in pods created by an older
+/// operator.
+///
+/// # Errors
+/// Fails if the write fails or times out.
+pub async fn store(folder: &Path, kept: &CachedCertificate) -> io::Result<()> {
+    match timeout(IO_TIMEOUT, write(folder, &serde_json::to_vec(kept)?)).await? {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        written => written,
+    }
+}
+
+async fn write(folder: &Path, bytes: &[u8]) -> io::Result<()> {
+    let aside = folder.join(TEMP_FILE);
+    let mut options = fs::OpenOptions::new();
+    let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(&aside).await?;
+    file.write_all(bytes).await?;
+    // Tokio reports the error of a buffered write on flush.
+    file.flush().await?;
+    file.sync_all().await?;
+    fs::rename(aside, folder.join(CACHE_FILE)).await
+}
+
+/// Loads the cached certificate of `own`, if there is one, and checks that peers would accept it at `now`.
+///
+/// # Errors
+/// Fails if it is unreadable or unusable. The caller should then request a new one.
+pub async fn load(folder: &Path, own: &Peer, now: SystemTime) -> Result<Option<CachedCertificate>, Error> {
+    let bytes = match timeout(IO_TIMEOUT, fs::read(folder.join(CACHE_FILE))).await.map_err(io::Error::from)? {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+        read => read?,
+    };
+    let kept: CachedCertificate = serde_json::from_slice(&bytes).map_err(io::Error::from)?;
+    let Peer { cluster, namespace, engine, pod, uid: _ } = own.clone();
+    let scope = Scope { cluster, namespace, engine, ..Scope::default() };
+    let identity = Identity::read(&kept.material, scope, &pod)?;
+    if identity.own() != own {
+        return Err(Error::OtherPod(Box::new(identity.own().clone())));
+    }
+    identity.vouched(now).map_err(Error::Refused)?;
+    Ok(Some(kept))
+}
+
+fn seconds(at: SystemTime) -> u64 {
+    at.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
+}

@@ -1,0 +1,132 @@
+//! The peer client. Every call has a deadline, and its error says whether the peer may have received the
+//! request.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use h2::RecvStream;
+use http::header::CONTENT_LENGTH;
+use http::{Request, Response};
+use tokio::time::{Instant, timeout_at};
+
+use super::identity::Identities;
+use super::link::{Link, Sender};
+use super::rejection::Refusals;
+use super::{Error, MAX_BODY_BYTES, Target, error_chain};
+
+/// Number of cached connections at which idle ones start to be evicted.
+const EVICTION_THRESHOLD: usize = 32;
+/// Idle time after which a connection may be evicted.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
+/// Maximum number of characters kept from an error response.
+const MAX_ERROR_CHARS: usize = 500;
+
+/// Client for calling peers. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct PeerClient(Arc<Inner>);
+
+#[derive(Debug)]
+struct Inner {
+    identities: Identities,
+    refusals: Refusals,
+    links: Mutex<HashMap<Target, Arc<Link>>>,
+}
+
+impl PeerClient {
+    /// Creates a client that always uses this agent's latest identity.
+    #[must_use]
+    pub fn new(identities: Identities, refusals: Refusals) -> Self {
+        Self(Arc::new(Inner { identities, refusals, links: Mutex::default() }))
+    }
+
+    /// Sends a request and waits up to `limit` for the response. Never retries. Requires a Tokio runtime.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn call(
+        &self,
+        target: &Target,
+        path: &str,
+        body: Bytes,
+        limit: Duration,
+    ) -> Result<Bytes, Error> {
+        let deadline = Instant::now() + limit;
+        let not_sent = |why: String| Error::NotSent { target: target.clone(), why };
+        let request = Request::post(format!("https://peer{path}"))
+            .header(CONTENT_LENGTH, body.len())
+            .body(())
+            .map_err(|error| not_sent(error.to_string()))?;
+        let link = self.link(target);
+        let Ok(Ok(_place)) = timeout_at(deadline, link.calls.acquire()).await else {
+            return Err(not_sent("too many calls are in flight".into()));
+        };
+        let sender = timeout_at(deadline, link.sender()).await;
+        let sender =
+            sender.unwrap_or_else(|_| Err("timed out waiting for a connection".into())).map_err(not_sent)?;
+        exchange(target, sender, (request, body), deadline).await
+    }
+
+    fn link(&self, target: &Target) -> Arc<Link> {
+        let Inner { identities, refusals, links } = &*self.0;
+        let mut links = links.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(link) = links.get(target) {
+            return link.clone();
+        }
+        if links.len() >= EVICTION_THRESHOLD {
+            let now = Instant::now();
+            links.retain(|_, link| now.saturating_duration_since(link.used()) < IDLE_TIMEOUT);
+        }
+        let link = Arc::new(Link::new(target.clone(), identities.clone(), refusals.clone()));
+        links.insert(target.clone(), link.clone());
+        link
+    }
+}
+
+async fn exchange(
+    target: &Target,
+    sender: Sender,
+    (head, body): (Request<()>, Bytes),
+    deadline: Instant,
+) -> Result<Bytes, Error> {
+    let not_sent = |why: String| Error::NotSent { target: target.clone(), why };
+    let no_answer = |why: String| Error::NoAnswer { target: target.clone(), why };
+    let late = |_| no_answer("the request timed out".into());
+    let ready = timeout_at(deadline, sender.ready()).await;
+    let ready = ready.map_err(|_| not_sent("timed out waiting for a free HTTP/2 stream".into()))?;
+    let mut sender = ready.map_err(|error| not_sent(error_chain(&error)))?;
+    let sent = sender.send_request(head, body.is_empty());
+    let (response, mut stream) = sent.map_err(|error| not_sent(error_chain(&error)))?;
+    if !body.is_empty() {
+        // h2 queues the body. A send failure surfaces as a response error or a timeout.
+        let _ = stream.send_data(body, true);
+    }
+    let response = timeout_at(deadline, response).await.map_err(late)?;
+    let response = response.map_err(|error| no_answer(error_chain(&error)))?;
+    timeout_at(deadline, read_response(target, response)).await.map_err(late)?
+}
+
+async fn read_response(target: &Target, response: Response<RecvStream>) -> Result<Bytes, Error> {
+    let status = response.status();
+    let body = read(response.into_body()).await;
+    if !status.is_success() {
+        let text = String::from_utf8_lossy(&body.unwrap_or_default()).chars().take(MAX_ERROR_CHARS).collect();
+        return Err(Error::Refused { target: target.clone(), status: status.as_u16(), text });
+    }
+    body.map_err(|why| Error::NoAnswer { target: target.clone(), why })
+}
+
+async fn read(mut stream: RecvStream) -> Result<Bytes, String> {
+    let mut body = BytesMut::new();
+    while let Some(piece) = stream.data().await {
+        let piece = piece.map_err(|error| error_chain(&error))?;
+        if body.len() + piece.len() > MAX_BODY_BYTES {
+            return Err(format!("the response exceeds {MAX_BODY_BYTES} bytes"));
+        }
+        body.extend_from_slice(&piece);
+        // Releasing capacity fails only if the stream has ended.
+        let _ = stream.flow_control().release_capacity(piece.len());
+    }
+    Ok(body.freeze())
+}

@@ -1,0 +1,215 @@
+//! Reads committed entries from the local disk. openraft's internal entries appear as gaps.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use decree_wire::command::Command;
+use decree_wire::entry::{self, Body};
+use decree_wire::position::Position;
+use decree_wire::record;
+use openraft::EntryPayload;
+use openraft::async_runtime::WatchReceiver;
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use super::codec::{self, DecodedPayload, Ingested, Kind};
+use super::node::RaftNode;
+use super::read_index;
+use super::storage::log_store;
+use super::types::{Entry, Proposal};
+use crate::log::{Batch, EntryFingerprint, Error, Reader, StoredEntry};
+
+/// Size limits of one batch.
+const BATCH: u64 = 500;
+const BATCH_BYTES: usize = 1 << 20;
+/// The read size for finding the first entry that is not internal to openraft.
+const PEEK_BYTES: usize = 4 << 10;
+
+/// A [`Reader`] over the local member's log.
+#[derive(Debug)]
+pub struct GroupReader {
+    local: Arc<RaftNode>,
+    head: read_index::Handle,
+    readable: watch::Receiver<u64>,
+    next: u64,
+}
+
+impl GroupReader {
+    /// Creates a reader that starts at Raft index `next`.
+    #[must_use]
+    pub fn new(local: Arc<RaftNode>, head: read_index::Handle, next: u64) -> Self {
+        let readable = local.store.readable();
+        Self { local, head, readable, next }
+    }
+
+    async fn batch(&mut self) -> Result<Batch, Error> {
+        let readable = *self.readable.borrow_and_update();
+        let trimmed = check(&self.local, self.next);
+        trimmed?;
+        let mut batch = Batch { entries: Vec::new(), next: self.local.position(self.next), end: None };
+        if self.next < readable {
+            let range = self.next..readable.min(self.next + BATCH);
+            let read = self.local.store.read(range.clone(), BATCH_BYTES).await.map_err(damaged)?;
+            // A concurrent trim may have shortened or emptied the result.
+            check(&self.local, self.next)?;
+            let next = range.start + read.len() as u64;
+            batch.entries =
+                read.into_iter().filter_map(|entry| stored(&self.local, entry)).collect::<Result<_, _>>()?;
+            batch.next = self.local.position(next);
+            self.next = next;
+        }
+        batch.end = self.end();
+        Ok(batch)
+    }
+
+    /// Returns the end of the log as last reported by the leader.
+    fn end(&self) -> Option<Position> {
+        let metrics = self.local.raft.data_metrics();
+        let committed = metrics.borrow_watched().cluster_committed?.index() + 1;
+        // Under `Published` durability, the log ends for readers at the last entry known to be published.
+        let waits = self.local.is_published() && *self.local.store.certain().borrow() >= committed;
+        // Read this after the committed index, so that it is at least as recent.
+        let readable = *self.readable.borrow();
+        Some(self.local.position(if waits { readable } else { readable.max(committed) }))
+    }
+
+    /// Checks a read position beyond the local log. Succeeds if this member is only lagging, and fails if the
+    /// position is past the leader's log too.
+    async fn is_behind(&self) -> Result<(), Error> {
+        if self.next <= self.local.store.next() {
+            return Ok(());
+        }
+        let head = self.head.next().await?;
+        if self.next <= head {
+            return Ok(());
+        }
+        let [asked, end] = [self.next, head].map(|index| self.local.position(index));
+        Err(Error::LostEnd { asked, end })
+    }
+}
+
+#[async_trait]
+impl Reader for GroupReader {
+    async fn next(&mut self, wait: Duration) -> Result<Batch, Error> {
+        self.is_behind().await?;
+        let before = self.next;
+        let batch = self.batch().await?;
+        // Return progress even if it is only gaps, because a read barrier may be waiting for the last one.
+        if self.next > before {
+            return Ok(batch);
+        }
+        // A timeout yields an empty batch. The sender cannot be dropped, because this reader keeps the store
+        // alive.
+        let _ = timeout(wait, self.readable.changed()).await;
+        self.batch().await
+    }
+
+    async fn commit(&mut self, _: Position) -> Result<(), Error> {
+        Ok(())
+    }
+}
+
+fn check(local: &RaftNode, next: u64) -> Result<(), Error> {
+    let first = local.store.first();
+    if next < first {
+        let [asked, earliest] = [next, first].map(|index| local.position(index));
+        return Err(Error::Trimmed { asked, earliest });
+    }
+    Ok(())
+}
+
+/// Returns the first index in `range` whose entry is visible to readers.
+///
+/// # Errors
+/// Fails if the disk cannot be read.
+pub async fn first_visible(local: &RaftNode, range: Range<u64>) -> Result<Option<u64>, Error> {
+    let mut from = range.start;
+    while from < range.end {
+        let read = local.store.read(from..range.end, PEEK_BYTES).await.map_err(damaged)?;
+        let Some(last) = read.last().map(|entry| entry.log_id.index()) else { return Ok(None) };
+        let ours = read.iter().find(|entry| is_visible(local, entry));
+        if let Some(ours) = ours {
+            return Ok(Some(ours.log_id.index()));
+        }
+        from = last + 1;
+    }
+    Ok(None)
+}
+
+fn damaged(error: log_store::Error) -> Error {
+    Error::Invalid(error.to_string())
+}
+
+/// Whether the entry is visible to readers. An undecodable entry counts as visible, so that they get the
+/// error.
+fn is_visible(local: &RaftNode, entry: &Entry) -> bool {
+    let EntryPayload::Normal(proposal) = &entry.payload else { return false };
+    match codec::kind(&proposal.record) {
+        Ok(Kind::Published(_)) => false,
+        Ok(Kind::Ingested(..)) => !local.store.is_dropped(entry.log_id.index()),
+        Ok(Kind::Record) | Err(_) => true,
+    }
+}
+
+fn stored(local: &RaftNode, entry: Entry) -> Option<Result<StoredEntry, Error>> {
+    if !is_visible(local, &entry) {
+        return None;
+    }
+    let EntryPayload::Normal(Proposal { log_time, record }) = entry.payload else { return None };
+    let position = local.position(entry.log_id.index());
+    let (record, body) = match codec::open(record) {
+        Ok(DecodedPayload::Record(record)) => {
+            let body = record::decode(&record);
+            (record, body)
+        }
+        Ok(DecodedPayload::Ingested(from, record)) => {
+            let body = proposed(&from, record::decode(&record));
+            (record, body)
+        }
+        Ok(DecodedPayload::Published(_)) => return None,
+        Err(error) => return Some(Err(Error::Invalid(format!("at position {position}: {error}")))),
+    };
+    let term = i32::try_from(entry.log_id.committed_leader_id().term).ok();
+    Some(Ok(StoredEntry {
+        mark: EntryFingerprint::of(&record, log_time, term),
+        entry: entry::Entry { position, log_time, body },
+    }))
+}
+
+/// Adapts a record from the proposals topic.
+///
+/// A command without an ID is identified by its topic and offset. Control entries become void, because any
+/// proposer can write to that topic.
+fn proposed(from: &Ingested, body: Body) -> Body {
+    match body {
+        Body::Command(command) if command.id.is_none() => {
+            let source = Some(format!("kafka:{}/0", from.topic));
+            Body::Command(Command { source, id: Some(from.offset.to_string()), ..command })
+        }
+        Body::Control(_) => Body::Void("control entries are not accepted from the proposals topic".into()),
+        Body::Command(_) | Body::Void(_) => body,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use decree_wire::control::{Barrier, Control};
+
+    use super::*;
+
+    #[test]
+    fn a_proposal_is_known_by_its_place_and_steers_nobody() {
+        let from = Ingested { number: 3, topic: "id".into(), offset: 70 };
+        let of = |command: Command| match proposed(&from, Body::Command(command)) {
+            Body::Command(Command { id, source, .. }) => (id.unwrap(), source),
+            other => panic!("{other:?}"),
+        };
+        assert_eq!(of(Command::default()), ("70".into(), Some("kafka:id/0".into())));
+        let named = Command { id: Some("own".into()), ..Command::default() };
+        assert_eq!(of(named), ("own".into(), None));
+        let control = Control::Barrier(Barrier { agent: "a".into() });
+        assert!(matches!(proposed(&from, Body::Control(control)), Body::Void(_)));
+    }
+}

@@ -1,0 +1,45 @@
+//! Freezes a member for quorum recovery.
+//!
+//! A frozen member sends no RPCs, serves none and appends nothing. Its log stays unchanged, so that the group
+//! can be recovered from it.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use tokio::sync::{RwLock, RwLockReadGuard};
+
+/// A member's freeze state. Cheap to clone.
+#[derive(Clone, Debug, Default)]
+pub struct Freeze(Arc<Inner>);
+
+#[derive(Debug, Default)]
+struct Inner {
+    held: AtomicBool,
+    /// Read-locked by every operation in progress.
+    passes: RwLock<()>,
+}
+
+/// A guard that keeps [`Freeze::hold`] from completing until it is dropped.
+#[derive(Debug)]
+pub struct FreezeGuard<'a>(#[allow(dead_code)] RwLockReadGuard<'a, ()>);
+
+impl Freeze {
+    /// Acquires a guard for one Raft operation. Returns `None` if the member is frozen.
+    pub async fn pass(&self) -> Option<FreezeGuard<'_>> {
+        let pass = FreezeGuard(self.0.passes.read().await);
+        (!self.is_held()).then_some(pass)
+    }
+
+    /// Whether the member is frozen.
+    #[must_use]
+    pub fn is_held(&self) -> bool {
+        self.0.held.load(Ordering::SeqCst)
+    }
+
+    /// Freezes the member permanently and waits for operations in progress to finish.
+    pub async fn hold(&self) {
+        // Reject new operations immediately, then drain the running ones.
+        self.0.held.store(true, Ordering::SeqCst);
+        drop(self.0.passes.write().await);
+    }
+}

@@ -1,0 +1,141 @@
+//! Appends entries on the leader: timestamps them, submits them to openraft as a batch, and reports each
+//! result.
+
+use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use bytes::Bytes;
+use futures::StreamExt;
+use openraft::errors::ClientWriteError;
+use tokio::sync::Mutex;
+use tokio::time::timeout;
+
+use super::node::RaftNode;
+use super::transport::rpc::ProposeResult;
+use super::types::{Fatal, Proposal, TypeConfig};
+
+/// Timeout for replicating a batch to a quorum's disks.
+pub const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Maximum bytes in the log that are unflushed or uncommitted. Beyond this, proposals are rejected so that a
+/// slow disk or quorum cannot exhaust memory or disk space.
+const MAX_BACKLOG_BYTES: usize = 16 << 20;
+
+/// Maximum number of unpublished entries under `Published` durability.
+const MAX_UNPUBLISHED: usize = 8192;
+
+/// Timestamps and appends entries while this member is the leader.
+#[derive(Debug)]
+pub struct Sequencer {
+    local: Arc<RaftNode>,
+    /// The log time of the last submitted entry. The lock is held during submission so that log times never
+    /// decrease along the log.
+    newest: Mutex<i64>,
+}
+
+impl Sequencer {
+    /// Creates the sequencer.
+    #[must_use]
+    pub fn new(local: Arc<RaftNode>) -> Self {
+        Self { local, newest: Mutex::new(0) }
+    }
+
+    /// Appends proposals, subject to the disk and backlog limits. Returns one result per record, in order.
+    pub async fn all(&self, records: Vec<Bytes>) -> Vec<ProposeResult> {
+        if let Err(why) = self.local.room.for_proposals() {
+            return vec![ProposeResult::NoRoom(why); records.len()];
+        }
+        if let Err(why) = self.may_be_published() {
+            return vec![ProposeResult::NoRoom(why); records.len()];
+        }
+        if self.local.store.backlog() > MAX_BACKLOG_BYTES {
+            return vec![ProposeResult::Full; records.len()];
+        }
+        self.own(records).await
+    }
+
+    /// Appends records without checking the limits. The leader's own entries need this, because they drain
+    /// the backlog.
+    pub async fn own(&self, records: Vec<Bytes>) -> Vec<ProposeResult> {
+        let count = records.len();
+        let unknown = |why: &str| vec![ProposeResult::Unknown(why.to_owned()); count];
+        match timeout(COMMIT_TIMEOUT, self.handed(records)).await {
+            Ok(Ok(answers)) => answers,
+            Ok(Err(_)) => unknown("this member has shut down"),
+            Err(_) => unknown(&format!("a quorum did not persist it within {COMMIT_TIMEOUT:?}")),
+        }
+    }
+
+    /// Under `Published` durability, fails if publishing is stalled or too far behind to acknowledge a
+    /// proposal.
+    fn may_be_published(&self) -> Result<(), String> {
+        if !self.local.is_published() {
+            return Ok(());
+        }
+        if let Some(why) = self.local.mirrored.now().stalled {
+            return Err(format!("publishing is stalled: {why}"));
+        }
+        match self.local.store.unpublished() {
+            waiting if waiting > MAX_UNPUBLISHED => {
+                Err(format!("{waiting} entries are waiting to be published"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    async fn handed(&self, records: Vec<Bytes>) -> Result<Vec<ProposeResult>, Fatal> {
+        let mut results = {
+            // A frozen member's log must not change.
+            let Some(_pass) = self.local.hold.pass().await else {
+                return Ok(vec![ProposeResult::NotLeader; records.len()]);
+            };
+            let mut newest = self.newest.lock().await;
+            let log_time = next_log_time(now(), *newest, self.local.store.log_time());
+            *newest = log_time;
+            let proposals = records.into_iter().map(|record| Proposal { log_time, record });
+            self.local.raft.client_write_many(proposals).await?
+        };
+        let mut answers = Vec::new();
+        while let Some(result) = results.next().await {
+            answers.push(match result? {
+                Ok(written) => ProposeResult::Ordered(written.log_id.index()),
+                Err(error) => refused(error),
+            });
+        }
+        Ok(answers)
+    }
+}
+
+fn refused(error: ClientWriteError<TypeConfig>) -> ProposeResult {
+    match error {
+        // The entry was not appended.
+        ClientWriteError::ForwardToLeader(_) => ProposeResult::NotLeader,
+        // The entry was appended locally, and the new leader may or may not have it.
+        ClientWriteError::LogEntryDiscarded(_) => ProposeResult::Unknown("the leader changed".into()),
+        error @ (ClientWriteError::ChangeMembershipError(_) | ClientWriteError::PreconditionFailed(_)) => {
+            ProposeResult::Unknown(error.to_string())
+        }
+    }
+}
+
+/// Returns the next entry's log time: the local clock, but never earlier than a time already assigned.
+fn next_log_time(now: i64, given: i64, in_log: i64) -> i64 {
+    now.max(given).max(in_log)
+}
+
+fn now() -> i64 {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_clock_that_goes_back_does_not_take_the_log_with_it() {
+        assert_eq!(next_log_time(10, 5, 7), 10);
+        assert_eq!(next_log_time(3, 5, 7), 7, "the leader before had a faster clock");
+        assert_eq!(next_log_time(3, 9, 7), 9);
+    }
+}

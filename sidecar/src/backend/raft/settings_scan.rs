@@ -1,0 +1,77 @@
+//! Searches the committed log for settings entries in bounded steps, without needing a replica.
+
+use std::time::Duration;
+
+use decree_wire::control::Control;
+use decree_wire::entry::Body;
+use decree_wire::member::Scanned;
+use decree_wire::position::Position;
+use decree_wire::record;
+use openraft::EntryPayload;
+use tokio::time::Instant;
+
+use super::codec::{self, DecodedPayload};
+use super::node::{Leader, RaftNode};
+use super::read_index;
+use super::types::Proposal;
+use crate::log::Error;
+
+/// Limits on one scan: entries, bytes and time.
+const MAX_ENTRIES: u64 = 20_000;
+const MAX_BYTES: usize = 4 << 20;
+const MAX_DURATION: Duration = Duration::from_millis(500);
+/// Timeout for the leader's read index. The caller's own timeout is slightly longer.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
+/// Bytes per read.
+const CHUNK_BYTES: usize = 256 << 10;
+
+/// Finds the next settings entry at or after `from`. The leader sees everything committed before the call.
+/// Other members may miss recent entries.
+///
+/// # Errors
+/// Fails if the disk cannot be read or the leader cannot confirm its leadership.
+pub async fn scan(local: &RaftNode, from: Option<Position>) -> Result<Scanned, Error> {
+    let damaged = |error: &dyn std::fmt::Display| Error::Invalid(error.to_string());
+    let end = match local.leader() {
+        Leader::Me => read_index::ordered(local, CONFIRM_TIMEOUT)
+            .await
+            .ok_or_else(|| Error::Unreachable("this member could not confirm its leadership".into()))?,
+        Leader::Other(..) | Leader::Unknown => *local.store.certain().borrow(),
+    };
+    let first = local.store.first();
+    let mut next = from.map_or(first, |from| local.index(from)).max(first);
+    let (until, last) = (Instant::now() + MAX_DURATION, next.saturating_add(MAX_ENTRIES));
+    let mut bytes = 0;
+    while next < end.min(last) && bytes < MAX_BYTES && Instant::now() < until {
+        let read =
+            local.store.read(next..end.min(last), CHUNK_BYTES).await.map_err(|error| damaged(&error))?;
+        if read.is_empty() {
+            // The range was trimmed during the scan.
+            next = local.store.first().max(next + 1);
+            continue;
+        }
+        for entry in read {
+            let index = entry.log_id.index();
+            next = index + 1;
+            let EntryPayload::Normal(Proposal { record, .. }) = entry.payload else { continue };
+            bytes += record.len();
+            let position = local.position(index);
+            // Ingested proposals are never settings entries.
+            let DecodedPayload::Record(record) = codec::open(record).map_err(|error| damaged(&error))? else {
+                continue;
+            };
+            match record::decode(&record) {
+                Body::Control(Control::Settings(settings)) => {
+                    return Ok(Scanned::Settings { position, settings: Box::new(settings) });
+                }
+                Body::Control(Control::Unknown { kind, reason }) if kind == "settings" => {
+                    return Ok(Scanned::Unreadable { why: format!("at position {position}: {reason}") });
+                }
+                Body::Control(_) | Body::Command(_) | Body::Void(_) => {}
+            }
+        }
+        tokio::task::yield_now().await;
+    }
+    let (next, end) = (local.position(next), local.position(end));
+    Ok(if next < end { Scanned::Unfinished { next, end } } else { Scanned::Nothing { next } })
+}

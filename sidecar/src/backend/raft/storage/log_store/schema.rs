@@ -1,0 +1,272 @@
+//! The on-disk layout of the Raft log: one fjall keyspace of entries by index, and one of metadata rows.
+
+use std::fs::{self, File};
+use std::path::Path;
+
+use bytes::Bytes;
+use fjall::config::{CompressionPolicy, FilterPolicy, PartitioningPolicy};
+use fjall::{CompressionType, Database, Keyspace, KeyspaceCreateOptions, OwnedWriteBatch, PersistMode};
+use openraft::EntryPayload;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::error::Error;
+use crate::backend::raft::types::{CommittedLeaderId, Entry, LogId, Payload, Proposal};
+use crate::util::memtable;
+
+/// The format version that prefixes every value.
+const FORMAT: u8 = 1;
+const BLANK: u8 = 0;
+const PROPOSAL: u8 = 1;
+const MEMBERSHIP: u8 = 2;
+
+/// The block cache size. It is small because the sidecar's whole memory budget is 20 MB.
+const CACHE: u64 = 1 << 20;
+const ENTRIES_MEMTABLE_BYTES: u64 = 4 << 20;
+/// The metadata memtable size. Every write updates a row or two, and each flush costs about a dozen fsyncs.
+const STATE_MEMTABLE_BYTES: u64 = 1 << 20;
+/// The journal size limit, which is the smallest that fjall accepts.
+const JOURNAL: u64 = 64 << 20;
+
+/// The keys of the metadata rows.
+pub(super) mod row {
+    pub(in super::super) const META: &str = "meta";
+    pub(in super::super) const GENESIS: &str = "genesis";
+    pub(in super::super) const VOTE: &str = "vote";
+    pub(in super::super) const COMMITTED: &str = "committed";
+    pub(in super::super) const PURGED: &str = "purged";
+    pub(in super::super) const APPLIED: &str = "applied";
+    pub(in super::super) const MEMBERSHIPS: &str = "memberships";
+    /// The ingest and publish progress recorded by the applied entries.
+    pub(in super::super) const TOPICS: &str = "topics";
+    pub(in super::super) const SNAPSHOT: &str = "snapshot";
+    /// The newest log time at the last purge.
+    pub(in super::super) const LOG_TIME: &str = "log-time";
+    /// The number of batches written, which is checked against the write counter file.
+    pub(in super::super) const WRITES: &str = "writes";
+}
+
+pub(super) struct Rows {
+    db: Database,
+    entries: Keyspace,
+    state: Keyspace,
+}
+
+pub(super) fn failed(attempt: &'static str) -> impl Fn(fjall::Error) -> Error {
+    move |error| Error { attempt, detail: error.to_string() }
+}
+
+fn corrupt(what: &str) -> Error {
+    Error { attempt: "read", detail: format!("cannot decode {what}") }
+}
+
+impl Rows {
+    pub(super) fn open(path: &Path) -> Result<Self, Error> {
+        let db = Database::builder(path)
+            .cache_size(CACHE)
+            .max_journaling_size(JOURNAL)
+            .worker_threads(1)
+            .open()
+            .map_err(failed("open"))?;
+        // Compress at every level, because append-only tables are moved between levels and never rewritten.
+        // Disable filters, because absent entries are never looked up. Partition the index blocks, because a
+        // new table's full index would stay in memory for as long as the table is only moved.
+        let entries = || {
+            KeyspaceCreateOptions::default()
+                .max_memtable_size(ENTRIES_MEMTABLE_BYTES)
+                .data_block_compression_policy(CompressionPolicy::all(CompressionType::Lz4))
+                .index_block_partitioning_policy(PartitioningPolicy::all(true))
+                .filter_policy(FilterPolicy::disabled())
+        };
+        let state = || KeyspaceCreateOptions::default().max_memtable_size(STATE_MEMTABLE_BYTES);
+        Ok(Self {
+            entries: db.keyspace("entries", entries).map_err(failed("open"))?,
+            state: db.keyspace("state", state).map_err(failed("open"))?,
+            db,
+        })
+    }
+
+    pub(super) fn batch(&self, mode: PersistMode) -> Batch<'_> {
+        Batch { rows: self, batch: self.db.batch().durability(Some(mode)), has_entries: false }
+    }
+
+    pub(super) fn row<T: DeserializeOwned>(&self, key: &str) -> Result<Option<T>, Error> {
+        let Some(bytes) = self.state.get(key).map_err(failed("read"))? else { return Ok(None) };
+        match bytes.split_first() {
+            Some((&FORMAT, json)) => serde_json::from_slice(json).map(Some).map_err(|_| corrupt(key)),
+            _ => Err(corrupt(key)),
+        }
+    }
+
+    /// Returns the first entry at or after `from`, and the last entry.
+    pub(super) fn ends(&self, from: u64) -> Result<Option<(Entry, Entry)>, Error> {
+        let Some(last) = self.entries.last_key_value() else { return Ok(None) };
+        let last = entry(last)?;
+        let first = self.entries.range(from.to_be_bytes()..).next().map(entry).transpose()?;
+        Ok(first.map(|first| (first, last)))
+    }
+
+    /// Returns up to `count` stored indexes in `from..to`.
+    pub(super) fn indexes(&self, from: u64, to: u64, count: usize) -> Result<Vec<u64>, Error> {
+        let keys = self.entries.range(from.to_be_bytes()..to.to_be_bytes()).take(count);
+        keys.map(|key| index(&key.key().map_err(failed("read"))?)).collect()
+    }
+
+    /// Reads the entries in `from..to` until `admits` returns `false`.
+    pub(super) fn read(
+        &self,
+        from: u64,
+        to: u64,
+        mut admits: impl FnMut(&Entry) -> bool,
+    ) -> Result<Vec<Entry>, Error> {
+        let mut entries: Vec<Entry> = Vec::new();
+        let mut rows = self.entries.range(from.to_be_bytes()..to.to_be_bytes());
+        for expected in from..to {
+            let found = rows.next().map(entry).transpose()?;
+            let found = found.filter(|entry| entry.log_id.index() == expected);
+            let entry = found
+                .ok_or_else(|| Error { attempt: "read", detail: format!("entry {expected} is missing") })?;
+            if !admits(&entry) {
+                break;
+            }
+            entries.push(entry);
+        }
+        Ok(entries)
+    }
+}
+
+/// An atomic write batch.
+pub(super) struct Batch<'a> {
+    rows: &'a Rows,
+    batch: OwnedWriteBatch,
+    has_entries: bool,
+}
+
+impl Batch<'_> {
+    pub(super) fn put<T: Serialize>(&mut self, key: &str, value: &T) -> Result<(), Error> {
+        let mut bytes = vec![FORMAT];
+        serde_json::to_writer(&mut bytes, value)
+            .map_err(|error| Error { attempt: "write", detail: error.to_string() })?;
+        self.batch.insert(&self.rows.state, key, bytes);
+        Ok(())
+    }
+
+    pub(super) fn remove(&mut self, key: &str) {
+        self.batch.remove(&self.rows.state, key);
+    }
+
+    pub(super) fn entry(&mut self, index: u64, value: Option<Vec<u8>>) {
+        self.has_entries = true;
+        match value {
+            Some(value) => self.batch.insert(&self.rows.entries, index.to_be_bytes(), value),
+            None => self.batch.remove(&self.rows.entries, index.to_be_bytes()),
+        }
+    }
+
+    pub(super) fn commit(self) -> Result<(), Error> {
+        let Self { rows, batch, has_entries } = self;
+        // A vote must not wait for the entries memtable to flush.
+        let waited = if has_entries { memtable::wait(&rows.db, &rows.entries) } else { Ok(()) };
+        let written = waited
+            .and_then(|()| memtable::wait(&rows.db, &rows.state))
+            .and_then(|()| batch.commit())
+            .and_then(|()| memtable::bound(&rows.entries, ENTRIES_MEMTABLE_BYTES))
+            .and_then(|()| memtable::bound(&rows.state, STATE_MEMTABLE_BYTES));
+        written.map_err(failed("write"))
+    }
+}
+
+/// Encodes an entry as a row value.
+pub(super) fn encode(entry: &Entry) -> Result<Vec<u8>, Error> {
+    let size = match &entry.payload {
+        EntryPayload::Normal(proposal) => proposal.record.len(),
+        EntryPayload::Blank | EntryPayload::Membership(_) => 0,
+    };
+    let mut out = Vec::with_capacity(18 + size);
+    let term = entry.log_id.committed_leader_id().term.to_be_bytes();
+    let mut head = |kind: u8| {
+        out.extend([FORMAT, kind]);
+        out.extend(term);
+    };
+    match &entry.payload {
+        EntryPayload::Blank => head(BLANK),
+        EntryPayload::Normal(proposal) => {
+            head(PROPOSAL);
+            out.extend(proposal.log_time.to_be_bytes());
+            out.extend(&proposal.record);
+        }
+        EntryPayload::Membership(membership) => {
+            head(MEMBERSHIP);
+            serde_json::to_writer(&mut out, membership)
+                .map_err(|error| Error { attempt: "write", detail: error.to_string() })?;
+        }
+    }
+    Ok(out)
+}
+
+fn entry(row: fjall::Guard) -> Result<Entry, Error> {
+    let (key, value) = row.into_inner().map_err(failed("read"))?;
+    let index = index(&key)?;
+    decode(index, &value).ok_or_else(|| corrupt(&format!("entry {index}")))
+}
+
+fn index(key: &[u8]) -> Result<u64, Error> {
+    key.try_into().map(u64::from_be_bytes).map_err(|_| corrupt("an entry's index"))
+}
+
+fn decode(index: u64, value: &[u8]) -> Option<Entry> {
+    let (head, rest) = value.split_first_chunk::<10>()?;
+    let (&[format, kind], term) = head.split_first_chunk::<2>()?;
+    let term = u64::from_be_bytes(term.try_into().ok()?);
+    let payload: Payload = match (format, kind) {
+        (FORMAT, BLANK) if rest.is_empty() => EntryPayload::Blank,
+        (FORMAT, PROPOSAL) => {
+            let (time, record) = rest.split_first_chunk::<8>()?;
+            let record = Bytes::copy_from_slice(record);
+            EntryPayload::Normal(Proposal { log_time: i64::from_be_bytes(*time), record })
+        }
+        (FORMAT, MEMBERSHIP) => EntryPayload::Membership(serde_json::from_slice(rest).ok()?),
+        _ => return None,
+    };
+    Some(Entry { log_id: LogId::new(CommittedLeaderId::new(term), index), payload })
+}
+
+/// Syncs a directory so that changes to its entries survive a power loss.
+pub(super) fn sync(folder: &Path) -> std::io::Result<()> {
+    File::open(folder)?.sync_all()
+}
+
+/// Removes a directory if it exists, such as one left by an interrupted start.
+pub(super) fn clear(path: &Path) -> std::io::Result<()> {
+    match fs::remove_dir_all(path) {
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error),
+        Ok(()) | Err(_) => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use openraft::Membership;
+
+    use super::*;
+    use crate::backend::raft::types::{Member, Members};
+
+    #[test]
+    fn every_kind_of_entry_comes_back_and_garbage_does_not() {
+        let member = Member { agent: "a".into(), address: "h:1".into(), zone: "z".into() };
+        let membership = Membership::new(vec![[1].into()], Members::from([(1, member)])).unwrap();
+        let proposal = Proposal { log_time: -5, record: Bytes::from_static(b"record") };
+        let payloads =
+            [EntryPayload::Blank, EntryPayload::Normal(proposal), EntryPayload::Membership(membership)];
+        for payload in payloads {
+            let entry = Entry { log_id: LogId::new(CommittedLeaderId::new(3), 9), payload };
+            let bytes = encode(&entry).unwrap();
+            assert_eq!(decode(9, &bytes), Some(entry));
+            for end in 0..10 {
+                assert_eq!(decode(9, &bytes[..end]), None);
+            }
+        }
+        assert_eq!(decode(9, b"\x01\x07aaaaaaaa"), None, "a kind that this build does not know");
+        assert_eq!(decode(9, b"\x02\x00aaaaaaaa"), None, "a format that this build does not know");
+    }
+}

@@ -1,0 +1,255 @@
+//! State shared by the store's handles and its writer thread: the log bounds, the newest entries, and the
+//! metadata that openraft reads while writes are pending.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Instant;
+
+use openraft::EntryPayload;
+use tokio::sync::watch;
+
+use super::cache::{ByteBudget, Tail, size};
+use super::error::Error;
+use super::schema::Rows;
+use crate::backend::raft::codec::Kind;
+use crate::backend::raft::mirror::cursors::TopicProgress;
+use crate::backend::raft::storage::genesis::Genesis;
+use crate::backend::raft::types::{Entry, LogId, SnapshotMeta, StoredMembership, Vote};
+
+/// The store's in-memory state.
+#[derive(Debug, Default)]
+pub(super) struct State {
+    pub(super) vote: Option<Vote>,
+    pub(super) committed: Option<LogId>,
+    pub(super) purged: Option<LogId>,
+    pub(super) last: Option<LogId>,
+    /// The index of the first entry appended to an empty log, which need not be 0.
+    pub(super) begin: u64,
+    pub(super) snapshot: Option<SnapshotMeta>,
+    /// The last applied entry.
+    pub(super) applied: Option<LogId>,
+    /// The index after the last applied entry that is persisted or queued to be.
+    pub(super) noted: u64,
+    /// The latest applied membership. Earlier ones are kept only in the log, because their number is
+    /// unbounded.
+    pub(super) membership: StoredMembership,
+    /// The number of changes to `membership`.
+    pub(super) membership_changes: u64,
+    /// The ingest and publish progress recorded by the applied entries.
+    pub(super) topics: TopicProgress,
+    /// The number of changes to `topics`.
+    pub(super) topic_changes: u64,
+    /// The applied entries not known to be published. `None` unless durability is `Published`.
+    pub(super) unpublished: Option<VecDeque<u64>>,
+    pub(super) tail: Tail,
+    /// The index and size of each appended entry that is not applied yet, followed by their total size.
+    pub(super) waiting: VecDeque<(u64, usize)>,
+    pub(super) waiting_bytes: usize,
+    /// The highest log time seen so far, which is the lower bound for later proposals.
+    pub(super) log_time: i64,
+    /// The number of truncations so far, followed by how many of them are not on disk yet.
+    pub(super) cuts: u64,
+    pub(super) cutting: usize,
+    /// When the current disk write started, or `None` if the writer is idle.
+    pub(super) writing: Option<Instant>,
+}
+
+impl State {
+    /// Returns the index after the last entry.
+    pub(super) fn next(&self) -> u64 {
+        self.last.map_or(0, |last| last.index() + 1)
+    }
+
+    /// Returns the lowest index that may be retained.
+    pub(super) fn first(&self) -> u64 {
+        self.purged.map_or(self.begin, |purged| purged.index() + 1)
+    }
+
+    /// Whether there is any Raft state: log entries or a vote.
+    pub(super) fn begun(&self) -> bool {
+        self.next() > 0 || self.vote.is_some()
+    }
+
+    /// Appends an entry in memory.
+    pub(super) fn push(&mut self, entry: Entry) {
+        if let EntryPayload::Normal(proposal) = &entry.payload {
+            self.log_time = self.log_time.max(proposal.log_time);
+        }
+        if self.last.is_none() {
+            self.begin = entry.log_id.index();
+        }
+        self.last = Some(entry.log_id);
+        let size = size(&entry);
+        self.waiting.push_back((entry.log_id.index(), size));
+        self.waiting_bytes += size;
+        self.tail.push(entry);
+    }
+
+    /// Advances the last applied entry.
+    pub(super) fn apply(&mut self, last: Option<LogId>) {
+        self.applied = last;
+        let next = last.map_or(0, |last| last.index() + 1);
+        while let Some((_, size)) = self.waiting.pop_front_if(|(index, _)| *index < next) {
+            self.waiting_bytes -= size;
+        }
+    }
+
+    /// Whether at least `many` entries were applied since the applied index was persisted. If so, the caller
+    /// must flush.
+    pub(super) fn is_unnoted(&mut self, many: u64) -> bool {
+        let applied = self.applied.map_or(0, |last| last.index() + 1);
+        let far = applied.saturating_sub(self.noted) >= many;
+        if far {
+            self.noted = applied;
+        }
+        far
+    }
+
+    /// Updates the ingest and publish progress for a newly applied entry.
+    pub(super) fn take(&mut self, index: u64, kind: Kind) {
+        if kind != Kind::Record {
+            self.topic_changes += 1;
+        }
+        let entry = self.topics.take(index, kind);
+        let published = self.topics.published;
+        let Some(unpublished) = &mut self.unpublished else { return };
+        if entry {
+            unpublished.push_back(index);
+        }
+        while unpublished.pop_front_if(|index| *index < published).is_some() {}
+    }
+
+    /// Returns the number of bytes that are not yet flushed or not yet committed.
+    pub(super) fn backlog(&self) -> usize {
+        self.waiting_bytes.max(self.tail.unflushed())
+    }
+
+    /// Truncates the log after `last`. Returns the index after the previous last entry.
+    pub(super) fn cut(&mut self, last: Option<LogId>) -> u64 {
+        let (from, to) = (last.map_or(0, |last| last.index() + 1), self.next());
+        if to > from {
+            self.tail.truncate(from);
+            while let Some((_, size)) = self.waiting.pop_back_if(|(index, _)| *index >= from) {
+                self.waiting_bytes -= size;
+            }
+            self.last = last;
+            self.cuts += 1;
+            self.cutting += 1;
+        }
+        to
+    }
+
+    /// Purges all entries up to and including `upto`, which may be past the end of the log.
+    pub(super) fn purge(&mut self, upto: LogId) {
+        self.purged = self.purged.max(Some(upto));
+        self.last = self.last.max(self.purged);
+        self.tail.purge(self.first());
+    }
+
+    /// Whether the retained part of `range` can be read from memory.
+    pub(super) fn is_in_memory(&self, range: &Range<u64>) -> bool {
+        range.start.max(self.first()) >= self.tail.start()
+    }
+
+    /// Returns the index below which all entries are applied and on disk.
+    fn certain(&self) -> u64 {
+        let applied = self.applied.map_or(0, |last| last.index() + 1);
+        applied.min(self.tail.on_disk())
+    }
+
+    /// Returns the index below which entries are visible to readers: committed and, if required, published.
+    fn readable(&self) -> u64 {
+        let unpublished = self.unpublished.as_ref().and_then(|unpublished| unpublished.front().copied());
+        self.certain().min(unpublished.unwrap_or(u64::MAX))
+    }
+}
+
+/// The state shared by all handles and the writer.
+pub(super) struct Shared {
+    pub(super) rows: Rows,
+    state: Mutex<State>,
+    /// The group's genesis. Only the writer sets it, once it is durable.
+    pub(super) genesis: OnceLock<Genesis>,
+    /// The index below which all entries are applied and on disk.
+    pub(super) certain: watch::Sender<u64>,
+    /// The index below which entries are visible to readers.
+    pub(super) readable: watch::Sender<u64>,
+    /// The first fatal storage error, if any.
+    pub(super) failed: watch::Sender<Option<Error>>,
+}
+
+impl Shared {
+    pub(super) fn new(rows: Rows, state: State, genesis: Option<Genesis>) -> Self {
+        let (certain, readable) = (watch::Sender::new(state.certain()), watch::Sender::new(state.readable()));
+        let genesis = genesis.map(OnceLock::from).unwrap_or_default();
+        Self { rows, state: Mutex::new(state), genesis, certain, readable, failed: watch::Sender::new(None) }
+    }
+
+    pub(super) fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Reports a fatal error to watchers. Only the first error is kept.
+    pub(super) fn fail(&self, error: &Error) {
+        self.failed.send_if_modified(|known| {
+            let news = known.is_none();
+            known.get_or_insert_with(|| error.clone());
+            news
+        });
+    }
+
+    /// Changes the state and notifies watchers of the new committed and readable indexes.
+    pub(super) fn update<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
+        let (changed, certain, readable) = {
+            let mut state = self.state();
+            (change(&mut state), state.certain(), state.readable())
+        };
+        // The indexes never decrease, because anything readable was committed. Update `readable` first, so
+        // that a task that sees the new committed index also sees the matching readable one.
+        for (watched, now) in [(&self.readable, readable), (&self.certain, certain)] {
+            watched.send_if_modified(|known| {
+                let news = now > *known;
+                *known = now.max(*known);
+                news
+            });
+        }
+        changed
+    }
+
+    /// Reads the retained entries in `range`, up to `bytes` bytes. The size limit always admits one entry.
+    pub(super) fn read(&self, range: Range<u64>, bytes: usize) -> Result<Vec<Entry>, Error> {
+        loop {
+            let (from, to, cuts, rest) = {
+                let state = self.state();
+                let (from, to) = (range.start.max(state.first()), range.end.min(state.next()));
+                if from >= to {
+                    return Ok(Vec::new());
+                }
+                let tail = state.tail.start().clamp(from, to);
+                (from, tail, state.cuts, state.tail.range(tail..to, bytes))
+            };
+            let mut limit = ByteBudget::new(bytes);
+            // Skip the database for an empty range. Even that read could block the runtime thread behind a
+            // table flush.
+            let mut found = if from == to {
+                Ok(Vec::new())
+            } else {
+                self.rows.read(from, to, |entry| limit.admits(entry))
+            };
+            {
+                let state = self.state();
+                if state.cuts != cuts || state.first() > from {
+                    // The log was truncated or purged during the read.
+                    continue;
+                }
+            }
+            if let Ok(found) = &mut found
+                && found.len() as u64 == to - from
+            {
+                found.extend(rest.into_iter().take_while(|entry| limit.admits(entry)));
+            }
+            return found;
+        }
+    }
+}

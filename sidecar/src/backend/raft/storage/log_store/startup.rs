@@ -1,0 +1,91 @@
+//! Loads the store's in-memory state at startup: the log bounds, the metadata and the unpublished entries.
+
+use std::collections::VecDeque;
+
+use decree_wire::group::Durability;
+use openraft::EntryPayload;
+
+use super::cache::{ByteBudget, Tail};
+use super::error::Error;
+use super::schema::{Rows, row};
+use super::shared::State;
+use crate::backend::raft::codec::{self, Kind};
+use crate::backend::raft::storage::genesis::Genesis;
+use crate::backend::raft::types::{LogId, StoredMembership};
+
+/// Bytes per read.
+const CHUNK_BYTES: usize = 1 << 20;
+
+/// Rebuilds the in-memory state from disk.
+pub(super) fn left(rows: &Rows, genesis: Option<&Genesis>) -> Result<State, Error> {
+    let purged: Option<LogId> = rows.row(row::PURGED)?;
+    // Older versions stored every past membership in this row.
+    let mut memberships: Vec<StoredMembership> = rows.row(row::MEMBERSHIPS)?.unwrap_or_default();
+    let applied: Option<LogId> = rows.row(row::APPLIED)?.flatten();
+    let mut state = State {
+        vote: rows.row(row::VOTE)?,
+        committed: rows.row(row::COMMITTED)?.flatten(),
+        purged,
+        last: purged,
+        snapshot: rows.row(row::SNAPSHOT)?,
+        applied,
+        noted: applied.map_or(0, |last| last.index() + 1),
+        membership: memberships.pop().unwrap_or_default(),
+        log_time: rows.row(row::LOG_TIME)?.unwrap_or_default(),
+        topics: rows.row(row::TOPICS)?.unwrap_or_default(),
+        ..State::default()
+    };
+    let held = rows.ends(state.first())?;
+    if let Some((first, last)) = held {
+        if first.log_id.index() != state.first() {
+            let detail = format!("entry {} is missing", state.first());
+            return Err(Error { attempt: "open", detail });
+        }
+        state.last = Some(last.log_id);
+        let newest = match last.payload {
+            EntryPayload::Normal(proposal) => proposal.log_time,
+            EntryPayload::Blank | EntryPayload::Membership(_) => newest_time(rows, &state)?,
+        };
+        state.log_time = state.log_time.max(newest);
+    }
+    state.tail = Tail::new(state.next());
+    if genesis.is_some_and(|genesis| genesis.durability == Durability::Published) {
+        state.unpublished = Some(unpublished(rows, &state)?);
+    }
+    Ok(state)
+}
+
+/// Returns the newest proposal's log time. The backward scan is short, because only a few blank and
+/// membership entries can follow it.
+fn newest_time(rows: &Rows, state: &State) -> Result<i64, Error> {
+    for index in (state.first()..state.next()).rev() {
+        for entry in rows.read(index, index + 1, |_| true)? {
+            if let EntryPayload::Normal(proposal) = entry.payload {
+                return Ok(proposal.log_time);
+            }
+        }
+    }
+    Ok(0)
+}
+
+/// Returns the indexes of applied entries that are not known to be published.
+fn unpublished(rows: &Rows, state: &State) -> Result<VecDeque<u64>, Error> {
+    let mut found = VecDeque::new();
+    let applied = state.applied.map_or(0, |last| last.index() + 1);
+    let mut next = state.topics.published.max(state.first());
+    while next < applied {
+        let mut limit = ByteBudget::new(CHUNK_BYTES);
+        for entry in rows.read(next, applied, |entry| limit.admits(entry))? {
+            let index = entry.log_id.index();
+            next = index + 1;
+            let EntryPayload::Normal(proposal) = entry.payload else { continue };
+            match codec::kind(&proposal.record) {
+                Ok(Kind::Ingested(..)) if state.topics.is_dropped(index) => {}
+                Ok(Kind::Record | Kind::Ingested(..)) => found.push_back(index),
+                // Readers get the error for an undecodable entry.
+                Ok(Kind::Published(_)) | Err(_) => {}
+            }
+        }
+    }
+    Ok(found)
+}

@@ -1,0 +1,272 @@
+//! The writer thread. It persists queued writes with group commit and acknowledges them in order.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Instant;
+
+use decree_wire::group::Durability;
+use fjall::PersistMode;
+use prometheus_client::metrics::histogram::Histogram;
+use tokio::sync::{mpsc, oneshot};
+
+use super::error::Error;
+use super::schema::{Batch, row};
+use super::shared::Shared;
+use super::write_counter::WriteCounter;
+use crate::backend::raft::storage::genesis::Genesis;
+use crate::backend::raft::types::{Flushed, LogId, SnapshotMeta, Vote};
+
+/// Limits on one group commit, in writes and in bytes.
+const GROUP_WRITES: usize = 256;
+const GROUP_BYTES: usize = 4 << 20;
+/// Maximum number of purged entries deleted per batch, so that a large trim does not delay votes.
+const SWEEP_ENTRIES: usize = 4096;
+
+/// Notified when a write is durable or has failed.
+pub(super) type Done = oneshot::Sender<Result<(), Error>>;
+
+/// A queued write.
+pub(super) enum Write {
+    /// Appends consecutive encoded entries.
+    Append(Vec<(u64, Vec<u8>)>, Flushed),
+    Vote(Vote, Done),
+    /// Assigns the store to a group. Only the first one takes effect.
+    Genesis(Genesis, Done),
+    /// Deletes the entries in the half-open index range.
+    Cut(u64, u64, Done),
+    /// Purges all entries up to and including this one.
+    Purge(LogId, Done),
+    Snapshot(SnapshotMeta, Done),
+    /// Completes when all earlier writes are durable.
+    Flush(Done),
+}
+
+/// The writer thread's state.
+pub(super) struct Writer {
+    pub(super) shared: Arc<Shared>,
+    /// Declared after `shared`, so that the lock is released after the database closes.
+    pub(super) mark: WriteCounter,
+    /// The number of batches written.
+    pub(super) writes: u64,
+    /// The number of membership changes persisted.
+    pub(super) membership_changes: u64,
+    /// The number of ingest and publish progress changes persisted.
+    pub(super) topic_changes: u64,
+    /// The half-open range of purged indexes that are still to be deleted.
+    pub(super) swept: (u64, u64),
+    /// Disk sync latency.
+    pub(super) synced: Histogram,
+    pub(super) queue: mpsc::Receiver<Write>,
+}
+
+/// The writes of one group commit.
+#[derive(Default)]
+struct WriteGroup {
+    /// The final value for each index, because a batch must not write the same key twice.
+    entries: BTreeMap<u64, Option<Vec<u8>>>,
+    bytes: usize,
+    vote: Option<Vote>,
+    genesis: Option<Genesis>,
+    purge: Option<LogId>,
+    snapshot: Option<SnapshotMeta>,
+    cuts: usize,
+    /// The index after the last entry once this group is written, if the group appends or truncates.
+    next: Option<u64>,
+    /// The callbacks, in submission order.
+    answers: Vec<Callback>,
+}
+
+enum Callback {
+    Flushed(Flushed),
+    Done(Done),
+}
+
+impl Callback {
+    fn send(self, result: Result<(), Error>) {
+        match self {
+            Self::Flushed(flushed) => flushed.io_completed(result.map_err(std::io::Error::from)),
+            // The caller may have stopped waiting.
+            Self::Done(done) => _ = done.send(result),
+        }
+    }
+}
+
+impl WriteGroup {
+    fn add(&mut self, write: Write) {
+        let answer = match write {
+            Write::Append(rows, flushed) => {
+                for (index, row) in rows {
+                    self.next = Some(index + 1);
+                    self.bytes += row.len();
+                    self.entries.insert(index, Some(row));
+                }
+                Callback::Flushed(flushed)
+            }
+            Write::Vote(vote, done) => {
+                self.vote = Some(vote);
+                Callback::Done(done)
+            }
+            Write::Genesis(genesis, done) => {
+                // The first genesis wins.
+                self.genesis.get_or_insert(genesis);
+                Callback::Done(done)
+            }
+            Write::Cut(from, to, done) => {
+                self.entries.extend((from..to).map(|index| (index, None)));
+                self.next = Some(from);
+                self.cuts += 1;
+                Callback::Done(done)
+            }
+            Write::Purge(upto, done) => {
+                self.purge = Some(upto);
+                Callback::Done(done)
+            }
+            Write::Snapshot(meta, done) => {
+                self.snapshot = Some(meta);
+                Callback::Done(done)
+            }
+            Write::Flush(done) => Callback::Done(done),
+        };
+        self.answers.push(answer);
+    }
+
+    fn is_full(&self) -> bool {
+        self.answers.len() >= GROUP_WRITES || self.bytes >= GROUP_BYTES
+    }
+}
+
+impl Drop for Writer {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            let detail = "the writer thread panicked".to_owned();
+            self.shared.fail(&Error { attempt: "write", detail });
+        }
+    }
+}
+
+impl Writer {
+    /// Runs until every store handle is dropped.
+    pub(super) fn run(mut self) {
+        while let Some(first) = self.next() {
+            let mut group = WriteGroup::default();
+            group.add(first);
+            while !group.is_full()
+                && let Ok(next) = self.queue.try_recv()
+            {
+                group.add(next);
+            }
+            let answers = std::mem::take(&mut group.answers);
+            self.shared.state().writing = Some(Instant::now());
+            let result = self.write(group);
+            self.shared.state().writing = None;
+            if let Err(error) = &result {
+                // After a failed write the disk's state is unknown, so all later writes fail too. Signal the
+                // failure before logging it, so that the process exits even if logging fails.
+                self.shared.fail(error);
+                tracing::error!(%error, "cannot write the Raft log; this member is stopping");
+            }
+            answers.into_iter().for_each(|answer| answer.send(result.clone()));
+        }
+    }
+
+    /// Returns the next write. Purged entries are deleted in batches between writes and while idle.
+    fn next(&mut self) -> Option<Write> {
+        while self.swept.0 < self.swept.1 && self.shared.failed.borrow().is_none() {
+            if let Err(error) = self.sweep() {
+                // No data is lost, and the next start resumes the deletion.
+                tracing::warn!(%error, "cannot delete trimmed entries from the Raft log");
+                self.swept.1 = self.swept.0;
+            }
+            match self.queue.try_recv() {
+                Ok(write) => return Some(write),
+                Err(mpsc::error::TryRecvError::Disconnected) => return None,
+                Err(mpsc::error::TryRecvError::Empty) => {}
+            }
+        }
+        self.queue.blocking_recv()
+    }
+
+    fn write(&mut self, mut group: WriteGroup) -> Result<(), Error> {
+        if let Some(error) = self.shared.failed.borrow().clone() {
+            return Err(error);
+        }
+        let mut batch = self.shared.rows.batch(PersistMode::SyncData);
+        batch.put(row::WRITES, &(self.writes + 1))?;
+        if let Some(vote) = &group.vote {
+            batch.put(row::VOTE, vote)?;
+        }
+        let genesis = group.genesis.take().filter(|_| self.shared.genesis.get().is_none());
+        if let Some(genesis) = &genesis {
+            batch.put(row::GENESIS, genesis)?;
+        }
+        if let Some(purge) = &group.purge {
+            batch.put(row::PURGED, purge)?;
+            // Save the log time, because the purge may remove the entry that carries it.
+            batch.put(row::LOG_TIME, &self.shared.state().log_time)?;
+        }
+        if let Some(meta) = &group.snapshot {
+            batch.put(row::SNAPSHOT, meta)?;
+        }
+        let (next, memberships, topics) = self.beside(&group, &mut batch)?;
+        for (index, value) in group.entries {
+            batch.entry(index, value);
+        }
+        let begun = Instant::now();
+        batch.commit()?;
+        self.synced.observe(begun.elapsed().as_secs_f64());
+        self.writes += 1;
+        (self.membership_changes, self.topic_changes) = (memberships, topics);
+        self.mark.set(self.writes).map_err(Error::io("write"))?;
+        let published = genesis.as_ref().is_some_and(|genesis| genesis.durability == Durability::Published);
+        genesis.into_iter().for_each(|genesis| _ = self.shared.genesis.set(genesis));
+        self.shared.update(|state| {
+            if published {
+                state.unpublished.get_or_insert_default();
+            }
+            state.cutting -= group.cuts;
+            if state.cutting == 0 {
+                state.tail.flushed(next);
+            }
+        });
+        if let Some(upto) = group.purge {
+            self.swept.1 = self.swept.1.max(upto.index() + 1);
+        }
+        Ok(())
+    }
+
+    /// Adds the lazily persisted state to the batch, but never ahead of the entries that it refers to.
+    ///
+    /// Returns the values that hold after the batch: the index after the last durable entry, and the
+    /// persisted change counts for the membership and the topics.
+    fn beside(&self, group: &WriteGroup, batch: &mut Batch<'_>) -> Result<(u64, u64, u64), Error> {
+        let state = self.shared.state();
+        // Entries with a pending truncation do not count as durable.
+        let settled = state.cutting == group.cuts;
+        let next = group.next.filter(|_| settled).unwrap_or(state.tail.on_disk()).max(state.first());
+        let on_disk = |id: Option<LogId>| id.is_some_and(|id| id.index() < next);
+        if on_disk(state.committed) {
+            batch.put(row::COMMITTED, &state.committed)?;
+        }
+        if !on_disk(state.applied) {
+            return Ok((next, self.membership_changes, self.topic_changes));
+        }
+        batch.put(row::APPLIED, &state.applied)?;
+        if state.membership_changes != self.membership_changes {
+            batch.put(row::MEMBERSHIPS, &[&state.membership])?;
+        }
+        if state.topic_changes != self.topic_changes {
+            batch.put(row::TOPICS, &state.topics)?;
+        }
+        Ok((next, state.membership_changes, state.topic_changes))
+    }
+
+    /// Deletes one batch of purged entries. If interrupted, the next start resumes the deletion.
+    fn sweep(&mut self) -> Result<(), Error> {
+        let (from, to) = self.swept;
+        let gone = self.shared.rows.indexes(from, to, SWEEP_ENTRIES)?;
+        self.swept.0 = gone.last().map_or(to, |last| last + 1);
+        let mut batch = self.shared.rows.batch(PersistMode::SyncData);
+        gone.into_iter().for_each(|index| batch.entry(index, None));
+        batch.commit()
+    }
+}

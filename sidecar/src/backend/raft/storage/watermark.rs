@@ -1,0 +1,223 @@
+//! Disk watermarks. A full disk would crash the member, so it first warns and then rejects proposals while
+//! some space is still free.
+
+mod space;
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use decree_wire::heartbeat::{Trouble, reason};
+
+pub use space::{Space, VolumeLimit};
+
+/// The space to keep free: `RESERVE` bytes, or the fraction given by the divisor below if that is less.
+const RESERVE: u64 = 128 << 20;
+const RESERVE_DIVISOR: u64 = 8;
+/// Reported free space is rounded down to steps, because each change to the message causes a status write.
+const STEPS: u64 = 64;
+const MIN_STEP: u64 = 1 << 20;
+const MAX_STEP: u64 = 16 << 20;
+/// Interval between free space checks.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Monitors free disk space and holds the latest measurement.
+#[derive(Clone, Debug)]
+pub struct DiskMonitor {
+    folder: PathBuf,
+    allowance: Option<Arc<VolumeLimit>>,
+    free: Arc<AtomicU64>,
+    size: Arc<AtomicU64>,
+}
+
+impl DiskMonitor {
+    /// Creates the monitor and takes the first measurement.
+    ///
+    /// # Errors
+    /// Fails if the file system cannot be queried.
+    pub fn open(folder: &Path, allowance: Option<VolumeLimit>) -> io::Result<Self> {
+        let (free, size) = (Arc::default(), Arc::default());
+        let room = Self { folder: folder.to_owned(), allowance: allowance.map(Arc::new), free, size };
+        room.note(room.seen()?);
+        Ok(room)
+    }
+
+    /// Measures free space periodically, forever.
+    pub async fn watch(self) {
+        loop {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            let room = self.clone();
+            // A network volume can block until its server returns, and this thread also runs Raft.
+            let _ = tokio::task::spawn_blocking(move || room.look()).await;
+        }
+    }
+
+    /// Takes a measurement. Blocks the calling thread.
+    pub fn look(&self) {
+        match self.seen() {
+            Ok(space) => self.note(space),
+            Err(error) => {
+                tracing::warn!(%error, folder = %self.folder.display(), "cannot measure free disk space")
+            }
+        }
+    }
+
+    fn seen(&self) -> io::Result<Space> {
+        let disk = Space::of(&self.folder)?;
+        self.allowance.as_deref().map_or(Ok(disk), |allowance| disk.within(allowance))
+    }
+
+    fn note(&self, Space { free, size }: Space) {
+        self.free.store(free, Ordering::Relaxed);
+        self.size.store(size, Ordering::Relaxed);
+    }
+
+    fn space(&self) -> Space {
+        Space { free: self.free.load(Ordering::Relaxed), size: self.size.load(Ordering::Relaxed) }
+    }
+
+    /// Checks that there is enough space to accept proposals.
+    ///
+    /// # Errors
+    /// Returns a user-facing explanation if there is not.
+    pub fn for_proposals(&self) -> Result<(), String> {
+        self.check((RESERVE, RESERVE_DIVISOR), "New entries")
+    }
+
+    /// Checks that there is enough space to accept replicated entries. This watermark is lower than the one
+    /// for proposals, so that the group stays available as long as possible.
+    ///
+    /// # Errors
+    /// Returns a user-facing explanation if there is not.
+    pub fn for_entries(&self) -> Result<(), String> {
+        self.check((RESERVE / 2, RESERVE_DIVISOR * 2), "Entries from the leader")
+    }
+
+    /// Returns a warning if the disk is full or nearly full. Nearly full means twice the reserve or less,
+    /// which leaves an administrator time to act.
+    #[must_use]
+    pub fn trouble(&self) -> Option<Trouble> {
+        let (reason, message) =
+            match (self.for_proposals(), self.space().exceeds(RESERVE * 2, RESERVE_DIVISOR / 2)) {
+                (Err(full), _) => (reason::VOLUME_FULL, full),
+                (Ok(()), false) => {
+                    let kept = RESERVE.min(self.space().size / RESERVE_DIVISOR);
+                    let why = format!("New entries will be rejected when only {} MiB remain", kept >> 20);
+                    (reason::VOLUME_NEARLY_FULL, self.told(&why))
+                }
+                (Ok(()), true) => return None,
+            };
+        Some(Trouble { reason: reason.to_owned(), message })
+    }
+
+    fn check(&self, (reserve, part): (u64, u64), what: &str) -> Result<(), String> {
+        if self.space().exceeds(reserve, part) {
+            return Ok(());
+        }
+        Err(self.told(&format!("{what} are rejected until more space is available")))
+    }
+
+    fn told(&self, why: &str) -> String {
+        let Space { free, size } = self.space();
+        let (what, remedy) = match &self.allowance {
+            Some(allowance) if size == allowance.bytes => (
+                "volume",
+                "The log is never compacted, so replace this pod with one that has a larger volume or \
+                 ephemeral storage limit",
+            ),
+            Some(_) | None => ("disk", "The log is never compacted, so enlarge the volume or free up space"),
+        };
+        let (folder, step) = (self.folder.display(), (size / STEPS).clamp(MIN_STEP, MAX_STEP));
+        let (free, size) = ((free - free % step) >> 20, size >> 20);
+        format!("The {what} at {folder} has {free} MiB left of {size} MiB. {why}. {remedy}.")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn room(free: u64, size: u64) -> DiskMonitor {
+        let atomic = |n| Arc::new(AtomicU64::new(n));
+        DiskMonitor { folder: "/x".into(), allowance: None, free: atomic(free), size: atomic(size) }
+    }
+
+    #[test]
+    fn proposals_stop_before_entries_do_and_a_small_disk_keeps_a_part() {
+        for (free, size, proposals, entries) in [
+            (1 << 30, 100 << 30, true, true),
+            (127 << 20, 100 << 30, false, true),
+            (63 << 20, 100 << 30, false, false),
+            (9 << 20, 64 << 20, true, true),
+            (8 << 20, 64 << 20, false, true),
+            (4 << 20, 64 << 20, false, false),
+        ] {
+            let room = room(free, size);
+            assert_eq!(
+                (room.for_proposals().is_ok(), room.for_entries().is_ok()),
+                (proposals, entries),
+                "{free}"
+            );
+        }
+    }
+
+    #[test]
+    fn it_is_said_before_proposals_are_refused() {
+        for (free, size, said) in [
+            (257 << 20, 100 << 30, None),
+            (256 << 20, 100 << 30, Some(reason::VOLUME_NEARLY_FULL)),
+            (128 << 20, 100 << 30, Some(reason::VOLUME_FULL)),
+            (17 << 20, 64 << 20, None),
+            (16 << 20, 64 << 20, Some(reason::VOLUME_NEARLY_FULL)),
+            (8 << 20, 64 << 20, Some(reason::VOLUME_FULL)),
+        ] {
+            let trouble = room(free, size).trouble();
+            assert_eq!(trouble.as_ref().map(|trouble| trouble.reason.as_str()), said, "{free}");
+        }
+        let nearly = room(200 << 20, 100 << 30).trouble().unwrap().message;
+        assert!(nearly.contains("192 MiB left") && nearly.contains("only 128 MiB"), "{nearly}");
+    }
+
+    #[test]
+    fn another_thread_looks_than_the_one_that_does_all_else() {
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        let runtime = runtime.enable_time().max_blocking_threads(1).build().unwrap();
+        let folder = tempfile::tempdir().unwrap();
+        let room = DiskMonitor::open(folder.path(), None).unwrap();
+        runtime.block_on(async {
+            let (busy, ends) = std::sync::mpsc::channel::<()>();
+            let other = tokio::task::spawn_blocking(move || ends.recv());
+            room.size.store(0, Ordering::Relaxed);
+            let watching = tokio::spawn(room.clone().watch());
+            tokio::time::sleep(2 * POLL_INTERVAL).await;
+            assert_eq!(room.space().size, 0, "who looks has no thread yet");
+            drop(busy);
+            assert!(other.await.unwrap().is_err());
+            let looked = async {
+                while room.space().size == 0 {
+                    tokio::time::sleep(POLL_INTERVAL / 100).await;
+                }
+            };
+            tokio::time::timeout(30 * POLL_INTERVAL, looked).await.expect("it looks once there is a thread");
+            watching.abort();
+        });
+    }
+
+    #[test]
+    fn what_a_volume_may_hold_counts_and_not_its_disk() {
+        let folder = tempfile::tempdir().unwrap();
+        let allowance = VolumeLimit { folder: folder.path().to_owned(), bytes: 8 << 20 };
+        let room = DiskMonitor::open(folder.path(), Some(allowance)).unwrap();
+        assert_eq!(room.trouble(), None);
+        std::fs::write(folder.path().join("log"), vec![1; 6 << 20]).unwrap();
+        room.look();
+        assert_eq!(room.trouble().unwrap().reason, reason::VOLUME_NEARLY_FULL);
+        std::fs::write(folder.path().join("more"), vec![1; 1 << 20]).unwrap();
+        room.look();
+        let full = room.trouble().unwrap();
+        assert_eq!(full.reason, reason::VOLUME_FULL);
+        assert!(full.message.contains("larger volume") && room.for_proposals().is_err(), "{full:?}");
+    }
+}

@@ -1,0 +1,119 @@
+//! Measures free disk space, taking the volume's size limit into account.
+
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+/// The unit of `st_blocks`, in bytes.
+const BLOCK: u64 = 512;
+/// Maximum number of files to scan. A member normally has a few hundred.
+const MAX_FILES: usize = 100_000;
+
+/// A volume's size limit, regardless of the underlying disk. The kubelet evicts a pod whose emptyDir exceeds
+/// it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct VolumeLimit {
+    /// The volume's root directory. Everything under it counts toward the limit.
+    pub folder: PathBuf,
+    /// The limit in bytes.
+    pub bytes: u64,
+}
+
+/// Free and total disk space, in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Space {
+    /// The space available to this process.
+    pub free: u64,
+    /// The total capacity.
+    pub size: u64,
+}
+
+impl Space {
+    /// Measures the file system that contains `folder`.
+    ///
+    /// # Errors
+    /// Fails if the file system cannot be queried.
+    pub fn of(folder: &Path) -> io::Result<Self> {
+        let found = rustix::fs::statvfs(folder)?;
+        let bytes = |blocks: u64| blocks.saturating_mul(found.f_frsize);
+        Ok(Self { free: bytes(found.f_bavail), size: bytes(found.f_blocks) })
+    }
+
+    /// Caps the free and total space by a volume's size limit.
+    ///
+    /// # Errors
+    /// Fails if the volume's usage cannot be measured.
+    pub fn within(self, allowance: &VolumeLimit) -> io::Result<Self> {
+        let left = allowance.bytes.saturating_sub(used(&allowance.folder)?);
+        Ok(Self { free: self.free.min(left), size: self.size.min(allowance.bytes) })
+    }
+
+    /// Whether the free space exceeds the smaller of `reserve` and `size / part`.
+    #[must_use]
+    pub fn exceeds(self, reserve: u64, part: u64) -> bool {
+        self.free > reserve.min(self.size / part)
+    }
+}
+
+/// Returns the disk usage of a directory tree, counted the way the kubelet does.
+fn used(folder: &Path) -> io::Result<u64> {
+    let (mut bytes, mut files) = (0_u64, 0);
+    let mut folders = vec![folder.to_owned()];
+    while let Some(folder) = folders.pop() {
+        let Some(entries) = if_accessible(std::fs::read_dir(&folder))? else { continue };
+        for entry in entries {
+            let Some(found) = if_accessible(entry.and_then(|entry| Ok((entry.metadata()?, entry.path()))))?
+            else {
+                continue;
+            };
+            let (metadata, path) = found;
+            bytes = bytes.saturating_add(metadata.blocks().saturating_mul(BLOCK));
+            files += 1;
+            if files > MAX_FILES {
+                return Err(io::Error::other(format!("more than {MAX_FILES} files")));
+            }
+            if metadata.is_dir() {
+                folders.push(path);
+            }
+        }
+    }
+    Ok(bytes)
+}
+
+/// Ignores paths that were deleted during the scan, and inaccessible ones such as `lost+found`, which do not
+/// belong to this process.
+fn if_accessible<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Ok(found) => Ok(Some(found)),
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::PermissionDenied) => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_disk_of_a_folder_has_a_size() {
+        let folder = tempfile::tempdir().unwrap();
+        let space = Space::of(folder.path()).unwrap();
+        assert!(space.size > 0 && space.free <= space.size);
+    }
+
+    #[test]
+    fn a_volume_has_no_more_than_it_may_hold() {
+        let folder = tempfile::tempdir().unwrap();
+        let inner = folder.path().join("raft/tables");
+        std::fs::create_dir_all(&inner).unwrap();
+        std::fs::write(inner.join("one"), vec![7; 3 << 20]).unwrap();
+        std::fs::write(folder.path().join("journal"), vec![7; 1 << 20]).unwrap();
+        let disk = Space { free: 100 << 30, size: 200 << 30 };
+        let allowance = |bytes| VolumeLimit { folder: folder.path().to_owned(), bytes };
+        let left = disk.within(&allowance(10 << 20)).unwrap();
+        assert_eq!(left.size, 10 << 20);
+        assert!((5 << 20..=6 << 20).contains(&left.free), "{left:?}");
+        assert_eq!(disk.within(&allowance(2 << 20)).unwrap().free, 0, "more is there than may be");
+        assert_eq!(disk.within(&allowance(1 << 40)).unwrap().size, disk.size, "the disk ends before");
+    }
+}

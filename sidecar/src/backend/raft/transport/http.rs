@@ -1,0 +1,90 @@
+//! Carries Raft RPCs over the peer transport, encoded with postcard and versioned by URL path.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use axum::extract::{DefaultBodyLimit, State};
+use axum::response::IntoResponse;
+use axum::routing::post;
+use axum::{Extension, Router};
+use bytes::Bytes;
+use decree_wire::identity::Peer;
+use http::StatusCode;
+
+use super::rpc::{Error, RaftTransport, RpcEnvelope, RpcResponse};
+use crate::backend::raft::peers::client::PeerClient;
+use crate::backend::raft::peers::{self, Target};
+use crate::backend::raft::types::Member;
+
+/// The path prefix. The encoding has no field names, so any change to a message type needs a new version.
+const VERSION: &str = "/raft/v1";
+
+/// An [`RaftTransport`] implementation that uses pooled peer connections.
+#[derive(Clone, Debug)]
+pub struct PeerTransport(PeerClient);
+
+impl PeerTransport {
+    /// Wraps a peer client.
+    #[must_use]
+    pub fn new(peers: PeerClient) -> Self {
+        Self(peers)
+    }
+}
+
+#[async_trait]
+impl RaftTransport for PeerTransport {
+    async fn ask(&self, to: &Member, letter: RpcEnvelope, limit: Duration) -> Result<RpcResponse, Error> {
+        let path = format!("{VERSION}/{}", letter.question.kind());
+        let body = postcard::to_stdvec(&letter).map_err(|error| Error::NotSent(error.to_string()))?;
+        let target = Target { pod: to.agent.clone(), address: to.address.clone() };
+        let answer = self.0.call(&target, &path, body.into(), limit).await.map_err(error)?;
+        postcard::from_bytes(&answer)
+            .map_err(|error| Error::NoAnswer(format!("decode the response: {error}")))
+    }
+}
+
+fn error(error: peers::Error) -> Error {
+    let text = error.to_string();
+    match error {
+        peers::Error::NotSent { .. } => Error::NotSent(text),
+        peers::Error::NoAnswer { .. } => Error::NoAnswer(text),
+        // After a server error, the request may have partly taken effect.
+        peers::Error::Refused { status, .. } if status >= 500 => Error::NoAnswer(text),
+        peers::Error::Refused { .. } => Error::Refused(text),
+    }
+}
+
+/// The server side of Raft RPCs.
+#[async_trait]
+pub trait RpcService: Send + Sync {
+    /// Handles an RPC from the agent in `pod`. [`Error::Refused`] guarantees that the request has no effect.
+    async fn answer(&self, pod: &str, letter: RpcEnvelope) -> Result<RpcResponse, Error>;
+}
+
+/// Returns the routes for Raft RPCs.
+pub fn router(answers: Arc<dyn RpcService>) -> Router {
+    Router::new()
+        .route(&format!("{VERSION}/{{kind}}"), post(take))
+        // The peer transport enforces its own body limit.
+        .layer(DefaultBodyLimit::disable())
+        .with_state(answers)
+}
+
+async fn take(
+    State(answers): State<Arc<dyn RpcService>>,
+    Extension(peer): Extension<Peer>,
+    body: Bytes,
+) -> Result<Vec<u8>, impl IntoResponse> {
+    let refused = |text: String| (StatusCode::BAD_REQUEST, text);
+    let letter =
+        postcard::from_bytes(&body).map_err(|error| refused(format!("decode the request: {error}")))?;
+    match answers.answer(&peer.pod, letter).await {
+        Ok(answer) => postcard::to_stdvec(&answer)
+            .map_err(|error| (StatusCode::INTERNAL_SERVER_ERROR, format!("encode the response: {error}"))),
+        Err(Error::Refused(why)) => Err((StatusCode::CONFLICT, why)),
+        Err(error @ (Error::NotSent(_) | Error::NoAnswer(_))) => {
+            Err((StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))
+        }
+    }
+}

@@ -1,0 +1,136 @@
+//! The RPC messages that members exchange, and the transport trait that carries them.
+
+use std::fmt;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::backend::raft::types::{
+    AppendRequest, AppendResponse, Member, MemberId, SnapshotMeta, SnapshotResponse, TransferRequest,
+    TransferResponse, Vote, VoteRequest, VoteResponse,
+};
+
+/// Sends RPCs to other members.
+///
+/// - Calls MUST complete within `limit` and MUST be cancel safe.
+/// - Requests to the same member MAY be concurrent and MAY be reordered.
+/// - The transport MUST NOT retry. The caller decides whether a request is safe to repeat.
+#[async_trait]
+pub trait RaftTransport: Send + Sync + fmt::Debug {
+    /// Sends a request to `to` and returns the response.
+    async fn ask(&self, to: &Member, letter: RpcEnvelope, limit: Duration) -> Result<RpcResponse, Error>;
+}
+
+/// A request with its addressing information.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct RpcEnvelope {
+    /// The group's incarnation. The receiver rejects requests for any other.
+    pub incarnation: String,
+    /// The sender.
+    pub from: MemberId,
+    /// The intended receiver. It is checked because another member may have taken over the address.
+    pub to: MemberId,
+    /// The request.
+    pub question: RpcRequest,
+}
+
+/// An RPC request.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum RpcRequest {
+    /// The `RequestVote` RPC.
+    Vote(VoteRequest),
+    /// The pre-vote RPC: would the receiver grant its vote?
+    PreVote(VoteRequest),
+    /// The `AppendEntries` RPC. It is a heartbeat if it has no entries.
+    Append(AppendRequest),
+    /// The `InstallSnapshot` RPC, with a metadata-only snapshot in place of purged entries.
+    Snapshot(Vote, SnapshotMeta),
+    /// A leadership transfer.
+    Transfer(TransferRequest),
+    /// Forwards records to the leader to be appended.
+    Propose(Vec<Bytes>),
+    /// Asks the leader for the end of the committed log (ReadIndex).
+    Head,
+    /// Asks the leader whether the sender is still a voter.
+    Needed,
+}
+
+impl RpcRequest {
+    /// Returns the name used in URL paths, metrics and logs.
+    #[must_use]
+    pub fn kind(&self) -> &'static str {
+        match self {
+            Self::Vote(_) => "vote",
+            Self::PreVote(_) => "pre-vote",
+            Self::Append(_) => "append",
+            Self::Snapshot(..) => "snapshot",
+            Self::Transfer(_) => "transfer",
+            Self::Propose(_) => "propose",
+            Self::Head => "head",
+            Self::Needed => "needed",
+        }
+    }
+}
+
+/// The response to the [`RpcRequest`] variant of the same name.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum RpcResponse {
+    /// Response to [`RpcRequest::Vote`] and [`RpcRequest::PreVote`].
+    Vote(VoteResponse),
+    /// Response to [`RpcRequest::Append`].
+    Append(AppendResponse),
+    /// Response to [`RpcRequest::Snapshot`].
+    Snapshot(SnapshotResponse),
+    /// Response to [`RpcRequest::Transfer`].
+    Transfer(TransferResponse),
+    /// Response to [`RpcRequest::Propose`]: one result per record, in order.
+    Propose(Vec<ProposeResult>),
+    /// Response to [`RpcRequest::Head`]: the next index, or `None` if the receiver cannot confirm its
+    /// leadership.
+    Head(Option<u64>),
+    /// Response to [`RpcRequest::Needed`], or `None` if the receiver cannot confirm its leadership.
+    Needed(Option<bool>),
+}
+
+/// The result of proposing one record.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ProposeResult {
+    /// Committed at this index.
+    Ordered(u64),
+    /// Not appended, because the receiver is not the leader, or not yet.
+    NotLeader,
+    /// Not appended, because the disk is full or publishing is blocked.
+    NoRoom(String),
+    /// Not appended, because the backlog is too large.
+    Full,
+    /// The record may or may not have been committed.
+    Unknown(String),
+}
+
+/// An RPC failure.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Error {
+    /// The request was definitely not received.
+    #[error("the member is unreachable: {0}")]
+    NotSent(String),
+    /// The request may have been received.
+    #[error("the member did not respond: {0}")]
+    NoAnswer(String),
+    /// The member rejected the sender or the kind of request. The request had no effect.
+    #[error("the member rejected the request: {0}")]
+    Refused(String),
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_kind_is_a_segment_of_a_path() {
+        for question in [RpcRequest::Head, RpcRequest::Propose(vec![])] {
+            assert!(question.kind().bytes().all(|b| b.is_ascii_lowercase() || b == b'-'));
+        }
+    }
+}

@@ -1,0 +1,416 @@
+//! The proposal path: deduplicates a command, appends it to the log and waits until the local replica has
+//! applied it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use decree_wire::command::{Command, Fingerprint, Identity, engine_source};
+use decree_wire::heartbeat::{State, Trouble};
+use decree_wire::position::{EngineName, Position};
+use tokio::sync::{Semaphore, watch};
+use tokio::time::{Instant, sleep, timeout_at};
+use tokio_util::sync::CancellationToken;
+
+use crate::app::Outcome;
+use crate::log::{self, Log, NewEntry};
+use crate::replica::{self, KnownCommand, Progress, Resolution};
+use crate::telemetry::metrics::{Metrics, ProposalResult};
+
+pub mod barrier;
+mod error;
+mod pending;
+
+pub use error::Error;
+use pending::PendingCommands;
+
+/// Maximum number of pending proposals. Their total size is limited by [`Intake`](crate::server::body::BodyBudget).
+pub const MAX_PENDING: usize = 512;
+/// Maximum payload size: Kafka's default record limit minus space for headers.
+pub const MAX_PAYLOAD: usize = (1 << 20) - (16 << 10);
+/// Timeout for a proposal if the client specifies none.
+pub const DEFAULT_WAIT: Duration = Duration::from_secs(30);
+/// The longest timeout that a client may request.
+pub const MAX_WAIT: Duration = Duration::from_secs(300);
+/// Time that a newly opened replica gets to find its log before the log counts as unavailable.
+const FIND_LOG_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeout for looking up a command in the journal, which may be on a slow disk.
+pub(crate) const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
+/// Delay before retrying an append whose result is unknown.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// What a client waits for, with the timeout.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Wait {
+    /// Wait until this agent has applied the command.
+    Applied(Duration),
+    /// Wait until the command is durably committed.
+    Ordered(Duration),
+}
+
+impl Wait {
+    fn limit(self) -> Duration {
+        match self {
+            Self::Applied(limit) | Self::Ordered(limit) => limit.min(MAX_WAIT),
+        }
+    }
+}
+
+/// The result of a successful proposal.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ProposalResponse {
+    /// The command's id, either supplied by the client or generated.
+    pub id: String,
+    /// The command's position in the log.
+    pub position: Position,
+    /// The application's response. `None` if the client waited only for the commit.
+    pub outcome: Option<Outcome>,
+    /// Whether the command was already in the log.
+    pub duplicate: bool,
+}
+
+/// The state of a command as known to this agent.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum CommandState {
+    /// Never proposed, still in flight, or older than the deduplication window.
+    Unknown,
+    /// Committed through this agent but not yet applied by it.
+    Ordered(Position),
+    /// Applied by this agent.
+    Applied(KnownCommand),
+}
+
+/// Proposes commands for one engine.
+#[derive(Debug)]
+pub struct Proposer {
+    /// Default `source` for commands that have none.
+    source: String,
+    version: u32,
+    log: Arc<dyn Log>,
+    replica: replica::Handle,
+    progress: watch::Receiver<Progress>,
+    metrics: Metrics,
+    slots: Semaphore,
+    /// Canceled when no more outcomes can arrive: the agent is shutting down and the application has stopped.
+    given_up: CancellationToken,
+    ordered: PendingCommands,
+}
+
+impl Proposer {
+    /// Creates a proposer that appends to `log` and gets outcomes from `replica`. `version` is the command
+    /// version that the application supports. Canceling `given_up` aborts every wait for an outcome.
+    #[must_use]
+    pub fn new(
+        engine: EngineName,
+        version: u32,
+        log: Arc<dyn Log>,
+        replica: replica::Handle,
+        metrics: Metrics,
+        given_up: CancellationToken,
+    ) -> Self {
+        Self {
+            source: engine_source(&engine),
+            version,
+            log,
+            progress: replica.progress(),
+            replica,
+            metrics,
+            slots: Semaphore::new(MAX_PENDING),
+            given_up,
+            ordered: PendingCommands::default(),
+        }
+    }
+
+    /// The number of pending proposals.
+    #[must_use]
+    pub fn outstanding(&self) -> usize {
+        MAX_PENDING - self.slots.available_permits()
+    }
+
+    /// Proposes a command. Fills in the id and source if they are missing, and sets the head and version.
+    ///
+    /// # Errors
+    /// See [`Error`]. After a timeout (504), it is safe to retry with the same id.
+    pub async fn propose(&self, command: Command, wait: Wait) -> Result<ProposalResponse, Error> {
+        let begun = Instant::now();
+        let result = self.answer(command, wait, begun + wait.limit()).await.and_then(require_body);
+        self.metrics.proposed(proposed(&result), begun.elapsed());
+        result
+    }
+
+    async fn answer(
+        &self,
+        mut command: Command,
+        wait: Wait,
+        deadline: Instant,
+    ) -> Result<ProposalResponse, Error> {
+        let size = command.payload.len();
+        if size > MAX_PAYLOAD {
+            return Err(Error::TooLarge(format!("{size} bytes exceed the limit of {MAX_PAYLOAD}")));
+        }
+        let _slot =
+            self.slots.try_acquire().map_err(|_| Error::Busy { what: "too many commands are pending" })?;
+        // A generated id cannot be a duplicate.
+        let named = command.id.is_some();
+        let identity = self.complete(&mut command);
+        if named && let Some(known) = self.known(&identity, deadline).await? {
+            return resolve_duplicate(&command, identity.id, known);
+        }
+        self.following(deadline).await?;
+        let head = self.head();
+        (command.head, command.version) = (Some(head), Some(self.proposal_version()));
+        // A retry of a command that this agent has committed but not yet applied needs no second entry.
+        let fingerprint = command.fingerprint();
+        let ordered = match named {
+            true => self.ordered.same(&identity, fingerprint, self.next()),
+            false => None,
+        };
+        let (position, duplicate, repeated) = match ordered {
+            Some(position) => (position, true, false),
+            None => {
+                let (position, repeated) = self.append(command, &identity, fingerprint, deadline).await?;
+                (position, false, repeated)
+            }
+        };
+        match wait {
+            Wait::Ordered(_) => Ok(ProposalResponse { id: identity.id, position, outcome: None, duplicate }),
+            Wait::Applied(_) => {
+                let answer = self.applied(identity.id, position, deadline).await?;
+                // A client that sent the command once must not see `duplicate` because of an internal retry.
+                // Retries made here are tracked. The log's client retries silently, which can be inferred
+                // only for a generated id, since no other client can use that id.
+                let own = !named || repeated && answer.position >= head;
+                Ok(ProposalResponse { duplicate: duplicate || answer.duplicate && !own, ..answer })
+            }
+        }
+    }
+
+    /// Looks for an earlier command with this identity in the journal. On a timeout, deduplication is left to
+    /// the apply loop.
+    async fn known(&self, identity: &Identity, deadline: Instant) -> Result<Option<KnownCommand>, Error> {
+        let limit = deadline.min(Instant::now() + LOOKUP_TIMEOUT);
+        Ok(timeout_at(limit, self.replica.known(identity)).await.unwrap_or(Ok(None))?)
+    }
+
+    /// Fills in a missing id and source.
+    fn complete(&self, command: &mut Command) -> Identity {
+        let id = command.id.get_or_insert_with(|| uuid::Uuid::now_v7().to_string()).clone();
+        let source = command.source.get_or_insert_with(|| self.source.clone()).clone();
+        Identity { source, id }
+    }
+
+    /// The version to set on proposals, capped at the log's version as seen by the replica. Upgraded agents
+    /// start before the version barrier that enables their version.
+    fn proposal_version(&self) -> u32 {
+        let log = self.progress.borrow().version;
+        log.map_or(self.version, |log| log.min(self.version))
+    }
+
+    /// The highest known head of the log. Until the replica follows the log this is 0, which would make a
+    /// command void.
+    fn head(&self) -> Position {
+        let progress = self.progress.borrow();
+        // With only its own position as the head, an agent that lags far behind would propose void commands.
+        let known = [progress.end, progress.went_to, progress.start_head];
+        known.into_iter().flatten().fold(progress.next, Position::max)
+    }
+
+    /// Fails unless the replica follows the log. Proposals at a halted replica would only time out. A waiting
+    /// replica has not identified its log yet, but after a restart that takes only a moment, so wait briefly.
+    async fn following(&self, deadline: Instant) -> Result<(), Error> {
+        if self.progress.borrow().state == State::Waiting {
+            let mut progress = self.progress.clone();
+            let limit = deadline.min(Instant::now() + FIND_LOG_TIMEOUT);
+            let _ = timeout_at(limit, progress.wait_for(|progress| progress.state != State::Waiting)).await;
+        }
+        let progress = self.progress.borrow();
+        match progress.state {
+            State::CatchingUp | State::Running | State::Draining => Ok(()),
+            State::Halted | State::Waiting | State::Rebuilding => {
+                Err(Error::NotFollowing(progress.trouble.clone().unwrap_or_else(|| Trouble {
+                    reason: "WaitingForLog".into(),
+                    message: "the log has not been found yet".into(),
+                })))
+            }
+        }
+    }
+
+    /// Appends the command. Returns its position and whether the append was retried.
+    ///
+    /// The backend may fail before it acknowledges an append. Retrying is safe because entries with the same
+    /// identity are deduplicated, so this retries until the deadline without involving the client.
+    async fn append(
+        &self,
+        command: Command,
+        identity: &Identity,
+        fingerprint: Fingerprint,
+        deadline: Instant,
+    ) -> Result<(Position, bool), Error> {
+        let not_ordered = |why: String| Error::NotOrdered { id: identity.id.clone(), why };
+        let entry = NewEntry::Command(command);
+        let reached = self.next();
+        // Set if an earlier attempt may have been committed.
+        let mut doubt = None;
+        loop {
+            match timeout_at(deadline, self.log.append(&entry)).await {
+                // Kafka producers address topics by name, so a recreated topic returns positions that were
+                // already processed.
+                Ok(Ok(position)) if position < reached => {
+                    return Err(not_ordered(format!(
+                        "the log was replaced: it assigned position {position}, but this agent has already \
+                         reached {reached}"
+                    )));
+                }
+                Ok(Ok(position)) => {
+                    self.ordered.remember(identity, fingerprint, position, self.next());
+                    return Ok((position, doubt.is_some()));
+                }
+                Ok(Err(log::Error::Unknown(why))) => {
+                    if !self.may_repeat(deadline).await {
+                        return Err(not_ordered(why));
+                    }
+                    doubt = Some(why);
+                }
+                // This attempt failed, but an earlier one may still have been committed.
+                Ok(Err(error)) if doubt.is_some() => return Err(not_ordered(error.to_string())),
+                Ok(Err(error)) => return Err(append_error(identity, error)),
+                Err(_) => {
+                    return Err(not_ordered(doubt.unwrap_or_else(|| "the append timed out".into())));
+                }
+            }
+        }
+    }
+
+    /// Waits for the retry delay. Returns `false` if the deadline passes or shutdown cancels the wait.
+    async fn may_repeat(&self, deadline: Instant) -> bool {
+        tokio::select! {
+            biased;
+            () = self.given_up.cancelled() => false,
+            paused = timeout_at(deadline, sleep(RETRY_DELAY)) => paused.is_ok(),
+        }
+    }
+
+    async fn applied(
+        &self,
+        id: String,
+        position: Position,
+        deadline: Instant,
+    ) -> Result<ProposalResponse, Error> {
+        let resolution = tokio::select! {
+            biased;
+            resolution = timeout_at(deadline, self.replica.resolved(position)) => resolution,
+            () = self.given_up.cancelled() => {
+                let why = "this agent is shutting down; use another agent".into();
+                return Err(Error::NotApplied { id, position, why });
+            }
+        };
+        let Ok(resolution) = resolution else {
+            return Err(Error::NotApplied { id, position, why: self.waiting_for() });
+        };
+        let resolution = match resolution {
+            Ok(resolution) => resolution,
+            // The outcome is unreadable, but the client can still be given the position.
+            Err(error) => return Err(Error::NotApplied { id, position, why: error.to_string() }),
+        };
+        match resolution {
+            Resolution::Applied { outcome } => {
+                Ok(ProposalResponse { id, position, outcome: Some(outcome), duplicate: false })
+            }
+            Resolution::Duplicate { of, outcome: Some(outcome) } => {
+                Ok(ProposalResponse { id, position: of, outcome: Some(outcome), duplicate: true })
+            }
+            Resolution::Duplicate { of, outcome: None } => Err(Error::Gone { id, of }),
+            Resolution::Forgotten => Err(Error::Gone { id, of: position }),
+            Resolution::Reused { of } => Err(Error::Reused { id, of }),
+            Resolution::Void(why) => Err(Error::Void { id, position, why }),
+            Resolution::Skipped { of } => Err(Error::Skipped { id, of }),
+            Resolution::Passed => {
+                // There is no command at the returned position, so the append went to a different log than
+                // the replica reads.
+                Err(Error::NotOrdered { id, why: format!("there is no command at position {position}") })
+            }
+            Resolution::Halted(trouble) => Err(Error::NotApplied { id, position, why: trouble.message }),
+            Resolution::TooManyWaiters => Err(Error::NotApplied {
+                id,
+                position,
+                why: "too many requests are waiting for an outcome".into(),
+            }),
+        }
+    }
+
+    fn waiting_for(&self) -> String {
+        let progress = self.progress.borrow();
+        match &progress.trouble {
+            Some(trouble) => trouble.message.clone(),
+            None => format!("the next position to apply is {}", progress.next),
+        }
+    }
+
+    /// Returns the state of a command as known to this agent.
+    ///
+    /// # Errors
+    /// Fails if the replica's store cannot be read.
+    pub async fn whereabouts(&self, id: String, source: Option<String>) -> Result<CommandState, Error> {
+        let identity = Identity { source: source.unwrap_or_else(|| self.source.clone()), id };
+        // Check pending commands first, so that one applied between the two lookups is found by the second.
+        let ordered = self.ordered.position(&identity);
+        Ok(match (self.replica.known(&identity).await?, ordered) {
+            (Some(known), _) => CommandState::Applied(known),
+            (None, Some(position)) => CommandState::Ordered(position),
+            (None, None) => CommandState::Unknown,
+        })
+    }
+
+    /// The first position that the replica has not processed.
+    fn next(&self) -> Position {
+        self.progress.borrow().next
+    }
+}
+
+/// Maps the error of an append that the log definitely rejected.
+fn append_error(identity: &Identity, error: log::Error) -> Error {
+    match error {
+        log::Error::TooLarge(why) => Error::TooLarge(why),
+        log::Error::Full => Error::Busy { what: "the log's queue is full" },
+        source => Error::Log { id: identity.id.clone(), source },
+    }
+}
+
+/// Turns an outcome whose body was too large to retain into [`Error::Gone`].
+fn require_body(answer: ProposalResponse) -> Result<ProposalResponse, Error> {
+    match &answer.outcome {
+        Some(Outcome { omitted: Some(_), .. }) => Err(Error::Gone { id: answer.id, of: answer.position }),
+        Some(_) | None => Ok(answer),
+    }
+}
+
+fn resolve_duplicate(command: &Command, id: String, known: KnownCommand) -> Result<ProposalResponse, Error> {
+    let of = known.position;
+    if known.fingerprint != command.fingerprint() {
+        return Err(Error::Reused { id, of });
+    }
+    match known.outcome {
+        _ if known.skipped => Err(Error::Skipped { id, of }),
+        Some(outcome) => Ok(ProposalResponse { id, position: of, outcome: Some(outcome), duplicate: true }),
+        None => Err(Error::Gone { id, of }),
+    }
+}
+
+fn proposed(result: &Result<ProposalResponse, Error>) -> ProposalResult {
+    match result {
+        Ok(ProposalResponse { duplicate: true, .. }) => ProposalResult::Duplicate,
+        Ok(ProposalResponse { outcome: Some(_), .. }) => ProposalResult::Applied,
+        Ok(ProposalResponse { outcome: None, .. }) => ProposalResult::Ordered,
+        Err(Error::NotOrdered { .. } | Error::NotApplied { .. }) => ProposalResult::Unknown,
+        Err(Error::Busy { .. }) => ProposalResult::OverQuota,
+        Err(Error::Draining | Error::NotFollowing(_) | Error::Log { .. } | Error::Replica(_)) => {
+            ProposalResult::Unavailable
+        }
+        Err(
+            Error::TooLarge(_)
+            | Error::Reused { .. }
+            | Error::Gone { .. }
+            | Error::Void { .. }
+            | Error::Skipped { .. },
+        ) => ProposalResult::Refused,
+    }
+}

@@ -1,0 +1,183 @@
+//! Processes one entry: decides what to do, delivers it if needed, and records the result atomically.
+
+use decree_wire::ancestor;
+use decree_wire::delivery::Place;
+use decree_wire::entry::Body;
+use decree_wire::position::Position;
+use decree_wire::settings::{DigestOf, Settings};
+use tokio_util::sync::CancellationToken;
+
+use super::ApplyLoop;
+use crate::app::Delivery;
+use crate::log::{EntryFingerprint, StoredEntry};
+use crate::replica::delivery::RetryPolicy;
+use crate::replica::halt::Halt;
+use crate::replica::handle::resolution;
+use crate::replica::idempotent::idempotent;
+use crate::replica::journal::{IdentityKey, ProcessedEntry};
+use crate::replica::progress::Counts;
+use crate::replica::schema::{ApplyResult, Checkpoint, DigestMismatch, LastEntry, ReplayTarget};
+use crate::replica::step::{self, Action};
+use crate::replica::{diagnosis, resume};
+
+impl ApplyLoop {
+    /// Processes one entry and records the result atomically.
+    pub(super) async fn deal(&mut self, stored: StoredEntry, stop: &CancellationToken) -> Result<(), Halt> {
+        // Moved out and back to avoid cloning for every entry.
+        let Some(mut stands) = self.stands.take() else { return Ok(()) };
+        let dealt = self.process_entry(&mut stands, stored, stop).await;
+        self.stands = Some(stands);
+        dealt
+    }
+
+    /// Leaves the checkpoint unchanged if the entry is not processed.
+    async fn process_entry(
+        &mut self,
+        (bookmark, settings): &mut (Checkpoint, Settings),
+        stored: StoredEntry,
+        stop: &CancellationToken,
+    ) -> Result<(), Halt> {
+        let StoredEntry { mut entry, mark } = stored;
+        let position = entry.position;
+        if position < bookmark.next() {
+            return Ok(()); // already processed
+        }
+        if stop.is_cancelled() {
+            return Err(Halt::Stopped);
+        }
+        self.passes(position, mark)?;
+        self.board.begins(entry.log_time);
+        step::cap_version(&mut entry, settings);
+        let identity = step::identity(&entry, self.context(bookmark, settings, position));
+        let name = identity.as_ref().map(|(identity, _)| IdentityKey::of(identity));
+        let found = match &name {
+            Some(name) => self.board.store.identity(name)?,
+            None => None,
+        };
+        // Ignore rows below the floor, and rows that a replay has not reached yet.
+        let found = found.filter(|(at, _)| *at >= bookmark.floor && *at < position);
+        let fingerprint = identity.as_ref().map(|(_, fingerprint)| *fingerprint);
+        let action = step::step(&entry, fingerprint, found, self.context(bookmark, settings, position));
+        let log_time = bookmark.log_time.max(entry.log_time);
+        let mut holds = None;
+        let mut forgotten = false;
+        let fate = match (action, &entry.body, &identity) {
+            (Action::Deliver, Body::Command(_), _) if self.is_skipped(bookmark, position) => {
+                forgotten = self.skip(position)?;
+                Some(ApplyResult::Skipped)
+            }
+            (Action::Deliver, Body::Command(command), Some((identity, _))) => {
+                // Use the epoch in which the command was ordered, so that a replay gets the original seed.
+                let incarnation = ancestor::life(&bookmark.incarnation, &self.ancestors, position);
+                let place = Place { incarnation, position, log_time };
+                let delivery = Delivery { command, identity, place };
+                let class = self.config.class_in(settings);
+                let idempotent = idempotent(command, &class);
+                let terms = RetryPolicy { max_attempts: class.max_attempts, idempotent };
+                let delivered = Box::pin(self.courier.deliver(&delivery, terms, stop)).await?;
+                forgotten = delivered.forgotten;
+                match idempotent {
+                    true => bookmark.chain.unheard(position, class.digest),
+                    false => bookmark.chain.outcome(position, &delivered.outcome, class.digest),
+                }
+                self.answered(bookmark);
+                Some(ApplyResult::Applied(delivered.outcome))
+            }
+            (Action::Deliver, _, _) => Some(ApplyResult::Void("the entry is not a command".into())),
+            (Action::Duplicate(of), _, _) => Some(ApplyResult::Duplicate(of)),
+            (Action::Reused(of), _, _) => Some(ApplyResult::Reused(of)),
+            (Action::Void(why), _, _) => Some(ApplyResult::Void(why)),
+            (Action::Settings(settings), _, _) => {
+                holds = Some(settings);
+                None
+            }
+            (Action::Pass, _, _) => None,
+            (Action::Halt(trouble), _, _) => return Err(Halt::For(trouble)),
+            (Action::HaltAll(trouble), _, _) => return Err(Halt::ForAll(trouble)),
+        };
+        // From here on only the store can fail, and that ends the process.
+        bookmark.log_time = log_time;
+        bookmark.chain.passed(bookmark.position(), position);
+        bookmark.last = Some(LastEntry { position, mark });
+        bookmark.reached |= self.board.known_start_head().is_some_and(|head| bookmark.next() >= head);
+        bookmark.rebuilding &= !bookmark.reached;
+        let known = matches!(fate, Some(ApplyResult::Applied(_) | ApplyResult::Skipped));
+        let differs = self.passed(bookmark);
+        let dealt = ProcessedEntry {
+            position,
+            fate: fate.as_ref(),
+            identity: name.zip(fingerprint).filter(|_| known),
+            settings: holds.as_ref(),
+            attempts: forgotten.then_some(&self.courier.attempts),
+            differs,
+            bounds: settings.dedup,
+        };
+        self.board.store.record(&dealt, bookmark)?;
+        if let Some(DigestMismatch { position }) = differs {
+            self.board.suspect(diagnosis::not_deterministic(position));
+        }
+        if let Some(holds) = holds {
+            self.board.holds(&holds);
+            *settings = holds;
+        }
+        let chained = self.config.class_in(settings).digest != DigestOf::None;
+        self.show(bookmark, chained, fate)?;
+        if forgotten && self.courier.attempts.poisoned.is_none() {
+            self.board.clear_halt();
+        }
+        Ok(())
+    }
+
+    /// Checks that a replay encounters the last entry processed before the rebuild.
+    fn passes(&self, position: Position, mark: EntryFingerprint) -> Result<(), Halt> {
+        let Some(ReplayTarget { last, .. }) = &self.remembered else { return Ok(()) };
+        let other = position > last.position || position == last.position && !resume::same(mark, last.mark);
+        if !other {
+            return Ok(());
+        }
+        let why = format!(
+            "the entry at position {} differs from the one applied before the rebuild",
+            last.position
+        );
+        Err(Halt::For(diagnosis::replaced(&why)))
+    }
+
+    /// Compares the digest with the one from before the rebuild, once the replay reaches that position.
+    fn passed(&mut self, bookmark: &Checkpoint) -> Option<DigestMismatch> {
+        let there = |r: &mut ReplayTarget| Some(r.last.position) == bookmark.position();
+        let before = self.remembered.take_if(there)?;
+        (before.hash != bookmark.chain.hash).then_some(DigestMismatch { position: before.last.position })
+    }
+
+    /// Records the instance that now holds the applied commands.
+    fn answered(&self, bookmark: &mut Checkpoint) {
+        let Some(life) = self.courier.connected() else { return };
+        self.board.answered_by(life);
+        if bookmark.life.as_ref() != Some(life) {
+            bookmark.life = Some(life.clone());
+        }
+    }
+
+    /// Publishes the result to waiters and progress observers.
+    fn show(&self, bookmark: &Checkpoint, chained: bool, fate: Option<ApplyResult>) -> Result<(), Halt> {
+        let mut counts = Counts::default();
+        match &fate {
+            Some(ApplyResult::Applied(outcome)) => {
+                (counts.applied, counts.rejected) = (1, u64::from(outcome.status >= 400));
+            }
+            Some(ApplyResult::Duplicate(_)) => counts.duplicates = 1,
+            Some(ApplyResult::Reused(_)) => counts.reused = 1,
+            Some(ApplyResult::Void(_) | ApplyResult::Skipped) => counts.void = 1,
+            None => counts.control = 1,
+        }
+        let resolved = match bookmark.position().zip(fate) {
+            // Resolve even without waiters, since one may register before the result is published below.
+            Some((position, fate)) => {
+                Some((position, resolution(position, fate, |of| self.board.store.fate(of))?))
+            }
+            None => None,
+        };
+        self.board.dealt(bookmark, bookmark.next(), resolved, chained, counts);
+        Ok(())
+    }
+}

@@ -1,0 +1,225 @@
+//! The problems that a replica reports in conditions, Events and HTTP errors.
+//!
+//! The replica does not know which backend orders its log, so all advice must hold for both Kafka and Raft.
+//! In particular, deleting several pods at once can destroy a Raft group's quorum.
+
+use std::time::Duration;
+
+use decree_wire::ancestor::Ancestor;
+use decree_wire::heartbeat::{CallsFor, Rebuild, Trouble, reason};
+use decree_wire::position::{EngineName, Incarnation, Position};
+use decree_wire::settings::Settings;
+use decree_wire::shown::shown;
+
+use crate::app::HealthError;
+use crate::log;
+
+/// The reason reported while the application's state is unknown.
+pub(super) const APPLICATION_STATE_UNKNOWN: &str = "ApplicationStateUnknown";
+
+fn trouble(reason: &str, message: String) -> Trouble {
+    Trouble { reason: reason.to_owned(), message }
+}
+
+/// The application's state is unknown because of `why`. `next` is the remediation that was requested.
+pub(super) fn state_unknown(why: &str, next: Option<CallsFor>) -> Trouble {
+    let next = match next {
+        Some(CallsFor::ContainerRestart) => {
+            "The liveness probe fails until the kubelet restarts the container, and replay starts then."
+        }
+        Some(CallsFor::Eviction) => {
+            "The pod must be replaced: wait for the operator to evict it, or delete it yourself."
+        }
+        None => "Replay starts when the restarted application opens its port.",
+    };
+    let message = format!(
+        "The application's state is unknown: {why}. It receives no commands or requests until it is \
+         rebuilt from the log. {next}"
+    );
+    trouble(APPLICATION_STATE_UNKNOWN, message)
+}
+
+/// The log is being replayed into a new application instance.
+pub(super) fn rebuilding(rebuild: &Rebuild) -> Trouble {
+    let Rebuild { target, position, remaining_ms } = rebuild;
+    let time = match remaining_ms {
+        Some(ms) => format!("about {} s left", ms.div_ceil(1000)),
+        None => "no time estimate yet".to_owned(),
+    };
+    let message = format!(
+        "The application restarted and is being rebuilt from the log: position {position} of {target}, \
+         {time}. It serves no requests until the replay finishes."
+    );
+    trouble("Rebuilding", message)
+}
+
+pub(super) fn not_deterministic(position: Position) -> Trouble {
+    let message = format!(
+        "The rebuilt application gave different responses than before, at or before position {position}. \
+         Its responses depend on more than the commands, such as a clock, randomness or another service. \
+         Use the decree-time and decree-seed headers, or create a new engine with agents[].digest set to \
+         Status or None."
+    );
+    trouble("NotDeterministic", message)
+}
+
+/// A command has used up its attempts. `refused` means that every failure was a rejection, so it is still
+/// retried.
+pub(super) fn poisoned(position: Position, failed: u32, refused: bool) -> Trouble {
+    let next = if refused {
+        "The agent retries once a minute and resumes when the command succeeds."
+    } else {
+        "Then delete the halted pods one at a time."
+    };
+    let message = format!(
+        "The command at position {position} failed {failed} times, reaching agents[].app.maxAttempts, and \
+         blocks later commands. Check the application's log and fix the cause. {next}"
+    );
+    trouble("Poisoned", message)
+}
+
+/// A command is held pending a skip decision.
+pub(super) fn withheld(position: Position) -> Trouble {
+    let message = format!(
+        "The command at position {position} is about to be skipped. It is held until every agent has \
+         reported whether it applied the command. See SkipPending in the engine's conditions."
+    );
+    trouble("Withheld", message)
+}
+
+/// Why an application that may have received a skipped command must be rebuilt.
+pub(super) fn has_skipped(position: Position) -> String {
+    format!("the command at position {position} was skipped, but the application may have received it")
+}
+
+pub(super) fn unknown_control(position: Position, kind: &str, reason: &str) -> Trouble {
+    let message = format!(
+        "Cannot apply the control entry {:?} at position {position}: {reason}. If a newer Decree version \
+         wrote it, upgrade the operator, then delete the halted pods one at a time. Otherwise, check who \
+         else can write to the log.",
+        shown(kind)
+    );
+    trouble("UnknownControl", message)
+}
+
+/// The log is at `version` from `position` onward, but this agent's application understands only `own`.
+pub(super) fn version_behind(position: Position, version: u32, own: u32) -> Trouble {
+    let message = format!(
+        "The log is at version {version} from position {position}, but this pod's application understands \
+         version {own}, so the agent has stopped applying and proposing commands. Deploy an application \
+         that understands version {version}, and set the annotation decree.dev/version to \"{version}\" on \
+         its pod template."
+    );
+    trouble(reason::VERSION_BEHIND, message)
+}
+
+pub(super) fn foreign(settings: &Settings, engine: &EngineName) -> Trouble {
+    let message = format!(
+        "The log belongs to engine {} of cluster {}, not to {engine} of this cluster. Check that the \
+         engine refers to the right Kafka topic or ConsensusGroup, and see the engine's conditions.",
+        shown(&settings.engine.to_string()),
+        shown(&settings.cluster)
+    );
+    trouble("LogForeign", message)
+}
+
+pub(super) fn replaced(why: &str) -> Trouble {
+    let message = format!(
+        "The log is not the one that this agent has been applying: {why}. If the engine's conditions \
+         report LogReplaced, accept the new log as described there, and this pod is replaced automatically. \
+         Otherwise, delete this pod to replay the log from its start."
+    );
+    trouble("LogReplaced", message)
+}
+
+/// Why applied entries are lost: the group lost its quorum, and an administrator approved recovery without
+/// them.
+pub(super) fn lost_entries(applied: Position, life: &Ancestor) -> String {
+    let Ancestor { incarnation, fork, .. } = life;
+    let left = match fork {
+        Some(fork) => format!("only its entries up to position {fork}"),
+        None => "none of its entries".to_owned(),
+    };
+    format!(
+        "the group lost its quorum in incarnation {incarnation} and recovered {left}, but this agent had \
+         reached position {applied}"
+    )
+}
+
+pub(super) fn trimmed(needed: Position, earliest: Position) -> Trouble {
+    let message = format!(
+        "This agent needs position {needed}, but the log was trimmed and now begins at {earliest}. An \
+         agent cannot be built without the missing entries, so create a new engine. See \
+         docs/troubleshooting.md for how to prevent trimming."
+    );
+    trouble("LogTrimmed", message)
+}
+
+pub(super) fn unreachable(error: &log::Error) -> Trouble {
+    let message = format!(
+        "Cannot read the log: {error}. The sidecar keeps retrying. Check the engine's conditions, and that \
+         this pod can reach the brokers (Kafka backend) or the other members (Raft backend)."
+    );
+    trouble(if error.retryable() { error.reason() } else { "LogUnreachable" }, message)
+}
+
+pub(super) fn waiting_for_topic() -> Trouble {
+    let message = "The operator has not identified the engine's log yet. See the engine's conditions.";
+    trouble("WaitingForTopic", message.to_owned())
+}
+
+pub(super) fn other_topic(found: &Incarnation, expected: &Incarnation) -> Trouble {
+    let message =
+        format!("The log's id is {found}, but the operator expects {expected}. See the engine's conditions.");
+    trouble("LogReplaced", message)
+}
+
+pub(super) fn waiting_for_settings() -> Trouble {
+    let message = "The log has no settings entry yet, and no command is applied without one. The operator \
+                   appends it, or the leader if membership is static. See the engine's conditions.";
+    trouble("WaitingForSettings", message.to_owned())
+}
+
+pub(super) fn unhealthy(unwell: &HealthError) -> Trouble {
+    trouble(unwell.reason(), unwell.to_string())
+}
+
+pub(super) fn not_processed(position: Position, why: &str) -> Trouble {
+    let message =
+        format!("The application did not process position {position} ({why}). The sidecar is retrying.");
+    trouble("ApplicationNotProcessing", message)
+}
+
+/// The application has kept rejecting a command with retryable errors for longer than `after`.
+pub(super) fn overdue_rejected(position: Position, why: &str, after: Duration) -> Trouble {
+    let message = format!(
+        "The application has not accepted the command at position {position} for more than {after:?} \
+         ({why}). The sidecar keeps retrying, and later commands wait. Check the application's log and \
+         agents[].app.overdueAfter."
+    );
+    trouble(reason::APPLICATION_OVERDUE, message)
+}
+
+pub(super) fn overdue(position: Position, after: Duration) -> Trouble {
+    let message = format!(
+        "The application has not responded to the command at position {position} for more than {after:?}. \
+         The delivery is still in flight, and later commands wait. Check the application's log and \
+         agents[].app.overdueAfter."
+    );
+    trouble(reason::APPLICATION_OVERDUE, message)
+}
+
+/// Combines an overdue delivery with a failed health check, so that neither hides the other.
+pub(super) fn overdue_and_unwell(overdue: &Trouble, unwell: &Trouble) -> Trouble {
+    trouble(&overdue.reason, format!("{} Also, {}.", overdue.message, unwell.message))
+}
+
+pub(super) fn nothing_listens() -> Trouble {
+    let message =
+        "Nothing is listening on the application's port. Check agents[].app.port and the application's log.";
+    trouble("ApplicationUnreachable", message.to_owned())
+}
+
+pub(super) fn ended() -> Trouble {
+    trouble("Stopping", "The sidecar is stopping. Retry the request.".to_owned())
+}

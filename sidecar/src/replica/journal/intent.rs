@@ -1,0 +1,160 @@
+//! The latest delivery intent, kept in its own file so that writing it before every delivery is cheap.
+//!
+//! Each delivery has a sequence number, and the store records the highest finished one. A delivery therefore
+//! finishes in the commit that records its result, with no write to this file. Writes alternate between two
+//! checksummed slots. A torn write is ignored, since its delivery never started.
+
+use std::fs::{File, OpenOptions};
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::error::Error;
+use crate::replica::schema::DeliveryIntent;
+
+/// The file name within the store's directory.
+const NAME: &str = "begun";
+/// The size of one slot. Fits an instance with a few thousand listeners.
+const SLOT_BYTES: usize = 16 << 10;
+/// The size of a slot's header: checksum, length and sequence number.
+const HEADER_BYTES: usize = 8 + 4 + 8;
+
+/// The delivery intent file.
+#[derive(Debug)]
+pub(super) struct IntentFile {
+    file: File,
+    written: Mutex<Written>,
+}
+
+#[derive(Debug)]
+struct Written {
+    /// The sequence number of the latest delivery.
+    number: u64,
+    /// Reused to avoid an allocation per delivery.
+    buffer: Vec<u8>,
+}
+
+impl IntentFile {
+    /// Opens the file and returns the latest intent with its sequence number.
+    pub(super) fn open(folder: &Path) -> Result<(Self, Option<(u64, DeliveryIntent)>), Error> {
+        let io = |error: std::io::Error| Error { attempt: "open", detail: error.to_string() };
+        let mut options = OpenOptions::new();
+        let file = options.create(true).truncate(false).read(true).write(true).open(folder.join(NAME));
+        let file = file.map_err(io)?;
+        // Preallocate, so that a full disk cannot fail this write later.
+        let there = usize::try_from(file.metadata().map_err(io)?.len()).unwrap_or(usize::MAX);
+        let missing = (2 * SLOT_BYTES).saturating_sub(there);
+        file.write_all_at(&vec![0; missing], there as u64).map_err(io)?;
+        let mut places = vec![0; 2 * SLOT_BYTES];
+        file.read_exact_at(&mut places, 0).map_err(io)?;
+        let last = places.chunks(SLOT_BYTES).filter_map(decode).max_by_key(|(number, _)| *number);
+        let number = last.as_ref().map_or(0, |(number, _)| *number);
+        let written = Mutex::new(Written { number, buffer: Vec::new() });
+        Ok((Self { file, written }, last))
+    }
+
+    /// Makes the sequence continue after `number`.
+    pub(super) fn continue_after(&self, number: u64) {
+        let mut written = self.written();
+        written.number = written.number.max(number);
+    }
+
+    /// Writes a delivery intent. It is in the page cache when this returns.
+    pub(super) fn begin(&self, begun: &DeliveryIntent) -> Result<(), Error> {
+        let failed = |detail: String| Error { attempt: "write", detail };
+        let mut written = self.written();
+        let number = written.number + 1;
+        let mut bytes = std::mem::take(&mut written.buffer);
+        bytes.clear();
+        bytes.resize(HEADER_BYTES, 0);
+        let mut bytes = postcard::to_extend(begun, bytes).map_err(|error| failed(error.to_string()))?;
+        let length = bytes.len() - HEADER_BYTES;
+        if bytes.len() > SLOT_BYTES {
+            return Err(failed(format!(
+                "the delivery intent needs {length} bytes, but the limit is {}",
+                SLOT_BYTES - HEADER_BYTES
+            )));
+        }
+        bytes[8..12].copy_from_slice(&(length as u32).to_be_bytes());
+        bytes[12..HEADER_BYTES].copy_from_slice(&number.to_be_bytes());
+        let sum = xxh3_64(&bytes[8..]);
+        bytes[..8].copy_from_slice(&sum.to_be_bytes());
+        let place = (number % 2) * SLOT_BYTES as u64;
+        self.file.write_all_at(&bytes, place).map_err(|error| failed(error.to_string()))?;
+        (written.number, written.buffer) = (number, bytes);
+        Ok(())
+    }
+
+    /// The sequence number of the latest delivery.
+    pub(super) fn number(&self) -> u64 {
+        self.written().number
+    }
+
+    fn written(&self) -> MutexGuard<'_, Written> {
+        self.written.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Returns `None` for an empty or torn slot.
+fn decode(place: &[u8]) -> Option<(u64, DeliveryIntent)> {
+    let (sum, rest) = place.split_first_chunk::<8>()?;
+    let (length, _) = rest.split_first_chunk::<4>()?;
+    let length = usize::try_from(u32::from_be_bytes(*length)).ok()?;
+    let checked = rest.get(..4 + 8 + length)?;
+    if xxh3_64(checked) != u64::from_be_bytes(*sum) {
+        return None;
+    }
+    let (number, begun) = checked.get(4..)?.split_first_chunk::<8>()?;
+    Some((u64::from_be_bytes(*number), postcard::from_bytes(begun).ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use decree_wire::position::Position;
+
+    use super::*;
+    use crate::app::instance::InstanceId;
+
+    fn begun(position: u64) -> DeliveryIntent {
+        let life = InstanceId { boot: "boot".into(), listeners: [7].into() };
+        DeliveryIntent { position: Position(position), attempt: 1, life, idempotent: false }
+    }
+
+    #[test]
+    fn the_last_one_is_known_again_and_one_that_was_broken_off_was_not_begun() {
+        let folder = tempfile::tempdir().unwrap();
+        let open = || IntentFile::open(folder.path()).unwrap();
+        let (deliveries, last) = open();
+        assert_eq!(last, None);
+        for position in 1..=5 {
+            deliveries.begin(&begun(position)).unwrap();
+        }
+        assert_eq!(open().1, Some((5, begun(5))));
+        let (deliveries, _) = open();
+        deliveries.begin(&begun(6)).unwrap();
+        // Corrupt each byte of the sixth intent in turn.
+        let file = &deliveries.file;
+        let mut whole = vec![0; deliveries.written().buffer.len()];
+        file.read_exact_at(&mut whole, 0).unwrap();
+        for (at, byte) in (0..).zip(&whole) {
+            file.write_all_at(&[!byte], at).unwrap();
+            let (again, last) = open();
+            assert_eq!((again.number(), last), (5, Some((5, begun(5)))), "byte {at}");
+            file.write_all_at(&[*byte], at).unwrap();
+        }
+        assert_eq!(open().1, Some((6, begun(6))));
+    }
+
+    #[test]
+    fn a_file_that_was_not_made_whole_is_made_so() {
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::write(folder.path().join(NAME), [0; 100]).unwrap();
+        let (deliveries, last) = IntentFile::open(folder.path()).unwrap();
+        assert_eq!((last, deliveries.file.metadata().unwrap().len()), (None, 2 * SLOT_BYTES as u64));
+        deliveries.continue_after(9);
+        deliveries.begin(&begun(3)).unwrap();
+        assert_eq!(IntentFile::open(folder.path()).unwrap().1, Some((10, begun(3))));
+    }
+}

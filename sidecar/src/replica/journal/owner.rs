@@ -1,0 +1,76 @@
+//! Tracks which pod owns the state directory. A volume can outlive its pod, but the application's state does
+//! not, so the previous pod's journals are invalid.
+
+use std::fs::{self, File};
+use std::io::{Error, ErrorKind, Result, Write};
+use std::path::Path;
+
+use rustix::fs::{FlockOperation, flock};
+
+/// Prefix of a journal directory's name, which ends with the boot id.
+pub(super) const JOURNAL_PREFIX: &str = "journal-";
+
+const NAME: &str = "pod";
+
+/// Locks the directory for `pod` and deletes any other pod's journals. The lock is held until the returned
+/// file is dropped.
+pub(super) fn claim(folder: &Path, pod: &str) -> Result<File> {
+    let lock = File::create(folder.join("lock"))?;
+    flock(&lock, FlockOperation::NonBlockingLockExclusive).map_err(|error| {
+        let why = "if another sidecar uses this directory, give each pod a volume of its own";
+        Error::new(error.kind(), format!("cannot lock the state directory ({error}); {why}"))
+    })?;
+    let noted = folder.join(NAME);
+    match fs::read_to_string(&noted) {
+        Ok(owner) if owner == pod => return Ok(lock),
+        Ok(_) => clear(folder)?,
+        // Earlier builds wrote no owner file, and their volumes did not outlive the pod.
+        Err(error) if error.kind() == ErrorKind::NotFound => {}
+        Err(error) => return Err(error),
+    }
+    // If interrupted, the next start repeats this, as nothing has been written for this pod yet. Sync before
+    // any other write: after a power loss, an empty owner file would look like another pod's and discard this
+    // pod's journals.
+    let aside = folder.join("pod.new");
+    let mut file = File::create(&aside)?;
+    file.write_all(pod.as_bytes())?;
+    file.sync_all()?;
+    fs::rename(aside, noted)?;
+    sync(folder)?;
+    Ok(lock)
+}
+
+/// Syncs a directory so that renames in it survive a power loss.
+pub(super) fn sync(folder: &Path) -> Result<()> {
+    File::open(folder)?.sync_all()
+}
+
+fn clear(folder: &Path) -> Result<()> {
+    for entry in fs::read_dir(folder)? {
+        let entry = entry?;
+        if entry.file_name().to_string_lossy().starts_with(JOURNAL_PREFIX) {
+            fs::remove_dir_all(entry.path())?;
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_next_pod_begins_with_nothing_and_the_same_one_goes_on() {
+        let folder = tempfile::tempdir().unwrap();
+        let journal = folder.path().join("journal-boot");
+        let raft = folder.path().join("raft");
+        fs::create_dir_all(&journal).unwrap();
+        fs::create_dir_all(&raft).unwrap();
+        for (pod, stays) in [("a", true), ("a", true), ("b", false)] {
+            let _lock = claim(folder.path(), pod).unwrap();
+            let other = claim(folder.path(), "c").unwrap_err().to_string();
+            assert!(other.contains("a volume of its own"), "{other}");
+            assert_eq!((journal.exists(), raft.exists()), (stays, true), "{pod}");
+        }
+    }
+}

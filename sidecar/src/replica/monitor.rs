@@ -1,0 +1,42 @@
+//! A background monitor for what changes between deliveries: the application's health, the log's end and the
+//! lag.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::diagnosis;
+use super::state::ReplicaState;
+use crate::app::{App, HealthError};
+use crate::log::Log;
+
+const TICK: Duration = Duration::from_secs(1);
+/// How long the log's end may go unreported before it is queried. A busy or disconnected reader does not
+/// report it.
+const HEAD_REFRESH_AFTER: Duration = Duration::from_secs(5);
+
+/// Runs until dropped.
+pub(super) async fn run(board: Arc<ReplicaState>, app: Arc<dyn App>, log: Arc<dyn Log>) {
+    loop {
+        if let Err(error) = board.report_held() {
+            tracing::warn!(%error, "cannot determine whether the held command was applied");
+        }
+        let asked = Instant::now();
+        match app.healthy().await {
+            // The application may serve one request at a time, so a timeout while it is busy means nothing.
+            Err(HealthError::Silent { .. })
+                if board.worked_since(asked) || board.answered_since(asked, app.overdue_after()) =>
+            {
+                board.tick();
+            }
+            health => board.health(health.map_err(|unwell| diagnosis::unhealthy(&unwell))),
+        }
+        if board.heard().is_some_and(|heard| heard.elapsed() >= HEAD_REFRESH_AFTER)
+            && let Ok(head) = log.head().await
+        {
+            board.end(head);
+        }
+        tokio::time::sleep(TICK).await;
+    }
+}

@@ -1,0 +1,373 @@
+//! The records in the replica's store and their encodings.
+
+use std::collections::BTreeMap;
+
+use bytes::{Buf, BufMut, Bytes};
+use decree_wire::heartbeat;
+use decree_wire::position::{Incarnation, Position};
+use serde::{Deserialize, Serialize};
+
+use super::progress::Tally;
+use crate::app::instance::{self, verdict};
+use crate::app::{Omitted, Outcome};
+use crate::log::EntryFingerprint;
+
+/// The replica's checkpoint. Written atomically with each entry's other changes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Checkpoint {
+    /// The incarnation of the log being applied.
+    pub(super) incarnation: Incarnation,
+    /// The last processed entry, or `None` before the first.
+    pub(super) last: Option<LastEntry>,
+    /// Log time made monotonic.
+    pub(super) log_time: i64,
+    /// The digest.
+    pub(super) chain: Chain,
+    /// The start of the deduplication window. Never decreases, so all replicas forget the same identities.
+    pub(super) floor: Position,
+    /// Identities before this position have also been deleted from disk.
+    pub(super) swept: Position,
+    /// The range and size of the retained results.
+    pub(super) kept: Retained,
+    /// The instance that holds the applied commands, or `None` if nothing has been applied.
+    pub(super) life: Option<instance::InstanceId>,
+    /// Whether any sidecar process has reached its startup head.
+    pub(super) reached: bool,
+    /// The log is being replayed into a new application instance.
+    #[serde(default)]
+    pub(super) rebuilding: bool,
+    /// Deliveries up to this sequence number have finished.
+    #[serde(default)]
+    pub(super) ended: u64,
+}
+
+/// The format version in a checkpoint's first byte.
+const CHECKPOINT_FORMAT: u8 = 1;
+
+/// The last processed entry, with the mark that identifies it on a later read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct LastEntry {
+    pub(super) position: Position,
+    pub(super) mark: EntryFingerprint,
+}
+
+/// The digest's state.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Chain {
+    pub(super) hash: [u8; 32],
+    /// The digest at the first entry past the last multiple of 256.
+    pub(super) compared: Option<heartbeat::Digest>,
+}
+
+/// The retained results: all from position `from` onward, with their count and size.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Retained {
+    pub(super) from: Position,
+    pub(super) count: u64,
+    pub(super) bytes: u64,
+}
+
+impl Checkpoint {
+    pub(super) fn new(incarnation: Incarnation) -> Self {
+        Self {
+            incarnation,
+            last: None,
+            log_time: 0,
+            chain: Chain::default(),
+            floor: Position(0),
+            swept: Position(0),
+            kept: Retained::default(),
+            life: None,
+            reached: false,
+            rebuilding: false,
+            ended: 0,
+        }
+    }
+
+    /// Encodes compactly, because the checkpoint is written with every entry.
+    pub(super) fn encode(&self) -> Result<Vec<u8>, String> {
+        let bytes = Vec::with_capacity(320);
+        let bytes = postcard::to_extend(&CHECKPOINT_FORMAT, bytes).map_err(|error| error.to_string())?;
+        postcard::to_extend(self, bytes).map_err(|error| error.to_string())
+    }
+
+    /// Returns `None` for corrupt data or an unknown format.
+    pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
+        match bytes.split_first()? {
+            (&CHECKPOINT_FORMAT, rest) => postcard::from_bytes(rest).ok(),
+            // The JSON format of earlier builds.
+            (b'{', _) => serde_json::from_slice(bytes).ok(),
+            _ => None,
+        }
+    }
+
+    pub(super) fn position(&self) -> Option<Position> {
+        self.last.as_ref().map(|last| last.position)
+    }
+
+    /// The next position to process.
+    pub(super) fn next(&self) -> Position {
+        self.position().map_or(Position(0), Position::next)
+    }
+}
+
+/// A delivery intent. Until its result is recorded, the application may or may not have processed the
+/// command.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct DeliveryIntent {
+    pub(super) position: Position,
+    pub(super) attempt: u32,
+    pub(super) life: instance::InstanceId,
+    pub(super) idempotent: bool,
+}
+
+impl DeliveryIntent {
+    pub(super) fn standing(&self) -> verdict::PendingDelivery {
+        verdict::PendingDelivery {
+            position: self.position,
+            life: self.life.clone(),
+            idempotent: self.idempotent,
+        }
+    }
+}
+
+/// Failed attempts by position, counted across sidecar and application restarts. A count is cleared only when
+/// its own position is applied, so it survives a replay of earlier positions.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Attempts {
+    pub(super) failed: BTreeMap<Position, u32>,
+    /// The failed attempts that were rejections, including those slow enough to be in doubt.
+    pub(super) refused: BTreeMap<Position, u32>,
+    /// The position that has reached the attempt limit.
+    pub(super) poisoned: Option<Position>,
+    /// Rebuild and in-doubt counts since the journal was created.
+    pub(super) tally: Tally,
+}
+
+impl Attempts {
+    pub(super) fn at(&self, position: Position) -> u32 {
+        self.failed.get(&position).copied().unwrap_or_default()
+    }
+
+    /// Records that attempt number `attempt` failed. Idempotent. Returns whether the command is now poison.
+    pub(super) fn fail(&mut self, position: Position, attempt: u32, most: u32) -> bool {
+        let failed = self.failed.entry(position).or_default();
+        *failed = (*failed).max(attempt);
+        self.poison(position, most)
+    }
+
+    /// Marks the command as poison if it has reached the limit, and returns whether it is. It stays so until
+    /// applied.
+    pub(super) fn poison(&mut self, position: Position, most: u32) -> bool {
+        if self.at(position) >= most.max(1) {
+            self.poisoned = Some(position);
+        }
+        self.poisoned == Some(position)
+    }
+
+    /// Counts a rejection as a failed attempt, up to the limit.
+    pub(super) fn refuse(&mut self, position: Position, most: u32) {
+        if !self.poison(position, most) {
+            *self.refused.entry(position).or_default() += 1;
+            self.fail(position, self.at(position) + 1, most);
+        }
+    }
+
+    /// Counts a slow rejection, which is in doubt. It still qualifies for periodic retries, so that an
+    /// application recovers once a failed dependency is back.
+    pub(super) fn refused_late(&mut self, position: Position) {
+        *self.refused.entry(position).or_default() += 1;
+    }
+
+    /// How many times the application rejected the command.
+    pub(super) fn refusals(&self, position: Position) -> u32 {
+        self.refused.get(&position).copied().unwrap_or_default()
+    }
+
+    /// Whether every failure was a rejection. Such a command is retried periodically, although each slow
+    /// rejection costs a restart.
+    pub(super) fn only_refused(&self, position: Position) -> bool {
+        self.refusals(position) == self.at(position)
+    }
+
+    /// Clears the attempts of an applied or skipped command. Returns whether there were any.
+    pub(super) fn passed(&mut self, position: Position) -> bool {
+        if self.poisoned == Some(position) {
+            self.poisoned = None;
+        }
+        self.refused.remove(&position);
+        self.failed.remove(&position).is_some()
+    }
+
+    /// Clears the attempts at positions that the log lost (after `fork`, or all). Returns whether the poison
+    /// command was among them.
+    pub(super) fn forget_after(&mut self, fork: Option<Position>) -> bool {
+        let from = fork.map_or(Position(0), Position::next);
+        self.failed.retain(|position, _| *position < from);
+        self.refused.retain(|position, _| *position < from);
+        self.poisoned.take_if(|position| *position >= from).is_some()
+    }
+}
+
+/// The replica's position and digest before a rebuild, used to verify the replay.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct ReplayTarget {
+    /// The log's incarnation.
+    pub(super) incarnation: Incarnation,
+    /// The last processed entry, which the replay must encounter.
+    pub(super) last: LastEntry,
+    /// The digest at that entry, which the replay must reproduce.
+    pub(super) hash: [u8; 32],
+}
+
+/// The position at which a replay produced a different digest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct DigestMismatch {
+    pub(super) position: Position,
+}
+
+/// The stored result of processing a command entry.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum ApplyResult {
+    Applied(Outcome),
+    Duplicate(Position),
+    Reused(Position),
+    Void(String),
+    Skipped,
+}
+
+/// The first byte of [`ApplyResult::Skipped`].
+const SKIPPED: u8 = 4;
+
+impl ApplyResult {
+    pub(super) fn encode(&self) -> Vec<u8> {
+        let mut out = Vec::with_capacity(64);
+        match self {
+            Self::Applied(outcome) => {
+                out.put_u8(0);
+                encode_outcome(outcome, &mut out);
+            }
+            Self::Duplicate(of) => {
+                out.put_u8(1);
+                out.put_u64(of.0);
+            }
+            Self::Reused(of) => {
+                out.put_u8(2);
+                out.put_u64(of.0);
+            }
+            Self::Void(why) => {
+                out.put_u8(3);
+                out.put_slice(why.as_bytes());
+            }
+            Self::Skipped => out.put_u8(SKIPPED),
+        }
+        out
+    }
+
+    /// Whether this encoded result is retained forever. Skips are: they are rare, and must never be reported
+    /// as applied.
+    pub(super) fn lasts(bytes: &[u8]) -> bool {
+        bytes.first() == Some(&SKIPPED)
+    }
+
+    /// Returns `None` for corrupt data or an unknown format.
+    pub(super) fn decode(mut bytes: Bytes) -> Option<Self> {
+        match bytes.try_get_u8().ok()? {
+            0 => decode_outcome(&mut bytes).map(Self::Applied),
+            1 => Some(Self::Duplicate(Position(bytes.try_get_u64().ok()?))),
+            2 => Some(Self::Reused(Position(bytes.try_get_u64().ok()?))),
+            3 => String::from_utf8(bytes.to_vec()).ok().map(Self::Void),
+            SKIPPED => Some(Self::Skipped),
+            _ => None,
+        }
+    }
+}
+
+fn encode_outcome(outcome: &Outcome, out: &mut Vec<u8>) {
+    out.put_u16(outcome.status);
+    out.put_u8(u8::from(outcome.omitted.is_some()));
+    if let Some(omitted) = &outcome.omitted {
+        out.put_u64(omitted.bytes);
+        out.put_slice(&omitted.sha256);
+    }
+    out.put_u32(outcome.headers.len() as u32);
+    for (name, value) in &outcome.headers {
+        for part in [name.as_bytes(), value] {
+            out.put_u32(part.len() as u32);
+            out.put_slice(part);
+        }
+    }
+    out.put_slice(&outcome.body);
+}
+
+fn decode_outcome(bytes: &mut Bytes) -> Option<Outcome> {
+    let status = bytes.try_get_u16().ok()?;
+    let omitted = match bytes.try_get_u8().ok()? {
+        0 => None,
+        _ => {
+            let length = bytes.try_get_u64().ok()?;
+            let mut sha256 = [0; 32];
+            bytes.try_copy_to_slice(&mut sha256).ok()?;
+            Some(Omitted { bytes: length, sha256 })
+        }
+    };
+    let mut headers = Vec::new();
+    for _ in 0..bytes.try_get_u32().ok()? {
+        let name = part(bytes)?;
+        headers.push((String::from_utf8(name.to_vec()).ok()?, part(bytes)?));
+    }
+    Some(Outcome { status, headers, body: bytes.clone(), omitted })
+}
+
+fn part(bytes: &mut Bytes) -> Option<Bytes> {
+    let length = bytes.try_get_u32().ok()? as usize;
+    (length <= bytes.len()).then(|| bytes.split_to(length))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_bookmark_comes_back_and_is_small() {
+        let life = instance::InstanceId {
+            boot: "4d6c1fcb-40a5-4b8a-b6a5-5b0b2a7c1e11".into(),
+            listeners: [1].into(),
+        };
+        let mark = EntryFingerprint { hash: [9; 32], leader_epoch: Some(3) };
+        let mut bookmark = Checkpoint::new(Incarnation("JG-s6QZmTZ2FXgzXRa_cdQ".into()));
+        assert_eq!(Checkpoint::decode(&bookmark.encode().unwrap()), Some(bookmark.clone()));
+        bookmark.last = Some(LastEntry { position: Position(1 << 40), mark });
+        bookmark.chain.passed(None, Position(1 << 40));
+        (bookmark.life, bookmark.reached, bookmark.ended) = (Some(life), true, 1 << 40);
+        let bytes = bookmark.encode().unwrap();
+        assert!(bytes.len() < 320, "{} bytes", bytes.len());
+        assert_eq!(Checkpoint::decode(&bytes), Some(bookmark));
+        assert_eq!(Checkpoint::decode(&bytes[..bytes.len() - 1]), None);
+        assert_eq!(Checkpoint::decode(&[2]), None);
+    }
+
+    #[test]
+    fn a_fate_comes_back_and_a_torn_one_is_none() {
+        let outcome = Outcome {
+            status: 404,
+            headers: vec![("x-a".into(), Bytes::from_static(b"\xff")), ("x-b".into(), Bytes::new())],
+            body: Bytes::from_static(b"body"),
+            omitted: Some(Omitted { bytes: 9, sha256: [7; 32] }),
+        };
+        let plain = Outcome { omitted: None, headers: vec![], ..outcome.clone() };
+        for fate in [
+            ApplyResult::Applied(outcome),
+            ApplyResult::Applied(plain),
+            ApplyResult::Duplicate(Position(3)),
+            ApplyResult::Reused(Position(u64::MAX)),
+            ApplyResult::Void("why".into()),
+            ApplyResult::Skipped,
+        ] {
+            assert_eq!(ApplyResult::decode(fate.encode().into()), Some(fate));
+        }
+        assert_eq!(ApplyResult::decode(Bytes::from_static(&[0, 1])), None);
+        assert_eq!(ApplyResult::decode(Bytes::from_static(&[9])), None);
+    }
+}

@@ -1,0 +1,79 @@
+//! Reports whether a held command has been applied, and blocks its delivery so that the report stays true.
+
+use decree_wire::heartbeat::Withheld;
+use decree_wire::position::{Incarnation, Position};
+
+use super::{ReplicaState, set};
+use crate::replica::journal::Error;
+use crate::replica::schema::ApplyResult;
+
+impl ReplicaState {
+    /// Whether the command at `position` may be delivered now. If so, it counts as in flight until it is
+    /// recorded or known not to have been applied.
+    pub(in super::super) fn may_deliver(&self, log: &Incarnation, position: Position) -> bool {
+        let mut seen = self.seen();
+        let may = !self.skips.borrow().holds_back(log, position);
+        seen.delivers = may.then_some(position);
+        may
+    }
+
+    /// Clears the in-flight command: the application did not process it, or its state is unknown and will be
+    /// rebuilt.
+    pub(in super::super) fn not_applied(&self) {
+        self.seen().delivers = None;
+    }
+
+    /// Records that the command at `position` has used up its attempts.
+    pub(in super::super) fn poisons(&self, position: Position) {
+        self.progress.send_if_modified(|progress| set(&mut progress.poisoned, Some(position)));
+    }
+
+    /// Records the position that an earlier application instance reached.
+    pub(in super::super) fn came_to(&self, position: Option<Position>) {
+        self.seen().came_to = position;
+    }
+
+    /// Publishes whether the held command, if any, has been applied. Reads the journal, so call it only on
+    /// the replica's thread.
+    pub(in super::super) fn report_held(&self) -> Result<(), Error> {
+        let asked = self.skips.borrow().withheld.clone();
+        let before = self.next();
+        let answer = match asked {
+            None => None,
+            Some(asked) => {
+                let position = asked.place.position;
+                Some(Withheld { position, asked: asked.asked, applied: self.has_applied(position)? })
+            }
+        };
+        let seen = self.seen();
+        // Deliveries start under this same lock, so no held command can start from here on. If its delivery
+        // started or finished since the journal was read, report it on the next call.
+        let next = self.next();
+        let holds = |answer: &Withheld| {
+            seen.delivers != Some(answer.position) && (before > answer.position) == (next > answer.position)
+        };
+        let answer = answer.filter(holds);
+        self.progress.send_if_modified(|progress| set(&mut progress.withheld, answer));
+        Ok(())
+    }
+
+    /// Whether any of this agent's instances received the command. Errs toward `true` if the journal no
+    /// longer knows.
+    fn has_applied(&self, position: Position) -> Result<bool, Error> {
+        let reach = self.ledger.reach();
+        let passed = position < reach.next;
+        if !passed && self.seen().came_to < Some(position) {
+            return Ok(false);
+        }
+        Ok(match self.store.fate(position)? {
+            Some(ApplyResult::Applied(_)) => true,
+            Some(
+                ApplyResult::Duplicate(_)
+                | ApplyResult::Reused(_)
+                | ApplyResult::Void(_)
+                | ApplyResult::Skipped,
+            ) => false,
+            None => !passed || position < reach.floor || self.store.took(position)?,
+        })
+    }
+}

@@ -1,0 +1,244 @@
+//! Starts and supervises the sidecar's tasks, and stops them in order.
+//!
+//! ```text
+//!  listeners (api, socket, health, replicate) ─┐
+//!  configuration ─▶ agent ◀────────────────────┤   flushed: the engine stops, listeners still serve reads
+//!  engine (log, replica, barriers) ────────────┤   stopped: listeners close, the final heartbeat is sent
+//!  heartbeats ─────────────────────────────────┘
+//! ```
+
+use std::collections::HashMap;
+use std::future::Future;
+use std::net::SocketAddr;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use axum::serve::{Listener, ListenerExt};
+use rustix::net::sockopt;
+use tokio::net::{TcpListener, UnixListener};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+
+use crate::agent::Agent;
+use crate::agent::shutdown::{Phase, StepInputs};
+use crate::backend::raft::member::LocalMember;
+use crate::config::watcher::Watch;
+use crate::config::{Config, Locations};
+use crate::server::body::BodyBudget;
+use crate::server::listener::{Limits, serve};
+use crate::server::{admin, api, proxy};
+use crate::telemetry::metrics::Metrics;
+
+pub mod bootstrap;
+pub mod fd_limit;
+pub mod heartbeat;
+
+/// Interval between steps of the shutdown state machine once shutdown has begun.
+const SHUTDOWN_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Time that tasks get to finish before they are abandoned.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Idle time before TCP keep-alive probes start.
+const KEEP_ALIVE: Duration = Duration::from_secs(60);
+
+const ENGINE: &str = "engine";
+
+/// A fatal error of the sidecar process.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// Binding a TCP port failed.
+    #[error("cannot listen on {address}: {source}")]
+    Listen {
+        /// The listen address.
+        address: SocketAddr,
+        /// The OS error.
+        source: std::io::Error,
+    },
+    /// Creating the Unix socket failed.
+    #[error("cannot create the socket {path}: {source}")]
+    Socket {
+        /// The socket path.
+        path: PathBuf,
+        /// The OS error.
+        source: std::io::Error,
+    },
+    /// Installing the signal handlers failed.
+    #[error("cannot install signal handlers: {0}")]
+    Signals(#[source] std::io::Error),
+    /// The engine failed to start or stopped with an error.
+    #[error(transparent)]
+    Engine(#[from] bootstrap::Error),
+    /// A task exited before shutdown.
+    #[error("task {0} exited unexpectedly")]
+    Ended(&'static str),
+    /// A task panicked.
+    #[error("task {task} failed: {detail}")]
+    Broke {
+        /// The task's name.
+        task: &'static str,
+        /// The panic message.
+        detail: String,
+    },
+}
+
+/// Runs the sidecar until it receives SIGTERM or SIGINT.
+///
+/// # Errors
+/// Fails if startup fails or a task exits early. The kubelet then restarts the process, which resumes from
+/// the journal.
+pub async fn run(config: Config) -> Result<(), Error> {
+    fd_limit::raise();
+    let Config { pod, places } = config;
+    let (watch, documents) = Watch::new(places.document.clone(), pod.class.clone());
+    let agent = Agent::new(pod, documents, Metrics::default());
+    let (flushed, stopped) = (CancellationToken::new(), CancellationToken::new());
+    let mut tasks = Tasks::default();
+
+    tasks.add("document", watch.run(stopped.clone()));
+    start_listeners(&mut tasks, &agent, &places, &stopped).await?;
+    let probing = agent.clone();
+    let probe_stop = stopped.clone();
+    tasks.add("probe", async move { probing.probe().run(probe_stop).await });
+    tasks.add("memory", decree_kafka::give_back(stopped.clone().cancelled_owned()));
+    let (publisher, published) = watch::channel(None);
+    tasks.add("heartbeats", heartbeat::run(agent.clone(), published, stopped.clone()));
+    let engine = bootstrap::run(agent.clone(), places.clone(), publisher, flushed.clone());
+    tasks.add_fallible(ENGINE, async { engine.await.map_err(Error::from) });
+
+    let ended = supervise(&mut tasks, &agent, &flushed).await;
+    flushed.cancel();
+    stopped.cancel();
+    if timeout(CLOSE_TIMEOUT, tasks.all()).await.is_err() {
+        tracing::warn!("abandoning tasks that did not stop in time");
+    }
+    // Remove the socket so that clients do not mistake it for that of a starting sidecar.
+    let _ = std::fs::remove_file(places.socket());
+    ended
+}
+
+async fn start_listeners(
+    tasks: &mut Tasks,
+    agent: &Agent,
+    places: &Locations,
+    stop: &CancellationToken,
+) -> Result<(), Error> {
+    let intake = BodyBudget::default();
+    let (local, socket) = api::routers(agent.clone(), intake.clone());
+    let health = admin::router(agent.clone());
+    let replicate = proxy::router(agent.clone(), intake);
+    let (api_at, health_at, replicate_at) =
+        (listen(places.api).await?, listen(places.health).await?, listen(places.replicate).await?);
+    let socket_at = listen_unix(&places.socket())?;
+    tasks.add("api", serve(api_at, local, Limits::of(api::CONNECTIONS), stop.clone()));
+    tasks.add("socket", serve(socket_at, socket, Limits::of(api::CONNECTIONS), stop.clone()));
+    tasks.add("health", serve(health_at, health, Limits::of(admin::CONNECTIONS), stop.clone()));
+    tasks.add("replicate", serve(replicate_at, replicate, Limits::of(proxy::CONNECTIONS), stop.clone()));
+    Ok(())
+}
+
+/// Handles signals and task exits, and drives the shutdown until the listeners may close.
+async fn supervise(tasks: &mut Tasks, agent: &Agent, flushed: &CancellationToken) -> Result<(), Error> {
+    let mut terminate = signal(SignalKind::terminate()).map_err(Error::Signals)?;
+    let mut interrupt = signal(SignalKind::interrupt()).map_err(Error::Signals)?;
+    let mut ended = false;
+    loop {
+        let phase = agent.phase();
+        tokio::select! {
+            biased;
+            (task, result) = tasks.next() => match result {
+                Ok(()) if task == ENGINE && flushed.is_cancelled() => ended = true,
+                Ok(()) => return Err(Error::Ended(task)),
+                Err(error) => return Err(error),
+            },
+            _ = terminate.recv() => agent.shutdown().terminate(),
+            _ = interrupt.recv() => agent.shutdown().terminate(),
+            () = agent.shutdown().reached(Phase::Draining), if phase == Phase::Running => {}
+            () = tokio::time::sleep(SHUTDOWN_POLL_INTERVAL), if phase != Phase::Running => {}
+        }
+        let quiet = agent.engine().is_none_or(|engine| engine.proposer.outstanding() == 0);
+        agent.give_up_if_gone();
+        let votes = agent.seat().is_some_and(LocalMember::votes);
+        agent.shutdown().step(StepInputs { quiet, ended, votes, alone: agent.is_alone() });
+        let now = agent.phase();
+        if now != phase {
+            tracing::info!(phase = ?now, "shutdown");
+        }
+        match now {
+            Phase::Running | Phase::Draining => {}
+            Phase::Flushed | Phase::HandedOver => flushed.cancel(),
+            Phase::Stopped => return Ok(()),
+        }
+    }
+}
+
+async fn listen(address: SocketAddr) -> Result<impl Listener<Addr = SocketAddr>, Error> {
+    let listener = TcpListener::bind(address).await.map_err(|source| Error::Listen { address, source })?;
+    Ok(listener.tap_io(|connection| {
+        // Send small stream events and the tail of a response without delay.
+        let _ = connection.set_nodelay(true);
+        // Detect clients whose node has failed. An idle stream may not write for a long time.
+        let _ = sockopt::set_socket_keepalive(&*connection, true);
+        let _ = sockopt::set_tcp_keepidle(&*connection, KEEP_ALIVE);
+        let _ = sockopt::set_tcp_keepintvl(&*connection, KEEP_ALIVE / 4);
+    }))
+}
+
+/// Binds the Unix socket, replacing a stale one. Every container in the pod may connect, whatever its user.
+fn listen_unix(path: &Path) -> Result<UnixListener, Error> {
+    let failed = |source| Error::Socket { path: path.to_owned(), source };
+    match std::fs::remove_file(path) {
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(failed(error)),
+        Ok(()) | Err(_) => {}
+    }
+    let listener = UnixListener::bind(path).map_err(failed)?;
+    std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o666)).map_err(failed)?;
+    Ok(listener)
+}
+
+/// A set of named tasks. Dropping it aborts them all.
+#[derive(Debug, Default)]
+struct Tasks {
+    set: JoinSet<Result<(), Error>>,
+    names: HashMap<tokio::task::Id, &'static str>,
+}
+
+impl Tasks {
+    fn add(&mut self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
+        self.add_fallible(name, async {
+            task.await;
+            Ok(())
+        });
+    }
+
+    fn add_fallible(
+        &mut self,
+        name: &'static str,
+        task: impl Future<Output = Result<(), Error>> + Send + 'static,
+    ) {
+        let id = self.set.spawn(task).id();
+        self.names.insert(id, name);
+    }
+
+    /// Waits for the next task to exit. Never completes if the set is empty.
+    async fn next(&mut self) -> (&'static str, Result<(), Error>) {
+        let Some(ended) = self.set.join_next_with_id().await else { return std::future::pending().await };
+        let id = ended.as_ref().map_or_else(tokio::task::JoinError::id, |(id, _)| *id);
+        let task = self.names.remove(&id).unwrap_or("unknown");
+        match ended {
+            Ok((_, result)) => (task, result),
+            Err(error) => (task, Err(Error::Broke { task, detail: error.to_string() })),
+        }
+    }
+
+    async fn all(&mut self) {
+        while !self.set.is_empty() {
+            if let (task, Err(error)) = self.next().await {
+                tracing::warn!(task, %error, "task failed during shutdown");
+            }
+        }
+    }
+}

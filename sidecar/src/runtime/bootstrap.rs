@@ -1,0 +1,277 @@
+//! Bootstraps the engine from the sidecar configuration, runs the replica and applies live configuration
+//! changes (application settings, topic id, brokers).
+
+use std::panic::resume_unwind;
+use std::sync::Arc;
+use std::time::Duration;
+
+use decree_wire::document::group::Group;
+use decree_wire::document::skips::Skips;
+use decree_wire::document::{Class, Document, Mode, Order};
+use decree_wire::position::Incarnation;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::{AbortOnDropHandle, LocalPoolHandle};
+
+use crate::agent::{Agent, Engine};
+use crate::app::App;
+use crate::app::http::{HttpApp, Settings, Target};
+use crate::app::instance::InstanceDetector;
+use crate::app::instance::system::KernelDetector;
+use crate::backend::heartbeat::Publish;
+use crate::backend::raft::member::LocalMember;
+use crate::config::Locations;
+use crate::config::watcher::Documents;
+use crate::log::Log;
+use crate::proposal::Proposer;
+use crate::proposal::barrier::Barriers;
+use crate::replica::{self, Replica};
+use crate::telemetry::metrics::timed::TimedApp;
+
+mod backend;
+mod kafka;
+mod raft;
+
+use backend::OpenBackend;
+
+/// A fatal error while running the engine. The process exits.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The ordering backend failed to start or to keep running.
+    #[error(transparent)]
+    Order(#[from] backend::Error),
+    /// The replica's store failed, so its guarantees no longer hold.
+    #[error("cannot apply the engine's log: {0}")]
+    Replica(#[from] replica::Error),
+}
+
+/// Provides the heartbeat publisher once the backend is open.
+pub type Publisher = watch::Sender<Option<Arc<dyn Publish>>>;
+
+/// Waits for the configuration, then runs the engine until `stop` is canceled and the delivery in flight has
+/// finished.
+///
+/// # Errors
+/// If the state directory is unusable or fails, or the backend fails.
+pub async fn run(
+    agent: Agent,
+    places: Locations,
+    publisher: Publisher,
+    stop: CancellationToken,
+) -> Result<(), Error> {
+    let found = tokio::select! {
+        biased;
+        () = stop.cancelled() => return Ok(()),
+        found = wait_for_config(&agent) => found,
+    };
+    let Some((document, class)) = found else { return Ok(()) };
+    let class = agent.pod().keeps(class);
+    tracing::info!(engine = %document.engine, class = class.name, order = ?document.order().map(|order| order.name()), "starting the engine");
+
+    let opened = match document.order() {
+        Some(Order::Kafka(_)) | None => kafka::open(&agent, publisher, stop.clone()).await,
+        Some(Order::Group(_)) => raft::open(&agent, &places, publisher, stop.clone()).await?,
+    };
+    let Some(OpenBackend { log, keep: order }) = opened else { return Ok(()) };
+    // Opening the backend can take long. Reread the configuration so that newly held commands are not
+    // delivered.
+    let document = agent.document().unwrap_or(document);
+    let app = Arc::new(HttpApp::new(app_settings(&agent, &class)));
+    let ports = Dependencies { log, app: app.clone(), life: Arc::new(KernelDetector::new(class.port)) };
+    let told = LiveConfig {
+        cluster: watch::Sender::new(document.cluster.clone()),
+        expected: watch::Sender::new(incarnation(&agent, &document)),
+        skips: watch::Sender::new(document.skips.clone()),
+    };
+    let (replica, barriers) = open(&agent, &places, (&document, &class), ports, &told)?;
+
+    // These tasks stop together, since no read barrier can complete without the replica. If the replica or
+    // the Raft member fails, the process exits at once, so that a stalled agent does not look healthy.
+    //
+    // The replica gets its own thread, so that waiting for the application or the journal's disk delays
+    // neither votes nor clients.
+    let apart = LocalPoolHandle::new(1);
+    let stopped = stop.clone();
+    let applying = AbortOnDropHandle::new(apart.spawn_pinned(move || replica.run(stopped)));
+    let replica = async {
+        match applying.await {
+            Ok(ended) => ended.map_err(Error::from),
+            // Only this function can abort the task, so this is a panic.
+            Err(broke) => resume_unwind(broke.into_panic()),
+        }
+    };
+    let opened = (&*app, app_settings(&agent, &class));
+    let live = apply_config_updates(agent.documents(), &agent, opened, &told, stop.clone());
+    let order = async { order.await.map_err(Error::from) };
+    let beside = async {
+        tokio::join!(barriers.run(stop.clone()), live);
+        Ok(())
+    };
+    tokio::try_join!(replica, order, beside)?;
+    Ok(())
+}
+
+/// The dependencies of a replica.
+#[derive(Clone, Debug)]
+pub struct Dependencies {
+    /// The ordered log.
+    pub log: Arc<dyn Log>,
+    /// The application.
+    pub app: Arc<dyn App>,
+    /// Detects the application instance.
+    pub life: Arc<dyn InstanceDetector>,
+}
+
+/// Channels that pass configuration updates to a running replica.
+#[derive(Debug)]
+pub struct LiveConfig {
+    /// See [`replica::Config::cluster`].
+    pub cluster: watch::Sender<String>,
+    /// See [`replica::Config::expected`].
+    pub expected: watch::Sender<Option<Incarnation>>,
+    /// See [`replica::Config::skips`].
+    pub skips: watch::Sender<Skips>,
+}
+
+/// Opens the replica and registers the engine with the agent. The caller must run both returned values.
+///
+/// # Errors
+/// If the state directory is unusable.
+pub fn open(
+    agent: &Agent,
+    places: &Locations,
+    (document, class): (&Document, &Class),
+    Dependencies { log, app, life }: Dependencies,
+    told: &LiveConfig,
+) -> Result<(Replica, Barriers), Error> {
+    let timed = Arc::new(TimedApp::new(app, agent.metrics().clone()));
+    let settings = replica_config(agent, document, class, places, told);
+    let (replica, handle) = Replica::open(settings, log.clone(), timed, life)?;
+    let (barriers, barrier) = Barriers::new(agent.pod().name.clone(), log.clone(), handle.clone());
+    let (name, version) = (document.engine.clone(), agent.pod().version);
+    agent.set_engine(Engine {
+        proposer: Proposer::new(
+            name.clone(),
+            version,
+            log.clone(),
+            handle.clone(),
+            agent.metrics().clone(),
+            agent.given_up().clone(),
+        ),
+        name,
+        port: class.port,
+        log,
+        replica: handle,
+        barriers: barrier,
+    });
+    Ok((replica, barriers))
+}
+
+/// Waits for a configuration that contains this pod's class. Returns `None` if the watcher has stopped.
+async fn wait_for_config(agent: &Agent) -> Option<(Arc<Document>, Class)> {
+    let mut documents = agent.documents();
+    loop {
+        documents.borrow_and_update();
+        match (agent.document(), agent.class()) {
+            (Some(document), Ok(class)) => return Some((document, class)),
+            (Some(_), Err(why)) => tracing::warn!("{why}"),
+            (None, _) => {}
+        }
+        documents.changed().await.ok()?;
+    }
+}
+
+/// The log's expected incarnation, or `None` if not yet known. A Raft member's disk takes precedence, because
+/// it records the group and epoch before the configuration does.
+fn incarnation(agent: &Agent, document: &Document) -> Option<Incarnation> {
+    match document.order()? {
+        Order::Kafka(kafka) => kafka.topic_id.clone().map(Incarnation),
+        Order::Group(Group { genesis, fixed, .. }) => {
+            if let Some(own) = agent.seat().and_then(LocalMember::genesis) {
+                return Some(own.incarnation.clone());
+            }
+            let decided = genesis.as_ref().map(|genesis| &genesis.incarnation);
+            decided.or(fixed.as_ref().map(|fixed| &fixed.incarnation)).cloned()
+        }
+    }
+}
+
+/// Applies live configuration changes.
+///
+/// The application's port and delivery mode change only for new pods. Updates reach pods at different times,
+/// and two pods that deliver one position differently have diverged.
+async fn apply_config_updates(
+    mut documents: Documents,
+    agent: &Agent,
+    (app, opened): (&HttpApp, Settings),
+    LiveConfig { cluster, expected, skips }: &LiveConfig,
+    stop: CancellationToken,
+) {
+    loop {
+        let document = documents.borrow_and_update().current.clone();
+        let named = document.as_ref().and_then(|document| incarnation(agent, document));
+        if let Some(document) = &document {
+            skips.send_if_modified(|known| {
+                let news = *known != document.skips;
+                known.clone_from(&document.skips);
+                news
+            });
+        }
+        if let Some(document) = document.filter(|_| named.is_some()) {
+            // Send the cluster first: the replica checks ownership when the incarnation arrives. A
+            // configuration without an incarnation has no reliable cluster yet.
+            cluster.send_replace(document.cluster.clone());
+        }
+        expected.send_if_modified(|known| {
+            let news = named.is_some() && *known != named;
+            if news {
+                known.clone_from(&named);
+            }
+            news
+        });
+        if let Ok(class) = agent.class() {
+            let Settings { port, target, .. } = opened.clone();
+            app.configure(Settings { port, target, ..app_settings(agent, &class) });
+        }
+        tokio::select! {
+            biased;
+            () = stop.cancelled() => return,
+            changed = documents.changed() => if changed.is_err() { return stop.cancelled().await },
+        }
+    }
+}
+
+fn replica_config(
+    agent: &Agent,
+    document: &Document,
+    class: &Class,
+    places: &Locations,
+    LiveConfig { cluster, expected, skips }: &LiveConfig,
+) -> replica::Config {
+    replica::Config {
+        engine: document.engine.clone(),
+        cluster: cluster.subscribe(),
+        class: class.name.clone(),
+        version: agent.pod().version,
+        replicates: matches!(class.mode, Mode::Replicate { .. }),
+        restart: agent.pod().restart,
+        pod: agent.pod().uid.clone(),
+        state: places.state.clone(),
+        expected: expected.subscribe(),
+        skips: skips.subscribe(),
+    }
+}
+
+fn app_settings(agent: &Agent, class: &Class) -> Settings {
+    let target = match &class.mode {
+        Mode::Apply { path } => Target::Apply { path: path.clone() },
+        Mode::Replicate { .. } => Target::Replicate,
+    };
+    Settings {
+        port: class.port,
+        target,
+        health_path: class.health_path.clone(),
+        overdue_after: Duration::from_millis(class.overdue_after_ms),
+        deliver_headers: agent.deliver_headers(),
+    }
+}

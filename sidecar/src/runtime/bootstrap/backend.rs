@@ -1,0 +1,43 @@
+//! An open ordering backend, and the errors that stop one.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+
+use crate::log::{self, Log};
+
+/// An open backend, Kafka or Raft: its log and its background task.
+pub(super) struct OpenBackend {
+    pub(super) log: Arc<dyn Log>,
+    /// Runs until the engine stops.
+    pub(super) keep: BoxFuture<'static, Result<(), Error>>,
+}
+
+/// Why the backend cannot start or continue. The process exits.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The peer port is in use or not permitted.
+    #[error("cannot listen for peers on {address}: {source}")]
+    Listen {
+        /// The listen address.
+        address: SocketAddr,
+        /// The bind error.
+        source: std::io::Error,
+    },
+    /// The member's disk is unusable or belongs to another group.
+    #[error("cannot open the group's log: {0}")]
+    Log(#[from] log::Error),
+    /// The static membership does not list this pod.
+    #[error(
+        "pod {0} is not listed in group.fixed.members of the sidecar configuration; add it there or \
+         correct the pod name"
+    )]
+    Stranger(String),
+    /// The process must restart to enter the group's next epoch.
+    #[error("exiting to restart in the group's next epoch")]
+    Renewed,
+    /// The local Raft member failed.
+    #[error("the local Raft member failed: {0}")]
+    Member(String),
+}

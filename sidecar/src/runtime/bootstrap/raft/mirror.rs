@@ -1,0 +1,165 @@
+//! Runs ingest from the proposals topic and publishing to the decisions topic. Restarts both when a topic or
+//! the broker connection changes.
+
+use std::sync::Arc;
+
+use decree_kafka::{Connection, Guarantee};
+use decree_wire::document::group::{self, Ingest, Publish};
+use decree_wire::group::transactional_id;
+use decree_wire::position::Incarnation;
+use futures::future::BoxFuture;
+use prometheus_client::metrics::counter::Counter;
+
+use crate::agent::Agent;
+use crate::backend::raft::RaftLog;
+use crate::backend::raft::mirror::kafka::Topic;
+use crate::backend::raft::mirror::kafka::decisions::KafkaDecisions;
+use crate::backend::raft::mirror::kafka::proposals::KafkaProposalSource;
+use crate::backend::raft::mirror::{ingest, publish};
+use crate::backend::raft::storage::genesis::Genesis;
+use crate::config::watcher::State;
+use crate::log::failures::{BlockedOperations, Operation};
+
+/// The configured proposals and decisions topics.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Topics {
+    proposals: Option<Topic>,
+    pub(super) decisions: Option<(Topic, Guarantee)>,
+    /// The transactional ids that earlier epochs published with.
+    before: Vec<String>,
+}
+
+/// Ingests and publishes whenever this member is the leader. Runs until dropped.
+pub(super) async fn run_mirror(agent: &Agent, log: &RaftLog, genesis: &Genesis) {
+    let mut documents = agent.documents();
+    loop {
+        let now = configured_topics(agent, &documents.borrow_and_update().clone(), genesis);
+        let others = async {
+            while documents.changed().await.is_ok() {
+                if configured_topics(agent, &documents.borrow_and_update().clone(), genesis) != now {
+                    return;
+                }
+            }
+            std::future::pending().await
+        };
+        tokio::select! {
+            () = others => {}
+            () = ingest_and_publish((agent.refusals(), &agent.metrics().raft().lost), log, genesis, now.clone()) => {}
+        }
+    }
+}
+
+/// Runs until dropped. Records broker rejections and counts lost proposals.
+async fn ingest_and_publish(
+    (refusals, lost): (&BlockedOperations, &Counter),
+    log: &RaftLog,
+    genesis: &Genesis,
+    wanted: Topics,
+) {
+    let Topics { proposals, decisions, before } = wanted;
+    // Clear errors from the previous configuration. They no longer apply, and the tasks that would clear them
+    // have stopped.
+    for way in [Operation::Ingest, Operation::Publish] {
+        refusals.note(way, None);
+    }
+    let feeding: BoxFuture<'_, ()> = Box::pin(async {
+        match proposals {
+            Some(topic) => {
+                let feed = KafkaProposalSource::new(topic, lost.clone());
+                ingest::run(log.clone(), Arc::new(feed), refusals.clone()).await;
+            }
+            None => std::future::pending().await,
+        }
+    });
+    let mirroring: BoxFuture<'_, ()> = Box::pin(async {
+        match decisions {
+            Some((topic, guarantee)) => {
+                let decisions = KafkaDecisions::new(topic, guarantee, genesis.clone()).after(before);
+                publish::run(log.clone(), Arc::new(decisions), refusals.clone()).await;
+            }
+            None => std::future::pending().await,
+        }
+    });
+    tokio::join!(feeding, mirroring);
+}
+
+/// This agent's connection settings for the configured brokers.
+pub(super) fn connection(agent: &Agent, state: &State) -> Option<Connection> {
+    let document = state.current.as_ref()?;
+    let engine = &document.engine;
+    let name = format!("decree.{}.{}.{}", engine.namespace, engine.name, agent.pod().name);
+    Some(state.credentials.connection(document.kafka.as_ref()?, name))
+}
+
+/// Resolves the configured topics for the group's current epoch.
+pub(super) fn configured_topics(agent: &Agent, state: &State, genesis: &Genesis) -> Topics {
+    let Some(document) = &state.current else { return Topics::default() };
+    let (Some(connection), Some(group)) = (connection(agent, state), &document.group) else {
+        return Topics::default();
+    };
+    let engine = &document.engine;
+    let topic = |name: &String, id: &Option<String>| Topic {
+        connection: connection.clone(),
+        name: name.clone(),
+        id: id.clone(),
+    };
+    let id = |life: &Incarnation| transactional_id(engine, life);
+    let guarantee = |guarantee: &group::Guarantee| match guarantee {
+        group::Guarantee::ExactlyOnce => Guarantee::ExactlyOnce(id(&genesis.incarnation)),
+        group::Guarantee::AtLeastOnce => Guarantee::AtLeastOnce,
+    };
+    let proposals = group.ingest.as_ref().map(|Ingest { topic: name, topic_id }| topic(name, topic_id));
+    let decisions = group.publish.as_ref().map(|publish| {
+        let Publish { topic: name, topic_id, guarantee: of } = publish;
+        (topic(name, topic_id), guarantee(of))
+    });
+    let before = match &decisions {
+        Some((_, Guarantee::ExactlyOnce(_))) => {
+            genesis.ancestors.iter().map(|life| id(&life.incarnation)).collect()
+        }
+        // The agent may have no ACL for any transactional id.
+        Some((_, Guarantee::AtLeastOnce)) | None => Vec::new(),
+    };
+    Topics { proposals, decisions, before }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tokio::sync::watch;
+    use tokio::time::timeout;
+
+    use super::*;
+    use crate::backend::raft::Settings;
+    use crate::backend::raft::metrics::MemberMetrics;
+    use crate::backend::raft::peers::client::PeerClient;
+    use crate::backend::raft::peers::rejection;
+    use crate::backend::raft::storage::disk::Disk;
+    use crate::backend::raft::transport::http::PeerTransport;
+    use crate::telemetry::metrics::Metrics;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn what_stalled_other_topics_is_forgotten_with_them() {
+        let folder = tempfile::tempdir().unwrap();
+        let disk = Disk::open(folder.path().to_owned(), MemberMetrics::default()).await.unwrap();
+        let genesis = Genesis::fixed(Incarnation("i".into()));
+        disk.adopt(genesis.clone()).await.unwrap();
+        let (election_timeout, heartbeat_interval) = (Duration::from_secs(1), Duration::from_millis(50));
+        let (_, identities) = watch::channel(None);
+        let peers = PeerClient::new(identities, rejection::Refusals::new(Metrics::default()));
+        let settings = Settings { election_timeout, heartbeat_interval };
+        let log = RaftLog::open(&disk, settings, Arc::new(PeerTransport::new(peers))).await.unwrap();
+
+        let refusals = BlockedOperations::default();
+        refusals.note(Operation::Connect, Some("refused".into()));
+        refusals.note(Operation::Ingest, Some("topic p is not there".into()));
+        refusals.note(Operation::Publish, Some("topic d is not there".into()));
+        let lost = Counter::default();
+        let working = ingest_and_publish((&refusals, &lost), &log, &genesis, Topics::default());
+        assert!(timeout(Duration::from_millis(10), working).await.is_err(), "runs until dropped");
+        let left: Vec<_> = refusals.troubles().into_iter().map(|trouble| trouble.message).collect();
+        assert_eq!(left, ["refused"]);
+        log.close().await;
+    }
+}

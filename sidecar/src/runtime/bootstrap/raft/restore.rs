@@ -1,0 +1,110 @@
+//! Serves the operator's recovery requests after a quorum loss: inspects the decisions topic and restores the
+//! next epoch's log from it.
+//!
+//! ```text
+//!   request ─▶ restore into a staging store ─▶ mark complete ─▶ exit; the next start opens the restored log
+//! ```
+
+use std::time::Duration;
+
+use decree_kafka::Guarantee;
+use decree_wire::heartbeat::Trouble;
+use decree_wire::member::{Found, Surveyed};
+use decree_wire::position::Position;
+use tokio::time::sleep;
+
+use super::mirror;
+use crate::agent::Agent;
+use crate::backend::raft::member::LocalMember;
+use crate::backend::raft::mirror::kafka::decisions::KafkaDecisions;
+use crate::backend::raft::mirror::kafka::{Topic, epochs, restore};
+use crate::backend::raft::recovery::restore::RestoreRequest;
+use crate::backend::raft::storage::genesis::Genesis;
+use crate::backend::raft::types::Member;
+
+/// Delay between restore attempts.
+const RETRY_DELAY: Duration = Duration::from_secs(2);
+
+/// Serves the latest request, canceling any earlier one. Runs until dropped.
+pub(super) async fn serve_requests(agent: &Agent, seat: &LocalMember) {
+    let mut wishes = seat.salvage().wishes();
+    loop {
+        let wish = wishes.borrow_and_update().clone();
+        tokio::select! {
+            biased;
+            changed = wishes.changed() => if changed.is_err() { return },
+            () = serve_request(agent, seat, wish) => {}
+        }
+    }
+}
+
+/// Serves one request, then stays pending until the next request cancels it.
+async fn serve_request(agent: &Agent, seat: &LocalMember, wish: Option<RestoreRequest>) {
+    match wish {
+        None => {}
+        Some(RestoreRequest::Find(topic)) => {
+            let outcome = find(agent, &topic).await;
+            seat.salvage().found(topic, outcome);
+        }
+        Some(RestoreRequest::Survey(genesis)) => {
+            let outcome = survey(agent, &genesis).await;
+            seat.salvage().surveyed(genesis, outcome);
+        }
+        Some(RestoreRequest::Restore(genesis, member)) => {
+            while let Err(message) = restore(agent, seat, &genesis, &member).await {
+                tracing::warn!(message, "cannot restore the group's log; retrying");
+                seat.wait(Some(Trouble { reason: "Restoring".into(), message }));
+                sleep(RETRY_DELAY).await;
+            }
+        }
+    }
+    std::future::pending().await
+}
+
+/// Inspects the topic named in the request, which the configuration may not list yet.
+async fn find(agent: &Agent, topic: &str) -> Result<Found, String> {
+    let state = agent.documents().borrow().clone();
+    let document = state.current.clone().ok_or("this agent has no sidecar configuration yet")?;
+    let connection = mirror::connection(agent, &state);
+    let connection = connection.ok_or("this agent's configuration has no Kafka cluster yet")?;
+    let topic = Topic { connection, name: topic.to_owned(), id: None };
+    epochs::find(&topic, &document.engine, &document.cluster).await.map_err(|error| error.to_string())
+}
+
+async fn survey(agent: &Agent, genesis: &Genesis) -> Result<Surveyed, String> {
+    decisions_topic(agent, genesis)?.survey().await.map_err(|error| error.to_string())
+}
+
+/// The decisions topic, provided that it is published exactly once.
+fn decisions_topic(agent: &Agent, genesis: &Genesis) -> Result<KafkaDecisions, String> {
+    let wanted = mirror::configured_topics(agent, &agent.documents().borrow(), genesis);
+    match wanted.decisions {
+        Some((topic, guarantee @ Guarantee::ExactlyOnce(_))) => {
+            Ok(KafkaDecisions::new(topic, guarantee, genesis.clone()))
+        }
+        Some((_, Guarantee::AtLeastOnce)) => {
+            Err("the group's spec.publish.guarantee is AtLeastOnce, which does not fence old leaders"
+                .to_owned())
+        }
+        None => Err("this agent's configuration has no decisions topic yet".to_owned()),
+    }
+}
+
+/// Restores the entries of earlier epochs and starts the next epoch with them.
+async fn restore(
+    agent: &Agent,
+    seat: &LocalMember,
+    genesis: &Genesis,
+    member: &Member,
+) -> Result<(), String> {
+    let topic = decisions_topic(agent, genesis)?;
+    let far = |at: Option<Position>, last: Position| {
+        let at = at.map_or_else(|| "nothing read yet".to_owned(), |at| format!("at position {at}"));
+        let message = format!("Restoring the group's log from Kafka up to position {last}: {at}.");
+        seat.wait(Some(Trouble { reason: "Restoring".into(), message }));
+    };
+    let disk = seat.disk();
+    let fetched = restore::restore(&topic, (disk.aside(), disk.id()), genesis, member.clone(), far).await;
+    fetched.map_err(|error| error.to_string())?;
+    seat.restored().await.map_err(|error| error.to_string())
+}

@@ -1,0 +1,20 @@
+//! Raises the open file limit, so that client connections cannot starve the log and the journal of file
+//! descriptors.
+
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+/// Twice the peak demand of the listeners, application connections, log and journal combined.
+const TARGET_OPEN_FILES: u64 = 8192;
+
+/// Raises the soft limit, capped at the hard limit. Some container runtimes start processes with 1024.
+pub fn raise() {
+    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
+    let wanted = maximum.map_or(TARGET_OPEN_FILES, |maximum| maximum.min(TARGET_OPEN_FILES));
+    if current.is_none_or(|current| current >= wanted) {
+        return;
+    }
+    match setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), maximum }) {
+        Ok(()) => tracing::debug!(wanted, "raised the open file limit"),
+        Err(error) => tracing::warn!(%error, wanted, "cannot raise the open file limit"),
+    }
+}

@@ -1,0 +1,86 @@
+//! Builds the agent's heartbeat and publishes it, once a second by default. Publishing never blocks other
+//! work.
+
+use std::time::Duration;
+
+use decree_wire::heartbeat::{Heartbeat, State};
+use tokio::sync::watch;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+
+use crate::agent::Agent;
+use crate::agent::shutdown::Phase;
+use crate::backend::heartbeat::Publish;
+
+/// Timeout for the final heartbeat at shutdown.
+const FINAL_HEARTBEAT_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Builds a heartbeat from the agent's current state.
+#[must_use]
+pub fn heartbeat(agent: &Agent, sequence: u64) -> Heartbeat {
+    let progress = agent.progress();
+    let known = progress.as_ref();
+    let state = match (agent.phase(), known) {
+        (Phase::Running, Some(progress)) => progress.state,
+        (Phase::Running, None) => State::Waiting,
+        (Phase::Draining | Phase::Flushed | Phase::HandedOver | Phase::Stopped, _) => State::Draining,
+    };
+    Heartbeat {
+        level: decree_wire::PROTOCOL_LEVEL,
+        pod: agent.pod().name.clone(),
+        uid: agent.pod().uid.clone(),
+        class: agent.class().map(|class| class.name).unwrap_or_default(),
+        sequence,
+        incarnation: known.and_then(|progress| progress.incarnation.clone()),
+        position: known.and_then(|progress| progress.position),
+        head: known.and_then(|progress| progress.end),
+        lag: known.and_then(|progress| progress.lag),
+        lag_ms: known.and_then(|progress| progress.lag_ms),
+        digest: known.and_then(|progress| progress.reported_digest(sequence).cloned()),
+        version: agent.pod().version,
+        state,
+        ready: agent.unready().is_empty(),
+        troubles: agent.troubles(),
+        calls_for: known.and_then(|progress| progress.calls_for),
+        in_doubt: known.and_then(|progress| progress.in_doubt),
+        poisoned: known.and_then(|progress| progress.poisoned),
+        withheld: known.and_then(|progress| progress.withheld),
+        rebuild: known.and_then(|progress| progress.rebuild),
+        build: env!("CARGO_PKG_VERSION").to_owned(),
+    }
+}
+
+/// Publishes at the configured interval until `stop` is canceled, then sends a final heartbeat. The publisher
+/// is replaced when the backend connection changes.
+pub async fn run(
+    agent: Agent,
+    mut publisher: watch::Receiver<Option<std::sync::Arc<dyn Publish>>>,
+    stop: CancellationToken,
+) {
+    let mut sequence = 0;
+    loop {
+        let current = publisher.borrow_and_update().clone();
+        let every = Duration::from_millis(agent.document().map_or(1000, |document| document.heartbeat_ms));
+        if let Some(current) = current {
+            let told = heartbeat(&agent, sequence);
+            let publishing = timeout(every.max(Duration::from_secs(3)), current.publish(&told));
+            let result = tokio::select! {
+                biased;
+                () = stop.cancelled() => break,
+                result = publishing => result.unwrap_or_else(|_| Err("publishing the heartbeat timed out".into())),
+            };
+            agent.heartbeat_ended(sequence, result);
+            sequence += 1;
+        }
+        tokio::select! {
+            biased;
+            () = stop.cancelled() => break,
+            () = tokio::time::sleep(every) => {}
+        }
+    }
+    let current = publisher.borrow().clone();
+    if let Some(current) = current {
+        // The final heartbeat keeps the operator from treating a clean shutdown as a failure.
+        let _ = timeout(FINAL_HEARTBEAT_TIMEOUT, current.publish(&heartbeat(&agent, sequence))).await;
+    }
+}

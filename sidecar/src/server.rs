@@ -1,0 +1,10 @@
+//! The HTTP listeners: the local [`api`], the replicating [`proxy`] and the [`admin`] endpoints, with the limits and error mapping that they share.
+
+pub mod admin;
+pub mod api;
+pub mod body;
+pub mod listener;
+mod prefer;
+pub mod problem;
+pub mod proxy;
+pub mod response;

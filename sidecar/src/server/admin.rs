@@ -1,0 +1,70 @@
+//! Health endpoints (port 7071): `/livez`, `/readyz`, `/metrics`, `/status` and the application's liveness
+//! probe. They respond even before the configuration and the log are available.
+
+use axum::extract::State;
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use axum::{Json, Router};
+use http::{StatusCode, header};
+use serde::Serialize;
+
+use decree_wire::heartbeat::Trouble;
+
+use crate::agent::Agent;
+use crate::agent::status::{self, Status};
+use crate::backend::raft::member::LocalMember;
+use crate::server::problem::Problem;
+
+mod startup_probe;
+
+pub use startup_probe::wait_alive;
+
+/// Connection limit of the health port.
+pub const CONNECTIONS: usize = 64;
+
+const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+
+/// Builds the router for the health port.
+pub fn router(agent: Agent) -> Router {
+    Router::new()
+        .route("/livez", get(|| async { "ok\n" }))
+        .route("/readyz", get(readyz))
+        .route(decree_wire::probe::PATH, get(application))
+        .route("/metrics", get(metrics))
+        .route("/status", get(show))
+        .fallback(|| async { Problem::not_found("available endpoints: /livez, /readyz, /metrics, /status") })
+        .with_state(agent)
+}
+
+/// Serves the kubelet's liveness probe for the application container.
+async fn application(State(agent): State<Agent>) -> Response {
+    match agent.application_alive() {
+        Ok(()) => "ok\n".into_response(),
+        Err(why) => (StatusCode::SERVICE_UNAVAILABLE, why + "\n").into_response(),
+    }
+}
+
+#[derive(Serialize)]
+struct Readiness {
+    ready: bool,
+    reasons: Vec<Trouble>,
+}
+
+async fn readyz(State(agent): State<Agent>) -> Response {
+    let reasons = agent.unready();
+    let ready = reasons.is_empty();
+    let status = if ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+    (status, Json(Readiness { ready, reasons })).into_response()
+}
+
+async fn metrics(State(agent): State<Agent>) -> impl IntoResponse {
+    let engine = agent.document().map(|document| document.engine.to_string()).unwrap_or_default();
+    let class = agent.class().map(|class| class.name).unwrap_or_default();
+    let group = agent.seat().and_then(LocalMember::log).map(|log| log.view());
+    let text = agent.metrics().encode(&engine, &class, agent.progress().as_ref(), group.as_ref());
+    ([(header::CONTENT_TYPE, OPENMETRICS)], text)
+}
+
+async fn show(State(agent): State<Agent>) -> Json<Status> {
+    Json(status::status(&agent))
+}

@@ -1,0 +1,59 @@
+//! The local API for the application (port 7070 and a Unix socket): commands, decisions, barriers and status.
+
+use axum::routing::{get, post};
+use axum::{Json, Router};
+use http::StatusCode;
+
+use crate::agent::Agent;
+use crate::agent::status;
+use crate::server::body::BodyBudget;
+use crate::server::problem::Problem;
+
+mod barrier;
+mod commands;
+mod decisions;
+mod drain;
+mod event;
+mod state;
+
+use state::ApiState;
+
+pub use drain::{Error as DrainError, ask as ask_to_drain};
+
+/// Connection limit. Applies separately to the TCP port and the Unix socket.
+pub const CONNECTIONS: usize = 256;
+
+/// Returns the routers for localhost TCP and for the Unix socket.
+///
+/// Only the socket has the drain endpoint that the `preStop` hook calls. Over TCP, a browser or a
+/// misconfigured proxy in the pod could reach it.
+pub fn routers(agent: Agent, intake: BodyBudget) -> (Router, Router) {
+    let state = ApiState::new(agent, intake);
+    let socket = routes().route(drain::PATH, post(drain::drain)).with_state(state.clone());
+    (routes().with_state(state), socket)
+}
+
+fn routes() -> Router<ApiState> {
+    Router::new()
+        .route("/v1/commands", post(commands::propose))
+        .route("/v1/commands/{*id}", get(commands::get_command))
+        .route("/v1/decisions", get(decisions::follow))
+        .route("/v1/barrier", post(barrier::pass))
+        .route(
+            "/v1/status",
+            get(|state: axum::extract::State<ApiState>| async move { Json(status::status(&state.agent)) }),
+        )
+        .method_not_allowed_fallback(|| async {
+            Problem::new(
+                StatusCode::METHOD_NOT_ALLOWED,
+                "method-not-allowed",
+                "method not allowed",
+                "use one of the methods in the Allow header",
+            )
+        })
+        .fallback(|| async {
+            Problem::not_found(
+                "available endpoints: /v1/commands, /v1/commands/{id}, /v1/decisions, /v1/barrier, /v1/status",
+            )
+        })
+}

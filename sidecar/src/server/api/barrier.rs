@@ -1,0 +1,20 @@
+//! `POST /v1/barrier`: returns 204 once this agent has applied everything committed before the request.
+
+use axum::extract::State;
+use axum::response::{IntoResponse, Response};
+use decree_wire::attributes::header as names;
+use http::{HeaderMap, HeaderValue, StatusCode};
+
+use super::state::ApiState;
+use crate::proposal::Wait;
+use crate::server::prefer;
+use crate::server::problem::Problem;
+
+pub(super) async fn pass(State(state): State<ApiState>, headers: HeaderMap) -> Result<Response, Problem> {
+    let engine = state.agent.engine_now()?;
+    let (Wait::Applied(limit) | Wait::Ordered(limit)) = prefer::wait(&headers);
+    let position = engine.barriers.pass(limit).await?;
+    // The application may have restarted and lost the entries that were just applied.
+    engine.replica.application_known().map_err(|trouble| Problem::troubled(&trouble))?;
+    Ok((StatusCode::NO_CONTENT, [(names::POSITION, HeaderValue::from(position.0))]).into_response())
+}

@@ -1,0 +1,72 @@
+//! The drain endpoint on the Unix socket, and the client that the `preStop` hook uses to call it.
+
+use std::path::Path;
+use std::time::Duration;
+
+use axum::extract::State;
+use bytes::Bytes;
+use http::{Request, StatusCode};
+use http_body_util::Empty;
+use hyper_util::rt::TokioIo;
+use tokio::time::timeout;
+
+use super::state::ApiState;
+use crate::agent::shutdown::{DRAIN_TIMEOUT, Phase};
+use crate::server::problem::Problem;
+
+pub(super) const PATH: &str = "/v1/drain";
+/// Time allowed for the response in addition to the drain timeout.
+const RESPONSE_MARGIN: Duration = Duration::from_secs(2);
+
+/// Starts draining and waits until everything is flushed.
+pub(super) async fn drain(State(state): State<ApiState>) -> Result<StatusCode, Problem> {
+    let shutdown = state.agent.shutdown();
+    shutdown.begin();
+    match timeout(shutdown.now().drain_limit() + RESPONSE_MARGIN, shutdown.reached(Phase::Flushed)).await {
+        Ok(()) => Ok(StatusCode::NO_CONTENT),
+        Err(_) => Err(Problem::unavailable("the drain timed out")),
+    }
+}
+
+/// A failed drain request.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// Nothing listens on the socket, typically because the sidecar has already exited.
+    #[error("cannot connect to the sidecar's socket: {0}")]
+    Connect(#[source] std::io::Error),
+    /// The HTTP exchange failed.
+    #[error("drain request failed: {0}")]
+    Ask(#[from] hyper::Error),
+    /// The sidecar returned an error status.
+    #[error("the sidecar returned {0}")]
+    Refused(StatusCode),
+    /// The drain timed out.
+    #[error("the sidecar did not drain in time")]
+    Late,
+}
+
+/// Asks the sidecar at `socket` to drain and waits until it has. `linger` is the duration of the
+/// application's own `preStop` sleep.
+///
+/// # Errors
+/// Fails if the request fails or times out. Pod termination continues either way.
+pub async fn ask(socket: &Path, linger: Duration) -> Result<(), Error> {
+    timeout(linger + DRAIN_TIMEOUT + 2 * RESPONSE_MARGIN, exchange(socket)).await.unwrap_or(Err(Error::Late))
+}
+
+async fn exchange(socket: &Path) -> Result<(), Error> {
+    let stream = tokio::net::UnixStream::connect(socket).await.map_err(Error::Connect)?;
+    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+    let mut request = Request::new(Empty::<Bytes>::new());
+    *request.method_mut() = http::Method::POST;
+    *request.uri_mut() = http::Uri::from_static(PATH);
+    request.headers_mut().insert(http::header::HOST, http::HeaderValue::from_static("decree"));
+    let answer = async {
+        let response = sender.send_request(request).await?;
+        if response.status().is_success() { Ok(()) } else { Err(Error::Refused(response.status())) }
+    };
+    tokio::select! {
+        answer = answer => answer,
+        ended = connection => ended.map_err(Error::from).and(Err(Error::Late)),
+    }
+}

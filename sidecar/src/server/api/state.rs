@@ -1,0 +1,34 @@
+//! State shared by the handlers of the local API.
+
+use std::sync::Arc;
+
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::agent::Agent;
+use crate::server::body::BodyBudget;
+use crate::server::problem::Problem;
+
+/// Maximum number of concurrent decision streams. Each needs its own log reader and buffers.
+const MAX_STREAMS: usize = 8;
+
+#[derive(Clone, Debug)]
+pub(super) struct ApiState {
+    pub(super) agent: Agent,
+    pub(super) intake: BodyBudget,
+    streams: Arc<Semaphore>,
+}
+
+impl ApiState {
+    pub(super) fn new(agent: Agent, intake: BodyBudget) -> Self {
+        Self { agent, intake, streams: Arc::new(Semaphore::new(MAX_STREAMS)) }
+    }
+
+    /// Reserves a stream slot. Hold the permit for the lifetime of the stream.
+    pub(super) fn stream(&self) -> Result<OwnedSemaphorePermit, Problem> {
+        Arc::clone(&self.streams).try_acquire_owned().map_err(|_| {
+            Problem::over_quota(format!(
+                "this agent already has {MAX_STREAMS} open streams; close one and try again"
+            ))
+        })
+    }
+}

@@ -1,0 +1,239 @@
+//! Memory budgets for buffered request bodies and for response bodies that wait for slow clients. Both the
+//! size of each body and the total are limited.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::response::Response;
+use bytes::{Bytes, BytesMut};
+use decree_wire::attributes::header as names;
+use decree_wire::position::Position;
+use futures::stream;
+use http::{HeaderMap, HeaderValue, StatusCode, header};
+use http_body_util::BodyExt;
+use hyper::body::Body as _;
+use percent_encoding::percent_decode_str;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, timeout_at};
+
+use crate::proposal::MAX_PAYLOAD;
+use crate::server::problem::Problem;
+
+/// Total size of buffered request bodies.
+const REQUEST_BUDGET: usize = 12 << 20;
+/// Total size of buffered response bodies. Must fit the largest retained outcome, 8 MiB.
+const RESPONSE_BUDGET: usize = 12 << 20;
+/// Responses up to this size are not counted, because the connection limit already bounds them.
+const SMALL_RESPONSE_BYTES: u64 = 16 << 10;
+/// Chunk size for larger responses. Sending them as the client reads keeps the connection from counting as
+/// idle before the last chunk.
+const CHUNK_BYTES: usize = 32 << 10;
+/// Timeout for receiving a whole request body.
+const BODY_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Memory budgets for bodies, shared by all listeners.
+#[derive(Clone, Debug)]
+pub struct BodyBudget {
+    requests: Arc<Semaphore>,
+    answers: Arc<Semaphore>,
+}
+
+/// A request body and its share of the budget. Hold it until the response is ready.
+#[derive(Debug)]
+pub struct BufferedRequest {
+    /// The body.
+    pub bytes: Bytes,
+    _room: Option<OwnedSemaphorePermit>,
+}
+
+/// A response body that releases its share of the budget when the last chunk is dropped.
+struct BufferedResponse {
+    bytes: Bytes,
+    _room: OwnedSemaphorePermit,
+}
+
+impl AsRef<[u8]> for BufferedResponse {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+impl Default for BodyBudget {
+    fn default() -> Self {
+        let room = |bytes| Arc::new(Semaphore::new(bytes));
+        Self { requests: room(REQUEST_BUDGET), answers: room(RESPONSE_BUDGET) }
+    }
+}
+
+impl BodyBudget {
+    /// Reads a command's body.
+    ///
+    /// # Errors
+    /// Returns 413 if the body is too large, 429 if the budget is exhausted, 408 on a timeout, and 400 if the
+    /// client aborts.
+    pub async fn read(&self, mut body: Body) -> Result<BufferedRequest, Problem> {
+        let announced = body.size_hint().exact().unwrap_or_default();
+        if announced > MAX_PAYLOAD as u64 {
+            return Err(too_large());
+        }
+        let deadline = Instant::now() + BODY_TIMEOUT;
+        // Allocate up front: a buffer that grows by doubling can use twice the memory that is counted.
+        let mut bytes = BytesMut::with_capacity(usize::try_from(announced).unwrap_or_default());
+        let mut room: Option<OwnedSemaphorePermit> = None;
+        while let Some(frame) = timeout_at(deadline, body.frame()).await.map_err(|_| body_timeout())? {
+            let frame = frame
+                .map_err(|error| Problem::bad_request(format!("cannot read the request body: {error}")))?;
+            let Ok(data) = frame.into_data() else { continue }; // Trailers are not part of the command.
+            if bytes.len() + data.len() > MAX_PAYLOAD {
+                return Err(too_large());
+            }
+            let more = self.room(data.len())?;
+            match &mut room {
+                Some(room) => room.merge(more),
+                None => room = Some(more),
+            }
+            bytes.extend_from_slice(&data);
+        }
+        Ok(BufferedRequest { bytes: bytes.freeze(), _room: room })
+    }
+
+    /// Counts a response against the budget until the client has read it.
+    ///
+    /// # Errors
+    /// Returns 429 if the budget is exhausted. For the response to a command, returns 504 with the command's
+    /// id and position instead.
+    pub async fn hold(&self, response: Response) -> Result<Response, Problem> {
+        let Some(bytes) = response.body().size_hint().exact().filter(|bytes| *bytes > SMALL_RESPONSE_BYTES)
+        else {
+            return Ok(response);
+        };
+        let permits = u32::try_from(bytes).unwrap_or(u32::MAX);
+        let (mut parts, body) = response.into_parts();
+        let Ok(room) = Arc::clone(&self.answers).try_acquire_many_owned(permits) else {
+            return Err(response_budget_exceeded(&parts.headers));
+        };
+        parts.headers.insert(header::CONTENT_LENGTH, HeaderValue::from(bytes));
+        let bytes = body.collect().await.map_err(|error| Problem::unavailable(error.to_string()))?.to_bytes();
+        let mut rest = Bytes::from_owner(BufferedResponse { bytes, _room: room });
+        let pieces = std::iter::from_fn(move || {
+            let piece = rest.split_to(CHUNK_BYTES.min(rest.len()));
+            (!piece.is_empty()).then_some(Ok::<_, Infallible>(piece))
+        });
+        Ok(Response::from_parts(parts, Body::from_stream(stream::iter(pieces))))
+    }
+
+    fn room(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Problem> {
+        let bytes = u32::try_from(bytes).map_err(|_| too_large())?;
+        Arc::clone(&self.requests).try_acquire_many_owned(bytes).map_err(|_| {
+            Problem::over_quota("too many bytes of pending commands are buffered; try again in a moment")
+        })
+    }
+}
+
+/// Builds the error for a response that does not fit the budget.
+///
+/// If the response belongs to a command, the error must not look like a rejection. It must also carry the id,
+/// which the sidecar may have generated.
+fn response_budget_exceeded(headers: &HeaderMap) -> Problem {
+    let told = |name| headers.get(name).and_then(|value| value.to_str().ok());
+    let id = told(names::ID).map(|id| percent_decode_str(id).decode_utf8_lossy().into_owned());
+    let position = told(names::POSITION).and_then(|position| position.parse().ok()).map(Position);
+    let why = "too many bytes of responses are buffered for slow clients";
+    if position.is_none() {
+        return Problem::over_quota(format!("{why}; try again in a moment"));
+    }
+    let detail = format!("{why}; the command is committed, so retry with the id in this response");
+    Problem::new(StatusCode::GATEWAY_TIMEOUT, "not-answered-in-time", "response not sent in time", detail)
+        .about(id, position)
+}
+
+fn too_large() -> Problem {
+    Problem::too_large(format!(
+        "a command's body is limited to {MAX_PAYLOAD} bytes; send less data, or a reference to it"
+    ))
+}
+
+/// The 408 problem for a client that sends its body too slowly.
+#[must_use]
+pub fn body_timeout() -> Problem {
+    Problem::new(
+        StatusCode::REQUEST_TIMEOUT,
+        "body-late",
+        "the request body timed out",
+        format!("send the whole body within {} seconds", BODY_TIMEOUT.as_secs()),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::response::IntoResponse;
+
+    use super::*;
+
+    fn answer(bytes: usize) -> Response {
+        Response::new(Body::from(vec![b'x'; bytes]))
+    }
+
+    #[tokio::test]
+    async fn large_answers_take_room_until_they_are_read() {
+        let intake = BodyBudget::default();
+        let first = intake.hold(answer(8 << 20)).await.unwrap();
+        assert_eq!(first.headers()[header::CONTENT_LENGTH], (8 << 20).to_string());
+        assert!(intake.hold(answer(8 << 20)).await.is_err(), "two responses exceed the budget");
+        assert!(intake.hold(answer(4 << 20)).await.is_ok());
+        for _ in 0..1000 {
+            intake.hold(answer(16 << 10)).await.unwrap();
+        }
+        assert_eq!(first.into_body().collect().await.unwrap().to_bytes().len(), 8 << 20);
+        assert!(intake.hold(answer(8 << 20)).await.is_ok());
+    }
+
+    #[tokio::test]
+    async fn an_answer_is_handed_over_in_pieces_and_takes_room_until_the_last_is_gone() {
+        let intake = BodyBudget::default();
+        let mut body = intake.hold(answer(8 << 20)).await.unwrap().into_body();
+        let (mut read, mut last) = (0, Bytes::new());
+        while let Some(piece) = body.frame().await {
+            last = piece.unwrap().into_data().unwrap();
+            assert!(last.len() <= CHUNK_BYTES);
+            read += last.len();
+        }
+        drop(body);
+        assert_eq!(read, 8 << 20);
+        assert!(intake.hold(answer(8 << 20)).await.is_err(), "the last chunk keeps the whole body in memory");
+        drop(last);
+        assert!(intake.hold(answer(8 << 20)).await.is_ok());
+    }
+
+    #[tokio::test]
+    async fn who_has_to_wait_for_an_answer_learns_which_command_it_is() {
+        let intake = BodyBudget::default();
+        let _first = intake.hold(answer(8 << 20)).await.unwrap();
+        let mut second = answer(8 << 20);
+        second.headers_mut().insert(names::ID, HeaderValue::from_static("a%20b"));
+        second.headers_mut().insert(names::POSITION, HeaderValue::from_static("7"));
+        let refused = intake.hold(second).await.unwrap_err().into_response();
+        assert_eq!(refused.status(), StatusCode::GATEWAY_TIMEOUT);
+        assert_eq!(refused.headers()[names::ID], "a%20b");
+        assert_eq!(refused.headers()[names::POSITION], "7");
+        let refused = intake.hold(answer(8 << 20)).await.unwrap_err().into_response();
+        assert_eq!(refused.status(), StatusCode::TOO_MANY_REQUESTS, "no command was committed");
+    }
+
+    #[tokio::test]
+    async fn bodies_together_have_a_limit_and_make_room_again() {
+        let intake = BodyBudget::default();
+        let body = || Body::from(vec![b'x'; MAX_PAYLOAD]);
+        let mut taken = Vec::new();
+        while taken.len() * MAX_PAYLOAD <= REQUEST_BUDGET - MAX_PAYLOAD {
+            taken.push(intake.read(body()).await.unwrap());
+        }
+        assert!(intake.read(body()).await.is_err());
+        taken.pop();
+        assert!(intake.read(body()).await.is_ok());
+        let large = Body::from(vec![b'x'; MAX_PAYLOAD + 1]);
+        assert!(intake.read(large).await.is_err());
+    }
+}

@@ -1,0 +1,84 @@
+//! Rejects ambiguous requests on every listener, to prevent request smuggling.
+
+use http::uri::PathAndQuery;
+use http::{HeaderMap, HeaderValue, Request, StatusCode, Uri, Version, header};
+
+use crate::server::problem::Problem;
+
+/// Validates the request and converts its target to origin form.
+///
+/// # Errors
+/// Fails if a proxy and the application could parse the request differently.
+pub(super) fn validate<B>(mut request: Request<B>) -> Result<Request<B>, Problem> {
+    check_transfer_encoding(request.headers())?;
+    check_host(request.version(), request.headers())?;
+    // In absolute form, the target's host overrides the `Host` header (RFC 9112 §3.2.2).
+    if let (Some(_), Some(authority)) = (request.uri().scheme(), request.uri().authority()) {
+        let host = HeaderValue::from_str(authority.as_str())
+            .map_err(|_| Problem::bad_request("the host in the request target is invalid"))?;
+        let path = request.uri().path_and_query().cloned().unwrap_or(PathAndQuery::from_static("/"));
+        request.headers_mut().insert(header::HOST, host);
+        *request.uri_mut() = Uri::from(path);
+    }
+    Ok(request)
+}
+
+/// Allows only plain `chunked`. hyper accepts any list of codings that ends in `chunked`, but nothing would
+/// decode the others.
+fn check_transfer_encoding(headers: &HeaderMap) -> Result<(), Problem> {
+    let mut codings = headers.get_all(header::TRANSFER_ENCODING).iter();
+    let plain = codings.all(|coding| coding.as_bytes().eq_ignore_ascii_case(b"chunked"));
+    let once = headers.get_all(header::TRANSFER_ENCODING).iter().count() <= 1;
+    if plain && once {
+        return Ok(());
+    }
+    Err(Problem::new(
+        StatusCode::NOT_IMPLEMENTED,
+        "transfer-coding-not-supported",
+        "only the chunked transfer coding is supported",
+        "send the body chunked, or with a content-length",
+    ))
+}
+
+fn check_host(version: Version, headers: &HeaderMap) -> Result<(), Problem> {
+    let hosts = headers.get_all(header::HOST).iter().count();
+    match hosts {
+        1 => Ok(()),
+        0 if version < Version::HTTP_11 => Ok(()),
+        0 => Err(Problem::bad_request("an HTTP/1.1 request must have a Host header")),
+        _ => Err(Problem::bad_request("a request must not have more than one Host header")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn check(uri: &str, headers: &[(&str, &str)]) -> Result<(String, String), String> {
+        let mut request = Request::builder().uri(uri);
+        for (name, value) in headers {
+            request = request.header(*name, *value);
+        }
+        let request = validate(request.body(()).unwrap()).map_err(|problem| format!("{problem:?}"))?;
+        let host = request.headers().get(header::HOST).unwrap().to_str().unwrap();
+        Ok((request.uri().to_string(), host.to_owned()))
+    }
+
+    #[test]
+    fn absolute_form_becomes_origin_form_and_names_the_host() {
+        let checked = check("http://shop:80/v1/x?a=1", &[("host", "other")]).unwrap();
+        assert_eq!(checked, ("/v1/x?a=1".into(), "shop:80".into()));
+        assert_eq!(check("/v1/x", &[("host", "shop")]).unwrap(), ("/v1/x".into(), "shop".into()));
+    }
+
+    #[test]
+    fn what_could_be_read_in_two_ways_is_refused() {
+        assert!(check("/", &[]).is_err());
+        assert!(check("/", &[("host", "a"), ("host", "a")]).is_err());
+        let host = ("host", "a");
+        assert!(check("/", &[host, ("transfer-encoding", "Chunked")]).is_ok());
+        assert!(check("/", &[host, ("transfer-encoding", "gzip, chunked")]).is_err());
+        let twice = [host, ("transfer-encoding", "chunked"), ("transfer-encoding", "chunked")];
+        assert!(check("/", &twice).is_err());
+    }
+}

@@ -1,0 +1,230 @@
+//! Forwards non-replicated requests to the application, streaming both bodies.
+
+use std::convert::Infallible;
+use std::fmt;
+use std::future::{Ready, ready};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use axum::body::Body;
+use decree_wire::attributes::header::READ;
+use http::request::Parts;
+use http::{HeaderValue, Request, Response, StatusCode, Uri, Version, header};
+use http_body_util::BodyExt;
+use hyper::body::Body as _;
+use hyper_util::client::legacy::Client;
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::client::legacy::connect::dns::Name;
+use hyper_util::rt::{TokioExecutor, TokioTimer};
+use tokio::sync::{Semaphore, watch};
+use tokio::time::{Instant, timeout_at};
+use tower::util::{ServiceFn, service_fn};
+
+use super::{forwarded_for, hop_by_hop};
+use crate::server::body;
+use crate::server::listener::HEAD_BYTES;
+use crate::server::problem::Problem;
+
+/// Maximum number of concurrent forwarded requests.
+const MAX_IN_FLIGHT: usize = 512;
+/// Read buffer size for responses, the same as the listeners use for requests.
+const BUFFER: usize = HEAD_BYTES;
+/// Maximum number of response headers. Few clients would accept more.
+const MAX_HEADERS: usize = 256;
+/// Connect timeout. A connection to localhost succeeds immediately or not at all.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Idle timeout for pooled connections; closing can take up to twice as long. It is short because servers may
+/// close an idle connection just as a request is sent, and some serve no other client while one is open.
+const IDLE_TIMEOUT: Duration = Duration::from_millis(250);
+/// Interval at which one busy connection is closed, so that a single-connection server also handles
+/// deliveries.
+const YIELD_INTERVAL: Duration = Duration::from_millis(500);
+/// Timeout from the last chunk of the request body to the response head. The bodies themselves may stream
+/// indefinitely.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// Resolves to the IPv4 and then the IPv6 loopback address. Some applications listen only on IPv6.
+type Localhost = ServiceFn<fn(Name) -> Ready<Result<std::array::IntoIter<SocketAddr, 2>, Infallible>>>;
+
+fn localhost(_: Name) -> Ready<Result<std::array::IntoIter<SocketAddr, 2>, Infallible>> {
+    ready(Ok([(Ipv4Addr::LOCALHOST, 0).into(), (Ipv6Addr::LOCALHOST, 0).into()].into_iter()))
+}
+
+/// HTTP client for the local application.
+#[derive(Clone)]
+pub(super) struct Forwarder {
+    client: Client<HttpConnector<Localhost>, Body>,
+    under_way: Arc<Semaphore>,
+    /// When a connection was last closed to let other clients in.
+    turn: Arc<Mutex<Instant>>,
+}
+
+impl fmt::Debug for Forwarder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Forward").finish_non_exhaustive()
+    }
+}
+
+impl Default for Forwarder {
+    fn default() -> Self {
+        let mut connector = HttpConnector::new_with_resolver(service_fn(localhost as fn(Name) -> _));
+        connector.set_connect_timeout(Some(CONNECT_TIMEOUT));
+        connector.set_nodelay(true);
+        let client = Client::builder(TokioExecutor::new())
+            .pool_timer(TokioTimer::new())
+            .pool_idle_timeout(IDLE_TIMEOUT)
+            .pool_max_idle_per_host(16)
+            .http1_max_buf_size(BUFFER)
+            .http1_max_headers(MAX_HEADERS)
+            .build(connector);
+        let turn = Arc::new(Mutex::new(Instant::now()));
+        Self { client, under_way: Arc::new(Semaphore::new(MAX_IN_FLIGHT)), turn }
+    }
+}
+
+impl Forwarder {
+    /// Forwards a request and returns the streaming response.
+    pub(super) async fn send(&self, port: u16, parts: Parts, body: Body) -> Result<Response<Body>, Problem> {
+        let slot = Arc::clone(&self.under_way).try_acquire_owned().map_err(|_| {
+            Problem::over_quota(format!(
+                "this agent already has {MAX_IN_FLIGHT} requests in flight; try again"
+            ))
+        })?;
+        let mut request = request(port, parts, body)?;
+        if self.should_yield() {
+            request.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+        }
+        let (request, sent) = observed(request);
+        let mut response = match await_response(self.client.request(request), sent).await {
+            Some(Ok(response)) => response,
+            Some(Err(error)) if error.is_connect() => {
+                return Err(Problem::unavailable(format!(
+                    "cannot connect to the application on port {port}"
+                )));
+            }
+            Some(Err(error)) if is_client_body_error(&error) => return Err(body::body_timeout()),
+            Some(Err(error)) => return Err(failed(&error)),
+            None => {
+                return Err(Problem::new(
+                    StatusCode::GATEWAY_TIMEOUT,
+                    "application-late",
+                    "the application did not respond in time",
+                    format!("no response within {} s", RESPONSE_TIMEOUT.as_secs()),
+                ));
+            }
+        };
+        hop_by_hop::strip(response.headers_mut());
+        // Hold the permit until the body is dropped.
+        Ok(response.map(|body| {
+            Body::new(body.map_frame(move |frame| {
+                let _held = &slot;
+                frame
+            }))
+        }))
+    }
+
+    /// Whether it is time to close a connection so that the application can serve others.
+    fn should_yield(&self) -> bool {
+        let mut last = self.turn.lock().unwrap_or_else(PoisonError::into_inner);
+        let others = last.elapsed() >= YIELD_INTERVAL;
+        if others {
+            *last = Instant::now();
+        }
+        others
+    }
+}
+
+fn request(port: u16, mut parts: Parts, body: Body) -> Result<Request<Body>, Problem> {
+    let target = parts.uri.path_and_query().map_or("/", http::uri::PathAndQuery::as_str);
+    parts.uri = format!("http://localhost:{port}{target}")
+        .parse::<Uri>()
+        .map_err(|_| Problem::bad_request("the request target is not a valid path and query"))?;
+    parts.version = Version::HTTP_11;
+    hop_by_hop::strip(&mut parts.headers);
+    if !body.is_end_stream() && body.size_hint().exact().is_none() {
+        // hyper omits the body of a GET or HEAD request unless a framing header is set.
+        parts.headers.insert(header::TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
+    }
+    // The sidecar handles `Expect: 100-continue` itself and sends the body without waiting.
+    parts.headers.remove(header::EXPECT);
+    parts.headers.remove(READ);
+    forwarded_for::append_forwarded_for(&mut parts);
+    parts.extensions.clear();
+    Ok(Request::from_parts(parts, body))
+}
+
+/// Wraps the request body to report when its latest chunk was sent.
+fn observed(request: Request<Body>) -> (Request<Body>, watch::Receiver<Instant>) {
+    let (sends, sent) = watch::channel(Instant::now());
+    let request = request.map(|body| {
+        Body::new(body.map_frame(move |frame| {
+            sends.send_replace(Instant::now());
+            frame
+        }))
+    });
+    (request, sent)
+}
+
+/// Waits for the response. Returns `None` if it does not arrive within [`RESPONSE_TIMEOUT`] of the latest chunk
+/// `sent`.
+async fn await_response<T>(answer: impl Future<Output = T>, sent: watch::Receiver<Instant>) -> Option<T> {
+    tokio::pin!(answer);
+    loop {
+        let last = *sent.borrow();
+        if let Ok(answer) = timeout_at(last + RESPONSE_TIMEOUT, &mut answer).await {
+            return Some(answer);
+        }
+        if *sent.borrow() == last {
+            return None;
+        }
+    }
+}
+
+/// Whether the error came from a truncated or stalled client body, not from the application.
+fn is_client_body_error(error: &hyper_util::client::legacy::Error) -> bool {
+    let source = std::error::Error::source(error).and_then(|source| source.downcast_ref::<hyper::Error>());
+    source.is_some_and(hyper::Error::is_user)
+}
+
+fn failed(error: &hyper_util::client::legacy::Error) -> Problem {
+    let detail = std::error::Error::source(error).map_or_else(|| error.to_string(), ToString::to_string);
+    Problem::new(
+        StatusCode::BAD_GATEWAY,
+        "application-broke-off",
+        "the connection to the application failed",
+        format!("the connection to the application was lost before it responded: {detail}"),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::sleep;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn an_upload_takes_as_long_as_it_takes_and_its_answer_has_a_limit() {
+        let (sends, sent) = watch::channel(Instant::now());
+        let upload = async {
+            for _ in 0..3 {
+                sleep(RESPONSE_TIMEOUT - Duration::from_secs(1)).await;
+                sends.send_replace(Instant::now());
+            }
+            "done"
+        };
+        assert_eq!(await_response(upload, sent.clone()).await, Some("done"));
+        let begun = Instant::now();
+        assert_eq!(await_response(std::future::pending::<()>(), sent).await, None);
+        assert_eq!(begun.elapsed(), RESPONSE_TIMEOUT);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn each_piece_of_a_body_is_seen() {
+        let (request, sent) = observed(Request::new(Body::from("x")));
+        let begun = *sent.borrow();
+        sleep(Duration::from_secs(1)).await;
+        request.into_body().collect().await.unwrap();
+        assert_eq!(*sent.borrow() - begun, Duration::from_secs(1));
+    }
+}

@@ -1,0 +1,41 @@
+//! Sets `X-Forwarded-For`, since the application otherwise sees only the sidecar's address.
+
+use http::HeaderValue;
+use http::request::Parts;
+
+use crate::server::listener::Client;
+
+const FORWARDED_FOR: &str = "x-forwarded-for";
+
+/// Appends the client's address to `X-Forwarded-For`. An application that trusts only its nearest proxy can
+/// rely on the last address.
+pub(super) fn append_forwarded_for(parts: &mut Parts) {
+    let Some(Client(address)) = parts.extensions.get::<Client>().copied() else { return };
+    let before = parts.headers.get_all(FORWARDED_FOR).iter().filter_map(|value| value.to_str().ok());
+    let all: Vec<String> = before.map(str::to_owned).chain([address.to_string()]).collect();
+    if let Ok(value) = HeaderValue::from_str(&all.join(", ")) {
+        parts.headers.insert(FORWARDED_FOR, value);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::IpAddr;
+
+    use super::*;
+
+    #[test]
+    fn the_last_address_is_that_of_who_came() {
+        let mut parts = http::Request::new(()).into_parts().0;
+        append_forwarded_for(&mut parts);
+        assert!(!parts.headers.contains_key(FORWARDED_FOR), "the client address is unknown");
+        parts.extensions.insert(Client(IpAddr::from([10, 0, 0, 7])));
+        append_forwarded_for(&mut parts);
+        assert_eq!(parts.headers[FORWARDED_FOR], "10.0.0.7");
+        parts.headers.insert(FORWARDED_FOR, HeaderValue::from_static("127.0.0.1"));
+        parts.headers.append(FORWARDED_FOR, HeaderValue::from_static("192.0.2.1"));
+        append_forwarded_for(&mut parts);
+        let named: Vec<_> = parts.headers.get_all(FORWARDED_FOR).iter().collect();
+        assert_eq!(named, ["127.0.0.1, 192.0.2.1, 10.0.0.7"]);
+    }
+}

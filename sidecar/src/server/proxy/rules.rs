@@ -1,0 +1,226 @@
+//! Matches requests against replication rules by method and path prefix.
+//!
+//! A request that could reach a replicated path must not bypass the log. A path therefore matches if any
+//! normalization that a server might apply matches: none, repeated percent-decoding, case folding, treating
+//! backslashes as slashes, or removing `;parameters` and empty segments. A path that contains `..` in any
+//! form could resolve anywhere, so it always matches.
+//!
+//! Replicating an extra request is harmless, but missing one makes replicas diverge. The command carries the
+//! original path, which every replica interprets the same way.
+
+use decree_wire::document::Rule;
+use decree_wire::path::may_be_under;
+use http::{HeaderMap, Method, Uri, header};
+
+/// Headers that frameworks accept as an override of the request method.
+const METHOD_OVERRIDES: [&str; 3] = ["x-http-method-override", "x-http-method", "x-method-override"];
+/// Maximum rounds of percent-decoding. A path that still changes after that is treated as a match.
+const MAX_DECODINGS: usize = 6;
+
+/// The method override parameter in a query string or form body.
+const METHOD_PARAMETER: &str = "_method";
+
+/// Whether the request becomes a command.
+#[must_use]
+pub(super) fn matches(rules: &[Rule], method: &Method, uri: &Uri, headers: &HeaderMap) -> bool {
+    let mut methods = vec![method.as_str().to_owned()];
+    methods.extend(uri.query().into_iter().flat_map(in_query));
+    if method == Method::HEAD {
+        // Most frameworks run the GET handler for HEAD and drop the body.
+        methods.push(Method::GET.to_string());
+    }
+    // A form body can override the method, but routing happens before the body is read. Assume any method.
+    let any = method == Method::POST && is_form(headers);
+    for name in METHOD_OVERRIDES {
+        methods.extend(
+            headers.get_all(name).iter().filter_map(|v| v.to_str().ok()).map(str::to_ascii_uppercase),
+        );
+    }
+    let mut prefixes = rules
+        .iter()
+        .filter(|rule| {
+            any || rule.methods.iter().any(|m| methods.iter().any(|own| m.eq_ignore_ascii_case(own)))
+        })
+        .map(|rule| rule.path_prefix.as_str())
+        .peekable();
+    prefixes.peek().is_some() && {
+        let readings = normalizations(uri.path());
+        prefixes.any(|prefix| {
+            // Normalized paths contain no spaces.
+            let prefix = prefix.to_ascii_lowercase().replace(' ', "");
+            match &readings {
+                Some(readings) => readings.iter().any(|reading| may_be_under(&prefix, reading)),
+                None => true,
+            }
+        })
+    }
+}
+
+/// Returns the decoded method overrides in a query string.
+fn in_query(query: &str) -> Vec<String> {
+    let decoded = |text: &str| percent_encoding::percent_decode_str(text).decode_utf8_lossy().into_owned();
+    let parameters = query.split(['&', ';']).filter_map(|parameter| parameter.split_once('='));
+    parameters
+        .filter(|(name, _)| decoded(name).eq_ignore_ascii_case(METHOD_PARAMETER))
+        .map(|(_, value)| decoded(value).trim().to_owned())
+        .collect()
+}
+
+fn is_form(headers: &HeaderMap) -> bool {
+    headers.get_all(header::CONTENT_TYPE).iter().any(|value| {
+        let media = value.as_bytes().to_ascii_lowercase();
+        media.starts_with(b"application/x-www-form-urlencoded") || media.starts_with(b"multipart/form-data")
+    })
+}
+
+/// Returns every lowercase normalization of `path`, or `None` if it contains `..` or is encoded too many
+/// times.
+fn normalizations(path: &str) -> Option<Vec<String>> {
+    let mut all = Vec::new();
+    let mut current = path.to_owned();
+    for _ in 0..MAX_DECODINGS {
+        let lower = current.to_ascii_lowercase();
+        for plain in [lower.replace('\\', "/"), without_parameters(&lower.replace('\\', "/"))] {
+            let visible: String = plain.chars().filter(|c| !c.is_control() && *c != ' ').collect();
+            if visible.split('/').any(|segment| segment == "..") {
+                return None;
+            }
+            for slashes in [without_empty_segments(&visible), visible] {
+                all.push(without_dot_segments(&slashes));
+                all.push(without_empty_segments(&without_dot_segments(&slashes)));
+                all.push(slashes);
+            }
+        }
+        let decoded = percent_encoding::percent_decode_str(&current).decode_utf8_lossy().into_owned();
+        if decoded == current {
+            return Some(all);
+        }
+        current = decoded;
+    }
+    None
+}
+
+fn without_parameters(path: &str) -> String {
+    let names: Vec<&str> =
+        path.split('/').map(|segment| segment.split(';').next().unwrap_or_default()).collect();
+    names.join("/")
+}
+
+fn without_empty_segments(path: &str) -> String {
+    let mut out = String::with_capacity(path.len());
+    for c in path.chars() {
+        if c != '/' || !out.ends_with('/') {
+            out.push(c);
+        }
+    }
+    out
+}
+
+fn without_dot_segments(path: &str) -> String {
+    let segments: Vec<&str> = path.split('/').skip(1).filter(|segment| *segment != ".").collect();
+    format!("/{}", segments.join("/"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn ordered(prefix: &str, method: &str, path: &str) -> bool {
+        let rules = [Rule { methods: vec!["PUT".into(), "PATCH".into()], path_prefix: prefix.into() }];
+        matches(&rules, &method.parse().unwrap(), &path.parse().unwrap(), &HeaderMap::new())
+    }
+
+    #[test]
+    fn a_prefix_ends_at_a_segments_border() {
+        for (prefix, path, expected) in [
+            ("/v1/", "/v1/x", true),
+            ("/v1/", "/v1/", true),
+            ("/v1/", "/v1", true),
+            ("/v1/", "/v1x", false),
+            ("/v1/", "/v1-x", false),
+            ("/articles", "/articles.json", true),
+            ("/articles", "/articles:import", true),
+            ("/articles", "/articles(5)", true),
+            ("/my app/", "/my%20app/x", true),
+            ("/v1", "/v1", true),
+            ("/v1", "/v1/x", true),
+            ("/v1", "/v1x", false),
+            ("/v1", "/v2/x", false),
+            ("/v1", "/x/v1", false),
+            ("/", "/anything", true),
+        ] {
+            assert_eq!(ordered(prefix, "PUT", path), expected, "{prefix} {path}");
+        }
+    }
+
+    #[test]
+    fn other_methods_pass() {
+        assert!(ordered("/v1/", "PATCH", "/v1/x"));
+        assert!(!ordered("/v1/", "GET", "/v1/x"));
+        assert!(!ordered("/v1/", "POST", "/v1/x"));
+        let rules = [Rule { methods: vec!["GET".into()], path_prefix: "/hit".into() }];
+        assert!(matches(&rules, &Method::HEAD, &Uri::from_static("/hit"), &HeaderMap::new()));
+    }
+
+    #[test]
+    fn no_spelling_passes_by_the_log() {
+        for path in [
+            "//v1/data",
+            "/v1//data",
+            "/V1/Data",
+            "/%76%31/data",
+            "/v1%2fdata/x",
+            "/%2576%2531/data",
+            "/x/../v1/data",
+            "/x/%2e%2e/v1/data",
+            "/x/%252e%252e/v1/data",
+            "/./v1/data",
+            "/x/..;/v1/data",
+            "/;a=b/v1/data",
+            "/v1;a/data",
+            "/v1/data/../data/x",
+            "/x\\..\\v1\\data",
+            "/v1/%2e%2e/v1/data",
+            "/a//../../v1/data",
+            "/a/../v1/data//../x",
+            "/%09v1/data",
+            "/x%2fy/%2e%2e/v1/data",
+        ] {
+            assert!(ordered("/v1/data", "PUT", path), "{path}");
+        }
+    }
+
+    #[test]
+    fn endless_encodings_are_ordered() {
+        assert!(ordered("/v1", "PUT", &format!("/%{}76", "25".repeat(20))));
+    }
+
+    #[test]
+    fn a_method_in_a_header_counts() {
+        let rules = [Rule { methods: vec!["PUT".into()], path_prefix: "/v1".into() }];
+        let headers =
+            [("x-http-method-override".parse().unwrap(), "put".parse().unwrap())].into_iter().collect();
+        assert!(matches(&rules, &Method::POST, &Uri::from_static("/v1/x"), &headers));
+        assert!(!matches(&rules, &Method::POST, &Uri::from_static("/v2/x"), &headers));
+    }
+
+    #[test]
+    fn a_method_in_the_query_counts_and_a_form_may_hold_any() {
+        for query in ["_method=put", "a=1&_METHOD=PUT", "%5Fmethod=%50ut", "a;_method=patch"] {
+            assert!(ordered("/v1", "POST", &format!("/v1/x?{query}")), "{query}");
+            assert!(!ordered("/v1", "POST", &format!("/v2/x?{query}")), "{query}");
+        }
+        assert!(!ordered("/v1", "POST", "/v1/x?method=put&_method=get"));
+        let rules = [Rule { methods: vec!["PUT".into()], path_prefix: "/v1".into() }];
+        for (media, expected) in [
+            ("application/x-www-form-urlencoded", true),
+            ("Multipart/Form-Data; boundary=x", true),
+            ("application/json", false),
+        ] {
+            let headers: HeaderMap = [(header::CONTENT_TYPE, media.parse().unwrap())].into_iter().collect();
+            assert_eq!(matches(&rules, &Method::POST, &Uri::from_static("/v1/x"), &headers), expected);
+            assert!(!matches(&rules, &Method::POST, &Uri::from_static("/v2/x"), &headers));
+            assert!(!matches(&rules, &Method::GET, &Uri::from_static("/v1/x"), &headers));
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! Converts the result of a proposal into an HTTP response: the application's response plus headers that
+//! identify the command.
+
+use std::borrow::Cow;
+
+use axum::Json;
+use axum::body::Body;
+use axum::response::{IntoResponse, Response};
+use decree_wire::attributes::header as names;
+use decree_wire::position::Position;
+use http::{HeaderName, HeaderValue, StatusCode};
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+use serde::Serialize;
+
+use crate::app::Outcome;
+use crate::proposal::ProposalResponse;
+
+/// Characters that the CloudEvents HTTP binding percent-encodes, so that clients can send the id back as
+/// `ce-id`.
+const ID_ENCODE_SET: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'%');
+
+/// Response body for a client that waited only for the commit.
+#[derive(Serialize)]
+struct AcceptedBody<'a> {
+    id: &'a str,
+    position: Position,
+}
+
+/// Builds the response: the application's outcome, or 202 if the client waited only for the commit.
+#[must_use]
+pub fn respond(answer: ProposalResponse) -> Response {
+    let mut response = match answer.outcome {
+        Some(outcome) => outcome_response(outcome),
+        None => {
+            let ordered = AcceptedBody { id: &answer.id, position: answer.position };
+            (StatusCode::ACCEPTED, Json(ordered)).into_response()
+        }
+    };
+    let headers = response.headers_mut();
+    headers.insert(HeaderName::from_static(names::POSITION), HeaderValue::from(answer.position.0));
+    if let Some(id) = encode_id(&answer.id) {
+        headers.insert(HeaderName::from_static(names::ID), id);
+    }
+    if answer.duplicate {
+        headers.insert(names::DUPLICATE, HeaderValue::from_static("true"));
+    }
+    response
+}
+
+/// Encodes a command id as a header value.
+#[must_use]
+pub fn encode_id(id: &str) -> Option<HeaderValue> {
+    // `Cow` avoids an allocation in the common case where nothing needs encoding.
+    HeaderValue::from_str(&Cow::from(utf8_percent_encode(id, ID_ENCODE_SET))).ok()
+}
+
+fn outcome_response(outcome: Outcome) -> Response {
+    let mut response = Response::new(Body::from(outcome.body));
+    // A 1xx status is not a final response, so treat it as an application failure.
+    let status = StatusCode::from_u16(outcome.status).ok().filter(|status| !status.is_informational());
+    *response.status_mut() = status.unwrap_or(StatusCode::BAD_GATEWAY);
+    for (name, value) in outcome.headers {
+        if let (Ok(name), Ok(value)) =
+            (HeaderName::from_bytes(name.as_bytes()), HeaderValue::from_bytes(&value))
+        {
+            response.headers_mut().append(name, value);
+        }
+    }
+    response
+}

@@ -1,0 +1,3 @@
+//! Observability of the sidecar.
+
+pub mod metrics;
