@@ -52,15 +52,33 @@ impl Bed {
     pub fn brokers_up(name: &str, progress: &Progress) -> Result<Self> {
         let bed = Self::named(name)?;
         let _lock = bed.lock()?;
-        bed.parts.ensure(progress)?;
-        progress.step(&format!("starting the brokers of bed {name:?}"), None, || {
-            teardown::everything(&bed)?;
-            fs::create_dir_all(bed.dir()).with_context(|| format!("create {}", bed.dir().display()))?;
-            network::create(&bed)?;
-            kafka::create(&bed)?;
-            kafka::start(&bed, kafka::Compiled::Well, 1..=BROKERS)
+        bed.parts.ensure_brokers(progress)?;
+        progress.step(&format!("starting the brokers of test cluster {name:?}"), None, || {
+            bed.start_only_brokers(kafka::Compiled::Well)
         })?;
         Ok(bed)
+    }
+
+    /// The test cluster of this name with its brokers running. Kubernetes is neither built nor started, nor stopped if
+    /// it already runs.
+    pub fn up_without_kubernetes(name: &str, progress: &Progress) -> Result<Self> {
+        let bed = Self::named(name)?;
+        let _lock = bed.lock_to_start()?;
+        kafka::bring_home(&bed)?;
+        if kafka::all_run(&bed) {
+            progress.say(&format!("the brokers of test cluster {name:?} are already running"));
+            return Ok(bed);
+        }
+        bed.parts.ensure_brokers(progress)?;
+        progress.step(&format!("starting the brokers of test cluster {name:?}"), None, || {
+            if bed.is_up() { bed.add_kafka() } else { bed.start_only_brokers(kafka::Compiled::Quickly) }
+        })?;
+        Ok(bed)
+    }
+
+    /// Whether all brokers run, with or without Kubernetes.
+    pub fn brokers_are_up(&self) -> bool {
+        kafka::all_run(self)
     }
 
     /// The running bed of this name.
@@ -149,6 +167,14 @@ impl Bed {
             teardown::all_but_logs(self)?;
         }
         started
+    }
+
+    fn start_only_brokers(&self, compiled: kafka::Compiled) -> Result<()> {
+        teardown::everything(self)?;
+        fs::create_dir_all(self.dir()).with_context(|| format!("create {}", self.dir().display()))?;
+        network::create(self)?;
+        kafka::create(self)?;
+        kafka::start(self, compiled, 1..=BROKERS)
     }
 
     /// Brokers for a bed that runs, and their names for its pods.

@@ -37,18 +37,7 @@ pub fn prepare(bed: &Bed, progress: &Progress) -> Result<()> {
 
 /// A cargo command in the workspace.
 pub fn cargo(bed: &Bed, arguments: &[&str]) -> Result<Command> {
-    of_workspace(bed, Command::new("cargo"), arguments)
-}
-
-/// The same from inside the bed, where no registry is reached: for what is compiled.
-pub fn cargo_inside(bed: &Bed, arguments: &[&str]) -> Result<Command> {
-    let mut command = of_workspace(bed, bed.command_inside("cargo"), arguments)?;
-    // As it was when that was compiled: build scripts look at it, and would run again.
-    command.env("PATH", std::env::var_os("PATH").unwrap_or_default());
-    Ok(command)
-}
-
-fn of_workspace(bed: &Bed, mut cargo: Command, arguments: &[&str]) -> Result<Command> {
+    let mut cargo = Command::new("cargo");
     let target = target_directory(bed)?;
     let copy = decree_start::prepare(&mut cargo, &workspace(), &target).context("prepare cargo")?;
     let copy = copy.with_context(|| {

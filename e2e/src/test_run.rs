@@ -2,6 +2,7 @@
 
 use std::io::{Read, Write};
 use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -23,13 +24,34 @@ pub enum Shown {
     AtTheEnd,
 }
 
-/// Runs what `cargo test` runs to its end.
+/// Numbers of passed and failed tests, summed over test binaries.
+#[derive(Debug, Default)]
+pub struct Tally {
+    passed: AtomicUsize,
+    failed: AtomicUsize,
+}
+
+impl Tally {
+    pub fn passed(&self) -> usize {
+        self.passed.load(Ordering::Relaxed)
+    }
+
+    pub fn failed(&self) -> usize {
+        self.failed.load(Ordering::Relaxed)
+    }
+}
+
+/// Runs one test binary to completion and adds its results to `tally`. A crash or a timeout counts as one failure.
 ///
 /// # Errors
 /// If a test fails, with what it said; or if not all have ended within the limit: they are killed then, with all that they
 /// started.
-pub fn check(what: &str, command: &mut Command, limit: Duration, shown: Shown) -> Result<()> {
-    let mut child = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().context("start cargo")?;
+pub fn check(what: &str, command: &mut Command, limit: Duration, shown: Shown, tally: &Tally) -> Result<()> {
+    let mut child = command
+        .stdin(Stdio::null())
+        .stdout(Stdio::piped())
+        .spawn()
+        .with_context(|| format!("start {what}"))?;
     let mut output = child.stdout.take().with_context(|| format!("open the output of {what}"))?;
     let heard = Arc::<Mutex<Heard>>::default();
     let hears = Arc::clone(&heard);
@@ -51,6 +73,10 @@ pub fn check(what: &str, command: &mut Command, limit: Duration, shown: Shown) -
     let status = until_ended_or(what, &mut child, limit, kill_tree)?;
     let passed = status.map(|_| passing.join());
     let mut heard = heard.lock().unwrap_or_else(PoisonError::into_inner);
+    let (passed_tests, failed_tests) = heard.report.counts();
+    let succeeded = status.is_some_and(|status| status.success());
+    tally.passed.fetch_add(passed_tests, Ordering::Relaxed);
+    tally.failed.fetch_add(failed_tests.max((!succeeded).into()), Ordering::Relaxed);
     heard.tell().with_context(|| format!("pass on what {what} say"))?;
     let Some((status, passed)) = status.zip(passed) else {
         let hung = heard.report.under_way();
@@ -110,9 +136,12 @@ mod tests {
         let begun = Instant::now();
         let mut hangs = Command::new("sh");
         hangs.args(["-c", "echo 'test hung ... '; sleep 600; echo never"]);
-        let error =
-            check("tests", &mut hangs, Duration::from_secs(2), Shown::AtTheEnd).unwrap_err().to_string();
+        let tally = Tally::default();
+        let error = check("tests", &mut hangs, Duration::from_secs(2), Shown::AtTheEnd, &tally)
+            .unwrap_err()
+            .to_string();
         assert!(error.contains("did not end within 2 s") && error.contains("hung"), "{error}");
         assert!(begun.elapsed() < Duration::from_secs(60), "what it started holds its output open");
+        assert_eq!((tally.passed(), tally.failed()), (0, 1));
     }
 }

@@ -109,7 +109,11 @@ fn status() -> Result<()> {
     }
     for name in names {
         let bed = Bed::named(&name)?;
-        let state = if bed.is_up() { "up" } else { "remains: `cargo bed down` or `up` clears them" };
+        let state = match (bed.is_up(), bed.brokers_are_up()) {
+            (true, _) => "up",
+            (false, true) => "brokers only",
+            (false, false) => "remains: `cargo bed down` or `up` clears them",
+        };
         let processes = bed.processes();
         let running = processes.iter().filter(|(_, alive)| *alive).count();
         println!("{name}: {state}, {running} of {} processes run", processes.len());

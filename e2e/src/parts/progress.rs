@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::sync::mpsc::{RecvTimeoutError, channel};
+use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
@@ -15,12 +16,14 @@ const LONG: Duration = Duration::from_secs(120);
 #[derive(Debug)]
 pub struct Progress {
     start: Instant,
+    /// One line per finished step, for the summary.
+    finished: Mutex<Vec<String>>,
 }
 
 impl Progress {
     #[expect(clippy::new_without_default, reason = "it starts a clock")]
     pub fn new() -> Self {
-        Self { start: Instant::now() }
+        Self { start: Instant::now(), finished: Mutex::default() }
     }
 
     /// Since when this tells.
@@ -53,7 +56,20 @@ impl Progress {
         });
         let end = if result.is_ok() { "done" } else { "failed" };
         self.say(&format!("{what}: {end} after {}", pretty(start.elapsed())));
+        let line = format!(
+            "{:>8}  {what}{}",
+            pretty(start.elapsed()),
+            if result.is_ok() { "" } else { " (FAILED)" }
+        );
+        self.finished.lock().unwrap_or_else(PoisonError::into_inner).push(line);
         result
+    }
+
+    /// The duration of every finished step, and the total. Steps may overlap, so the total can be less than their sum.
+    pub fn summary(&self) -> String {
+        let mut lines = self.finished.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        lines.push(format!("{:>8}  total", pretty(self.elapsed())));
+        lines.join("\n")
     }
 }
 

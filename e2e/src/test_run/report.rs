@@ -15,6 +15,8 @@ pub(super) struct Report {
     tells_failures: bool,
     /// Such a list is longer than all that it says.
     tells_calls: bool,
+    /// Passed and failed tests in the last result line. Earlier ones come from child processes of tests.
+    counts: (usize, usize),
     /// Of the last line, which may not be whole.
     line: Vec<u8>,
 }
@@ -33,6 +35,7 @@ impl Report {
     }
 
     fn see_line(&mut self, line: &str) {
+        self.counts = counts(line).unwrap_or(self.counts);
         let ends = |text: &str| text == "ok" || text == "FAILED";
         self.tells_failures =
             (self.tells_failures || line == "failures:") && !line.starts_with("test result: ");
@@ -56,6 +59,11 @@ impl Report {
         }
     }
 
+    /// The numbers of passed and failed tests.
+    pub(super) fn counts(&self) -> (usize, usize) {
+        self.counts
+    }
+
     /// Their names.
     pub(super) fn under_way(&self) -> String {
         let line = String::from_utf8_lossy(&self.line);
@@ -68,6 +76,14 @@ impl Report {
     pub(super) fn failures(&self) -> String {
         self.failures.iter().flat_map(|line| ["\n", line]).collect()
     }
+}
+
+/// Parses a line such as `test result: ok. 3 passed; 0 failed; …`.
+fn counts(line: &str) -> Option<(usize, usize)> {
+    let (_, numbers) = line.strip_prefix("test result: ")?.split_once(". ")?;
+    let (passed, rest) = numbers.split_once(" passed; ")?;
+    let (failed, _) = rest.split_once(" failed")?;
+    Some((passed.parse().ok()?, failed.parse().ok()?))
 }
 
 /// The name of the test that a line is about, and what it says of it.
@@ -96,6 +112,15 @@ mod tests {
         assert_eq!(names(&format!("{beside}test a ... ok\n")), "b");
         assert_eq!(names("test a ... seed 7\nok\ntest b ... FAILED\ntest c ... "), "c");
         assert_eq!(names("test a ... seed 7: ok\nmore\n"), "a");
+    }
+
+    #[test]
+    fn the_last_result_line_gives_the_counts() {
+        assert_eq!(report("running 2 tests\n").counts(), (0, 0));
+        let child = "test result: ok. 1 passed; 0 failed; 0 ignored\n";
+        assert_eq!(report(child).counts(), (1, 0));
+        let own = "test result: FAILED. 4 passed; 2 failed; 9 ignored\n";
+        assert_eq!(report(&format!("{child}{own}")).counts(), (4, 2));
     }
 
     #[test]

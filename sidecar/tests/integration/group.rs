@@ -7,8 +7,8 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::support::client::until;
-use crate::support::member::Members;
+use crate::support::client::{self, until};
+use crate::support::member::{self, Members};
 
 #[test]
 fn three_sidecars_form_a_group_and_what_is_proposed_anywhere_is_applied_everywhere() {

@@ -6,14 +6,15 @@ use std::net::TcpStream;
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use crate::support::authority::{When, peer};
-use crate::support::client::until;
-use crate::support::member::{Member, Members};
-use crate::support::operator::Operator;
 use decree_wire::delivery::format_time;
 use decree_wire::group::MemberId;
 use decree_wire::identity::Peer;
 use decree_wire::member::{HandOver, path};
+
+use crate::support::authority::{When, peer};
+use crate::support::client::until;
+use crate::support::member::{Member, Members};
+use crate::support::operator::Operator;
 
 /// Debian's, of the package libfaketime.
 const FAKETIME: &str = "/usr/lib/x86_64-linux-gnu/faketime/libfaketime.so.1";

@@ -5,10 +5,6 @@ mod recovery;
 
 use std::net::SocketAddr;
 
-use crate::support::authority::{Authority, When};
-use crate::support::client::{request, until};
-use crate::support::member::Members;
-use crate::support::operator::{Operator, Said};
 use decree_sidecar::backend::raft::transport::rpc::{RpcEnvelope, RpcRequest};
 use decree_wire::group::{Durability, Genesis, MemberId};
 use decree_wire::heartbeat::Told;
@@ -17,6 +13,11 @@ use decree_wire::member::{
     Scan, Scanned, Settle, Timings, path,
 };
 use decree_wire::position::{Incarnation, Position};
+
+use crate::support::authority::{self, Authority, When};
+use crate::support::client::{request, until};
+use crate::support::member::{self, Members};
+use crate::support::operator::{Operator, Said};
 
 /// The members, and who forms a group of them.
 struct Forming {

@@ -24,6 +24,8 @@ use decree_wire::settings::{ClassSettings, Dedup, Settings};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use crate::support::client;
+
 const FOLDER: &str = "DECREE_TEST_SIGKILL_BOTH";
 const COMMANDS: u64 = 1_500;
 const KILLS: u64 = 24;

@@ -12,7 +12,7 @@ use decree_e2e::history::Fate;
 use decree_e2e::{Bed, Namespace, install, manifests};
 use decree_wire::pod::CONTAINER;
 
-use super::{operator, whole};
+use super::{operator, repair};
 
 const ENGINE: &str = "tally";
 const LIMIT: Duration = Duration::from_secs(180);

@@ -8,7 +8,7 @@ use decree_e2e::agents::status_of;
 use decree_e2e::mirrored::Mirrored;
 use serde_json::Value;
 
-use super::{operator, whole};
+use super::{operator, repair};
 
 const ENGINE: &str = "mirrored";
 const AGENTS: usize = 3;

@@ -18,7 +18,7 @@ use decree_e2e::posting::{Posted, Posting, Tally};
 use decree_e2e::{Namespace, install, manifests};
 use serde_json::{Value, json};
 
-use super::{operator, whole};
+use super::{operator, repair};
 use rotation::Next;
 use watch::Watch;
 

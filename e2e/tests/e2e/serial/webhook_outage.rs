@@ -10,7 +10,7 @@ use decree_e2e::{Bed, Namespace, install, manifests, wait};
 use decree_wire::pod::CONTAINER;
 use serde_json::Value;
 
-use super::{operator, whole};
+use super::{operator, repair};
 
 const ENGINE: &str = "ledger";
 const LIMIT: Duration = Duration::from_secs(60);

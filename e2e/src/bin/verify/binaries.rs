@@ -1,0 +1,71 @@
+//! Compiles the test binaries and lists their tests.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use decree_e2e::{Bed, install};
+use serde_json::Value;
+
+use crate::selection::{Stage, Test};
+
+/// A compiled test binary.
+#[derive(Debug)]
+pub(crate) struct Binary {
+    /// The path of its root source file in the workspace.
+    pub(crate) source: String,
+    pub(crate) executable: PathBuf,
+    /// Its package's directory, which is where Cargo would run it.
+    pub(crate) package: PathBuf,
+    pub(crate) tests: Vec<Test>,
+}
+
+/// Runs `cargo build` for `targets` and returns the test binaries among them, in a stable order.
+pub(crate) fn compile(bed: &Bed, targets: &[&str]) -> Result<Vec<Binary>> {
+    let messages = tempfile::NamedTempFile::new().context("create a file for Cargo's messages")?;
+    let mut build = install::cargo(bed, &["build", "--locked", "--quiet"])?;
+    build.args(targets).arg("--message-format=json-render-diagnostics").stdout(messages.reopen()?);
+    install::check(&mut build, "cargo build")?;
+
+    let workspace = build.get_current_dir().context("find the workspace")?;
+    let mut binaries = Vec::new();
+    for line in std::fs::read_to_string(messages.path())?.lines() {
+        let message: Value = serde_json::from_str(line).context("parse a message from Cargo")?;
+        if message["reason"] == "compiler-artifact" && message["profile"]["test"] == true {
+            binaries.push(Binary::of_artifact(&message, workspace)?);
+        }
+    }
+    binaries.sort_by(|a, b| a.source.cmp(&b.source));
+    Ok(binaries)
+}
+
+impl Binary {
+    fn of_artifact(artifact: &Value, workspace: &Path) -> Result<Self> {
+        let field = |pointer: &str| {
+            artifact
+                .pointer(pointer)
+                .and_then(Value::as_str)
+                .with_context(|| format!("find {pointer} in {artifact}"))
+        };
+        let (target, executable) = (field("/target/name")?, Path::new(field("/executable")?));
+        let source = Path::new(field("/target/src_path")?);
+        let ignored = list(executable, &["--ignored"])?;
+        let test = |name: String| Test { stage: Stage::of(target, &name, ignored.contains(&name)), name };
+        Ok(Self {
+            source: source.strip_prefix(workspace).unwrap_or(source).display().to_string(),
+            executable: executable.to_owned(),
+            package: Path::new(field("/manifest_path")?).with_file_name(""),
+            tests: list(executable, &[])?.into_iter().map(test).collect(),
+        })
+    }
+}
+
+fn list(executable: &Path, options: &[&str]) -> Result<BTreeSet<String>> {
+    let what = || format!("list the tests of {}", executable.display());
+    let output = Command::new(executable).args(["--list", "--format=terse"]).args(options).output();
+    let output = output.with_context(what)?;
+    ensure!(output.status.success(), "{}: {}", what(), String::from_utf8_lossy(&output.stderr));
+    let listing = String::from_utf8_lossy(&output.stdout);
+    Ok(listing.lines().filter_map(|line| line.strip_suffix(": test")).map(str::to_owned).collect())
+}

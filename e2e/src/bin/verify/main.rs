@@ -1,0 +1,205 @@
+//! `cargo verify`: the static checks and the tests, on as much infrastructure as the selected tests need.
+//!
+//! It starts and removes its own test cluster, and changes nothing in the work tree.
+
+mod binaries;
+mod runner;
+mod selection;
+
+use std::io::Write;
+use std::process::ExitCode;
+
+use anyhow::{Result, anyhow, ensure};
+use clap::Parser;
+use decree_e2e::parts::Parts;
+use decree_e2e::parts::progress::Progress;
+use decree_e2e::test_run::{Shown, Tally};
+use decree_e2e::{Bed, client, door::Door, foreign, install};
+
+use binaries::Binary;
+use runner::{Runner, all};
+use selection::{E2E_BINARY, Selection, Stage, Test};
+
+/// Checks formatting, lints and documentation, then runs the local tests and one end-to-end test per major feature.
+#[derive(Debug, Parser)]
+#[command(name = "cargo verify")]
+struct Arguments {
+    #[command(flatten)]
+    selection: Selection,
+    /// Print the selected tests and run nothing
+    #[arg(long)]
+    list: bool,
+    /// Use this test cluster, start it if it is down, and leave it running
+    #[arg(long, conflicts_with = "kubeconfig")]
+    bed: Option<String>,
+    #[command(flatten)]
+    foreign: foreign::Options,
+}
+
+/// The test cluster that a run without `--bed` creates and removes.
+const TEMPORARY_CLUSTER: &str = "verify";
+
+fn main() -> ExitCode {
+    let arguments = Arguments::parse();
+    let (progress, tally) = (Progress::new(), Tally::default());
+    let result = match arguments.foreign.clone().cluster() {
+        Some(cluster) => on_users_cluster(cluster, &arguments, &progress, &tally),
+        None => on_this_machine(&arguments, &progress, &tally),
+    };
+    if let Err(error) = &result {
+        progress.say(&format!("verify: FAILED: {error:#}"));
+    }
+    if !arguments.list {
+        eprintln!("\n{}", progress.summary());
+        // A failed check or set-up step counts as one failure, so a failed run never ends with "0 failed".
+        let failed = tally.failed().max(result.is_err().into());
+        println!("{} passed, {failed} failed", tally.passed());
+    }
+    if result.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+fn on_this_machine(arguments: &Arguments, progress: &Progress, tally: &Tally) -> Result<()> {
+    let Arguments { selection, list, .. } = arguments;
+    // Fail before the long build if it is already certain that a cluster is needed.
+    if !(selection.only_local || selection.filter.is_some() || *list) {
+        Bed::ensure_possible()?;
+    }
+    let bed = Bed::named(arguments.bed.as_deref().unwrap_or(TEMPORARY_CLUSTER))?;
+    Parts::ensure_build_tools(progress)?;
+    let checks = !(selection.only_cluster || *list);
+    if checks {
+        static_checks(&bed, progress)?;
+    }
+    // One build for programs and tests: separate ones would resolve different features and compile dependencies twice.
+    let targets = ["--workspace", "--bins", "--tests"];
+    let mut binaries = progress.step("compiling", None, || binaries::compile(&bed, &targets))?;
+    selection::ensure_lists_match(&tests(&binaries))?;
+    select(&mut binaries, selection)?;
+    if *list {
+        return print(&binaries);
+    }
+    if checks {
+        cargo(&bed, progress, "doctests", &["test", "--locked", "--quiet", "--workspace", "--doc"])?;
+    }
+
+    let runner = Runner { bed: &bed, binaries: &binaries, environment: Vec::new(), progress, tally };
+    if !runner.has(|stage| stage != Stage::Local) {
+        return runner.run(Stage::Local, Shown::AtOnce);
+    }
+    Bed::ensure_possible()?;
+    fetch_parts(&runner)?;
+    if arguments.bed.is_some() {
+        return on_test_cluster(&runner);
+    }
+    // A run that was killed may have left its cluster behind.
+    bed.down()?;
+    let result = on_test_cluster(&runner);
+    all([result, progress.step("removing the test cluster", None, || bed.down())])
+}
+
+/// The quickest check comes first. Generated files are checked by local tests.
+fn static_checks(bed: &Bed, progress: &Progress) -> Result<()> {
+    cargo(bed, progress, "formatting", &["fmt", "--all", "--check"])?;
+    let clippy = ["clippy", "--locked", "--quiet", "--workspace", "--all-targets", "--", "-D", "warnings"];
+    cargo(bed, progress, "clippy", &clippy)?;
+    progress.step("documentation", None, || {
+        let mut doc = install::cargo(bed, &["doc", "--locked", "--quiet", "--workspace", "--no-deps"])?;
+        install::check(doc.env("RUSTDOCFLAGS", "-D warnings"), "cargo doc")
+    })
+}
+
+/// Installs and builds the cluster's programs before any test starts, because builds would starve timed tests of CPU.
+fn fetch_parts(runner: &Runner<'_>) -> Result<()> {
+    let Runner { bed, progress, .. } = *runner;
+    if !runner.has(Stage::needs_kubernetes) {
+        return bed.parts().ensure_brokers(progress);
+    }
+    install::prepare(bed, progress)?;
+    // Tests cannot fetch it themselves: no package registry is reachable from inside the cluster.
+    bed.parts().ensure_kafka_python(progress)
+}
+
+/// Runs every stage. The local tests overlap with the cluster's start and the installation tests, which mostly wait.
+fn on_test_cluster(runner: &Runner<'_>) -> Result<()> {
+    let (local, installed) = std::thread::scope(|scope| {
+        let local = scope.spawn(|| runner.run(Stage::Local, Shown::AtTheEnd));
+        let installed = start_cluster(runner).and_then(|()| runner.run(Stage::Installation, Shown::AtOnce));
+        (local.join().unwrap_or_else(|_| Err(anyhow!("the local tests' thread panicked"))), installed)
+    });
+    // The remaining stages rely on a working installation.
+    if installed.is_err() {
+        return all([local, installed]);
+    }
+    let stages = [Stage::Kafka, Stage::Parallel, Stage::Serial].map(|stage| runner.run(stage, Shown::AtOnce));
+    all([local].into_iter().chain(stages))
+}
+
+/// Starts the brokers and, if a selected test needs it, Kubernetes with Decree installed.
+fn start_cluster(runner: &Runner<'_>) -> Result<()> {
+    let Runner { bed, progress, .. } = *runner;
+    if !runner.has(Stage::needs_kubernetes) {
+        return Bed::up_without_kubernetes(bed.name(), progress).map(drop);
+    }
+    let bed = Bed::up(bed.name(), progress)?;
+    install::load_images(&bed, progress)?;
+    install::helm(&bed, progress)
+}
+
+/// Runs the selected guarantees that inject no faults on the cluster that `--kubeconfig` names.
+fn on_users_cluster(
+    cluster: foreign::Foreign,
+    arguments: &Arguments,
+    progress: &Progress,
+    tally: &Tally,
+) -> Result<()> {
+    ensure!(cluster.has_kafka(), "the tests also need Kafka: pass --kafka HOST:PORT,…");
+    let bed = Bed::foreign(cluster)?;
+    let targets = ["--package", "decree-e2e", "--test", E2E_BINARY];
+    let mut binaries = progress.step("compiling", None, || binaries::compile(&bed, &targets))?;
+    for binary in &mut binaries {
+        binary.tests.retain(|test| {
+            let reason = test.needs_a_test_cluster();
+            if let Some(reason) = reason.filter(|_| arguments.selection.includes(test)) {
+                progress.say(&format!("skipping {}: it {reason}", test.name));
+            }
+            reason.is_none()
+        });
+    }
+    select(&mut binaries, &arguments.selection)?;
+    if arguments.list {
+        return print(&binaries);
+    }
+    bed.parts().ensure_kafka_tools(progress)?;
+    install::helm(&bed, progress)?;
+    let proxy = Door::open(&bed)?;
+    let environment = vec![(client::DOOR_VARIABLE, proxy.address())];
+    Runner { bed: &bed, binaries: &binaries, environment, progress, tally }
+        .run(Stage::Parallel, Shown::AtOnce)
+}
+
+fn tests(binaries: &[Binary]) -> Vec<&Test> {
+    binaries.iter().flat_map(|binary| &binary.tests).collect()
+}
+
+/// Drops the tests that are not selected, and fails if none would remain.
+fn select(binaries: &mut [Binary], selection: &Selection) -> Result<()> {
+    selection.ensure_any(&tests(binaries))?;
+    binaries.iter_mut().for_each(|binary| binary.tests.retain(|test| selection.includes(test)));
+    Ok(())
+}
+
+/// Prints one line per test: its stage, its binary and its name.
+fn print(binaries: &[Binary]) -> Result<()> {
+    let mut output = std::io::stdout().lock();
+    for binary in binaries {
+        for test in &binary.tests {
+            writeln!(output, "{:?}\t{}\t{}", test.stage, binary.source, test.name)?;
+        }
+    }
+    Ok(())
+}
+
+fn cargo(bed: &Bed, progress: &Progress, step: &str, arguments: &[&str]) -> Result<()> {
+    let run = || install::check(&mut install::cargo(bed, arguments)?, &format!("cargo {}", arguments[0]));
+    progress.step(step, None, run)
+}

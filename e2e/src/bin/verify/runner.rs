@@ -1,0 +1,87 @@
+//! Runs the selected tests, one stage at a time.
+
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use decree_e2e::parts::progress::Progress;
+use decree_e2e::test_run::{self, Shown, Tally};
+use decree_e2e::{Bed, install};
+
+use crate::binaries::Binary;
+use crate::selection::Stage;
+
+/// Timeout for one binary's tests in one stage, generous enough for a slow machine.
+const TIMEOUT: Duration = Duration::from_secs(45 * 60);
+/// The same with `DECREE_LONG`, which lengthens the fault-injection tests.
+const LONG_TIMEOUT: Duration = Duration::from_secs(3 * 60 * 60);
+/// Tests that run at once, even on fewer cores: most of their time is spent waiting.
+const THREADS: usize = 4;
+const THREADS_ON_A_USERS_CLUSTER: usize = 3;
+
+/// The selected tests and what they run on.
+#[derive(Debug)]
+pub(crate) struct Runner<'a> {
+    pub(crate) bed: &'a Bed,
+    /// Each lists only its selected tests.
+    pub(crate) binaries: &'a [Binary],
+    /// Additional environment variables for the tests.
+    pub(crate) environment: Vec<(&'static str, String)>,
+    pub(crate) progress: &'a Progress,
+    pub(crate) tally: &'a Tally,
+}
+
+impl Runner<'_> {
+    /// Whether a selected test is in a stage that `wanted` accepts.
+    pub(crate) fn has(&self, wanted: impl Fn(Stage) -> bool) -> bool {
+        self.binaries.iter().flat_map(|binary| &binary.tests).any(|test| wanted(test.stage))
+    }
+
+    /// Runs a stage's tests in every binary, even after a failure, and reports all failures.
+    pub(crate) fn run(&self, stage: Stage, shown: Shown) -> Result<()> {
+        if !self.has(|other| other == stage) {
+            return Ok(());
+        }
+        self.progress.step(stage.title(), None, || {
+            all(self.binaries.iter().map(|binary| self.run_binary(binary, stage, shown)))
+        })
+    }
+
+    fn run_binary(&self, binary: &Binary, stage: Stage, shown: Shown) -> Result<()> {
+        let names: Vec<&str> =
+            binary.tests.iter().filter(|test| test.stage == stage).map(|test| test.name.as_str()).collect();
+        // Given no names, the binary would run all of its tests.
+        if names.is_empty() {
+            return Ok(());
+        }
+        let threads = if self.bed.is_own() { THREADS } else { THREADS_ON_A_USERS_CLUSTER };
+        let (threads, output) = match stage {
+            Stage::Local => (threads, "--quiet"),
+            Stage::Installation => (threads, "--nocapture"),
+            Stage::Kafka | Stage::Parallel => (threads, "--show-output"),
+            Stage::Serial => (1, "--nocapture"),
+        };
+        let mut command = match stage {
+            Stage::Local => Command::new(&binary.executable),
+            _ => self.bed.command_inside(&binary.executable),
+        };
+        command
+            .args([&format!("--test-threads={threads}"), output, "--include-ignored", "--exact"])
+            .args(names)
+            .current_dir(&binary.package)
+            .env("CARGO_MANIFEST_DIR", &binary.package)
+            .env("CARGO_TARGET_DIR", install::target_directory(self.bed)?)
+            .envs(self.environment.iter().cloned());
+        let timeout = if std::env::var_os("DECREE_LONG").is_some() { LONG_TIMEOUT } else { TIMEOUT };
+        let what = format!("{} of {}", stage.title(), binary.source);
+        test_run::check(&what, &mut command, timeout, shown, self.tally)
+    }
+}
+
+/// Consumes all results and combines their errors into one.
+pub(crate) fn all(results: impl IntoIterator<Item = Result<()>>) -> Result<()> {
+    let errors: Vec<String> =
+        results.into_iter().filter_map(Result::err).map(|error| format!("{error:#}")).collect();
+    ensure!(errors.is_empty(), "{}", errors.join("\n"));
+    Ok(())
+}

@@ -1,0 +1,221 @@
+//! Which tests a run selects, and in which stage each of them runs.
+
+use anyhow::{Result, ensure};
+
+/// The default tier: one test per backend and major feature, in addition to all local tests.
+///
+/// An entry selects every test whose name contains it. Keep the list short; `--full` runs everything else.
+const DEFAULT_TIER: &[&str] = &[
+    "installation::",
+    // Admission webhook
+    "guarantees::admission::",
+    // Kafka backend: the log's conformance suite, the apply endpoint, HTTP replication
+    "kafka_log::it_is_a_log",
+    "guarantees::apply::",
+    "guarantees::replicate::",
+    // Exactly-once delivery across a crash
+    "guarantees::sidecar_crash::a_killed_sidecar_goes_on",
+    // A poison command halts the agents and is skipped
+    "guarantees::poison::a_command_that_kills_halts_all_at_its_position",
+    // Raft backend: formation, Kafka ingest and publishing, failover
+    "guarantees::group::three_pods_become_three_voters",
+    "guarantees::group_kafka::a_python_client_proposes_and_reads",
+    "serial::failover::",
+];
+
+/// Guarantees that cannot be tested on a user's cluster (`--kubeconfig`), with the reason.
+///
+/// A test that injects faults and is missing here fails on such a cluster.
+const NEED_A_TEST_CLUSTER: &[(&str, &str)] = &[
+    ("guarantees::acls::", "changes the ACLs of a Kafka user"),
+    ("guarantees::credentials::", "needs TLS and SASL listeners, and changes Kafka users"),
+    ("guarantees::exactly_once::", "kills container processes"),
+    ("guarantees::group_disk::", "freezes a node's disk"),
+    ("guarantees::group_kafka::", "kills container processes"),
+    ("guarantees::group_loss::", "stops container processes and opens volumes on the nodes"),
+    ("guarantees::group_odd_members::", "fills a disk, reads keys and loads an image onto the nodes"),
+    ("guarantees::group_remediation::a_leader", "kills container processes"),
+    ("guarantees::lost_logs::a_log_trimmed", "stops container processes"),
+    ("guarantees::remediation::what_outlives_its_container", "kills container processes"),
+    ("guarantees::sidecar_crash::", "kills container processes"),
+    ("guarantees::suspect::", "stops container processes"),
+];
+
+/// The binary of the end-to-end tests, `e2e/tests/e2e`.
+pub(crate) const E2E_BINARY: &str = "e2e";
+
+/// Tests that need the same infrastructure and can run together.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Stage {
+    /// Needs no root and no servers.
+    Local,
+    /// Installs and removes the operator, so no other test may use the cluster meanwhile.
+    Installation,
+    /// Needs brokers but no Kubernetes.
+    Kafka,
+    /// Works in a namespace of its own.
+    Parallel,
+    /// Breaks shared brokers, nodes or the operator.
+    Serial,
+}
+
+impl Stage {
+    /// The stage of a test, from its binary, its name and whether it is marked `#[ignore]`.
+    pub(crate) fn of(binary: &str, name: &str, ignored: bool) -> Self {
+        // The body of a child process is ignored too. Run on its own, it returns at once.
+        let is_child = name.rsplit("::").next().is_some_and(|function| function.starts_with("child_"));
+        if !ignored || is_child {
+            Self::Local
+        } else if binary != E2E_BINARY || name.starts_with("cluster::kafka::") {
+            Self::Kafka
+        } else if name.starts_with("installation::") {
+            Self::Installation
+        } else if name.starts_with("serial::") {
+            Self::Serial
+        } else {
+            Self::Parallel
+        }
+    }
+
+    pub(crate) fn title(self) -> &'static str {
+        match self {
+            Self::Local => "local tests",
+            Self::Installation => "installation tests",
+            Self::Kafka => "Kafka tests",
+            Self::Parallel => "parallel cluster tests",
+            Self::Serial => "serial cluster tests",
+        }
+    }
+
+    pub(crate) fn needs_kubernetes(self) -> bool {
+        !matches!(self, Self::Local | Self::Kafka)
+    }
+}
+
+/// One test function.
+#[derive(Debug, Clone)]
+pub(crate) struct Test {
+    pub(crate) name: String,
+    pub(crate) stage: Stage,
+}
+
+impl Test {
+    /// Why this test cannot run on a user's cluster, if it cannot.
+    pub(crate) fn needs_a_test_cluster(&self) -> Option<&'static str> {
+        if !self.name.starts_with("guarantees::") {
+            return Some("tests or disrupts the cluster as a whole");
+        }
+        NEED_A_TEST_CLUSTER.iter().find(|(entry, _)| self.name.contains(entry)).map(|(_, reason)| *reason)
+    }
+}
+
+/// The command-line options that select tests.
+#[derive(Debug, Default, clap::Args)]
+pub(crate) struct Selection {
+    /// Run every test, not only the default tier
+    #[arg(long)]
+    full: bool,
+    /// Run only the tests whose names contain this, from any tier
+    #[arg(long)]
+    pub(crate) filter: Option<String>,
+    /// Skip the static checks and the local tests
+    #[arg(long)]
+    pub(crate) only_cluster: bool,
+    /// Skip the tests that need Kafka or Kubernetes; needs neither root nor Go
+    #[arg(long, conflicts_with = "only_cluster")]
+    pub(crate) only_local: bool,
+}
+
+impl Selection {
+    pub(crate) fn includes(&self, test: &Test) -> bool {
+        let is_local = test.stage == Stage::Local;
+        let excluded = if is_local { self.only_cluster } else { self.only_local };
+        let chosen = match &self.filter {
+            Some(filter) => test.name.contains(filter),
+            None => self.full || is_local || DEFAULT_TIER.iter().any(|entry| test.name.contains(entry)),
+        };
+        chosen && !excluded
+    }
+
+    /// Fails if none of `tests` is selected, so that a mistyped filter does not pass.
+    pub(crate) fn ensure_any(&self, tests: &[&Test]) -> Result<()> {
+        ensure!(
+            tests.iter().any(|test| self.includes(test)),
+            "{} selects no test with these options; `cargo verify --full --list` prints all names",
+            self.filter.as_ref().map_or("this run".to_owned(), |filter| format!("--filter {filter}"))
+        );
+        Ok(())
+    }
+}
+
+/// Fails if an entry of this file's lists matches none of the workspace's tests, as happens after a rename.
+pub(crate) fn ensure_lists_match(tests: &[&Test]) -> Result<()> {
+    let entries = DEFAULT_TIER.iter().chain(NEED_A_TEST_CLUSTER.iter().map(|(entry, _)| entry));
+    let stale: Vec<_> = entries
+        .filter(|entry| !tests.iter().any(|test| test.stage != Stage::Local && test.name.contains(*entry)))
+        .collect();
+    ensure!(stale.is_empty(), "no test matches {stale:?}; update the lists in {}", file!());
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn cluster_test(name: &str) -> Test {
+        Test { name: name.to_owned(), stage: Stage::of(E2E_BINARY, name, true) }
+    }
+
+    fn filtered(filter: &str) -> Selection {
+        Selection { filter: Some(filter.to_owned()), ..Selection::default() }
+    }
+
+    #[test]
+    fn the_stage_follows_from_the_binary_and_the_name() {
+        for (binary, name, ignored, stage) in [
+            ("integration", "raft::log::appends", false, Stage::Local),
+            ("integration", "sigkill::child_sidecar", true, Stage::Local),
+            ("integration", "kafka_log::it_is_a_log", true, Stage::Kafka),
+            ("e2e", "cluster::kafka::replicates", true, Stage::Kafka),
+            ("e2e", "cluster::pods_run", true, Stage::Parallel),
+            ("e2e", "guarantees::apply::once", true, Stage::Parallel),
+            ("e2e", "installation::upgrades", true, Stage::Installation),
+            ("e2e", "serial::drain::loses_nothing", true, Stage::Serial),
+        ] {
+            assert_eq!(Stage::of(binary, name, ignored), stage, "{name}");
+        }
+    }
+
+    #[test]
+    fn options_select_across_tiers() {
+        let local = Test { name: "replica::applies".to_owned(), stage: Stage::Local };
+        let tests = [local, cluster_test("serial::failover::quick"), cluster_test("serial::drain::slow")];
+        let selected = |selection: Selection| tests.each_ref().map(|test| selection.includes(test));
+        assert_eq!(selected(Selection::default()), [true, true, false]);
+        assert_eq!(selected(Selection { full: true, ..Selection::default() }), [true, true, true]);
+        assert_eq!(selected(Selection { only_local: true, ..Selection::default() }), [true, false, false]);
+        assert_eq!(selected(Selection { only_cluster: true, ..Selection::default() }), [false, true, false]);
+        assert_eq!(selected(filtered("drain")), [false, false, true]);
+        assert_eq!(selected(Selection { full: true, ..filtered("drain") }), [false, false, true]);
+        assert_eq!(selected(filtered("replica")), [true, false, false]);
+    }
+
+    #[test]
+    fn a_filter_that_selects_nothing_is_an_error() {
+        let test = cluster_test("serial::drain::slow");
+        filtered("drain").ensure_any(&[&test]).unwrap();
+        let error = filtered("drian").ensure_any(&[&test]).unwrap_err().to_string();
+        assert!(error.contains("--filter drian"), "{error}");
+        Selection { only_local: true, ..filtered("drain") }.ensure_any(&[&test]).unwrap_err();
+    }
+
+    #[test]
+    fn a_list_entry_without_a_test_is_an_error() {
+        let entries = DEFAULT_TIER.iter().chain(NEED_A_TEST_CLUSTER.iter().map(|(entry, _)| entry));
+        let tests: Vec<Test> = entries.map(|entry| cluster_test(entry)).collect();
+        let tests: Vec<&Test> = tests.iter().collect();
+        ensure_lists_match(&tests).unwrap();
+        let error = ensure_lists_match(&tests[1..]).unwrap_err().to_string();
+        assert!(error.contains(DEFAULT_TIER[0]), "{error}");
+    }
+}
