@@ -16,7 +16,7 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::Parser;
 use decree_e2e::parts::progress::Progress;
-use decree_e2e::{Bed, install};
+use decree_e2e::{TestCluster, install};
 
 /// The bed of a run without `--bed`.
 const BED: &str = "engines";
@@ -44,22 +44,22 @@ struct Arguments {
 fn main() -> Result<()> {
     let arguments = Arguments::parse();
     let progress = Progress::new();
-    let bed = Bed::named(arguments.bed.as_deref().unwrap_or(BED))?;
+    let cluster = TestCluster::named(arguments.bed.as_deref().unwrap_or(BED))?;
     if !arguments.installed {
-        install::prepare(&bed, &progress)?;
+        install::prepare(&cluster, &progress)?;
         // Before there is a cluster that takes its share of the machine.
-        install::build_for_users(&bed, &["decree-operator"], &progress)?;
+        install::build_for_users(&cluster, &["decree-operator"], &progress)?;
     }
-    let bed = Bed::up(bed.name(), &progress)?;
+    let cluster = TestCluster::up(cluster.name(), &progress)?;
     if !arguments.installed {
-        install::operator_for_users(&bed, &progress)?;
+        install::operator_for_users(&cluster, &progress)?;
     }
     let watched = Duration::from_secs(arguments.seconds);
-    let measured = isolation::run(&bed)
-        .and_then(|()| admission::run(&bed))
-        .and_then(|()| rest::run(&bed, arguments.engines, watched, &progress));
+    let measured = isolation::run(&cluster)
+        .and_then(|()| admission::run(&cluster))
+        .and_then(|()| rest::run(&cluster, arguments.engines, watched, &progress));
     match arguments.bed {
         Some(_) => measured,
-        None => measured.and(bed.down()),
+        None => measured.and(cluster.down()),
     }
 }

@@ -12,9 +12,10 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::Parser;
-use decree_e2e::failover::How;
+use decree_e2e::faults::failover::How;
+use decree_e2e::fixtures::manifests;
 use decree_e2e::parts::progress::Progress;
-use decree_e2e::{Bed, Namespace, install, manifests};
+use decree_e2e::{Namespace, TestCluster, install};
 
 use numbers::{ms, percentile};
 
@@ -44,27 +45,28 @@ struct Arguments {
 fn main() -> Result<()> {
     let arguments = Arguments::parse();
     let progress = Progress::new();
-    let bed = Bed::named(arguments.bed.as_deref().unwrap_or(BED))?;
+    let cluster = TestCluster::named(arguments.bed.as_deref().unwrap_or(BED))?;
     if !arguments.installed {
-        install::prepare(&bed, &progress)?;
-        install::build(&bed, &progress)?;
+        install::prepare(&cluster, &progress)?;
+        install::build(&cluster, &progress)?;
     }
-    let bed = Bed::up(bed.name(), &progress)?;
+    let cluster = TestCluster::up(cluster.name(), &progress)?;
     if !arguments.installed {
-        install::load_images(&bed, &progress)?;
-        install::helm(&bed, &progress)?;
+        install::load_images(&cluster, &progress)?;
+        install::helm(&cluster, &progress)?;
     }
-    let measured = bed.inside(|| bed.in_namespace("failover", |namespace| run(namespace, arguments.times)));
+    let measured =
+        cluster.inside(|| cluster.in_namespace("failover", |namespace| run(namespace, arguments.times)));
     match arguments.bed {
         Some(_) => measured,
-        None => measured.and(bed.down()),
+        None => measured.and(cluster.down()),
     }
 }
 
 fn run(namespace: &Namespace, times: usize) -> Result<()> {
     for manifest in [
         manifests::group(ENGINE, AGENTS),
-        manifests::grouped_counter_engine(namespace.bed(), ENGINE),
+        manifests::grouped_counter_engine(namespace.cluster(), ENGINE),
         manifests::counters(ENGINE, AGENTS),
     ] {
         namespace.apply(&manifest.to_string())?;

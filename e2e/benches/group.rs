@@ -6,14 +6,14 @@
 //! `-- --seconds 3` shortens every measurement, `-- --clients 64` leaves the others out; `-- --sidecar PATH` measures another
 //! program.
 
-#[path = "group/authority.rs"]
-mod authority;
+#[path = "group/baseline.rs"]
+mod baseline;
+#[path = "group/ca.rs"]
+mod ca;
 #[path = "group/etcd.rs"]
 mod etcd;
 #[path = "order/http.rs"]
 mod http;
-#[path = "group/least.rs"]
-mod least;
 #[path = "order/numbers.rs"]
 mod numbers;
 #[path = "order/receiver.rs"]
@@ -29,8 +29,8 @@ use anyhow::{Context, Result, ensure};
 use clap::Parser;
 use decree_e2e::parts::Parts;
 use decree_e2e::parts::progress::Progress;
-use decree_e2e::usage::Usage;
-use decree_e2e::{Bed, install};
+use decree_e2e::util::usage::Usage;
+use decree_e2e::{TestCluster, install};
 
 use numbers::{median, ms, percentile};
 use receiver::Busy;
@@ -63,18 +63,23 @@ fn main() -> Result<()> {
     let arguments = Arguments::parse();
     ensure_on_disk(&std::env::temp_dir())?;
     let progress = Progress::new();
-    let bed = Bed::named(BED)?;
-    bed.parts().ensure_etcd(&progress)?;
+    let cluster = TestCluster::named(BED)?;
+    cluster.parts().ensure_etcd(&progress)?;
     let sidecar = match arguments.sidecar {
         Some(sidecar) => sidecar,
-        None => install::build_for_users(&bed, &["decree-sidecar"], &progress)?.join("decree-sidecar"),
+        None => install::build_for_users(&cluster, &["decree-sidecar"], &progress)?.join("decree-sidecar"),
     };
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()
         .build()
         .context("runtime")?;
-    runtime.block_on(run(bed.parts(), &sidecar, Duration::from_secs(arguments.seconds), &arguments.clients))
+    runtime.block_on(run(
+        cluster.parts(),
+        &sidecar,
+        Duration::from_secs(arguments.seconds),
+        &arguments.clients,
+    ))
 }
 
 /// All members write beneath this folder. In memory an fdatasync takes nothing, and the table would be of no use.
@@ -138,7 +143,7 @@ impl Side {
 async fn run(parts: &Parts, sidecar: &Path, seconds: Duration, clients: &[usize]) -> Result<()> {
     let etcd = etcd::Cluster::start(&parts.etcd.join("etcd")).await?;
     let group = sidecars::Group::start(sidecar).await?;
-    let least = least::Least::start().await?;
+    let least = baseline::Least::start().await?;
     let door = receiver::start(Busy::default()).await?.0;
     let turn = seconds / ROUNDS;
     println!(

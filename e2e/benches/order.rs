@@ -9,12 +9,12 @@
 mod agent;
 #[path = "order/apply.rs"]
 mod apply;
-#[path = "order/bare.rs"]
-mod bare;
-#[path = "order/door.rs"]
-mod door;
 #[path = "order/http.rs"]
 mod http;
+#[path = "order/http_baseline.rs"]
+mod http_baseline;
+#[path = "order/kafka_baseline.rs"]
+mod kafka_baseline;
 #[path = "order/load.rs"]
 mod load;
 #[path = "order/numbers.rs"]
@@ -30,7 +30,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use clap::Parser;
 use decree_e2e::parts::progress::Progress;
-use decree_e2e::{Bed, install};
+use decree_e2e::{TestCluster, install};
 
 /// The bed of benchmarks: brokers alone, so that no cluster burns what is measured.
 const BED: &str = "bench";
@@ -55,23 +55,23 @@ fn main() -> Result<()> {
     // Before there are brokers that take their share of the machine.
     let sidecar = match arguments.sidecar {
         Some(sidecar) => sidecar,
-        None => install::build_for_users(&Bed::named(BED)?, &["decree-sidecar"], &progress)?
+        None => install::build_for_users(&TestCluster::named(BED)?, &["decree-sidecar"], &progress)?
             .join("decree-sidecar"),
     };
-    let bed = Bed::brokers_up(BED, &progress)?;
-    let measured = measure(&bed, &sidecar, Duration::from_secs(arguments.seconds));
-    measured.and(bed.down())
+    let cluster = TestCluster::brokers_up(BED, &progress)?;
+    let measured = measure(&cluster, &sidecar, Duration::from_secs(arguments.seconds));
+    measured.and(cluster.down())
 }
 
-fn measure(bed: &Bed, sidecar: &std::path::Path, seconds: Duration) -> Result<()> {
+fn measure(cluster: &TestCluster, sidecar: &std::path::Path, seconds: Duration) -> Result<()> {
     // Before the runtime's threads are made: they inherit where this one is.
-    bed.enter()?;
+    cluster.enter()?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()
         .build()
         .context("runtime")?;
-    let brokers = bed.kafka_bootstrap();
+    let brokers = cluster.kafka_bootstrap();
     runtime.block_on(async {
         propose::run(&brokers, sidecar, seconds).await?;
         apply::run(&brokers, sidecar, seconds).await

@@ -7,27 +7,29 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use ureq::http;
 
-use crate::history::Fate;
+use crate::client::history::ClientResult;
+
+pub mod history;
 
 /// For one attempt; a pod that is gone answers nothing at all.
 const ATTEMPT_LIMIT: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Where a process that is outside of the cluster finds a proxy inside.
-pub const DOOR_VARIABLE: &str = "DECREE_DOOR";
+pub const TUNNEL_VARIABLE: &str = "DECREE_DOOR";
 
-static DOOR: OnceLock<Option<ureq::Proxy>> = OnceLock::new();
+static TUNNEL: OnceLock<Option<ureq::Proxy>> = OnceLock::new();
 
 /// Has all clients of this process that are made from now on go through a proxy.
 pub fn go_through(address: &str) -> Result<()> {
     let proxy = ureq::Proxy::new(address).with_context(|| format!("read {address} as a proxy"))?;
-    ensure!(DOOR.set(Some(proxy)).is_ok(), "the way into the cluster was chosen already");
+    ensure!(TUNNEL.set(Some(proxy)).is_ok(), "the way into the cluster was chosen already");
     Ok(())
 }
 
 /// What speaks HTTP to an address: through the door if there is one and the address is not this machine's.
 pub fn http(base: &str, limit: Duration) -> ureq::Agent {
-    let door = DOOR.get_or_init(|| ureq::Proxy::new(&std::env::var(DOOR_VARIABLE).ok()?).ok());
+    let door = TUNNEL.get_or_init(|| ureq::Proxy::new(&std::env::var(TUNNEL_VARIABLE).ok()?).ok());
     let proxy = door.clone().filter(|_| !base.starts_with("http://127.0.0.1:"));
     let config = ureq::Agent::config_builder().timeout_global(Some(limit)).http_status_as_error(false);
     config.proxy(proxy).build().new_agent()
@@ -140,11 +142,13 @@ impl Reply {
 
 impl Outcome {
     /// What the client may believe. An answer that is not final says nothing of the attempts before it.
-    pub fn fate(&self) -> Fate {
+    pub fn fate(&self) -> ClientResult {
         match &self.last {
-            Ok(reply) if reply.status < 400 => Fate::Acknowledged,
-            Ok(reply) if reply.is_final() && reply.status < 500 && reply.status != 410 => Fate::Refused,
-            Ok(_) | Err(_) => Fate::Unknown,
+            Ok(reply) if reply.status < 400 => ClientResult::Acknowledged,
+            Ok(reply) if reply.is_final() && reply.status < 500 && reply.status != 410 => {
+                ClientResult::Refused
+            }
+            Ok(_) | Err(_) => ClientResult::Unknown,
         }
     }
 }
@@ -177,7 +181,7 @@ mod tests {
             let (client, ids) = server(&[503, 504, 429, 200]);
             let request = Request { method, path: "/".into(), id: Some("a".into()), ..Request::default() };
             let outcome = client.send_until_answered(&request, Duration::from_secs(30));
-            assert_eq!((outcome.fate(), outcome.attempts), (Fate::Acknowledged, 4));
+            assert_eq!((outcome.fate(), outcome.attempts), (ClientResult::Acknowledged, 4));
             assert_eq!(ids.iter().collect::<Vec<_>>(), ["a"; 4]);
         }
     }
@@ -186,10 +190,10 @@ mod tests {
     fn a_refusal_is_final_and_silence_says_nothing() {
         let request = Request { method: "PUT", path: "/".into(), body: "b".into(), ..Request::default() };
         let (client, _ids) = server(&[404]);
-        assert_eq!(client.send_until_answered(&request, Duration::ZERO).fate(), Fate::Refused);
+        assert_eq!(client.send_until_answered(&request, Duration::ZERO).fate(), ClientResult::Refused);
         let (client, _ids) = server(&[503]);
-        assert_eq!(client.send_until_answered(&request, Duration::ZERO).fate(), Fate::Unknown);
+        assert_eq!(client.send_until_answered(&request, Duration::ZERO).fate(), ClientResult::Unknown);
         let nobody = Client::new("http://127.0.0.1:1");
-        assert_eq!(nobody.send_until_answered(&request, Duration::ZERO).fate(), Fate::Unknown);
+        assert_eq!(nobody.send_until_answered(&request, Duration::ZERO).fate(), ClientResult::Unknown);
     }
 }

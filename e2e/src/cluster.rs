@@ -11,8 +11,24 @@ use anyhow::{Context, Result, anyhow, ensure};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 use crate::client::Client;
-use crate::foreign::{self, Foreign};
+use crate::cluster::external::ExternalCluster;
 use crate::parts::Parts;
+
+mod api;
+mod cgroup;
+mod control_plane;
+mod dns;
+pub mod external;
+pub mod images;
+pub mod kafka;
+mod kube_proxy;
+pub mod kubectl;
+pub(crate) mod network;
+pub(crate) mod node;
+mod pki;
+pub(crate) mod process;
+mod startup;
+mod teardown;
 
 /// Kubernetes nodes, and brokers, of every bed; both are counted from 1.
 pub const NODES: usize = 3;
@@ -31,17 +47,17 @@ pub(crate) const KUBERNETES_SERVICE: &str = "10.96.0.1";
 pub(crate) const DNS_SERVICE: &str = "10.96.0.10";
 
 /// A test finds its bed by the name in this variable.
-pub(crate) const BED_VARIABLE: &str = "DECREE_BED";
+pub(crate) const CLUSTER_VARIABLE: &str = "DECREE_BED";
 
 /// Where beds live: not under /run, which may be memory, and short, for the sockets in it.
 const ROOT: &str = "/var/lib/decree-bed";
 
 /// One bed, running or not: everything about it follows from its name. Or a cluster of the user's that takes its place.
 #[derive(Debug, Clone)]
-pub struct Bed {
+pub struct TestCluster {
     name: String,
     pub(crate) parts: Parts,
-    foreign: Option<Foreign>,
+    foreign: Option<ExternalCluster>,
     /// What reads from its API server.
     pub(crate) api: Arc<OnceLock<Client>>,
 }
@@ -53,7 +69,7 @@ pub(crate) fn without_proxy(command: &mut Command) {
     }
 }
 
-impl Bed {
+impl TestCluster {
     /// The bed of this name, without asking whether it runs.
     pub fn named(name: &str) -> Result<Self> {
         ensure!(
@@ -65,12 +81,12 @@ impl Bed {
     }
 
     /// A cluster of the user's.
-    pub fn foreign(cluster: Foreign) -> Result<Self> {
+    pub fn foreign(cluster: ExternalCluster) -> Result<Self> {
         Ok(Self { foreign: Some(cluster), ..Self::named("foreign")? })
     }
 
     /// The cluster of the user's that this is, if it is no bed.
-    pub(crate) fn as_foreign(&self) -> Option<&Foreign> {
+    pub(crate) fn as_foreign(&self) -> Option<&ExternalCluster> {
         self.foreign.as_ref()
     }
 
@@ -186,8 +202,8 @@ impl Bed {
     /// An image of this checkout or of a test's application: `operator`, `sidecar`, `opa`, ….
     pub fn image(&self, name: &str) -> String {
         match &self.foreign {
-            None => foreign::image(name),
-            Some(cluster) => foreign::image_of(&cluster.images, name),
+            None => external::image(name),
+            Some(cluster) => external::image_of(&cluster.images, name),
         }
     }
 
@@ -199,7 +215,7 @@ impl Bed {
         }
     }
 
-    /// The brokers' listeners on one of the ports that [`crate::kafka`] names.
+    /// The brokers' listeners on one of the ports that [`crate::cluster::kafka`] names.
     pub fn kafka_listeners(&self, port: u16) -> String {
         let brokers: Vec<String> =
             (1..=BROKERS).map(|broker| format!("{}:{port}", broker_address(broker))).collect();
@@ -224,7 +240,7 @@ impl Bed {
             std::env::var("PATH").unwrap_or_default()
         );
         let own = [
-            (BED_VARIABLE, self.name.clone()),
+            (CLUSTER_VARIABLE, self.name.clone()),
             ("KUBECONFIG", self.kubeconfig().display().to_string()),
             ("PATH", path),
         ];

@@ -9,9 +9,12 @@ use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use serde_json::Value;
 
-use crate::cluster::{BROKERS, Bed, NODES, broker_name, node_address, node_name, node_pod_range};
-use crate::namespace::Namespace;
-use crate::{kafka, network, node};
+use crate::cluster::{BROKERS, NODES, TestCluster, broker_name, node_address, node_name, node_pod_range};
+use crate::cluster::{kafka, network, node};
+use crate::fixtures::namespace::Namespace;
+
+pub mod disk;
+pub mod failover;
 
 /// Which part of a node's traffic gets lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,7 +34,7 @@ pub enum With {
     Everybody,
 }
 
-impl Bed {
+impl TestCluster {
     /// Cuts a node off: it runs on, but nobody reaches it and it reaches nobody.
     pub fn cut_node(&self, node: usize) -> Result<()> {
         network::set_link(self, &checked_node(self, node)?, false)
@@ -209,14 +212,14 @@ fn place(pod: &Value, container: &str) -> Result<(usize, String)> {
 }
 
 impl Namespace {
-    /// [`Bed::kill_container`] in this namespace.
+    /// [`TestCluster::kill_container`] in this namespace.
     pub fn kill_container(&self, pod: &str, container: &str, signal: &str) -> Result<()> {
-        self.bed().kill_container(self.name(), pod, container, signal)
+        self.cluster().kill_container(self.name(), pod, container, signal)
     }
 
     /// Has the first process of a container stand still until this value is dropped.
     pub fn stop_container(&self, pod: &str, container: &str) -> Result<Stopped> {
-        self.bed().container_process(&self.get_json("pod", pod)?, container)?.stop()
+        self.cluster().container_process(&self.get_json("pod", pod)?, container)?.stop()
     }
 
     /// Waits until Kubernetes knows of the next life of a container that was killed since its pod was listed: before that it
@@ -231,14 +234,14 @@ impl Namespace {
     }
 }
 
-fn checked_node(bed: &Bed, node: usize) -> Result<String> {
-    bed.ensure_own("break nodes")?;
+fn checked_node(cluster: &TestCluster, node: usize) -> Result<String> {
+    cluster.ensure_own("break nodes")?;
     ensure!((1..=NODES).contains(&node), "there is no node {node}, only 1 to {NODES}");
     Ok(node_name(node))
 }
 
-fn checked_broker(bed: &Bed, broker: usize) -> Result<String> {
-    bed.ensure_own("break brokers")?;
+fn checked_broker(cluster: &TestCluster, broker: usize) -> Result<String> {
+    cluster.ensure_own("break brokers")?;
     ensure!((1..=BROKERS).contains(&broker), "there is no broker {broker}, only 1 to {BROKERS}");
     Ok(broker_name(broker))
 }

@@ -14,61 +14,27 @@
 //!    pods 10.78.<node>.0/24
 //! ```
 //!
-//! A bed is made of [`parts`], built once into a cache. [`Bed::up`] starts them, [`Bed::up_without_kafka`] all but the
-//! brokers, [`Bed::attach`] finds a running one, [`Bed::down`] leaves nothing. A test takes a [`namespace::Namespace`] of
-//! its own and works through [`kubectl`], [`kafka`], [`images`] and [`faults`]. It puts engines and applications there
-//! from [`manifests`], speaks to them with a [`client`] and through [`agents`], and has what it heard judged by a
-//! [`history`], as [`linearizable`], or by a [`fold`] over the log.
+//! A bed is made of [`parts`], built once into a cache. [`TestCluster::up`] starts them, [`TestCluster::up_without_kafka`] all but the
+//! brokers, [`TestCluster::attach`] finds a running one, [`TestCluster::down`] leaves nothing. A test takes a [`crate::fixtures::namespace::Namespace`] of
+//! its own and works through [`crate::cluster::kubectl`], [`crate::cluster::kafka`], [`crate::cluster::images`] and [`faults`]. It puts engines and applications there
+//! from [`crate::fixtures::manifests`], speaks to them with a [`client`] and through [`crate::fixtures::agents`], and has what it heard judged by a
+//! [`crate::client::history`], as [`crate::checkers::linearizable`], or by a [`crate::checkers::fold`] over the log.
 
-mod finish;
-mod log_file;
+pub mod checkers;
+pub mod fixtures;
 pub mod test_run;
-pub mod wait;
+pub mod util;
+pub mod workload;
 
 pub mod parts;
 
-mod cgroup;
 pub mod cluster;
-pub mod foreign;
-mod network;
-mod pki;
-mod process;
 
-mod api;
-mod control_plane;
-mod dns;
-pub mod images;
-pub mod kafka;
-pub mod kubectl;
-mod node;
-mod proxy;
-
-mod bring_up;
-mod teardown;
-
-pub mod disk;
 pub mod faults;
 pub mod install;
-pub mod mirrored;
-pub mod namespace;
-pub mod usage;
-
-pub mod dice;
-pub mod history;
-pub mod linearizable;
 
 pub mod client;
 
-pub mod agents;
-pub mod door;
-pub mod forward;
-pub mod groups;
-pub mod manifests;
-
-pub mod failover;
-pub mod fold;
-pub mod posting;
-
-pub use cluster::Bed;
-pub use images::Image;
-pub use namespace::Namespace;
+pub use cluster::TestCluster;
+pub use cluster::images::Image;
+pub use fixtures::namespace::Namespace;

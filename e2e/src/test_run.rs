@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::finish::until_ended_or;
+use crate::util::command::until_ended_or;
 
 mod report;
 

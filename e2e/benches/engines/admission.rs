@@ -3,8 +3,9 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use decree_e2e::TestCluster;
 use decree_e2e::client::{Client, Request};
-use decree_e2e::{Bed, manifests};
+use decree_e2e::fixtures::manifests;
 use serde_json::{Value, json};
 
 const ENGINE: &str = "ledger";
@@ -13,16 +14,16 @@ const LIMIT: Duration = Duration::from_secs(60);
 const PODS: usize = 200;
 const WARM: usize = 20;
 
-pub(crate) fn run(bed: &Bed) -> Result<()> {
-    bed.in_namespace("admission", |namespace| {
-        namespace.apply(&manifests::recorder_engine(bed, ENGINE).to_string())?;
+pub(crate) fn run(cluster: &TestCluster) -> Result<()> {
+    cluster.in_namespace("admission", |namespace| {
+        namespace.apply(&manifests::recorder_engine(cluster, ENGINE).to_string())?;
         namespace.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
         let agent = manifests::recorder_pod(ENGINE);
         let mut other = agent.clone();
         other["metadata"]["labels"] = json!({"app": "other"});
-        let api = bed.api_server()?;
+        let api = cluster.api_server()?;
         let path = format!("/api/v1/namespaces/{}/pods?dryRun=All", namespace.name());
-        let (asked, not) = bed.inside(|| {
+        let (asked, not) = cluster.inside(|| {
             let client = api.client();
             let mut times = (Vec::new(), Vec::new());
             for number in 0..PODS + WARM {

@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
 use decree_e2e::client::Request;
-use decree_e2e::{Bed, Namespace, manifests};
+use decree_e2e::fixtures::manifests;
+use decree_e2e::{Namespace, TestCluster};
 use serde_json::json;
 
 const ENGINE: &str = "ledger";
@@ -15,13 +16,13 @@ const CHANGES: u64 = 30;
 /// A broker's host, and a port where nobody listens.
 const AWAY: &str = "10.77.0.11:9999";
 
-pub(crate) fn run(bed: &Bed) -> Result<()> {
-    bed.in_namespace("well", |well| {
-        well.apply(&manifests::recorder_engine(bed, ENGINE).to_string())?;
+pub(crate) fn run(cluster: &TestCluster) -> Result<()> {
+    cluster.in_namespace("well", |well| {
+        well.apply(&manifests::recorder_engine(cluster, ENGINE).to_string())?;
         well.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
         let alone = changes(well, 0)?;
-        bed.in_namespace("unwell", |unwell| {
-            let mut engine = manifests::recorder_engine(bed, ENGINE);
+        cluster.in_namespace("unwell", |unwell| {
+            let mut engine = manifests::recorder_engine(cluster, ENGINE);
             engine["spec"]["kafka"]["bootstrapServers"] = json!([AWAY]);
             unwell.apply(&engine.to_string())?;
             unwell.wait_engine_reason(ENGINE, "KafkaUnreachable", LIMIT)?;
@@ -75,9 +76,9 @@ fn changes(namespace: &Namespace, from: u64) -> Result<Vec<Duration>> {
 
 /// As many events as one client can make; how many that were a second.
 fn flood(namespace: &Namespace, over: &AtomicBool) -> Result<f64> {
-    let api = namespace.bed().api_server()?;
+    let api = namespace.cluster().api_server()?;
     let path = format!("/apis/decree.dev/v1alpha1/namespaces/{}/decisionengines/{ENGINE}", namespace.name());
-    namespace.bed().inside(|| {
+    namespace.cluster().inside(|| {
         let (client, begun, mut events) = (api.client(), Instant::now(), 0_u32);
         while !over.load(Ordering::Relaxed) {
             let patch = json!({"metadata": {"annotations": {"example.org/event": events.to_string()}}});

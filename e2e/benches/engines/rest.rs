@@ -6,10 +6,12 @@ use std::io::{BufRead, BufReader, Seek, SeekFrom};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow};
+use decree_e2e::fixtures::manifests;
 use decree_e2e::install::{self, NAMESPACE};
 use decree_e2e::parts::progress::Progress;
-use decree_e2e::usage::{Usage, mb, program_kib};
-use decree_e2e::{Bed, Namespace, manifests, wait};
+use decree_e2e::util::usage::{Usage, mb, program_kib};
+use decree_e2e::util::wait;
+use decree_e2e::{Namespace, TestCluster};
 use serde_json::{Value, json};
 
 /// So many engines a namespace.
@@ -26,14 +28,19 @@ const CALM: Duration = Duration::from_secs(90);
 /// How many are ready is asked so often: it costs the API server more than anything that is measured.
 const LOOK: Duration = Duration::from_secs(10);
 
-pub(crate) fn run(bed: &Bed, engines: usize, watched: Duration, progress: &Progress) -> Result<()> {
+pub(crate) fn run(
+    cluster: &TestCluster,
+    engines: usize,
+    watched: Duration,
+    progress: &Progress,
+) -> Result<()> {
     let shorter = watched / 3;
     progress.say("the operator is watched without these engines");
-    let before = Rest::of(bed, shorter)?;
+    let before = Rest::of(cluster, shorter)?;
     let namespaces =
-        (0..engines.div_ceil(EACH)).map(|_| bed.namespace("rest")).collect::<Result<Vec<_>>>()?;
+        (0..engines.div_ceil(EACH)).map(|_| cluster.namespace("rest")).collect::<Result<Vec<_>>>()?;
     let begun = Instant::now();
-    create(bed, &namespaces, engines)?;
+    create(cluster, &namespaces, engines)?;
     progress.say(&format!("{engines} engines were created in {:.0} s", begun.elapsed().as_secs_f64()));
     wait::until(format!("{engines} engines to be ready"), READY, || {
         let ready = ready(&namespaces)?;
@@ -45,18 +52,18 @@ pub(crate) fn run(bed: &Bed, engines: usize, watched: Duration, progress: &Progr
         Ok(None)
     })?;
     let provisioned = begun.elapsed();
-    let with = Rest::of(bed, watched)?;
+    let with = Rest::of(cluster, watched)?;
     println!("\n{engines} engines at rest, provisioned in {:.1} s", provisioned.as_secs_f64());
     println!("Watched for {} s before there were any, and for {} s\n", shorter.as_secs(), watched.as_secs());
     print(&before, &with, engines.div_ceil(SECRET_EVERY));
     Ok(())
 }
 
-fn create(bed: &Bed, namespaces: &[Namespace], engines: usize) -> Result<()> {
+fn create(cluster: &TestCluster, namespaces: &[Namespace], engines: usize) -> Result<()> {
     std::thread::scope(|scope| {
         let create = move |(index, namespace): (usize, &Namespace)| {
             let count = EACH.min(engines - index * EACH);
-            namespace.apply(&list(bed, count).to_string()).map(drop)
+            namespace.apply(&list(cluster, count).to_string()).map(drop)
         };
         let creating: Vec<_> =
             namespaces.iter().enumerate().map(|each| scope.spawn(move || create(each))).collect();
@@ -85,7 +92,7 @@ fn print(before: &Rest, with: &Rest, named: usize) {
 }
 
 /// Engines, and before them the Secrets that some of them name.
-fn list(bed: &Bed, count: usize) -> Value {
+fn list(cluster: &TestCluster, count: usize) -> Value {
     let secret = |index: usize| {
         json!({
             "apiVersion": "v1",
@@ -95,7 +102,7 @@ fn list(bed: &Bed, count: usize) -> Value {
         })
     };
     let engine = |index: usize| {
-        let mut engine = manifests::recorder_engine(bed, &format!("engine-{index}"));
+        let mut engine = manifests::recorder_engine(cluster, &format!("engine-{index}"));
         engine["spec"]["kafka"]["replicationFactor"] = json!(1);
         engine["spec"]["kafka"]["deletionPolicy"] = json!("Delete");
         if index.is_multiple_of(SECRET_EVERY) {
@@ -115,7 +122,7 @@ fn ready(namespaces: &[Namespace]) -> Result<usize> {
         let engines = namespace.list_json("decisionengine", "")?;
         ready += engines
             .iter()
-            .filter(|engine| decree_e2e::agents::status_of(engine, "Ready") == Some("True"))
+            .filter(|engine| decree_e2e::fixtures::agents::status_of(engine, "Ready") == Some("True"))
             .count();
     }
     Ok(ready)
@@ -135,10 +142,10 @@ struct Rest {
 
 impl Rest {
     /// Waits until what was done before is over, and watches for so long.
-    fn of(bed: &Bed, watched: Duration) -> Result<Self> {
+    fn of(cluster: &TestCluster, watched: Duration) -> Result<Self> {
         std::thread::sleep(CALM);
-        let leader = leader(bed)?;
-        let (mut requests, usage) = (Requests::from_here(bed)?, Usage::of(leader)?);
+        let leader = leader(cluster)?;
+        let (mut requests, usage) = (Requests::from_here(cluster)?, Usage::of(leader)?);
         std::thread::sleep(watched);
         let asked = requests.counted()?;
         let (held, burnt) = usage.read()?;
@@ -152,8 +159,8 @@ impl Rest {
 struct Requests(BufReader<File>);
 
 impl Requests {
-    fn from_here(bed: &Bed) -> Result<Self> {
-        let path = bed.operators_requests();
+    fn from_here(cluster: &TestCluster) -> Result<Self> {
+        let path = cluster.operators_requests();
         let mut file = File::open(&path).with_context(|| format!("open {}", path.display()))?;
         file.seek(SeekFrom::End(0)).with_context(|| format!("go to the end of {}", path.display()))?;
         Ok(Self(BufReader::new(file)))
@@ -178,7 +185,7 @@ impl Requests {
 }
 
 /// The process of the operator that reconciles.
-fn leader(bed: &Bed) -> Result<u32> {
-    let pod = bed.kubectl_json(&["--namespace", NAMESPACE, "get", "pod", &install::leader(bed)?])?;
-    Ok(bed.container_process(&pod, "operator")?.id())
+fn leader(cluster: &TestCluster) -> Result<u32> {
+    let pod = cluster.kubectl_json(&["--namespace", NAMESPACE, "get", "pod", &install::leader(cluster)?])?;
+    Ok(cluster.container_process(&pod, "operator")?.id())
 }

@@ -13,7 +13,7 @@ use decree_wire::identity::Peer;
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
 
-use crate::authority::Authority;
+use crate::ca::Authority;
 use crate::http::Caller;
 use crate::receiver::{self, Busy};
 use crate::{MEMBERS, PAYLOAD, Turn, again, free, side_by_side};

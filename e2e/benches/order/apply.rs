@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use anyhow::Result;
 use bytes::Bytes;
-use decree_e2e::usage::Usage;
+use decree_e2e::util::usage::Usage;
 use rdkafka::producer::FutureProducer;
 use tokio::sync::mpsc;
 
 use crate::agent::{Agent, Engine};
-use crate::bare;
 use crate::http::Caller;
+use crate::kafka_baseline;
 use crate::load::{PAYLOAD, Row, Tally, offer};
 use crate::numbers::ms;
 use crate::receiver::{self, Arrivals, Busy};
@@ -98,8 +98,9 @@ pub(crate) async fn run(brokers: &str, sidecar: &Path, seconds: Duration) -> Res
 impl ByHand {
     async fn start(brokers: &str) -> Result<Self> {
         let topic = Engine::create(brokers, "by-hand").await?.topic;
-        let producers = (0..AGENTS).map(|_| bare::producer(brokers)).collect::<Result<_>>()?;
-        let arrivals = (0..AGENTS).map(|_| bare::consume(brokers, &topic)).collect::<Result<_>>()?;
+        let producers = (0..AGENTS).map(|_| kafka_baseline::producer(brokers)).collect::<Result<_>>()?;
+        let arrivals =
+            (0..AGENTS).map(|_| kafka_baseline::consume(brokers, &topic)).collect::<Result<_>>()?;
         Ok(Self { topic, producers, arrivals })
     }
 
@@ -107,7 +108,7 @@ impl ByHand {
         let (tally, offered) = (Tally::new(first), rate * seconds);
         let queues = self.producers.iter().map(|producer| {
             let (queue, work) = mpsc::channel(offered);
-            bare::produce(producer.clone(), &self.topic, work, tally.clone());
+            kafka_baseline::produce(producer.clone(), &self.topic, work, tally.clone());
             queue
         });
         let queues = queues.collect();

@@ -14,7 +14,7 @@ use crate::agent::{Agent, Engine};
 use crate::http::Caller;
 use crate::numbers::{median, ms, percentile};
 use crate::receiver::{self, Busy};
-use crate::{bare, door};
+use crate::{http_baseline, kafka_baseline};
 
 const CLIENTS: [usize; 3] = [1, 64, 256];
 /// Both take turns so often: the machine is not the same from one second to the next.
@@ -52,8 +52,8 @@ pub(crate) async fn run(brokers: &str, sidecar: &Path, seconds: Duration) -> Res
     let engine = Engine::create(brokers, "propose").await?;
     let agent = Agent::start(&engine, sidecar, "bench-0", application).await?;
     let beside = Engine::create(brokers, "bare").await?;
-    let bare = bare::producer(brokers)?;
-    let door = door::start(bare::producer(brokers)?, &beside.topic).await?;
+    let bare = kafka_baseline::producer(brokers)?;
+    let door = http_baseline::start(kafka_baseline::producer(brokers)?, &beside.topic).await?;
     let turn = seconds / u32::try_from(ROUNDS)?;
     println!(
         "\npropose to ordered, {PAYLOAD} bytes, acks from all, three brokers; medians of {ROUNDS} turns each"

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result, bail};
 use clap::{Parser, Subcommand};
-use decree_e2e::Bed;
+use decree_e2e::TestCluster;
 use decree_e2e::parts::progress::Progress;
 
 /// A real Kubernetes cluster and a real Kafka on this machine, without a link to its network.
@@ -78,66 +78,67 @@ fn run(action: Action) -> Result<()> {
     match action {
         Action::Up { name: Name { name }, without_kafka } => up(&name, without_kafka),
         Action::Down(Name { name }) => {
-            let bed = Bed::named(&name)?;
+            let cluster = TestCluster::named(&name)?;
             let progress = Progress::new();
-            progress.step(&format!("taking bed {name:?} down"), None, || bed.down())
+            progress.step(&format!("taking bed {name:?} down"), None, || cluster.down())
         }
         Action::Status => status(),
-        Action::Env(Name { name }) => env(&Bed::attach(&name)?),
+        Action::Env(Name { name }) => env(&TestCluster::attach(&name)?),
         Action::BackOff { name: Name { name }, which } => {
-            Bed::attach(&name)?.set_default_back_off(which == BackOff::Default)
+            TestCluster::attach(&name)?.set_default_back_off(which == BackOff::Default)
         }
-        Action::Sh { name: Name { name }, command } => shell(&Bed::attach(&name)?, command),
+        Action::Sh { name: Name { name }, command } => shell(&TestCluster::attach(&name)?, command),
     }
 }
 
 fn up(name: &str, without_kafka: bool) -> Result<()> {
-    let up = if without_kafka { Bed::up_without_kafka } else { Bed::up };
-    let bed = up(name, &Progress::new())?;
+    let up = if without_kafka { TestCluster::up_without_kafka } else { TestCluster::up };
+    let cluster = up(name, &Progress::new())?;
     let option = if name == "dev" { String::new() } else { format!(" --name {name}") };
-    let kafka = if without_kafka { String::new() } else { format!("Kafka at {}, ", bed.kafka_bootstrap()) };
-    println!("bed {name:?}: {kafka}kubeconfig {}", bed.kubeconfig().display());
+    let kafka =
+        if without_kafka { String::new() } else { format!("Kafka at {}, ", cluster.kafka_bootstrap()) };
+    println!("bed {name:?}: {kafka}kubeconfig {}", cluster.kubeconfig().display());
     println!("  inside: cargo bed sh{option} -- kubectl get pods -A");
     println!("  down:   cargo bed down{option}");
     Ok(())
 }
 
 fn status() -> Result<()> {
-    let names = Bed::all()?;
+    let names = TestCluster::all()?;
     if names.is_empty() {
         println!("no bed");
     }
     for name in names {
-        let bed = Bed::named(&name)?;
-        let state = match (bed.is_up(), bed.brokers_are_up()) {
+        let cluster = TestCluster::named(&name)?;
+        let state = match (cluster.is_up(), cluster.brokers_are_up()) {
             (true, _) => "up",
             (false, true) => "brokers only",
             (false, false) => "remains: `cargo bed down` or `up` clears them",
         };
-        let processes = bed.processes();
+        let processes = cluster.processes();
         let running = processes.iter().filter(|(_, alive)| *alive).count();
         println!("{name}: {state}, {running} of {} processes run", processes.len());
         for (process, _) in processes.iter().filter(|(_, alive)| !alive) {
-            println!("  {process} has ended: {}", bed.logs().join(format!("{process}.log")).display());
+            println!("  {process} has ended: {}", cluster.logs().join(format!("{process}.log")).display());
         }
     }
     Ok(())
 }
 
-fn env(bed: &Bed) -> Result<()> {
-    for (name, value) in bed.environment() {
+fn env(cluster: &TestCluster) -> Result<()> {
+    for (name, value) in cluster.environment() {
         println!("export {name}='{value}'");
     }
-    let inside = bed.command_inside("");
+    let inside = cluster.command_inside("");
     let words: Vec<_> = std::iter::once(inside.get_program()).chain(inside.get_args()).collect();
     let words: Vec<_> = words.iter().map(|word| word.to_string_lossy()).collect();
     println!("# inside: {}", words.join(" ").trim_end());
     Ok(())
 }
 
-fn shell(bed: &Bed, command: Vec<OsString>) -> Result<()> {
+fn shell(cluster: &TestCluster, command: Vec<OsString>) -> Result<()> {
     let command = if command.is_empty() { vec![OsString::from("bash")] } else { command };
     let (program, arguments) = command.split_first().context("find a command to run")?;
-    let error = bed.command_inside(program).args(arguments).exec();
+    let error = cluster.command_inside(program).args(arguments).exec();
     bail!("start {}: {error}", program.to_string_lossy())
 }

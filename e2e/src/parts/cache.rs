@@ -10,8 +10,8 @@ use rustix::fs::{FlockOperation, flock};
 use sha2::{Digest, Sha256};
 
 use super::progress::Progress;
-use crate::finish::finish_silently;
-use crate::log_file::tail;
+use crate::util::command::finish_silently;
+use crate::util::log_file::tail;
 
 /// The longest build takes a tenth of it; a slow network and a busy machine take their share.
 const BUILD_LIMIT: Duration = Duration::from_secs(90 * 60);
@@ -40,7 +40,7 @@ impl Recipe {
 
 /// One build in progress: its sources, where its result belongs, and its log.
 #[derive(Debug)]
-pub(super) struct Order<'a> {
+pub(super) struct BuildContext<'a> {
     pub(super) source: &'a Path,
     pub(super) output: &'a Path,
     log: &'a Path,
@@ -51,7 +51,7 @@ pub(super) fn ensure(
     cache: &Path,
     recipe: &Recipe,
     progress: &Progress,
-    build: impl FnOnce(&Order<'_>) -> Result<()>,
+    build: impl FnOnce(&BuildContext<'_>) -> Result<()>,
 ) -> Result<()> {
     let parts = cache.join("parts");
     let target = parts.join(recipe.directory());
@@ -79,7 +79,7 @@ pub(super) fn ensure(
     let log = logs.join(format!("{}.log", recipe.directory()));
     File::create(&log).with_context(|| format!("create {}", log.display()))?;
 
-    let order = Order { source: &source, output: &output, log: &log };
+    let order = BuildContext { source: &source, output: &output, log: &log };
     progress.step(&format!("building {} {}", recipe.name, recipe.version), Some(&log), || build(&order))?;
     fs::rename(&output, &target).with_context(|| format!("move {} into the cache", recipe.name))
 }
@@ -105,7 +105,7 @@ fn lock(path: &Path, part: &str, progress: &Progress) -> Result<File> {
     Ok(file)
 }
 
-impl Order<'_> {
+impl BuildContext<'_> {
     /// Runs a build command with its output in the log; fails with the log's end.
     pub(super) fn run(&self, command: &mut Command) -> Result<()> {
         run_logged(command, self.log)
@@ -137,7 +137,7 @@ mod tests {
         Recipe { name: "thing", version: "1", files, flags: vec![flag.to_owned()] }
     }
 
-    fn built(order: &Order<'_>) -> Result<()> {
+    fn built(order: &BuildContext<'_>) -> Result<()> {
         order.run(Command::new("cp").arg(order.source.join("input")).arg(order.output.join("result")))
     }
 
@@ -162,7 +162,8 @@ mod tests {
     fn a_failed_build_is_no_part_and_shows_the_end_of_its_log() {
         let (cache, progress) = (tempfile::tempdir().unwrap(), Progress::new());
         let recipe = recipe("one", "");
-        let fail = |order: &Order<'_>| order.run(Command::new("sh").args(["-c", "echo why >&2; exit 3"]));
+        let fail =
+            |order: &BuildContext<'_>| order.run(Command::new("sh").args(["-c", "echo why >&2; exit 3"]));
         let error = ensure(cache.path(), &recipe, &progress, fail).unwrap_err();
         assert!(error.to_string().contains("why"), "{error}");
         ensure(cache.path(), &recipe, &progress, built).unwrap();

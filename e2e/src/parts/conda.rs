@@ -7,7 +7,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 
-use super::cache::{Order, Recipe};
+use super::cache::{BuildContext, Recipe};
 
 const MICROMAMBA: &str = "micromamba";
 
@@ -60,7 +60,7 @@ impl CondaPart {
     }
 
     /// Installs the packages into a temporary environment and keeps only the programs.
-    pub(super) fn install(&self, order: &Order<'_>) -> Result<()> {
+    pub(super) fn install(&self, order: &BuildContext<'_>) -> Result<()> {
         let environment = order.source.join("environment");
         let mut create = Command::new(MICROMAMBA);
         // The programs link against glibc at most, so the packages' unpinned dependencies are not needed.

@@ -1,10 +1,10 @@
-//! Parts that are Go programs, each with a `go.mod` and `go.sum` of its own in `e2e/bed`.
+//! Parts that are Go programs, each with a `go.mod` and `go.sum` of its own in `e2e/parts`.
 
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
-use super::cache::{Order, Recipe};
+use super::cache::{BuildContext, Recipe};
 
 /// One Go module of the bed's and the commands that it builds.
 #[derive(Debug)]
@@ -23,8 +23,8 @@ pub(super) struct GoPart {
 pub(super) const KUBERNETES: GoPart = GoPart {
     name: "kubernetes",
     version: "1.34.4",
-    module: include_str!("../../bed/kubernetes/go.mod"),
-    sums: include_str!("../../bed/kubernetes/go.sum"),
+    module: include_str!("../../parts/kubernetes/go.mod"),
+    sums: include_str!("../../parts/kubernetes/go.sum"),
     packages: &[
         "k8s.io/kubernetes/cmd/kube-apiserver",
         "k8s.io/kubernetes/cmd/kube-controller-manager",
@@ -44,8 +44,8 @@ pub(super) const KUBERNETES: GoPart = GoPart {
 pub(super) const ETCD: GoPart = GoPart {
     name: "etcd",
     version: "3.7.3",
-    module: include_str!("../../bed/etcd/go.mod"),
-    sums: include_str!("../../bed/etcd/go.sum"),
+    module: include_str!("../../parts/etcd/go.mod"),
+    sums: include_str!("../../parts/etcd/go.sum"),
     packages: &["go.etcd.io/etcd/server/v3"],
     binary: "etcd",
     variables: &[],
@@ -54,8 +54,8 @@ pub(super) const ETCD: GoPart = GoPart {
 pub(super) const HELM: GoPart = GoPart {
     name: "helm",
     version: "3.19.0",
-    module: include_str!("../../bed/helm/go.mod"),
-    sums: include_str!("../../bed/helm/go.sum"),
+    module: include_str!("../../parts/helm/go.mod"),
+    sums: include_str!("../../parts/helm/go.sum"),
     packages: &["helm.sh/helm/v3/cmd/helm"],
     binary: "helm",
     variables: &[
@@ -71,8 +71,8 @@ pub(super) const HELM: GoPart = GoPart {
 pub(super) const COREDNS: GoPart = GoPart {
     name: "coredns",
     version: "1.12.4",
-    module: include_str!("../../bed/coredns/go.mod"),
-    sums: include_str!("../../bed/coredns/go.sum"),
+    module: include_str!("../../parts/coredns/go.mod"),
+    sums: include_str!("../../parts/coredns/go.sum"),
     packages: &["github.com/coredns/coredns"],
     binary: "coredns",
     variables: &[],
@@ -81,8 +81,8 @@ pub(super) const COREDNS: GoPart = GoPart {
 pub(super) const OPA: GoPart = GoPart {
     name: "opa",
     version: "1.22.2",
-    module: include_str!("../../bed/opa/go.mod"),
-    sums: include_str!("../../bed/opa/go.sum"),
+    module: include_str!("../../parts/opa/go.mod"),
+    sums: include_str!("../../parts/opa/go.sum"),
     packages: &["github.com/open-policy-agent/opa"],
     binary: "opa",
     variables: &[],
@@ -103,7 +103,7 @@ impl GoPart {
         fixed.into_iter().chain([format!("-ldflags=-s -w{variables}")]).collect()
     }
 
-    pub(super) fn build(&self, order: &Order<'_>) -> Result<()> {
+    pub(super) fn build(&self, order: &BuildContext<'_>) -> Result<()> {
         ensure_toolchain()?;
         let mut command = Command::new("go");
         command.arg("build").args(self.flags()).arg("-o").arg(order.output.join(self.binary));

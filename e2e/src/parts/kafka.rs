@@ -1,17 +1,17 @@
-//! Kafka and its tools: the jars that `e2e/bed/kafka/pom.xml` names.
+//! Kafka and its tools: the jars that `e2e/parts/kafka/pom.xml` names.
 
 use std::process::Command;
 
 use anyhow::Result;
 
-use super::cache::{Order, Recipe};
+use super::cache::{BuildContext, Recipe};
 
 pub(super) fn recipe() -> Recipe {
-    let files = vec![("pom.xml", include_str!("../../bed/kafka/pom.xml"))];
+    let files = vec![("pom.xml", include_str!("../../parts/kafka/pom.xml"))];
     Recipe { name: "kafka", version: "4.1.1", files, flags: Vec::new() }
 }
 
-pub(super) fn build(order: &Order<'_>) -> Result<()> {
+pub(super) fn build(order: &BuildContext<'_>) -> Result<()> {
     order.run(
         Command::new("mvn")
             .args(["--batch-mode", "dependency:copy-dependencies"])

@@ -4,7 +4,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 
-use super::cache::{Order, Recipe};
+use super::cache::{BuildContext, Recipe};
 
 const PACKAGE: &str = "kafka-python==3.0.12";
 
@@ -12,7 +12,7 @@ pub(super) fn recipe() -> Recipe {
     Recipe { name: "kafka-python", version: "3.0.12", files: Vec::new(), flags: vec![PACKAGE.to_owned()] }
 }
 
-pub(super) fn build(order: &Order<'_>) -> Result<()> {
+pub(super) fn build(order: &BuildContext<'_>) -> Result<()> {
     let mut install = Command::new("python3");
     install.args(["-m", "pip", "install", "--quiet", "--no-deps", "--only-binary=:all:", "--target"]);
     order

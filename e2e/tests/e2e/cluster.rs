@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use decree_e2e::cluster::NODES;
-use decree_e2e::{Bed, Image, images};
+use decree_e2e::cluster::images;
+use decree_e2e::{Image, TestCluster};
 
 const OPA: &str = "
 apiVersion: apps/v1
@@ -50,22 +51,22 @@ spec: {selector: {app: opa}, ports: [{port: 80, targetPort: 8181}]}
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn pods_run_on_every_node_behind_a_service_with_a_name() -> Result<()> {
-    let bed = Bed::of_test()?;
-    let image = Image::of_binary("decree-e2e-opa:1", &bed.parts().opa_binary())?.with_command(&[
+    let cluster = TestCluster::of_test()?;
+    let image = Image::of_binary("decree-e2e-opa:1", &cluster.parts().opa_binary())?.with_command(&[
         "run",
         "--server",
         "--addr=:8181",
     ]);
-    images::load(&bed, &image)?;
+    images::load(&cluster, &image)?;
 
-    bed.in_namespace("bed", |ns| {
+    cluster.in_namespace("bed", |ns| {
         ns.apply(OPA)?;
         let pods = ns.wait_ready_pods("app=opa", 3, Duration::from_secs(60))?;
         let nodes: BTreeSet<&str> = pods.iter().filter_map(|pod| pod["spec"]["nodeName"].as_str()).collect();
         ensure!(nodes.len() == NODES, "the pods are on {nodes:?} only");
 
         let url = format!("http://{}/health", ns.service_address("opa")?);
-        let asked = || ns.bed().inside(|| Ok(ureq::get(&url).call()?.status().as_u16()));
+        let asked = || ns.cluster().inside(|| Ok(ureq::get(&url).call()?.status().as_u16()));
         let status = ns.wait("the Service from the switch", Duration::from_secs(60), || asked().map(Some))?;
         ensure!(status == 200, "the Service answered {status}");
 

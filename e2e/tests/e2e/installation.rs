@@ -6,9 +6,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
+use decree_e2e::fixtures::manifests;
 use decree_e2e::install::{self, NAMESPACE, RELEASE};
 use decree_e2e::parts::progress::Progress;
-use decree_e2e::{Bed, Namespace, manifests};
+use decree_e2e::{Namespace, TestCluster};
 use serde_json::{Value, json};
 
 const ENGINE: &str = "ledger";
@@ -21,18 +22,19 @@ static INSTALLATION: Mutex<()> = Mutex::new(());
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn charts_are_well_formed() -> Result<()> {
-    let bed = Bed::of_test()?;
+    let cluster = TestCluster::of_test()?;
     for chart in CHARTS {
-        bed.helm(&["lint", "--strict", &path(chart)])?;
+        cluster.helm(&["lint", "--strict", &path(chart)])?;
     }
     // As a dependency of somebody's own chart, which says whether it is wanted.
-    let rendered = bed.helm(&["template", "decree-crds", &path("decree-crds"), "--set", "enabled=true"])?;
+    let rendered =
+        cluster.helm(&["template", "decree-crds", &path("decree-crds"), "--set", "enabled=true"])?;
     ensure!(rendered.contains("kind: CustomResourceDefinition"), "no definitions in {rendered}");
-    let values = install::values(&bed);
+    let values = install::values(&cluster);
     let template_as = |release: &str, more: &[&str]| {
         let chart = path("decree");
         let values = values.iter().flat_map(|value| ["--set", value.as_str()]);
-        bed.helm(
+        cluster.helm(
             &["template", release, &chart]
                 .into_iter()
                 .chain(values)
@@ -79,14 +81,14 @@ fn charts_are_well_formed() -> Result<()> {
 #[ignore = "needs a cluster: cargo verify"]
 fn applied_twice_an_engine_changes_nothing() -> Result<()> {
     let _alone = INSTALLATION.lock();
-    Bed::of_test()?.in_namespace("twice", |namespace| {
-        let engine = manifests::recorder_engine(namespace.bed(), ENGINE).to_string();
-        apply_server_side(namespace.bed(), namespace.name(), &engine)?;
+    TestCluster::of_test()?.in_namespace("twice", |namespace| {
+        let engine = manifests::recorder_engine(namespace.cluster(), ENGINE).to_string();
+        apply_server_side(namespace.cluster(), namespace.name(), &engine)?;
         let before = namespace.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
         let objects = ["secret", "decisionengine"];
         let versions = owned(namespace, &objects)?;
-        apply_server_side(namespace.bed(), namespace.name(), &engine)?;
-        let difference = namespace.bed().kubectl_with_input(
+        apply_server_side(namespace.cluster(), namespace.name(), &engine)?;
+        let difference = namespace.cluster().kubectl_with_input(
             &["--namespace", namespace.name(), "diff", "--server-side", "--field-manager=gitops", "-f", "-"],
             &engine,
         );
@@ -110,26 +112,26 @@ fn applied_twice_an_engine_changes_nothing() -> Result<()> {
 #[ignore = "needs a cluster: cargo verify"]
 fn plain_kubectl_apply_installs_it_as_helm_does() -> Result<()> {
     let _alone = INSTALLATION.lock();
-    let bed = Bed::of_test()?;
-    works(&bed, "by-helm")?;
-    bed.helm(&["uninstall", RELEASE, "--namespace", NAMESPACE, "--wait", "--timeout", "120s"])?;
-    let result = install_plainly(&bed)
-        .and_then(|()| works(&bed, "by-kubectl"))
-        .and_then(|()| remove_plainly_and_let_go(&bed));
+    let cluster = TestCluster::of_test()?;
+    works(&cluster, "by-helm")?;
+    cluster.helm(&["uninstall", RELEASE, "--namespace", NAMESPACE, "--wait", "--timeout", "120s"])?;
+    let result = install_plainly(&cluster)
+        .and_then(|()| works(&cluster, "by-kubectl"))
+        .and_then(|()| remove_plainly_and_let_go(&cluster));
     // What Helm is to own must not be there already.
-    let removed = remove_plainly(&bed);
-    let restored = install::helm(&bed, &Progress::new());
+    let removed = remove_plainly(&cluster);
+    let restored = install::helm(&cluster, &Progress::new());
     result.and(removed).and(restored)?;
-    works(&bed, "by-helm-again")
+    works(&cluster, "by-helm-again")
 }
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn upgraded_uninstalled_and_installed_again_it_harms_nothing_that_runs() -> Result<()> {
     let _alone = INSTALLATION.lock();
-    let bed = Bed::of_test()?;
-    bed.in_namespace("kept", |namespace| {
-        namespace.apply(&manifests::recorder_engine(&bed, ENGINE).to_string())?;
+    let cluster = TestCluster::of_test()?;
+    cluster.in_namespace("kept", |namespace| {
+        namespace.apply(&manifests::recorder_engine(&cluster, ENGINE).to_string())?;
         let first = namespace.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
         namespace.apply(&manifests::recorders(ENGINE, 1, &[]).to_string())?;
         let agents = namespace.wait_agents(ENGINE, 1, Duration::from_secs(120))?;
@@ -146,22 +148,25 @@ fn upgraded_uninstalled_and_installed_again_it_harms_nothing_that_runs() -> Resu
         let place = ["--namespace", NAMESPACE, "--reuse-values", "--wait", "--timeout", "180s"];
         let upgrade = [&["upgrade", RELEASE, &chart][..], &place, &values].concat();
         admitting(namespace, || {
-            bed.helm(&upgrade)?;
+            cluster.helm(&upgrade)?;
             let operators = format!("app.kubernetes.io/instance={RELEASE}");
             namespace.wait("the operators from before to be gone", LIMIT, || {
-                Ok((bed.list(NAMESPACE, "pods", &operators)?.len() == 1).then_some(()))
+                Ok((cluster.list(NAMESPACE, "pods", &operators)?.len() == 1).then_some(()))
             })
         })?;
-        works(&bed, "upgraded")?;
+        works(&cluster, "upgraded")?;
         ensure!(lives(namespace)? == before, "an upgrade restarted an agent");
 
         let authority = namespace.wait("the peers' authority", LIMIT, || {
-            Ok(Some(peers_authority(&bed)?).filter(|authority| !authority.is_empty()))
+            Ok(Some(peers_authority(&cluster)?).filter(|authority| !authority.is_empty()))
         })?;
-        let restored = without_an_operator(&bed, namespace);
-        install::helm(&bed, &Progress::new())?;
+        let restored = without_an_operator(&cluster, namespace);
+        install::helm(&cluster, &Progress::new())?;
         restored?;
-        ensure!(peers_authority(&bed)? == authority, "members of groups would not know the next operator");
+        ensure!(
+            peers_authority(&cluster)? == authority,
+            "members of groups would not know the next operator"
+        );
         let after = namespace.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
         ensure!(first["metadata"]["uid"] == after["metadata"]["uid"], "another engine");
         ensure!(first["status"]["topic"]["id"] == after["status"]["topic"]["id"], "another log");
@@ -178,7 +183,7 @@ fn admitting<T>(namespace: &Namespace, work: impl FnOnce() -> Result<T>) -> Resu
     std::thread::scope(|scope| {
         let client = scope.spawn(|| -> Result<()> {
             while !over.load(Ordering::Relaxed) {
-                namespace.bed().kubectl_with_input(&create, &pod).context("create a pod meanwhile")?;
+                namespace.cluster().kubectl_with_input(&create, &pod).context("create a pod meanwhile")?;
             }
             Ok(())
         });
@@ -190,22 +195,22 @@ fn admitting<T>(namespace: &Namespace, work: impl FnOnce() -> Result<T>) -> Resu
 }
 
 /// Whom the members of groups trust.
-fn peers_authority(bed: &Bed) -> Result<String> {
+fn peers_authority(cluster: &TestCluster) -> Result<String> {
     let secret = format!("{RELEASE}-peers");
-    bed.kubectl(&["-n", NAMESPACE, "get", "secret", &secret, "-o", r"jsonpath={.data.ca\.crt}"])
+    cluster.kubectl(&["-n", NAMESPACE, "get", "secret", &secret, "-o", r"jsonpath={.data.ca\.crt}"])
 }
 
 /// Uninstalls; nothing of an engine goes, and a namespace ends whatever its engines' policy.
-fn without_an_operator(bed: &Bed, namespace: &Namespace) -> Result<()> {
-    let other = bed.namespace("unheld")?;
-    let mut engine = manifests::recorder_engine(bed, ENGINE);
+fn without_an_operator(cluster: &TestCluster, namespace: &Namespace) -> Result<()> {
+    let other = cluster.namespace("unheld")?;
+    let mut engine = manifests::recorder_engine(cluster, ENGINE);
     engine["spec"]["kafka"]["deletionPolicy"] = json!("Delete");
     other.apply(&engine.to_string())?;
     other.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
-    bed.helm(&["uninstall", RELEASE, "--namespace", NAMESPACE, "--wait", "--timeout", "180s"])?;
+    cluster.helm(&["uninstall", RELEASE, "--namespace", NAMESPACE, "--wait", "--timeout", "180s"])?;
     let held = other.get_json("decisionengine", ENGINE)?;
     ensure!(held["metadata"]["finalizers"].is_null(), "it is still held: {}", held["metadata"]);
-    bed.kubectl(&["delete", "namespace", other.name(), "--timeout=60s"])?;
+    cluster.kubectl(&["delete", "namespace", other.name(), "--timeout=60s"])?;
     namespace.get_json("decisionengine", ENGINE)?;
     namespace.get_json("secret", &format!("decree-{ENGINE}"))?;
     namespace.kubectl(&["scale", &format!("deployment/{ENGINE}"), "--replicas=2"])?;
@@ -216,14 +221,14 @@ fn without_an_operator(bed: &Bed, namespace: &Namespace) -> Result<()> {
 }
 
 /// Renders and applies both charts, twice.
-fn install_plainly(bed: &Bed) -> Result<()> {
+fn install_plainly(cluster: &TestCluster) -> Result<()> {
     for chart in CHARTS {
-        let manifests = rendered(bed, chart)?;
+        let manifests = rendered(cluster, chart)?;
         ensure!(!manifests.contains("helm.sh/hook"), "what is for Helm alone would be applied");
-        apply_server_side(bed, NAMESPACE, &manifests)?;
+        apply_server_side(cluster, NAMESPACE, &manifests)?;
         if chart == "decree" {
             let deployment = format!("--selector=app.kubernetes.io/instance={RELEASE}");
-            bed.kubectl(&[
+            cluster.kubectl(&[
                 "-n",
                 NAMESPACE,
                 "rollout",
@@ -233,32 +238,32 @@ fn install_plainly(bed: &Bed) -> Result<()> {
                 "--timeout=120s",
             ])?;
         }
-        let first = versions(bed, &manifests)?;
-        apply_server_side(bed, NAMESPACE, &manifests)?;
-        let second = versions(bed, &manifests)?;
+        let first = versions(cluster, &manifests)?;
+        apply_server_side(cluster, NAMESPACE, &manifests)?;
+        let second = versions(cluster, &manifests)?;
         ensure!(!first.is_empty() && first == second, "applied twice: {first:?}, then {second:?}");
         println!("{chart}: {} objects, applied twice and unchanged", first.len());
     }
     Ok(())
 }
 
-fn remove_plainly(bed: &Bed) -> Result<()> {
-    let manifests = rendered(bed, "decree")?;
+fn remove_plainly(cluster: &TestCluster) -> Result<()> {
+    let manifests = rendered(cluster, "decree")?;
     let arguments = ["delete", "--ignore-not-found", "--wait", "-f", "-"];
-    bed.kubectl_with_input(&arguments, &manifests).map(drop)
+    cluster.kubectl_with_input(&arguments, &manifests).map(drop)
 }
 
-/// What charts/README.md says to do then takes Decree's finalizer off an engine, and leaves that of somebody else.
-fn remove_plainly_and_let_go(bed: &Bed) -> Result<()> {
-    bed.in_namespace("held", |namespace| {
-        let mut engine = manifests::recorder_engine(bed, ENGINE);
+/// What docs/how-to/install.md says to do then takes Decree's finalizer off an engine, and leaves that of somebody else.
+fn remove_plainly_and_let_go(cluster: &TestCluster) -> Result<()> {
+    cluster.in_namespace("held", |namespace| {
+        let mut engine = manifests::recorder_engine(cluster, ENGINE);
         engine["metadata"]["finalizers"] = json!(["example.com/other"]);
         engine["spec"]["kafka"]["deletionPolicy"] = json!("Delete");
         namespace.apply(&engine.to_string())?;
         let held = namespace.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
         let finalizers = |engine: &Value| engine["metadata"]["finalizers"].clone();
-        let result = remove_plainly(bed).and_then(|()| {
-            bed.shell(&documented("kubectl get decisionengines -A")?)?;
+        let result = remove_plainly(cluster).and_then(|()| {
+            cluster.shell(&documented("kubectl get decisionengines -A")?)?;
             namespace.get_json("decisionengine", ENGINE)
         });
         // Or the namespace would never end.
@@ -272,9 +277,9 @@ fn remove_plainly_and_let_go(bed: &Bed) -> Result<()> {
 }
 
 /// An engine is provisioned and a pod becomes its agent.
-fn works(bed: &Bed, prefix: &str) -> Result<()> {
-    bed.in_namespace(prefix, |namespace| {
-        namespace.apply(&manifests::recorder_engine(bed, ENGINE).to_string())?;
+fn works(cluster: &TestCluster, prefix: &str) -> Result<()> {
+    cluster.in_namespace(prefix, |namespace| {
+        namespace.apply(&manifests::recorder_engine(cluster, ENGINE).to_string())?;
         namespace.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
         namespace.apply(&manifests::recorders(ENGINE, 1, &[]).to_string())?;
         namespace.wait_agents(ENGINE, 1, Duration::from_secs(120)).map(drop)
@@ -285,37 +290,38 @@ fn path(chart: &str) -> String {
     install::workspace().join("charts").join(chart).display().to_string()
 }
 
-/// What charts/README.md says to apply, with this bed's images in it.
-fn rendered(bed: &Bed, chart: &str) -> Result<String> {
+/// What docs/how-to/install.md says to apply, with this bed's images in it.
+fn rendered(cluster: &TestCluster, chart: &str) -> Result<String> {
     let command = documented(&format!("helm template {chart} "))?;
-    let (render, _) = command.split_once(" | ").context("find what charts/README.md pipes into kubectl")?;
-    let image = bed.image("operator");
+    let (render, _) =
+        command.split_once(" | ").context("find what docs/how-to/install.md pipes into kubectl")?;
+    let image = cluster.image("operator");
     let (registry, tag) = image.rsplit_once("/operator:").context("split the name of an image")?;
     let charts = format!("{}/", install::workspace().join("charts").display());
     let word =
         |word: &str| word.replace("charts/", &charts).replace("REGISTRY", registry).replace("TAG", tag);
     let words: Vec<String> = render.split_whitespace().skip(1).map(word).collect();
-    bed.helm(&words.iter().map(String::as_str).collect::<Vec<_>>())
+    cluster.helm(&words.iter().map(String::as_str).collect::<Vec<_>>())
 }
 
-/// The command that begins so in charts/README.md: what users copy is what is tested.
+/// The command that begins so in docs/how-to/install.md: what users copy is what is tested.
 fn documented(beginning: &str) -> Result<String> {
-    let page = install::workspace().join("charts/README.md");
-    let page = std::fs::read_to_string(page).context("read charts/README.md")?;
+    let page = install::workspace().join("docs/how-to/install.md");
+    let page = std::fs::read_to_string(page).context("read docs/how-to/install.md")?;
     let whole = page.replace("\\\n", "");
     let command = whole.lines().map(str::trim).find(|line| line.starts_with(beginning));
-    command.map(str::to_owned).with_context(|| format!("find {beginning:?} in charts/README.md"))
+    command.map(str::to_owned).with_context(|| format!("find {beginning:?} in docs/how-to/install.md"))
 }
 
-fn apply_server_side(bed: &Bed, namespace: &str, manifests: &str) -> Result<()> {
+fn apply_server_side(cluster: &TestCluster, namespace: &str, manifests: &str) -> Result<()> {
     // Helm's own fields are taken over: a person who changes from one to the other does the same.
     let arguments = ["apply", "--server-side", "--force-conflicts", "--field-manager=gitops", "-f", "-"];
-    bed.kubectl_with_input(&[&["--namespace", namespace][..], &arguments].concat(), manifests).map(drop)
+    cluster.kubectl_with_input(&[&["--namespace", namespace][..], &arguments].concat(), manifests).map(drop)
 }
 
 /// Generation, or where there is none the resource version, of each object in the manifests.
-fn versions(bed: &Bed, manifests: &str) -> Result<BTreeMap<String, Value>> {
-    let list = bed.kubectl_with_input(&["get", "-f", "-", "-o", "json"], manifests)?;
+fn versions(cluster: &TestCluster, manifests: &str) -> Result<BTreeMap<String, Value>> {
+    let list = cluster.kubectl_with_input(&["get", "-f", "-", "-o", "json"], manifests)?;
     let list: Value = serde_json::from_str(&list).context("parse what kubectl get printed")?;
     Ok(versions_in(list["items"].as_array().map_or(&[], Vec::as_slice)))
 }

@@ -4,7 +4,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, anyhow, bail};
-use decree_e2e::{client, wait};
+use decree_e2e::client;
+use decree_e2e::util::wait;
 use serde_json::json;
 
 pub(crate) const CLIENTS: usize = 4;

@@ -12,9 +12,11 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use clap::Parser;
-use decree_e2e::foreign::{self, Foreign};
+use decree_e2e::cluster::external::{self, ExternalCluster};
+use decree_e2e::fixtures::tunnel::Tunnel;
 use decree_e2e::parts::progress::Progress;
-use decree_e2e::{Bed, door::Door, install, wait};
+use decree_e2e::util::wait;
+use decree_e2e::{TestCluster, install};
 use order::Order;
 use pods::{ENGINE, PODS};
 use report::Report;
@@ -29,13 +31,13 @@ struct Arguments {
     #[arg(long, default_value = "demo", conflicts_with = "kubeconfig")]
     name: String,
     #[command(flatten)]
-    foreign: foreign::Options,
+    foreign: external::Options,
 }
 
 impl Arguments {
     /// Whoever was asked for; of a user's cluster Kafka where it was named.
-    fn order(&self, cluster: Option<&Foreign>) -> Result<Order> {
-        let has_kafka = cluster.map(Foreign::has_kafka);
+    fn order(&self, external: Option<&ExternalCluster>) -> Result<Order> {
+        let has_kafka = external.map(ExternalCluster::has_kafka);
         let order = self.order.unwrap_or(match has_kafka {
             Some(true) => Order::Kafka,
             Some(false) | None => Order::Group,
@@ -68,75 +70,76 @@ fn inside(arguments: &Arguments) -> String {
 
 fn run(arguments: &Arguments) -> Result<()> {
     let progress = Progress::new();
-    let cluster = arguments.foreign.clone().cluster();
-    let order = arguments.order(cluster.as_ref())?;
-    let bed = match cluster.clone() {
+    let external = arguments.foreign.clone().cluster();
+    let order = arguments.order(external.as_ref())?;
+    let cluster = match external.clone() {
         None => own_bed(&arguments.name, order, &progress)?,
-        Some(cluster) => Bed::foreign(cluster)?,
+        Some(external) => TestCluster::foreign(external)?,
     };
-    install::helm(&bed, &progress)?;
+    install::helm(&cluster, &progress)?;
     // Pods of another cluster are not reached from here.
-    let _door = cluster.map(|_| Door::open(&bed)).transpose()?;
-    progress.step("starting three Open Policy Agent pods", None, || start(&bed, order))?;
-    let service = service(&bed, order)?;
+    let _door = external.map(|_| Tunnel::open(&cluster)).transpose()?;
+    progress.step("starting three Open Policy Agent pods", None, || start(&cluster, order))?;
+    let service = service(&cluster, order)?;
     let what = match order {
         Order::Group => "changing policy and data while the pod that leads is killed",
         Order::Kafka => "changing policy and data while a pod is killed",
     };
-    let (changed, killed) =
-        progress.step(what, None, || bed.inside(|| clients::change(&service, || pods::kill(&bed, order))))?;
-    let rows = progress.step("comparing the pods", None, || bed.inside(|| pods::compare(&bed, order)))?;
+    let (changed, killed) = progress
+        .step(what, None, || cluster.inside(|| clients::change(&service, || pods::kill(&cluster, order))))?;
+    let rows =
+        progress.step("comparing the pods", None, || cluster.inside(|| pods::compare(&cluster, order)))?;
     let report = Report { order, killed: &killed, changed, rows: &rows, inside: &inside(arguments) };
     report.pods()?;
     let position = rows.iter().map(|row| row.position).max().unwrap_or_default();
     let what = "waiting until the resources say so, whose numbers change twice a minute at most";
-    progress.step(what, None, || settled(&bed, order, position))?;
-    report.resources(&bed)
+    progress.step(what, None, || settled(&cluster, order, position))?;
+    report.resources(&cluster)
 }
 
 /// A bed that has the images of this checkout, and brokers where they are to be shown.
-fn own_bed(name: &str, order: Order, progress: &Progress) -> Result<Bed> {
-    Bed::ensure_possible()?;
-    let bed = Bed::named(name)?;
+fn own_bed(name: &str, order: Order, progress: &Progress) -> Result<TestCluster> {
+    TestCluster::ensure_possible()?;
+    let cluster = TestCluster::named(name)?;
     // Compilers and libraries that the crates link come first.
     match order {
-        Order::Group => bed.parts().ensure_without_kafka(progress)?,
-        Order::Kafka => bed.parts().ensure(progress)?,
+        Order::Group => cluster.parts().ensure_without_kafka(progress)?,
+        Order::Kafka => cluster.parts().ensure(progress)?,
     }
-    install::build(&bed, progress)?;
-    let bed = match order {
-        Order::Group => Bed::up_without_kafka(name, progress)?,
-        Order::Kafka => Bed::up(name, progress)?,
+    install::build(&cluster, progress)?;
+    let cluster = match order {
+        Order::Group => TestCluster::up_without_kafka(name, progress)?,
+        Order::Kafka => TestCluster::up(name, progress)?,
     };
-    install::load_images(&bed, progress)?;
-    Ok(bed)
+    install::load_images(&cluster, progress)?;
+    Ok(cluster)
 }
 
 /// Engine and pods, until all are ready.
-fn start(bed: &Bed, order: Order) -> Result<()> {
+fn start(cluster: &TestCluster, order: Order) -> Result<()> {
     let namespace = order.namespace();
-    let exists = bed.kubectl(&["get", "namespace", namespace, "--ignore-not-found", "-o", "name"])?;
+    let exists = cluster.kubectl(&["get", "namespace", namespace, "--ignore-not-found", "-o", "name"])?;
     if exists.is_empty() {
-        bed.kubectl(&["create", "namespace", namespace])?;
+        cluster.kubectl(&["create", "namespace", namespace])?;
     }
-    let manifests = order.manifests(bed)?;
-    bed.kubectl_with_input(&["-n", namespace, "apply", "--server-side", "-f", "-"], &manifests)?;
+    let manifests = order.manifests(cluster)?;
+    cluster.kubectl_with_input(&["-n", namespace, "apply", "--server-side", "-f", "-"], &manifests)?;
     let engine = format!("decisionengine/{ENGINE}");
-    bed.kubectl(&["-n", namespace, "wait", &engine, "--for=condition=Ready", "--timeout=120s"])?;
-    bed.kubectl(&["-n", namespace, "rollout", "status", "deployment/opa", "--timeout=180s"])?;
+    cluster.kubectl(&["-n", namespace, "wait", &engine, "--for=condition=Ready", "--timeout=120s"])?;
+    cluster.kubectl(&["-n", namespace, "rollout", "status", "deployment/opa", "--timeout=180s"])?;
     Ok(())
 }
 
-fn service(bed: &Bed, order: Order) -> Result<String> {
-    let service = bed.kubectl_json(&["-n", order.namespace(), "get", "service", ENGINE])?;
+fn service(cluster: &TestCluster, order: Order) -> Result<String> {
+    let service = cluster.kubectl_json(&["-n", order.namespace(), "get", "service", ENGINE])?;
     let address = service["spec"]["clusterIP"].as_str().context("the engine's Service has no address yet")?;
     Ok(format!("http://{address}"))
 }
 
 /// Waits until the statuses tell what the pods did, up to this position; their numbers are written now and then.
-fn settled(bed: &Bed, order: Order, position: u64) -> Result<()> {
+fn settled(cluster: &TestCluster, order: Order, position: u64) -> Result<()> {
     let status = |kind: &str| -> Result<serde_json::Value> {
-        let object = bed.kubectl_json(&["-n", order.namespace(), "get", kind, ENGINE])?;
+        let object = cluster.kubectl_json(&["-n", order.namespace(), "get", kind, ENGINE])?;
         Ok(object["status"].clone())
     };
     let all = format!("{PODS}/{PODS}");
@@ -164,15 +167,15 @@ mod tests {
             let arguments = Arguments::try_parse_from(["demo"].iter().chain(words))?;
             arguments.order(arguments.foreign.clone().cluster().as_ref())
         };
-        let cluster = ["--kubeconfig", "k", "--images", "p"];
-        let with_kafka = [&cluster[..], &["--kafka", "a:1"]].concat();
-        for words in [&[][..], &["group"], &cluster, &[&["group"], &with_kafka[..]].concat()] {
+        let external = ["--kubeconfig", "k", "--images", "p"];
+        let with_kafka = [&external[..], &["--kafka", "a:1"]].concat();
+        for words in [&[][..], &["group"], &external, &[&["group"], &with_kafka[..]].concat()] {
             assert_eq!(order(words).unwrap(), Order::Group, "{words:?}");
         }
         // As `cargo demo -- kafka` comes here, too.
         for words in [&["kafka"][..], &["--", "kafka"], &with_kafka, &["kafka", "--name", "b"]] {
             assert_eq!(order(words).unwrap(), Order::Kafka, "{words:?}");
         }
-        assert!(order(&[&["kafka"], &cluster[..]].concat()).is_err() && order(&["redis"]).is_err());
+        assert!(order(&[&["kafka"], &external[..]].concat()).is_err() && order(&["redis"]).is_err());
     }
 }

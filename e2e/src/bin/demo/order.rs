@@ -1,7 +1,7 @@
 //! The two orders that can be shown, and what differs between them.
 
 use anyhow::{Result, ensure};
-use decree_e2e::Bed;
+use decree_e2e::TestCluster;
 use serde_json::json;
 
 /// Who agrees on the order.
@@ -31,7 +31,7 @@ impl Order {
 
     /// One `DecisionEngine`, with a `ConsensusGroup` or a Kafka cluster; and a Deployment that differs from any other by
     /// one label.
-    pub(crate) fn manifests(self, bed: &Bed) -> Result<String> {
+    pub(crate) fn manifests(self, cluster: &TestCluster) -> Result<String> {
         ensure!(
             KAFKA.contains(BED_SERVERS) && APPLICATION.contains(BED_IMAGE),
             "the manifests name a bed's parts"
@@ -39,11 +39,11 @@ impl Order {
         let engine = match self {
             Self::Group => GROUP.to_owned(),
             Self::Kafka => {
-                let servers: Vec<String> = bed.kafka_bootstrap().split(',').map(str::to_owned).collect();
+                let servers: Vec<String> = cluster.kafka_bootstrap().split(',').map(str::to_owned).collect();
                 KAFKA.replace(BED_SERVERS, &json!(servers).to_string())
             }
         };
-        Ok(format!("{engine}---\n{}", APPLICATION.replace(BED_IMAGE, &bed.image("opa"))))
+        Ok(format!("{engine}---\n{}", APPLICATION.replace(BED_IMAGE, &cluster.image("opa"))))
     }
 
     /// The kinds of Decree's own that there are then.

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use decree_e2e::{Bed, client, wait};
+use decree_e2e::util::wait;
+use decree_e2e::{TestCluster, client};
 use serde_json::{Value, json};
 
 use crate::order::Order;
@@ -32,9 +33,9 @@ pub(crate) struct Killed {
 
 /// Kills the leader where there is one, else any pod: its sidecar at once, so that it hands nothing over, as far as that
 /// is in our hands; then what Kubernetes knows of it.
-pub(crate) fn kill(bed: &Bed, order: Order) -> Result<Killed> {
+pub(crate) fn kill(cluster: &TestCluster, order: Order) -> Result<Killed> {
     let pods = wait::until("a pod to kill", Duration::from_secs(30), || {
-        let pods = list(bed, order)?;
+        let pods = list(cluster, order)?;
         let found = match order {
             Order::Kafka => pods.into_iter().next().map(|(pod, _)| Killed { pod, led: false }),
             Order::Group => leader(&pods)?.map(|pod| Killed { pod, led: true }),
@@ -42,10 +43,10 @@ pub(crate) fn kill(bed: &Bed, order: Order) -> Result<Killed> {
         Ok(found)
     })?;
     let namespace = order.namespace();
-    if bed.is_own() {
-        bed.kill_container(namespace, &pods.pod, "decree", "SIGKILL")?;
+    if cluster.is_own() {
+        cluster.kill_container(namespace, &pods.pod, "decree", "SIGKILL")?;
     }
-    bed.kubectl(&["-n", namespace, "delete", "pod", &pods.pod, "--grace-period=0", "--force"])?;
+    cluster.kubectl(&["-n", namespace, "delete", "pod", &pods.pod, "--grace-period=0", "--force"])?;
     Ok(pods)
 }
 
@@ -60,9 +61,9 @@ fn leader(pods: &[(String, String)]) -> Result<Option<String>> {
 }
 
 /// Names and addresses of the pods that are not ending.
-fn list(bed: &Bed, order: Order) -> Result<Vec<(String, String)>> {
+fn list(cluster: &TestCluster, order: Order) -> Result<Vec<(String, String)>> {
     let selector = format!("decree.dev/engine={ENGINE}");
-    let list = bed.kubectl_json(&["-n", order.namespace(), "get", "pods", "-l", &selector])?;
+    let list = cluster.kubectl_json(&["-n", order.namespace(), "get", "pods", "-l", &selector])?;
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let pods = list["items"].as_array().into_iter().flatten();
     let living = pods.filter(|pod| pod["metadata"]["deletionTimestamp"].is_null());
@@ -70,9 +71,9 @@ fn list(bed: &Bed, order: Order) -> Result<Vec<(String, String)>> {
 }
 
 /// Asks every pod until the killed one is replaced, in the group too, and all have dealt with the same last entry.
-pub(crate) fn compare(bed: &Bed, order: Order) -> Result<Vec<Row>> {
+pub(crate) fn compare(cluster: &TestCluster, order: Order) -> Result<Vec<Row>> {
     wait::until(format!("{PODS} pods at one position"), REPLACED, || {
-        let pods = list(bed, order)?;
+        let pods = list(cluster, order)?;
         ensure!(pods.len() == PODS, "{} pods", pods.len());
         let rows = pods.iter().map(|(pod, address)| ask(pod, address)).collect::<Result<Vec<_>>>()?;
         ensure!(

@@ -1,7 +1,7 @@
 //! What the demo prints in the end.
 
 use anyhow::{Result, ensure};
-use decree_e2e::{Bed, install};
+use decree_e2e::{TestCluster, install};
 
 use crate::clients::{CLIENTS, Changed};
 use crate::order::Order;
@@ -42,17 +42,17 @@ impl Report<'_> {
     }
 
     /// What Kubernetes has of it, and where to go from here.
-    pub(crate) fn resources(&self, bed: &Bed) -> Result<()> {
+    pub(crate) fn resources(&self, cluster: &TestCluster) -> Result<()> {
         println!();
         for kind in self.order.kinds() {
             println!("$ kubectl -n {} get {kind}", self.order.namespace());
-            println!("{}", bed.kubectl(&["-n", self.order.namespace(), "get", kind])?);
+            println!("{}", cluster.kubectl(&["-n", self.order.namespace(), "get", kind])?);
         }
-        self.next(bed);
+        self.next(cluster);
         Ok(())
     }
 
-    fn next(&self, bed: &Bed) {
+    fn next(&self, cluster: &TestCluster) {
         let (inside, namespace) = (self.inside, self.order.namespace());
         println!("What to try next:");
         println!("  {inside}kubectl -n {namespace} scale deployment opa --replicas=5");
@@ -67,7 +67,7 @@ impl Report<'_> {
         if self.order == Order::Group {
             println!("  cargo demo kafka      the same, ordered by Kafka");
         }
-        let name = bed.name();
+        let name = cluster.name();
         println!("  cargo bed sh --name {name}      a shell inside, with kubectl and helm");
         println!("Take it down:");
         println!("  cargo bed down --name {name}");

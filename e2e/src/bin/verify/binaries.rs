@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use decree_e2e::{Bed, install};
+use decree_e2e::{TestCluster, install};
 use serde_json::Value;
 
 use crate::selection::{Stage, Test};
@@ -22,9 +22,9 @@ pub(crate) struct Binary {
 }
 
 /// Runs `cargo build` for `targets` and returns the test binaries among them, in a stable order.
-pub(crate) fn compile(bed: &Bed, targets: &[&str]) -> Result<Vec<Binary>> {
+pub(crate) fn compile(cluster: &TestCluster, targets: &[&str]) -> Result<Vec<Binary>> {
     let messages = tempfile::NamedTempFile::new().context("create a file for Cargo's messages")?;
-    let mut build = install::cargo(bed, &["build", "--locked", "--quiet"])?;
+    let mut build = install::cargo(cluster, &["build", "--locked", "--quiet"])?;
     build.args(targets).arg("--message-format=json-render-diagnostics").stdout(messages.reopen()?);
     install::check(&mut build, "cargo build")?;
 

@@ -11,10 +11,12 @@ use std::process::ExitCode;
 
 use anyhow::{Result, anyhow, ensure};
 use clap::Parser;
+use decree_e2e::cluster::external;
+use decree_e2e::fixtures::tunnel::Tunnel;
 use decree_e2e::parts::Parts;
 use decree_e2e::parts::progress::Progress;
 use decree_e2e::test_run::{Shown, Tally};
-use decree_e2e::{Bed, client, door::Door, foreign, install};
+use decree_e2e::{TestCluster, client, install};
 
 use binaries::Binary;
 use runner::{Runner, all};
@@ -33,7 +35,7 @@ struct Arguments {
     #[arg(long, conflicts_with = "kubeconfig")]
     bed: Option<String>,
     #[command(flatten)]
-    foreign: foreign::Options,
+    foreign: external::Options,
 }
 
 /// The test cluster that a run without `--bed` creates and removes.
@@ -43,7 +45,7 @@ fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let (progress, tally) = (Progress::new(), Tally::default());
     let result = match arguments.foreign.clone().cluster() {
-        Some(cluster) => on_users_cluster(cluster, &arguments, &progress, &tally),
+        Some(external) => on_users_cluster(external, &arguments, &progress, &tally),
         None => on_this_machine(&arguments, &progress, &tally),
     };
     if let Err(error) = &result {
@@ -62,61 +64,61 @@ fn on_this_machine(arguments: &Arguments, progress: &Progress, tally: &Tally) ->
     let Arguments { selection, list, .. } = arguments;
     // Fail before the long build if it is already certain that a cluster is needed.
     if !(selection.only_local || selection.filter.is_some() || *list) {
-        Bed::ensure_possible()?;
+        TestCluster::ensure_possible()?;
     }
-    let bed = Bed::named(arguments.bed.as_deref().unwrap_or(TEMPORARY_CLUSTER))?;
+    let cluster = TestCluster::named(arguments.bed.as_deref().unwrap_or(TEMPORARY_CLUSTER))?;
     Parts::ensure_build_tools(progress)?;
     let checks = !(selection.only_cluster || *list);
     if checks {
-        static_checks(&bed, progress)?;
+        static_checks(&cluster, progress)?;
     }
     // One build for programs and tests: separate ones would resolve different features and compile dependencies twice.
     let targets = ["--workspace", "--bins", "--tests"];
-    let mut binaries = progress.step("compiling", None, || binaries::compile(&bed, &targets))?;
+    let mut binaries = progress.step("compiling", None, || binaries::compile(&cluster, &targets))?;
     selection::ensure_lists_match(&tests(&binaries))?;
     select(&mut binaries, selection)?;
     if *list {
         return print(&binaries);
     }
     if checks {
-        cargo(&bed, progress, "doctests", &["test", "--locked", "--quiet", "--workspace", "--doc"])?;
+        cargo(&cluster, progress, "doctests", &["test", "--locked", "--quiet", "--workspace", "--doc"])?;
     }
 
-    let runner = Runner { bed: &bed, binaries: &binaries, environment: Vec::new(), progress, tally };
+    let runner = Runner { cluster: &cluster, binaries: &binaries, environment: Vec::new(), progress, tally };
     if !runner.has(|stage| stage != Stage::Local) {
         return runner.run(Stage::Local, Shown::AtOnce);
     }
-    Bed::ensure_possible()?;
+    TestCluster::ensure_possible()?;
     fetch_parts(&runner)?;
     if arguments.bed.is_some() {
         return on_test_cluster(&runner);
     }
     // A run that was killed may have left its cluster behind.
-    bed.down()?;
+    cluster.down()?;
     let result = on_test_cluster(&runner);
-    all([result, progress.step("removing the test cluster", None, || bed.down())])
+    all([result, progress.step("removing the test cluster", None, || cluster.down())])
 }
 
 /// The quickest check comes first. Generated files are checked by local tests.
-fn static_checks(bed: &Bed, progress: &Progress) -> Result<()> {
-    cargo(bed, progress, "formatting", &["fmt", "--all", "--check"])?;
+fn static_checks(cluster: &TestCluster, progress: &Progress) -> Result<()> {
+    cargo(cluster, progress, "formatting", &["fmt", "--all", "--check"])?;
     let clippy = ["clippy", "--locked", "--quiet", "--workspace", "--all-targets", "--", "-D", "warnings"];
-    cargo(bed, progress, "clippy", &clippy)?;
+    cargo(cluster, progress, "clippy", &clippy)?;
     progress.step("documentation", None, || {
-        let mut doc = install::cargo(bed, &["doc", "--locked", "--quiet", "--workspace", "--no-deps"])?;
+        let mut doc = install::cargo(cluster, &["doc", "--locked", "--quiet", "--workspace", "--no-deps"])?;
         install::check(doc.env("RUSTDOCFLAGS", "-D warnings"), "cargo doc")
     })
 }
 
 /// Installs and builds the cluster's programs before any test starts, because builds would starve timed tests of CPU.
 fn fetch_parts(runner: &Runner<'_>) -> Result<()> {
-    let Runner { bed, progress, .. } = *runner;
+    let Runner { cluster, progress, .. } = *runner;
     if !runner.has(Stage::needs_kubernetes) {
-        return bed.parts().ensure_brokers(progress);
+        return cluster.parts().ensure_brokers(progress);
     }
-    install::prepare(bed, progress)?;
+    install::prepare(cluster, progress)?;
     // Tests cannot fetch it themselves: no package registry is reachable from inside the cluster.
-    bed.parts().ensure_kafka_python(progress)
+    cluster.parts().ensure_kafka_python(progress)
 }
 
 /// Runs every stage. The local tests overlap with the cluster's start and the installation tests, which mostly wait.
@@ -136,26 +138,26 @@ fn on_test_cluster(runner: &Runner<'_>) -> Result<()> {
 
 /// Starts the brokers and, if a selected test needs it, Kubernetes with Decree installed.
 fn start_cluster(runner: &Runner<'_>) -> Result<()> {
-    let Runner { bed, progress, .. } = *runner;
+    let Runner { cluster, progress, .. } = *runner;
     if !runner.has(Stage::needs_kubernetes) {
-        return Bed::up_without_kubernetes(bed.name(), progress).map(drop);
+        return TestCluster::up_without_kubernetes(cluster.name(), progress).map(drop);
     }
-    let bed = Bed::up(bed.name(), progress)?;
-    install::load_images(&bed, progress)?;
-    install::helm(&bed, progress)
+    let cluster = TestCluster::up(cluster.name(), progress)?;
+    install::load_images(&cluster, progress)?;
+    install::helm(&cluster, progress)
 }
 
 /// Runs the selected guarantees that inject no faults on the cluster that `--kubeconfig` names.
 fn on_users_cluster(
-    cluster: foreign::Foreign,
+    external: external::ExternalCluster,
     arguments: &Arguments,
     progress: &Progress,
     tally: &Tally,
 ) -> Result<()> {
-    ensure!(cluster.has_kafka(), "the tests also need Kafka: pass --kafka HOST:PORT,…");
-    let bed = Bed::foreign(cluster)?;
+    ensure!(external.has_kafka(), "the tests also need Kafka: pass --kafka HOST:PORT,…");
+    let cluster = TestCluster::foreign(external)?;
     let targets = ["--package", "decree-e2e", "--test", E2E_BINARY];
-    let mut binaries = progress.step("compiling", None, || binaries::compile(&bed, &targets))?;
+    let mut binaries = progress.step("compiling", None, || binaries::compile(&cluster, &targets))?;
     for binary in &mut binaries {
         binary.tests.retain(|test| {
             let reason = test.needs_a_test_cluster();
@@ -169,11 +171,11 @@ fn on_users_cluster(
     if arguments.list {
         return print(&binaries);
     }
-    bed.parts().ensure_kafka_tools(progress)?;
-    install::helm(&bed, progress)?;
-    let proxy = Door::open(&bed)?;
-    let environment = vec![(client::DOOR_VARIABLE, proxy.address())];
-    Runner { bed: &bed, binaries: &binaries, environment, progress, tally }
+    cluster.parts().ensure_kafka_tools(progress)?;
+    install::helm(&cluster, progress)?;
+    let proxy = Tunnel::open(&cluster)?;
+    let environment = vec![(client::TUNNEL_VARIABLE, proxy.address())];
+    Runner { cluster: &cluster, binaries: &binaries, environment, progress, tally }
         .run(Stage::Parallel, Shown::AtOnce)
 }
 
@@ -199,7 +201,7 @@ fn print(binaries: &[Binary]) -> Result<()> {
     Ok(())
 }
 
-fn cargo(bed: &Bed, progress: &Progress, step: &str, arguments: &[&str]) -> Result<()> {
-    let run = || install::check(&mut install::cargo(bed, arguments)?, &format!("cargo {}", arguments[0]));
+fn cargo(cluster: &TestCluster, progress: &Progress, step: &str, arguments: &[&str]) -> Result<()> {
+    let run = || install::check(&mut install::cargo(cluster, arguments)?, &format!("cargo {}", arguments[0]));
     progress.step(step, None, run)
 }

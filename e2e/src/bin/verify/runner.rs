@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use decree_e2e::parts::progress::Progress;
 use decree_e2e::test_run::{self, Shown, Tally};
-use decree_e2e::{Bed, install};
+use decree_e2e::{TestCluster, install};
 
 use crate::binaries::Binary;
 use crate::selection::Stage;
@@ -22,7 +22,7 @@ const THREADS_ON_A_USERS_CLUSTER: usize = 3;
 /// The selected tests and what they run on.
 #[derive(Debug)]
 pub(crate) struct Runner<'a> {
-    pub(crate) bed: &'a Bed,
+    pub(crate) cluster: &'a TestCluster,
     /// Each lists only its selected tests.
     pub(crate) binaries: &'a [Binary],
     /// Additional environment variables for the tests.
@@ -54,7 +54,7 @@ impl Runner<'_> {
         if names.is_empty() {
             return Ok(());
         }
-        let threads = if self.bed.is_own() { THREADS } else { THREADS_ON_A_USERS_CLUSTER };
+        let threads = if self.cluster.is_own() { THREADS } else { THREADS_ON_A_USERS_CLUSTER };
         let (threads, output) = match stage {
             Stage::Local => (threads, "--quiet"),
             Stage::Installation => (threads, "--nocapture"),
@@ -63,14 +63,14 @@ impl Runner<'_> {
         };
         let mut command = match stage {
             Stage::Local => Command::new(&binary.executable),
-            _ => self.bed.command_inside(&binary.executable),
+            _ => self.cluster.command_inside(&binary.executable),
         };
         command
             .args([&format!("--test-threads={threads}"), output, "--include-ignored", "--exact"])
             .args(names)
             .current_dir(&binary.package)
             .env("CARGO_MANIFEST_DIR", &binary.package)
-            .env("CARGO_TARGET_DIR", install::target_directory(self.bed)?)
+            .env("CARGO_TARGET_DIR", install::target_directory(self.cluster)?)
             .envs(self.environment.iter().cloned());
         let timeout = if std::env::var_os("DECREE_LONG").is_some() { LONG_TIMEOUT } else { TIMEOUT };
         let what = format!("{} of {}", stage.title(), binary.source);

@@ -1,20 +1,21 @@
 //! The test cluster's brokers replicate and authenticate. These tests need no Kubernetes.
 
 use anyhow::{Result, ensure};
-use decree_e2e::{Bed, kafka};
+use decree_e2e::TestCluster;
+use decree_e2e::cluster::kafka;
 
 #[test]
 #[ignore = "needs Kafka: cargo verify"]
 fn kafka_keeps_records_while_a_broker_is_away() -> Result<()> {
-    let bed = Bed::brokers_of_test()?;
+    let cluster = TestCluster::brokers_of_test()?;
     let topic = format!("bed-{}", std::process::id());
     let create = ["--create", "--topic", &topic, "--partitions", "1", "--replication-factor", "3"];
-    bed.kafka_tool("kafka-topics", &create, None)?;
-    let described = bed.kafka_tool("kafka-topics", &["--describe", "--topic", &topic], None)?;
+    cluster.kafka_tool("kafka-topics", &create, None)?;
+    let described = cluster.kafka_tool("kafka-topics", &["--describe", "--topic", &topic], None)?;
     ensure!(described.contains("ReplicationFactor: 3"), "{described}");
 
-    bed.kafka_tool("kafka-console-producer", &["--topic", &topic], Some("one\ntwo\n"))?;
-    bed.kill_broker(2)?;
+    cluster.kafka_tool("kafka-console-producer", &["--topic", &topic], Some("one\ntwo\n"))?;
+    cluster.kill_broker(2)?;
     let consume = [
         "--topic",
         &topic,
@@ -27,18 +28,18 @@ fn kafka_keeps_records_while_a_broker_is_away() -> Result<()> {
         "--timeout-ms",
         "90000",
     ];
-    let consumed = bed.kafka_tool("kafka-console-consumer", &consume, None);
-    bed.start_broker(2)?;
+    let consumed = cluster.kafka_tool("kafka-console-consumer", &consume, None);
+    cluster.start_broker(2)?;
     ensure!(consumed? == "one\ntwo\n", "other records came back");
-    bed.kafka_tool("kafka-topics", &["--delete", "--topic", &topic], None)?;
+    cluster.kafka_tool("kafka-topics", &["--delete", "--topic", &topic], None)?;
     Ok(())
 }
 
 #[test]
 #[ignore = "needs Kafka: cargo verify"]
 fn every_listener_of_kafka_takes_its_clients_and_no_others() -> Result<()> {
-    let bed = Bed::brokers_of_test()?;
-    let at = |file: &str| bed.kafka_certificates().join(file).display().to_string();
+    let cluster = TestCluster::brokers_of_test()?;
+    let at = |file: &str| cluster.kafka_certificates().join(file).display().to_string();
     let tls = format!("ssl.truststore.type=PEM\nssl.truststore.location={}\n", at("ca.crt"));
     let key = format!("ssl.keystore.type=PEM\nssl.keystore.location={}\n", at("client.pem"));
     let login = |module: &str, password: &str| {
@@ -57,8 +58,8 @@ fn every_listener_of_kafka_takes_its_clients_and_no_others() -> Result<()> {
         let limits = "default.api.timeout.ms=40000\nrequest.timeout.ms=10000\n";
         std::fs::write(file.path(), format!("security.protocol={protocol}\n{limits}{settings}"))?;
         let config = file.path().display().to_string();
-        let servers = bed.kafka_listeners(port);
-        bed.kafka_tool(
+        let servers = cluster.kafka_listeners(port);
+        cluster.kafka_tool(
             "kafka-topics",
             &["--bootstrap-server", &servers, "--command-config", &config, "--list"],
             None,

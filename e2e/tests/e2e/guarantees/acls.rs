@@ -1,11 +1,12 @@
-//! The rights that sidecar/kafka/README.md lists are enough, and each that is missing is named: by the engine, or by its
+//! The rights that docs/how-to/kafka.md lists are enough, and each that is missing is named: by the engine, or by its
 //! agents.
 
 use std::time::Duration;
 
 use anyhow::Result;
-use decree_e2e::namespace::Namespace;
-use decree_e2e::{Bed, manifests};
+use decree_e2e::TestCluster;
+use decree_e2e::fixtures::manifests;
+use decree_e2e::fixtures::namespace::Namespace;
 
 use super::credentials::{
     ENGINE, apply_engine_with_passwords, command, is_untroubled, lives, propose, says, says_no_more, secret,
@@ -17,7 +18,7 @@ const LIMIT: Duration = Duration::from_secs(180);
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn each_missing_right_is_named() -> Result<()> {
-    Bed::of_test()?.in_namespace("rights", |namespace| {
+    TestCluster::of_test()?.in_namespace("rights", |namespace| {
         let user = |role: &str| format!("{}-{role}", namespace.name());
         for role in ["agents", "operator"] {
             set_password(namespace, &user(role), "secret")?;
@@ -39,8 +40,8 @@ fn each_missing_right_is_named() -> Result<()> {
             |rights: &[&str], of: &[&str]| change(namespace, "--add", &user("operator"), rights, of);
         // Who may make any topic needs no right to this one; and where no list speaks of the cluster, that is everybody.
         let deny = format!("User:{}", user("operator"));
-        let cluster = ["--force", "--deny-principal", &deny, "--operation", "CREATE", "--cluster"];
-        namespace.bed().kafka_tool("kafka-acls", &[&["--add"][..], &cluster].concat(), None)?;
+        let deny_create = ["--force", "--deny-principal", &deny, "--operation", "CREATE", "--cluster"];
+        namespace.cluster().kafka_tool("kafka-acls", &[&["--add"][..], &deny_create].concat(), None)?;
         agents("--add", &["READ", "WRITE"], &topic)?;
         agents("--add", &["WRITE"], &beats)?;
         agents("--add", &["READ"], &group)?;
@@ -123,7 +124,7 @@ fn each_missing_right_is_named() -> Result<()> {
         println!("{answer}");
         agents("--add", &["WRITE"], &topic)?;
         propose(&pods, 30..40)?;
-        namespace.bed().kafka_tool("kafka-acls", &[&["--remove"][..], &cluster].concat(), None)?;
+        namespace.cluster().kafka_tool("kafka-acls", &[&["--remove"][..], &deny_create].concat(), None)?;
         anyhow::ensure!(lives(namespace)? == begun, "a pod was made anew, or a container restarted");
         Ok(())
     })
@@ -145,5 +146,5 @@ fn change(namespace: &Namespace, change: &str, user: &str, rights: &[&str], of: 
         arguments.extend(["--operation", right]);
     }
     arguments.extend(of);
-    namespace.bed().kafka_tool("kafka-acls", &arguments, None).map(drop)
+    namespace.cluster().kafka_tool("kafka-acls", &arguments, None).map(drop)
 }

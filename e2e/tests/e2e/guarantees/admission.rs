@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use decree_e2e::{Bed, manifests};
+use decree_e2e::TestCluster;
+use decree_e2e::fixtures::manifests;
 use decree_wire::pod::CONTAINER;
 
 const ENGINE: &str = "ledger";
@@ -11,10 +12,10 @@ const ENGINE: &str = "ledger";
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn a_restricted_namespace_admits_what_was_injected() -> Result<()> {
-    Bed::of_test()?.in_namespace("restricted", |namespace| {
+    TestCluster::of_test()?.in_namespace("restricted", |namespace| {
         let label = "pod-security.kubernetes.io/enforce=restricted";
-        namespace.bed().kubectl(&["label", "namespace", namespace.name(), label])?;
-        namespace.apply(&manifests::recorder_engine(namespace.bed(), ENGINE).to_string())?;
+        namespace.cluster().kubectl(&["label", "namespace", namespace.name(), label])?;
+        namespace.apply(&manifests::recorder_engine(namespace.cluster(), ENGINE).to_string())?;
         namespace.apply(&manifests::recorders(ENGINE, 1, &[]).to_string())?;
         let agents = namespace.wait_agents(ENGINE, 1, Duration::from_secs(120))?;
 
@@ -44,7 +45,7 @@ fn a_restricted_namespace_admits_what_was_injected() -> Result<()> {
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn a_pod_without_the_label_is_left_alone() -> Result<()> {
-    Bed::of_test()?.in_namespace("unlabelled", |namespace| {
+    TestCluster::of_test()?.in_namespace("unlabelled", |namespace| {
         let mut pod = manifests::recorder_pod(ENGINE);
         pod["metadata"]["labels"] = serde_json::json!({"app": "other"});
         namespace.apply(&pod.to_string())?;

@@ -4,10 +4,11 @@ use std::sync::Barrier;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, ensure};
-use decree_e2e::agents::ensure_once_and_alike;
 use decree_e2e::client::{Client, Reply, Request};
-use decree_e2e::forward::Forward;
-use decree_e2e::{Bed, Namespace, manifests};
+use decree_e2e::fixtures::agents::ensure_once_and_alike;
+use decree_e2e::fixtures::manifests;
+use decree_e2e::fixtures::port_forward::Forward;
+use decree_e2e::{Namespace, TestCluster};
 use decree_wire::pod::port;
 use serde_json::Value;
 
@@ -20,8 +21,8 @@ const SHARED: usize = 20;
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn every_command_once_in_one_order() -> Result<()> {
-    Bed::of_test()?.in_namespace("apply", |namespace| {
-        namespace.apply(&manifests::recorder_engine(namespace.bed(), ENGINE).to_string())?;
+    TestCluster::of_test()?.in_namespace("apply", |namespace| {
+        namespace.apply(&manifests::recorder_engine(namespace.cluster(), ENGINE).to_string())?;
         namespace.apply(&manifests::recorders(ENGINE, 3, &[]).to_string())?;
         let agents = namespace.wait_agents(ENGINE, 3, Duration::from_secs(120))?;
         let forwards = agents
@@ -51,7 +52,7 @@ fn every_command_once_in_one_order() -> Result<()> {
     })
 }
 
-fn equal_digests(namespace: &Namespace, agents: &[decree_e2e::agents::Agent]) -> Result<()> {
+fn equal_digests(namespace: &Namespace, agents: &[decree_e2e::fixtures::agents::Agent]) -> Result<()> {
     namespace.wait_equal_digests(agents, LIMIT).map(|digest| println!("all: {digest}"))
 }
 

@@ -4,11 +4,12 @@ use std::fs;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use decree_e2e::agents::{Agent, ensure_once_and_alike, status_of};
+use decree_e2e::TestCluster;
 use decree_e2e::client::Request;
-use decree_e2e::kafka::{MUTUAL_TLS, SASL};
-use decree_e2e::namespace::Namespace;
-use decree_e2e::{Bed, manifests};
+use decree_e2e::cluster::kafka::{MUTUAL_TLS, SASL};
+use decree_e2e::fixtures::agents::{Agent, ensure_once_and_alike, status_of};
+use decree_e2e::fixtures::manifests;
+use decree_e2e::fixtures::namespace::Namespace;
 use serde_json::{Value, json};
 
 pub(crate) const ENGINE: &str = "ledger";
@@ -19,7 +20,7 @@ const LIMIT: Duration = Duration::from_secs(180);
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn passwords_are_named_healed_and_rotated() -> Result<()> {
-    Bed::of_test()?.in_namespace("passwords", |namespace| {
+    TestCluster::of_test()?.in_namespace("passwords", |namespace| {
         let user = |role: &str| format!("{}-{role}", namespace.name());
         for role in ["agents", "operator"] {
             set_password(namespace, &user(role), "first")?;
@@ -78,14 +79,14 @@ fn passwords_are_named_healed_and_rotated() -> Result<()> {
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn certificates_are_named_healed_and_renewed() -> Result<()> {
-    Bed::of_test()?.in_namespace("certificates", |namespace| {
-        let folder = namespace.bed().kafka_certificates();
+    TestCluster::of_test()?.in_namespace("certificates", |namespace| {
+        let folder = namespace.cluster().kafka_certificates();
         let pem = |file: &str| fs::read_to_string(folder.join(file)).with_context(|| format!("read {file}"));
         let client = |file: &str| -> Result<()> {
             let (certificate, key) = (pem(&format!("{file}.crt"))?, pem(&format!("{file}.key"))?);
             secret(namespace, "client", &[("tls.crt", &certificate), ("tls.key", &key)])
         };
-        let mut engine = manifests::replicated_recorder_engine(namespace.bed(), ENGINE);
+        let mut engine = manifests::replicated_recorder_engine(namespace.cluster(), ENGINE);
         engine["spec"]["kafka"]["bootstrapServers"] = servers(namespace, MUTUAL_TLS);
         engine["spec"]["kafka"]["tls"] =
             json!({"caSecret": {"name": "ca"}, "clientSecret": {"name": "client"}});
@@ -107,7 +108,7 @@ fn certificates_are_named_healed_and_renewed() -> Result<()> {
         let lives = lives(namespace)?;
         propose(&agents, 0..20)?;
         let renewed = format!("client-{}", namespace.name());
-        namespace.bed().sign_kafka_client(&renewed)?;
+        namespace.cluster().sign_kafka_client(&renewed)?;
         client(&renewed)?;
         went_over(namespace, &agents, 1)?;
         propose(&agents, 20..40)?;
@@ -125,7 +126,7 @@ fn certificates_are_named_healed_and_renewed() -> Result<()> {
 
 /// An engine that comes in with what the Secrets `agents` and `operator` hold.
 pub(crate) fn apply_engine_with_passwords(namespace: &Namespace) -> Result<()> {
-    let mut engine = manifests::replicated_recorder_engine(namespace.bed(), ENGINE);
+    let mut engine = manifests::replicated_recorder_engine(namespace.cluster(), ENGINE);
     let sasl = |secret: &str| json!({"mechanism": "SCRAM-SHA-512", "secret": {"name": secret}});
     engine["spec"]["kafka"]["bootstrapServers"] = servers(namespace, SASL);
     engine["spec"]["kafka"]["sasl"] = sasl("agents");
@@ -134,13 +135,13 @@ pub(crate) fn apply_engine_with_passwords(namespace: &Namespace) -> Result<()> {
 }
 
 fn servers(namespace: &Namespace, port: u16) -> Value {
-    json!(namespace.bed().kafka_listeners(port).split(',').collect::<Vec<_>>())
+    json!(namespace.cluster().kafka_listeners(port).split(',').collect::<Vec<_>>())
 }
 
 pub(crate) fn set_password(namespace: &Namespace, user: &str, password: &str) -> Result<()> {
     let config = format!("SCRAM-SHA-512=[iterations=4096,password={password}]");
     let about = ["--alter", "--entity-type", "users", "--entity-name", user, "--add-config", &config];
-    namespace.bed().kafka_tool("kafka-configs", &about, None).map(drop)
+    namespace.cluster().kafka_tool("kafka-configs", &about, None).map(drop)
 }
 
 pub(crate) fn secret(namespace: &Namespace, name: &str, entries: &[(&str, &str)]) -> Result<()> {

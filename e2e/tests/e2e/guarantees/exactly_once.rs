@@ -11,10 +11,10 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use decree_e2e::dice::{Dice, seed};
-use decree_e2e::fold::Fold;
-use decree_e2e::history::Fate;
-use decree_e2e::{Bed, Namespace};
+use decree_e2e::checkers::fold::Fold;
+use decree_e2e::client::history::ClientResult;
+use decree_e2e::util::random::{SeededRng, seed};
+use decree_e2e::{Namespace, TestCluster};
 
 use application::{AGENTS, Application};
 use clients::{Load, Posted};
@@ -55,13 +55,13 @@ fn form() -> Form {
 }
 
 fn survives(application: Application) -> Result<Vec<Doubt>> {
-    Bed::of_test()?.in_namespace("once", |namespace| {
+    TestCluster::of_test()?.in_namespace("once", |namespace| {
         let service = application.start(namespace, ENGINE)?;
         let (seed, form, start) = (seed(), form(), Instant::now());
         println!("{application:?}: seed {seed}, {form:?}");
         let load = Load::new(application, &service, seed, POSTS);
         let watch = Watch::new(namespace, ENGINE);
-        let mut injector = Injector { namespace, engine: ENGINE, application, dice: Dice::new(seed) };
+        let mut injector = Injector { namespace, engine: ENGINE, application, dice: SeededRng::new(seed) };
 
         let (run, judged) = std::thread::scope(|scope| {
             scope.spawn(|| watch.run());
@@ -91,7 +91,7 @@ fn judge(namespace: &Namespace, application: Application, posted: &[Posted]) -> 
     let agents = namespace.wait_agents(ENGINE, AGENTS, RECOVERY)?;
     let digest = namespace.wait_equal_digests(&agents, Duration::from_secs(60))?;
     let topic = format!("decree.{}.{ENGINE}", namespace.name());
-    let fold = Fold::of_topic(namespace.bed(), &topic)?;
+    let fold = Fold::of_topic(namespace.cluster(), &topic)?;
     let expected: Vec<String> =
         fold.commands.iter().filter_map(|command| application.token(command)).collect();
     println!("the log has {} commands and {} repeats; digest {digest}", fold.commands.len(), fold.repeats);
@@ -118,11 +118,11 @@ fn once(expected: &[String], posted: &[Posted]) -> Result<()> {
     for post in posted {
         let times = times.remove(post.token.as_str()).unwrap_or(0);
         match post.fate {
-            Fate::Acknowledged => {
+            ClientResult::Acknowledged => {
                 ensure!(times == 1, "{} was acknowledged and is there {times} times", post.token)
             }
-            Fate::Refused => bail!("{} was refused: {}", post.token, post.last),
-            Fate::Unknown => bail!("{} was not answered: {}", post.token, post.last),
+            ClientResult::Refused => bail!("{} was refused: {}", post.token, post.last),
+            ClientResult::Unknown => bail!("{} was not answered: {}", post.token, post.last),
         }
     }
     ensure!(times.is_empty(), "nobody posted {times:?}");

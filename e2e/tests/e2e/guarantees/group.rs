@@ -6,10 +6,11 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use decree_e2e::agents::{Agent, status_of};
+use decree_e2e::client::history::{Change, ClientResult, Found, History};
 use decree_e2e::client::{Client, Request};
-use decree_e2e::history::{Change, Fate, Found, History};
-use decree_e2e::{Bed, Namespace, manifests};
+use decree_e2e::fixtures::agents::{Agent, status_of};
+use decree_e2e::fixtures::manifests;
+use decree_e2e::{Namespace, TestCluster};
 use serde_json::{Value, json};
 
 pub(super) const ENGINE: &str = "tally";
@@ -29,11 +30,11 @@ pub(super) const WHOLE: Duration = Duration::from_secs(180);
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn three_pods_become_three_voters_and_count_the_same() -> Result<()> {
-    Bed::of_test()?.in_namespace("group", |namespace| {
+    TestCluster::of_test()?.in_namespace("group", |namespace| {
         let service = start(namespace)?;
         let mut history = posts(&service, "first", 20);
         history.append(ordered_behind_slow_applications(namespace, &service)?);
-        let unanswered = history.count(Fate::Refused) + history.count(Fate::Unknown);
+        let unanswered = history.count(ClientResult::Refused) + history.count(ClientResult::Unknown);
         ensure!(unanswered == 0, "not all were answered: {history:?}");
         let agents = namespace.wait_agents(ENGINE, VOTERS, WHOLE)?;
         judge(namespace, &agents, &history)
@@ -43,7 +44,7 @@ fn three_pods_become_three_voters_and_count_the_same() -> Result<()> {
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn a_leader_that_is_deleted_loses_nothing() -> Result<()> {
-    Bed::of_test()?.in_namespace("group", |namespace| {
+    TestCluster::of_test()?.in_namespace("group", |namespace| {
         let service = start(namespace)?;
         let history = under_load(&service, "leader", |progress| {
             for _ in 0..2 {
@@ -62,7 +63,7 @@ fn a_leader_that_is_deleted_loses_nothing() -> Result<()> {
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn a_rollout_and_other_numbers_of_pods_need_no_hand() -> Result<()> {
-    Bed::of_test()?.in_namespace("group", |namespace| {
+    TestCluster::of_test()?.in_namespace("group", |namespace| {
         let service = start(namespace)?;
         let deployment = format!("deployment/{ENGINE}");
         let history = under_load(&service, "rollout", |progress| {
@@ -144,7 +145,7 @@ fn behind_slow_applications(
 /// Engine, group and pods, once all of them vote; gives a client of the engine's Service.
 pub(super) fn start(namespace: &Namespace) -> Result<Client> {
     namespace.apply(&manifests::group(ENGINE, VOTERS).to_string())?;
-    namespace.apply(&manifests::grouped_counter_engine(namespace.bed(), ENGINE).to_string())?;
+    namespace.apply(&manifests::grouped_counter_engine(namespace.cluster(), ENGINE).to_string())?;
     let mut pods = manifests::counters(ENGINE, VOTERS);
     pods["spec"]["strategy"]["rollingUpdate"] = json!({"maxSurge": 1, "maxUnavailable": 0});
     namespace.apply(&pods.to_string())?;
@@ -177,11 +178,11 @@ pub(super) fn leader(namespace: &Namespace) -> Result<Agent> {
     namespace.wait("a leader", WHOLE, || Agent::of_pod(&namespace.leading_pod(ENGINE)?).map(Some))
 }
 
-fn post(service: &Client, token: &str, patience: Duration) -> (Fate, Duration) {
+fn post(service: &Client, token: &str, patience: Duration) -> (ClientResult, Duration) {
     post_to(service, "/increment".to_owned(), token, patience)
 }
 
-fn post_to(service: &Client, path: String, token: &str, patience: Duration) -> (Fate, Duration) {
+fn post_to(service: &Client, path: String, token: &str, patience: Duration) -> (ClientResult, Duration) {
     let (method, id) = ("POST", Some(token.to_owned()));
     let request = Request { method, path, id, body: token.to_owned(), ..Request::default() };
     let start = Instant::now();
@@ -205,7 +206,7 @@ impl Progress {
     /// Waits until so many more posts are acknowledged.
     pub(super) fn wait(&self, more: usize) -> Result<()> {
         let wanted = self.0.load(Ordering::SeqCst) + more;
-        decree_e2e::wait::until(format!("{more} more posts"), PATIENCE, || {
+        decree_e2e::util::wait::until(format!("{more} more posts"), PATIENCE, || {
             let now = self.0.load(Ordering::SeqCst);
             if now >= wanted { Ok(Some(())) } else { Err(anyhow!("{now} of {wanted}")) }
         })
@@ -219,7 +220,7 @@ pub(super) fn under_load(
     happens: impl FnOnce(&Progress) -> Result<()>,
 ) -> Result<History> {
     let history = loaded(service, name, PATIENCE, happens)?;
-    let unanswered = history.count(Fate::Refused) + history.count(Fate::Unknown);
+    let unanswered = history.count(ClientResult::Refused) + history.count(ClientResult::Unknown);
     ensure!(unanswered == 0, "some posts were not answered");
     Ok(history)
 }
@@ -241,7 +242,7 @@ pub(super) fn loaded(
             let token = format!("{name}-{client}-{number}");
             let (fate, took) = post(service, &token, patience);
             slowest = slowest.max(took);
-            if fate == Fate::Acknowledged {
+            if fate == ClientResult::Acknowledged {
                 progress.0.fetch_add(1, Ordering::SeqCst);
             }
             history.record(Change::Append { token }, fate);
@@ -263,7 +264,8 @@ pub(super) fn loaded(
         history.append(one);
         slowest = slowest.max(slow);
     }
-    let (acknowledged, unknown) = (history.count(Fate::Acknowledged), history.count(Fate::Unknown));
+    let (acknowledged, unknown) =
+        (history.count(ClientResult::Acknowledged), history.count(ClientResult::Unknown));
     println!("{name}: {acknowledged} acknowledged, {unknown} unknown, the slowest took {slowest:?}");
     happened?;
     Ok(history)

@@ -3,10 +3,10 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use decree_e2e::Bed;
-use decree_e2e::agents::Agent;
+use decree_e2e::TestCluster;
+use decree_e2e::client::history::{Change, ClientResult, History};
 use decree_e2e::client::{Client, Request};
-use decree_e2e::history::{Change, Fate, History};
+use decree_e2e::fixtures::agents::Agent;
 use decree_wire::pod::CONTAINER;
 
 use super::group::{ENGINE, VOTERS, WHOLE, judge, leader, posts, start};
@@ -22,11 +22,11 @@ const PACE: Duration = Duration::from_millis(500);
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn a_leader_whose_disk_stands_still_keeps_nobody_waiting() -> Result<()> {
-    Bed::of_test()?.in_namespace("disk", |namespace| {
+    TestCluster::of_test()?.in_namespace("disk", |namespace| {
         let service = start(namespace)?;
         let mut disks = Vec::new();
         for pod in namespace.agent_pods(ENGINE)? {
-            disks.push((Agent::of_pod(&pod)?.pod, namespace.bed().own_disk(&pod, CONTAINER)?));
+            disks.push((Agent::of_pod(&pod)?.pod, namespace.cluster().own_disk(&pod, CONTAINER)?));
             // Its sidecar was killed for that.
             namespace.wait_restarted(&pod, CONTAINER, WHOLE)?;
             namespace.wait_agents(ENGINE, VOTERS, WHOLE)?;
@@ -46,7 +46,10 @@ fn a_leader_whose_disk_stands_still_keeps_nobody_waiting() -> Result<()> {
         ensure!(now.is_u64() && now != before, "{} still leads", leads.pod);
         drop(stands);
         history.append(posts(&service, "after", POSTS));
-        ensure!(history.count(Fate::Acknowledged) == 3 * POSTS, "some were not answered: {history:?}");
+        ensure!(
+            history.count(ClientResult::Acknowledged) == 3 * POSTS,
+            "some were not answered: {history:?}"
+        );
         judge(namespace, &namespace.wait_agents(ENGINE, VOTERS, WHOLE)?, &history)
     })
 }
@@ -64,7 +67,7 @@ fn posts_at(others: &[Agent]) -> Result<History> {
         };
         let door = Client::patient(agent.replicated_base(), ATTEMPT);
         let outcome = door.send_until_answered(&request, ANSWERED);
-        ensure!(outcome.fate() == Fate::Acknowledged, "{token} at {}: {:?}", agent.pod, outcome.last);
+        ensure!(outcome.fate() == ClientResult::Acknowledged, "{token} at {}: {:?}", agent.pod, outcome.last);
         slowest = slowest.max(begun.elapsed());
         history.record(Change::Append { token }, outcome.fate());
         std::thread::sleep(PACE);

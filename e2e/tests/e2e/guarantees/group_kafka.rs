@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, ensure};
-use decree_e2e::Bed;
-use decree_e2e::mirrored::Mirrored;
+use decree_e2e::TestCluster;
+use decree_e2e::workload::kafka_pipeline::Mirrored;
 
 const ENGINE: &str = "mirrored";
 const AGENTS: usize = 3;
@@ -15,7 +15,7 @@ const PROPOSALS: usize = 400;
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn a_python_client_proposes_and_reads_while_leaders_are_killed() -> Result<()> {
-    Bed::of_test()?.in_namespace("group-kafka", |namespace| {
+    TestCluster::of_test()?.in_namespace("group-kafka", |namespace| {
         let mirrored = Mirrored::start(namespace, ENGINE, AGENTS, PROPOSALS)?;
         let durability = &mirrored.genesis()?["durability"];
         ensure!(
@@ -40,7 +40,7 @@ fn a_python_client_proposes_and_reads_while_leaders_are_killed() -> Result<()> {
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn all_pods_on_ephemeral_disks_at_once_come_back_by_themselves_with_all_that_was_published() -> Result<()> {
-    Bed::of_test()?.in_namespace("group-restored", |namespace| {
+    TestCluster::of_test()?.in_namespace("group-restored", |namespace| {
         let mirrored = Mirrored::start(namespace, ENGINE, AGENTS, PROPOSALS)?;
         let acknowledged = mirrored.lose_all_pods(|_| Ok(()))?;
         mirrored.judge(&acknowledged)

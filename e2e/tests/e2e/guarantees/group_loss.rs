@@ -5,10 +5,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use decree_e2e::agents::{Agent, status_of};
 use decree_e2e::client::Client;
-use decree_e2e::history::Fate;
-use decree_e2e::{Bed, Namespace, manifests};
+use decree_e2e::client::history::ClientResult;
+use decree_e2e::fixtures::agents::{Agent, status_of};
+use decree_e2e::fixtures::manifests;
+use decree_e2e::{Namespace, TestCluster};
 use serde_json::{Value, json};
 
 use super::group::{ENGINE, VOTERS, WHOLE, judge, leader, loaded, posts, start, tokens, under_load, whole};
@@ -24,7 +25,7 @@ const VOLUME: &str = "decree";
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn all_pods_on_ephemeral_disks_at_once_are_a_loss_that_a_person_accepts() -> Result<()> {
-    Bed::of_test()?.in_namespace("loss", |namespace| {
+    TestCluster::of_test()?.in_namespace("loss", |namespace| {
         let service = start(namespace)?;
         let before = namespace.wait_engine(ENGINE, "LogEphemeral", "True", SEEN)?;
         println!("before: {}", message(&before, "LogEphemeral")?);
@@ -34,7 +35,10 @@ fn all_pods_on_ephemeral_disks_at_once_are_a_loss_that_a_person_accepts() -> Res
             std::thread::sleep(Duration::from_secs(5));
             Ok(())
         })?;
-        ensure!(history.count(Fate::Acknowledged) >= 20, "nothing was acknowledged that could be lost");
+        ensure!(
+            history.count(ClientResult::Acknowledged) >= 20,
+            "nothing was acknowledged that could be lost"
+        );
         let lost = namespace.wait_group_condition(ENGINE, "QuorumLost", SEEN)?;
         println!("lost: {}", message(&lost, "QuorumLost")?);
         namespace.wait_engine(ENGINE, "QuorumLost", "True", SEEN)?;
@@ -56,7 +60,7 @@ fn all_pods_on_ephemeral_disks_at_once_are_a_loss_that_a_person_accepts() -> Res
         ensure!(genesis["ancestors"][0]["fork"].is_null(), "nothing was left: {genesis}");
         let agents = namespace.wait_agents(ENGINE, VOTERS, WHOLE)?;
         let history = posts(&service, "after", 20);
-        ensure!(history.count(Fate::Acknowledged) == 20, "some posts were not answered: {history:?}");
+        ensure!(history.count(ClientResult::Acknowledged) == 20, "some posts were not answered: {history:?}");
         judge(namespace, &agents, &history)?;
         // The word that is still there says nothing of this life.
         kill(namespace, &pods(namespace)?)?;
@@ -68,7 +72,7 @@ fn all_pods_on_ephemeral_disks_at_once_are_a_loss_that_a_person_accepts() -> Res
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn the_pod_that_is_left_goes_on_with_all_that_it_has() -> Result<()> {
-    Bed::of_test()?.in_namespace("survivor", |namespace| {
+    TestCluster::of_test()?.in_namespace("survivor", |namespace| {
         let service = start(namespace)?;
         let leader = leader(namespace)?.pod;
         let mut victims = pods(namespace)?;
@@ -85,7 +89,7 @@ fn the_pod_that_is_left_goes_on_with_all_that_it_has() -> Result<()> {
         let lost = namespace.wait_group_condition(ENGINE, "QuorumLost", SEEN)?;
         println!("lost: {}", message(&lost, "QuorumLost")?);
         let held = tokens(&Agent::of_pod(&namespace.get_json("pod", &survivor)?)?)?;
-        println!("{} of {} acknowledged are held", held.len(), history.count(Fate::Acknowledged));
+        println!("{} of {} acknowledged are held", held.len(), history.count(ClientResult::Acknowledged));
         ensure!(held.len() >= 40, "the survivor followed");
         annotate(namespace, &incarnation(&lost)?)?;
         whole(namespace, VOTERS, &victims.into_iter().collect())?;
@@ -95,7 +99,7 @@ fn the_pod_that_is_left_goes_on_with_all_that_it_has() -> Result<()> {
         );
         let agents = namespace.wait_agents(ENGINE, VOTERS, WHOLE)?;
         let after = posts(&service, "after", 20);
-        ensure!(after.count(Fate::Acknowledged) == 20, "some posts were not answered: {after:?}");
+        ensure!(after.count(ClientResult::Acknowledged) == 20, "some posts were not answered: {after:?}");
         history.lost_beyond(&held);
         history.append(after);
         judge(namespace, &agents, &history)?;
@@ -108,7 +112,7 @@ fn the_pod_that_is_left_goes_on_with_all_that_it_has() -> Result<()> {
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn with_volumes_all_pods_at_once_come_back_whole() -> Result<()> {
-    Bed::of_test()?.in_namespace("kept", |namespace| {
+    TestCluster::of_test()?.in_namespace("kept", |namespace| {
         let service = start_kept(namespace)?;
         let group = namespace.get_json("consensusgroup", ENGINE)?;
         ensure!(
@@ -135,7 +139,7 @@ fn with_volumes_all_pods_at_once_come_back_whole() -> Result<()> {
         let agents = namespace.wait_agents(ENGINE, VOTERS, WHOLE)?;
         whole(namespace, VOTERS, &BTreeSet::new())?;
         let after = posts(&service, "after", 5);
-        ensure!(after.count(Fate::Acknowledged) == 5, "some posts were not answered: {after:?}");
+        ensure!(after.count(ClientResult::Acknowledged) == 5, "some posts were not answered: {after:?}");
         history.append(after);
         judge(namespace, &agents, &history)?;
         let group = namespace.get_json("consensusgroup", ENGINE)?;
@@ -151,7 +155,7 @@ fn with_volumes_all_pods_at_once_come_back_whole() -> Result<()> {
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn with_volumes_a_restart_takes_no_vote_and_any_two_disks_go_on() -> Result<()> {
-    Bed::of_test()?.in_namespace("votes", |namespace| {
+    TestCluster::of_test()?.in_namespace("votes", |namespace| {
         let service = start_kept(namespace)?;
         let group = namespace.get_json("consensusgroup", ENGINE)?;
         let (members, life) = (ids(&group), incarnation(&group)?);
@@ -193,7 +197,7 @@ fn with_volumes_a_restart_takes_no_vote_and_any_two_disks_go_on() -> Result<()> 
 /// A group of three whose sidecars have a volume each; gives a client of its Service.
 fn start_kept(namespace: &Namespace) -> Result<Client> {
     namespace.apply(&manifests::group(ENGINE, VOTERS).to_string())?;
-    let mut engine = manifests::grouped_counter_engine(namespace.bed(), ENGINE);
+    let mut engine = manifests::grouped_counter_engine(namespace.cluster(), ENGINE);
     engine["spec"]["sidecar"] = json!({"volume": {"name": VOLUME}});
     namespace.apply(&engine.to_string())?;
     namespace.apply(&manifests::kept_counters(ENGINE, VOTERS, VOLUME).to_string())?;
@@ -229,7 +233,7 @@ fn open_volumes(namespace: &Namespace) -> Result<()> {
             claims.iter().filter_map(|claim| claim["spec"]["volumeName"].as_str().map(str::to_owned));
         Ok(Some(volumes.collect::<Vec<_>>()).filter(|volumes| volumes.len() == VOTERS))
     })?;
-    volumes.iter().try_for_each(|volume| namespace.bed().open_volume(volume))
+    volumes.iter().try_for_each(|volume| namespace.cluster().open_volume(volume))
 }
 
 fn pods(namespace: &Namespace) -> Result<Vec<String>> {
@@ -266,7 +270,7 @@ fn stands_still(namespace: &Namespace, life: &str) -> Result<()> {
     let group = namespace.wait_group_condition(ENGINE, "QuorumLost", SEEN)?;
     ensure!(incarnation(&group)? == life, "another one has begun: {}", group["status"]["genesis"]);
     let ready = namespace.list_json("pods", &format!("{}={ENGINE}", manifests::ENGINE_LABEL))?;
-    let ready = ready.iter().filter(|pod| decree_e2e::agents::is_serving(pod)).count();
+    let ready = ready.iter().filter(|pod| decree_e2e::fixtures::agents::is_serving(pod)).count();
     ensure!(ready == 0, "{ready} pods are ready");
     Ok(())
 }

@@ -16,10 +16,12 @@ use std::net::TcpStream;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, anyhow, ensure};
-use decree_e2e::agents::Agent;
 use decree_e2e::client::{Client, Request};
-use decree_e2e::usage::most_resident_kib;
-use decree_e2e::{Bed, Image, Namespace, images, install, manifests};
+use decree_e2e::cluster::images;
+use decree_e2e::fixtures::agents::Agent;
+use decree_e2e::fixtures::manifests;
+use decree_e2e::util::usage::most_resident_kib;
+use decree_e2e::{Image, Namespace, TestCluster, install};
 use decree_wire::pod::{CONTAINER, port};
 use serde_json::json;
 
@@ -45,13 +47,13 @@ const SLACK_KIB: u64 = 48 << 10;
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn clocks_strangers_and_garbage_cost_a_group_nothing() -> Result<()> {
-    let bed = Bed::of_test()?;
-    let ahead = an_hour_ahead(&bed)?;
-    images::load(&bed, &ahead)?;
-    bed.in_namespace("odd", |namespace| {
+    let cluster = TestCluster::of_test()?;
+    let ahead = an_hour_ahead(&cluster)?;
+    images::load(&cluster, &ahead)?;
+    cluster.in_namespace("odd", |namespace| {
         for manifest in [
             manifests::group(OTHER, 1),
-            manifests::grouped_counter_engine(&bed, OTHER),
+            manifests::grouped_counter_engine(&cluster, OTHER),
             manifests::counters(OTHER, 1),
         ] {
             namespace.apply(&manifest.to_string())?;
@@ -79,9 +81,9 @@ fn clocks_strangers_and_garbage_cost_a_group_nothing() -> Result<()> {
 }
 
 /// The sidecar's image, in which it is an hour later.
-fn an_hour_ahead(bed: &Bed) -> Result<Image> {
+fn an_hour_ahead(cluster: &TestCluster) -> Result<Image> {
     let library = fs::read(FAKETIME).with_context(|| format!("read {FAKETIME}"))?;
-    let image = install::sidecar_image(bed, "sidecar-ahead")?.with_file("libfaketime.so.1", library);
+    let image = install::sidecar_image(cluster, "sidecar-ahead")?.with_file("libfaketime.so.1", library);
     // The clock on the wall alone: how long something takes is the same for all.
     let image = image.with_environment("FAKETIME_DONT_FAKE_MONOTONIC", "1");
     Ok(image.with_environment("FAKETIME", "+1h").with_environment("LD_PRELOAD", "/libfaketime.so.1"))
@@ -148,7 +150,7 @@ fn garbage() -> usize {
 /// Half of it is no TLS at all. The other half begins a handshake, with a first message that is as long as one may be.
 fn takes_garbage(namespace: &Namespace, member: &Agent) -> Result<()> {
     let pod = namespace.get_json("pod", &member.pod)?;
-    let sidecar = namespace.bed().container_process(&pod, CONTAINER)?.id();
+    let sidecar = namespace.cluster().container_process(&pod, CONTAINER)?.id();
     let before = most_resident_kib(sidecar)?;
     let mut handshake = vec![0; 5 + (16 << 10)];
     handshake[..9].copy_from_slice(&[22, 3, 1, 0x40, 0, 1, 0, 0xff, 0xff]);

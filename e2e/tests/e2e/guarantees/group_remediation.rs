@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use decree_e2e::client::Client;
-use decree_e2e::history::Fate;
-use decree_e2e::{Bed, Namespace, manifests};
+use decree_e2e::client::history::ClientResult;
+use decree_e2e::fixtures::manifests;
+use decree_e2e::{Namespace, TestCluster};
 use serde_json::Value;
 
 use super::group::{ENGINE, VOTERS, WHOLE, judge, leader, posts, whole};
@@ -20,11 +21,11 @@ const LEADERS: usize = 3;
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn a_leader_hands_over_before_its_eviction_and_all_at_once_are_evicted_one_by_one() -> Result<()> {
-    Bed::of_test()?.in_namespace("heir", |namespace| {
+    TestCluster::of_test()?.in_namespace("heir", |namespace| {
         // What the application writes outlives its container: where that ends by itself, only a new pod helps.
         let service = start(namespace, &manifests::counters_on_disk(ENGINE, VOTERS))?;
         let history = posts(&service, "before", 20);
-        ensure!(history.count(Fate::Acknowledged) == 20, "some posts were not answered: {history:?}");
+        ensure!(history.count(ClientResult::Acknowledged) == 20, "some posts were not answered: {history:?}");
         for agent in namespace.wait_agents(ENGINE, VOTERS, WHOLE)? {
             agent.read_after_barrier("/count")?;
         }
@@ -47,7 +48,7 @@ fn a_leader_hands_over_before_its_eviction_and_all_at_once_are_evicted_one_by_on
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn pods_with_other_timings_are_named_and_peers_are_told_to_refuse_one_that_was_deleted() -> Result<()> {
-    Bed::of_test()?.in_namespace("gone", |namespace| {
+    TestCluster::of_test()?.in_namespace("gone", |namespace| {
         start(namespace, &manifests::counters(ENGINE, VOTERS))?;
         let pods = namespace.list_json("pods", &format!("app={ENGINE}"))?;
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
@@ -101,7 +102,7 @@ pub(super) fn gone(namespace: &Namespace) -> Result<Vec<String>> {
 
 fn start(namespace: &Namespace, pods: &Value) -> Result<Client> {
     namespace.apply(&manifests::group(ENGINE, VOTERS).to_string())?;
-    namespace.apply(&manifests::grouped_counter_engine(namespace.bed(), ENGINE).to_string())?;
+    namespace.apply(&manifests::grouped_counter_engine(namespace.cluster(), ENGINE).to_string())?;
     namespace.apply(&pods.to_string())?;
     namespace.wait_agents(ENGINE, VOTERS, WHOLE)?;
     whole(namespace, VOTERS, &BTreeSet::new())?;

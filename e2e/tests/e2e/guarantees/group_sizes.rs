@@ -4,10 +4,11 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use decree_e2e::agents::{Agent, status_of};
+use decree_e2e::client::history::ClientResult;
 use decree_e2e::client::{Client, Request};
-use decree_e2e::history::Fate;
-use decree_e2e::{Bed, Namespace, manifests};
+use decree_e2e::fixtures::agents::{Agent, status_of};
+use decree_e2e::fixtures::manifests;
+use decree_e2e::{Namespace, TestCluster};
 use serde_json::{Value, json};
 
 const ENGINE: &str = "tally";
@@ -20,7 +21,7 @@ const POSTS: usize = 20;
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn a_stateful_set_starts_and_restarts_in_its_order() -> Result<()> {
-    Bed::of_test()?.in_namespace("ordered", |namespace| {
+    TestCluster::of_test()?.in_namespace("ordered", |namespace| {
         let mut pods = manifests::counters(ENGINE, VOTERS);
         pods["kind"] = json!("StatefulSet");
         pods["spec"]["serviceName"] = json!(ENGINE);
@@ -46,7 +47,7 @@ fn a_stateful_set_starts_and_restarts_in_its_order() -> Result<()> {
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn an_autoscaler_wants_five_three_one_and_three_again() -> Result<()> {
-    Bed::of_test()?.in_namespace("sizes", |namespace| {
+    TestCluster::of_test()?.in_namespace("sizes", |namespace| {
         let service = start(namespace, &manifests::counters(ENGINE, VOTERS))?;
         let mut posted = Vec::new();
         for pods in [5, VOTERS, 1, VOTERS] {
@@ -87,7 +88,7 @@ fn autoscaler(pods: usize) -> Value {
 /// Engine, group and pods, once as many vote as shall; gives a client of the engine's Service.
 fn start(namespace: &Namespace, pods: &Value) -> Result<Client> {
     let (group, engine) =
-        (manifests::group(ENGINE, VOTERS), manifests::grouped_counter_engine(namespace.bed(), ENGINE));
+        (manifests::group(ENGINE, VOTERS), manifests::grouped_counter_engine(namespace.cluster(), ENGINE));
     for manifest in [&group, &engine, pods] {
         namespace.apply(&manifest.to_string())?;
     }
@@ -106,7 +107,7 @@ fn post(service: &Client, posted: &mut Vec<String>) -> Result<()> {
         let request =
             Request { method, path, id: Some(token.clone()), body: token.clone(), ..Request::default() };
         let outcome = service.send_until_answered(&request, LIMIT);
-        ensure!(outcome.fate() == Fate::Acknowledged, "{token}: {:?}", outcome.last);
+        ensure!(outcome.fate() == ClientResult::Acknowledged, "{token}: {:?}", outcome.last);
         posted.push(token);
     }
     Ok(())

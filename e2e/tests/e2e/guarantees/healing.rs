@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use decree_e2e::agents::status_of;
-use decree_e2e::{Bed, manifests};
+use decree_e2e::TestCluster;
+use decree_e2e::fixtures::agents::status_of;
+use decree_e2e::fixtures::manifests;
 use serde_json::{Value, json};
 
 const ENGINE: &str = "ledger";
@@ -13,8 +14,8 @@ const LIMIT: Duration = Duration::from_secs(60);
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn an_unreachable_kafka_is_named_and_heals() -> Result<()> {
-    Bed::of_test()?.in_namespace("unreachable", |namespace| {
-        let right = manifests::recorder_engine(namespace.bed(), ENGINE);
+    TestCluster::of_test()?.in_namespace("unreachable", |namespace| {
+        let right = manifests::recorder_engine(namespace.cluster(), ENGINE);
         let mut wrong = right.clone();
         // A broker's host, and a port where nobody listens.
         wrong["spec"]["kafka"]["bootstrapServers"] = json!(["10.77.0.11:9999"]);
@@ -35,13 +36,13 @@ fn an_unreachable_kafka_is_named_and_heals() -> Result<()> {
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn a_topic_with_two_partitions_is_named_and_heals() -> Result<()> {
-    Bed::of_test()?.in_namespace("conflict", |namespace| {
+    TestCluster::of_test()?.in_namespace("conflict", |namespace| {
         let topic = format!("decree.{}.{ENGINE}", namespace.name());
         let topics = |arguments: &[&str]| {
-            namespace.bed().kafka_tool("kafka-topics", &[arguments, &["--topic", &topic]].concat(), None)
+            namespace.cluster().kafka_tool("kafka-topics", &[arguments, &["--topic", &topic]].concat(), None)
         };
         topics(&["--create", "--partitions", "2", "--replication-factor", "3"])?;
-        namespace.apply(&manifests::recorder_engine(namespace.bed(), ENGINE).to_string())?;
+        namespace.apply(&manifests::recorder_engine(namespace.cluster(), ENGINE).to_string())?;
         let condition = namespace.wait_engine_reason(ENGINE, "TopicConflict", LIMIT)?;
         println!("{condition}");
         ensure!(said(&condition).contains("partition"), "partitions are not named: {condition}");
@@ -60,13 +61,13 @@ fn a_topic_with_two_partitions_is_named_and_heals() -> Result<()> {
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn a_topics_settings_are_put_back() -> Result<()> {
-    Bed::of_test()?.in_namespace("drift", |namespace| {
-        namespace.apply(&manifests::recorder_engine(namespace.bed(), ENGINE).to_string())?;
+    TestCluster::of_test()?.in_namespace("drift", |namespace| {
+        namespace.apply(&manifests::recorder_engine(namespace.cluster(), ENGINE).to_string())?;
         namespace.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
         let topic = format!("decree.{}.{ENGINE}", namespace.name());
         let configs = |arguments: &[&str]| {
             let about = ["--entity-type", "topics", "--entity-name", topic.as_str()];
-            namespace.bed().kafka_tool("kafka-configs", &[arguments, &about].concat(), None)
+            namespace.cluster().kafka_tool("kafka-configs", &[arguments, &about].concat(), None)
         };
         configs(&["--alter", "--add-config", "retention.ms=60000"])?;
         // Nobody has the operator look: it does so by itself.

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
-use decree_e2e::agents::status_of;
-use decree_e2e::{Bed, manifests};
+use decree_e2e::TestCluster;
+use decree_e2e::fixtures::agents::status_of;
+use decree_e2e::fixtures::manifests;
 
 const ENGINE: &str = "batch";
 const COMMANDS: usize = 3;
@@ -12,12 +13,12 @@ const COMMANDS: usize = 3;
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn a_job_completes() -> Result<()> {
-    Bed::of_test()?.in_namespace("jobs", |namespace| {
-        namespace.apply(&manifests::recorder_engine(namespace.bed(), ENGINE).to_string())?;
+    TestCluster::of_test()?.in_namespace("jobs", |namespace| {
+        namespace.apply(&manifests::recorder_engine(namespace.cluster(), ENGINE).to_string())?;
         namespace.wait_engine(ENGINE, "Ready", "True", Duration::from_secs(60))?;
         let topic = format!("decree.{}.{ENGINE}", namespace.name());
         let lines: String = (0..COMMANDS).map(|number| format!("{{\"number\":{number}}}\n")).collect();
-        namespace.bed().kafka_tool("kafka-console-producer", &["--topic", &topic], Some(&lines))?;
+        namespace.cluster().kafka_tool("kafka-console-producer", &["--topic", &topic], Some(&lines))?;
 
         namespace.apply(&manifests::recorder_job(ENGINE, COMMANDS).to_string())?;
         let job = namespace.wait("the Job to complete", Duration::from_secs(120), || {

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use decree_e2e::client::Request;
-use decree_e2e::{Bed, Namespace, manifests};
+use decree_e2e::fixtures::manifests;
+use decree_e2e::{Namespace, TestCluster};
 use decree_wire::pod::port;
 use serde_json::Value;
 
@@ -16,8 +17,8 @@ const HELD: usize = 5;
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn plain_kafka_clients_take_part() -> Result<()> {
-    Bed::of_test()?.in_namespace("kafka", |namespace| {
-        namespace.apply(&manifests::recorder_engine(namespace.bed(), ENGINE).to_string())?;
+    TestCluster::of_test()?.in_namespace("kafka", |namespace| {
+        namespace.apply(&manifests::recorder_engine(namespace.cluster(), ENGINE).to_string())?;
         namespace.apply(&manifests::recorders(ENGINE, 1, &[]).to_string())?;
         let agents = namespace.wait_agents(ENGINE, 1, Duration::from_secs(120))?;
         let agent = &agents[0];
@@ -78,7 +79,7 @@ fn lag_is_seen(namespace: &Namespace, topic: &str, pod: &str) -> Result<()> {
 
 fn produce(namespace: &Namespace, topic: &str, lines: &[String]) -> Result<()> {
     let input = lines.join("\n") + "\n";
-    namespace.bed().kafka_tool("kafka-console-producer", &["--topic", topic], Some(&input)).map(drop)
+    namespace.cluster().kafka_tool("kafka-console-producer", &["--topic", topic], Some(&input)).map(drop)
 }
 
 fn consume(namespace: &Namespace, topic: &str, position: &str) -> Result<String> {
@@ -90,13 +91,13 @@ fn consume(namespace: &Namespace, topic: &str, position: &str) -> Result<String>
         ["--timeout-ms", "20000"],
         ["--property", "print.headers=true"],
     ];
-    namespace.bed().kafka_tool("kafka-console-consumer", arguments.as_flattened(), None)
+    namespace.cluster().kafka_tool("kafka-console-consumer", arguments.as_flattened(), None)
 }
 
 /// The column LAG of the one partition.
 fn lag(namespace: &Namespace, group: &str) -> Result<u64> {
     let table =
-        namespace.bed().kafka_tool("kafka-consumer-groups", &["--describe", "--group", group], None)?;
+        namespace.cluster().kafka_tool("kafka-consumer-groups", &["--describe", "--group", group], None)?;
     let mut rows = table.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
     let header =
         rows.find(|row| row.contains(&"LAG")).with_context(|| format!("find a table in {table:?}"))?;

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use decree_e2e::client::history::{Change, ClientResult, Found, History};
 use decree_e2e::client::{Client, Request};
-use decree_e2e::dice::Dice;
-use decree_e2e::history::{Change, Fate, Found, History};
+use decree_e2e::util::random::SeededRng;
 use serde_json::{Value, json};
 
 /// A client repeats a request for so long before it gives it up.
@@ -21,7 +21,7 @@ pub(crate) fn prepare(service: &Client) -> Result<()> {
     for (path, body) in [("/v1/data/tokens", "[]"), ("/v1/policies/decide", POLICY)] {
         let request = put(path, body, "prepare");
         let outcome = service.send_until_answered(&request, LIMIT);
-        ensure!(outcome.fate() == Fate::Acknowledged, "PUT {path}: {:?}", outcome.last);
+        ensure!(outcome.fate() == ClientResult::Acknowledged, "PUT {path}: {:?}", outcome.last);
     }
     Ok(())
 }
@@ -31,7 +31,7 @@ pub(crate) fn prepare(service: &Client) -> Result<()> {
 pub(crate) struct Writer {
     pub(crate) name: String,
     service: Client,
-    dice: Dice,
+    dice: SeededRng,
     sent: usize,
     pub(crate) history: History,
     /// Requests that had to be sent more than once.
@@ -43,7 +43,7 @@ impl Writer {
         Self {
             name: format!("c{number}"),
             service: service.clone(),
-            dice: Dice::new(seed.wrapping_add(number as u64)),
+            dice: SeededRng::new(seed.wrapping_add(number as u64)),
             sent: 0,
             history: History::default(),
             repeated: 0,
@@ -109,7 +109,7 @@ impl Writer {
         let fate = outcome.fate();
         // What is not there can't be removed or replaced, but there is always a place for a token.
         let is_token = matches!(change, Change::Append { .. });
-        if fate == Fate::Unknown || (fate == Fate::Refused && is_token) {
+        if fate == ClientResult::Unknown || (fate == ClientResult::Refused && is_token) {
             eprintln!("{} {:?} after {} attempts: {:?}", self.name, request, outcome.attempts, outcome.last);
         }
         self.history.record(change, fate);

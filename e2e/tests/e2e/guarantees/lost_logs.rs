@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use decree_e2e::agents::Agent;
-use decree_e2e::fold::{self, Fold};
-use decree_e2e::{Bed, Namespace, manifests};
+use decree_e2e::checkers::fold::{self, Fold};
+use decree_e2e::fixtures::agents::Agent;
+use decree_e2e::fixtures::manifests;
+use decree_e2e::{Namespace, TestCluster};
 use decree_wire::pod::CONTAINER;
 use serde_json::{Value, json};
 
@@ -20,7 +21,7 @@ const STRANGE: usize = 40;
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn a_deleted_topic_is_called_lost_and_not_made_again() -> Result<()> {
-    Bed::of_test()?.in_namespace("lost", |namespace| {
+    TestCluster::of_test()?.in_namespace("lost", |namespace| {
         let (log, agents) = start(namespace)?;
         log.delete()?;
         let condition = namespace.wait_engine_reason(ENGINE, "LogLost", NAMED)?;
@@ -57,7 +58,7 @@ fn give_up(namespace: &Namespace, log: &Log<'_>, before: &[Agent], there: usize)
         Ok(Some(agents))
     })?;
     log.produce("new", BEFORE)?;
-    let fold = Fold::of_topic(log.bed, &log.topic)?;
+    let fold = Fold::of_topic(log.cluster, &log.topic)?;
     fresh.iter().try_for_each(|agent| {
         agent.wait_recorded(there + BEFORE, LIMIT)?;
         fold.ensure_recorded(agent)
@@ -67,7 +68,7 @@ fn give_up(namespace: &Namespace, log: &Log<'_>, before: &[Agent], there: usize)
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn a_topic_made_again_is_not_followed() -> Result<()> {
-    Bed::of_test()?.in_namespace("replaced", |namespace| {
+    TestCluster::of_test()?.in_namespace("replaced", |namespace| {
         let (log, agents) = start(namespace)?;
         log.delete()?;
         log.create()?;
@@ -96,7 +97,7 @@ fn a_topic_made_again_is_not_followed() -> Result<()> {
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn a_log_trimmed_past_an_agent_halts_that_agent_alone() -> Result<()> {
-    Bed::of_test()?.in_namespace("trimmed", |namespace| {
+    TestCluster::of_test()?.in_namespace("trimmed", |namespace| {
         let (log, agents) = start(namespace)?;
         let (behind, ahead) = (&agents[0], &agents[1]);
         let stopped = namespace.stop_container(&behind.pod, CONTAINER)?;
@@ -135,18 +136,18 @@ fn a_log_trimmed_past_an_agent_halts_that_agent_alone() -> Result<()> {
 
 /// An engine with two recorders that have applied the first commands.
 fn start(namespace: &Namespace) -> Result<(Log<'_>, Vec<Agent>)> {
-    namespace.apply(&manifests::recorder_engine(namespace.bed(), ENGINE).to_string())?;
+    namespace.apply(&manifests::recorder_engine(namespace.cluster(), ENGINE).to_string())?;
     namespace.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
     namespace.apply(&manifests::recorders(ENGINE, 2, &[]).to_string())?;
     let agents = namespace.wait_agents(ENGINE, 2, Duration::from_secs(120))?;
     let mut log = Log {
-        bed: namespace.bed(),
+        cluster: namespace.cluster(),
         topic: format!("decree.{}.{ENGINE}", namespace.name()),
         commands: Vec::new(),
     };
     log.produce("before", BEFORE)?;
     agents.iter().try_for_each(|agent| agent.wait_recorded(BEFORE, LIMIT).map(drop))?;
-    let fold = Fold::of_topic(log.bed, &log.topic)?;
+    let fold = Fold::of_topic(log.cluster, &log.topic)?;
     agents.iter().try_for_each(|agent| fold.ensure_recorded(agent))?;
     log.commands = fold.commands.into_iter().map(|command| command.body).collect();
     Ok((log, agents))
@@ -154,7 +155,7 @@ fn start(namespace: &Namespace) -> Result<(Log<'_>, Vec<Agent>)> {
 
 /// The engine's topic as one with every right would treat it.
 struct Log<'a> {
-    bed: &'a Bed,
+    cluster: &'a TestCluster,
     topic: String,
     /// What it held before it vanished.
     commands: Vec<String>,
@@ -162,7 +163,7 @@ struct Log<'a> {
 
 impl Log<'_> {
     fn topics(&self, arguments: &[&str]) -> Result<String> {
-        self.bed.kafka_tool("kafka-topics", &[arguments, &["--topic", &self.topic]].concat(), None)
+        self.cluster.kafka_tool("kafka-topics", &[arguments, &["--topic", &self.topic]].concat(), None)
     }
 
     fn delete(&self) -> Result<()> {
@@ -174,18 +175,18 @@ impl Log<'_> {
     }
 
     fn exists(&self) -> Result<bool> {
-        let all = self.bed.kafka_tool("kafka-topics", &["--list"], None)?;
+        let all = self.cluster.kafka_tool("kafka-topics", &["--list"], None)?;
         Ok(all.lines().any(|line| line == self.topic))
     }
 
     fn produce(&self, what: &str, count: usize) -> Result<()> {
         let lines: String =
             (0..count).map(|number| format!("{}\n", json!({"what": what, "number": number}))).collect();
-        self.bed.kafka_tool("kafka-console-producer", &["--topic", &self.topic], Some(&lines)).map(drop)
+        self.cluster.kafka_tool("kafka-console-producer", &["--topic", &self.topic], Some(&lines)).map(drop)
     }
 
     fn end(&self) -> Result<u64> {
-        fold::offset(self.bed, &self.topic, "latest")
+        fold::offset(self.cluster, &self.topic, "latest")
     }
 
     /// Drops everything before an offset.
@@ -197,8 +198,8 @@ impl Log<'_> {
         });
         std::fs::write(file.path(), wanted.to_string())?;
         let path = file.path().display().to_string();
-        self.bed.kafka_tool("kafka-delete-records", &["--offset-json-file", &path], None)?;
-        let earliest = fold::offset(self.bed, &self.topic, "earliest")?;
+        self.cluster.kafka_tool("kafka-delete-records", &["--offset-json-file", &path], None)?;
+        let earliest = fold::offset(self.cluster, &self.topic, "earliest")?;
         ensure!(earliest == offset, "the log begins at {earliest} after a trim to {offset}");
         Ok(())
     }

@@ -5,10 +5,11 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use decree_e2e::agents::{Agent, status_of};
+use decree_e2e::checkers::fold::Fold;
 use decree_e2e::client::{Client, Reply, Request};
-use decree_e2e::fold::Fold;
-use decree_e2e::{Bed, Namespace, manifests};
+use decree_e2e::fixtures::agents::{Agent, status_of};
+use decree_e2e::fixtures::manifests;
+use decree_e2e::{Namespace, TestCluster};
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 
@@ -25,7 +26,7 @@ const BEHIND: usize = 5;
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn a_command_that_kills_halts_all_at_its_position() -> Result<()> {
-    Bed::of_test()?.in_namespace("poison", |namespace| {
+    TestCluster::of_test()?.in_namespace("poison", |namespace| {
         let service = counters(namespace)?;
         for number in 0..BEFORE {
             acknowledged(&service, &increment(&format!("before-{number}")))?;
@@ -39,7 +40,7 @@ fn a_command_that_kills_halts_all_at_its_position() -> Result<()> {
             // The one who asks is told that nobody can say, and that repeating it is safe.
             let asked = scope.spawn(|| patient.send(&deadly));
             namespace.wait("the deadly command in the log", LIMIT, || {
-                Ok((Fold::of_topic(namespace.bed(), &topic)?.times("deadly") == 1).then_some(()))
+                Ok((Fold::of_topic(namespace.cluster(), &topic)?.times("deadly") == 1).then_some(()))
             })?;
             produce_behind(namespace, &topic)?;
             let reply = asked.join().map_err(|_| anyhow!("a client panicked"))?;
@@ -49,7 +50,7 @@ fn a_command_that_kills_halts_all_at_its_position() -> Result<()> {
         let (pods, last) = wait_all_died(namespace, ATTEMPTS)?;
         ensure_said_soon(&condition, seen, last)?;
 
-        let fold = Fold::of_topic(namespace.bed(), &topic)?;
+        let fold = Fold::of_topic(namespace.cluster(), &topic)?;
         let position = position_of(&fold, "deadly")?;
         ensure!(condition.contains(&format!("position {position} ")), "the position {position} is not named");
         for pod in &pods {
@@ -130,7 +131,7 @@ fn a_command_that_kills_one_pod_after_the_other_halts_all() -> Result<()> {
     const PODS: u64 = 2;
     /// Longer than an owner's pods are left alone after the first evictions.
     const QUIET: Duration = Duration::from_secs(30);
-    Bed::of_test()?.in_namespace("deadly", |namespace| {
+    TestCluster::of_test()?.in_namespace("deadly", |namespace| {
         let service = agents(namespace, PODS, &manifests::counters_on_disk(ENGINE, AGENTS))?;
         for number in 0..BEFORE {
             acknowledged(&service, &increment(&format!("before-{number}")))?;
@@ -147,7 +148,7 @@ fn a_command_that_kills_one_pod_after_the_other_halts_all() -> Result<()> {
         })?;
         let (_, died) = wait_all_died(namespace, 1)?;
         ensure_said_soon(&condition, seen, died)?;
-        let position = position_of(&Fold::of_topic(namespace.bed(), &topic)?, "deadly")?;
+        let position = position_of(&Fold::of_topic(namespace.cluster(), &topic)?, "deadly")?;
         ensure!(condition.contains(&format!("position {position} ")), "the position {position} is not named");
 
         let uids = || -> Result<Vec<String>> {
@@ -172,7 +173,7 @@ fn a_command_that_kills_one_pod_after_the_other_halts_all() -> Result<()> {
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn a_500_halts_nobody() -> Result<()> {
-    Bed::of_test()?.in_namespace("failing", |namespace| {
+    TestCluster::of_test()?.in_namespace("failing", |namespace| {
         let service = counters(namespace)?;
         for number in 0..2 * ATTEMPTS {
             let request = post("/fail", &format!("failing-{number}"));
@@ -199,7 +200,7 @@ fn counters(namespace: &Namespace) -> Result<Client> {
 }
 
 fn agents(namespace: &Namespace, attempts: u64, deployment: &Value) -> Result<Client> {
-    let mut engine = manifests::counter_engine(namespace.bed(), ENGINE);
+    let mut engine = manifests::counter_engine(namespace.cluster(), ENGINE);
     engine["spec"]["agents"][0]["app"]["maxAttempts"] = json!(attempts);
     namespace.apply(&engine.to_string())?;
     namespace.apply(&deployment.to_string())?;
@@ -247,7 +248,7 @@ fn produce_behind(namespace: &Namespace, topic: &str) -> Result<()> {
         })
         .collect();
     let arguments = ["--topic", topic, "--property", "parse.headers=true"];
-    namespace.bed().kafka_tool("kafka-console-producer", &arguments, Some(&lines)).map(drop)
+    namespace.cluster().kafka_tool("kafka-console-producer", &arguments, Some(&lines)).map(drop)
 }
 
 /// The moment at which the engine was seen to say so of all agents, and its words.

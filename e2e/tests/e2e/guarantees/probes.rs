@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use decree_e2e::agents::ensure_once_and_alike;
 use decree_e2e::client::{Client, Request};
-use decree_e2e::{Bed, Namespace, manifests};
+use decree_e2e::fixtures::agents::ensure_once_and_alike;
+use decree_e2e::fixtures::manifests;
+use decree_e2e::{Namespace, TestCluster};
 use decree_wire::pod::{CONTAINER, port};
 use serde_json::{Value, json};
 
@@ -18,8 +19,8 @@ const LIMIT: Duration = Duration::from_secs(60);
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn a_users_own_service_with_a_named_port_leads_through_the_sidecar() -> Result<()> {
-    Bed::of_test()?.in_namespace("named", |namespace| {
-        namespace.apply(&manifests::opa_engine(namespace.bed(), ENGINE).to_string())?;
+    TestCluster::of_test()?.in_namespace("named", |namespace| {
+        namespace.apply(&manifests::opa_engine(namespace.cluster(), ENGINE).to_string())?;
         let mut opa = manifests::opa(ENGINE, 3);
         let container = &mut opa["spec"]["template"]["spec"]["containers"][0];
         let health = json!({"httpGet": {"path": "/health", "port": "http"}, "timeoutSeconds": 10});
@@ -60,8 +61,8 @@ fn a_users_own_service_with_a_named_port_leads_through_the_sidecar() -> Result<(
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn a_liveness_check_that_fails_restarts_the_application_and_the_log_rebuilds_it() -> Result<()> {
-    Bed::of_test()?.in_namespace("liveness", |namespace| {
-        namespace.apply(&manifests::replicated_recorder_engine(namespace.bed(), ENGINE).to_string())?;
+    TestCluster::of_test()?.in_namespace("liveness", |namespace| {
+        namespace.apply(&manifests::replicated_recorder_engine(namespace.cluster(), ENGINE).to_string())?;
         let mut recorders = manifests::recorders(ENGINE, 2, &[]);
         recorders["spec"]["template"]["spec"]["containers"][0]["livenessProbe"] = json!({
             "httpGet": {"path": "/livez", "port": "http"},

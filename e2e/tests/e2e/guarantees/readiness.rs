@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
-use decree_e2e::agents::Agent;
-use decree_e2e::namespace::is_ready;
-use decree_e2e::{Bed, manifests};
+use decree_e2e::TestCluster;
+use decree_e2e::fixtures::agents::Agent;
+use decree_e2e::fixtures::manifests;
+use decree_e2e::fixtures::namespace::is_ready;
 use serde_json::json;
 
 const ENGINE: &str = "ledger";
@@ -14,12 +15,12 @@ const COMMANDS: usize = 2000;
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn ready_only_when_caught_up() -> Result<()> {
-    Bed::of_test()?.in_namespace("readiness", |namespace| {
-        namespace.apply(&manifests::recorder_engine(namespace.bed(), ENGINE).to_string())?;
+    TestCluster::of_test()?.in_namespace("readiness", |namespace| {
+        namespace.apply(&manifests::recorder_engine(namespace.cluster(), ENGINE).to_string())?;
         namespace.wait_engine(ENGINE, "Ready", "True", Duration::from_secs(60))?;
         let topic = format!("decree.{}.{ENGINE}", namespace.name());
         let lines: String = (0..COMMANDS).map(|number| format!("{{\"number\":{number}}}\n")).collect();
-        namespace.bed().kafka_tool("kafka-console-producer", &["--topic", &topic], Some(&lines))?;
+        namespace.cluster().kafka_tool("kafka-console-producer", &["--topic", &topic], Some(&lines))?;
 
         namespace.apply(&manifests::recorders(ENGINE, 1, &[("APPLY_DELAY_MS", "2")]).to_string())?;
         let (mut seen_behind, mut most) = (0, 0);
@@ -49,8 +50,8 @@ fn ready_only_when_caught_up() -> Result<()> {
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn a_wrong_port_is_explained_on_the_pod() -> Result<()> {
-    Bed::of_test()?.in_namespace("wrong-port", |namespace| {
-        let mut engine = manifests::recorder_engine(namespace.bed(), ENGINE);
+    TestCluster::of_test()?.in_namespace("wrong-port", |namespace| {
+        let mut engine = manifests::recorder_engine(namespace.cluster(), ENGINE);
         engine["spec"]["agents"][0]["app"]["port"] = json!(8099);
         namespace.apply(&engine.to_string())?;
         namespace.wait_engine(ENGINE, "Ready", "True", Duration::from_secs(60))?;

@@ -4,9 +4,10 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use decree_e2e::agents::status_of;
 use decree_e2e::client::{Client, Request};
-use decree_e2e::{Bed, Namespace, manifests};
+use decree_e2e::fixtures::agents::status_of;
+use decree_e2e::fixtures::manifests;
+use decree_e2e::{Namespace, TestCluster};
 use serde_json::{Value, json};
 
 const ENGINE: &str = "policy";
@@ -16,8 +17,8 @@ const START: Duration = Duration::from_secs(120);
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn one_budget_keeps_agents_from_being_evicted_at_once() -> Result<()> {
-    Bed::of_test()?.in_namespace("budget", |namespace| {
-        namespace.apply(&manifests::opa_engine(namespace.bed(), ENGINE).to_string())?;
+    TestCluster::of_test()?.in_namespace("budget", |namespace| {
+        namespace.apply(&manifests::opa_engine(namespace.cluster(), ENGINE).to_string())?;
         namespace.apply(&manifests::opa(ENGINE, 2).to_string())?;
         let agents = namespace.wait_agents(ENGINE, 2, START)?;
         let budget = format!("decree-{ENGINE}.opa");
@@ -68,8 +69,8 @@ fn one_budget_keeps_agents_from_being_evicted_at_once() -> Result<()> {
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn what_leads_around_the_log_or_is_outdated_is_named() -> Result<()> {
-    Bed::of_test()?.in_namespace("around", |namespace| {
-        let mut engine = manifests::opa_engine(namespace.bed(), ENGINE);
+    TestCluster::of_test()?.in_namespace("around", |namespace| {
+        let mut engine = manifests::opa_engine(namespace.cluster(), ENGINE);
         namespace.apply(&engine.to_string())?;
         namespace.apply(&manifests::opa(ENGINE, 1).to_string())?;
         let agents = namespace.wait_agents(ENGINE, 1, START)?;
@@ -120,9 +121,9 @@ fn what_leads_around_the_log_or_is_outdated_is_named() -> Result<()> {
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn pods_without_a_sidecar_are_found_and_replaced() -> Result<()> {
-    Bed::of_test()?.in_namespace("bare", |namespace| {
+    TestCluster::of_test()?.in_namespace("bare", |namespace| {
         let label = format!("{}={ENGINE}", manifests::ENGINE_LABEL);
-        namespace.apply(&manifests::recorder_engine(namespace.bed(), ENGINE).to_string())?;
+        namespace.apply(&manifests::recorder_engine(namespace.cluster(), ENGINE).to_string())?;
         namespace.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
         let mut deployment = manifests::recorders(ENGINE, 1, &[]);
         unlabelled(&mut deployment["spec"]["template"]);
@@ -165,8 +166,8 @@ fn pods_without_a_sidecar_are_found_and_replaced() -> Result<()> {
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn what_outlives_its_container_is_evicted_and_a_lone_pod_is_reported() -> Result<()> {
-    Bed::of_test()?.in_namespace("evicted", |namespace| {
-        namespace.apply(&manifests::counter_engine(namespace.bed(), ENGINE).to_string())?;
+    TestCluster::of_test()?.in_namespace("evicted", |namespace| {
+        namespace.apply(&manifests::counter_engine(namespace.cluster(), ENGINE).to_string())?;
         let deployment = manifests::counters_on_disk(ENGINE, 2);
         let mut lone = deployment["spec"]["template"].clone();
         lone["apiVersion"] = json!("v1");
@@ -179,7 +180,7 @@ fn what_outlives_its_container_is_evicted_and_a_lone_pod_is_reported() -> Result
         let owned: Vec<&str> =
             agents.iter().map(|agent| agent.pod.as_str()).filter(|pod| *pod != "lone").collect();
         let group = |pod: &str| format!("decree.{}.{ENGINE}.{pod}", namespace.name());
-        let groups = || namespace.bed().kafka_tool("kafka-consumer-groups", &["--list"], None);
+        let groups = || namespace.cluster().kafka_tool("kafka-consumer-groups", &["--list"], None);
         namespace.wait("a consumer group for each", LIMIT, || {
             let there = groups()?;
             ensure!(agents.iter().all(|agent| there.contains(&group(&agent.pod))), "{there}");
@@ -244,7 +245,7 @@ fn evict(namespace: &Namespace, pod: &str) -> Result<()> {
     });
     let path = format!("/api/v1/namespaces/{}/pods/{pod}/eviction", namespace.name());
     namespace
-        .bed()
+        .cluster()
         .kubectl_with_input(&["create", "--raw", &path, "-f", "-"], &eviction.to_string())
         .map(drop)
 }

@@ -4,11 +4,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use decree_e2e::agents::Agent;
+use decree_e2e::client::history::{ClientResult, History};
 use decree_e2e::client::{Client, Request};
-use decree_e2e::dice::{Dice, seed};
-use decree_e2e::history::{Fate, History};
-use decree_e2e::{Bed, Namespace, manifests};
+use decree_e2e::fixtures::agents::Agent;
+use decree_e2e::fixtures::manifests;
+use decree_e2e::util::random::{SeededRng, seed};
+use decree_e2e::{Namespace, TestCluster};
 use serde_json::{Value, json};
 
 use super::load::{self, Writer};
@@ -27,8 +28,8 @@ const PACE: Duration = Duration::from_millis(150);
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn every_acknowledged_change_is_in_every_pod() -> Result<()> {
-    Bed::of_test()?.in_namespace("replicate", |namespace| {
-        namespace.apply(&manifests::opa_engine(namespace.bed(), ENGINE).to_string())?;
+    TestCluster::of_test()?.in_namespace("replicate", |namespace| {
+        namespace.apply(&manifests::opa_engine(namespace.cluster(), ENGINE).to_string())?;
         namespace.apply(&manifests::opa(ENGINE, 3).to_string())?;
         let agents = namespace.wait_agents(ENGINE, 3, Duration::from_secs(120))?;
         let service = Client::new(format!("http://{}", namespace.service_address(ENGINE)?));
@@ -37,7 +38,7 @@ fn every_acknowledged_change_is_in_every_pod() -> Result<()> {
         let seed = seed();
         println!("seed {seed}");
         let history = change_while_a_pod_is_deleted(namespace, &service, &agents[0].pod, seed)?;
-        ensure!(history.count(Fate::Unknown) == 0, "changes were not answered within a minute");
+        ensure!(history.count(ClientResult::Unknown) == 0, "changes were not answered within a minute");
 
         let agents = namespace.wait_agents(ENGINE, 3, Duration::from_secs(120))?;
         compare_with_history(&agents, &history)?;
@@ -83,9 +84,9 @@ fn change_while_a_pod_is_deleted(
     writers.into_iter().for_each(|writer| history.append(writer.history));
     println!(
         "{} acknowledged, {} refused, {} unknown; {repeated} were sent more than once",
-        history.count(Fate::Acknowledged),
-        history.count(Fate::Refused),
-        history.count(Fate::Unknown)
+        history.count(ClientResult::Acknowledged),
+        history.count(ClientResult::Refused),
+        history.count(ClientResult::Unknown)
     );
     Ok(history)
 }
@@ -105,7 +106,7 @@ fn compare_with_history(agents: &[Agent], history: &History) -> Result<()> {
 
 /// Policy decisions and reads, each asked of every agent.
 fn compare_answers(agents: &[Agent], seed: u64) -> Result<()> {
-    let mut dice = Dice::new(seed);
+    let mut dice = SeededRng::new(seed);
     for _ in 0..QUERIES {
         let query = query(&mut dice);
         let answers = agents
@@ -119,7 +120,7 @@ fn compare_answers(agents: &[Agent], seed: u64) -> Result<()> {
     Ok(())
 }
 
-fn query(dice: &mut Dice) -> Request {
+fn query(dice: &mut SeededRng) -> Request {
     let client = dice.throw(CLIENTS as u64);
     let path = match dice.throw(3) {
         0 => {

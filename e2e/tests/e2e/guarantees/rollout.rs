@@ -4,9 +4,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, ensure};
+use decree_e2e::TestCluster;
 use decree_e2e::client::Client;
-use decree_e2e::history::{Fate, History};
-use decree_e2e::{Bed, manifests};
+use decree_e2e::client::history::{ClientResult, History};
+use decree_e2e::fixtures::manifests;
 
 use super::load::{self, Writer};
 
@@ -17,8 +18,8 @@ const PACE: Duration = Duration::from_millis(50);
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn a_rollout_under_load_loses_nothing() -> Result<()> {
-    Bed::of_test()?.in_namespace("rollout", |namespace| {
-        namespace.apply(&manifests::opa_engine(namespace.bed(), ENGINE).to_string())?;
+    TestCluster::of_test()?.in_namespace("rollout", |namespace| {
+        namespace.apply(&manifests::opa_engine(namespace.cluster(), ENGINE).to_string())?;
         namespace.apply(&manifests::opa(ENGINE, 3).to_string())?;
         let before = namespace.wait_agents(ENGINE, 3, Duration::from_secs(120))?;
         let service = Client::new(format!("http://{}", namespace.service_address(ENGINE)?));
@@ -59,11 +60,11 @@ fn a_rollout_under_load_loses_nothing() -> Result<()> {
             slowest = slowest.max(slow);
             history.append(writer.history);
         }
-        let acknowledged = history.count(Fate::Acknowledged);
+        let acknowledged = history.count(ClientResult::Acknowledged);
         println!("{acknowledged} acknowledged, {repeated} sent more than once, the slowest took {slowest:?}");
-        let refused = history.count(Fate::Refused);
+        let refused = history.count(ClientResult::Refused);
         ensure!(refused == 0, "{refused} changes were refused for good");
-        ensure!(history.count(Fate::Unknown) == 0, "changes were not answered within a minute");
+        ensure!(history.count(ClientResult::Unknown) == 0, "changes were not answered within a minute");
         ensure!(acknowledged > 0, "nothing was changed");
 
         let after = namespace.wait_agents(ENGINE, 3, Duration::from_secs(120))?;

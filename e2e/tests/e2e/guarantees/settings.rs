@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use decree_e2e::client::{Client, Request};
-use decree_e2e::{Bed, Namespace, manifests};
+use decree_e2e::fixtures::manifests;
+use decree_e2e::{Namespace, TestCluster};
 use decree_wire::position::EngineName;
 use decree_wire::settings::{Dedup, Settings};
 use serde_json::{Value, json};
@@ -19,8 +20,8 @@ const LIMIT: Duration = Duration::from_secs(60);
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn a_changed_digest_is_one_more_settings_entry() -> Result<()> {
-    Bed::of_test()?.in_namespace("settings", |namespace| {
-        let mut engine = manifests::recorder_engine(namespace.bed(), ENGINE);
+    TestCluster::of_test()?.in_namespace("settings", |namespace| {
+        let mut engine = manifests::recorder_engine(namespace.cluster(), ENGINE);
         namespace.apply(&engine.to_string())?;
         namespace.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
         let first = in_force(namespace, -1)?;
@@ -41,8 +42,8 @@ fn a_changed_digest_is_one_more_settings_entry() -> Result<()> {
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn an_idempotent_rule_has_a_command_in_doubt_delivered_again() -> Result<()> {
-    Bed::of_test()?.in_namespace("idempotent", |namespace| {
-        let mut engine = manifests::counter_engine(namespace.bed(), ENGINE);
+    TestCluster::of_test()?.in_namespace("idempotent", |namespace| {
+        let mut engine = manifests::counter_engine(namespace.cluster(), ENGINE);
         engine["spec"]["agents"][0]["replicate"]["rules"] = json!([
             {"methods": ["POST"], "pathPrefix": "/garble", "idempotent": true},
             {"methods": ["POST"], "pathPrefix": "/"},
@@ -75,7 +76,7 @@ fn an_idempotent_rule_has_a_command_in_doubt_delivered_again() -> Result<()> {
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn somebodys_topic_becomes_the_log_where_the_spec_says_so() -> Result<()> {
-    Bed::of_test()?.in_namespace("adopt", |namespace| {
+    TestCluster::of_test()?.in_namespace("adopt", |namespace| {
         let commands = "ce_specversion:1.0\tone\nce_specversion:1.0\ttwo\n";
         let begun = format!("{}\n{commands}", settings_of(namespace.name(), REBUILT, "lost")?);
         // Nobody's, and that of an engine whose cluster is lost.
@@ -83,10 +84,10 @@ fn somebodys_topic_becomes_the_log_where_the_spec_says_so() -> Result<()> {
         for (name, records, _) in &logs {
             adopt(namespace, name, records)?;
         }
-        for (name, _, cluster) in &logs {
+        for (name, _, uid) in &logs {
             let adopted = namespace.wait_engine(name, "Ready", "True", LIMIT)?;
             let topic = &adopted["status"]["topic"];
-            ensure!(topic["created"] == false && topic["cluster"] == *cluster, "{topic}");
+            ensure!(topic["created"] == false && topic["cluster"] == *uid, "{topic}");
             namespace.apply(&manifests::recorders(name, 1, &[]).to_string())?;
         }
         for (name, ..) in &logs {
@@ -99,13 +100,13 @@ fn somebodys_topic_becomes_the_log_where_the_spec_says_so() -> Result<()> {
 
 /// Makes a topic with these records, and an engine of that log, which takes it once its spec says so.
 fn adopt(namespace: &Namespace, name: &str, records: &str) -> Result<()> {
-    let bed = namespace.bed();
+    let cluster = namespace.cluster();
     let topic = format!("decree.{}.{name}", namespace.name());
     let create = ["--create", "--partitions", "1", "--replication-factor", "3", "--topic", &topic];
-    bed.kafka_tool("kafka-topics", &create, None)?;
+    cluster.kafka_tool("kafka-topics", &create, None)?;
     let arguments = ["--topic", &topic, "--property", "parse.headers=true"];
-    bed.kafka_tool("kafka-console-producer", &arguments, Some(records))?;
-    let mut engine = manifests::recorder_engine(bed, name);
+    cluster.kafka_tool("kafka-console-producer", &arguments, Some(records))?;
+    let mut engine = manifests::recorder_engine(cluster, name);
     namespace.apply(&engine.to_string())?;
     let condition = namespace.wait_engine_reason(name, "TopicConflict", LIMIT)?;
     ensure!(condition.to_string().contains("topic.adopt"), "{condition}");
@@ -115,10 +116,10 @@ fn adopt(namespace: &Namespace, name: &str, records: &str) -> Result<()> {
 }
 
 /// The settings entry that a log of this engine begins with on that cluster, as a line of the console producer's.
-fn settings_of(namespace: &str, engine: &str, cluster: &str) -> Result<String> {
+fn settings_of(namespace: &str, engine: &str, uid: &str) -> Result<String> {
     let settings = Settings {
         engine: EngineName { namespace: namespace.to_owned(), name: engine.to_owned() },
-        cluster: cluster.to_owned(),
+        cluster: uid.to_owned(),
         version: None,
         dedup: Dedup::default(),
         classes: BTreeMap::new(),

@@ -5,9 +5,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
-use decree_e2e::agents::{Agent, ensure_once_and_alike};
 use decree_e2e::client::{Client, Request};
-use decree_e2e::{Bed, Namespace, manifests};
+use decree_e2e::fixtures::agents::{Agent, ensure_once_and_alike};
+use decree_e2e::fixtures::manifests;
+use decree_e2e::{Namespace, TestCluster};
 use decree_wire::pod::{CONTAINER, port};
 use serde_json::Value;
 
@@ -23,7 +24,7 @@ const PACE: Duration = Duration::from_millis(60);
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn a_killed_sidecar_goes_on() -> Result<()> {
-    Bed::of_test()?.in_namespace("crash", |namespace| {
+    TestCluster::of_test()?.in_namespace("crash", |namespace| {
         let agents = two_agents(namespace)?;
         let proposer = &agents[1];
         let way = namespace.forward(&proposer.pod, port::API)?;
@@ -46,12 +47,12 @@ fn a_killed_sidecar_goes_on() -> Result<()> {
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn a_delivery_in_doubt_is_never_repeated_to_the_same_life() -> Result<()> {
-    Bed::of_test()?.in_namespace("doubt", |namespace| {
+    TestCluster::of_test()?.in_namespace("doubt", |namespace| {
         let agents = two_agents(namespace)?;
         let killed = &agents[0];
         let topic = format!("decree.{}.{ENGINE}", namespace.name());
         let lines = "{\"hold_ms\":30000}\n{\"after\":\"it\"}\n";
-        namespace.bed().kafka_tool("kafka-console-producer", &["--topic", &topic], Some(lines))?;
+        namespace.cluster().kafka_tool("kafka-console-producer", &["--topic", &topic], Some(lines))?;
 
         let application = Client::new(format!("http://{}:{}", killed.address, manifests::RECORDER_PORT));
         let begun = || application.get_json("/healthz");
@@ -91,7 +92,7 @@ fn a_delivery_in_doubt_is_never_repeated_to_the_same_life() -> Result<()> {
 }
 
 fn two_agents(namespace: &Namespace) -> Result<Vec<Agent>> {
-    namespace.apply(&manifests::recorder_engine(namespace.bed(), ENGINE).to_string())?;
+    namespace.apply(&manifests::recorder_engine(namespace.cluster(), ENGINE).to_string())?;
     namespace.apply(&manifests::recorders(ENGINE, 2, &[]).to_string())?;
     namespace.wait_agents(ENGINE, 2, Duration::from_secs(120))
 }

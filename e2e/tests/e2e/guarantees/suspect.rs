@@ -3,7 +3,8 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
-use decree_e2e::{Bed, Namespace, manifests};
+use decree_e2e::fixtures::manifests;
+use decree_e2e::{Namespace, TestCluster};
 use decree_wire::pod::CONTAINER;
 use serde_json::Value;
 
@@ -15,8 +16,8 @@ const LIMIT: Duration = Duration::from_secs(45);
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn a_silent_agent_is_suspect_until_it_is_heard() -> Result<()> {
-    Bed::of_test()?.in_namespace("suspect", |namespace| {
-        namespace.apply(&manifests::recorder_engine(namespace.bed(), ENGINE).to_string())?;
+    TestCluster::of_test()?.in_namespace("suspect", |namespace| {
+        namespace.apply(&manifests::recorder_engine(namespace.cluster(), ENGINE).to_string())?;
         namespace.apply(&manifests::recorders(ENGINE, 2, &[]).to_string())?;
         let agents = namespace.wait_agents(ENGINE, 2, Duration::from_secs(120))?;
         wait_suspects(namespace, 0, Duration::from_secs(60))?;

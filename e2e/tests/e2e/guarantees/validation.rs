@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use decree_e2e::{Bed, Namespace, manifests};
+use decree_e2e::fixtures::manifests;
+use decree_e2e::{Namespace, TestCluster};
 use serde_json::{Value, json};
 
 const ENGINE: &str = "policy";
@@ -137,8 +138,8 @@ const POD_FAULTS: [Fault; 5] = [
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn an_invalid_engine_is_refused() -> Result<()> {
-    Bed::of_test()?.in_namespace("refusals", |namespace| {
-        let good = manifests::opa_engine(namespace.bed(), ENGINE);
+    TestCluster::of_test()?.in_namespace("refusals", |namespace| {
+        let good = manifests::opa_engine(namespace.cluster(), ENGINE);
         refuse_each(namespace, &good, &ENGINE_FAULTS)?;
         let mut long = good.clone();
         long["metadata"]["name"] = json!("a".repeat(41));
@@ -164,7 +165,7 @@ fn an_invalid_engine_is_refused() -> Result<()> {
         ];
         refuse_each(namespace, &good, &changes)?;
 
-        let mut grouped = manifests::opa_engine(namespace.bed(), "grouped");
+        let mut grouped = manifests::opa_engine(namespace.cluster(), "grouped");
         grouped["spec"]["consensusGroup"] = json!({"name": "one"});
         namespace.apply(&grouped.to_string())?;
         let changes: [Fault; 2] = [
@@ -186,9 +187,9 @@ fn an_invalid_engine_is_refused() -> Result<()> {
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn a_pod_that_cannot_be_an_agent_is_refused() -> Result<()> {
-    Bed::of_test()?.in_namespace("pods", |namespace| {
-        let engine = manifests::recorder_engine(namespace.bed(), ENGINE);
-        let mut two = manifests::recorder_engine(namespace.bed(), "two-classes");
+    TestCluster::of_test()?.in_namespace("pods", |namespace| {
+        let engine = manifests::recorder_engine(namespace.cluster(), ENGINE);
+        let mut two = manifests::recorder_engine(namespace.cluster(), "two-classes");
         let mut classes = [class(&mut two).clone(), class(&mut two).clone()];
         classes[0]["class"] = json!("one");
         classes[1]["class"] = json!("two");
@@ -198,7 +199,7 @@ fn a_pod_that_cannot_be_an_agent_is_refused() -> Result<()> {
         let pod = manifests::recorder_pod(ENGINE);
         namespace.wait("the injection to know the engine", Duration::from_secs(30), || {
             namespace
-                .bed()
+                .cluster()
                 .kubectl_with_input(
                     &["--namespace", namespace.name(), "apply", "--dry-run=server", "-f", "-"],
                     &pod.to_string(),

@@ -4,9 +4,10 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use decree_e2e::agents::{Agent, ensure_once_and_alike};
 use decree_e2e::client::{Client, Request};
-use decree_e2e::{Bed, Namespace, manifests};
+use decree_e2e::fixtures::agents::{Agent, ensure_once_and_alike};
+use decree_e2e::fixtures::manifests;
+use decree_e2e::{Namespace, TestCluster};
 use decree_wire::pod::port;
 use serde_json::{Value, json};
 
@@ -18,8 +19,8 @@ const COMMANDS: usize = 10;
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn a_raised_version_leaves_old_agents_behind_and_loses_nothing() -> Result<()> {
-    Bed::of_test()?.in_namespace("version", |namespace| {
-        let mut engine = manifests::replicated_recorder_engine(namespace.bed(), ENGINE);
+    TestCluster::of_test()?.in_namespace("version", |namespace| {
+        let mut engine = manifests::replicated_recorder_engine(namespace.cluster(), ENGINE);
         let mut say = |version: u32| {
             engine["spec"]["version"] = json!(version);
             namespace.apply(&engine.to_string())

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use decree_e2e::{Bed, Namespace, manifests};
+use decree_e2e::fixtures::manifests;
+use decree_e2e::{Namespace, TestCluster};
 use serde_json::{Value, json};
 
 const ENGINE: &str = "keeper";
@@ -12,8 +13,8 @@ const REMEDIES: [&str; 4] = ["readOnly: true", "agents[].app.scratch", ENGINE, "
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn a_volume_that_outlives_the_pod_is_refused_with_the_remedy() -> Result<()> {
-    Bed::of_test()?.in_namespace("volumes", |namespace| {
-        namespace.apply(&manifests::recorder_engine(namespace.bed(), ENGINE).to_string())?;
+    TestCluster::of_test()?.in_namespace("volumes", |namespace| {
+        namespace.apply(&manifests::recorder_engine(namespace.cluster(), ENGINE).to_string())?;
         let claim = json!({"name": "data", "persistentVolumeClaim": {"claimName": "none"}});
         let share = json!({"name": "data", "nfs": {"server": "s", "path": "/p"}});
         let folder = json!({"name": "data", "hostPath": {"path": "/var/empty"}});
@@ -38,8 +39,8 @@ fn a_volume_that_outlives_the_pod_is_refused_with_the_remedy() -> Result<()> {
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn a_stateful_set_runs_once_its_claim_is_called_scratch() -> Result<()> {
-    Bed::of_test()?.in_namespace("scratch", |namespace| {
-        let mut engine = manifests::recorder_engine(namespace.bed(), ENGINE);
+    TestCluster::of_test()?.in_namespace("scratch", |namespace| {
+        let mut engine = manifests::recorder_engine(namespace.cluster(), ENGINE);
         namespace.apply(&engine.to_string())?;
         namespace.apply(&stateful_set().to_string())?;
         let event = namespace.wait_event(ENGINE, "agents[].app.scratch", Duration::from_secs(60))?;
@@ -80,7 +81,7 @@ fn stateful_set() -> Value {
 /// What the injection says that a restart takes, of a pod that is not made.
 fn restart(namespace: &Namespace, pod: &Value) -> Result<String> {
     let arguments = ["--namespace", namespace.name(), "apply", "--dry-run=server", "-o", "json", "-f", "-"];
-    let admitted = namespace.bed().kubectl_with_input(&arguments, &pod.to_string())?;
+    let admitted = namespace.cluster().kubectl_with_input(&arguments, &pod.to_string())?;
     let admitted: Value = serde_json::from_str(&admitted).context("read the pod")?;
     let status = admitted["metadata"]["annotations"]["decree.dev/status"].as_str();
     let status: Value = serde_json::from_str(status.context("find what the injection did")?)?;

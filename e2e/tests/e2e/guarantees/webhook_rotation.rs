@@ -4,8 +4,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use decree_e2e::fixtures::manifests;
 use decree_e2e::install::{NAMESPACE, RELEASE, authority, webhook_bundle};
-use decree_e2e::{Bed, Namespace, manifests};
+use decree_e2e::{Namespace, TestCluster};
 use decree_wire::pod::CONTAINER;
 use serde_json::Value;
 
@@ -19,12 +20,12 @@ const AFTER: Duration = Duration::from_secs(10);
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn a_new_authority_signs_and_no_admission_fails() -> Result<()> {
-    Bed::of_test()?.in_namespace("rotation", |namespace| {
-        let bed = namespace.bed();
-        namespace.apply(&manifests::recorder_engine(bed, ENGINE).to_string())?;
+    TestCluster::of_test()?.in_namespace("rotation", |namespace| {
+        let cluster = namespace.cluster();
+        namespace.apply(&manifests::recorder_engine(cluster, ENGINE).to_string())?;
         namespace.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
-        let before = authority(bed, "webhook-tls")?;
-        ensure!(webhook_bundle(bed)?.contains(&before), "the API server does not trust what signs");
+        let before = authority(cluster, "webhook-tls")?;
+        ensure!(webhook_bundle(cluster)?.contains(&before), "the API server does not trust what signs");
 
         let (over, admitted) = (AtomicBool::new(false), AtomicUsize::new(0));
         std::thread::scope(|scope| {
@@ -47,29 +48,39 @@ fn a_new_authority_signs_and_no_admission_fails() -> Result<()> {
 
 /// Asks for a new authority and follows it: trusted first, then signing. Gives when each was seen.
 fn rotate(namespace: &Namespace, before: &str) -> Result<(Duration, Duration)> {
-    let bed = namespace.bed();
+    let cluster = namespace.cluster();
     let begun = Instant::now();
     let secret = format!("{RELEASE}-webhook-tls");
-    bed.kubectl(&["--namespace", NAMESPACE, "annotate", "secret", &secret, "decree.dev/rotate-ca=now"])?;
+    cluster.kubectl(&[
+        "--namespace",
+        NAMESPACE,
+        "annotate",
+        "secret",
+        &secret,
+        "decree.dev/rotate-ca=now",
+    ])?;
     let next = namespace.wait("the next authority", LIMIT, || {
         // Both at once: in between the next one may begin to sign.
         let both = "go-template={{index .data \"ca.crt\" | base64decode}}{{index .data \"next-ca.crt\" | base64decode}}";
-        let both = bed.kubectl(&["--namespace", NAMESPACE, "get", "secret", &secret, "-o", both])?;
+        let both = cluster.kubectl(&["--namespace", NAMESPACE, "get", "secret", &secret, "-o", both])?;
         let next = both.strip_prefix(before.trim()).context("it signs, and was never announced")?;
         ensure!(next.contains("BEGIN CERTIFICATE"), "none is announced");
         Ok(Some(next.trim().to_owned()))
     })?;
     let announced = begun.elapsed();
     namespace.wait("the next authority to sign", LIMIT, || {
-        let bundle = webhook_bundle(bed)?;
-        let signs = authority(bed, "webhook-tls")?.trim() == next;
+        let bundle = webhook_bundle(cluster)?;
+        let signs = authority(cluster, "webhook-tls")?.trim() == next;
         ensure!(!signs || (bundle.contains(&next) && bundle.contains(before)), "it signs and is not trusted");
         Ok(signs.then_some(()))
     })?;
     let signed = begun.elapsed();
     std::thread::sleep(AFTER);
-    ensure!(webhook_bundle(bed)?.contains(before), "the old one is trusted no more, and may still be served");
-    let annotations = bed.get(NAMESPACE, "secret", &secret)?;
+    ensure!(
+        webhook_bundle(cluster)?.contains(before),
+        "the old one is trusted no more, and may still be served"
+    );
+    let annotations = cluster.get(NAMESPACE, "secret", &secret)?;
     let annotations = &annotations["metadata"]["annotations"];
     ensure!(annotations["decree.dev/rotate-ca"].is_null(), "the wish is still there: {annotations}");
     Ok((announced, signed))
@@ -79,7 +90,7 @@ fn create_pods(namespace: &Namespace, over: &AtomicBool, admitted: &AtomicUsize)
     let pod = manifests::recorder_pod(ENGINE).to_string();
     let create = ["--namespace", namespace.name(), "create", "--dry-run=server", "-o", "json", "-f", "-"];
     while !over.load(Ordering::Relaxed) {
-        let created = namespace.bed().kubectl_with_input(&create, &pod).context("create a pod")?;
+        let created = namespace.cluster().kubectl_with_input(&create, &pod).context("create a pod")?;
         let created: Value = serde_json::from_str(&created).context("parse what kubectl printed")?;
         let first = &created["spec"]["initContainers"][0]["name"];
         ensure!(first == CONTAINER, "a pod was admitted without a sidecar: {first}");

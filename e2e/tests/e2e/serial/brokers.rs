@@ -9,12 +9,13 @@ mod outage;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
+use decree_e2e::checkers::fold::Fold;
+use decree_e2e::client::history::ClientResult;
 use decree_e2e::client::{Client, Request};
 use decree_e2e::cluster::BROKERS;
-use decree_e2e::fold::Fold;
-use decree_e2e::history::Fate;
-use decree_e2e::posting::{Posting, Tally};
-use decree_e2e::{Bed, Namespace, manifests};
+use decree_e2e::fixtures::manifests;
+use decree_e2e::workload::posting::{Posting, Tally};
+use decree_e2e::{Namespace, TestCluster};
 use decree_kafka::{Admin, Connection, Error};
 use serde_json::json;
 use tokio::runtime::Runtime;
@@ -41,7 +42,7 @@ const MOVED: [usize; BROKERS - 1] = [1, 2];
 #[ignore = "needs a cluster: cargo verify"]
 fn brokers_come_and_go_and_nothing_is_lost_or_twice() -> Result<()> {
     repair::in_namespace("brokers", |namespace| {
-        namespace.apply(&manifests::replicated_recorder_engine(namespace.bed(), ENGINE).to_string())?;
+        namespace.apply(&manifests::replicated_recorder_engine(namespace.cluster(), ENGINE).to_string())?;
         namespace.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
         namespace.apply(&manifests::recorders(ENGINE, 3, &[]).to_string())?;
         let agents = namespace.wait_agents(ENGINE, 3, Duration::from_secs(120))?;
@@ -59,7 +60,7 @@ fn brokers_come_and_go_and_nothing_is_lost_or_twice() -> Result<()> {
         let (refused, mut posted) = posting.during(|tally| {
             tally.wait_more(MORE, LIMIT)?;
             let lost = one_is_lost(namespace, tally)?;
-            two_are_lost(namespace.bed(), lost, &service, tally)?;
+            two_are_lost(namespace.cluster(), lost, &service, tally)?;
             let refused = outage::all_are_lost(namespace, &agents, tally)?;
             moves::each_is_restarted(namespace, tally)?;
             Ok(refused)
@@ -69,7 +70,7 @@ fn brokers_come_and_go_and_nothing_is_lost_or_twice() -> Result<()> {
         posted.acknowledged.extend(refused);
         posted.acknowledged.extend((0..PROBES).filter_map(|number| probe(number).id));
         let topic = format!("decree.{}.{ENGINE}", namespace.name());
-        let fold = Fold::of_topic(namespace.bed(), &topic)?;
+        let fold = Fold::of_topic(namespace.cluster(), &topic)?;
         println!("{}", posted.summary(&fold));
         namespace.wait_equal_digests(&agents, LIMIT)?;
         posted.ensure_once(&fold, &agents)?;
@@ -81,9 +82,9 @@ fn brokers_come_and_go_and_nothing_is_lost_or_twice() -> Result<()> {
 
 /// It is the one that leads the engine's log: agents need not notice that another is away. Returns which it was.
 fn one_is_lost(namespace: &Namespace, tally: &Tally) -> Result<usize> {
-    let bed = namespace.bed();
+    let cluster = namespace.cluster();
     let runtime = Runtime::new()?;
-    let (brokers, topic) = (bed.kafka_bootstrap(), format!("decree.{}.{ENGINE}", namespace.name()));
+    let (brokers, topic) = (cluster.kafka_bootstrap(), format!("decree.{}.{ENGINE}", namespace.name()));
     let connection = Connection::plain(brokers.split(','), "test");
     let admins = {
         let _entered = runtime.enter();
@@ -91,8 +92,8 @@ fn one_is_lost(namespace: &Namespace, tally: &Tally) -> Result<usize> {
     };
     runtime.block_on(ask(&admins, &topic))?;
 
-    let leader = leader(bed, &topic)?;
-    bed.kill_broker(leader)?;
+    let leader = leader(cluster, &topic)?;
+    cluster.kill_broker(leader)?;
     let start = Instant::now();
     runtime.block_on(ask(&admins, &topic))?;
     println!(
@@ -105,8 +106,8 @@ fn one_is_lost(namespace: &Namespace, tally: &Tally) -> Result<usize> {
 }
 
 /// The broker that leads a topic of one partition.
-fn leader(bed: &Bed, topic: &str) -> Result<usize> {
-    let described = bed.kafka_tool("kafka-topics", &["--describe", "--topic", topic], None)?;
+fn leader(cluster: &TestCluster, topic: &str) -> Result<usize> {
+    let described = cluster.kafka_tool("kafka-topics", &["--describe", "--topic", topic], None)?;
     let leader = described.split_once("Leader: ").and_then(|(_, rest)| rest.split_whitespace().next());
     leader.and_then(|id| id.parse().ok()).with_context(|| format!("find the leader in {described:?}"))
 }
@@ -133,18 +134,18 @@ async fn ask(admins: &[Admin], topic: &str) -> Result<()> {
 }
 
 /// With two of three away there is no quorum and no second copy: nothing may be acknowledged, and all is answered.
-fn two_are_lost(bed: &Bed, lost: usize, service: &Client, tally: &Tally) -> Result<()> {
-    bed.kill_broker(lost % BROKERS + 1)?;
+fn two_are_lost(cluster: &TestCluster, lost: usize, service: &Client, tally: &Tally) -> Result<()> {
+    cluster.kill_broker(lost % BROKERS + 1)?;
     std::thread::scope(|scope| {
         let probes: Vec<_> =
             (0..PROBES).map(|number| scope.spawn(move || is_put_off(service, number))).collect();
         probes.into_iter().try_for_each(|probe| probe.join().map_err(|_| anyhow!("a client panicked"))?)
     })?;
-    bed.start_brokers()?;
+    cluster.start_brokers()?;
     let start = Instant::now();
     for number in 0..PROBES {
         let outcome = service.send_until_answered(&probe(number), LIMIT);
-        ensure!(outcome.fate() == Fate::Acknowledged, "repeated: {:?}", outcome.last);
+        ensure!(outcome.fate() == ClientResult::Acknowledged, "repeated: {:?}", outcome.last);
     }
     tally.wait_more(MORE, LIMIT)?;
     println!("all brokers are back: {MORE} more were acknowledged within {:.1?}", start.elapsed());

@@ -5,12 +5,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
+use decree_e2e::Namespace;
+use decree_e2e::checkers::fold::Fold;
 use decree_e2e::client::Client;
 use decree_e2e::cluster::NODES;
-use decree_e2e::fold::Fold;
-use decree_e2e::namespace::is_ready;
-use decree_e2e::posting::Posting;
-use decree_e2e::{Namespace, manifests};
+use decree_e2e::fixtures::manifests;
+use decree_e2e::fixtures::namespace::is_ready;
+use decree_e2e::workload::posting::Posting;
 use serde_json::Value;
 
 use super::repair;
@@ -44,7 +45,7 @@ fn a_drained_node_loses_nothing_and_never_all_agents() -> Result<()> {
         })?;
 
         let topic = format!("decree.{}.{ENGINE}", namespace.name());
-        let fold = Fold::of_topic(namespace.bed(), &topic)?;
+        let fold = Fold::of_topic(namespace.cluster(), &topic)?;
         println!("{}; never fewer than {fewest} ready agents", posted.summary(&fold));
         posted.ensure_all_acknowledged()?;
         ensure!(fewest > 0, "all agents were away at once");
@@ -61,15 +62,15 @@ fn a_drained_node_loses_nothing_and_never_all_agents() -> Result<()> {
 fn all_on_one_node(namespace: &Namespace) -> Result<Vec<String>> {
     let others: Vec<String> =
         (1..=NODES).map(|node| format!("node{node}")).filter(|node| node != DRAINED).collect();
-    namespace.apply(&manifests::replicated_recorder_engine(namespace.bed(), ENGINE).to_string())?;
+    namespace.apply(&manifests::replicated_recorder_engine(namespace.cluster(), ENGINE).to_string())?;
     namespace.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
     for node in &others {
-        namespace.bed().kubectl(&["cordon", node])?;
+        namespace.cluster().kubectl(&["cordon", node])?;
     }
     namespace.apply(&manifests::recorders(ENGINE, AGENTS, &[]).to_string())?;
     let agents = namespace.wait_agents(ENGINE, AGENTS, 2 * LIMIT)?;
     for node in &others {
-        namespace.bed().kubectl(&["uncordon", node])?;
+        namespace.cluster().kubectl(&["uncordon", node])?;
     }
     Ok(agents.into_iter().map(|agent| agent.pod).collect())
 }
@@ -79,7 +80,7 @@ fn drain_and_watch(namespace: &Namespace) -> Result<usize> {
     let over = AtomicBool::new(false);
     std::thread::scope(|scope| {
         let watch = scope.spawn(|| fewest_ready(namespace, &over));
-        let drained = namespace.bed().kubectl(&[
+        let drained = namespace.cluster().kubectl(&[
             "drain",
             DRAINED,
             "--ignore-daemonsets",

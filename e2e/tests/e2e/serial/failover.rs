@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use decree_e2e::failover::How;
-use decree_e2e::manifests;
+use decree_e2e::faults::failover::How;
+use decree_e2e::fixtures::manifests;
 
 use super::repair;
 
@@ -21,7 +21,7 @@ fn another_pod_leads_within_seconds() -> Result<()> {
     repair::in_namespace("failover", |namespace| {
         for manifest in [
             manifests::group(ENGINE, AGENTS),
-            manifests::grouped_counter_engine(namespace.bed(), ENGINE),
+            manifests::grouped_counter_engine(namespace.cluster(), ENGINE),
             manifests::counters(ENGINE, AGENTS),
         ] {
             namespace.apply(&manifest.to_string())?;

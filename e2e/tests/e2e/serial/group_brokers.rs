@@ -9,8 +9,8 @@ mod commands;
 use std::thread::ScopedJoinHandle;
 
 use anyhow::{Result, anyhow};
-use decree_e2e::dice::{Dice, seed};
-use decree_e2e::mirrored::Mirrored;
+use decree_e2e::util::random::{SeededRng, seed};
+use decree_e2e::workload::kafka_pipeline::Mirrored;
 
 use super::group_faults::injector::{AGENTS, Injector, Target};
 use super::repair;
@@ -30,7 +30,7 @@ fn whatever_fails_no_proposal_is_lost_and_no_decision_repeated() -> Result<()> {
         let (seed, count) = (seed(), if std::env::var_os("DECREE_LONG").is_some() { LONG } else { SHORT });
         println!("seed {seed}: {count} proposals on Kafka");
         let mirrored = Mirrored::start(namespace, TARGET.name, AGENTS, count)?;
-        let mut injector = Injector::new(namespace, &[TARGET], Dice::new(seed)).with_brokers();
+        let mut injector = Injector::new(namespace, &[TARGET], SeededRng::new(seed)).with_brokers();
         let kinds = injector.kinds();
         let commands = Commands::new(namespace, TARGET.name);
         let acknowledged = std::thread::scope(|scope| {

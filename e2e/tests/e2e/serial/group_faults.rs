@@ -11,7 +11,7 @@ mod replicated;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow};
-use decree_e2e::dice::{Dice, seed};
+use decree_e2e::util::random::{SeededRng, seed};
 
 use super::repair;
 use clients::{Heard, Load};
@@ -35,7 +35,7 @@ fn groups_survive_random_faults_and_stay_linearizable() -> Result<()> {
         let loads = BOTH.iter().zip(&services).map(|(which, service)| Load::new(*which, service, seed));
         let loads: Vec<Load<'_>> = loads.collect();
         let targets = BOTH.map(Replicated::target);
-        let mut injector = Injector::new(namespace, &targets, Dice::new(seed));
+        let mut injector = Injector::new(namespace, &targets, SeededRng::new(seed));
         let kinds = injector.kinds();
 
         let begun = Instant::now();

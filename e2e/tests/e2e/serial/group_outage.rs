@@ -6,10 +6,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use decree_e2e::agents::status_of;
+use decree_e2e::client::history::ClientResult;
 use decree_e2e::client::{Client, Request};
-use decree_e2e::history::Fate;
-use decree_e2e::{Bed, Namespace, install, manifests};
+use decree_e2e::fixtures::agents::status_of;
+use decree_e2e::fixtures::manifests;
+use decree_e2e::{Namespace, TestCluster, install};
 use decree_wire::pod::CONTAINER;
 
 use super::{operator, repair};
@@ -22,10 +23,10 @@ const LIMIT: Duration = Duration::from_secs(180);
 fn there_is_no_second_history_of_a_group_that_was_lost_unseen() -> Result<()> {
     repair::in_namespace("unseen", |namespace| {
         namespace.apply(&manifests::group(ENGINE, 3).to_string())?;
-        namespace.apply(&manifests::grouped_counter_engine(namespace.bed(), ENGINE).to_string())?;
+        namespace.apply(&manifests::grouped_counter_engine(namespace.cluster(), ENGINE).to_string())?;
         namespace.apply(&manifests::counters(ENGINE, 3).to_string())?;
         let life = begun(namespace)?;
-        operator::kill(namespace.bed())?;
+        operator::kill(namespace.cluster())?;
         for agent in namespace.wait_agents(ENGINE, 3, LIMIT)? {
             let group = agent.status()?["group"].take();
             ensure!(group["incarnation"] == life.as_str(), "{life} had begun, {} has {group}", agent.pod);
@@ -33,8 +34,8 @@ fn there_is_no_second_history_of_a_group_that_was_lost_unseen() -> Result<()> {
         let service = Client::new(format!("http://{}", namespace.service_address(ENGINE)?));
         increment(&service, "a")?;
 
-        let bed = namespace.bed();
-        let replicas = scaled(bed, 0)?;
+        let cluster = namespace.cluster();
+        let replicas = scaled(cluster, 0)?;
         let restarted = restart_sidecars(namespace).and_then(|()| increment(&service, "b"));
         let pods = namespace.list_json("pods", &format!("{}={ENGINE}", manifests::ENGINE_LABEL))?;
         let names: BTreeSet<String> =
@@ -42,7 +43,7 @@ fn there_is_no_second_history_of_a_group_that_was_lost_unseen() -> Result<()> {
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
         let delete = ["delete", "pod", "--grace-period=0", "--force"];
         let deleted = namespace.kubectl(&[&delete[..], &names].concat());
-        scaled(bed, replicas)?;
+        scaled(cluster, replicas)?;
         let unheard = restarted
             .context("order with sidecars that were all restarted while nobody issued certificates")?;
         deleted?;
@@ -95,7 +96,7 @@ fn increment(service: &Client, id: &str) -> Result<u64> {
         ..Request::default()
     };
     let answer = service.send_until_answered(&request, LIMIT);
-    ensure!(answer.fate() == Fate::Acknowledged, "{id} was not acknowledged: {:?}", answer.last);
+    ensure!(answer.fate() == ClientResult::Acknowledged, "{id} was not acknowledged: {:?}", answer.last);
     let position = answer.last?.header("decree-position").and_then(|text| text.parse().ok());
     position.with_context(|| format!("find the position of {id}"))
 }
@@ -107,17 +108,17 @@ fn restart_sidecars(namespace: &Namespace) -> Result<()> {
 }
 
 /// So many operators run; gives how many were wanted before.
-fn scaled(bed: &Bed, replicas: u64) -> Result<u64> {
+fn scaled(cluster: &TestCluster, replicas: u64) -> Result<u64> {
     let selector = format!("app.kubernetes.io/instance={}", install::RELEASE);
     let found =
-        bed.kubectl_json(&["-n", install::NAMESPACE, "get", "deployments", "--selector", &selector])?;
+        cluster.kubectl_json(&["-n", install::NAMESPACE, "get", "deployments", "--selector", &selector])?;
     let deployment = found["items"].as_array().and_then(|all| all.first()).context("find the operator")?;
     let name = deployment["metadata"]["name"].as_str().context("find the operator's name")?;
     let before = deployment["spec"]["replicas"].as_u64().unwrap_or(1);
     let target = format!("deployment/{name}");
-    bed.kubectl(&["-n", install::NAMESPACE, "scale", &target, &format!("--replicas={replicas}")])?;
+    cluster.kubectl(&["-n", install::NAMESPACE, "scale", &target, &format!("--replicas={replicas}")])?;
     let wait = if replicas == 0 {
-        bed.kubectl(&[
+        cluster.kubectl(&[
             "-n",
             install::NAMESPACE,
             "wait",
@@ -128,7 +129,7 @@ fn scaled(bed: &Bed, replicas: u64) -> Result<u64> {
             "--timeout=120s",
         ])
     } else {
-        bed.kubectl(&["-n", install::NAMESPACE, "rollout", "status", &target, "--timeout=120s"])
+        cluster.kubectl(&["-n", install::NAMESPACE, "rollout", "status", &target, "--timeout=120s"])
     };
     wait.map(|_| before)
 }

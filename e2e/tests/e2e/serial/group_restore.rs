@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 
 use anyhow::Result;
-use decree_e2e::agents::status_of;
-use decree_e2e::mirrored::Mirrored;
+use decree_e2e::fixtures::agents::status_of;
+use decree_e2e::workload::kafka_pipeline::Mirrored;
 use serde_json::Value;
 
 use super::{operator, repair};
@@ -25,7 +25,7 @@ fn a_restore_ends_whoever_began_it() -> Result<()> {
             if let Some(step) = step(group, &life)
                 && killed.insert(step)
             {
-                operator::kill(namespace.bed())?;
+                operator::kill(namespace.cluster())?;
                 println!("killed the operator: {step}");
             }
             Ok(())

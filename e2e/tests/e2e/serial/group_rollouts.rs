@@ -10,12 +10,13 @@ mod watch;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use decree_e2e::agents::Agent;
 use decree_e2e::client::Client;
-use decree_e2e::dice::{Dice, seed};
-use decree_e2e::history::{Change, Fate, Found, History};
-use decree_e2e::posting::{Posted, Posting, Tally};
-use decree_e2e::{Namespace, install, manifests};
+use decree_e2e::client::history::{Change, ClientResult, Found, History};
+use decree_e2e::fixtures::agents::Agent;
+use decree_e2e::fixtures::manifests;
+use decree_e2e::util::random::{SeededRng, seed};
+use decree_e2e::workload::posting::{Posted, Posting, Tally};
+use decree_e2e::{Namespace, install};
 use serde_json::{Value, json};
 
 use super::{operator, repair};
@@ -39,7 +40,7 @@ fn rollouts_and_a_drain_without_a_hand_while_operators_die() -> Result<()> {
     repair::in_namespace("rollouts", |namespace| {
         let (seed, times) = (seed(), if std::env::var_os("DECREE_LONG").is_some() { LONG } else { SHORT });
         println!("seed {seed}: {times} rollouts");
-        let next = Next::announce(namespace.bed())?;
+        let next = Next::announce(namespace.cluster())?;
         let service = start(namespace)?;
         let posting = Posting {
             service: &service,
@@ -50,10 +51,10 @@ fn rollouts_and_a_drain_without_a_hand_while_operators_die() -> Result<()> {
             patience: Duration::from_secs(120),
         };
         let watch = Watch::new(namespace, ENGINE, AGENTS);
-        let mut dice = Dice::new(seed);
+        let mut dice = SeededRng::new(seed);
         let (rolled, posted) = watch.during(|| {
             posting.during(|tally| {
-                next.take_over(namespace.bed())?;
+                next.take_over(namespace.cluster())?;
                 (1..=times).try_for_each(|n| roll(namespace, &mut dice, n, tally))?;
                 drain(namespace, tally)
             })
@@ -77,7 +78,7 @@ fn start(namespace: &Namespace) -> Result<Client> {
     let mut pods = manifests::counters(ENGINE, AGENTS);
     pods["spec"]["strategy"]["rollingUpdate"] = json!({"maxSurge": 1, "maxUnavailable": 0});
     let (group, engine) =
-        (manifests::group(ENGINE, AGENTS), manifests::grouped_counter_engine(namespace.bed(), ENGINE));
+        (manifests::group(ENGINE, AGENTS), manifests::grouped_counter_engine(namespace.cluster(), ENGINE));
     for manifest in [group, engine, pods] {
         namespace.apply(&manifest.to_string())?;
     }
@@ -88,17 +89,17 @@ fn start(namespace: &Namespace) -> Result<Client> {
 }
 
 /// One rollout to its end, in the middle of which all operators are killed, or the one that reconciles is lost for good.
-fn roll(namespace: &Namespace, dice: &mut Dice, number: u64, tally: &Tally) -> Result<()> {
-    let (bed, deployment) = (namespace.bed(), format!("deployment/{ENGINE}"));
+fn roll(namespace: &Namespace, dice: &mut SeededRng, number: u64, tally: &Tally) -> Result<()> {
+    let (cluster, deployment) = (namespace.cluster(), format!("deployment/{ENGINE}"));
     tally.wait_more(MORE, Duration::from_secs(60))?;
     let begun = std::time::Instant::now();
     namespace.kubectl(&["rollout", "restart", &deployment])?;
     std::thread::sleep(Duration::from_millis(dice.throw(MIDDLE_MS)));
     let lost = if number % 2 == 1 {
-        operator::kill(bed)?;
+        operator::kill(cluster)?;
         None
     } else {
-        Some(operator::lose_leader(bed)?)
+        Some(operator::lose_leader(cluster)?)
     };
     namespace.kubectl(&["rollout", "status", &deployment, "--timeout=300s"])?;
     namespace.wait_group(ENGINE, AGENTS, AGENTS, WHOLE)?;
@@ -107,7 +108,7 @@ fn roll(namespace: &Namespace, dice: &mut Dice, number: u64, tally: &Tally) -> R
         Some(lost) => {
             // The group may have been whole before: a Lease lasts a while longer than who held it.
             let leads = namespace.wait("another operator to lead", Duration::from_secs(60), || {
-                Ok(Some(install::leader(bed)?).filter(|leads| *leads != lost))
+                Ok(Some(install::leader(cluster)?).filter(|leads| *leads != lost))
             })?;
             format!("{leads} took over from {lost}")
         }
@@ -118,15 +119,15 @@ fn roll(namespace: &Namespace, dice: &mut Dice, number: u64, tally: &Tally) -> R
 
 /// Drains the node of the group's leader as its owner would, and gives it back.
 fn drain(namespace: &Namespace, tally: &Tally) -> Result<()> {
-    let (bed, begun) = (namespace.bed(), std::time::Instant::now());
+    let (cluster, begun) = (namespace.cluster(), std::time::Instant::now());
     let leader = namespace.wait("a leader", WHOLE, || namespace.leading_pod(ENGINE).map(Some))?;
     let node = leader["spec"]["nodeName"].as_str().context("find the leader's node")?;
-    bed.kubectl(&["drain", node, "--ignore-daemonsets", "--delete-emptydir-data", "--timeout=180s"])?;
+    cluster.kubectl(&["drain", node, "--ignore-daemonsets", "--delete-emptydir-data", "--timeout=180s"])?;
     namespace.wait_group(ENGINE, AGENTS, AGENTS, WHOLE)?;
     let left = namespace.agent_pods(ENGINE)?;
     ensure!(left.iter().all(|pod| pod["spec"]["nodeName"] != node), "an agent is still on {node}");
     println!("{node} was drained and the group whole again after {:.1?}", begun.elapsed());
-    bed.kubectl(&["uncordon", node])?;
+    cluster.kubectl(&["uncordon", node])?;
     tally.wait_more(MORE, Duration::from_secs(60))
 }
 
@@ -140,7 +141,7 @@ fn has_all_once(agent: &Agent, posted: &Posted) -> Result<()> {
     let tokens = bodies.iter().map(token).collect::<Result<Vec<_>>>()?;
     let mut history = History::default();
     for id in &posted.acknowledged {
-        history.record(Change::Append { token: id.clone() }, Fate::Acknowledged);
+        history.record(Change::Append { token: id.clone() }, ClientResult::Acknowledged);
     }
     let contradictions = history.contradictions(&Found { tokens, ..Found::default() });
     ensure!(contradictions.is_empty(), "{}: {}", agent.pod, contradictions.join("\n"));

@@ -4,9 +4,11 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use decree_e2e::agents::is_serving;
 use decree_e2e::faults::ContainerProcess;
-use decree_e2e::{Bed, Namespace, install, manifests, wait};
+use decree_e2e::fixtures::agents::is_serving;
+use decree_e2e::fixtures::manifests;
+use decree_e2e::util::wait;
+use decree_e2e::{Namespace, TestCluster, install};
 use decree_wire::pod::CONTAINER;
 use serde_json::Value;
 
@@ -25,7 +27,7 @@ const ATTEMPTS: usize = 5;
 #[ignore = "needs a cluster: cargo verify"]
 fn no_labelled_pod_runs_without_a_sidecar() -> Result<()> {
     repair::in_namespace("outage", |namespace| {
-        namespace.apply(&manifests::recorder_engine(namespace.bed(), ENGINE).to_string())?;
+        namespace.apply(&manifests::recorder_engine(namespace.cluster(), ENGINE).to_string())?;
         namespace.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
         for attempt in 1..=ATTEMPTS {
             let name = format!("{ENGINE}-{attempt}");
@@ -50,14 +52,14 @@ fn start_while_the_operator_dies(namespace: &Namespace, name: &str) -> Result<()
     wait_injected(namespace, &selector, BEFORE)?;
 
     // Found before, as all pods are there within a second.
-    let operators = operator::processes(namespace.bed())?;
+    let operators = operator::processes(namespace.cluster())?;
     let replicas = format!("--replicas={PODS}");
     namespace.kubectl(&["scale", &format!("deployment/{name}"), &replicas])?;
     let there = wait::until_every(LOOK, "the first of the new pods", LIMIT, || {
         let there = namespace.list_json("pods", &selector)?.len();
         Ok((there > BEFORE).then_some(there))
     })?;
-    lose(namespace.bed(), &operators)?;
+    lose(namespace.cluster(), &operators)?;
     println!("the operator was killed when {there} of {PODS} pods were there");
     wait_injected(namespace, &selector, PODS)?;
     println!("{PODS} pods, each with a sidecar");
@@ -91,11 +93,11 @@ fn has_sidecar(pod: &Value) -> bool {
 }
 
 /// All replicas, without a word: their processes first, so that none says goodbye.
-fn lose(bed: &Bed, operators: &[ContainerProcess]) -> Result<()> {
+fn lose(cluster: &TestCluster, operators: &[ContainerProcess]) -> Result<()> {
     operators.iter().try_for_each(ContainerProcess::kill)?;
     let selector = format!("--selector=app.kubernetes.io/instance={}", install::RELEASE);
     let delete = ["-n", install::NAMESPACE, "delete", "pod", &selector, "--grace-period=0", "--force"];
-    bed.kubectl(&delete).map(drop).context("delete the operator's pods")
+    cluster.kubectl(&delete).map(drop).context("delete the operator's pods")
 }
 
 /// What the Deployment's ReplicaSet said of a pod that it could not create.

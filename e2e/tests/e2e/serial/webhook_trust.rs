@@ -3,19 +3,20 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+use decree_e2e::TestCluster;
 use decree_e2e::install::{RELEASE, authority, webhook_bundle};
-use decree_e2e::{Bed, wait};
+use decree_e2e::util::wait;
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn a_bundle_that_somebody_removed_is_back_at_once() -> Result<()> {
-    let bed = Bed::of_test()?;
+    let cluster = TestCluster::of_test()?;
     let patch = r#"[{"op": "remove", "path": "/webhooks/0/clientConfig/caBundle"}]"#;
     let begun = Instant::now();
-    bed.kubectl(&["patch", "mutatingwebhookconfiguration", RELEASE, "--type=json", "-p", patch])?;
-    let authority = authority(&bed, "webhook-tls")?;
+    cluster.kubectl(&["patch", "mutatingwebhookconfiguration", RELEASE, "--type=json", "-p", patch])?;
+    let authority = authority(&cluster, "webhook-tls")?;
     wait::until("the caBundle", Duration::from_secs(60), || {
-        ensure!(webhook_bundle(&bed)?.contains(&authority), "the API server does not trust what signs");
+        ensure!(webhook_bundle(&cluster)?.contains(&authority), "the API server does not trust what signs");
         Ok(Some(()))
     })?;
     println!("back after {:?}", begun.elapsed());

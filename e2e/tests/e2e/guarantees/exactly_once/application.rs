@@ -3,11 +3,12 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, ensure};
-use decree_e2e::agents::Agent;
+use decree_e2e::Namespace;
+use decree_e2e::checkers::fold::Folded;
+use decree_e2e::client::history::ClientResult;
 use decree_e2e::client::{Client, Request};
-use decree_e2e::fold::Folded;
-use decree_e2e::history::Fate;
-use decree_e2e::{Namespace, manifests};
+use decree_e2e::fixtures::agents::Agent;
+use decree_e2e::fixtures::manifests;
 use serde_json::{Value, json};
 
 pub(crate) const AGENTS: usize = 3;
@@ -25,15 +26,15 @@ pub(crate) enum Application {
 impl Application {
     /// Puts engine and agents there, and waits until they serve; gives a client of the engine's Service.
     pub(crate) fn start(self, namespace: &Namespace, engine: &str) -> Result<Client> {
-        let bed = namespace.bed();
+        let cluster = namespace.cluster();
         let (declared, pods) = match self {
             Self::CounterInMemory => {
-                (manifests::counter_engine(bed, engine), manifests::counters(engine, AGENTS))
+                (manifests::counter_engine(cluster, engine), manifests::counters(engine, AGENTS))
             }
             Self::CounterOnDisk => {
-                (manifests::counter_engine(bed, engine), manifests::counters_on_disk(engine, AGENTS))
+                (manifests::counter_engine(cluster, engine), manifests::counters_on_disk(engine, AGENTS))
             }
-            Self::Opa => (manifests::opa_engine(bed, engine), manifests::opa(engine, AGENTS)),
+            Self::Opa => (manifests::opa_engine(cluster, engine), manifests::opa(engine, AGENTS)),
         };
         namespace.apply(&declared.to_string())?;
         namespace.apply(&pods.to_string())?;
@@ -44,7 +45,11 @@ impl Application {
             let request =
                 Request { method: "PUT", path, id: Some("list".into()), body: "[]".into(), ..json_body() };
             let outcome = service.send_until_answered(&request, LIMIT);
-            ensure!(outcome.fate() == Fate::Acknowledged, "lay the list of tokens: {:?}", outcome.last);
+            ensure!(
+                outcome.fate() == ClientResult::Acknowledged,
+                "lay the list of tokens: {:?}",
+                outcome.last
+            );
         }
         Ok(service)
     }

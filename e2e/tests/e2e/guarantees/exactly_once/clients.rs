@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
 use decree_e2e::client::Client;
-use decree_e2e::dice::Dice;
-use decree_e2e::history::Fate;
-use decree_e2e::wait;
+use decree_e2e::client::history::ClientResult;
+use decree_e2e::util::random::SeededRng;
+use decree_e2e::util::wait;
 
 use super::application::Application;
 
@@ -37,7 +37,7 @@ pub(crate) struct Load<'a> {
 #[derive(Debug)]
 pub(crate) struct Posted {
     pub(crate) token: String,
-    pub(crate) fate: Fate,
+    pub(crate) fate: ClientResult,
     pub(crate) attempts: usize,
     pub(crate) took: Duration,
     /// The last answer, or why there is none.
@@ -106,12 +106,12 @@ impl<'a> Load<'a> {
 
     fn post(&self, number: usize) -> Posted {
         let token = format!("{:x}-{number}", self.seed);
-        let is_held = Dice::new(self.seed ^ number as u64).throw(HELD) == 0;
+        let is_held = SeededRng::new(self.seed ^ number as u64).throw(HELD) == 0;
         let request = self.application.change(&token, if is_held { HOLD } else { Duration::ZERO });
         let start = Instant::now();
         let outcome = self.service.send_until_answered(&request, PATIENCE);
         let fate = outcome.fate();
-        if fate == Fate::Acknowledged {
+        if fate == ClientResult::Acknowledged {
             self.acknowledged.fetch_add(1, Ordering::SeqCst);
         }
         let last = format!("{:?}", outcome.last);

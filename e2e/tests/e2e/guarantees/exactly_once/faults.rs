@@ -4,11 +4,12 @@ use std::fmt;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use decree_e2e::agents::Agent;
-use decree_e2e::dice::Dice;
+use decree_e2e::Namespace;
 use decree_e2e::faults::ContainerProcess;
-use decree_e2e::manifests::ENGINE_LABEL;
-use decree_e2e::{Namespace, wait};
+use decree_e2e::fixtures::agents::Agent;
+use decree_e2e::fixtures::manifests::ENGINE_LABEL;
+use decree_e2e::util::random::SeededRng;
+use decree_e2e::util::wait;
 use decree_wire::pod::CONTAINER;
 use serde_json::Value;
 
@@ -51,7 +52,7 @@ pub(crate) struct Injector<'a> {
     pub(crate) namespace: &'a Namespace,
     pub(crate) engine: &'a str,
     pub(crate) application: Application,
-    pub(crate) dice: Dice,
+    pub(crate) dice: SeededRng,
 }
 
 impl Form {
@@ -60,7 +61,7 @@ impl Form {
     }
 
     /// All faults in an order that the dice give.
-    fn shuffled(self, dice: &mut Dice) -> Vec<Kind> {
+    fn shuffled(self, dice: &mut SeededRng) -> Vec<Kind> {
         let of = |kind, count| std::iter::repeat_n(kind, count);
         let mut left: Vec<Kind> = of(Kind::Container, self.containers)
             .chain(of(Kind::Sidecar, self.sidecars))
@@ -142,7 +143,7 @@ impl Injector<'_> {
         wait::until(format!("an agent whose {container} runs"), LIMIT, || {
             let pods = self.pods()?;
             let pod = self.choose(&pods).context("find a pod")?;
-            let process = self.namespace.bed().container_process(pod, container)?;
+            let process = self.namespace.cluster().container_process(pod, container)?;
             Ok(Some((Agent::of_pod(pod)?, process)))
         })
     }

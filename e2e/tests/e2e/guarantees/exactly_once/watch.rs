@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
 use decree_e2e::Namespace;
-use decree_e2e::agents::{Agent, status_of};
-use decree_e2e::manifests::ENGINE_LABEL;
+use decree_e2e::fixtures::agents::{Agent, status_of};
+use decree_e2e::fixtures::manifests::ENGINE_LABEL;
 use serde_json::Value;
 
 use super::faults::Fault;

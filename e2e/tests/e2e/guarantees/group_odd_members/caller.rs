@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use decree_e2e::Namespace;
-use decree_e2e::agents::Agent;
+use decree_e2e::fixtures::agents::Agent;
 use decree_wire::pod::{CONTAINER, path, port};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::ring;
@@ -33,7 +33,7 @@ impl Caller {
     /// Has what was issued to a pod's sidecar, and its key: nobody else in the cluster sees the volume on which that is kept.
     pub(super) fn with_key_of(namespace: &Namespace, agent: &Agent) -> Result<Self> {
         let pod = agent.pod.clone();
-        let sidecar = namespace.bed().container_process(&namespace.get_json("pod", &pod)?, CONTAINER)?;
+        let sidecar = namespace.cluster().container_process(&namespace.get_json("pod", &pod)?, CONTAINER)?;
         let file = format!("/proc/{}/root{}/issued.json", sidecar.id(), path::IDENTITY);
         let text = fs::read_to_string(&file).with_context(|| format!("read {file}"))?;
         let kept: Value = serde_json::from_str(&text).with_context(|| format!("parse {file}"))?;

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use decree_e2e::Namespace;
-use decree_e2e::agents::Agent;
 use decree_e2e::client::Request;
-use decree_e2e::history::Fate;
+use decree_e2e::client::history::ClientResult;
+use decree_e2e::fixtures::agents::Agent;
 use decree_wire::heartbeat::reason;
 use decree_wire::pod::CONTAINER;
 
@@ -22,7 +22,7 @@ const FULL: u64 = 16;
 pub(super) fn refuses_until_there_is_room(namespace: &Namespace, engine: &str) -> Result<()> {
     namespace.wait_agents(engine, 1, LIMIT)?;
     let pod = namespace.agent_pods(engine)?.pop().context("find the only member")?;
-    let disk = namespace.bed().small_disk(&pod, CONTAINER, ROOM_KIB)?;
+    let disk = namespace.cluster().small_disk(&pod, CONTAINER, ROOM_KIB)?;
     // Its sidecar was killed for that.
     namespace.wait_restarted(&pod, CONTAINER, LIMIT)?;
     namespace.wait_agents(engine, 1, LIMIT)?;
@@ -41,7 +41,7 @@ pub(super) fn refuses_until_there_is_room(namespace: &Namespace, engine: &str) -
 
 fn is_taken(member: &Agent, token: &str) -> Result<()> {
     let outcome = member.replicated().send_until_answered(&increment(token), LIMIT);
-    ensure!(outcome.fate() == Fate::Acknowledged, "{token}: {:?}", outcome.last);
+    ensure!(outcome.fate() == ClientResult::Acknowledged, "{token}: {:?}", outcome.last);
     Ok(())
 }
 

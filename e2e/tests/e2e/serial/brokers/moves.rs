@@ -1,9 +1,10 @@
 //! Brokers that moved are found by agents and by the operator, whose clients are those of before; then they come home.
 
 use anyhow::Result;
+use decree_e2e::Namespace;
 use decree_e2e::cluster::BROKERS;
-use decree_e2e::posting::Tally;
-use decree_e2e::{Namespace, manifests};
+use decree_e2e::fixtures::manifests;
+use decree_e2e::workload::posting::Tally;
 
 use super::{LIMIT, MORE, MOVED};
 
@@ -12,18 +13,18 @@ const LATER: &str = "later";
 
 /// Restarts each broker in turn, first the one that stayed: then one that moved leads the log.
 pub(super) fn each_is_restarted(namespace: &Namespace, tally: &Tally) -> Result<()> {
-    let bed = namespace.bed();
-    bed.stop_broker(BROKERS)?;
+    let cluster = namespace.cluster();
+    cluster.stop_broker(BROKERS)?;
     // Nothing is promised while it is away: of the brokers that the engine names it is the only one left.
-    bed.start_broker(BROKERS)?;
+    cluster.start_broker(BROKERS)?;
     tally.wait_more(MORE / 2, LIMIT)?;
-    namespace.apply(&manifests::replicated_recorder_engine(bed, LATER).to_string())?;
+    namespace.apply(&manifests::replicated_recorder_engine(cluster, LATER).to_string())?;
     namespace.wait_engine(LATER, "Ready", "True", LIMIT)?;
     println!("brokers {MOVED:?} were found where they had moved to");
     for broker in MOVED {
-        bed.bring_broker_home(broker)?;
+        cluster.bring_broker_home(broker)?;
         tally.wait_more(MORE / 2, LIMIT)?;
-        bed.start_broker(broker)?;
+        cluster.start_broker(broker)?;
         tally.wait_more(MORE / 2, LIMIT)?;
     }
     println!("each broker was restarted");

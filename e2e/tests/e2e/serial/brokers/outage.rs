@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, ensure};
 use decree_e2e::Namespace;
-use decree_e2e::agents::Agent;
+use decree_e2e::client::history::ClientResult;
 use decree_e2e::client::{Client, Request};
 use decree_e2e::cluster::BROKERS;
-use decree_e2e::history::Fate;
-use decree_e2e::posting::Tally;
-use decree_e2e::usage::resident_kib;
+use decree_e2e::fixtures::agents::Agent;
+use decree_e2e::util::usage::resident_kib;
+use decree_e2e::workload::posting::Tally;
 use decree_wire::pod::CONTAINER;
 
 use super::{ANSWER_LIMIT, LIMIT, MORE, MOVED, probe};
@@ -33,9 +33,9 @@ pub(super) fn length() -> Duration {
 
 /// Returns the ids of what was asked for meanwhile; each of them is acknowledged in the end.
 pub(super) fn all_are_lost(namespace: &Namespace, agents: &[Agent], tally: &Tally) -> Result<Vec<String>> {
-    let bed = namespace.bed();
+    let cluster = namespace.cluster();
     for broker in 1..=BROKERS {
-        bed.kill_broker(broker)?;
+        cluster.kill_broker(broker)?;
     }
     let over = AtomicBool::new(false);
     let refused = std::thread::scope(|scope| {
@@ -55,8 +55,8 @@ pub(super) fn all_are_lost(namespace: &Namespace, agents: &[Agent], tally: &Tall
     })?;
     println!("no broker for {} s: answers by status {refused:?}", length().as_secs());
 
-    MOVED.into_iter().try_for_each(|broker| bed.move_broker(broker))?;
-    bed.start_brokers()?;
+    MOVED.into_iter().try_for_each(|broker| cluster.move_broker(broker))?;
+    cluster.start_brokers()?;
     let start = Instant::now();
     tally.wait_more(MORE, LIMIT)?;
     println!(
@@ -67,7 +67,7 @@ pub(super) fn all_are_lost(namespace: &Namespace, agents: &[Agent], tally: &Tall
     for client in 0..agents.len() * CLIENTS {
         let command = asked_by(client);
         let outcome = agents[client / CLIENTS].replicated().send_until_answered(&command, LIMIT);
-        ensure!(outcome.fate() == Fate::Acknowledged, "repeated: {:?}", outcome.last);
+        ensure!(outcome.fate() == ClientResult::Acknowledged, "repeated: {:?}", outcome.last);
         ids.extend(command.id);
     }
     Ok(ids)
@@ -92,8 +92,9 @@ fn is_put_off_until(over: &AtomicBool, agent: &Agent, client: usize) -> Result<B
 
 /// Waits for as long as Kafka is away.
 fn stay_small(namespace: &Namespace, agents: &[Agent]) -> Result<()> {
-    let process =
-        |agent: &Agent| namespace.bed().container_process(&namespace.get_json("pod", &agent.pod)?, CONTAINER);
+    let process = |agent: &Agent| {
+        namespace.cluster().container_process(&namespace.get_json("pod", &agent.pod)?, CONTAINER)
+    };
     let sidecars = agents.iter().map(process).collect::<Result<Vec<_>>>()?;
     let resident = || sidecars.iter().map(|sidecar| resident_kib(sidecar.id())).collect::<Result<Vec<_>>>();
     std::thread::sleep(SETTLED);

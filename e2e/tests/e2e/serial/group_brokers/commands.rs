@@ -4,8 +4,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
-use decree_e2e::mirrored::{OVER_HTTP, propose_at};
-use decree_e2e::{Namespace, wait};
+use decree_e2e::Namespace;
+use decree_e2e::util::wait;
+use decree_e2e::workload::kafka_pipeline::{OVER_HTTP, propose_at};
 
 const PAUSE: Duration = Duration::from_millis(100);
 /// Whatever was done to the group, each has its answer within this.

@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
 use decree_e2e::client::Client;
-use decree_e2e::dice::Dice;
-use decree_e2e::history::Fate;
-use decree_e2e::wait;
+use decree_e2e::client::history::ClientResult;
+use decree_e2e::util::random::SeededRng;
+use decree_e2e::util::wait;
 
 use super::replicated::{Deed, Replicated};
 
@@ -41,7 +41,7 @@ pub(crate) struct Heard {
     /// From the first attempt to the answer, by the clock of all.
     pub(crate) begun: Duration,
     pub(crate) ended: Duration,
-    pub(crate) fate: Fate,
+    pub(crate) fate: ClientResult,
     pub(crate) number: Option<u64>,
     pub(crate) attempts: usize,
     /// The last answer, or why there is none.
@@ -91,14 +91,14 @@ impl<'a> Load<'a> {
         let mut heard = Vec::new();
         while !self.over.load(Ordering::SeqCst) {
             let number = self.taken.fetch_add(1, Ordering::SeqCst);
-            let mut dice = Dice::new(self.seed ^ (number << 8));
+            let mut dice = SeededRng::new(self.seed ^ (number << 8));
             heard.push(self.do_one(number, self.deed(number, &mut dice)));
             std::thread::sleep(Duration::from_millis(dice.throw(2 * PACE_MS)));
         }
         heard
     }
 
-    fn deed(&self, number: u64, dice: &mut Dice) -> Deed {
+    fn deed(&self, number: u64, dice: &mut SeededRng) -> Deed {
         let generation = number / (KEYS * DEEDS_A_KEY);
         let mut key = || format!("k{}", generation * KEYS + dice.throw(KEYS));
         match (self.which, number % 8) {
@@ -118,14 +118,14 @@ impl<'a> Load<'a> {
         let (ended, mut fate) = (self.now(), outcome.fate());
         let read = outcome.last.as_ref().map(|reply| self.which.number(reply));
         let number = match read {
-            Ok(Ok(number)) if fate == Fate::Acknowledged => number,
-            Ok(Err(_)) if fate == Fate::Acknowledged => {
-                fate = Fate::Unknown;
+            Ok(Ok(number)) if fate == ClientResult::Acknowledged => number,
+            Ok(Err(_)) if fate == ClientResult::Acknowledged => {
+                fate = ClientResult::Unknown;
                 None
             }
             _ => None,
         };
-        if fate == Fate::Acknowledged {
+        if fate == ClientResult::Acknowledged {
             self.acknowledged.fetch_add(1, Ordering::SeqCst);
         }
         let last = format!("{:?}", outcome.last);

@@ -5,11 +5,12 @@ use std::fmt;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use decree_e2e::agents::{Agent, is_serving};
+use decree_e2e::Namespace;
 use decree_e2e::cluster::BROKERS;
-use decree_e2e::dice::Dice;
 use decree_e2e::faults::{Lost, With, node_of};
-use decree_e2e::{Namespace, wait};
+use decree_e2e::fixtures::agents::{Agent, is_serving};
+use decree_e2e::util::random::SeededRng;
+use decree_e2e::util::wait;
 use decree_wire::pod::CONTAINER;
 use serde_json::Value;
 
@@ -110,14 +111,14 @@ impl fmt::Display for Kind {
 pub(crate) struct Injector<'a> {
     namespace: &'a Namespace,
     all: &'a [Target],
-    dice: Dice,
+    dice: SeededRng,
     kinds: Vec<Kind>,
     left: Vec<Kind>,
     done: BTreeMap<Kind, usize>,
 }
 
 impl<'a> Injector<'a> {
-    pub(crate) fn new(namespace: &'a Namespace, all: &'a [Target], dice: Dice) -> Self {
+    pub(crate) fn new(namespace: &'a Namespace, all: &'a [Target], dice: SeededRng) -> Self {
         Self { namespace, all, dice, kinds: KINDS.to_vec(), left: Vec::new(), done: BTreeMap::new() }
     }
 
@@ -205,7 +206,7 @@ impl<'a> Injector<'a> {
     fn kill(&mut self, which: Target, container: &str) -> Result<String> {
         wait::until("a process to kill", LIMIT, || {
             let pod = self.pod(which)?;
-            self.namespace.bed().container_process(&pod, container)?.kill()?;
+            self.namespace.cluster().container_process(&pod, container)?.kill()?;
             Ok(Some(Agent::of_pod(&pod)?.pod))
         })
     }
@@ -222,7 +223,7 @@ impl<'a> Injector<'a> {
 
     /// The leader's node, or any; its link, or what passes over it.
     fn cut(&mut self, kind: Kind, which: Target) -> Result<String> {
-        let bed = self.namespace.bed();
+        let cluster = self.namespace.cluster();
         let pod = if self.dice.throw(2) == 0 {
             wait::until("a leader to cut off", LIMIT, || self.namespace.leading_pod(which.name).map(Some))?
         } else {
@@ -236,11 +237,11 @@ impl<'a> Injector<'a> {
             _ => (self.dice.throw(2) == 0).then_some(Lost::Both),
         };
         match how {
-            Some(lost) => bed.lose_traffic(node, lost, with)?,
-            None => bed.cut_node(node)?,
+            Some(lost) => cluster.lose_traffic(node, lost, with)?,
+            None => cluster.cut_node(node)?,
         }
         std::thread::sleep(time);
-        bed.heal_node(node)?;
+        cluster.heal_node(node)?;
         let with = if how.is_some() { format!("{with:?}") } else { "its link".to_owned() };
         Ok(format!("node{node} with {}, {with}, for {time:.1?}", Agent::of_pod(&pod)?.pod))
     }
@@ -249,7 +250,7 @@ impl<'a> Injector<'a> {
         let time = self.time();
         let (pod, stopped) = wait::until("a leader to stop", LIMIT, || {
             let pod = self.namespace.leading_pod(which.name)?;
-            let stopped = self.namespace.bed().container_process(&pod, CONTAINER)?.stop()?;
+            let stopped = self.namespace.cluster().container_process(&pod, CONTAINER)?.stop()?;
             Ok(Some((Agent::of_pod(&pod)?.pod, stopped)))
         })?;
         std::thread::sleep(time);
@@ -261,7 +262,7 @@ impl<'a> Injector<'a> {
         let time = self.time();
         let (pod, disk) = wait::until("a sidecar whose disk can be filled", LIMIT, || {
             let pod = self.pod(which)?;
-            let disk = self.namespace.bed().small_disk(&pod, CONTAINER, ROOM_KIB)?;
+            let disk = self.namespace.cluster().small_disk(&pod, CONTAINER, ROOM_KIB)?;
             Ok(Some((Agent::of_pod(&pod)?.pod, disk)))
         })?;
         // On its new disk it starts anew, and is to work there when that becomes full.
@@ -273,14 +274,14 @@ impl<'a> Injector<'a> {
     }
 
     fn restart_broker(&mut self, kind: Kind) -> Result<String> {
-        let (bed, time) = (self.namespace.bed(), self.time());
+        let (cluster, time) = (self.namespace.cluster(), self.time());
         let broker = 1 + usize::try_from(self.dice.throw(BROKERS as u64))?;
         match kind {
-            Kind::BrokerKilled => bed.kill_broker(broker)?,
-            _ => bed.stop_broker(broker)?,
+            Kind::BrokerKilled => cluster.kill_broker(broker)?,
+            _ => cluster.stop_broker(broker)?,
         }
         std::thread::sleep(time);
-        bed.start_broker(broker)?;
+        cluster.start_broker(broker)?;
         Ok(format!("number {broker}, away for {time:.1?}"))
     }
 

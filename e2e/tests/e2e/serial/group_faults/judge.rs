@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use decree_e2e::Namespace;
-use decree_e2e::agents::Agent;
-use decree_e2e::history::{Change, Fate, Found, History};
-use decree_e2e::linearizable::counter::Counter;
-use decree_e2e::linearizable::register::Register;
-use decree_e2e::linearizable::{self, Call, register};
+use decree_e2e::checkers::linearizable::counter::Counter;
+use decree_e2e::checkers::linearizable::register::Register;
+use decree_e2e::checkers::linearizable::{self, Call, register};
+use decree_e2e::client::history::{Change, ClientResult, Found, History};
+use decree_e2e::fixtures::agents::Agent;
 
 use super::clients::{Heard, Load};
 use super::injector::{AGENTS, RECOVERY};
@@ -48,7 +48,8 @@ fn is_read(heard: &Heard) -> bool {
 
 fn counts(heard: &[Heard]) -> String {
     let (reads, writes): (Vec<&Heard>, Vec<&Heard>) = heard.iter().partition(|each| is_read(each));
-    let acknowledged = |of: &[&Heard]| of.iter().filter(|each| each.fate == Fate::Acknowledged).count();
+    let acknowledged =
+        |of: &[&Heard]| of.iter().filter(|each| each.fate == ClientResult::Acknowledged).count();
     let slowest = writes.iter().map(|each| each.ended - each.begun).max().unwrap_or_default();
     format!(
         "{} of {} writes acknowledged, {} sent more than once, the slowest took {:.1} s; {} of {} reads answered",
@@ -64,11 +65,11 @@ fn counts(heard: &[Heard]) -> String {
 fn every_write_was_answered(heard: &[Heard]) -> Result<()> {
     let lost: Vec<_> = heard
         .iter()
-        .filter(|each| !is_read(each) && each.fate != Fate::Acknowledged)
+        .filter(|each| !is_read(each) && each.fate != ClientResult::Acknowledged)
         .map(|Heard { deed, fate, last, .. }| format!("{deed:?} {fate:?}: {last}"))
         .collect();
     ensure!(lost.is_empty(), "{} writes were refused or not answered, such as {}", lost.len(), lost[0]);
-    ensure!(heard.iter().any(|each| each.fate == Fate::Acknowledged), "nothing was written");
+    ensure!(heard.iter().any(|each| each.fate == ClientResult::Acknowledged), "nothing was written");
     Ok(())
 }
 
@@ -107,7 +108,7 @@ fn registers(
 ) -> Vec<(String, Call<Register>)> {
     let (mut calls, mut keys) = (Vec::new(), BTreeSet::new());
     for each in heard {
-        let (answered, begun) = (each.fate == Fate::Acknowledged, each.begun);
+        let (answered, begun) = (each.fate == ClientResult::Acknowledged, each.begun);
         let (key, act) = match each.deed {
             Deed::Put { key, value } => (key, Register::Put(value)),
             Deed::Get { key } if answered => (key, Register::Get(each.number)),
@@ -137,7 +138,7 @@ fn counts_of(
     let last = Call { act: Counter::Count(tokens.len() as u64), begun: now, ended: Some(now) };
     let mut calls = vec![("count", last)];
     for each in heard {
-        let answered = each.fate == Fate::Acknowledged;
+        let answered = each.fate == ClientResult::Acknowledged;
         let act = match &each.deed {
             Deed::Append { token } => {
                 let Some(place) = places.get(token.as_str()) else { continue };

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use decree_e2e::agents::Agent;
+use decree_e2e::Namespace;
+use decree_e2e::client::history::ClientResult;
 use decree_e2e::client::{Client, Reply, Request};
-use decree_e2e::history::Fate;
-use decree_e2e::{Namespace, manifests};
+use decree_e2e::fixtures::agents::Agent;
+use decree_e2e::fixtures::manifests;
 use serde_json::{Value, json};
 
 use super::injector::{AGENTS, Target};
@@ -44,7 +45,11 @@ impl Replicated {
                 let path = "/v1/data/tokens".to_owned();
                 let request = Request { method: "PUT", path, ..json_of("list", "[]".to_owned()) };
                 let outcome = service.send_until_answered(&request, LIMIT);
-                ensure!(outcome.fate() == Fate::Acknowledged, "lay the list of tokens: {:?}", outcome.last);
+                ensure!(
+                    outcome.fate() == ClientResult::Acknowledged,
+                    "lay the list of tokens: {:?}",
+                    outcome.last
+                );
             }
             Ok(service)
         };
@@ -56,10 +61,10 @@ impl Replicated {
     }
 
     fn declare(self, namespace: &Namespace) -> Result<()> {
-        let (bed, name) = (namespace.bed(), self.name());
+        let (cluster, name) = (namespace.cluster(), self.name());
         let (engine, pods) = match self {
-            Self::Opa => (manifests::opa_engine(bed, name), manifests::opa(name, AGENTS)),
-            Self::Counter => (manifests::counter_engine(bed, name), manifests::counters(name, AGENTS)),
+            Self::Opa => (manifests::opa_engine(cluster, name), manifests::opa(name, AGENTS)),
+            Self::Counter => (manifests::counter_engine(cluster, name), manifests::counters(name, AGENTS)),
         };
         let mut engine = manifests::grouped(engine);
         // A disk that is filled on purpose is one in memory, and counted as the sidecar's.

@@ -3,8 +3,9 @@
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Result, ensure};
+use decree_e2e::TestCluster;
 use decree_e2e::install::{NAMESPACE, RELEASE, authority};
-use decree_e2e::{Bed, wait};
+use decree_e2e::util::wait;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair, KeyUsagePurpose};
 use serde_json::json;
 
@@ -19,19 +20,19 @@ pub(super) struct Next(KeyPair);
 
 impl Next {
     /// Announces it where the operator does so itself: who gets a certificate from now on trusts it, too.
-    pub(super) fn announce(bed: &Bed) -> Result<Self> {
+    pub(super) fn announce(cluster: &TestCluster) -> Result<Self> {
         // Where there is none yet, the first one would take its place.
-        wait::until("the first authority", LIMIT, || authority(bed, "peers").map(Some))?;
+        wait::until("the first authority", LIMIT, || authority(cluster, "peers").map(Some))?;
         let next = Self(KeyPair::generate()?);
-        next.write(bed, SystemTime::now())?;
+        next.write(cluster, SystemTime::now())?;
         Ok(next)
     }
 
     /// Dates the announcement back, and waits until the operator has this authority sign.
-    pub(super) fn take_over(&self, bed: &Bed) -> Result<()> {
-        let (begun, next) = (Instant::now(), self.write(bed, SystemTime::now() - LONG_AGO)?);
+    pub(super) fn take_over(&self, cluster: &TestCluster) -> Result<()> {
+        let (begun, next) = (Instant::now(), self.write(cluster, SystemTime::now() - LONG_AGO)?);
         wait::until("the next authority to sign", LIMIT, || {
-            let signs = authority(bed, "peers")?;
+            let signs = authority(cluster, "peers")?;
             ensure!(signs == next, "another one signs: {signs}");
             Ok(Some(()))
         })?;
@@ -40,7 +41,7 @@ impl Next {
     }
 
     /// Gives its certificate. It has the name of all others: who checks one has to go by the key.
-    fn write(&self, bed: &Bed, announced: SystemTime) -> Result<String> {
+    fn write(&self, cluster: &TestCluster, announced: SystemTime) -> Result<String> {
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, "decree-peers-ca");
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
@@ -49,7 +50,16 @@ impl Next {
         let signed = params.self_signed(&self.0)?.pem();
         let entries = json!({"next-ca.crt": signed, "next-ca.key": self.0.serialize_pem()});
         let (secret, patch) = (format!("{RELEASE}-peers"), json!({"stringData": entries}).to_string());
-        bed.kubectl(&["--namespace", NAMESPACE, "patch", "secret", &secret, "--type=merge", "-p", &patch])?;
+        cluster.kubectl(&[
+            "--namespace",
+            NAMESPACE,
+            "patch",
+            "secret",
+            &secret,
+            "--type=merge",
+            "-p",
+            &patch,
+        ])?;
         Ok(signed)
     }
 }

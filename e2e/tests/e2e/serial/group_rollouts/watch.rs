@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use decree_e2e::Namespace;
-use decree_e2e::agents::Agent;
+use decree_e2e::fixtures::agents::Agent;
 use serde_json::Value;
 
 const LOOK: Duration = Duration::from_millis(250);

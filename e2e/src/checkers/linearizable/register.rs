@@ -1,0 +1,240 @@
+//! A value that is put and read. Whoever puts, puts another one each time, so that a reader knows whose it was: then no search
+//! is needed, and every history is decided (P. Gibbons and E. Korach, "Testing shared memories", 1997).
+//!
+//! A put and the reads that found it follow each other at once in any order that explains them. Where one of them has ended
+//! before another has begun, they fill all the time between: two such stretches must not overlap. The others can be at one
+//! moment: it must not lie within such a stretch for sure.
+
+use std::collections::BTreeMap;
+use std::fmt::Debug;
+use std::time::Duration;
+
+use anyhow::{Result, bail};
+
+use super::{Act, Call, Checked};
+
+/// A call, and what it answered.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Register {
+    Put(u64),
+    /// None: nothing was put yet.
+    Get(Option<u64>),
+}
+
+impl Act for Register {
+    type State = Option<u64>;
+
+    fn after(&self, state: &Self::State) -> Option<Self::State> {
+        match self {
+            Self::Put(value) => Some(Some(*value)),
+            Self::Get(found) => (found == state).then_some(*state),
+        }
+    }
+
+    fn is_too_late(&self, _: &Self::State) -> bool {
+        false
+    }
+}
+
+/// Fails unless the calls to each register are linearizable.
+pub fn ensure<K: Debug + Ord>(calls: impl IntoIterator<Item = (K, Call<Register>)>) -> Result<Checked> {
+    let mut objects: BTreeMap<K, Vec<Call<Register>>> = BTreeMap::new();
+    calls.into_iter().for_each(|(key, call)| objects.entry(key).or_default().push(call));
+    let mut checked = Checked { objects: objects.len(), ..Checked::default() };
+    for (key, calls) in &objects {
+        if let Some(why) = contradiction(calls) {
+            bail!("{} calls to {key:?} are not linearizable: {why}", calls.len());
+        }
+        checked.calls += calls.len();
+    }
+    Ok(checked)
+}
+
+/// Why no order explains the calls to one register; none where one does.
+pub fn contradiction(calls: &[Call<Register>]) -> Option<String> {
+    let values = match values(calls) {
+        Ok(values) => values,
+        Err(why) => return Some(why),
+    };
+    let (mut stretches, mut moments): (Vec<&Value<'_>>, Vec<&Value<'_>>) =
+        values.values().partition(|value| value.first_end < value.last_begin);
+    stretches.sort_by_key(|value| value.first_end);
+    let overlap = stretches.windows(2).find(|pair| pair[1].first_end < pair[0].last_begin);
+    if let Some([one, other]) = overlap {
+        return Some(format!("both must have been there at one time: {one:?} and {other:?}"));
+    }
+    moments.retain(|value| {
+        let before = stretches.partition_point(|stretch| stretch.first_end < value.last_begin);
+        before.checked_sub(1).is_some_and(|last| value.first_end < stretches[last].last_begin)
+    });
+    let value = moments.first()?;
+    let around = stretches.iter().rfind(|stretch| stretch.first_end < value.last_begin)?;
+    Some(format!("there was no time for {value:?}, as this was there all the while: {around:?}"))
+}
+
+/// A put and the reads that found it.
+#[derive(Debug)]
+struct Value<'a> {
+    /// None: what was there before the first put.
+    put: Option<&'a Call<Register>>,
+    first_end: Duration,
+    last_begin: Duration,
+    /// The two reads that matter.
+    ends_first: Option<&'a Call<Register>>,
+    begins_last: Option<&'a Call<Register>>,
+}
+
+/// By the value. A put that nobody answered counts for nothing if its value was never read, and ended with the first read that
+/// found it if it was.
+fn values(calls: &[Call<Register>]) -> Result<BTreeMap<Option<u64>, Value<'_>>, String> {
+    let before = Value {
+        put: None,
+        first_end: Duration::ZERO,
+        last_begin: Duration::ZERO,
+        ends_first: None,
+        begins_last: None,
+    };
+    let mut values = BTreeMap::from([(None, before)]);
+    for call in calls {
+        let Register::Put(number) = call.act else { continue };
+        let first_end = call.ended.unwrap_or(Duration::MAX);
+        let (ends_first, begins_last) = (None, None);
+        let value = Value { put: Some(call), first_end, last_begin: call.begun, ends_first, begins_last };
+        if values.insert(Some(number), value).is_some() {
+            return Err(format!("{number} was put more than once"));
+        }
+    }
+    for call in calls {
+        let (Register::Get(found), Some(ended)) = (call.act, call.ended) else { continue };
+        let value = values.get_mut(&found).ok_or_else(|| format!("nobody ever put this: {call:?}"))?;
+        if value.put.is_some_and(|put| ended < put.begun) {
+            return Err(format!("{call:?} found what was put later: {:?}", value.put));
+        }
+        if ended < value.first_end {
+            (value.first_end, value.ends_first) = (ended, Some(call));
+        }
+        if call.begun > value.last_begin {
+            (value.last_begin, value.begins_last) = (call.begun, Some(call));
+        }
+    }
+    values.retain(|_, value| value.first_end < Duration::MAX);
+    Ok(values)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{Verdict, check};
+    use super::*;
+    use crate::util::random::SeededRng;
+
+    fn call(act: Register, begun: u64, ended: u64) -> Call<Register> {
+        let ended = (ended > 0).then(|| Duration::from_millis(ended));
+        Call { act, begun: Duration::from_millis(begun), ended }
+    }
+
+    /// `(value, begun, ended)`; an end of nought is none.
+    fn put((value, begun, ended): (u64, u64, u64)) -> Call<Register> {
+        call(Register::Put(value), begun, ended)
+    }
+
+    fn get((value, begun, ended): (u64, u64, u64)) -> Call<Register> {
+        call(Register::Get((value > 0).then_some(value)), begun, ended)
+    }
+
+    /// As decided here, and as the search finds.
+    fn holds(calls: &[Call<Register>]) -> bool {
+        let (why, searched) = (contradiction(calls), check(calls.to_vec(), 1_000_000));
+        match &searched {
+            Verdict::Linearizable { .. } => assert_eq!(why, None, "{calls:?}"),
+            Verdict::Not { .. } => assert!(why.is_some(), "{calls:?} {searched:?}"),
+            Verdict::Undecided { .. } => panic!("{searched:?}"),
+        }
+        why.is_none()
+    }
+
+    fn both(puts: &[(u64, u64, u64)], gets: &[(u64, u64, u64)]) -> Vec<Call<Register>> {
+        puts.iter().copied().map(put).chain(gets.iter().copied().map(get)).collect()
+    }
+
+    #[test]
+    fn what_one_object_could_have_answered() {
+        for (puts, gets) in [
+            (&[(1, 1, 2)][..], &[(1, 3, 4)][..]),
+            (&[], &[(0, 1, 2)]),
+            // While a put is under way both values are to be had, in one order.
+            (&[(1, 1, 10)], &[(0, 2, 3), (1, 4, 5), (1, 6, 7)]),
+            (&[(1, 1, 10), (2, 1, 10)], &[(2, 11, 12)]),
+            (&[(1, 1, 10), (2, 1, 10)], &[(1, 11, 12)]),
+            (&[(1, 1, 10), (2, 2, 3)], &[(1, 11, 12), (2, 4, 5)]),
+            // Without an answer: never, or at any time.
+            (&[(1, 1, 2), (2, 3, 0)], &[(1, 4, 5), (1, 100, 101)]),
+            (&[(1, 1, 2), (2, 3, 0)], &[(1, 4, 5), (2, 100, 101)]),
+            (&[(1, 1, 2), (2, 3, 0), (3, 4, 5)], &[(3, 6, 7), (2, 8, 9)]),
+            // Ends that touch are not apart.
+            (&[(1, 1, 2)], &[(0, 2, 3)]),
+        ] {
+            assert!(holds(&both(puts, gets)), "{puts:?} {gets:?}");
+        }
+    }
+
+    #[test]
+    fn what_no_object_could_have_answered() {
+        for (puts, gets) in [
+            // Lost, stale, never put, read before it was put.
+            (&[(1, 1, 2)][..], &[(0, 3, 4)][..]),
+            (&[(1, 1, 2), (2, 3, 4)], &[(1, 5, 6)]),
+            (&[(1, 1, 2)], &[(7, 3, 4)]),
+            (&[(1, 5, 6)], &[(1, 2, 3)]),
+            // Seen and then not any more.
+            (&[(1, 1, 10)], &[(1, 2, 3), (0, 4, 5)]),
+            (&[(1, 1, 2), (2, 3, 0)], &[(2, 4, 5), (1, 6, 7)]),
+            // Two readers that disagree about the order of two puts.
+            (&[(1, 1, 10), (2, 1, 10)], &[(1, 2, 3), (2, 4, 5), (1, 6, 7)]),
+            (&[(2, 3, 0), (3, 4, 5)], &[(2, 6, 7), (3, 8, 9), (2, 10, 11)]),
+            // Before it was begun, although nobody knows its end.
+            (&[(1, 5, 0)], &[(1, 2, 3)]),
+        ] {
+            assert!(!holds(&both(puts, gets)), "{puts:?} {gets:?}");
+        }
+    }
+
+    #[test]
+    fn the_search_comes_to_the_same() {
+        let (mut dice, mut right) = (SeededRng::new(7), 0);
+        for _ in 0..20_000 {
+            let (puts, gets) = (dice.throw(4), dice.throw(5));
+            let mut span = |end: u64| {
+                let begun = 1 + dice.throw(12);
+                (begun, if dice.throw(end) == 0 { 0 } else { begun + dice.throw(6) })
+            };
+            let puts: Vec<_> = (1..=puts).map(|value| (value, span(5))).collect();
+            let spans: Vec<_> = (0..gets).map(|_| span(8)).collect();
+            let puts: Vec<_> =
+                puts.into_iter().map(|(value, (begun, ended))| (value, begun, ended)).collect();
+            let gets: Vec<_> = spans
+                .into_iter()
+                .map(|(begun, ended)| (dice.throw(puts.len() as u64 + 1), begun, ended))
+                .collect();
+            right += u64::from(holds(&both(&puts, &gets)));
+        }
+        assert!((5_000..15_000).contains(&right), "{right} of 20,000 are linearizable");
+    }
+
+    #[test]
+    fn one_wrong_read_in_a_long_history_is_found() {
+        let mut calls = Vec::new();
+        for round in 0..1000 {
+            for client in 1..=16 {
+                let (begun, value) = (100 * round + client, 16 * round + client);
+                calls.push(put((value, begun, begun + 50)));
+                calls.push(get((value, begun + 49, begun + 50)));
+            }
+            // And one in each round of which nobody ever heard.
+            calls.push(put((1_000_000 + round, 100 * round + 1, 0)));
+        }
+        assert_eq!(contradiction(&calls), None);
+        calls.push(get((17, 20_000, 20_001)));
+        let why = contradiction(&calls).unwrap();
+        assert!(why.contains("Get(Some(17))"), "{why}");
+    }
+}

@@ -1,0 +1,119 @@
+//! Objects as the API server has them, read through the one kubectl that a bed runs as a proxy: tests look several times a
+//! second, and a process for each look was half of what they cost.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail};
+use serde_json::Value;
+
+use crate::client::{Client, Request};
+use crate::cluster::TestCluster;
+use crate::cluster::process::{self, Program};
+
+const PROCESS: &str = "kubectl-proxy";
+/// In the bed's switch, whose loopback nobody else has.
+const PORT: u16 = 8001;
+const LIMIT: Duration = Duration::from_secs(60);
+/// Kinds that are read often, as kubectl knows them, and their lists' paths around the namespace.
+const KINDS: [(&[&str], &str, &str); 7] = [
+    (&["pod", "pods"], "api/v1", "pods"),
+    (&["secret", "secrets"], "api/v1", "secrets"),
+    (&["event", "events"], "api/v1", "events"),
+    (&["service", "services"], "api/v1", "services"),
+    (&["serviceaccount", "serviceaccounts"], "api/v1", "serviceaccounts"),
+    (&["decisionengine", "decisionengines"], "apis/decree.dev/v1alpha1", "decisionengines"),
+    (&["consensusgroup", "consensusgroups"], "apis/decree.dev/v1alpha1", "consensusgroups"),
+];
+
+/// Starts the proxy, and waits until it answers.
+pub(crate) fn start(cluster: &TestCluster) -> Result<()> {
+    Program::new(PROCESS, "switch", cluster.parts.kubernetes.join("kubectl"))
+        .arg(format!("--kubeconfig={}", cluster.kubeconfig().display()))
+        .args(["proxy".to_owned(), format!("--port={PORT}")])
+        .start(cluster)?;
+    process::wait_ready(cluster, &[PROCESS], LIMIT, || cluster.read("/version").map(drop))
+}
+
+impl TestCluster {
+    /// An object; an error that says NotFound where there is none.
+    pub fn get(&self, namespace: &str, kind: &str, name: &str) -> Result<Value> {
+        match self.path(namespace, kind) {
+            Some(path) => self.read(&format!("{path}/{name}")),
+            None => self.kubectl_json(&["--namespace", namespace, "get", kind, name]),
+        }
+    }
+
+    /// Objects of a kind; an empty selector takes all.
+    pub fn list(&self, namespace: &str, kind: &str, selector: &str) -> Result<Vec<Value>> {
+        let mut list = match self.path(namespace, kind) {
+            Some(path) => self.read(&format!("{path}?labelSelector={}", encoded(selector)))?,
+            None => self.kubectl_json(&["--namespace", namespace, "get", kind, "--selector", selector])?,
+        };
+        match list["items"].take() {
+            Value::Array(items) => Ok(items),
+            other => bail!("a list of {kind} has items {other}"),
+        }
+    }
+
+    /// Whether a namespace is there, if only to terminate.
+    pub fn has_namespace(&self, name: &str) -> Result<bool> {
+        let found = match self.as_foreign() {
+            None => self.read(&format!("/api/v1/namespaces/{name}")),
+            Some(_) => self.kubectl_json(&["get", "namespace", name]),
+        };
+        match found {
+            Err(error) if error.to_string().contains("(NotFound)") => Ok(false),
+            found => found.map(|_| true),
+        }
+    }
+
+    /// What a container has printed so far.
+    pub(crate) fn printed(&self, namespace: &str, pod: &str, container: &str) -> Result<String> {
+        if self.as_foreign().is_some() {
+            return self.kubectl(&["--namespace", namespace, "logs", pod, "--container", container]);
+        }
+        self.ask(&format!("/api/v1/namespaces/{namespace}/pods/{pod}/log?container={container}"))
+    }
+
+    /// None where kubectl is asked itself: of other kinds, and of clusters that are no beds.
+    fn path(&self, namespace: &str, kind: &str) -> Option<String> {
+        let (_, group, plural) = KINDS.iter().find(|(names, ..)| names.contains(&kind))?;
+        self.as_foreign().is_none().then(|| format!("/{group}/namespaces/{namespace}/{plural}"))
+    }
+
+    fn read(&self, path: &str) -> Result<Value> {
+        serde_json::from_str(&self.ask(path)?).with_context(|| format!("parse the answer to GET {path}"))
+    }
+
+    fn ask(&self, path: &str) -> Result<String> {
+        let client = self.api.get_or_init(|| Client::patient(format!("http://127.0.0.1:{PORT}"), LIMIT));
+        let request = Request { method: "GET", path: path.to_owned(), ..Request::default() };
+        let reply = self.inside(|| client.send(&request))?;
+        if reply.status != 200 {
+            let said: Value = serde_json::from_str(&reply.body).unwrap_or_default();
+            // As kubectl says it.
+            let reason = said["reason"].as_str().unwrap_or("Unknown");
+            bail!("Error from server ({reason}): {}", said["message"].as_str().unwrap_or(&reply.body));
+        }
+        Ok(reply.body)
+    }
+}
+
+/// Selectors hold what stands for something else in a query.
+fn encoded(selector: &str) -> String {
+    let byte = |byte: u8| match byte {
+        b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'.' => char::from(byte).to_string(),
+        other => format!("%{other:02X}"),
+    };
+    selector.bytes().map(byte).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_selector_passes_as_it_is() {
+        assert_eq!(encoded("app=a,decree.dev/b in (c)"), "app%3Da%2Cdecree.dev%2Fb%20in%20%28c%29");
+    }
+}

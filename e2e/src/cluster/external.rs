@@ -1,0 +1,119 @@
+//! A cluster that the user has already, in place of a bed: reached from outside with the user's own kubectl and Helm.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result};
+
+/// Where a program that was started for such a cluster finds it again.
+const KUBECONFIG: &str = "DECREE_KUBECONFIG";
+const KAFKA: &str = "DECREE_KAFKA";
+const IMAGES: &str = "DECREE_IMAGES";
+
+/// Images of this checkout on a bed are named so; no registry has them.
+const LOCAL_IMAGES: &str = "decree.dev";
+
+/// The cluster's options on a command line: none of them, or all but perhaps Kafka.
+#[derive(Debug, Clone, clap::Args)]
+pub struct Options {
+    /// Use the cluster of this kubeconfig in place of a bed
+    #[arg(long, requires = "images")]
+    kubeconfig: Option<PathBuf>,
+    /// That cluster's Kafka, as its pods and this machine reach it: HOST:PORT,…
+    #[arg(long, requires = "kubeconfig", value_name = "HOST:PORT,…")]
+    kafka: Option<String>,
+    /// Where its nodes pull images: PREFIX/operator:dev, PREFIX/sidecar:dev and those of the test applications
+    #[arg(long, requires = "kubeconfig", value_name = "PREFIX")]
+    images: Option<String>,
+}
+
+/// What is known of the cluster.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ExternalCluster {
+    pub(crate) kubeconfig: PathBuf,
+    pub(crate) kafka: Option<String>,
+    pub(crate) images: String,
+}
+
+impl Options {
+    /// The cluster that the options name.
+    pub fn cluster(self) -> Option<ExternalCluster> {
+        let Self { kubeconfig, kafka, images } = self;
+        Some(ExternalCluster { kubeconfig: kubeconfig?, kafka, images: images? })
+    }
+}
+
+impl ExternalCluster {
+    /// Whether it has a Kafka, as far as was said.
+    pub fn has_kafka(&self) -> bool {
+        self.kafka.is_some()
+    }
+
+    /// The cluster that the environment names.
+    pub(crate) fn of_environment() -> Result<Option<Self>> {
+        let Some(kubeconfig) = std::env::var_os(KUBECONFIG) else { return Ok(None) };
+        let variable =
+            |name| std::env::var(name).with_context(|| format!("read {name}, as {KUBECONFIG} is set"));
+        Ok(Some(Self {
+            kubeconfig: kubeconfig.into(),
+            kafka: std::env::var(KAFKA).ok(),
+            images: variable(IMAGES)?,
+        }))
+    }
+
+    pub(crate) fn environment(&self) -> Vec<(&'static str, String)> {
+        let kubeconfig = path(&self.kubeconfig);
+        let own =
+            [(KUBECONFIG, kubeconfig.clone()), ("KUBECONFIG", kubeconfig), (IMAGES, self.images.clone())];
+        own.into_iter().chain(self.kafka.clone().map(|kafka| (KAFKA, kafka))).collect()
+    }
+}
+
+fn path(path: &Path) -> String {
+    std::path::absolute(path).unwrap_or_else(|_| path.to_owned()).display().to_string()
+}
+
+/// The image of this name that the environment's cluster has.
+pub fn image(name: &str) -> String {
+    image_of(&std::env::var(IMAGES).unwrap_or_else(|_| LOCAL_IMAGES.to_owned()), name)
+}
+
+pub(crate) fn image_of(prefix: &str, name: &str) -> String {
+    format!("{}/{name}:dev", prefix.trim_end_matches('/'))
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    #[derive(Debug, Parser)]
+    struct Arguments {
+        #[command(flatten)]
+        options: Options,
+    }
+
+    fn cluster(arguments: &[&str]) -> Result<Option<ExternalCluster>> {
+        let all = ["demo"].iter().chain(arguments);
+        Ok(Arguments::try_parse_from(all)?.options.cluster())
+    }
+
+    #[test]
+    fn a_cluster_is_named_whole_or_not_at_all_and_may_have_no_kafka() {
+        let whole = ["--kubeconfig", "k", "--kafka", "a:1,b:2", "--images", "registry.example/decree"];
+        assert_eq!(cluster(&[]).unwrap(), None);
+        assert_eq!(cluster(&whole).unwrap().unwrap().kafka.as_deref(), Some("a:1,b:2"));
+        let without = [&whole[..2], &whole[4..]].concat();
+        assert!(!cluster(&without).unwrap().unwrap().has_kafka());
+        for part in [&whole[..2], &whole[..4], &whole[2..], &whole[2..4], &whole[4..]] {
+            cluster(part).unwrap_err();
+        }
+    }
+
+    #[test]
+    fn images_have_the_users_prefix() {
+        for prefix in ["registry.example:5000/decree", "registry.example:5000/decree/"] {
+            assert_eq!(image_of(prefix, "operator"), "registry.example:5000/decree/operator:dev");
+        }
+    }
+}

@@ -1,0 +1,266 @@
+//! Three Kafka brokers that are controllers too, with every kind of listener, and Kafka's own tools.
+
+mod python;
+mod tools;
+
+use std::fs;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use rustix::process::Signal;
+
+use crate::cluster::pki::{Authority, Subject};
+use crate::cluster::process::{self, Program};
+use crate::cluster::{BROKERS, TestCluster, broker_address, broker_name};
+use crate::util::log_file;
+
+/// Ports of the listeners. Those with SASL know SCRAM-SHA-512 and PLAIN.
+pub const PLAINTEXT: u16 = 9092;
+pub const TLS: u16 = 9093;
+pub const MUTUAL_TLS: u16 = 9094;
+pub const SASL: u16 = 9095;
+pub const SASL_TLS: u16 = 9096;
+/// In place of the plain one, where a broker moved.
+pub(crate) const ELSEWHERE: u16 = 9192;
+
+/// Users of the SASL listeners, with passwords: the first may do everything, the second what lists of access allow.
+pub const ADMIN: (&str, &str) = ("admin", "admin-secret");
+pub const USER: (&str, &str) = ("decree", "decree-secret");
+
+const CLUSTER_ID: &str = "DecreeBedKafka00000001";
+/// Three at once, beside compilers on two cores, have taken more than 90 s.
+const START_LIMIT: Duration = Duration::from_secs(300);
+
+/// Whether the brokers were prepared whole.
+pub(crate) fn is_created(cluster: &TestCluster) -> bool {
+    // The last thing that `create` makes.
+    disk(cluster, BROKERS).join("bootstrap.checkpoint").exists()
+}
+
+/// Whether all of them run.
+pub(crate) fn all_run(cluster: &TestCluster) -> bool {
+    (1..=BROKERS).all(|broker| process::is_alive(cluster, &process_name(broker)))
+}
+
+/// Prepares the brokers' certificates, settings and disks, unless that was done.
+pub(crate) fn create(cluster: &TestCluster) -> Result<()> {
+    if is_created(cluster) {
+        return Ok(());
+    }
+    // What an interrupted start left: a disk is formatted once.
+    let folder = cluster.dir().join("kafka");
+    if folder.exists() {
+        fs::remove_dir_all(&folder).with_context(|| format!("remove {}", folder.display()))?;
+    }
+    let authority = Authority::create(cluster, "kafka/pki")?;
+    let client = Subject { name: USER.0, ..Subject::default() };
+    authority.sign("client", &client)?;
+    for broker in 1..=BROKERS {
+        let name = format!("kafka-{broker}.kafka");
+        let domains = ["", ".svc", ".svc.cluster.local"].map(|domain| format!("{name}{domain}"));
+        let hosts = domains.into_iter().chain([broker_address(broker)]).collect();
+        authority.sign(&broker_name(broker), &Subject { name: &name, hosts, ..Subject::default() })?;
+        place(cluster, broker, PLAINTEXT)?;
+    }
+    format_disks(cluster)
+}
+
+/// All names that a broker can be asked for: this machine's and the brokers'.
+fn write_hosts(cluster: &TestCluster) -> Result<PathBuf> {
+    let file = cluster.dir().join("kafka/hosts");
+    let own = fs::read_to_string("/proc/sys/kernel/hostname").context("read the machine's name")?;
+    let brokers = (1..=BROKERS).map(|broker| format!("{} kafka-{broker}.kafka\n", broker_address(broker)));
+    let text = format!("127.0.0.1 localhost {own}{}", brokers.collect::<String>());
+    fs::write(&file, text).with_context(|| format!("write {}", file.display()))?;
+    Ok(file)
+}
+
+impl TestCluster {
+    /// Another certificate for the listeners with TLS, as `client.crt` and `client.key` are but with this file name.
+    pub fn sign_kafka_client(&self, file: &str) -> Result<()> {
+        Authority::open(self, "kafka/pki")?.sign(file, &Subject { name: USER.0, ..Subject::default() })
+    }
+}
+
+/// Formats the first broker's disk; the others' differ from it in two lines, and a format costs a JVM each.
+fn format_disks(cluster: &TestCluster) -> Result<()> {
+    let scram = |(name, password): (&str, &str)| format!("SCRAM-SHA-512=[name={name},password={password}]");
+    let config = settings_file(cluster, 1).display().to_string();
+    let users = [ADMIN, USER].into_iter().flat_map(|user| ["--add-scram".to_owned(), scram(user)]);
+    Program::new("kafka-format", broker_name(1), "java")
+        .args(tools::java(cluster))
+        .args(["kafka.tools.StorageTool", "format", "--cluster-id", CLUSTER_ID, "--config", &config])
+        .args(users)
+        .run(cluster)?;
+
+    let first = disk(cluster, 1);
+    let properties = fs::read_to_string(first.join("meta.properties")).context("read a formatted disk")?;
+    for broker in 2..=BROKERS {
+        let lines = properties.lines().map(|line| match line.split_once('=') {
+            Some(("node.id", _)) => format!("node.id={broker}\n"),
+            Some(("directory.id", id)) => format!("directory.id={}\n", sibling_id(id, broker)),
+            _ => format!("{line}\n"),
+        });
+        let disk = disk(cluster, broker);
+        fs::create_dir_all(&disk)?;
+        fs::write(disk.join("meta.properties"), lines.collect::<String>())?;
+        fs::copy(first.join("bootstrap.checkpoint"), disk.join("bootstrap.checkpoint"))?;
+    }
+    Ok(())
+}
+
+/// Another id of a directory: its first character changed, in an alphabet of 64.
+fn sibling_id(id: &str, broker: usize) -> String {
+    let replacement =
+        ["Q", "R", "S", "T", "U"].into_iter().filter(|letter| !id.starts_with(letter)).nth(broker % 4);
+    format!("{}{}", replacement.unwrap_or("V"), id.get(1..).unwrap_or_default())
+}
+
+fn disk(cluster: &TestCluster, broker: usize) -> PathBuf {
+    cluster.dir().join("kafka").join(broker_name(broker))
+}
+
+fn settings_file(cluster: &TestCluster, broker: usize) -> PathBuf {
+    cluster.dir().join("kafka").join(format!("{}.properties", broker_name(broker)))
+}
+
+/// A test that was interrupted may have left brokers elsewhere: they end, and are to be started again.
+pub(crate) fn bring_home(cluster: &TestCluster) -> Result<()> {
+    let there = (1..=BROKERS).filter(|broker| settings_file(cluster, *broker).exists());
+    there.into_iter().try_for_each(|broker| place(cluster, broker, PLAINTEXT))
+}
+
+/// Has a broker's plain listener be at this port. One that has it at another ends: its next start is there.
+pub(crate) fn place(cluster: &TestCluster, broker: usize, port: u16) -> Result<()> {
+    let (file, settings) = (settings_file(cluster, broker), settings(cluster, broker, port));
+    if fs::read_to_string(&file).is_ok_and(|found| found == settings) {
+        return Ok(());
+    }
+    stop(cluster, broker, Signal::TERM)?;
+    fs::write(&file, settings).with_context(|| format!("write {}", file.display()))
+}
+
+fn settings(cluster: &TestCluster, broker: usize, port: u16) -> String {
+    let address = broker_address(broker);
+    let voters: Vec<String> =
+        (1..=BROKERS).map(|voter| format!("{voter}@{}:9090", broker_address(voter))).collect();
+    let clients = format!(
+        "PLAINTEXT://{address}:{port},TLS://{address}:{TLS},MUTUAL://{address}:{MUTUAL_TLS},\
+         SASL://{address}:{SASL},SASLTLS://{address}:{SASL_TLS}"
+    );
+    let plain = format!(
+        "org.apache.kafka.common.security.plain.PlainLoginModule required user_{}=\"{}\" user_{}=\"{}\";",
+        ADMIN.0, ADMIN.1, USER.0, USER.1
+    );
+    let sasl: String = ["sasl", "sasltls"]
+        .map(|listener| {
+            format!(
+                "listener.name.{listener}.sasl.enabled.mechanisms=SCRAM-SHA-512,PLAIN
+listener.name.{listener}.plain.sasl.jaas.config={plain}
+listener.name.{listener}.scram-sha-512.sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required;
+"
+            )
+        })
+        .concat();
+    format!(
+        "process.roles=broker,controller
+node.id={broker}
+controller.quorum.voters={voters}
+controller.listener.names=CONTROLLER
+listeners=CONTROLLER://{address}:9090,{clients}
+advertised.listeners={clients}
+listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,TLS:SSL,MUTUAL:SSL,SASL:SASL_PLAINTEXT,SASLTLS:SASL_SSL
+inter.broker.listener.name=PLAINTEXT
+{sasl}ssl.keystore.type=PEM
+ssl.keystore.location={key}
+ssl.truststore.type=PEM
+ssl.truststore.location={ca}
+listener.name.mutual.ssl.client.auth=required
+authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
+allow.everyone.if.no.acl.found=true
+# Nobody in particular is the brokers themselves, on the plain listener.
+super.users=User:ANONYMOUS;User:{admin}
+
+log.dirs={disk}
+auto.create.topics.enable=false
+default.replication.factor=3
+group.initial.rebalance.delay.ms=0
+offsets.topic.num.partitions=3
+offsets.topic.replication.factor=3
+transaction.state.log.num.partitions=3
+transaction.state.log.replication.factor=3
+transaction.state.log.min.isr=2
+share.coordinator.state.topic.num.partitions=3
+share.coordinator.state.topic.replication.factor=3
+share.coordinator.state.topic.min.isr=2
+# Small: three brokers share two cores and a little memory.
+num.network.threads=2
+num.io.threads=4
+background.threads=2
+log.cleaner.dedupe.buffer.size=8388608
+",
+        voters = voters.join(","),
+        key = cluster.dir().join(format!("kafka/pki/{}.pem", broker_name(broker))).display(),
+        ca = cluster.dir().join("kafka/pki/ca.crt").display(),
+        admin = ADMIN.0,
+        disk = disk(cluster, broker).display(),
+    )
+}
+
+fn process_name(broker: usize) -> String {
+    format!("kafka-{broker}")
+}
+
+/// How well the JVM compiles a broker.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Compiled {
+    /// With its first compiler alone: tests are over before the second one has earned the minute that it takes of a core.
+    Quickly,
+    /// As users have it.
+    Well,
+}
+
+/// Starts brokers and waits until each of them takes part.
+pub(crate) fn start(
+    cluster: &TestCluster,
+    compiled: Compiled,
+    brokers: impl IntoIterator<Item = usize>,
+) -> Result<()> {
+    let started: Result<Vec<_>> =
+        brokers.into_iter().map(|broker| start_one(cluster, compiled, broker)).collect();
+    for (name, before) in started? {
+        let log = cluster.logs().join(format!("{name}.log"));
+        process::wait_ready(cluster, &[&name], START_LIMIT, || {
+            let said = log_file::read_from(&log, before);
+            ensure!(said.contains("Kafka Server started"), "it has not joined the others");
+            Ok(())
+        })?;
+    }
+    Ok(())
+}
+
+/// Starts a broker; gives its name and how long its log was before.
+fn start_one(cluster: &TestCluster, compiled: Compiled, broker: usize) -> Result<(String, usize)> {
+    let name = process_name(broker);
+    let before = log_file::length(&cluster.logs().join(format!("{name}.log")));
+    if process::is_alive(cluster, &name) {
+        return Ok((name, 0));
+    }
+    Program::new(&name, broker_name(broker), "java")
+        // With SASL a broker looks its own name up for each connection, in the thread that serves all of them; no
+        // name server can be reached from here, and to learn that can take five seconds each time.
+        .arg(format!("-Djdk.net.hosts.file={}", write_hosts(cluster)?.display()))
+        .args(["-Xms96m", "-Xmx384m", "-XX:+UseSerialGC", "-XX:-UsePerfData"])
+        .args((compiled == Compiled::Quickly).then_some("-XX:TieredStopAtLevel=1"))
+        .args(["-cp".to_owned(), format!("{}/*", cluster.parts.kafka.display()), "kafka.Kafka".to_owned()])
+        .arg(settings_file(cluster, broker).display().to_string())
+        .start(cluster)?;
+    Ok((name, before))
+}
+
+/// Ends a broker: with SIGTERM in its own order, with SIGKILL at once.
+pub(crate) fn stop(cluster: &TestCluster, broker: usize, signal: Signal) -> Result<()> {
+    ensure!((1..=BROKERS).contains(&broker), "there is no broker {broker}, only 1 to {BROKERS}");
+    process::stop(cluster, &process_name(broker), signal, Duration::from_secs(60))
+}

@@ -1,0 +1,241 @@
+//! A Kubernetes node: containerd and a kubelet in a network and a mount namespace of their own.
+
+use std::fs;
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use rustix::process::Signal;
+use serde_json::json;
+
+use crate::cluster::control_plane;
+use crate::cluster::process::{self, Program};
+use crate::cluster::{DNS_SERVICE, TestCluster, node_address, node_name, node_pod_range};
+use crate::cluster::{cgroup, kube_proxy};
+
+const START_LIMIT: Duration = Duration::from_secs(30);
+
+pub(crate) const PAUSE_IMAGE: &str = "decree-pause:1";
+
+/// Places that Kubernetes and containerd have by heart. A node has its own empty ones, in memory; as its mounts
+/// are in its mount namespace alone, they end with its processes.
+const FIXED_PLACES: [&str; 4] =
+    ["/var/lib/kubelet", "/var/lib/cni", "/var/log/containers", "/run/containerd"];
+
+/// Settings of the whole machine's kernel that a kubelet makes its own: how much memory may be promised, and that an error of the
+/// kernel restarts the machine. Each node has copies of them, which nobody follows.
+const KERNEL_SETTINGS: [&str; 6] = [
+    "vm/overcommit_memory",
+    "vm/panic_on_oom",
+    "kernel/panic",
+    "kernel/panic_on_oops",
+    "kernel/keys/root_maxkeys",
+    "kernel/keys/root_maxbytes",
+];
+
+/// Starts containerd and waits until images can be brought to it.
+pub(crate) fn start_runtime(cluster: &TestCluster, node: usize) -> Result<()> {
+    let directory = directory(cluster, node);
+    fs::create_dir_all(directory.join("cni")).with_context(|| format!("create {}", directory.display()))?;
+    fs::write(directory.join("cni/bed.conflist"), network_config(cluster, node))?;
+    let config = directory.join("containerd.toml");
+    fs::write(&config, runtime_config(&directory))?;
+
+    let mut mounts = vec!["mount --make-rshared /".to_owned(), control_plane::volumes(cluster)?];
+    let mut spaces = vec!["--mount"];
+    if !cgroup::is_unified() {
+        // Without groups by quality of service, the kubelet leaves it to containerd where containers go, and that takes
+        // a place below the root: the node's own group is the root that both see.
+        for (own, root) in cgroup::roots(cluster, &node_name(node))? {
+            mounts.push(format!("mount --bind {} {}", own.display(), root.display()));
+        }
+        spaces.push("--cgroup");
+    }
+    for place in FIXED_PLACES {
+        fs::create_dir_all(place).with_context(|| format!("create {place}"))?;
+        mounts.push(format!("mount -t tmpfs -o mode=755 {} {place}", node_name(node)));
+    }
+    for setting in KERNEL_SETTINGS {
+        let own = directory.join(setting.replace('/', "-"));
+        let (own, machines) = (own.display(), format!("/proc/sys/{setting}"));
+        mounts.push(format!("cat {machines} > {own}; mount --bind {own} {machines}"));
+    }
+    let name = runtime_name(node);
+    Program::new(&name, node_name(node), "unshare")
+        .args(spaces)
+        .args(["--propagation", "slave", "sh", "-ec"])
+        .arg(format!("{}; exec \"$@\"", mounts.join("; ")))
+        .args([&name, "containerd", "--config", &config.display().to_string()])
+        .start(cluster)?;
+    process::wait_ready(cluster, &[&name], START_LIMIT, || {
+        UnixStream::connect(runtime_socket(cluster, node)).map(drop).context("connect to containerd")
+    })
+}
+
+/// Starts the kubelet and kube-proxy beside the runtime.
+pub(crate) fn start_kubelet(cluster: &TestCluster, node: usize) -> Result<()> {
+    start_kubelet_alone(cluster, node)?;
+    kube_proxy::start(cluster, &node_name(node), &node_name(node))
+}
+
+/// Starts the kubelet anew, with what it is to do by now; containers run on meanwhile.
+pub(crate) fn restart_kubelet(cluster: &TestCluster, node: usize) -> Result<()> {
+    process::stop(cluster, &kubelet_name(node), Signal::TERM, START_LIMIT)?;
+    start_kubelet_alone(cluster, node)
+}
+
+/// Where it stands that containers are started again with the kubelet's own back-off.
+pub(crate) fn default_back_off(cluster: &TestCluster) -> PathBuf {
+    cluster.dir().join("default-back-off")
+}
+
+fn start_kubelet_alone(cluster: &TestCluster, node: usize) -> Result<()> {
+    let name = node_name(node);
+    let config = directory(cluster, node).join("kubelet.json");
+    fs::write(&config, kubelet_config(cluster, node))
+        .with_context(|| format!("write {}", config.display()))?;
+    let runtime = process::pid(cluster, &runtime_name(node)).context("find the node's containerd")?;
+    Program::new(kubelet_name(node), &name, cluster.parts.kubernetes.join("kubelet"))
+        .with_view_of(runtime)
+        .arg(format!("--config={}", config.display()))
+        .arg(format!("--kubeconfig={}", cluster.dir().join(format!("pki/{name}.kubeconfig")).display()))
+        .arg(format!("--root-dir={}", directory(cluster, node).join("kubelet").display()))
+        .arg(format!("--cert-dir={}", directory(cluster, node).join("kubelet-pki").display()))
+        .arg(format!("--hostname-override={name}"))
+        .arg(format!("--node-ip={}", node_address(node)))
+        .arg(format!("--node-labels=topology.kubernetes.io/zone=zone{node}"))
+        .start(cluster)
+        .map(drop)
+}
+
+pub(crate) fn directory(cluster: &TestCluster, node: usize) -> PathBuf {
+    cluster.dir().join(node_name(node))
+}
+
+/// containerd's own client, as a process of the bed: it waits for ever for a containerd that is gone.
+pub(crate) fn runtime_client(cluster: &TestCluster, node: usize) -> Program {
+    Program::new(format!("ctr-{}", node_name(node)), node_name(node), "ctr")
+        .args(["--address".to_owned(), runtime_socket(cluster, node).display().to_string()])
+        .args(["--namespace", "k8s.io"])
+}
+
+/// The file in which containerd keeps the pid of a container's first process.
+pub(crate) fn container_pid(cluster: &TestCluster, node: usize, container: &str) -> PathBuf {
+    let tasks = "containerd-state/io.containerd.runtime.v2.task/k8s.io";
+    directory(cluster, node).join(tasks).join(container).join("init.pid")
+}
+
+/// Where the kubelet keeps what belongs to pods, in the node's own view of the machine.
+pub(crate) fn pods(cluster: &TestCluster, node: usize) -> PathBuf {
+    directory(cluster, node).join("kubelet/pods")
+}
+
+fn runtime_socket(cluster: &TestCluster, node: usize) -> PathBuf {
+    directory(cluster, node).join("containerd.sock")
+}
+
+pub(crate) fn runtime_name(node: usize) -> String {
+    format!("containerd-{}", node_name(node))
+}
+
+pub(crate) fn kubelet_name(node: usize) -> String {
+    format!("kubelet-{}", node_name(node))
+}
+
+/// The pods of a node are on a bridge of its own; `hairpinMode` lets a pod reach itself through a Service.
+fn network_config(cluster: &TestCluster, node: usize) -> String {
+    let config = json!({
+        "cniVersion": "0.4.0",
+        "name": format!("decree-{}", cluster.name()),
+        "plugins": [{
+            "type": "bridge",
+            "bridge": "cni0",
+            "isGateway": true,
+            "hairpinMode": true,
+            "ipam": {
+                "type": "host-local",
+                "ranges": [[{"subnet": node_pod_range(node)}]],
+                "routes": [{"dst": "0.0.0.0/0"}],
+                "dataDir": directory(cluster, node).join("addresses"),
+            },
+        }],
+    });
+    config.to_string()
+}
+
+/// `restrict_oom_score_adj`: without CAP_SYS_RESOURCE every sandbox dies otherwise.
+fn runtime_config(directory: &Path) -> String {
+    let at = |name: &str| directory.join(name).display().to_string();
+    format!(
+        r#"version = 2
+root = "{root}"
+state = "{state}"
+disabled_plugins = ["io.containerd.internal.v1.opt"]
+[grpc]
+  address = "{socket}"
+[plugins."io.containerd.grpc.v1.cri"]
+  sandbox_image = "{PAUSE_IMAGE}"
+  restrict_oom_score_adj = true
+  netns_mounts_under_state_dir = true
+  disable_apparmor = true
+  stream_server_address = "127.0.0.1"
+  stream_server_port = "0"
+[plugins."io.containerd.grpc.v1.cri".cni]
+  bin_dir = "/usr/lib/cni"
+  conf_dir = "{cni}"
+[plugins."io.containerd.grpc.v1.cri".containerd]
+  snapshotter = "overlayfs"
+[plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc]
+  runtime_type = "io.containerd.runc.v2"
+[plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc.options]
+  Root = "{runc}"
+"#,
+        root = at("containerd"),
+        state = at("containerd-state"),
+        socket = at("containerd.sock"),
+        cni = at("cni"),
+        runc = at("runc"),
+    )
+}
+
+fn kubelet_config(cluster: &TestCluster, node: usize) -> String {
+    let mut config = json!({
+        "apiVersion": "kubelet.config.k8s.io/v1beta1",
+        "kind": "KubeletConfiguration",
+        "containerRuntimeEndpoint": format!("unix://{}", runtime_socket(cluster, node).display()),
+        "authentication": {
+            "anonymous": {"enabled": false},
+            "webhook": {"enabled": true},
+            "x509": {"clientCAFile": cluster.dir().join("pki/ca.crt")},
+        },
+        "authorization": {"mode": "Webhook"},
+        "clusterDNS": [DNS_SERVICE],
+        "clusterDomain": "cluster.local",
+        "resolvConf": "",
+        "podLogsDir": directory(cluster, node).join("pod-logs"),
+        "volumePluginDir": directory(cluster, node).join("plugins"),
+        "cgroupDriver": "cgroupfs",
+        "cgroupsPerQOS": false,
+        "enforceNodeAllocatable": [],
+        "localStorageCapacityIsolation": false,
+        // The machine is shared with whatever else is on it: its full disk is no reason to evict or to delete images.
+        "evictionHard": {},
+        "imageGCHighThresholdPercent": 100,
+        "failSwapOn": false,
+        "oomScoreAdj": 0,
+        "serializeImagePulls": false,
+        // Without groups a pod, a container that ends while its resources are compared ends the kubelet (nil pointer).
+        "featureGates": {"InPlacePodVerticalScaling": false},
+    });
+    if cgroup::is_unified() {
+        config["cgroupsPerQOS"] = json!(true);
+        config["cgroupRoot"] = json!(cgroup::below_root(cluster, &node_name(node)));
+    }
+    if !default_back_off(cluster).exists() {
+        // Tests kill one container many times.
+        config["featureGates"]["KubeletCrashLoopBackOffMax"] = json!(true);
+        config["crashLoopBackOff"] = json!({"maxContainerRestartPeriod": "1s"});
+    }
+    config.to_string()
+}

@@ -1,0 +1,328 @@
+//! Bringing a bed up: what waits for what, and the rest side by side.
+
+use std::fs::{self, File};
+use std::path::PathBuf;
+use std::thread::{Scope, ScopedJoinHandle};
+use std::time::Duration;
+
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use rustix::fs::{FlockOperation, flock};
+use serde_json::{Value, json};
+
+use crate::cluster::external::ExternalCluster;
+use crate::cluster::images::{self, Image};
+use crate::cluster::{
+    BROKERS, CLUSTER_VARIABLE, DNS_SERVICE, NODES, SWITCH, TestCluster, broker_address, node_name,
+};
+use crate::cluster::{api, control_plane, dns, kafka, kube_proxy, network, node, process, teardown};
+use crate::parts::progress::Progress;
+
+const READY_LIMIT: Duration = Duration::from_secs(120);
+
+impl TestCluster {
+    /// The running bed of this name, brought up if it is not; one that is up without brokers, or has lost one, gets it.
+    pub fn up(name: &str, progress: &Progress) -> Result<Self> {
+        let cluster = Self::named(name)?;
+        let _lock = cluster.lock_to_start()?;
+        kafka::bring_home(&cluster)?;
+        if cluster.is_up() && kafka::all_run(&cluster) {
+            progress.say(&format!("bed {name:?} is up already"));
+            return Ok(cluster);
+        }
+        cluster.parts.ensure(progress)?;
+        match cluster.is_up() {
+            true => {
+                progress.step(&format!("starting the brokers of bed {name:?}"), None, || cluster.add_kafka())
+            }
+            false => progress.step(&format!("starting bed {name:?}"), None, || cluster.start(true)),
+        }?;
+        Ok(cluster)
+    }
+
+    /// The running bed of this name, brought up without brokers if it is not up: nobody then builds any.
+    pub fn up_without_kafka(name: &str, progress: &Progress) -> Result<Self> {
+        let cluster = Self::named(name)?;
+        let _lock = cluster.lock_to_start()?;
+        if cluster.is_up() {
+            progress.say(&format!("bed {name:?} is up already"));
+            return Ok(cluster);
+        }
+        cluster.parts.ensure_without_kafka(progress)?;
+        progress.step(&format!("starting bed {name:?}, without brokers"), None, || cluster.start(false))?;
+        Ok(cluster)
+    }
+
+    /// Brokers and nothing else, started anew: what a benchmark needs. [`TestCluster::down`] takes them away.
+    pub fn brokers_up(name: &str, progress: &Progress) -> Result<Self> {
+        let cluster = Self::named(name)?;
+        let _lock = cluster.lock()?;
+        cluster.parts.ensure_brokers(progress)?;
+        progress.step(&format!("starting the brokers of test cluster {name:?}"), None, || {
+            cluster.start_only_brokers(kafka::Compiled::Well)
+        })?;
+        Ok(cluster)
+    }
+
+    /// The test cluster of this name with its brokers running. Kubernetes is neither built nor started, nor stopped if
+    /// it already runs.
+    pub fn up_without_kubernetes(name: &str, progress: &Progress) -> Result<Self> {
+        let cluster = Self::named(name)?;
+        let _lock = cluster.lock_to_start()?;
+        kafka::bring_home(&cluster)?;
+        if kafka::all_run(&cluster) {
+            progress.say(&format!("the brokers of test cluster {name:?} are already running"));
+            return Ok(cluster);
+        }
+        cluster.parts.ensure_brokers(progress)?;
+        progress.step(&format!("starting the brokers of test cluster {name:?}"), None, || {
+            if cluster.is_up() {
+                cluster.add_kafka()
+            } else {
+                cluster.start_only_brokers(kafka::Compiled::Quickly)
+            }
+        })?;
+        Ok(cluster)
+    }
+
+    /// Whether all brokers run, with or without Kubernetes.
+    pub fn brokers_are_up(&self) -> bool {
+        kafka::all_run(self)
+    }
+
+    /// The running bed of this name.
+    pub fn attach(name: &str) -> Result<Self> {
+        let cluster = Self::named(name)?;
+        ensure!(cluster.is_up(), "bed {name:?} is not up: `cargo bed up --name {name}`");
+        Ok(cluster)
+    }
+
+    /// The running bed, or cluster of the user's, that the environment names: what a test on a cluster calls first.
+    pub fn of_test() -> Result<Self> {
+        if let Some(external) = ExternalCluster::of_environment()? {
+            return Self::foreign(external);
+        }
+        match std::env::var(CLUSTER_VARIABLE) {
+            Ok(name) => Self::attach(&name),
+            Err(_) => {
+                bail!("this test needs a bed: run `cargo verify`, or set {CLUSTER_VARIABLE} to a running one")
+            }
+        }
+    }
+
+    /// Like [`TestCluster::of_test`], for a test that needs the brokers but no Kubernetes.
+    pub fn brokers_of_test() -> Result<Self> {
+        let name = std::env::var(CLUSTER_VARIABLE).with_context(|| {
+            format!(
+                "this test needs Kafka: run `cargo verify`, or set {CLUSTER_VARIABLE} to a running test cluster"
+            )
+        })?;
+        let cluster = Self::named(&name)?;
+        ensure!(
+            kafka::is_created(&cluster),
+            "test cluster {name:?} has no brokers: `cargo bed up --name {name}`"
+        );
+        Ok(cluster)
+    }
+
+    /// Whether it was brought up to the end and not taken down since.
+    pub fn is_up(&self) -> bool {
+        self.ready_file().exists() && process::is_alive(self, "kube-apiserver")
+    }
+
+    /// The bed's processes by name, and which of them run.
+    pub fn processes(&self) -> Vec<(String, bool)> {
+        process::all(self)
+    }
+
+    /// Takes the bed down: nothing of it is left on the machine.
+    pub fn down(&self) -> Result<()> {
+        let _lock = self.lock()?;
+        teardown::everything(self)
+    }
+
+    /// Whether a bed can be made at all: to be asked before half an hour is spent on what it needs.
+    pub fn ensure_possible() -> Result<()> {
+        ensure!(
+            rustix::process::geteuid().is_root(),
+            "a bed makes network namespaces and mounts: run this as root"
+        );
+        Ok(())
+    }
+
+    fn lock_to_start(&self) -> Result<File> {
+        Self::ensure_possible()?;
+        self.lock()
+    }
+
+    /// Two that bring the same bed up or down go one after the other.
+    fn lock(&self) -> Result<File> {
+        let directory = self.dir();
+        let beds = directory.parent().context("find the directory of beds")?;
+        fs::create_dir_all(beds).with_context(|| format!("create {}", beds.display()))?;
+        let path: PathBuf = beds.join(format!("{}.lock", self.name()));
+        let file = File::create(&path).with_context(|| format!("create {}", path.display()))?;
+        flock(&file, FlockOperation::LockExclusive).with_context(|| format!("lock {}", path.display()))?;
+        Ok(file)
+    }
+
+    fn start(&self, brokers: bool) -> Result<()> {
+        // What a crash left.
+        teardown::everything(self)?;
+        fs::create_dir_all(self.dir()).with_context(|| format!("create {}", self.dir().display()))?;
+        let started = self.start_all(brokers);
+        if started.is_err() {
+            // The logs stay: they say why.
+            teardown::all_but_logs(self)?;
+        }
+        started
+    }
+
+    fn start_only_brokers(&self, compiled: kafka::Compiled) -> Result<()> {
+        teardown::everything(self)?;
+        fs::create_dir_all(self.dir()).with_context(|| format!("create {}", self.dir().display()))?;
+        network::create(self)?;
+        kafka::create(self)?;
+        kafka::start(self, compiled, 1..=BROKERS)
+    }
+
+    /// Brokers for a bed that runs, and their names for its pods.
+    fn add_kafka(&self) -> Result<()> {
+        kafka::create(self)?;
+        kafka::start(self, kafka::Compiled::Quickly, 1..=BROKERS)?;
+        self.apply(&names_of_brokers()).map(drop)
+    }
+
+    fn start_all(&self, brokers: bool) -> Result<()> {
+        network::create(self)?;
+        control_plane::create_credentials(self)?;
+        std::thread::scope(|scope| {
+            let brokers = brokers.then(|| {
+                scope.spawn(|| {
+                    kafka::create(self)?;
+                    kafka::start(self, kafka::Compiled::Quickly, 1..=BROKERS)
+                })
+            });
+            let runtimes: Vec<_> =
+                (1..=NODES).map(|node| scope.spawn(move || start_runtime(self, node))).collect();
+            control_plane::start_api_server(self)?;
+            api::start(self)?;
+            control_plane::start_controllers(self)?;
+            dns::start(self)?;
+            for (node, runtime) in (1..=NODES).zip(runtimes) {
+                joined(runtime)?;
+                node::start_kubelet(self, node)?;
+            }
+            kube_proxy::start(self, "switch", &node_name(1))?;
+            self.apply(&manifests())?;
+            wait_until_ready(scope, self)?;
+            let Some(brokers) = brokers else { return Ok(()) };
+            self.apply(&names_of_brokers())?;
+            joined(brokers)
+        })?;
+        fs::write(self.ready_file(), "").context("mark the bed as ready")
+    }
+}
+
+fn start_runtime(cluster: &TestCluster, node: usize) -> Result<()> {
+    node::start_runtime(cluster, node)?;
+    let pause = Image::of_binary(node::PAUSE_IMAGE, &cluster.parts.pause.join("pause"))?;
+    images::load_on(cluster, &pause, &[node])
+}
+
+fn joined<T>(thread: ScopedJoinHandle<'_, Result<T>>) -> Result<T> {
+    thread.join().map_err(|_| anyhow!("a thread that brings up the bed panicked"))?
+}
+
+/// Nodes, Service addresses everywhere, and DNS.
+fn wait_until_ready<'scope>(scope: &'scope Scope<'scope, '_>, cluster: &'scope TestCluster) -> Result<()> {
+    let nodes = scope.spawn(|| {
+        let kubelets: Vec<String> = (1..=NODES).map(node::kubelet_name).collect();
+        let kubelets: Vec<&str> = kubelets.iter().map(String::as_str).collect();
+        process::wait_ready(cluster, &kubelets, READY_LIMIT, || {
+            let ready = ready_nodes(&cluster.kubectl_json(&["get", "nodes"])?);
+            ensure!(ready == NODES, "{ready} of {NODES} nodes are ready");
+            Ok(())
+        })
+    });
+    for host in std::iter::once("switch".to_owned()).chain((1..=NODES).map(node_name)) {
+        process::wait_ready(cluster, &[&kube_proxy::process_name(&host)], READY_LIMIT, || {
+            kube_proxy::is_ready(cluster, &host)
+        })?;
+    }
+    process::wait_ready(cluster, &["coredns"], READY_LIMIT, || dns::is_ready(cluster))?;
+    joined(nodes)
+}
+
+fn ready_nodes(nodes: &Value) -> usize {
+    let is_ready = |node: &&Value| {
+        let conditions = node["status"]["conditions"].as_array();
+        conditions
+            .is_some_and(|all| all.iter().any(|each| each["type"] == "Ready" && each["status"] == "True"))
+    };
+    nodes["items"].as_array().map_or(0, |nodes| nodes.iter().filter(is_ready).count())
+}
+
+/// What every cluster has and this one gets by hand: DNS's Service, and a class of volumes.
+fn manifests() -> String {
+    let mut items = vec![json!({
+        "apiVersion": "storage.k8s.io/v1",
+        "kind": "StorageClass",
+        "metadata": {
+            "name": "standard",
+            "annotations": {"storageclass.kubernetes.io/is-default-class": "true"},
+        },
+        "provisioner": "kubernetes.io/host-path",
+    })];
+    let dns = [("dns", "UDP", 53), ("dns-tcp", "TCP", 53)];
+    items.extend(service("kube-system", "kube-dns", DNS_SERVICE, SWITCH, &dns));
+    list(&items)
+}
+
+/// `kafka-1.kafka:9092` to any pod.
+fn names_of_brokers() -> String {
+    let mut items = vec![json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "kafka"}})];
+    for broker in 1..=BROKERS {
+        let ports = [
+            ("plaintext", "TCP", kafka::PLAINTEXT),
+            ("tls", "TCP", kafka::TLS),
+            ("mutual-tls", "TCP", kafka::MUTUAL_TLS),
+            ("sasl", "TCP", kafka::SASL),
+            ("sasl-tls", "TCP", kafka::SASL_TLS),
+        ];
+        items.extend(service("kafka", &format!("kafka-{broker}"), "None", &broker_address(broker), &ports));
+    }
+    list(&items)
+}
+
+fn list(items: &[Value]) -> String {
+    json!({"apiVersion": "v1", "kind": "List", "items": items}).to_string()
+}
+
+/// A Service without a selector and the slice of its one endpoint.
+fn service(
+    namespace: &str,
+    name: &str,
+    address: &str,
+    endpoint: &str,
+    ports: &[(&str, &str, u16)],
+) -> [Value; 2] {
+    let ports: Vec<Value> = ports
+        .iter()
+        .map(|(name, protocol, port)| json!({"name": name, "protocol": protocol, "port": port}))
+        .collect();
+    let slice = json!({
+        "apiVersion": "discovery.k8s.io/v1",
+        "kind": "EndpointSlice",
+        "metadata": {"namespace": namespace, "name": name, "labels": {"kubernetes.io/service-name": name}},
+        "addressType": "IPv4",
+        "endpoints": [{"addresses": [endpoint], "conditions": {"ready": true}}],
+        "ports": ports,
+    });
+    let service = json!({
+        "apiVersion": "v1",
+        "kind": "Service",
+        "metadata": {"namespace": namespace, "name": name},
+        "spec": {"clusterIP": address, "ports": ports},
+    });
+    [service, slice]
+}

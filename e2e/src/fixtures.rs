@@ -1,0 +1,8 @@
+//! What a test creates and inspects: its namespace, manifests, agents and groups, and connections to them.
+
+pub mod agents;
+pub mod groups;
+pub mod manifests;
+pub mod namespace;
+pub mod port_forward;
+pub mod tunnel;

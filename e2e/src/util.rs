@@ -1,0 +1,7 @@
+//! Helpers that know nothing about clusters or Decree.
+
+pub(crate) mod command;
+pub(crate) mod log_file;
+pub mod random;
+pub mod usage;
+pub mod wait;

@@ -1,0 +1,31 @@
+//! Chance that can be repeated: a test prints its seed, and `DECREE_SEED` brings the same throws again.
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+/// A small generator of pseudo-random numbers (SplitMix64).
+#[derive(Debug, Clone)]
+pub struct SeededRng(u64);
+
+impl SeededRng {
+    pub fn new(seed: u64) -> Self {
+        Self(seed)
+    }
+
+    /// A number below `sides`.
+    pub fn throw(&mut self, sides: u64) -> u64 {
+        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mut mixed = self.0;
+        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        (mixed ^ (mixed >> 31)) % sides.max(1)
+    }
+}
+
+/// The seed of a test run: the one that the environment names, else another each time.
+pub fn seed() -> u64 {
+    let named = std::env::var("DECREE_SEED").ok().and_then(|text| text.parse().ok());
+    named.unwrap_or_else(|| {
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        u64::from(now.subsec_nanos()) ^ now.as_secs()
+    })
+}
