@@ -180,7 +180,7 @@ mod tests {
 
     #[test]
     fn what_the_page_without_kubernetes_has_people_copy_fits_together() {
-        let page = include_str!("../docs/standalone.md");
+        let page = include_str!("../../docs/how-to/standalone.md");
         let between = |begin: &str, end: &str| {
             let (_, rest) = page.split_once(begin).unwrap();
             rest.split_once(end).unwrap().0

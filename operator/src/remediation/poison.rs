@@ -145,7 +145,7 @@ fn trouble(engine: &EngineName, doubt: &InDoubtDelivery, times: u32) -> Trouble 
     let message = format!(
         "The application exited or disconnected on the command at position {} in successive pods \
          ({times} times), so class {} reached agents[].app.maxAttempts and is halted. Check the \
-         application's logs, fix it, and delete the halted pods. {}",
+         application's logs, fix it, and delete the halted pods one at a time. {}",
         doubt.position,
         doubt.class,
         remedy(engine, doubt.position)

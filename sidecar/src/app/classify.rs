@@ -59,7 +59,7 @@ mod tests {
     #[test]
     fn the_table() {
         use Counted::{No, UnlessUnwell, Yes};
-        use Meaning::{Again, InDoubt, Outcome};
+        use Disposition::{Again, InDoubt, Outcome};
         let (gone, lost) = (DeliveryError::NotConnected(String::new()), DeliveryError::Lost(String::new()));
         let table: [(Result<u16, &DeliveryError>, Disposition, Disposition); 14] = [
             // end                apply                 replicate

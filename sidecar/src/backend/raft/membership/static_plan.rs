@@ -10,7 +10,7 @@ type Id = u64;
 
 /// The status that a listed member reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct PeerStatus {
+pub(crate) struct PeerStatus {
     pub(super) id: Id,
     /// Its log is not empty.
     pub(super) begun: bool,
