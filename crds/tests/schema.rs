@@ -1,4 +1,4 @@
-//! The CRD is structural, its rules are there, and examples of API.md fit it.
+//! Checks that the CRD schemas are structural, contain their validation rules and accept example manifests.
 
 use decree_crds::group::{Durability, Guarantee, Ingest, Publish};
 use decree_crds::{ConsensusGroup, ConsensusGroupSpec, DecisionEngine};
@@ -44,7 +44,7 @@ spec:
     assert_eq!(engine.spec.failure_detection.suspect_after, 3);
     assert_eq!(serde_json::to_value(&engine.spec.failure_detection).unwrap()["heartbeat"], "1s");
 
-    // The API server fills in nothing inside a list: the chart's definitions have no defaults there.
+    // The API server applies no defaults inside a list, because the chart's CRDs declare none there.
     let agents = serde_json::to_value(&engine.spec.agents).unwrap();
     let app = json!({"port": 8181, "overdueAfter": "30s", "maxAttempts": 8, "onPoison": "Halt"});
     assert_eq!(agents[0]["app"], app);

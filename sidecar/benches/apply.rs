@@ -1,7 +1,8 @@
-//! What a command's way through the replica costs: beside the same POSTs with nothing between, turn by turn.
+//! Measures the replica's cost per command, alternating with direct POSTs to the application as a baseline.
 //!
-//! `cargo bench --profile dist -p decree-sidecar --bench apply` needs neither brokers nor a cluster: the log is in memory,
-//! the application another process on loopback, the journal on the disk. `-- --commands 5000` shortens every turn.
+//! `cargo bench --profile dist -p decree-sidecar --bench apply` needs neither brokers nor a cluster. The log
+//! is in memory, the application is another process on loopback, and the journal is on disk. Pass `--
+//! --commands 5000` for shorter runs.
 
 use std::convert::Infallible;
 use std::io::{BufRead, BufReader};
@@ -34,30 +35,30 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 const PAYLOAD: usize = 200;
-/// Both take turns so often: the machine is not the same from one second to the next.
+/// Runs per variant. The variants alternate because machine load varies from second to second.
 const ROUNDS: usize = 5;
-/// Of each turn so many come before the clock starts.
+/// Warm-up commands per run, which are not timed.
 const WARM: u64 = 500;
-/// Log time, which decides nothing here.
+/// An arbitrary log time.
 const TIME: i64 = 1_800_000_000_000;
-/// What the kernel shows to programs, on every architecture.
+/// `USER_HZ`, the tick rate that the kernel reports to user space on every architecture.
 const TICKS_PER_SECOND: f64 = 100.0;
 
-/// Measures a command's way through the replica.
+/// Measures the replica's cost per command.
 #[derive(Debug, Parser)]
 struct Arguments {
-    /// How many commands a turn has
+    /// Number of commands per run
     #[arg(long, default_value_t = 20_000)]
     commands: u64,
-    /// Be the application
+    /// Run as the application
     #[arg(long, hide = true)]
     application: bool,
-    /// What cargo passes to every benchmark
+    /// Passed by cargo to every benchmark
     #[arg(long, hide = true)]
     bench: bool,
 }
 
-/// What a command cost.
+/// Wall-clock and CPU time per command, in seconds.
 #[derive(Clone, Copy, Debug)]
 struct Turn {
     wall: f64,
@@ -66,7 +67,7 @@ struct Turn {
 
 fn main() -> Result<()> {
     let arguments = Arguments::parse();
-    // The sidecar has two threads too: one that applies, and one for all else.
+    // Like the sidecar, use two threads: one for the apply loop and one for everything else.
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()
@@ -102,7 +103,7 @@ async fn measure(port: u16, commands: u64) -> Result<()> {
     Ok(())
 }
 
-/// The same requests over one connection, with nothing between.
+/// The baseline: sends the same requests directly over one connection.
 async fn post(port: u16, commands: u64) -> Result<Turn> {
     let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await?;
     stream.set_nodelay(true)?;
@@ -124,8 +125,8 @@ async fn post(port: u16, commands: u64) -> Result<Turn> {
     clock.stop(commands - WARM)
 }
 
-/// Through the replica: `there` commands are in the log from the start, and the others are appended, each once the one
-/// before it is applied.
+/// Applies commands through the replica. The first `there` are in the log from the start. Each of the rest is
+/// appended after the previous one is applied.
 async fn replicate(port: u16, commands: u64, there: u64) -> Result<Turn> {
     let folder = tempfile::tempdir()?;
     let engine = EngineName { namespace: "bench".into(), name: "bench".into() };
@@ -154,7 +155,7 @@ async fn replicate(port: u16, commands: u64, there: u64) -> Result<Turn> {
         Replica::open(config, Arc::new(log.clone()), app, Arc::new(KernelDetector::new(port)))?;
     let stop = CancellationToken::new();
     let run = tokio::spawn(replica.run(stop.clone()));
-    // Looked at, not listened to: a listener would be woken by every command.
+    // Poll instead of subscribing, because every command would wake a subscriber.
     let at = |position: u64| {
         let progress = handle.progress();
         async move {
@@ -195,7 +196,7 @@ fn command(n: u64) -> Record {
     record::encode_command(&command)
 }
 
-/// Starts the application, and reads on which port it listens.
+/// Starts the application and returns it with its port.
 fn start() -> Result<(Child, u16)> {
     let mut child = Process::new(std::env::current_exe()?)
         .arg("--application")
@@ -207,7 +208,7 @@ fn start() -> Result<(Child, u16)> {
     Ok((child, line.trim().parse().context("read the application's port")?))
 }
 
-/// Answers every request at once.
+/// Responds to every request immediately.
 async fn application() -> Result<()> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
     println!("{}", listener.local_addr()?.port());
@@ -240,7 +241,8 @@ impl Clock {
     }
 }
 
-/// User and system time of this process: fields 14 and 15, counted behind the name, which may hold spaces.
+/// User plus system time of this process, from fields 14 and 15. Counting starts after the process name,
+/// which may contain spaces.
 fn ticks() -> Result<u64> {
     let stat = std::fs::read_to_string("/proc/self/stat")?;
     let (_, rest) = stat.rsplit_once(") ").context("read this process's times")?;
@@ -249,7 +251,7 @@ fn ticks() -> Result<u64> {
     Ok(next()? + next()?)
 }
 
-/// Each figure by itself.
+/// Takes the medians of wall-clock and CPU time independently.
 fn median(turns: Vec<Turn>) -> Turn {
     let middle = |mut values: Vec<f64>| {
         values.sort_unstable_by(f64::total_cmp);

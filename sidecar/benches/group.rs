@@ -1,9 +1,9 @@
-//! A group in one process, with real disks and no network: appends, fail-over, hand-over, memory. What of a group's time is
-//! its own, and what the network's and the processes'.
+//! Benchmarks an in-process Raft group with real disks and no network: appends, failover, leadership transfer
+//! and memory. This separates the group's own cost from network and process overhead.
 //!
 //! `cargo bench --profile dist -p decree-sidecar --bench group` needs neither brokers nor a cluster.
 
-#![allow(clippy::unwrap_used, clippy::panic)] // what cannot go on says so
+#![allow(clippy::unwrap_used, clippy::panic)] // a benchmark panics on failure
 #![allow(dead_code)] // shared with the tests
 
 #[path = "../tests/integration/raft/group.rs"]

@@ -2,7 +2,7 @@
 //!
 //! A binary of its own, because `malformed` asserts on the resident memory of the test process.
 
-#![allow(clippy::unwrap_used, clippy::panic)] // a test that cannot go on says so
+#![allow(clippy::unwrap_used, clippy::panic)] // clippy does not treat test helpers as tests
 
 mod listeners {
     pub(crate) mod agent;

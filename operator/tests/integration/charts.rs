@@ -1,5 +1,6 @@
-//! The charts go with the code: their custom resource definitions are those of the Rust types (`UPDATE_GOLDEN=1` writes them), and
-//! the templates have what no cluster of the tests would miss.
+//! Checks the Helm charts against the code. The CRDs must match those generated from the Rust types
+//! (`UPDATE_GOLDEN=1` rewrites them), and the templates must keep settings that the cluster tests do not
+//! exercise.
 
 use std::path::Path;
 
@@ -17,7 +18,7 @@ fn the_charts_definitions_are_the_generated_ones() {
     );
 }
 
-/// A template of the operator's chart, as text.
+/// Reads a template of the operator's chart.
 fn template(name: &str) -> String {
     let templates = Path::new(env!("CARGO_MANIFEST_DIR")).join("../charts/decree/templates");
     std::fs::read_to_string(templates.join(name)).unwrap()
@@ -47,7 +48,8 @@ fn only_a_job_precedes_an_uninstallation() {
 #[test]
 fn the_operator_can_be_on_its_nodes_network_and_choose_its_ports_there() {
     let deployment = template("deployment.yaml");
-    // Operators from before there was a choice go on under this chart.
+    // The variable is omitted for the default port, so operators that predate the option work with this
+    // chart.
     let unless_default = "{{- if ne (int .Values.healthPort) 8080 }}\n        - name: DECREE_HEALTH_ADDRESS";
     for part in [
         unless_default,

@@ -1,4 +1,5 @@
-//! Golden pods: what the injection makes of whole manifests. `UPDATE_GOLDEN=1` writes the `.injected.yaml` files anew.
+//! Golden-file tests of sidecar injection into complete pod manifests. `UPDATE_GOLDEN=1` rewrites the
+//! `.injected.yaml` files.
 
 use std::path::{Path, PathBuf};
 

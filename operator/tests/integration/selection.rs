@@ -1,4 +1,4 @@
-//! The injection's decision as a table: every refusal with its remedy, every skip; and that it never injects twice.
+//! Table tests of the injection decision: every rejection with its remedy, every skip, and idempotence.
 
 use decree_crds::DecisionEngine;
 use decree_operator::admission::inject::select::Skip;
@@ -31,7 +31,7 @@ fn engines() -> Vec<DecisionEngine> {
     ]
 }
 
-/// Its sidecars are members of a group, with their state on a volume of the pod.
+/// An engine on the Raft backend whose sidecars keep their state on a pod volume.
 fn kept() -> DecisionEngine {
     let mut engine = engine("kept", &json!([agent("only", Some("app"))]));
     engine.spec.consensus_group = serde_json::from_value(json!({"name": "kept"})).unwrap();
@@ -238,7 +238,7 @@ fn disk_space_that_a_pod_is_held_to_has_room_for_the_sidecar() {
     assert_eq!(disk(&spec), "1088Mi");
 }
 
-/// A pod that is held to some disk space, with such an emptyDir for the sidecar's state.
+/// A pod with an ephemeral-storage limit and the given emptyDir for the sidecar's state.
 fn with_empty_dir(source: &Value) -> Value {
     let containers = json!([{"name": "app", "resources": {"limits": {"ephemeral-storage": "512Mi"}}}]);
     let volumes = json!([{"name": "state", "emptyDir": source}]);
@@ -415,7 +415,8 @@ prop_compose! {
     }
 }
 
-/// The numbers that a container's probes and hooks reach, liveness aside, which is the sidecar's.
+/// The port numbers that a container's probes and hooks target, except liveness, which the sidecar takes
+/// over.
 fn reached(container: &Value) -> Vec<Value> {
     let handlers =
         [&container["readinessProbe"], &container["startupProbe"], &container["lifecycle"]["preStop"]];
@@ -430,7 +431,7 @@ fn reached(container: &Value) -> Vec<Value> {
     ports.map(number).collect()
 }
 
-/// The pod without what the injection adds and changes.
+/// Removes everything that injection adds or changes.
 fn stripped(mut pod: Value) -> Value {
     let ours = |value: &Value| value["name"].as_str().is_some_and(|name| name.starts_with("decree"));
     for list in ["initContainers", "volumes"] {
@@ -467,7 +468,7 @@ fn without_port(handler: &mut Value) {
     handler.values_mut().for_each(without_port);
 }
 
-/// Empty lists and absent ones mean the same.
+/// Removes nulls and empty lists, which are equivalent to absent fields.
 fn without_empty(value: Value) -> Value {
     match value {
         Value::Object(map) => map

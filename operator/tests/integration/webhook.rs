@@ -1,4 +1,4 @@
-//! The webhook over real HTTPS on loopback: what the API server is answered, and certificates that change meanwhile.
+//! Tests the admission webhook over HTTPS on loopback: its responses and certificate reloading.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -24,7 +24,7 @@ use tokio_util::sync::CancellationToken;
 const NAME: &str = "decree-webhook.decree.svc";
 const LIMIT: Duration = Duration::from_secs(10);
 
-/// None: nobody knows the engines yet.
+/// A fixed list of engines, or `None` if they have not been listed yet.
 #[derive(Debug)]
 struct Fixed(Option<Vec<Arc<DecisionEngine>>>);
 
@@ -141,7 +141,7 @@ async fn an_agent_is_patched_and_counted() {
     assert_eq!(response["uid"], "0c9a");
     assert_eq!(response["allowed"], true);
     assert_eq!(response["patchType"], "JSONPatch");
-    // Bytes as numbers: Go reads them as it reads base64.
+    // The patch is an array of byte values, which Go decodes to the same bytes as base64.
     let patch: Vec<u8> = serde_json::from_value(response["patch"].clone()).unwrap();
     let patch: json_patch::Patch = serde_json::from_slice(&patch).unwrap();
     assert!(!patch.0.is_empty());

@@ -1,6 +1,6 @@
-//! Brokers that take a connection and never say a word: what is asked of them ends, and nothing piles up meanwhile.
+//! Brokers that accept connections but never respond: every call times out, and memory stays bounded.
 //!
-//! A process of its own: what it measures is the process' memory.
+//! This is a separate binary because it measures the memory of its process.
 #![allow(clippy::panic)]
 
 use std::time::Duration;
@@ -10,11 +10,11 @@ use decree_kafka::{
 };
 use tokio::net::TcpListener;
 
-/// So many rounds before the memory is measured for the first time, and as often in between.
+/// Rounds before the first memory measurement, and between measurements.
 const ROUNDS: usize = 15;
 const LIMIT: Duration = Duration::from_millis(200);
 
-/// Takes connections and holds them.
+/// Accepts connections and keeps them open without responding.
 async fn hole() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("listen");
     let address = listener.local_addr().expect("an address").to_string();
@@ -60,7 +60,7 @@ async fn silence_ends_every_call_and_fills_nothing() {
         }
         let asked = admin.topic("t").await.expect_err("nobody answers");
         assert!(matches!(asked, Error::Unreachable { .. } | Error::Timeout { .. }), "{asked:?}");
-        // Each answers within its limit, with nothing or with the reason.
+        // Each call returns within its timeout, with either no records or an error.
         let _ = reader.next(1, 1, Duration::from_millis(1)).await;
         let _ = multi.next(1, Duration::from_millis(1)).await;
         if round > 0 && round % ROUNDS == 0 {

@@ -1,4 +1,4 @@
-//! Deliveries over HTTP: what is sent, which connection it goes over, and how each end is told from the others.
+//! HTTP delivery to the application: request format, connection reuse and failure classification.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -18,7 +18,7 @@ use tokio::time::timeout;
 const OK: &str =
     "HTTP/1.1 200 OK\r\ncontent-length: 2\r\ncontent-type: text/plain\r\nconnection: keep-alive\r\n\r\nok";
 
-/// An application that answers every request with the same bytes, and may then close.
+/// An application that sends the same response to every request, and optionally closes the connection.
 struct Server {
     port: u16,
     requests: mpsc::Receiver<String>,
@@ -53,7 +53,7 @@ impl Server {
         Self { port, requests, connections }
     }
 
-    /// One that serves a connection until its client closes it, and only then the next.
+    /// A server that handles one connection at a time, until the client closes it.
     async fn alone() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
@@ -87,7 +87,7 @@ impl Server {
     }
 }
 
-/// A request with the body that its length announces; none when the connection ends.
+/// Reads a request and its `Content-Length` body. Returns `None` if the connection closes.
 async fn read(stream: &mut TcpStream) -> Option<String> {
     let mut bytes = Vec::new();
     loop {
@@ -146,12 +146,12 @@ async fn deliveries_get_the_engines_headers_and_the_health_check_does_not() {
             .collect(),
     };
     let (one, two) = ("Bearer one", "Bearer two");
-    // What is set, whether those of before are tried instead, whether there are any, and what it gets.
+    // Columns: new token, whether to swap credentials, whether previous ones exist, expected token.
     let steps = [
         (Some(one), false, false, one),
         (Some(two), true, true, one),
         (None, true, true, two),
-        (None, true, false, two), // It has accepted the newest.
+        (None, true, false, two), // The application has accepted the newest token.
     ];
     for (set, swap, has_before, token) in steps {
         set.into_iter().for_each(|token| app.configure(settings(token)));
@@ -247,8 +247,8 @@ async fn others_get_their_turn_however_much_is_delivered() {
     assert!(server.connections.load(Ordering::SeqCst) < 10.max(deliveries / 2), "and one is kept meanwhile");
 }
 
-/// What was said of the connection before so many deliveries and behind each, all while it was young: one that is older than half a
-/// second is exchanged.
+/// Makes `count` deliveries and returns the connection state before the first and after each. Starts over if
+/// that takes half a second, the age at which a connection is replaced.
 async fn deliveries(count: usize) -> (Server, HttpApp, Vec<Connected>) {
     let first = Instant::now();
     loop {
@@ -341,7 +341,7 @@ async fn a_server_that_closes_after_each_answer_costs_one_doubt() {
         while let Ok((mut stream, _)) = listener.accept().await {
             if read(&mut stream).await.is_some() {
                 stream.write_all(OK.as_bytes()).await.unwrap();
-                read(&mut stream).await; // it was on its way when this closes
+                read(&mut stream).await; // close with the next request in flight
             }
         }
     });
@@ -357,7 +357,8 @@ async fn a_server_that_closes_after_each_answer_costs_one_doubt() {
         app.connect().await.unwrap();
         lost += usize::from(deliver(&app, &command()).await.is_err());
     }
-    // Without that it is about each second one; a busy machine may take one more for a death.
+    // Without close detection about every second delivery is lost. On a busy machine, an extra close may be
+    // mistaken for a crash.
     assert!((1..5).contains(&lost), "{lost}");
 }
 

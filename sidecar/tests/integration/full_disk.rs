@@ -1,8 +1,8 @@
-//! A disk that is full under a running sidecar: it ends and says why, as often as it is started; once there is room it
-//! goes on, and nothing is lost or delivered twice.
+//! When its disk fills up, the sidecar exits with the cause on every start. Once space is freed it resumes,
+//! and no command is lost or delivered twice.
 //!
 //! ```text
-//!   test ─▶ keeper (mount namespace of its own, a small tmpfs) ─▶ sidecar, again and again
+//!   test ─▶ keeper (own mount namespace, small tmpfs) ─▶ sidecar, restarted repeatedly
 //! ```
 
 use std::fmt;
@@ -33,18 +33,18 @@ const FOLDER: &str = "DECREE_TEST_FULL_DISK";
 const LIFE: &str = "DECREE_TEST_LIFE";
 const COMMANDS: u64 = 6_000;
 const LIMIT: Duration = Duration::from_secs(120);
-/// The whole disk, and what somebody else has put on it.
+/// The size of the disk. `FILLER` bytes of it are taken by an unrelated file.
 const DISK: &str = "24m";
 const FILLER: usize = 20 << 20;
-/// A sidecar that is told so ends well: the log is applied.
+/// Exit code: the whole log is applied.
 const DONE: i32 = 0;
-/// It calls for a restart of its application.
+/// Exit code: the sidecar requests an application restart.
 const CALLS: i32 = 3;
-/// Its store failed.
+/// Exit code: the journal failed.
 const FAILED: i32 = 4;
 
-/// An application whose state is a file that each of its lives begins anew: a line a delivery, written before the
-/// answer.
+/// An application whose state is a file, empty for each new instance. It writes one line per delivery before
+/// responding.
 struct Lines(PathBuf);
 
 impl fmt::Debug for Lines {
@@ -80,7 +80,7 @@ fn engine() -> EngineName {
     EngineName { namespace: "n".into(), name: "e".into() }
 }
 
-/// The same log in every life.
+/// Builds the same log for every sidecar run.
 fn log() -> MemoryLog {
     let log = MemoryLog::new();
     let dedup = Dedup { window: 1 << 20, outcomes: 1 << 20, outcome_bytes: 1 << 30 };
@@ -94,7 +94,7 @@ fn log() -> MemoryLog {
     log
 }
 
-/// One life of the sidecar: until the log is applied, the application has to restart, or the store fails.
+/// Runs the sidecar until the log is applied, the application must restart, or the journal fails.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "a process that the other test starts"]
 async fn child_sidecar() {
@@ -130,17 +130,17 @@ async fn child_sidecar() {
     std::process::exit(code);
 }
 
-/// What a kubelet would do, and what there was of it.
+/// Simulates the kubelet and records what happened.
 struct Kubelet {
     folder: PathBuf,
-    /// Of the application, from 1 on.
+    /// The application instance number, starting at 1.
     life: u32,
-    /// The most that one life of it was ever given.
+    /// The most deliveries that any instance received.
     most: usize,
 }
 
 impl Kubelet {
-    /// Starts one sidecar and waits for its end; how it ended, and what it said.
+    /// Runs one sidecar to completion. Returns its exit code and output.
     fn run_once(&mut self) -> (i32, String) {
         let child = Process::new(std::env::current_exe().unwrap())
             .args(["--exact", "full_disk::child_sidecar", "--ignored", "--nocapture"])
@@ -160,7 +160,7 @@ impl Kubelet {
     }
 }
 
-/// Holds the namespace in which the small disk is, and starts the sidecars in it.
+/// Keeps the small disk's mount namespace alive and starts the sidecars in it.
 #[test]
 #[ignore = "a process that the other test starts"]
 fn child_keeper() {
@@ -204,7 +204,7 @@ fn delivered(folder: &Path) -> Vec<u64> {
     lines.lines().map(|line| line.parse().unwrap()).collect()
 }
 
-/// A keeper with a mount namespace of its own: root may make one, others only within a user namespace.
+/// Runs the keeper in a new mount namespace. Non-root users also need a user namespace for that.
 fn keep(folder: &Path, namespaces: &[&str]) -> Output {
     let mount = format!("mount -t tmpfs -o size={DISK} decree-test \"$0\" && exec \"$@\"");
     Process::new("unshare")

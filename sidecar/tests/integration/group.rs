@@ -1,4 +1,5 @@
-//! Three sidecars order among themselves, with no Kafka: what one acknowledged all apply, once and in one order, whoever dies.
+//! Three sidecar processes on the Raft backend, without Kafka. All apply every acknowledged command once and
+//! in the same order, whichever member is killed.
 
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -96,7 +97,7 @@ fn the_leader_is_killed_under_load_and_nothing_acknowledged_is_lost_or_applied_t
     }
 }
 
-/// Lets the proposers end, also when the test fails.
+/// Stops the proposer threads on drop, even if the test fails.
 struct End<'a>(&'a AtomicBool);
 
 impl Drop for End<'_> {
@@ -105,12 +106,12 @@ impl Drop for End<'_> {
     }
 }
 
-/// 200 where the answer to an earlier attempt was lost: it is applied by now.
+/// A 200 means that an earlier attempt's response was lost and the command is already applied.
 fn is_ordered(answer: &client::Answer) -> bool {
     matches!(answer.status, 200 | 202)
 }
 
-/// Until some agent has ordered it.
+/// Retries across the agents until one commits the command.
 fn propose(doors: &[std::net::SocketAddr], n: usize) {
     let begun = Instant::now();
     for attempt in n.. {

@@ -1,5 +1,5 @@
-//! Members that are not as they should be: clocks that are an hour off, another engine's certificate, a deleted pod's, a disk that
-//! takes nothing. The group goes on, and says who was refused.
+//! Faulty members: clocks that are an hour off, another engine's certificate, a deleted pod's certificate and
+//! a disk that rejects writes. The group stays available and reports rejected peers.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
@@ -16,7 +16,7 @@ use crate::support::client::until;
 use crate::support::member::{Member, Members};
 use crate::support::operator::Operator;
 
-/// Debian's, of the package libfaketime.
+/// From Debian's libfaketime package.
 const FAKETIME: &str = "/usr/lib/x86_64-linux-gnu/faketime/libfaketime.so.1";
 const PER_LEADER: usize = 10;
 const MINUTE: Duration = Duration::from_secs(60);
@@ -36,7 +36,7 @@ fn members_an_hour_ahead_and_behind_order_and_apply_as_the_others_do() {
 
     let operator = Operator::new(&members.authority.sign_name("decree://c", When::Today));
     let mut expected = Vec::new();
-    // Each leads, the one whose clock is ahead before the one whose clock is behind.
+    // Each member leads in turn, and the fast clock comes before the slow one.
     for next in [2, 0, 1, 2] {
         lead(&members, &operator, next);
         for n in 0..PER_LEADER {
@@ -56,7 +56,7 @@ fn members_an_hour_ahead_and_behind_order_and_apply_as_the_others_do() {
     let ahead = format_time(i64::try_from(now.as_millis()).unwrap());
     assert!(logs[0].last().unwrap() > &ahead, "no clock was ahead: {:?}", logs[0]);
 
-    // And one that was killed comes back with its clock.
+    // A killed member also rejoins with its skewed clock.
     members.all[0].kill();
     members.all[1].orders("without", "without");
     members.all[0].start();
@@ -68,11 +68,11 @@ fn members_an_hour_ahead_and_behind_order_and_apply_as_the_others_do() {
 fn off(clock: &str) -> Vec<(&'static str, String)> {
     assert!(Path::new(FAKETIME).exists(), "{FAKETIME} is missing: apt-get install libfaketime");
     let of = |name, value: &str| (name, value.to_owned());
-    // The clock on the wall alone: how long something takes is the same for all.
+    // Skew only the wall clock, so that durations are the same for all members.
     vec![of("LD_PRELOAD", FAKETIME), of("FAKETIME", clock), of("FAKETIME_DONT_FAKE_MONOTONIC", "1")]
 }
 
-/// Has this one lead.
+/// Transfers leadership to member `next`.
 fn lead(members: &Members, operator: &Operator, next: usize) {
     until("it leads", || {
         let leader = members.leader();
@@ -86,7 +86,7 @@ fn lead(members: &Members, operator: &Operator, next: usize) {
     });
 }
 
-/// When each command was ordered, as a member's log has it.
+/// The log time of each command in a member's log.
 fn decisions(member: &Member, count: usize) -> Vec<String> {
     let mut stream = TcpStream::connect(member.api()).unwrap();
     stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
@@ -95,7 +95,7 @@ fn decisions(member: &Member, count: usize) -> Vec<String> {
     stream.write_all(request.as_bytes()).unwrap();
     let mut times = Vec::new();
     for line in BufReader::new(stream).lines() {
-        // Between the sizes of chunks.
+        // Skip the chunk-size lines.
         let Ok(entry) = serde_json::from_str::<serde_json::Value>(&line.unwrap()) else { continue };
         if entry["id"].is_string() {
             times.push(entry["time"].as_str().unwrap().to_owned());
@@ -120,7 +120,7 @@ fn another_engines_certificate_is_refused_and_named_whoever_has_it() {
         until("it is refused by name", || refused(member, "engine", "decree://c/shop/other/a-2"));
     }
 
-    // A member that was given it does not use it, and the others go on.
+    // A member given that certificate does not use it, and the others continue.
     members.all[2].kill();
     members.certify_as(2, &other, When::Now);
     members.all[2].start();
@@ -169,7 +169,7 @@ fn a_deleted_pods_certificate_is_refused_and_named() {
     members.all[0].orders("still", "here");
 }
 
-/// Whether a member counts and tells that it refused somebody for that reason.
+/// Whether the member has both counted and logged a rejection for `reason`.
 fn refused(member: &Member, reason: &str, claimed: &str) -> bool {
     let counted = member
         .metrics()

@@ -1,4 +1,5 @@
-//! A group that the operator forms: begun once, grown and mended one step at a time, by whoever has its certificate alone.
+//! Operator-driven group formation. A group is initialized once, then grown and repaired one step at a time,
+//! and only the operator's certificate is authorized to do so.
 mod issued_certificates;
 mod large_log;
 mod recovery;
@@ -19,7 +20,7 @@ use crate::support::client::{request, until};
 use crate::support::member::{self, Members};
 use crate::support::operator::{Operator, Said};
 
-/// The members, and who forms a group of them.
+/// The members and a client that acts as the operator.
 struct Forming {
     members: Members,
     operator: Operator,
@@ -39,7 +40,7 @@ impl Forming {
         self.members.all[n].peers()
     }
 
-    /// What a member says, once it answers.
+    /// Waits for member `n` to respond and returns its state.
     fn member(&self, n: usize) -> Member {
         let mut member = None;
         until("a member answers the operator", || {
@@ -77,7 +78,7 @@ impl Forming {
         self.begin(n, path::JOIN, &Join { genesis: genesis.clone() })
     }
 
-    /// Asks again while the log is being opened: on a busy disk that takes longer than an answer may.
+    /// Retries while the log is opening, which can exceed the response timeout on a busy disk.
     fn begin(&self, n: usize, path: &str, what: &impl serde::Serialize) -> Said {
         let mut said = None;
         until("the log is open", || {
@@ -87,7 +88,7 @@ impl Forming {
         said.unwrap()
     }
 
-    /// Who leads among these, with a membership that is settled.
+    /// Waits for a leader in `among` whose membership is committed and not joint.
     fn leader(&self, among: &[usize]) -> (usize, Member) {
         let mut found = None;
         until("one leads, and the membership is settled", || {
@@ -95,7 +96,7 @@ impl Forming {
             found = answers.filter(|(_, member)| member.role == Role::Leader).find(|(n, member)| {
                 let settled = |membership: &Membership| {
                     if membership.voters.len() > 1 {
-                        // Whoever led was deposed in the midst of a change.
+                        // The previous leader was deposed during a membership change.
                         self.operator.post(self.at(*n), path::SETTLE, &Settle { seen: membership.at });
                     }
                     membership.committed && membership.voters.len() == 1
@@ -108,27 +109,27 @@ impl Forming {
         found.unwrap()
     }
 
-    /// Asks the leader for a change of the membership as it is, until it does it.
+    /// Requests a change to the current membership from the leader, retrying until it succeeds.
     fn lead<T: serde::Serialize>(&self, among: &[usize], path: &str, what: impl Fn(LogId) -> T) {
         until(path, || {
             let (leader, seen) = self.leader(among);
             let said = self.operator.post(self.at(leader), path, &what(seen.membership.unwrap().at));
             assert!(matches!(said.0, 0 | 200 | 409 | 421 | 503 | 504), "{path}: {said:?}");
-            // Or it was done before, and the answer was lost.
+            // The error means that an earlier attempt succeeded but its response was lost.
             said.0 == 200 || said.1.contains("so it cannot be replaced")
         });
     }
 
-    /// Joins, learns, votes.
+    /// Joins member `n`, adds it as a learner and promotes it to voter.
     fn grow(&self, among: &[usize], n: usize, genesis: &Genesis, instead_of: Option<MemberId>) {
         assert_eq!(self.join(n, genesis).0, 200);
         let (id, place) = (self.id(n), self.place(n));
         self.lead(among, path::LEARNER, |seen| Learner { seen, id, place: place.clone() });
-        // Once it votes it may lead.
+        // Once it is a voter it may become the leader.
         self.lead(&[among, &[n]].concat(), path::PROMOTE, |seen| Promote { seen, id, instead_of });
     }
 
-    /// Has whoever leads among these order them.
+    /// Commits the settings entry through the leader in `among`.
     fn settings(&self, among: &[usize]) -> Position {
         let mut ordered = None;
         until("the settings are ordered", || {
@@ -260,7 +261,7 @@ fn a_first_member_killed_before_it_began_begins_when_it_is_asked_again() {
     let mut group = Forming::new(1);
     let genesis = group.genesis(0, "one");
     let id = genesis.first;
-    // As if it had been killed between the genesis on its disk and the log's first entry.
+    // Simulate a kill after the genesis is stored but before the first log entry.
     assert_eq!(group.join(0, &genesis).0, 200);
     group.members.all[0].kill();
     group.members.all[0].start();
@@ -307,7 +308,7 @@ fn a_voter_that_is_to_end_serves_until_its_group_has_let_it_go() {
         let handed_over = group.members.all[0].status()["shutdown"] == "handedOver";
         handed_over && group.member(0).role == Role::Follower
     });
-    // Of two voters both are needed.
+    // With two voters, a quorum needs both.
     group.members.all[1].orders("a", "a");
     assert_eq!(group.members.all[0].propose("b", "b").status, 503);
     assert!(!group.members.all[0].has_ended());

@@ -1,5 +1,5 @@
-//! Three sidecars take proposals from Kafka and publish there, while the one that leads is killed. `DECREE_KAFKA` names the
-//! bootstrap servers.
+//! Three sidecars ingest proposals from Kafka and publish decisions to it while the leader is killed.
+//! `DECREE_KAFKA` names the bootstrap servers.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

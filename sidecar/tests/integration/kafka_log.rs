@@ -1,4 +1,4 @@
-//! The log on a real Kafka passes the suite that every log passes. `DECREE_KAFKA` names the bootstrap servers.
+//! Runs the log conformance suite against the Kafka backend. `DECREE_KAFKA` names the bootstrap servers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use uuid::Uuid;
 
 const LIMIT: Duration = Duration::from_secs(30);
 
-/// Makes topics of its own, and takes them away.
+/// Creates the test's topics and deletes them afterwards.
 #[derive(Debug)]
 struct Topics {
     connection: Connection,
@@ -112,7 +112,7 @@ async fn kafkas_own_tools_see_where_a_reader_is() {
     let deadline = tokio::time::Instant::now() + LIMIT;
     while topics.admin.committed(&topic, &topic).await.unwrap() != Some(batch.0 as i64) {
         assert!(tokio::time::Instant::now() < deadline, "nothing was committed");
-        // As a replica does: commits travel while the reader is asked for more.
+        // Keep polling, as a replica does, because commits are sent during polls.
         reader.next(Duration::from_millis(100)).await.unwrap();
     }
     topics.clean().await;

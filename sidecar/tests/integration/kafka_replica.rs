@@ -1,4 +1,4 @@
-//! The whole core at once: a real Kafka, an application over HTTP, and the kernel saying which life of it listens.
+//! Tests the replica with real dependencies: Kafka, an HTTP application and kernel-based instance detection.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -29,10 +29,10 @@ use uuid::Uuid;
 
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// What the application was sent, in order.
+/// The payloads that the application received, in order.
 type Applied = Arc<Mutex<Vec<String>>>;
 
-/// An application that answers how many commands it has had.
+/// Starts an application that responds with the number of commands it has received.
 async fn application(port: u16, applied: Applied) -> (u16, AbortHandle) {
     let listener = TcpListener::bind(("127.0.0.1", port)).await.unwrap();
     let port = listener.local_addr().unwrap().port();
@@ -149,7 +149,7 @@ async fn a_command_goes_its_whole_way() {
     applied.lock().unwrap().clear();
     listening.abort();
     let (_, _again) = loop {
-        // Its old connections may take a moment to go.
+        // The old connections may take a moment to release the port.
         if std::net::TcpListener::bind(("127.0.0.1", port)).is_ok() {
             break application(port, applied.clone()).await;
         }
@@ -166,7 +166,7 @@ async fn a_command_goes_its_whole_way() {
     assert_eq!(refused.reason(), "LogMissing");
     let again = make(&admin, &everywhere, &topic).await;
     let deadline = tokio::time::Instant::now() + Duration::from_secs(30);
-    // The producer learns of it in its own time, and says until then that it is missing.
+    // The producer reports the topic as missing until it refreshes its metadata.
     while let Err(error) = log.append(&NewEntry::Command(Command::default())).await {
         assert_eq!(error.reason(), "LogMissing");
         assert!(
@@ -178,7 +178,7 @@ async fn a_command_goes_its_whole_way() {
     let halted = agent.until(|p| p.state == State::Halted).await;
     assert!(trouble(&halted, "LogReplaced") && halted.shared && halted.reached, "{halted:?}");
     expected.send_replace(Some(again));
-    agent.until(|p| !p.shared).await; // a person has given the old one up
+    agent.until(|p| !p.shared).await; // an administrator has abandoned the old log
     assert_eq!(*applied.lock().unwrap(), all, "nothing of the new log was applied");
     agent.stop().await;
     admin.delete_topic(&topic).await.unwrap();

@@ -1,4 +1,4 @@
-//! The log in memory passes the suite that every log passes.
+//! Runs the log conformance suite against the in-memory log.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use decree_wire::position::Position;
 use decree_wire::record::Record;
 use tokio::sync::Mutex;
 
-/// Remembers the last log, which the port hides.
+/// Keeps the latest log as its concrete type, which the trait object hides.
 #[derive(Debug, Default)]
 struct Memory(Mutex<MemoryLog>);
 

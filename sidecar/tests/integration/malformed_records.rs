@@ -1,4 +1,4 @@
-//! Whatever stands in the log, every replica makes the same of it, halts where it must, and loses nothing behind it.
+//! Every replica treats a malformed record the same way, halts where required, and loses no later entry.
 
 use bytes::Bytes;
 use decree_sidecar::replica::{Counts, Resolution};
@@ -9,7 +9,7 @@ use decree_wire::record::{MAX_VALUE, Record};
 use crate::support::agent::World;
 use crate::support::corpus::corpus;
 
-/// Some time: the log's own.
+/// An arbitrary log time.
 const LOG_TIME: i64 = 1_767_323_045_678;
 
 async fn filled() -> (World, Vec<(&'static str, Position)>) {
@@ -26,13 +26,13 @@ async fn filled() -> (World, Vec<(&'static str, Position)>) {
     (world, positions)
 }
 
-/// What a replica with a disk of its own makes of it all.
+/// Runs a fresh replica over the corpus. Returns its digest, its counts and each record's resolution.
 async fn judged(replicates: bool) -> (Option<Digest>, Counts, Vec<(&'static str, String)>) {
     let (world, positions) = filled().await;
     let folder = tempfile::tempdir().unwrap();
     let agent = world.start_as(replicates, folder.path());
     let last = positions.last().unwrap().1;
-    // Waited for from the start: a large outcome takes the place of all that were kept before.
+    // Register all waiters up front, because a large outcome evicts the earlier ones.
     let waits = positions.into_iter().map(|(what, position)| {
         let handle = &agent.handle;
         async move { (what, word(handle.resolved(position).await.unwrap())) }

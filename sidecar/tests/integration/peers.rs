@@ -1,4 +1,4 @@
-//! The transport between sidecars: calls are answered or accounted for, and nobody comes in who should not.
+//! Tests the peer transport: call results, error classification and mutual TLS authentication.
 mod calls;
 mod issuance;
 mod listener;

@@ -1,4 +1,5 @@
-//! The process as a pod runs it, over a real Kafka: it orders, applies, survives SIGKILL, and ends when it is told to.
+//! Runs the sidecar binary as a pod would, against a real Kafka: proposing, applying, SIGKILL and graceful
+//! shutdown.
 //!
 //! `DECREE_KAFKA` names the brokers.
 
@@ -43,7 +44,7 @@ fn a_killed_sidecar_goes_on_where_it_was_and_delivers_nothing_twice() {
     });
 }
 
-/// One end of three takes no longer: a busy machine may hold up the others.
+/// Asserts that one of three shutdowns finishes within `limit`. A busy machine may delay the others.
 fn ends_within(limit: Duration, mut end: impl FnMut() -> Duration) {
     assert!((0..3).any(|_| end() < limit), "each time it takes longer than {limit:?}");
 }
@@ -105,7 +106,7 @@ fn an_idle_sidecar_is_small() {
     std::thread::sleep(Duration::from_secs(3));
     let resident = pod.resident_kib();
     println!("resident when idle: {resident} KiB of 20480");
-    // A test build is larger than the image's; the budget itself is measured by the benches.
+    // A test build uses more memory than the release image. The benchmarks measure the actual budget.
     assert!(resident < 40 << 10, "{resident} KiB");
 }
 
@@ -115,7 +116,7 @@ fn a_wait_ends_at_once_when_the_application_goes_before_its_sidecar() {
     ends_within(Duration::from_millis(2500), its_application_goes_first);
 }
 
-/// Gives how long the sidecar then took to end.
+/// Returns how long the sidecar took to terminate afterwards.
 fn its_application_goes_first() -> Duration {
     let application = Application::start();
     let mut pod = Pod::new("gone", application.port());

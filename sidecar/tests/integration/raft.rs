@@ -1,4 +1,4 @@
-//! The log among the sidecars: its store keeps what it said, and a group orders whatever happens to its members.
+//! Tests the Raft backend: storage durability, and ordering under member failures.
 
 mod barrier;
 mod catch_up;

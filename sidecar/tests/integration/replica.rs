@@ -1,4 +1,4 @@
-//! A replica applies the log once and in order, survives its own ends, and halts where it can't know.
+//! A replica applies the log once and in order, survives restarts, and halts when it cannot continue safely.
 
 mod counter;
 mod kills;
@@ -241,7 +241,7 @@ async fn an_application_at_work_that_leaves_its_health_check_unanswered_is_well(
     world.app.release();
     agent.at(position).await;
     world.app.set_unwell(silent());
-    agent.until(|p| matches!(p.application, ApplicationHealth::Unwell(_))).await; // it has nothing else to do
+    agent.until(|p| matches!(p.application, ApplicationHealth::Unwell(_))).await; // it is idle now
 }
 
 #[tokio::test(start_paused = true)]
@@ -260,7 +260,7 @@ async fn an_application_that_is_busy_with_reads_is_well_until_they_wait_in_vain(
     first.answered();
     assert!(is_well().await, "it goes on answering");
     for _ in 0..3 {
-        drop(agent.handle.asks()); // a client that gave up has no answer
+        drop(agent.handle.asks()); // an abandoned request does not count as a response
     }
     agent.until(|p| matches!(p.application, ApplicationHealth::Unwell(_))).await;
 }
@@ -457,14 +457,14 @@ async fn a_replaced_log_holds_every_agent_alike_until_a_person_gives_it_up() {
     agent.until(|p| p.state == State::Halted && p.shared && p.reached).await;
     agent.stop().await;
     let agent = world.start();
-    agent.until(|p| p.shared && p.reached).await; // another sidecar, the same application
+    agent.until(|p| p.shared && p.reached).await; // new sidecar, same application instance
     world.expected.send_replace(Some(Incarnation("memory-2".into())));
     let halted = agent.until(|p| !p.shared).await;
     assert_eq!((halted.state, halted.trouble.unwrap().reason.as_str()), (State::Halted, "LogReplaced"));
     world.expected.send_replace(Some(Incarnation("memory-1".into())));
     agent.until(|p| p.shared).await;
     world.restart_application(2);
-    agent.until(|p| !p.shared).await; // what the log left is gone
+    agent.until(|p| !p.shared).await; // the state built from the old log is gone
     agent.kill().await;
     for _ in 0..2 {
         let agent = world.start();
@@ -482,7 +482,7 @@ async fn a_log_that_was_trimmed_past_what_is_needed_halts() {
     agent.at(first).await;
     agent.stop().await;
     let second = world.command("b", "2").await;
-    world.log.trim(second).await.unwrap(); // the last one read is gone, its successor stands
+    world.log.trim(second).await.unwrap(); // removes the last entry read, but not the next one
     let agent = world.start();
     agent.at(second).await;
     agent.stop().await;

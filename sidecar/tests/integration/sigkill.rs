@@ -1,4 +1,5 @@
-//! A sidecar that is killed at any instruction loses nothing and begins nothing twice: what it can't know is in doubt.
+//! A sidecar that is killed at any point loses no command and delivers none twice. An interrupted delivery is
+//! reported as in doubt.
 
 use std::fmt;
 use std::fs::{File, OpenOptions};
@@ -29,7 +30,7 @@ const COMMANDS: u64 = 50_000;
 const KILLS: u64 = 30;
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// An application whose state outlives every sidecar: a line a delivery, written before the answer.
+/// An application whose state outlives the sidecar. It writes one line per delivery before responding.
 struct Lines(File);
 
 impl fmt::Debug for Lines {
@@ -61,7 +62,7 @@ impl App for Lines {
     }
 }
 
-/// An application that takes nothing: for looking at what a killed sidecar left.
+/// An application that accepts no deliveries, used to inspect the state that a killed sidecar left.
 #[derive(Debug)]
 struct Away;
 
@@ -86,7 +87,7 @@ impl App for Away {
     }
 }
 
-/// The same log in every life.
+/// Builds the same log for every sidecar run.
 async fn log() -> MemoryLog {
     let log = MemoryLog::new();
     let engine = EngineName { namespace: "n".into(), name: "e".into() };
@@ -127,7 +128,7 @@ async fn child_sidecar() {
     replica.run(CancellationToken::new()).await.unwrap();
 }
 
-/// Kills a sidecar a while after it has begun to deliver.
+/// Starts a sidecar and kills it `after` its first delivery.
 fn kill_one(folder: &Path, after: Duration) {
     let mut child = Process::new(std::env::current_exe().unwrap())
         .args(["--exact", "sigkill::child_sidecar", "--ignored"])
@@ -148,12 +149,13 @@ fn kill_one(folder: &Path, after: Duration) {
 
 fn delivered_in(folder: &Path) -> Vec<u64> {
     let lines = std::fs::read_to_string(folder.join("lines")).unwrap_or_default();
-    // Whoever looks while it writes may see half a line.
+    // A concurrent read may see a partial line.
     let (whole, _) = lines.rsplit_once('\n').unwrap_or_default();
     whole.lines().map(|line| line.parse().unwrap()).collect()
 }
 
-/// Whether what it left is in doubt, and how many positions it remembers as dealt with.
+/// Returns whether the killed sidecar left a delivery in doubt, and how many positions it recorded as
+/// processed.
 async fn left(folder: &Path) -> (bool, u64) {
     let (replica, handle) = open(folder, Arc::new(Away)).await;
     let stop = CancellationToken::new();
@@ -174,7 +176,7 @@ async fn nothing_is_lost_and_nothing_begins_twice() {
     println!("seed {seed:#x}");
     for kill in 0..KILLS {
         seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        // Now and then long enough for memtables to be flushed and compacted.
+        // Occasionally run long enough for memtables to be flushed and compacted.
         let long = if kill % 10 == 9 { 2000 } else { 0 };
         kill_one(folder.path(), Duration::from_millis(long) + Duration::from_micros((seed >> 33) % 100_000));
         let delivered = delivered_in(folder.path());

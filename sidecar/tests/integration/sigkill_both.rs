@@ -1,5 +1,5 @@
-//! Sidecar and application, each a process of its own and killed with SIGKILL at any moment: the application's last
-//! life ends with the count that the log gives.
+//! Runs the sidecar and the application as separate processes and kills both at random with SIGKILL. The last
+//! application instance must have the count that the log implies.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -35,7 +35,7 @@ fn engine() -> EngineName {
     EngineName { namespace: "n".into(), name: "e".into() }
 }
 
-/// The same log in every life; each third command is a repeat.
+/// Builds the same log for every sidecar run. Every third command is a duplicate.
 fn log() -> MemoryLog {
     let log = MemoryLog::new();
     let dedup = Dedup { window: 100_000, outcomes: 1_000, outcome_bytes: 1 << 20 };
@@ -51,7 +51,7 @@ fn log() -> MemoryLog {
     log
 }
 
-/// Counts POSTs in memory, and tells the count to whoever asks.
+/// Counts POST requests in memory and responds to every request with the count.
 #[test]
 #[ignore = "a process that the other test kills"]
 fn child_application() {
@@ -91,7 +91,7 @@ fn serve(mut stream: TcpStream, count: &AtomicU64) -> std::io::Result<()> {
     }
 }
 
-/// The sidecar: says in a file what it calls for, and when it is done.
+/// Runs the sidecar, which reports restart requests and completion in a file.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "a process that the other test kills"]
 async fn child_sidecar() {
@@ -178,7 +178,8 @@ fn the_last_life_has_the_count_that_the_log_gives() {
     println!("seed {seed:#x}");
     for kill_number in 0..KILLS {
         seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        // Each life is given something before it, or the sidecar, is killed: most kills meet a replay.
+        // Wait for each instance to receive a command before the next kill, so that most kills interrupt a
+        // replay.
         let deadline = Instant::now() + LIMIT;
         while count(port).unwrap_or_default() == 0 && !told().starts_with("restart") {
             assert!(Instant::now() < deadline, "nothing is delivered: {}", told());
@@ -190,7 +191,7 @@ fn the_last_life_has_the_count_that_the_log_gives() {
             application = start(folder.path(), "application");
         } else {
             kill(&mut sidecar);
-            let _ = std::fs::remove_file(folder.path().join("says")); // a dead one's word, if it had said any
+            let _ = std::fs::remove_file(folder.path().join("says")); // the killed sidecar's report, if any
             sidecar = start(folder.path(), "sidecar");
         }
     }

@@ -1,4 +1,4 @@
-//! An agent's doors on free ports of localhost, over the log in memory and an application that a test scripts.
+//! Runs an agent's listeners on free localhost ports, with an in-memory log and a scripted application.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,7 +32,7 @@ pub(crate) struct Running {
     pub(crate) log: MemoryLog,
     pub(crate) app: Arc<ScriptedApp>,
     pub(crate) life: Arc<ScriptedDetector>,
-    /// `http://…` of each door.
+    /// The base URL of each listener.
     pub(crate) api: String,
     pub(crate) health: String,
     pub(crate) replicate: String,
@@ -46,12 +46,12 @@ impl Drop for Running {
     }
 }
 
-/// A class that applies.
+/// A class in apply mode.
 pub(crate) fn apply() -> Mode {
     Mode::Apply { path: "/decisions".into() }
 }
 
-/// A class that replicates writes below `/v1/`.
+/// A class that replicates writes under `/v1/`.
 pub(crate) fn replicating(reads: Reads) -> Mode {
     let rule = Rule { methods: vec!["PUT".into(), "POST".into()], path_prefix: "/v1/".into() };
     Mode::Replicate { rules: vec![rule], reads }
@@ -83,7 +83,7 @@ fn document(mode: Mode, port: u16) -> Document {
     }
 }
 
-/// What the log begins with.
+/// The settings in the log's first entry.
 pub(crate) fn settings() -> Settings {
     Settings {
         engine: engine(),
@@ -94,12 +94,12 @@ pub(crate) fn settings() -> Settings {
     }
 }
 
-/// Starts an agent and waits until it is ready. `port`: of an application for what passes through.
+/// Starts an agent and waits until it is ready. Requests that are not replicated are proxied to `port`.
 pub(crate) async fn start(mode: Mode, port: u16) -> Running {
     start_within(mode, port, Limits::of(64)).await
 }
 
-/// The same with doors that put up with less.
+/// Like [`start`], with custom listener limits.
 pub(crate) async fn start_within(mode: Mode, port: u16, limits: Limits) -> Running {
     let log = MemoryLog::new();
     log.append(&NewEntry::Control(Control::Settings(settings()))).await.unwrap();
@@ -117,12 +117,12 @@ pub(crate) async fn start_within(mode: Mode, port: u16, limits: Limits) -> Runni
     panic!("the agent did not become ready: {:?}", running.agent.unready());
 }
 
-/// The doors alone, before there is an engine.
+/// Starts only the listeners, as before the engine is configured.
 pub(crate) async fn doors(log: MemoryLog, folder: tempfile::TempDir) -> Running {
     doors_within(log, folder, Limits::of(64), None).await
 }
 
-/// `made_for`: how commands reach the application, where the pod says that.
+/// `made_for` is the application port and delivery mode that the pod was injected with, if any.
 async fn doors_within(
     log: MemoryLog,
     folder: tempfile::TempDir,
@@ -173,7 +173,7 @@ async fn listen(router: axum::Router, limits: Limits, stop: &CancellationToken) 
 }
 
 impl Running {
-    /// The engine's class is changed while the pod runs.
+    /// Changes the engine's class while the pod is running.
     pub(crate) async fn changes(&self, mode: Mode, port: u16) {
         let file = self.folder.path().join("document.json");
         std::fs::write(&file, serde_json::to_vec(&document(mode.clone(), port)).unwrap()).unwrap();

@@ -1,4 +1,4 @@
-//! Clients that are slow, idle or many: each has a limit, and those that work are served meanwhile.
+//! Limits on slow, idle and excess clients. Well-behaved clients are still served.
 
 use std::time::Duration;
 
@@ -109,7 +109,7 @@ async fn the_one_that_is_idle_for_longest_makes_room_and_among_working_ones_the_
     assert_eq!(send("GET", &format!("{}/v1/status", agent.api), &[], "").await.status, 200);
 }
 
-/// A client whose kernel takes no more for it than so many bytes.
+/// Sends `request` from a client whose receive buffer is `takes` bytes.
 async fn slow(door: &str, request: &str, takes: u32) -> TcpStream {
     let socket = TcpSocket::new_v4().unwrap();
     socket.set_recv_buffer_size(takes).unwrap();
@@ -139,7 +139,8 @@ async fn a_long_download_is_no_rest() {
 
 #[tokio::test]
 async fn who_does_not_read_loses_the_stream_and_others_get_its_place() {
-    // All of them have to stand at once, also where a busy machine takes seconds to fill what the kernel takes for each.
+    // All streams must be stalled at the same time, even if a busy machine takes seconds to fill their socket
+    // buffers.
     let patience = Timeouts { pause: Duration::from_secs(12), ..SHORT };
     let agent = start_within(apply(), 1, Limits { connections: 64, patience }).await;
     let url = format!("{}/v1/commands", agent.api);

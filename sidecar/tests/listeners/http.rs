@@ -1,4 +1,4 @@
-//! A small HTTP client: one request, one answer, read whole.
+//! A small HTTP client for single requests.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use http_body_util::{BodyExt, Full};
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioExecutor;
 
-/// An answer, read whole.
+/// A response with its complete body.
 #[derive(Debug)]
 pub(crate) struct Answer {
     pub(crate) status: StatusCode,
@@ -29,7 +29,8 @@ impl Answer {
         serde_json::from_slice(&self.body).unwrap()
     }
 
-    /// The name of the problem, which every error must be.
+    /// Returns the problem type's name. Asserts that the response is a problem document, as every error must
+    /// be.
     pub(crate) fn problem(&self) -> String {
         assert_eq!(self.header("content-type"), Some("application/problem+json"), "{self:?}");
         let kind = self.json()["type"].as_str().unwrap().to_owned();
@@ -62,7 +63,7 @@ pub(crate) async fn send(
     tokio::time::timeout(Duration::from_secs(20), exchange).await.unwrap()
 }
 
-/// Sends one request and reads its answer's body until `enough` of it is there.
+/// Sends one request and reads the response body until `enough` returns true.
 pub(crate) async fn stream(url: &str, headers: &[(&str, &str)], enough: impl Fn(&str) -> bool) -> String {
     let mut request = Request::builder().uri(url);
     for (name, value) in headers {

@@ -1,4 +1,5 @@
-//! HTTP replication keeps its word: what matches is ordered, the rest passes through, and an unknown state answers nothing.
+//! HTTP replication: matching requests go through the log, others are proxied, and nothing is served while
+//! the application's state is unknown.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -20,7 +21,7 @@ use tokio::net::TcpListener;
 
 type Seen = Arc<Mutex<Vec<String>>>;
 
-/// An application that writes down what passes through to it, and says it back.
+/// Starts an application that records and echoes proxied requests.
 async fn application() -> (u16, Seen) {
     async fn answer(
         State(seen): State<Seen>,
@@ -177,7 +178,7 @@ async fn an_unknown_state_answers_nothing_reads_included() {
     let (port, seen) = application().await;
     let agent = start(replicating(Reads::Local), port).await;
     request(&agent, "PUT", "/v1/data", &[], "5").await;
-    // What it is sent again does not end: its state stays unknown.
+    // The replay hangs, so the application's state stays unknown.
     agent.app.then([ScriptedResponse::Hang]);
     agent.life.restart(2);
     for method in ["GET", "PUT"] {
@@ -216,7 +217,7 @@ async fn who_keeps_a_connection_is_led_away_from_an_agent_that_does_not_serve() 
         let answer = raw::read_until(&mut kept, "GET /v1/data ").await;
         assert!(answer.starts_with("HTTP/1.1 200 ") && !answer.contains("connection: close"), "{answer}");
     }
-    agent.app.then([ScriptedResponse::Hang]); // it does not serve again before it was asked
+    agent.app.then([ScriptedResponse::Hang]); // stay unavailable until the next request
     agent.life.restart(2);
     kept.write_all(get).await.unwrap();
     let refused = raw::read_until(&mut kept, "the other side closes it").await;
@@ -240,7 +241,7 @@ async fn a_log_that_is_gone_takes_nothing_more_and_reads_go_on() {
     assert_eq!((barrier.status.as_u16(), &barrier.json()["reason"]), (503, &"LogReplaced".into()));
     assert_eq!(agent.log.head().await, Ok(Position(0)), "nothing is put into another log");
 
-    agent.life.restart(2); // and nobody knows any more what it holds
+    agent.life.restart(2); // the application's state is now unknown
     assert_eq!(request(&agent, "GET", "/v1/data", &[], "").await.status, 503);
     until("it is not ready", || !agent.agent.unready().is_empty()).await;
     assert_eq!(send("GET", &readyz, &[], "").await.json()["reasons"][0]["reason"], "LogReplaced");

@@ -1,4 +1,4 @@
-//! The application's local API keeps its word: waits, repeats, refusals, barriers and streams, over real HTTP.
+//! Tests the local API over real HTTP: waiting, deduplication, rejections, barriers and streams.
 
 use std::time::Duration;
 
@@ -50,7 +50,7 @@ async fn the_same_id_is_the_same_command() {
 
 #[tokio::test]
 async fn an_outcome_that_is_no_longer_kept_is_gone() {
-    let agent = start(apply(), 1).await; // keeps three
+    let agent = start(apply(), 1).await; // retains three outcomes
     propose(&agent, &[("ce-id", "old")], "x").await;
     for _ in 0..4 {
         propose(&agent, &[], "y").await;

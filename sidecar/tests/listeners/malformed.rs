@@ -1,4 +1,4 @@
-//! What is no request, half of one or two at once: each door answers it clearly, and serves the next client.
+//! Malformed, partial and smuggled requests: each listener responds with a clear error and keeps serving.
 
 use axum::Router;
 use decree_sidecar::server::listener::HEADERS;
@@ -10,10 +10,10 @@ use super::agent::{Running, apply, replicating, start};
 use super::http::send;
 use super::raw::{connect, exchange, read_until, resident_mib, send_first};
 
-/// Generous: a build for tests, with everything else that this process tests.
+/// Generous, because this is a test build and other tests share the process.
 const RESIDENT_MIB: u64 = 600;
 
-/// Every door still serves.
+/// Asserts that every listener still serves requests.
 async fn still_serves(agent: &Running) {
     let command = send("POST", &format!("{}/v1/commands", agent.api), &[], "x").await;
     assert_ne!(command.status.as_u16() / 100, 5, "{command:?}");
@@ -27,7 +27,7 @@ fn with_headers(headers: &str) -> Vec<u8> {
     format!("GET /status HTTP/1.1\r\nhost: a\r\nconnection: close\r\n{headers}\r\n").into_bytes()
 }
 
-/// What every door says to what is no request: the first line, nothing at all for what speaks another protocol.
+/// Invalid requests and the status line that every listener must return. It is empty for another protocol.
 fn no_requests() -> Vec<(&'static str, Vec<u8>, &'static str)> {
     let bad = "HTTP/1.1 400 Bad Request";
     let large = "HTTP/1.1 431 Request Header Fields Too Large";
@@ -206,7 +206,7 @@ async fn a_body_that_is_too_large_or_endless_is_refused_and_not_kept() {
 async fn a_refusal_reaches_clients_that_send_all_of_a_large_body_first() {
     let agent = start(replicating(Reads::Local), application().await).await;
     let request = |line: &str| {
-        let length = 12 << 20; // more than the kernel takes for nobody
+        let length = 12 << 20; // more than the socket buffers hold
         let mut bytes =
             format!("{line} HTTP/1.1\r\nhost: a\r\ncontent-length: {length}\r\n\r\n").into_bytes();
         bytes.resize(bytes.len() + length, b'x');

@@ -1,4 +1,4 @@
-//! Bytes on a socket: what no HTTP client would send.
+//! Raw socket helpers for sending what no HTTP client would.
 
 use std::time::Duration;
 
@@ -9,25 +9,25 @@ use tokio::time::timeout;
 /// Longer than any limit that a test sets.
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// Connects to a door by its `http://…`.
+/// Connects to a listener by its base URL.
 pub(crate) async fn connect(door: &str) -> TcpStream {
     TcpStream::connect(door.strip_prefix("http://").unwrap()).await.unwrap()
 }
 
-/// Sends bytes, and reads until the other side closes. What is not taken any more is not an error.
+/// Sends `bytes` and reads until the server closes the connection. Write errors are ignored.
 pub(crate) async fn exchange(door: &str, bytes: &[u8]) -> String {
     let (mut read, mut write) = connect(door).await.into_split();
     let bytes = bytes.to_vec();
-    // The half that writes stays open: to close it is to go away.
+    // Keep the write half open, because the server treats closing it as a disconnect.
     let writer = tokio::spawn(async move { write.write_all(&bytes).await.map(|()| write) });
     let mut answer = Vec::new();
-    // A reset behind an answer takes nothing away that was read before it.
+    // A reset after the response does not discard what was already read.
     let _ = timeout(LIMIT, read.read_to_end(&mut answer)).await.expect("it closes in time");
     writer.abort();
     String::from_utf8_lossy(&answer).into_owned()
 }
 
-/// Sends everything before it looks for an answer, as most clients do.
+/// Sends the whole request before reading the response, as most clients do.
 pub(crate) async fn send_first(door: &str, bytes: &[u8]) -> String {
     let mut stream = connect(door).await;
     let sent = timeout(LIMIT, stream.write_all(bytes)).await.expect("it is taken in time");
@@ -35,7 +35,7 @@ pub(crate) async fn send_first(door: &str, bytes: &[u8]) -> String {
     read_until(&mut stream, "}").await
 }
 
-/// Reads until the text is there, or the other side closes.
+/// Reads until `text` arrives or the other side closes the connection.
 pub(crate) async fn read_until(stream: &mut TcpStream, text: &str) -> String {
     let mut all = Vec::new();
     let read = async {
@@ -51,7 +51,7 @@ pub(crate) async fn read_until(stream: &mut TcpStream, text: &str) -> String {
     String::from_utf8_lossy(&all).into_owned()
 }
 
-/// Whether the other side closes within the limit, saying nothing.
+/// Whether the other side closes the connection in time without sending anything.
 pub(crate) async fn closes(stream: &mut TcpStream) -> bool {
     let mut said = Vec::new();
     let ended = timeout(LIMIT, stream.read_to_end(&mut said)).await;

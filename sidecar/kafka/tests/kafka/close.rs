@@ -1,16 +1,16 @@
-//! A client that nobody wants any more goes, whatever it was about to do.
+//! A dropped client shuts down, whatever it was doing.
 
 use std::time::{Duration, Instant};
 
 use crate::cluster::{Bed, numbered};
 
-/// Closing a client takes milliseconds, a hundred of them at once a few seconds.
+/// Closing one client takes milliseconds, and closing a hundred at once takes a few seconds.
 const LIMIT: Duration = Duration::from_secs(60);
 const AT_ONCE: u64 = 16;
 const ROUNDS: u64 = 100;
 
-/// What was fetched and is out of date may be all that still holds its partition: letting go of it says so in the log, and
-/// that must not wait for who lets go.
+/// An outdated fetched message may hold the last reference to its partition. Releasing it writes a log line,
+/// which must not block on the thread that releases it.
 #[test]
 #[ignore = "needs Kafka: cargo verify"]
 fn readers_are_closed_at_any_moment() {
@@ -20,7 +20,7 @@ fn readers_are_closed_at_any_moment() {
         let bed = Bed::new();
         let topic = bed.topic("closed").await;
         let (producer, written) = (bed.producer(), topic.clone());
-        // Always more on its way to who is closed.
+        // Keep records in flight to the readers being closed.
         tokio::spawn(async move {
             for value in 0.. {
                 producer.send(&written, &numbered(value)).await.expect("append");
@@ -30,7 +30,7 @@ fn readers_are_closed_at_any_moment() {
             let readers = (0..AT_ONCE).map(|n| {
                 let mut reader = bed.reader(&topic, 0);
                 tokio::spawn(async move {
-                    // Some before their first record, others behind some.
+                    // Close some readers before their first record and others after several.
                     let until = Instant::now() + Duration::from_millis((round + 5 * n) % 80);
                     while Instant::now() < until {
                         let _ = reader.next(1000, 1 << 20, Duration::from_millis(1)).await;

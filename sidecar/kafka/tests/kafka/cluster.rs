@@ -1,4 +1,4 @@
-//! A Kafka to test against, and topics of a test's own on it.
+//! Fixture for the test cluster, with separate topics for each test.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -25,7 +25,7 @@ impl Bed {
         Self { connection, admin, everywhere }
     }
 
-    /// A new topic with one partition, deleted by nobody: names don't repeat.
+    /// Creates a topic with one partition. Names are unique, so it is never deleted.
     pub(crate) async fn topic(&self, test: &str) -> String {
         let name = unique(test);
         self.make(&name, 1).await;
@@ -38,7 +38,8 @@ impl Bed {
         self.settled(name).await
     }
 
-    /// The topic's id, once every broker knows it: the next request goes to any of them.
+    /// Returns the topic's id once every broker knows the topic, since the next request may go to any of
+    /// them.
     pub(crate) async fn settled(&self, name: &str) -> String {
         self.everywhere.known(name).await.expect("a topic that was made")
     }
@@ -79,7 +80,7 @@ pub(crate) fn values(records: &[Record]) -> Vec<String> {
     records.iter().map(text).collect()
 }
 
-/// Reads until the reader says that it has caught up; everything read, and the last answer.
+/// Reads until the reader has caught up. Returns all records and the last fetch result.
 pub(crate) async fn read_all(reader: &mut Reader) -> (Vec<Record>, Fetched) {
     let deadline = tokio::time::Instant::now() + LIMIT;
     let mut all = Vec::new();
@@ -92,7 +93,7 @@ pub(crate) async fn read_all(reader: &mut Reader) -> (Vec<Record>, Fetched) {
                     return (all, fetched);
                 }
             }
-            Err(Error::Unreachable { .. }) => {} // it goes on by itself
+            Err(Error::Unreachable { .. }) => {} // the reader reconnects automatically
             Err(error) => panic!("read: {error}"),
         }
     }

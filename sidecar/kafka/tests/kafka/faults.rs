@@ -1,4 +1,4 @@
-//! Brokers that are away are said to be, and reading goes on by itself when they are back.
+//! Readers report unavailable brokers and resume automatically when the brokers return.
 
 use std::time::Duration;
 
@@ -73,7 +73,8 @@ async fn that_the_partitions_leader_alone_is_away_is_noticed_and_so_is_its_retur
     cluster.broker_down(2).expect("down");
     let mut is_heard = async |heard: bool| {
         let deadline = tokio::time::Instant::now() + LIMIT;
-        // An error is told once in a while; until the end is known again nothing was heard.
+        // The error is reported only periodically, so treat the leader as down until the end offset is known
+        // again.
         while reader.next(10, 1000, Duration::from_millis(200)).await.is_ok_and(|read| read.caught_up())
             != heard
         {

@@ -1,4 +1,4 @@
-//! A topic that was deleted, or deleted and made again, is never read on as if it were the same.
+//! Readers detect a deleted or recreated topic and never continue as if it were the original.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use decree_kafka::{Error, Reader, ReaderSettings};
 
 use crate::cluster::{Bed, LIMIT, read_all, unique};
 
-/// Reads until an error; panics if any record comes.
+/// Reads until an error occurs. Panics if a record arrives.
 async fn error_without_a_record(reader: &mut Reader) -> Error {
     let deadline = tokio::time::Instant::now() + LIMIT;
     loop {

@@ -1,5 +1,6 @@
-//! What this crate promises, against a real Kafka named by `DECREE_KAFKA`, and against librdkafka's own mock for faults.
-// The lint knows tests by their attribute, and takes what they call for production code.
+//! Integration tests against the Kafka cluster in `DECREE_KAFKA`, and against librdkafka's mock cluster for
+//! fault injection.
+// Clippy does not treat test helpers as tests.
 #![allow(clippy::panic)]
 
 mod cluster;

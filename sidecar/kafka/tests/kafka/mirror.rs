@@ -1,4 +1,4 @@
-//! Mirrors that take over from each other: the older one writes nothing any more, and what it left open is gone.
+//! Mirror takeover: the new mirror fences the old one and aborts its open transaction.
 
 use decree_kafka::{Error, Guarantee, Mirror};
 

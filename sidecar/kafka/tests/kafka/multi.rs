@@ -1,4 +1,4 @@
-//! One client hears many topics, each from where it was told, and says which of them can't be heard.
+//! One client reads many topics, each from its own start position, and reports failures per topic.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use decree_kafka::{Error, Heard, MultiReader, Start};
 
 use crate::cluster::{Bed, LIMIT, unique};
 
-/// Listens until `enough`, and answers with the values heard of each topic.
+/// Reads until `enough` returns true. Returns the values received, by topic.
 async fn listen(
     reader: &MultiReader,
     enough: impl Fn(&BTreeMap<String, Vec<String>>) -> bool,
@@ -22,7 +22,7 @@ async fn listen(
                     let value = String::from_utf8_lossy(&record.value.unwrap_or_default()).into_owned();
                     heard.entry(topic).or_default().push(value);
                 }
-                // Brokers learn of a new topic one by one, and it is read again once all know it.
+                // Brokers learn of a new topic one by one. Reading resumes once all of them know it.
                 Heard::Failed { error: Error::TopicMissing { .. }, .. } => {}
                 Heard::Failed { topic, error } => panic!("{topic}: {error}"),
             }
@@ -50,7 +50,7 @@ async fn topics_come_and_go() {
 
     reader.remove(&tail).expect("remove");
     reader.remove(&tail).expect("removing twice is no error");
-    // The end is where it is when the broker is asked for it, and nobody is told when that was.
+    // The client resolves the end offset at an unknown moment, so keep producing until a record arrives.
     let filling = async {
         loop {
             bed.fill(&end, 5..6).await;

@@ -1,4 +1,4 @@
-//! What is appended is read as it was, and a delivery that fails says what is known.
+//! Produced records are read back unchanged, and failed deliveries report what is known about the record.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! A position that is not there is an error that says what is, never another position.
+//! Reading an out-of-range offset returns an error with the valid range. It never resets to another offset.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Reading from anywhere, knowing the end, and being interrupted without loss.
+//! Reading from any offset, tracking the end offset, and cancellation safety.
 
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ async fn reading_starts_in_the_middle_and_ends_at_the_end() {
     bed.fill(&topic, 10..12).await;
     let (mut records, mut end) = read_all(&mut reader).await;
     while end.next < 12 {
-        // A fetch that had waited is answered with the first, and with the end of that moment.
+        // A pending fetch returns with the first new record and the end offset at that moment.
         let (more, now) = read_all(&mut reader).await;
         records.extend(more);
         end = now;
@@ -99,7 +99,7 @@ async fn a_commit_is_what_kafkas_tools_see() {
     reader.commit(4).expect("commit");
     let mut committed = None;
     for _ in 0..100 {
-        // A commit needs nothing but that its reader is polled now and then.
+        // The commit goes through as long as the reader is polled occasionally.
         reader.next(1, 1, Duration::from_millis(50)).await.expect("read");
         committed = bed.admin.committed(&group, &topic).await.expect("ask");
         if committed.is_some() {
@@ -134,7 +134,7 @@ async fn what_others_compress_is_read() {
         let mut config = ClientConfig::new();
         config.set("bootstrap.servers", cluster.bootstrap_servers()).set("compression.type", codec);
         let producer: FutureProducer = config.create().unwrap_or_else(|error| panic!("{codec}: {error}"));
-        // Short ones are sent as they are.
+        // Short values are sent uncompressed.
         let value = codec.repeat(1000);
         let record = FutureRecord::<(), _>::to("t").partition(0).payload(&value);
         producer.send(record, LIMIT).await.unwrap_or_else(|(error, _)| panic!("{codec}: {error}"));

@@ -1,4 +1,4 @@
-//! Listeners that want TLS, a certificate or a password: what is right goes through, what is wrong is told apart.
+//! TLS, mutual TLS and SASL listeners: valid credentials work, and each kind of failure has its own error.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -22,7 +22,7 @@ fn pem(file: &str) -> String {
     std::fs::read_to_string(PathBuf::from(folder).join(file)).expect("read a certificate")
 }
 
-/// The bed's brokers on another of their ports.
+/// Connects to the test cluster's brokers on another port.
 fn at(port: u16, tls: Option<Tls>, sasl: Option<Sasl>) -> Connection {
     let servers = std::env::var("DECREE_KAFKA").expect("DECREE_KAFKA names the bootstrap servers");
     let hosts = servers.split(',').filter_map(|server| server.split_once(':'));
@@ -70,7 +70,7 @@ async fn every_kind_of_listener_is_written_and_read() {
     }
 }
 
-/// What each kind of client says over a connection that the brokers or we refuse.
+/// The error reason from each client type on a connection that either side rejects.
 async fn refusals(connection: &Connection) -> Vec<&'static str> {
     let admin = Admin::open(connection, SHORT).expect("open");
     let settings = ProducerSettings { delivery_limit: SHORT, ..ProducerSettings::default() };
@@ -88,7 +88,7 @@ async fn refusals(connection: &Connection) -> Vec<&'static str> {
     ]
 }
 
-/// Brokers that are slow to answer are not refusing yet.
+/// Retries until the call is rejected, because a slow response is not a rejection.
 async fn refusal(ask: impl AsyncFn() -> Result<(), Error>) -> &'static str {
     let deadline = tokio::time::Instant::now() + 3 * LIMIT;
     loop {
@@ -127,7 +127,7 @@ async fn a_listener_that_wants_a_certificate_does_not_take_none() {
 #[tokio::test]
 #[ignore = "needs Kafka: cargo verify"]
 async fn brokers_that_nobody_vouches_for_are_untrusted() {
-    // A certificate, but none of who signed the brokers'.
+    // A valid certificate, but not the CA that signed the brokers' certificates.
     let tls = Tls { ca: Some(pem("client.crt")), client: None };
     assert_eq!(refusals(&at(TLS, Some(tls), None)).await, ["UntrustedCertificate"; 4]);
 }

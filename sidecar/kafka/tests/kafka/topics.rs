@@ -1,4 +1,4 @@
-//! Topics are described as they are, and their configuration changes only where it is told to.
+//! Topic administration: descriptions are accurate, and configuration updates change only the given keys.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -51,7 +51,7 @@ async fn what_exists_or_is_missing_is_said() {
     assert!(matches!(missing, Err(Error::TopicMissing { .. })), "{missing:?}");
 }
 
-/// Which broker answers is chance, so many topics are made: some broker then lags behind, and the controller never.
+/// Any broker may respond, so the test creates many topics to hit one that lags. The controller never lags.
 #[tokio::test]
 #[ignore = "needs Kafka: cargo verify"]
 async fn the_controller_knows_at_once_what_brokers_hear_later() {

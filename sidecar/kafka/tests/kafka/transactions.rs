@@ -1,4 +1,5 @@
-//! Markers and aborted records fill offsets: the end is known all the same, and what is open is waited for.
+//! Transaction markers and aborted records occupy offsets. Readers still find the end, and wait for open
+//! transactions.
 
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 
 use crate::cluster::{Bed, LIMIT, read_all, unique, values};
 
-/// A stranger's transactional producer.
+/// A third-party transactional producer.
 fn stranger(bed: &Bed) -> BaseProducer {
     let producer: BaseProducer = ClientConfig::new()
         .set("bootstrap.servers", bed.connection.brokers())
@@ -38,7 +39,7 @@ async fn markers_and_aborted_records_at_the_end_are_passed() {
     write(&producer, &topic, &["committed"]); // 2, marker 3
     producer.commit_transaction(LIMIT).expect("commit");
 
-    // A commit is answered before its markers are written.
+    // The commit returns before its markers are written.
     while bed.admin.watermarks(&topic).await.expect("watermarks").high < 4 {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
@@ -60,7 +61,7 @@ async fn markers_and_aborted_records_at_the_end_are_passed() {
     assert_eq!((fetched.end, fetched.next), (Some(7), 7));
     assert_eq!(bed.admin.watermarks(&topic).await.expect("watermarks").high, 7);
 
-    // From a marker on, too.
+    // Reading can also start at a marker.
     for from in [3, 4, 5, 6, 7] {
         let (records, end) = read_all(&mut bed.reader(&topic, from)).await;
         assert_eq!((records.len(), end.end, end.next), (0, Some(7), 7), "from {from}");

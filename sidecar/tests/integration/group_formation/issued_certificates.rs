@@ -1,5 +1,5 @@
-//! A member whose certificate is issued: its next start is known to the others as before, whether anybody issues then or not; and
-//! of another authority it has another one at once.
+//! A member keeps its issued certificate across restarts, even if the issuer is down. It requests a new one
+//! as soon as the CA changes.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ struct Issuing {
 }
 
 impl Issuing {
-    /// To the first member.
+    /// Starts issuing certificates to the first member.
     fn begin(authority: &Arc<Authority>, serving: &Authority) -> Self {
         let runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();

@@ -1,4 +1,4 @@
-//! A log that others made, and that is larger than what a sidecar may have in memory.
+//! A member starts from a restored log that is larger than the sidecar's memory limit.
 
 use bytes::Bytes;
 use decree_sidecar::backend::raft::codec::encode_record;
@@ -11,7 +11,7 @@ use super::*;
 
 const ENTRIES: u64 = 256;
 const ENTRY: usize = 1 << 20;
-/// What a pod gives its sidecar.
+/// The sidecar container's memory limit.
 const MOST_KIB: u64 = 128 << 10;
 
 fn entry(index: u64) -> Entry {
@@ -23,7 +23,7 @@ fn entry(index: u64) -> Entry {
 #[test]
 fn a_member_begins_with_a_log_that_does_not_fit_into_memory() {
     let mut group = Forming::new(1);
-    // Nobody publishes here: all of it waits for that.
+    // There is no publisher here, so every entry stays unpublished.
     let genesis = Genesis { durability: Durability::Published, ..group.genesis(0, "one") };
     let Place { pod, address, zone } = group.place(0);
     group.members.all[0].kill();

@@ -1,5 +1,5 @@
-//! A group that lost its quorum goes on with what is left, when the operator says so; one whose members are all elsewhere finds
-//! itself again.
+//! Operator-driven recovery. A group that lost its quorum continues from a surviving member, and a group
+//! whose members all changed address reconnects.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,7 +20,8 @@ impl Forming {
         self.operator.post(self.at(n), path::RECOVER, &what)
     }
 
-    /// So many members that vote, and learners behind them, with so many commands.
+    /// Forms a group with the given numbers of voters, learners and commands. Learners have the highest
+    /// indexes.
     fn of(voters: usize, learners: usize, commands: usize) -> (Self, Genesis) {
         let group = Self::new(voters + learners);
         let genesis = group.genesis(0, "one");
@@ -41,7 +42,7 @@ impl Forming {
         (group, genesis)
     }
 
-    /// The genesis of the life in which this member goes on.
+    /// The genesis of a new epoch that continues from member `n`.
     fn child(&self, of: &Genesis, name: &str, n: usize) -> Genesis {
         let own = self.member(n);
         let log = (&own.genesis.as_ref().unwrap().incarnation, own.last.unwrap());
@@ -58,7 +59,7 @@ fn members_that_are_all_elsewhere_find_each_other_when_they_are_told() {
     let (mut group, genesis) = Forming::of(3, 0, 5);
     group.members.all.iter_mut().for_each(|member| {
         member.kill();
-        member.another_life(); // what it was sent last may be in doubt
+        member.another_life(); // the last delivery may be in doubt
         member.moves();
         member.start();
     });
@@ -77,7 +78,7 @@ fn members_that_are_all_elsewhere_find_each_other_when_they_are_told() {
         assert_eq!(group.member(n).places, places, "{n} says what it was told");
     }
     group.leader(&[0, 1, 2]);
-    // And for good, by the log.
+    // Make the new addresses permanent by committing them to the log.
     for n in 0..3 {
         let (id, place) = (group.id(n), group.place(n));
         group.lead(&[0, 1, 2], path::LEARNER, |seen| Learner { seen, id, place: place.clone() });
@@ -94,7 +95,7 @@ fn members_that_are_all_elsewhere_find_each_other_when_they_are_told() {
 fn who_comes_back_first_is_ready_with_what_its_disk_has_and_the_rest_follows() {
     let (mut group, _) = Forming::of(3, 0, 20);
     for member in &mut group.members.all {
-        // All pods at once, and the next ones find the volumes.
+        // All pods are replaced at once, and the new ones reuse the volumes.
         member.kill();
         member.another_life();
         member.environment.push(("DECREE_POD_UID", format!("next-{}", member.pod)));
@@ -118,7 +119,7 @@ fn the_survivor_goes_on_alone_with_all_that_it_has_and_the_others_begin_anew() {
         until("it has all", || group.members.all[n].application.taken() == tokens(20));
     }
     for n in [0, 1] {
-        // The pod is gone, its application too.
+        // The pod is gone, including its application.
         group.members.all[n].kill();
         group.members.all[n].lose_disk();
         group.members.all[n].another_life();
@@ -129,7 +130,7 @@ fn the_survivor_goes_on_alone_with_all_that_it_has_and_the_others_begin_anew() {
     assert_eq!(group.hold(3, "one").0, 200);
     let held = group.member(2);
     assert!(held.held && held.last == Some(child.parent().unwrap().fork.unwrap().0), "{held:?}");
-    // Also after a start.
+    // The member stays frozen after a restart.
     group.members.all[2].kill();
     group.members.all[2].start();
     let again = group.member(2);
@@ -182,7 +183,7 @@ fn a_member_that_is_killed_while_it_begins_the_next_life_begins_it_with_its_next
     for n in [0, 1] {
         assert_eq!(group.hold(n, "one").0, 200);
         assert_eq!(group.recover(n, &child).0, 200);
-        // At once, and while it starts.
+        // Kill it immediately, then at several points during startup.
         group.members.all[n].kill();
         for pause in [0, 5, 20, 60] {
             group.members.all[n].start();

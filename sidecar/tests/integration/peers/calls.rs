@@ -1,4 +1,5 @@
-//! What a call is worth: it is answered, or its error says whether the peer may have it; and in time.
+//! Every call returns in time, with either a response or an error that tells whether the peer may have
+//! received it.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! A certificate is asked for with the pod's token, over TLS to the operator and nobody else.
+//! The sidecar requests a certificate with the pod's token, over TLS and only from the operator.
 
 use std::sync::Arc;
 

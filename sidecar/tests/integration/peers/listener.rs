@@ -1,4 +1,4 @@
-//! A peers' door with an application behind it that says who asks.
+//! Fixtures: a peer listener whose handler echoes the caller's identity, and a client for it.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 
 pub(crate) const LIMIT: Duration = Duration::from_secs(5);
 
-/// Open until it is dropped.
+/// A peer listener that runs until it is dropped.
 pub(crate) struct Door {
     pub(crate) address: SocketAddr,
     pub(crate) metrics: Metrics,
@@ -56,7 +56,7 @@ impl Door {
         (&mut self.task).await.unwrap();
     }
 
-    /// How often peers were refused for that reason.
+    /// The number of peers rejected for `reason`.
     pub(crate) fn refused(&self, reason: &str) -> u64 {
         refused(&self.metrics, reason)
     }
@@ -74,7 +74,7 @@ pub(crate) fn refused(metrics: &Metrics, reason: &str) -> u64 {
     line.and_then(|line| line.rsplit(' ').next()?.parse().ok()).unwrap_or(0)
 }
 
-/// Another agent's side.
+/// The client side of another agent.
 pub(crate) struct Caller {
     pub(crate) peers: PeerClient,
     pub(crate) metrics: Metrics,
@@ -89,7 +89,7 @@ impl Caller {
         Self { peers, metrics, identity }
     }
 
-    /// Calls until it is answered: on a busy machine a handshake may take longer than a dial may.
+    /// Retries until a call succeeds. On a busy machine the handshake can exceed the connect timeout.
     pub(crate) async fn reach(&self, target: &Target) {
         let begun = Instant::now();
         while let Err(error) = self.peers.call(target, "/echo", Bytes::new(), LIMIT).await {

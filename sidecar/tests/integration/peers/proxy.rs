@@ -1,4 +1,4 @@
-//! A way to a door that can fall silent, as a network does: nothing is closed, nothing comes through.
+//! A TCP proxy that simulates a network partition: connections stay open, but no data passes.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -43,7 +43,7 @@ impl Proxy {
         self.connections.load(Ordering::SeqCst)
     }
 
-    /// What was said on a connection before or during the silence stays unheard.
+    /// Stops forwarding data on all connections until [`Self::speak`] is called.
     pub(crate) fn silence(&self) {
         self.silent.send_replace(true);
     }

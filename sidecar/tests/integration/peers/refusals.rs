@@ -1,4 +1,5 @@
-//! Who is not let in, and what that costs: strangers, other engines, certificates out of time, nonsense.
+//! Rejected peers and their cost: unknown CAs, other engines, expired or not yet valid certificates, and
+//! garbage.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,7 +24,7 @@ async fn until(what: &str, mut holds: impl FnMut() -> bool) {
     }
 }
 
-/// Refused by the door for that reason, and certain that nothing was received.
+/// Asserts that the listener rejects `identity` for `reason` and that the call is reported as not sent.
 async fn is_refused(door: &Door, identity: Arc<Identity>, reason: &str) {
     let before = door.refused(reason);
     let caller = Caller::new(identity);
@@ -38,7 +39,7 @@ async fn strangers_and_certificates_out_of_time_are_refused_with_a_count() {
     let door = Door::open(authority.agent("a-0")).await;
     let own = peer("a-1");
     let signed = |by: &Authority, own: &Peer, when| {
-        // They trust the door; the door must not trust them.
+        // The callers trust the listener, but the listener must not trust them.
         let mut material = by.sign(own, when);
         material.authorities.clone_from(&authority.certificate);
         identity(&material, own)
@@ -64,14 +65,14 @@ async fn another_engine_is_refused_by_both_ends() {
         assert!(matches!(answer, Err(Error::NotSent { .. })), "{answer:?}");
         assert_eq!(refused(&caller.metrics, "engine"), 1, "it does not take the door for its peer");
     }
-    // And one that does not care who answers.
+    // The listener also rejects a client that skips server verification.
     let stranger = Peer { engine: "other".into(), ..peer("a-1") };
     let status = knock_with(&door, &authority, &stranger).await;
     assert!(status.is_err(), "{status:?}");
     until("a count", || door.refused("engine") == 1).await;
 }
 
-/// A client of rustls alone, that trusts whoever answers: what it is answered on the first read.
+/// Connects with a plain rustls client that trusts any server. Returns the result of the first read.
 async fn knock_with(door: &Door, authority: &Authority, peer: &Peer) -> std::io::Result<usize> {
     let material = authority.sign(peer, When::Now);
     let config = insecure_client::config(Some(&material));

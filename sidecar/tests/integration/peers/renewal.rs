@@ -1,4 +1,4 @@
-//! Certificates and authorities are exchanged while calls are under way.
+//! Certificates and CAs are rotated while calls are in flight.
 
 use bytes::Bytes;
 use decree_sidecar::backend::raft::peers::identity::{Identity, Material};
@@ -8,7 +8,7 @@ use super::listener::{Caller, Door, LIMIT};
 use super::proxy::Proxy;
 use crate::support::authority::{Authority, When, identity, peer, scope};
 
-/// `own`, signed by one, with peers of both taken.
+/// A certificate for `pod` signed by `signs`, with a bundle that trusts both CAs.
 fn between(signs: &Authority, other: &Authority, pod: &str) -> Material {
     let mut material = signs.sign(&peer(pod), When::Now);
     material.authorities.push_str(&other.certificate);
@@ -30,7 +30,7 @@ async fn an_authority_is_exchanged_with_an_overlap_and_no_call_fails() {
     let both = |signs: &Authority, other: &Authority, pod: &str| {
         Some(identity(&between(signs, other, pod), &peer(pod)))
     };
-    // First both ends take both, then each is signed by the new one, then the old one is forgotten.
+    // Both sides first trust both CAs, then switch to certificates from the new CA, then drop the old CA.
     let steps = [
         (both(&old, &new, "a-0"), both(&old, &new, "a-1")),
         (both(&new, &old, "a-0"), both(&new, &old, "a-1")),
@@ -58,7 +58,7 @@ async fn a_connection_that_works_serves_until_the_next_one_stands() {
     let caller = Caller::new(known.agent("a-1"));
     let target = door.target("a-0");
     caller.reach(&target).await;
-    // The door has not heard of that authority yet.
+    // The listener does not trust this CA yet.
     let next = identity(&between(&unknown, &known, "a-1"), &peer("a-1"));
     caller.identity.send_replace(Some(next));
     let exchanged = Instant::now();
@@ -79,7 +79,7 @@ async fn material_that_does_not_fit_together_is_refused_with_words() {
     read(&good, "a-0").unwrap();
     let key_of_another = Material { key: authority.sign(&other, When::Now).key, ..good.clone() };
     assert!(read(&key_of_another, "a-0").unwrap_err().contains("key"));
-    assert!(read(&good, "a-1").unwrap_err().contains("not of pod a-1"));
+    assert!(read(&good, "a-1").unwrap_err().contains("not pod a-1 of engine"));
     assert!(read(&Material { authorities: String::new(), ..good.clone() }, "a-0").is_err());
     assert!(read(&Material { key: "no key".into(), ..good.clone() }, "a-0").is_err());
     assert!(!format!("{good:?}").contains("PRIVATE"));

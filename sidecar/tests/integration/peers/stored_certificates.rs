@@ -1,4 +1,4 @@
-//! What was issued to a pod is good for the next start of its container, and for no other pod.
+//! A cached certificate is reused after a container restart, but never by another pod.
 
 use std::os::unix::fs::PermissionsExt;
 use std::time::{Duration, SystemTime};

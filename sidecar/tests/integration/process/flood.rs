@@ -1,4 +1,5 @@
-//! Garbage and thousands of idle connections on every port of the real process: it stays up, small, and answers.
+//! Sends garbage and thousands of idle connections to every port of the sidecar process, which must stay
+//! responsive and within its memory limit.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -9,11 +10,11 @@ use super::pod::Pod;
 use crate::support::application::Application;
 use crate::support::client::{request, until};
 
-/// The container's limit is 128 MiB; a test build takes more than the image's.
+/// The container's limit is 128 MiB. A test build uses more memory than the release image.
 const RESIDENT_KIB: u64 = 120 << 10;
-/// So close to what it was before the crowd came.
+/// How close memory must return to its level before the flood.
 const GIVEN_BACK_KIB: u64 = 8 << 10;
-/// More than any door takes.
+/// More than any listener's connection limit.
 const CONNECTIONS: usize = 1500;
 
 fn connect(to: SocketAddr) -> TcpStream {
@@ -22,10 +23,10 @@ fn connect(to: SocketAddr) -> TcpStream {
     stream
 }
 
-/// What is answered to bytes, as far as anything is.
+/// Sends `bytes` and returns the response, if any.
 fn said(mut stream: impl Read + Write, bytes: &[u8]) -> String {
     let mut answer = Vec::new();
-    // It may close before it has read all.
+    // The server may close before it has read everything.
     let _ = stream.write_all(bytes).and_then(|()| stream.read_to_end(&mut answer));
     String::from_utf8_lossy(&answer).into_owned()
 }
@@ -66,7 +67,7 @@ fn garbage_and_crowds_on_every_port_leave_it_small_and_answering() {
     for n in 0..CONNECTIONS {
         for door in pod.doors() {
             let mut stream = connect(door);
-            // Every other one is idle, the others have said almost as much as may be said.
+            // Half of the connections are idle. The rest send a request head just under the size limit.
             let _ = stream.write_all(if n % 2 == 0 { b"" } else { head.as_bytes() });
             crowd.push(stream);
         }

@@ -1,4 +1,5 @@
-//! Odd records through a real topic: two sidecars make the same of each, stay small, and lose nothing behind them.
+//! Malformed records on a real topic: two sidecars treat each the same way, stay within their memory limit
+//! and lose no later entry.
 
 use bytes::Bytes;
 use decree_wire::record::Record;
@@ -13,10 +14,10 @@ use crate::support::application::Application;
 use crate::support::client::{request, until};
 use crate::support::corpus::corpus;
 
-/// The container's limit is 128 MiB; a test build takes more than the image's.
+/// The container's limit is 128 MiB. A test build uses more memory than the release image.
 const RESIDENT_KIB: u64 = 120 << 10;
 
-/// Writes records as any client of Kafka may, with no limit of its own.
+/// Produces records with a plain Kafka client that has no effective size limit.
 fn write(
     (brokers, topic): (&str, &str),
     compression: &str,
@@ -62,7 +63,7 @@ fn every_agent_makes_the_same_of_odd_records_and_nothing_behind_them_is_lost() {
     first.until_ready();
     println!("resident at rest: {} KiB", first.resident_kib());
     write(first.topic(), "none", corpus().into_iter().map(|(_, record)| record)).unwrap();
-    // Larger than a sidecar takes, as large as is delivered, larger than that; and by many headers.
+    // Records above the proposal limit, at the delivery limit and above it, and one with very many headers.
     write(first.topic(), "none", [large(10 << 20), large(16 << 20), large(17 << 20), headers(100_000)])
         .unwrap();
     write(first.topic(), "gzip", [large(1 << 20)]).unwrap();
@@ -82,7 +83,7 @@ fn every_agent_makes_the_same_of_odd_records_and_nothing_behind_them_is_lost() {
         first["position"] == second["position"] && first["lag"] == 0 && second["lag"] == 0
     });
     let [mut one, mut other] = [replica(&first), replica(&second)];
-    // How often an application was reached only at the second attempt says nothing of the records.
+    // Retries depend on when the application was reachable, not on the records.
     for replica in [&mut one, &mut other] {
         replica["counts"]["retries"].take();
     }

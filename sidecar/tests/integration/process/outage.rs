@@ -1,5 +1,5 @@
-//! Brokers that are away for long: what is proposed is refused in time, nothing piles up, and no restart is needed once
-//! they are there.
+//! During a long broker outage, proposals are rejected promptly and memory stays bounded. The sidecar
+//! recovers without a restart.
 
 use std::io;
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -9,15 +9,15 @@ use super::pod::Pod;
 use crate::support::application::Application;
 use crate::support::client::{free_port, request, until};
 
-/// Fewer than the application's door takes at once.
+/// Below the local API's connection limit.
 const CLIENTS: usize = 200;
-/// So many rounds of them before the memory is measured for the first time, for what is kept once it was needed, and
-/// twice as many behind it.
+/// Warm-up rounds before the first memory measurement, so that reusable buffers are allocated. Twice as many
+/// follow.
 const ROUNDS: usize = 30;
-/// What an allocator may keep beside what is in use; a third of what the refused bodies had.
+/// Allowance for memory that the allocator retains: a third of the total size of the rejected bodies.
 const SLACK_KIB: u64 = 4 << 10;
 
-/// Each client proposes once, and is told that nothing is ordered now.
+/// In each round, every client proposes once and must get a 503.
 fn refused(pod: &Pod, rounds: usize) {
     for _ in 0..rounds {
         std::thread::scope(|scope| {
@@ -34,7 +34,7 @@ fn refused(pod: &Pod, rounds: usize) {
     }
 }
 
-/// Thousands are refused, and the process is as large as before.
+/// Asserts that thousands of rejected proposals do not grow the process.
 fn refused_without_growth(pod: &Pod) {
     let begun = Instant::now();
     assert_eq!(pod.propose("patient", "x").status, 503);
@@ -55,7 +55,7 @@ fn brokers_that_are_away_are_waited_for_in_little_room() {
     until("it lives", || pod.alive());
     refused_without_growth(&pod);
     let status = || request(pod.health(), "GET", "/status", &[], "").json();
-    // The client library takes seconds to give up its first request: refusals may be through before.
+    // The client library takes seconds to fail its first request, so the rejections may finish first.
     until("it says what is away", || status()["troubles"].to_string().contains("LogUnreachable"));
     assert_eq!(status()["proposals"]["outstanding"], 0);
 }
@@ -65,7 +65,7 @@ fn brokers_that_are_away_are_waited_for_in_little_room() {
 fn brokers_that_come_after_long_are_followed_without_a_restart() {
     let application = Application::start();
     let mut pod = Pod::new("away", application.port());
-    let address = SocketAddr::from(([127, 0, 0, 1], free_port())); // nobody listens there yet
+    let address = SocketAddr::from(([127, 0, 0, 1], free_port())); // nothing listens there yet
     let document = pod.take_document();
     pod.put_document(&document.replace(&pod.brokers(), &address.to_string()));
     pod.start();
@@ -80,7 +80,7 @@ fn brokers_that_come_after_long_are_followed_without_a_restart() {
     println!("resident afterwards: {} KiB", pod.resident_kib());
 }
 
-/// From now on an address leads to a broker.
+/// Starts forwarding connections on `from` to the broker at `to`.
 fn lead(from: SocketAddr, to: String) {
     let listener = TcpListener::bind(from).unwrap();
     std::thread::spawn(move || {

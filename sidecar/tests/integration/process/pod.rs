@@ -1,4 +1,5 @@
-//! A pod without Kubernetes: topics of its own, a document, a state folder, and the built binary.
+//! Simulates a pod without Kubernetes: its own topics, a sidecar configuration, a state directory and the
+//! built binary.
 
 use std::io::Read;
 use std::net::SocketAddr;
@@ -45,7 +46,7 @@ impl Pod {
         Self::of(application, self.brokers.clone(), self.topic.clone(), self.topic_id.clone())
     }
 
-    /// One whose brokers are away.
+    /// A pod whose brokers are unreachable.
     pub(crate) fn without_kafka(application: u16) -> Self {
         Self::of(application, "127.0.0.1:1".into(), "nowhere".into(), "AAAAAAAAAAAAAAAAAAAAAA".into())
     }
@@ -90,7 +91,7 @@ impl Pod {
         std::fs::rename(self.path("document").join("new"), self.document_file()).unwrap();
     }
 
-    /// `HOST:PORT,…`, and the engine's topic there.
+    /// The bootstrap servers as `HOST:PORT,…`, and the engine's topic.
     pub(crate) fn topic(&self) -> (&str, &str) {
         (&self.brokers, &self.topic)
     }
@@ -99,7 +100,7 @@ impl Pod {
         self.path("run").join("decree.sock")
     }
 
-    /// The TCP doors: the application's, health, replication.
+    /// The TCP listeners: local API, health and replication.
     pub(crate) fn doors(&self) -> [SocketAddr; 3] {
         std::array::from_fn(|door| self.address(door))
     }
@@ -116,13 +117,14 @@ impl Pod {
         self.spawn(Stdio::inherit());
     }
 
-    /// The same; [`Pod::ended`] tells what it said.
+    /// Starts the sidecar and captures its output for [`Pod::ended`].
     pub(crate) fn start_heard(&mut self) {
         self.spawn(Stdio::piped());
     }
 
     fn spawn(&mut self, stdout: Stdio) {
-        // A write beyond a limit then fails, as on a full disk, instead of killing who writes.
+        // Ignore SIGXFSZ, so that a write past the file size limit fails as on a full disk instead of killing
+        // the process.
         let mut command = Command::new("/bin/sh");
         command
             .args(["-c", "trap '' XFSZ; exec \"$0\" \"$@\"", env!("CARGO_BIN_EXE_decree-sidecar")])
@@ -141,14 +143,14 @@ impl Pod {
         self.child = Some(command.spawn().unwrap());
     }
 
-    /// From now on nothing can be written to files behind their first byte.
+    /// Makes all further file writes fail, by limiting the file size to one byte.
     pub(crate) fn refuse_writes(&self) {
         let child = Pid::from_child(self.child.as_ref().unwrap());
         let limit = Rlimit { current: Some(1), ..getrlimit(Resource::Fsize) };
         prlimit(Some(child), Resource::Fsize, limit).unwrap();
     }
 
-    /// How it ended by itself, and what it said.
+    /// Waits for the process to exit. Returns its status and output.
     pub(crate) fn ended(&mut self) -> (ExitStatus, String) {
         let child = self.child.as_mut().unwrap();
         let mut status = None;
@@ -169,7 +171,7 @@ impl Pod {
         }
     }
 
-    /// SIGTERM; how long it then took to end, without complaint.
+    /// Sends SIGTERM, asserts a clean exit and returns how long it took.
     pub(crate) fn terminate(&mut self) -> Duration {
         let mut child = self.child.take().unwrap();
         let begun = Instant::now();
@@ -199,7 +201,7 @@ impl Pod {
         self.memory("VmRSS:")
     }
 
-    /// The most that it ever had.
+    /// Peak resident memory.
     pub(crate) fn most_kib(&self) -> u64 {
         self.memory("VmHWM:")
     }
@@ -216,7 +218,7 @@ fn engine() -> EngineName {
     EngineName { namespace: "shop".into(), name: "policy".into() }
 }
 
-/// What the operator does: topics of one partition, and the settings entry.
+/// Creates single-partition topics and writes the settings entry, as the operator does.
 fn provision(brokers: &str, topic: &str) -> String {
     let settings = Settings {
         engine: engine(),

@@ -1,4 +1,5 @@
-//! A state folder that takes nothing any more: the process says so and ends, and the next one goes on where it was.
+//! When the journal cannot be written, the sidecar logs the error and exits. The next process resumes at the
+//! same position.
 
 use super::pod::Pod;
 use crate::support::application::Application;

@@ -1,4 +1,5 @@
-//! A barrier on a group costs no entry, and passes also where a new leader's own entry is the last.
+//! A read barrier on the Raft backend appends no entry, and passes even if the log ends with a new leader's
+//! blank entry.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -59,7 +60,8 @@ async fn a_barrier_is_no_entry_and_waits_for_all_that_was_ordered_anywhere() {
     }
     assert_eq!(log.head().await.unwrap(), head, "a barrier is no entry");
 
-    // A new leader writes an entry of its own: nothing for a replica, and the log's end.
+    // A new leader appends a blank entry. It is the last in the log, and the replica has nothing to apply for
+    // it.
     let leader = group.at(group.leader().await);
     eventually("another one leads", async || leader.hand_over(Duration::from_secs(10)).await).await;
     barrier.pass(LIMIT).await.unwrap();

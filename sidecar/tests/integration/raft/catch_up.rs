@@ -1,4 +1,5 @@
-//! A new member gets the whole log in pieces, compressed on its disk; one that is killed on the way goes on where it was.
+//! A new member receives the whole log in batches and stores it compressed. If it is killed while catching
+//! up, it resumes where it stopped.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -11,11 +12,11 @@ use decree_wire::position::Position;
 use super::group::{Group, address, append, eventually, id, read, shared};
 
 const ENTRIES: usize = 100_000;
-/// Of the log's pieces on their way: one is a mebibyte, and one more entry.
+/// Maximum size of a replication batch: 1 MiB plus one entry.
 const PIECE: usize = (1 << 20) + ENTRY;
-/// What is on its way when a member is killed is sent again.
+/// Allowance for entries that are in flight during the kill and are sent again.
 const AGAIN: u64 = 3 * 4_096;
-/// A command's payload: JSON as people write it, whose names are the same in each.
+/// Payload size. Payloads are typical JSON, with the same keys in each.
 const ENTRY: usize = 200;
 const CLIENTS: usize = 256;
 
@@ -30,7 +31,7 @@ fn entry(n: usize) -> NewEntry {
     NewEntry::Command(Command { id: Some(n.to_string()), payload: payload.into(), ..Command::default() })
 }
 
-/// Appends all of them, each once: nothing disturbs the group meanwhile.
+/// Appends every entry exactly once. No faults are injected meanwhile.
 async fn fill(group: &Group) {
     let log: Arc<dyn Log> = shared(group.at(group.leader().await));
     let clients = (0..CLIENTS).map(|client| {
@@ -46,7 +47,7 @@ async fn fill(group: &Group) {
     }
 }
 
-/// What the tables of a store's keyspaces take, and what the journal before them does; of files only.
+/// The total file sizes of a store's tables and of its write-ahead journal.
 fn used(folder: &Path) -> (u64, u64) {
     let (mut tables, mut journal) = (0, 0);
     let mut folders = vec![folder.to_owned()];
@@ -71,7 +72,7 @@ async fn a_new_member_that_is_killed_on_the_way_goes_on_where_it_was() {
     fill(&group).await;
     let last = append(group.at(0), "last").await;
 
-    // So slow that it can be killed on the way, however late this thread has its turn.
+    // Slow replication down so that the kill lands during catch-up, even if this thread is scheduled late.
     group.lines.slow(Duration::from_millis(200));
     let new = group.admit().await;
     let half = Position(last.0 / 2);

@@ -1,4 +1,4 @@
-//! A disk that fills up stops proposals, and nothing else, until there is room again or another member leads.
+//! A nearly full disk blocks only proposals, until space is freed or another member becomes the leader.
 
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
@@ -16,7 +16,7 @@ use super::network::Lines;
 
 const FOLDER: &str = "DECREE_TEST_RAFT_ROOM";
 
-/// In a mount namespace of its own, on a disk of 64 MiB.
+/// Runs in its own mount namespace, on a 64 MiB disk.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "run by the test below, in a process of its own"]
 async fn child_on_a_small_disk() {
@@ -25,7 +25,7 @@ async fn child_on_a_small_disk() {
     log.initialize(member(0)).await.unwrap();
     let mut told = vec![append(&log, "first").await];
     let large = |n: usize| {
-        // Does not get smaller by compression.
+        // Incompressible data.
         let payload: Vec<u8> = (0..8_usize << 10).flat_map(|_| uuid::Uuid::new_v4().into_bytes()).collect();
         let payload = Bytes::from(payload);
         NewEntry::Command(command::Command {
@@ -44,7 +44,7 @@ async fn child_on_a_small_disk() {
             }
         }
         said = said.or(log.fills_up());
-        // Free space is looked at once a second; a client this fast would be ahead of it.
+        // Free space is checked once a second, and an unthrottled client would outrun the check.
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     let Some(Error::Unreachable(why)) = refused else { panic!("the disk is full, and: {refused:?}") };
@@ -52,11 +52,11 @@ async fn child_on_a_small_disk() {
     assert!(log.room().is_err());
     assert_eq!(said.unwrap().reason, reason::VOLUME_NEARLY_FULL, "it was said before");
     assert_eq!(log.fills_up().unwrap().reason, reason::VOLUME_FULL);
-    // Whoever reads, and whoever asks how far the log goes, does not notice.
+    // Reads and head queries are unaffected.
     let head = log.head().await.unwrap();
     let seen = read(&log, Position(0), head).await;
     assert_eq!(seen.iter().map(|stored| stored.entry.position).collect::<Vec<_>>(), told);
-    // Room is made: something else on this disk goes away.
+    // Free space by deleting an unrelated file.
     std::fs::remove_file(folder.join("ballast")).unwrap();
     eventually("proposals are taken again", async || log.append(&large(0)).await.is_ok()).await;
     log.close().await;

@@ -1,5 +1,5 @@
-//! Members are killed and cut off while entries are appended: whatever was acknowledged is read once by all, in one
-//! order.
+//! Kills and partitions members during appends. All members must read every acknowledged entry once and in
+//! the same order.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,10 +18,10 @@ use tokio::time::sleep;
 
 use super::group::{Group, TIMEOUT, address, append, command, eventually, id, read, shared};
 
-/// So much is acknowledged before a run ends, by all clients together: a machine that is busy needs longer for it.
+/// Total acknowledged appends required per run. Using a count lets a busy machine take longer.
 const ACKNOWLEDGED: usize = 60;
 
-/// Appends without pause; each id once only.
+/// Appends continuously and never retries an id.
 struct Client {
     stop: Arc<AtomicBool>,
     acknowledged: Arc<AtomicUsize>,
@@ -61,13 +61,14 @@ impl Client {
     }
 }
 
-/// Waits until so much is acknowledged by all together.
+/// Waits until the clients have `count` acknowledged appends in total.
 async fn acknowledged(clients: &[Client], count: usize) {
     let sum = || clients.iter().map(|client| client.acknowledged.load(Ordering::SeqCst)).sum::<usize>();
     eventually("clients get on", async || sum() >= count).await;
 }
 
-/// What every member reads is the same, holds nothing twice, and all that was acknowledged at its place.
+/// Asserts that all members read the same log, without duplicates and with each acknowledged entry at its
+/// position.
 async fn judge(group: &Group, clients: Vec<Client>) {
     acknowledged(&clients, ACKNOWLEDGED).await;
     let (mut told, mut unknown) = (BTreeMap::new(), 0);
@@ -87,7 +88,8 @@ async fn judge(group: &Group, clients: Vec<Client>) {
     let mut places = BTreeMap::new();
     for stored in &seen[0] {
         let id = id(stored);
-        // Clients' ids begin with their number; the others were appended until they were ordered, perhaps twice.
+        // Client ids start with a digit. Other entries were retried until committed, so they may appear
+        // twice.
         let once = id.starts_with(char::is_numeric);
         let before = places.insert(id.clone(), stored.entry.position);
         assert!(before.is_none() || !once, "{id} is there twice");
@@ -117,7 +119,7 @@ async fn leaders_that_are_killed_take_nothing_with_them() {
         group.revive(leader).await;
         progress(&group, leader).await;
         judge(&group, clients).await;
-        // The next round begins with a log of its own.
+        // Each round starts with a new log.
         group.close().await;
         group = Group::of(3).await;
     }
@@ -151,7 +153,7 @@ async fn a_leader_that_is_paused_says_nothing_that_is_not_so_any_more() {
         let halted = group.halt(leader);
         let other = group.leader_but(leader).await;
         let told = append(group.at(other), format!("meanwhile-{}", uuid::Uuid::new_v4())).await;
-        // Asked before it goes on, while it still believes that it leads.
+        // Query the paused member before it resumes, while it still considers itself the leader.
         let (head, ()) = tokio::join!(group.at(leader).head(), async { drop(halted) });
         if let Ok(head) = head {
             assert!(head > told, "{told} was acknowledged, the head is {head}");
@@ -193,7 +195,8 @@ async fn a_member_that_was_away_and_asks_to_lead_deposes_nobody() {
     group.close().await;
 }
 
-/// Some rounds may see an election, as a busy machine can hold up any leader; not each of them.
+/// Asserts that at least one round passes without an election. A busy machine can stall the leader in the
+/// others.
 async fn deposes_nobody(group: &Group, round: impl AsyncFn(usize)) {
     for _ in 0..5 {
         let leader = group.leader().await;
@@ -208,7 +211,7 @@ async fn deposes_nobody(group: &Group, round: impl AsyncFn(usize)) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn all_members_end_at_once_and_everything_is_there_again() {
-    // Calm, as each is to be there once.
+    // Avoid elections, because each entry must appear exactly once.
     let mut group = Group::calm(3, 0).await;
     let mut told = Vec::new();
     for n in 0..50 {
@@ -259,7 +262,7 @@ async fn a_leader_that_is_cut_off_takes_no_more_than_it_may_lose() {
     let first = join_all((0..20).map(|_| propose()));
     let then = async {
         eventually("it is full", async || {
-            // Until it is, nobody is told what becomes of one that was taken.
+            // Until the backlog is full, an accepted proposal gets no response.
             let soon = tokio::time::timeout(Duration::from_millis(100), propose()).await;
             soon.is_ok_and(|answer| answer == Ok(RpcResponse::Propose(vec![ProposeResult::Full])))
         })
@@ -278,7 +281,7 @@ async fn followers_with_slow_disks_make_it_slow_and_depose_nobody() {
     let clients = (0..3).map(|n| Client::start(n, shared(group.at(n)))).collect();
     deposes_nobody(&group, async |leader| {
         sleep(TIMEOUT).await;
-        // Twice as long as a leader may be silent.
+        // Twice the election timeout.
         group.lines.slow(2 * TIMEOUT);
         sleep(8 * TIMEOUT).await;
         group.lines.slow(Duration::ZERO);

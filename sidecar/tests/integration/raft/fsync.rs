@@ -1,5 +1,5 @@
-//! Nothing is answered before the disk says that it has it: who is killed finds what was written either way, and who loses
-//! the machine's power does not.
+//! Votes and appends are acknowledged only after fsync. Kill tests cannot show this, because unsynced writes
+//! survive a process kill and are lost only on power failure.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -18,10 +18,10 @@ use super::group::{LIMIT, append, eventually, member, open_member};
 use super::network::Lines;
 
 const FOLDER: &str = "DECREE_TEST_RAFT_SYNCED";
-/// Who does not wait for the disk answers within this.
+/// An operation that did not wait for fsync would complete within this time.
 const MEANWHILE: Duration = Duration::from_millis(300);
 
-/// Gives an answer that comes once the disk has what it is about, and not before.
+/// Stalls fsync, asserts that `answer` completes only after it resumes, and returns the result.
 async fn kept<T: Send + 'static>(folder: &Path, answer: impl Future<Output = T> + Send + 'static) -> T {
     let (hold, held) = (folder.join("hold"), folder.join("held"));
     fs::write(&hold, "").unwrap();

@@ -1,4 +1,4 @@
-//! A group in one process.
+//! Fixture for an in-process Raft group.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -25,23 +25,23 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::network::Lines;
 
-/// How long anything may take before a test gives up.
+/// Timeout for every wait in a test.
 pub(crate) const LIMIT: Duration = Duration::from_secs(60);
 pub(crate) const TIMEOUT: Duration = Duration::from_millis(500);
-/// The same where nobody is to be elected, however long a busy machine holds up a leader.
+/// Election timeout for tests that must avoid elections, even if a busy machine stalls the leader.
 const CALM: Duration = Duration::from_secs(5);
 
 pub(crate) struct Group {
     pub(crate) lines: Lines,
     folder: TempDir,
     genesis: Genesis,
-    /// A leader that is not heard for so long is replaced.
+    /// The election timeout.
     timeout: Duration,
-    /// None: killed.
+    /// `None` for a killed member.
     members: Vec<Option<Life>>,
 }
 
-/// A member, with threads of its own: these can be stopped, and ended at any instruction.
+/// A running member. It has its own runtime, so that it can be paused or killed at any point.
 struct Life {
     log: RaftLog,
     disk: Disk,
@@ -50,7 +50,7 @@ struct Life {
 
 impl Drop for Life {
     fn drop(&mut self) {
-        // Does not wait: whatever was under way is cut off.
+        // Do not wait for running tasks.
         self.runtime.take().into_iter().for_each(Runtime::shutdown_background);
     }
 }
@@ -84,7 +84,7 @@ async fn open_patient(
     RaftLog::open(disk, settings, ask).await
 }
 
-/// A member's disk has so much room as is not taken there, beside its log.
+/// The volume limit of a member. Usage is measured in a directory next to its log.
 fn allowance(folder: &Path) -> VolumeLimit {
     VolumeLimit { folder: folder.with_extension("taken"), bytes: 8 << 20 }
 }
@@ -95,22 +95,22 @@ pub(crate) fn genesis(base: u64) -> Genesis {
 }
 
 impl Group {
-    /// Begun with one member, grown one by one.
+    /// Initializes a group with one member and adds the rest one by one.
     pub(crate) async fn of(count: usize) -> Self {
         Self::patient(count, TIMEOUT).await
     }
 
-    /// Whose leader stays, unless it ends or hands over.
+    /// A group whose leader changes only if it stops or transfers leadership.
     pub(crate) async fn calm(count: usize, base: u64) -> Self {
         Self::grown(count, (genesis(base), CALM), |_, _| {}).await
     }
 
-    /// Whose leader may be silent for so long.
+    /// A group with the given election timeout.
     pub(crate) async fn patient(count: usize, timeout: Duration) -> Self {
         Self::grown(count, (genesis(0), timeout), |_, _| {}).await
     }
 
-    /// With something beside each member.
+    /// A group with the given durability. `attend` is called for each member to start its background tasks.
     pub(crate) async fn lasting(count: usize, durability: Durability, attend: impl Fn(&Self, usize)) -> Self {
         Self::grown(count, (Genesis { durability, ..genesis(0) }, TIMEOUT), attend).await
     }
@@ -136,34 +136,34 @@ impl Group {
         group
     }
 
-    /// Runs beside a member, and ends with it.
+    /// Runs `task` on the runtime of member `n`, so that it stops with the member.
     pub(crate) fn run_at(&self, n: usize, task: impl Future<Output = ()> + Send + 'static) {
         drop(self.members[n].as_ref().unwrap().runtime.as_ref().unwrap().spawn(task));
     }
 
-    /// A member that lives.
+    /// The log of a running member.
     pub(crate) fn at(&self, n: usize) -> &RaftLog {
         &self.members[n].as_ref().unwrap().log
     }
 
-    /// The disk of a member that lives.
+    /// The disk of a running member.
     pub(crate) fn disk(&self, n: usize) -> &Disk {
         &self.members[n].as_ref().unwrap().disk
     }
 
-    /// All that live.
+    /// The logs of all running members.
     pub(crate) fn all(&self) -> impl Iterator<Item = &RaftLog> {
         self.members.iter().flatten().map(|life| &life.log)
     }
 
-    /// One more.
+    /// Adds a voter.
     pub(crate) async fn grow(&mut self) {
         let n = self.members.len();
         self.members.push(Some(self.open(n).await));
         self.join(n).await;
     }
 
-    /// One more, that gets the log and does not vote; gives which it is.
+    /// Adds a learner and returns its index.
     pub(crate) async fn admit(&mut self) -> usize {
         let n = self.members.len();
         self.members.push(Some(self.open(n).await));
@@ -176,14 +176,14 @@ impl Group {
         self.folder.path().join(n.to_string())
     }
 
-    /// There is no room for proposals any more on the disk of a member, and some for what a leader sends.
+    /// Fills a member's disk so that it rejects proposals but still accepts replicated entries.
     pub(crate) fn fill(&self, n: usize) {
         let VolumeLimit { folder, bytes } = allowance(&self.folder(n));
         std::fs::create_dir(&folder).unwrap();
         std::fs::write(folder.join("ballast"), vec![1; bytes as usize / 32 * 29]).unwrap();
     }
 
-    /// Opens a member again, or for the first time.
+    /// Opens or reopens a member.
     async fn open(&self, n: usize) -> Life {
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
         let (folder, genesis) = (self.folder(n), self.genesis.clone());
@@ -194,13 +194,13 @@ impl Group {
         Life { log, disk, runtime: Some(runtime) }
     }
 
-    /// As SIGSTOP does, and SIGCONT after a while: it does nothing, not even look at the clock.
+    /// Freezes a member for `pause`, like SIGSTOP followed by SIGCONT. Not even its timers run.
     pub(crate) fn pause(&self, n: usize, pause: Duration) {
         let runtime = self.members[n].as_ref().unwrap().runtime.as_ref().unwrap();
         drop(runtime.spawn(async move { std::thread::sleep(pause) }));
     }
 
-    /// The same until what this gives is dropped.
+    /// Freezes a member until the returned sender is dropped.
     pub(crate) fn halt(&self, n: usize) -> Sender<()> {
         let runtime = self.members[n].as_ref().unwrap().runtime.as_ref().unwrap();
         let (halted, resumes) = channel();
@@ -210,7 +210,7 @@ impl Group {
         halted
     }
 
-    /// Makes a member of it, that votes.
+    /// Adds member `n` to the group and promotes it to voter.
     pub(crate) async fn join(&self, n: usize) {
         let id = self.at(n).id();
         let until = Instant::now() + LIMIT;
@@ -229,12 +229,12 @@ impl Group {
         }
     }
 
-    /// The member that all others follow.
+    /// Waits for a leader and returns its index.
     pub(crate) async fn leader(&self) -> usize {
         self.leader_but(usize::MAX).await
     }
 
-    /// As the others see it.
+    /// Waits for a leader other than member `but`.
     pub(crate) async fn leader_but(&self, but: usize) -> usize {
         let until = Instant::now() + LIMIT;
         loop {
@@ -249,7 +249,7 @@ impl Group {
         }
     }
 
-    /// As if its process were gone: it is not heard any more, at once, and does nothing any more.
+    /// Simulates a process kill: disconnects the member immediately and stops its tasks.
     pub(crate) fn kill(&mut self, n: usize) {
         self.lines.connect(&address(n), None);
         for other in 0..self.members.len() {
@@ -258,7 +258,7 @@ impl Group {
         self.members[n] = None;
     }
 
-    /// Its process is there again.
+    /// Restarts a killed member.
     pub(crate) async fn revive(&mut self, n: usize) {
         self.lines.mend();
         self.members[n] = Some(self.open(n).await);
@@ -281,7 +281,7 @@ impl Group {
     }
 }
 
-/// What was closed may hold its folder a little longer.
+/// Retries while a closed store still holds the directory lock.
 async fn open(
     folder: &Path,
     genesis: &Genesis,
@@ -318,7 +318,7 @@ pub(crate) fn command(id: impl ToString) -> NewEntry {
     NewEntry::Command(Command { payload: Bytes::from(id.clone()), id: Some(id), ..Command::default() })
 }
 
-/// Appends until it is certainly ordered once at least; an id may then be there twice.
+/// Retries until the append is acknowledged. The id may then appear in the log twice.
 pub(crate) async fn append(log: &dyn Log, id: impl ToString) -> Position {
     let entry = command(id);
     let until = Instant::now() + LIMIT;
@@ -332,7 +332,7 @@ pub(crate) async fn append(log: &dyn Log, id: impl ToString) -> Position {
     }
 }
 
-/// All entries up to a position, exclusive.
+/// Reads the entries in `from..to`.
 pub(crate) async fn read(log: &dyn Log, from: Position, to: Position) -> Vec<StoredEntry> {
     let mut reader = log.read(from).await.unwrap();
     let mut read = Vec::new();

@@ -1,4 +1,4 @@
-//! A member that is killed with SIGKILL at any instruction has everything that it acknowledged.
+//! A member keeps every acknowledged entry when it is killed with SIGKILL at any point.
 
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
@@ -28,7 +28,7 @@ async fn open(folder: PathBuf) -> RaftLog {
     log
 }
 
-/// The victim: appends, and writes down what was acknowledged, until it is killed.
+/// Appends and records each acknowledgment in a file until it is killed.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "run by the test below, in a process of its own"]
 async fn child_victim() {

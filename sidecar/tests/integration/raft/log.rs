@@ -1,4 +1,5 @@
-//! A group is a log, of whatever size, at whichever member.
+//! Runs the log conformance suite and further tests against Raft groups of several sizes, through different
+//! members.
 
 use std::sync::Arc;
 
@@ -15,7 +16,7 @@ use tokio::sync::Mutex;
 use super::group::{Group, LIMIT, append, command, genesis, id, open_member, read, shared};
 use super::network::Lines;
 
-/// Groups of so many; the suite sees one member of each.
+/// Creates groups of `size` members and exposes one member of each to the suite.
 struct Groups {
     size: usize,
     member: usize,
@@ -38,7 +39,7 @@ impl Factory for Groups {
         self.create().await
     }
 
-    /// What a stranger proposes comes with whatever record it made.
+    /// Proposes the raw record over RPC, as an arbitrary peer could.
     async fn plain(&self, _: &Arc<dyn Log>, record: Record) -> Position {
         let group = self.last.lock().await;
         let group = group.as_ref().unwrap();

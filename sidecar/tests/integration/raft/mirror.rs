@@ -1,5 +1,5 @@
-//! Topics feed a group and mirror it while its leaders are killed and cut off: every proposal is decided once, and every
-//! decision is on the topic once, in the order of the group.
+//! Ingest and publish while leaders are killed and partitioned. Every proposal must be committed once, and
+//! every decision published once, in log order.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,15 +24,15 @@ use super::group::{Group, LIMIT, TIMEOUT, append, command, eventually, read};
 
 const PROPOSALS: u64 = 2000;
 
-/// A topic of proposals and one of decisions.
+/// A proposals topic and a decisions topic.
 #[async_trait]
 pub(crate) trait Topics: Clone + Send + Sync + 'static {
     fn ports(&self) -> (Arc<dyn ProposalSource>, Arc<dyn Decisions>);
-    /// Gives the offset, once it is kept.
+    /// Writes a proposal and returns its offset once it is acknowledged.
     async fn propose(&self, record: Record) -> u64;
-    /// The offsets of all proposals that are on the topic.
+    /// The offsets of all proposals on the topic.
     async fn proposed(&self) -> Vec<u64>;
-    /// All that a reader of what is committed gets, and the offset of each proposal.
+    /// All decisions visible to a `read_committed` consumer, each with its proposal's offset.
     async fn decided(&self) -> Vec<(Decision, Option<u64>)>;
 }
 
@@ -69,7 +69,7 @@ fn as_published(entry: &CommittedEntry) -> Decision {
     (entry.position, format_time(entry.log_time), text(entry.record.value.clone().unwrap_or_default()))
 }
 
-/// What readers of the log get, as the topic has to have it.
+/// Converts a log entry to the form expected on the decisions topic.
 pub(crate) fn as_read(stored: &StoredEntry) -> Decision {
     let payload = match &stored.entry.body {
         Body::Command(command) => command.payload.clone(),
@@ -87,7 +87,7 @@ async fn all(group: &Group, n: usize, end: Position) -> Vec<Decision> {
     read(group.at(n), Position(0), end).await.iter().map(as_read).collect()
 }
 
-/// Thousands of them say less than where they part.
+/// Asserts equality, and prints only the first difference instead of thousands of entries.
 fn ensure_same(found: &[Decision], expected: &[Decision], what: &str) {
     let parted = found.iter().zip(expected).position(|(found, expected)| found != expected);
     let parted = parted.unwrap_or(found.len().min(expected.len()));
@@ -102,7 +102,7 @@ fn ensure_same(found: &[Decision], expected: &[Decision], what: &str) {
     );
 }
 
-/// Has a member feed and mirror the group, whenever it leads.
+/// Starts the ingest and publish tasks of a member. They are active while it is the leader.
 pub(crate) fn attend(
     group: &Group,
     n: usize,
@@ -113,7 +113,7 @@ pub(crate) fn attend(
     group.run_at(n, publish::run(log, decisions.clone(), BlockedOperations::default()));
 }
 
-/// A leader is killed, cut off or paused; a while later all is well again.
+/// Kills, partitions or pauses the leader, then undoes the fault after a while.
 async fn fault(group: &mut Group, round: usize, attend: impl Fn(&Group, usize)) {
     let leader = group.leader().await;
     match round % 3 {
@@ -135,7 +135,7 @@ async fn fault(group: &mut Group, round: usize, attend: impl Fn(&Group, usize)) 
     }
 }
 
-/// Proposals come all the time, and leaders go; then everything is where it has to be.
+/// Injects leader faults under a steady stream of proposals, then checks the log and both topics.
 pub(crate) async fn under_faults(topics: impl Topics, durability: Durability) {
     let ports = topics.ports();
     let mut group = Group::lasting(3, durability, |group, n| attend(group, n, &ports)).await;
@@ -166,7 +166,8 @@ pub(crate) async fn under_faults(topics: impl Topics, durability: Durability) {
 
     let (decided, proposals): (Vec<_>, Vec<_>) = topics.decided().await.into_iter().unzip();
     let published = decided.last().unwrap().0;
-    // It is published, and so nobody was told of it before; that it is goes round the group behind that.
+    // The group learns that an entry is published only after it is on the topic, so wait for the head to
+    // advance.
     eventually("the group knows what is published", async || {
         group.at(0).head().await.is_ok_and(|head| head > published)
     })
@@ -216,7 +217,7 @@ async fn nothing_is_acknowledged_or_read_before_it_is_published() {
         });
         let head = head.await.unwrap();
         let mut ids: Vec<_> = all(group, n, head).await.into_iter().map(|(.., id)| id).collect();
-        ids.dedup(); // what an election cut off was appended again
+        ids.dedup(); // an append interrupted by an election was retried
         ids
     };
     let told = append(group.at(1), "first").await;
@@ -230,9 +231,9 @@ async fn nothing_is_acknowledged_or_read_before_it_is_published() {
         matches!(soon, Ok(Err(Error::Unreachable(_))))
     })
     .await;
-    // Reads go on: nobody was told of what is not published.
+    // Reads still work, because unpublished entries were never acknowledged.
     assert_eq!(ids(&group, 2).await, ["first"]);
-    // Also by who was away meanwhile.
+    // They also work on a member that restarted meanwhile.
     let leader = group.leader().await;
     group.kill(leader);
     group.revive(leader).await;

@@ -1,4 +1,4 @@
-//! The same with topics on a real Kafka. `DECREE_KAFKA` names the bootstrap servers.
+//! Ingest, publish and restore against a real Kafka. `DECREE_KAFKA` names the bootstrap servers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -37,7 +37,7 @@ use super::network::Lines;
 
 const LIMIT: Duration = Duration::from_secs(30);
 
-/// Topics of a test's own.
+/// The topics of one test.
 #[derive(Clone, Debug)]
 struct OnKafka {
     connection: Connection,
@@ -86,14 +86,14 @@ impl OnKafka {
         }
     }
 
-    /// The topic of decisions, of a life of the group.
+    /// The decisions topic, as seen by the epoch that `genesis` starts.
     fn of(&self, genesis: &group::Genesis) -> KafkaDecisions {
         let id = Guarantee::ExactlyOnce(format!("{}.{}", self.run, genesis.incarnation));
         let guarantee = if *genesis == self.genesis() { self.guarantee.clone() } else { id };
         KafkaDecisions::new(self.topic(self.decisions()), guarantee, genesis.clone().into())
     }
 
-    /// What is left of a life that is ended, once the brokers answer in time.
+    /// Surveys what an ended epoch published, retrying while the brokers are unavailable.
     async fn surveyed(&self, ended: &group::Genesis) -> Surveyed {
         let until = Instant::now() + LIMIT;
         loop {
@@ -110,7 +110,7 @@ impl OnKafka {
         }
     }
 
-    /// All records of a topic that are committed.
+    /// Reads all committed records of a topic.
     async fn all(&self, topic: String) -> Vec<decree_kafka::Record> {
         let mut reader = Reader::open(&self.connection, ReaderSettings::new(topic, 0, &self.run)).unwrap();
         let (mut all, until) = (Vec::new(), Instant::now() + LIMIT);
@@ -124,7 +124,7 @@ impl OnKafka {
                         return all;
                     }
                 }
-                // It goes on by itself.
+                // The reader reconnects automatically.
                 Err(decree_kafka::Error::Unreachable { .. }) => {}
                 Err(error) => panic!("{error}"),
             }
@@ -143,7 +143,7 @@ impl Topics for OnKafka {
         let record = NewRecord { value: record.value, ..NewRecord::default() };
         let until = Instant::now() + LIMIT;
         loop {
-            // Until it is acknowledged: it may then be there more than once.
+            // Retry until acknowledged, which may write the proposal more than once.
             match self.producer.send(&self.proposals(), &record).await {
                 Ok(sent) => return sent.offset.try_into().unwrap(),
                 Err(error) => assert!(Instant::now() < until, "{error}"),
@@ -161,7 +161,7 @@ impl Topics for OnKafka {
     }
 }
 
-/// None for what ends a life.
+/// Returns `None` for an end-of-epoch marker.
 fn decision(record: decree_kafka::Record) -> Option<(Decision, Option<u64>)> {
     let marked = |name: &str| {
         let header = record.headers.iter().find(|header| header.name == name)?;
@@ -187,7 +187,7 @@ async fn on_kafka_the_same_where_nothing_counts_before_it_is_published() {
     under_faults(OnKafka::new(Guarantee::ExactlyOnce).await, Durability::Published).await;
 }
 
-/// What stands twice is told by its position.
+/// Deduplicates decisions by position.
 #[derive(Clone, Debug)]
 struct Dropped(OnKafka);
 
@@ -228,7 +228,7 @@ fn settings() -> Settings {
     Settings { engine, cluster: "c".into(), version: None, dedup: Dedup::default(), classes: BTreeMap::new() }
 }
 
-/// What the topic says of the group to its own engine, once the brokers answer in time.
+/// Looks up the engine's log on the decisions topic, retrying while the brokers are unavailable.
 async fn found(topics: &OnKafka) -> Found {
     let (topic, until) = (topics.topic(topics.decisions()), Instant::now() + LIMIT);
     loop {
@@ -244,7 +244,7 @@ fn entry(position: u64) -> CommittedEntry {
     CommittedEntry { position: Position(position), log_time: 0, term: 1, record, proposal: None }
 }
 
-/// Its leader is cut off, and hears nothing of a life that goes on without it.
+/// The old leader is partitioned and does not know that a new epoch has started.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs Kafka: cargo verify"]
 async fn on_kafka_nobody_writes_in_a_life_before_once_the_next_one_has_begun() {
@@ -257,7 +257,7 @@ async fn on_kafka_nobody_writes_in_a_life_before_once_the_next_one_has_begun() {
     assert!(writer.write(&[entry(2)]).await.is_err(), "it is of a life that is over");
 }
 
-/// Producers know topics by name, and go on with the new one as if nothing had happened.
+/// Producers address topics by name, so they would not notice that the topic was recreated.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs Kafka: cargo verify"]
 async fn on_kafka_a_topic_that_is_made_again_gets_all_of_the_log() {
@@ -284,8 +284,8 @@ async fn on_kafka_a_topic_that_is_made_again_gets_all_of_the_log() {
     assert_eq!(last, None, "it is written from the start");
 }
 
-/// Its members live still, and may do nothing about it: what is published is all that counts. Nor does anybody remember how the
-/// group began.
+/// The old members are still running but are fenced, so only published entries count. The original genesis is
+/// also lost.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs Kafka: cargo verify"]
 async fn on_kafka_what_was_published_begins_the_next_life_and_nobody_publishes_in_the_old_one() {
@@ -330,7 +330,7 @@ async fn on_kafka_what_was_published_begins_the_next_life_and_nobody_publishes_i
     let next = again.child(Incarnation("next".into()), id, Some((&old.incarnation, log.index)), given);
     let (topic, genesis) = (topics.of(&next), next.clone().into());
     for _ in 0..2 {
-        // What is left of one that was cut short is in nobody's way.
+        // Leftovers from an interrupted restore do not block the next one.
         let aside = (folder.path().join("log"), id.0);
         restore(&topic, aside, &genesis, member(0), |_, _| {}).await.unwrap();
     }

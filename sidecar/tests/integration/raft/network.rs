@@ -1,4 +1,4 @@
-//! A network in one process, whose lines can be cut.
+//! An in-process network with links that can be cut.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -12,27 +12,27 @@ use decree_sidecar::backend::raft::transport::rpc::{
 use decree_sidecar::backend::raft::types::{Entry, Member};
 use openraft::EntryPayload;
 
-/// All lines.
+/// The links between all members.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Lines(Arc<Mutex<State>>);
 
 #[derive(Debug, Default)]
 struct State {
     members: BTreeMap<String, RaftLog>,
-    /// From whom to whom nothing gets through.
+    /// Cut links, as (from, to) addresses.
     cut: BTreeSet<(String, String)>,
-    /// So long entries take to be kept, as on slow disks.
+    /// Delay before appended entries are acknowledged, which simulates slow disks.
     slow: Duration,
-    /// By address.
+    /// Keyed by destination address.
     sent: BTreeMap<String, Sent>,
 }
 
-/// What was sent to a member.
+/// Statistics on the entries sent to a member.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Sent {
-    /// Entries, in all.
+    /// Total number of entries.
     pub(crate) entries: u64,
-    /// Bytes of the records that went together, at most.
+    /// Record bytes in the largest batch.
     pub(crate) largest: usize,
 }
 
@@ -41,12 +41,12 @@ impl Lines {
         self.0.lock().unwrap()
     }
 
-    /// As `address` asks.
+    /// The transport for the member at `address`.
     pub(crate) fn of(&self, address: &str) -> Arc<dyn RaftTransport> {
         Arc::new(Line { lines: self.clone(), own: address.to_owned() })
     }
 
-    /// Who is asked at an address; none: nobody is there.
+    /// Attaches a member to `address`, or detaches it with `None`.
     pub(crate) fn connect(&self, address: &str, log: Option<RaftLog>) {
         match log {
             Some(log) => _ = self.state().members.insert(address.to_owned(), log),
@@ -54,17 +54,17 @@ impl Lines {
         }
     }
 
-    /// Nothing gets from one to the other any more.
+    /// Drops all traffic in one direction.
     pub(crate) fn cut(&self, from: &str, to: &str) {
         self.state().cut.insert((from.to_owned(), to.to_owned()));
     }
 
-    /// From now on entries take so long to be kept by who gets them.
+    /// Delays the acknowledgment of all further appends by `slow`.
     pub(crate) fn slow(&self, slow: Duration) {
         self.state().slow = slow;
     }
 
-    /// What was sent to an address so far.
+    /// Statistics for the address `to` so far.
     pub(crate) fn sent(&self, to: &str) -> Sent {
         self.state().sent.get(to).copied().unwrap_or_default()
     }
@@ -80,7 +80,7 @@ impl Lines {
         *sent = Sent { entries: sent.entries + count, largest: sent.largest.max(bytes) };
     }
 
-    /// All lines are well again.
+    /// Restores all cut links.
     pub(crate) fn mend(&self) {
         self.state().cut.clear();
     }
@@ -113,10 +113,10 @@ impl RaftTransport for Line {
             self.lines.count(&to.address, &append.entries);
         }
         let slow = if entries { self.lines.state().slow } else { Duration::ZERO };
-        // Who asks may stop waiting; who was asked does it all the same.
+        // The receiver handles the request even if the caller stops waiting.
         let answer = tokio::spawn(async move {
             let answer = there.answer(letter).await;
-            // No time at all is a millisecond to a timer.
+            // Even a zero sleep takes a millisecond.
             if !slow.is_zero() {
                 tokio::time::sleep(slow).await;
             }

@@ -1,4 +1,5 @@
-//! A log that goes on in another life: positions, replicas that have less or more than lives on, and each step cut short.
+//! Continuing a log in a new epoch: positions, replicas behind or ahead of the recovered log, and interrupted
+//! recovery steps.
 
 use std::fs;
 use std::path::Path;
@@ -41,7 +42,7 @@ fn engine() -> EngineName {
     EngineName { namespace: "n".into(), name: "e".into() }
 }
 
-/// What was closed may hold its folder a little longer.
+/// Retries while a closed store still holds the directory lock.
 async fn disk(folder: &Path) -> Disk {
     let until = Instant::now() + LIMIT;
     loop {
@@ -54,7 +55,7 @@ async fn disk(folder: &Path) -> Disk {
     }
 }
 
-/// The member of a group of one.
+/// Opens the only member of a single-member group.
 async fn open(disk: &Disk) -> RaftLog {
     let pace = Pace { election_timeout: TIMEOUT, heartbeat_interval: Duration::from_millis(50) };
     let log = RaftLog::open(disk, pace, Lines::default().of("x")).await.unwrap();
@@ -62,7 +63,7 @@ async fn open(disk: &Disk) -> RaftLog {
     log
 }
 
-/// Begins a log with its settings at its first position, and closes nothing.
+/// Starts a log with the settings as its first entry and leaves it open.
 async fn begun(folder: &Path) -> (Disk, RaftLog, group::Genesis) {
     let disk = disk(folder).await;
     let genesis = group::Genesis {
@@ -82,13 +83,13 @@ async fn begun(folder: &Path) -> (Disk, RaftLog, group::Genesis) {
     (disk, log, genesis)
 }
 
-/// The next life, of what the disk holds.
+/// The genesis of a new epoch that continues the log on `disk`.
 fn child(disk: &Disk, of: &group::Genesis, name: &str) -> group::Genesis {
     let log = disk.last().map(|last| (&of.incarnation, last.index()));
     of.child(Incarnation(name.into()), MemberId(disk.id()), log, Position(0))
 }
 
-/// Ends this life and begins the next one.
+/// Ends the current epoch and starts `next`.
 async fn go_on(disk: Disk, log: RaftLog, next: &group::Genesis, folder: &Path) -> (Disk, RaftLog) {
     log.hold().await.unwrap();
     disk.note_held(&next.parent().unwrap().incarnation).await.unwrap();
@@ -243,7 +244,7 @@ async fn a_log_that_others_made_is_seeded_with_blanks_between() {
     log.close().await;
 }
 
-/// An agent on a log.
+/// A replica running on a Raft log.
 struct Agent {
     handle: Handle,
     stop: CancellationToken,
@@ -322,7 +323,7 @@ async fn a_replica_that_has_no_more_than_lives_on_goes_on_and_one_that_has_more_
     self::disk(&raft).await;
     copy(&raft, &kept);
 
-    // What only one of them has, and is lost.
+    // Only the second replica applies these entries, and the recovery loses them.
     let disk = self::disk(&raft).await;
     let log = open(&disk).await;
     let second = start(&long, &log, "one");
@@ -350,7 +351,7 @@ async fn a_replica_that_has_no_more_than_lives_on_goes_on_and_one_that_has_more_
     let called = second.until("called for a restart", |p| p.calls_for.is_some()).await;
     assert_eq!(called.calls_for, Some(CallsFor::ContainerRestart));
     assert!(called.unknown.unwrap().message.contains("lost its quorum"));
-    // Also after its own restart.
+    // The restart request survives a sidecar restart.
     second.stop().await;
     let second = start(&long, &log, "two");
     second.until("called for a restart again", |p| p.calls_for.is_some()).await;

@@ -1,4 +1,5 @@
-//! A leader whose disk takes long for each write, and not long enough for another one to lead: barriers take long, too, and pass.
+//! Read barriers are slow but still pass when the leader's disk is slow, though not slow enough to cause an
+//! election.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -13,11 +14,11 @@ use futures::future::join_all;
 
 use super::group::{Group, append};
 
-/// Longer than a quorum may take, and so short that a few of them are through before a barrier is given up.
+/// Longer than the quorum timeout, but short enough for a few writes to finish before a barrier times out.
 const WRITE: Duration = Duration::from_millis(1_100);
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Holds up whoever writes the log when it is told what it has written, and nobody else.
+/// A waker that stalls the log writer thread, and no other, when it announces a write.
 struct Slow;
 
 impl Wake for Slow {
@@ -28,7 +29,7 @@ impl Wake for Slow {
     }
 }
 
-/// Each write takes so long until `stop`.
+/// Delays each write by [`WRITE`] until `stop` is set.
 fn slow(store: &Store, stop: &Arc<AtomicBool>) -> thread::JoinHandle<()> {
     let (mut readable, stop) = (store.readable(), stop.clone());
     thread::spawn(move || {

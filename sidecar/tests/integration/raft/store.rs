@@ -1,4 +1,4 @@
-//! The store keeps what it said it has, and says when it does not.
+//! The Raft log store keeps acknowledged writes, and reports an error if any are lost.
 
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;
@@ -46,7 +46,7 @@ fn open(folder: &Path) -> Result<Store, Error> {
     Store::open(folder, MemberMetrics::default().synced, || 7)
 }
 
-/// The last handle was dropped, and its thread ends in a moment.
+/// Retries while the dropped store's writer thread still holds the lock.
 async fn reopen(folder: &Path) -> Result<Store, Error> {
     let until = std::time::Instant::now() + super::group::LIMIT;
     loop {
@@ -174,7 +174,8 @@ async fn what_is_to_be_applied_is_read_as_that_goes_on_and_noted_on_the_way() {
     append(&mut store, (0..5_000).map(|index| entry(1, index, 1_000))).await;
     let (mut reader, noted) = (store.clone(), store.clone());
     let applied = move || noted.applied().0.map_or(0, |last| last.index() + 1);
-    // What is appended meanwhile is read as well: nobody has read all of it before.
+    // Entries appended meanwhile are also read, which shows that the stream does not load everything up
+    // front.
     let stream = reader.entries_stream(0..10_000).await.enumerate().then(|(n, read)| {
         let (mut store, applied) = (store.clone(), applied());
         async move {
@@ -201,7 +202,7 @@ async fn a_long_way_that_was_applied_is_not_gone_again_though_nothing_else_was_w
     assert!(applied >= Some(id(1, 65_999)), "{applied:?}");
 }
 
-/// Looks at what can be read whenever it is woken.
+/// A waker that records the readable index each time it is woken.
 struct Looks(watch::Receiver<u64>, Mutex<Vec<u64>>);
 
 impl Wake for Looks {
@@ -226,7 +227,7 @@ async fn whoever_hears_that_an_entry_is_certain_can_read_what_was_published_by_t
     assert_eq!(*looks.1.lock().unwrap(), [3]);
 }
 
-/// The file that the newest writes are in.
+/// The journal file that holds the newest writes.
 fn journal(folder: &Path) -> PathBuf {
     let files = fs::read_dir(folder.join("log/store")).unwrap().map(|file| file.unwrap().path());
     let mut journals: Vec<_> =
@@ -235,13 +236,13 @@ fn journal(folder: &Path) -> PathBuf {
     journals.pop().unwrap()
 }
 
-/// How much of it is written.
+/// The length of the journal without its trailing zeros.
 fn written(journal: &Path) -> u64 {
     let bytes = fs::read(journal).unwrap();
     bytes.iter().rposition(|byte| *byte != 0).map_or(0, |at| at as u64 + 1)
 }
 
-/// A store with some entries; gives where the last write but one ended.
+/// Fills a store with entries. Returns the journal offset at the end of the second-to-last write.
 async fn filled(folder: &Path) -> u64 {
     let mut store = open(folder).unwrap();
     store.adopt(genesis()).await.unwrap();
@@ -259,7 +260,8 @@ async fn a_torn_end_that_was_never_acknowledged_is_cut_off() {
         let folder = tempfile::tempdir().unwrap();
         let end = filled(folder.path()).await;
         let file = OpenOptions::new().append(true).open(journal(folder.path())).unwrap();
-        // As if the machine had lost its power within the last write: part of it is there, and no mark was set.
+        // Simulate a power failure during the last write: it is partly on disk, and the write counter was not
+        // updated.
         file.set_len(end + torn).unwrap();
         set_mark(folder.path(), 21);
         let mut store = reopen(folder.path()).await.unwrap();
@@ -271,7 +273,7 @@ async fn a_torn_end_that_was_never_acknowledged_is_cut_off() {
     }
 }
 
-/// Pages reach the disk in any order: of a write that was torn, the end may be there, and its middle not.
+/// Pages reach the disk in any order, so a torn write may have its end but not its middle.
 #[tokio::test]
 async fn a_torn_write_with_a_hole_is_cut_off() {
     let folder = tempfile::tempdir().unwrap();

@@ -1,4 +1,4 @@
-//! What was trimmed is gone, the rest stays where it is; a new member gets the rest.
+//! Trimming removes old entries and keeps the positions of the rest, which new members receive.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! An in-memory counter that knows nothing of Decree and dies at any moment: what a life of it holds is what it was given.
+//! An in-memory counter application that is unaware of Decree and can crash at any time. Each instance holds
+//! only the commands that it received.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -9,7 +10,7 @@ use bytes::Bytes;
 use decree_sidecar::app::instance::{self, InstanceDetector, InstanceId};
 use decree_sidecar::app::{App, Connected, Delivery, DeliveryError, HealthError, Outcome};
 
-/// The same numbers for the same seed.
+/// A deterministic pseudorandom number generator.
 #[derive(Debug)]
 pub(crate) struct Dice(u64);
 
@@ -24,20 +25,20 @@ impl Dice {
     }
 }
 
-/// The counter.
+/// The counter application, which is also its own instance detector.
 #[derive(Debug)]
 pub(crate) struct Counter(Mutex<State>);
 
 #[derive(Debug)]
 struct State {
     dice: Dice,
-    /// Of 100 deliveries, so many meet trouble.
+    /// Percentage of deliveries that get an injected fault.
     trouble: u64,
-    /// Counts its lives.
+    /// The instance number.
     life: u32,
     alive: bool,
     connected: Option<u32>,
-    /// The positions that this life was given, in order. Their number is its count.
+    /// The positions that this instance received, in order. The length is the counter's value.
     given: Vec<u64>,
 }
 
@@ -51,7 +52,7 @@ impl Counter {
         self.state().trouble = percent;
     }
 
-    /// Its process ends, and with it what it holds.
+    /// Kills the process, which loses its state.
     pub(crate) fn die(&self) {
         self.state().die();
     }
@@ -60,7 +61,7 @@ impl Counter {
         self.state().alive
     }
 
-    /// Its container is started again.
+    /// Restarts the container.
     pub(crate) fn start(&self) {
         let mut state = self.state();
         state.die();
@@ -126,7 +127,7 @@ impl App for Counter {
             2 => return Err(self.state().lost("it hung up before it counted")),
             _ => {}
         }
-        // The sidecar may be killed here, or the counter.
+        // The sidecar or the counter may be killed here.
         tokio::time::sleep(Duration::from_micros(300)).await;
         let count = {
             let mut state = self.state();
@@ -155,7 +156,7 @@ impl App for Counter {
     }
 
     async fn healthy(&self) -> Result<(), HealthError> {
-        // 503s are no attempts then.
+        // While the application is unhealthy, a 503 does not count as an attempt.
         Err(HealthError::Unhealthy { detail: "nobody knows".into() })
     }
 

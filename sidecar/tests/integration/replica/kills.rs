@@ -1,4 +1,5 @@
-//! Whatever is killed and whenever, a counter's count is what a fold over the log gives.
+//! Kills the sidecar and the application at random. The counter must always end up equal to a fold over the
+//! log.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +17,8 @@ use crate::support::agent::{Agent, World, command, settings};
 const COMMANDS: u64 = 150;
 const SEEDS: u64 = 12;
 
-/// A log of commands, repeats and control entries, and the positions that a fold over it counts.
+/// Builds a log of commands, duplicates and control entries. Also returns the positions that should be
+/// counted.
 async fn log(dice: &mut Dice) -> (MemoryLog, Vec<u64>) {
     let log = MemoryLog::new();
     let class = ClassSettings { max_attempts: 1_000, ..ClassSettings::default() };
@@ -41,7 +43,7 @@ async fn log(dice: &mut Dice) -> (MemoryLog, Vec<u64>) {
     (log, counted)
 }
 
-/// What the kubelet does: a container that ended is started again, and one whose liveness probe fails is restarted.
+/// Simulates the kubelet: restarts the container if it exited or fails its liveness probe.
 async fn kubelet(agent: &Agent, counter: &Counter) {
     let calls_for = agent.handle.progress().borrow().calls_for;
     if !counter.alive() || calls_for == Some(CallsFor::ContainerRestart) {
@@ -73,7 +75,7 @@ async fn each_lives_count_is_what_a_fold_over_the_log_gives() {
         let folder = tempfile::tempdir().unwrap();
         let mut agent = world.start_living(&counter, folder.path());
         for _ in 0..30 {
-            // A new life is looked at for half a second before it is given anything.
+            // The sidecar observes a new instance for half a second before delivering to it.
             let wait = if dice.below(4) == 0 { 100 } else { 500 + dice.below(700) };
             tokio::time::sleep(Duration::from_millis(wait)).await;
             match dice.below(4) {

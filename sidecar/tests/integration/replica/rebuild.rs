@@ -1,4 +1,5 @@
-//! An application's state is known, or it is rebuilt from the log: through doubts, new lives, poison and kills.
+//! An application whose state is unknown is rebuilt from the log. Covers in-doubt deliveries, restarts,
+//! poison commands and kills.
 
 use std::time::Duration;
 
@@ -29,7 +30,7 @@ async fn applied(agent: &Agent, position: Position) -> (u16, String) {
     }
 }
 
-/// With so many commands applied.
+/// Starts an agent and waits until it has applied `commands` commands.
 async fn settled(world: &World, commands: u64) -> Agent {
     let agent = world.start();
     for n in 0..commands {
@@ -63,7 +64,7 @@ async fn a_new_life_is_reached_over_a_connection_of_its_own() {
     let agent = settled(&world, 5).await;
     running(&agent).await;
     let before = world.app.connections();
-    world.life.restart(2); // and the last one still serves the connection that was kept
+    world.life.restart(2); // the old instance still serves the kept connection
     agent.until(|p| p.tally.rebuilds == 1 && p.state == State::Running && p.caught_up()).await;
     assert_eq!(world.app.positions(), [1, 2, 3, 4, 5, 1, 2, 3, 4, 5]);
     assert!(world.app.connections() > before, "what was replayed went to the life of before");
@@ -88,7 +89,7 @@ async fn a_delivery_in_doubt_calls_for_a_restart_and_is_rebuilt() {
     });
     tokio::time::sleep(Duration::from_secs(60)).await;
     assert_eq!(world.app.positions(), [1, 2], "nothing is delivered to it any more");
-    world.life.stop(); // its container ends
+    world.life.stop(); // the container terminates
     assert_eq!(agent.until(|p| p.calls_for.is_none()).await.state, State::Rebuilding);
     world.restart_application(2);
     assert!(matches!(waiter.await.unwrap(), Resolution::Applied { .. }));
@@ -123,7 +124,7 @@ async fn killed_at_any_point_of_a_rebuild_it_ends_where_the_log_does() {
     let digest = running(&agent).await.digest;
     for kill in 0..20 {
         world.restart_application(kill + 2);
-        // In the middle of the delivery of each position in turn.
+        // Kill the sidecar during the delivery of each position in turn.
         world
             .app
             .then((0..kill % 20).map(|_| ScriptedResponse::Answer(200, "x")).chain([ScriptedResponse::Hang]));
@@ -200,7 +201,7 @@ async fn a_command_that_kills_the_application_each_time_halts_the_agent_before_i
     assert_eq!((progress.state, progress.trouble.unwrap().reason.as_str()), (State::Halted, "Poisoned"));
     assert_eq!(world.app.alive(), [1, 2]);
     assert!(matches!(agent.handle.resolved(poison).await.unwrap(), Resolution::Halted(_)));
-    // Neither another sidecar nor another life tries it again, nor does time.
+    // The command is not retried after a sidecar restart, an application restart or a long wait.
     agent.kill().await;
     let agent = world.start();
     assert_eq!(agent.halted().await.reason, "Poisoned");
@@ -217,7 +218,7 @@ async fn attempts_outlive_a_replay_that_fails_before_them() {
     let agent = settled(&world, 3).await;
     world.app.then([ScriptedResponse::Lost]);
     world.command("poison", "x").await;
-    // In each next life, how many positions are applied before one is in doubt.
+    // For each new instance, the number of positions applied before a delivery is in doubt.
     for (life, applied) in [(2, 2), (3, 3), (4, 1), (5, 3)] {
         agent.until(|p| p.calls_for.is_some() && p.tally.doubts == u64::from(life) - 1).await;
         world
@@ -267,7 +268,7 @@ async fn what_is_idempotent_is_delivered_again_to_the_same_life() {
     assert_eq!(applied(&agent, first).await, (200, "second".into()));
     let progress = running(&agent).await;
     assert_eq!((progress.tally.doubts, progress.tally.rebuilds), (1, 0));
-    // Its answer is no part of the digest, in any agent.
+    // The response to an idempotent command is not part of any agent's digest.
     let other = idempotent().await;
     other.app.then([ScriptedResponse::Answer(200, "first")]);
     let peer = other.start();

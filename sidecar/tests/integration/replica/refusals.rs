@@ -1,4 +1,5 @@
-//! An application that refuses a command for a while: it is given time, and what halts the agent can mend itself.
+//! An application that temporarily rejects a command gets retries with backoff, and a halted agent can
+//! recover by itself.
 
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use tokio::time::Instant;
 
 use crate::support::agent::{World, settings};
 
-/// As often a command may fail in [`World::new`].
+/// The maximum number of attempts per command in [`World::new`].
 const MOST: u32 = 3;
 
 fn refusals(times: usize) -> impl Iterator<Item = ScriptedResponse> {
@@ -194,7 +195,7 @@ async fn an_application_that_does_not_know_who_delivers_yet_misses_nothing() {
     world.app.then([ScriptedResponse::Answer(401, ""), ScriptedResponse::Answer(401, "")]);
     assert_eq!(status("d").await.1, 401, "it refuses both");
 
-    // One that never knows them is believed in the end.
+    // If the application never accepts the credentials, its 401 eventually becomes the outcome.
     let world = World::new().await;
     world.app.give_credentials();
     world.app.then((0..1000).map(|_| ScriptedResponse::Answer(401, "")));

@@ -1,4 +1,4 @@
-//! Settings entries that follow the first take effect at their position, in every replica alike, replayed or not.
+//! Later settings entries take effect at their position, identically in every replica and during replay.
 
 use bytes::Bytes;
 use decree_sidecar::app::scripted::ScriptedResponse;
@@ -48,7 +48,7 @@ async fn as_many_attempts_as_they_say_and_the_same_digest_after_a_replay() {
     let second = world.command("b", "2").await;
     let before = agent.at(second).await;
     assert_eq!(before.tally.doubts, 1);
-    // The answer of the idempotent one may be another after a rebuild: it counts for nothing.
+    // The idempotent command's response may differ after a rebuild, because the digest ignores it.
     world.app.then([ScriptedResponse::Answer(200, "1"), ScriptedResponse::Answer(200, "another")]);
     world.restart_application(2);
     let after = agent.until(|p| p.tally.rebuilds == 1 && p.state == State::Running && p.caught_up()).await;
@@ -91,7 +91,7 @@ async fn a_waiter_that_comes_while_its_entry_is_dealt_with_is_answered() {
     for n in 0..300 {
         let position = world.command(&n.to_string(), "x").await;
         let handle = agent.handle.clone();
-        // At another moment of the entry's way each time.
+        // Register at a different stage of the entry's processing each time.
         let waiter = tokio::spawn(async move {
             for _ in 0..n % 30 {
                 tokio::task::yield_now().await;

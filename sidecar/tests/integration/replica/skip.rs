@@ -1,4 +1,4 @@
-//! A command that is given up: who has not applied it won't, and once it is given up it is passed over everywhere.
+//! Skipping commands. An agent does not apply a held command, and every agent passes over a skipped one.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -57,7 +57,7 @@ async fn who_has_not_applied_what_is_withheld_does_not_until_that_is_taken_back(
     agent.kill().await;
     let agent = world.start();
     agent.until(|p| says(p, deadly, 1, false)).await;
-    // One that never tried it stands there as well.
+    // An agent that never attempted the command also stops before it.
     let folder = tempfile::tempdir().unwrap();
     let other = world.start_as(false, folder.path());
     assert_eq!(other.halted().await.reason, "Withheld");
@@ -161,7 +161,7 @@ async fn who_has_applied_it_is_known_when_its_outcome_is_no_longer_kept() {
     passes.at(last).await;
     world.skips.send_replace(withheld(first, 1));
     applies.until(|p| says(p, first, 1, true)).await;
-    passes.until(|p| says(p, first, 1, false)).await; // it is void there
+    passes.until(|p| says(p, first, 1, false)).await; // the command is void for this agent
     world.skips.send_replace(skipped(first));
     applies.until(|p| p.calls_for.is_some()).await;
     tokio::time::sleep(Duration::from_secs(5)).await;

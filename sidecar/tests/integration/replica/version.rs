@@ -1,4 +1,5 @@
-//! The log's version: nothing above it is proposed, and an agent that does not understand it stands before it.
+//! Commands are never proposed above the log's version, and an agent halts at a version that it does not
+//! support.
 
 use std::sync::Arc;
 

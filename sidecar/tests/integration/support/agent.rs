@@ -1,4 +1,4 @@
-//! An agent in one process: a log in memory, an application that does what a test says, and a replica between them.
+//! An in-process agent: an in-memory log, a scripted application and a replica between them.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-/// Of paused time: long enough for every back-off.
+/// Timeout in paused time, long enough for every backoff.
 const LIMIT: Duration = Duration::from_secs(600);
 
 /// The command version that the application understands.
@@ -53,7 +53,7 @@ pub(crate) fn identity(id: &str) -> Identity {
     Identity { source: engine_source(&engine()), id: id.to_owned() }
 }
 
-/// What outlives the sidecar.
+/// The state that survives a sidecar restart.
 #[derive(Debug)]
 pub(crate) struct World {
     pub(crate) log: MemoryLog,
@@ -66,12 +66,12 @@ pub(crate) struct World {
 }
 
 impl World {
-    /// With nothing in the log.
+    /// Starts with an empty log.
     pub(crate) fn empty() -> Self {
         Self::with(MemoryLog::new())
     }
 
-    /// With a log that is there already.
+    /// Starts with an existing log.
     pub(crate) fn with(log: MemoryLog) -> Self {
         Self {
             log,
@@ -84,7 +84,7 @@ impl World {
         }
     }
 
-    /// With settings at position 0.
+    /// Starts with the settings entry at position 0.
     pub(crate) async fn new() -> Self {
         let world = Self::empty();
         world.control(Control::Settings(settings())).await;
@@ -107,18 +107,18 @@ impl World {
         self.start_with(Restart::Container, replicates, state)
     }
 
-    /// In a pod that has to go before its application is empty again.
+    /// Starts an agent whose application state can be reset only by replacing the pod.
     pub(crate) fn start_in_pod(&self) -> Agent {
         self.start_with(Restart::Pod, false, self.folder.path())
     }
 
-    /// The container restarts: its application is empty, and another socket listens.
+    /// Simulates a container restart: the application loses its state and listens on a new socket.
     pub(crate) fn restart_application(&self, inode: u32) {
         self.app.restart();
         self.life.restart(inode);
     }
 
-    /// With an application that is its own life.
+    /// Starts an agent with an application that is also its own instance detector.
     pub(crate) fn start_living<A: App + InstanceDetector + 'static>(
         &self,
         app: &Arc<A>,
@@ -158,7 +158,7 @@ impl World {
     }
 }
 
-/// One life of the sidecar.
+/// One run of the sidecar.
 #[derive(Debug)]
 pub(crate) struct Agent {
     pub(crate) handle: Handle,
@@ -184,13 +184,13 @@ impl Agent {
         self.until(|progress| progress.state == State::Halted).await.trouble.unwrap()
     }
 
-    /// Ends it as SIGTERM does.
+    /// Stops the agent gracefully, like SIGTERM.
     pub(crate) async fn stop(self) {
         self.stop.cancel();
         self.task.await.unwrap().unwrap();
     }
 
-    /// Ends it in the middle of whatever it does.
+    /// Aborts the agent at its current await point.
     pub(crate) async fn kill(self) {
         self.task.abort();
         assert!(self.task.await.unwrap_err().is_cancelled());

@@ -1,4 +1,4 @@
-//! An application that knows nothing of Decree: it takes what is POSTed and says so.
+//! An HTTP application that is unaware of Decree. It records and acknowledges each request body.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// Lives until it is stopped, or the test's process ends.
+/// Runs until it is stopped or the test process exits.
 pub(crate) struct Application {
     port: u16,
     shared: Arc<Shared>,
@@ -31,7 +31,7 @@ impl Application {
             if bound.is_ok() {
                 break;
             }
-            // The life before is about to let go of it.
+            // The previous instance is about to release the port.
             std::thread::sleep(Duration::from_millis(50));
             bound = TcpListener::bind(("127.0.0.1", port));
         }
@@ -42,7 +42,7 @@ impl Application {
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
                 if own.stopped.load(Ordering::SeqCst) {
-                    return; // and nobody listens any more
+                    return; // drops the listener
                 }
                 own.open.lock().unwrap().extend(stream.try_clone());
                 let own = Arc::clone(&own);
@@ -56,17 +56,17 @@ impl Application {
         self.port
     }
 
-    /// Every payload so far, in order, repeats too.
+    /// Every payload received so far, in order and including duplicates.
     pub(crate) fn taken(&self) -> Vec<String> {
         self.shared.taken.lock().unwrap().clone()
     }
 
-    /// From now on it takes and does not answer.
+    /// Makes the application record further requests without responding.
     pub(crate) fn hang(&self) {
         self.shared.hangs.store(true, Ordering::SeqCst);
     }
 
-    /// Closes everything, as the end of its process would.
+    /// Closes the listener and all connections, as a process exit would.
     pub(crate) fn stop(&self) {
         self.shared.stopped.store(true, Ordering::SeqCst);
         drop(TcpStream::connect(("127.0.0.1", self.port)));
@@ -100,6 +100,6 @@ fn serve(mut stream: TcpStream, shared: &Shared) -> Option<()> {
             continue;
         }
         let answer = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{answer}", answer.len());
-        stream.write_all(answer.as_bytes()).ok()?; // in one piece: two would wait for each other's acknowledgement
+        stream.write_all(answer.as_bytes()).ok()?; // one write, to avoid a delayed-ACK stall
     }
 }

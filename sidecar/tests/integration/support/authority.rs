@@ -1,4 +1,4 @@
-//! Authorities that vouch for agents, and agents that nobody should.
+//! Test CAs that sign valid and invalid agent certificates.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,14 +18,14 @@ pub(crate) struct Authority {
     pub(crate) certificate: String,
 }
 
-/// When a certificate is good.
+/// A certificate's validity period.
 #[derive(Clone, Copy)]
 pub(crate) enum When {
     Now,
     LongAgo,
     InTheFuture,
-    /// As the operator issues them: backdated two hours, for a day.
-    #[allow(dead_code)] // one of the programs that share this file has no use for it
+    /// Like the operator's certificates: backdated by two hours and valid for a day.
+    #[allow(dead_code)] // not every binary that includes this file uses it
     Today,
 }
 
@@ -44,7 +44,7 @@ impl Authority {
         self.sign_name(&peer.to_string(), when)
     }
 
-    /// For whoever has that name.
+    /// Signs a certificate with `name` as its URI SAN.
     pub(crate) fn sign_name(&self, name: &str, when: When) -> Material {
         let key = KeyPair::generate().unwrap();
         let mut params = CertificateParams::default();
@@ -65,21 +65,21 @@ impl Authority {
         Material { authorities: self.certificate.clone(), certificate, key: key.serialize_pem() }
     }
 
-    /// For a key that somebody else holds.
+    /// Signs a certificate for an existing public key.
     pub(crate) fn sign_key(&self, peer: &Peer, key: &impl PublicKeyData) -> String {
         let mut params = CertificateParams::default();
         params.subject_alt_names = vec![SanType::URI(peer.to_string().try_into().unwrap())];
         params.signed_by(key, &self.issuer).unwrap().pem()
     }
 
-    /// A certificate of a host, and its key.
+    /// Returns a certificate for `host` and its private key.
     pub(crate) fn sign_host(&self, host: &str) -> (String, String) {
         let key = KeyPair::generate().unwrap();
         let params = CertificateParams::new([host.to_owned()]).unwrap();
         (params.signed_by(&key, &self.issuer).unwrap().pem(), key.serialize_pem())
     }
 
-    /// An agent of the engine, good now.
+    /// A currently valid identity for an agent of the test engine.
     pub(crate) fn agent(&self, pod: &str) -> Arc<Identity> {
         identity(&self.sign(&peer(pod), When::Now), &peer(pod))
     }
@@ -95,7 +95,7 @@ pub(crate) fn peer(pod: &str) -> Peer {
     }
 }
 
-/// As that agent reads it: what it is told is its own engine.
+/// Loads `material` as the agent `own` would, scoped to its own engine.
 pub(crate) fn identity(material: &Material, own: &Peer) -> Arc<Identity> {
     Arc::new(Identity::read(material, scope(own), &own.pod).unwrap())
 }

@@ -1,4 +1,4 @@
-//! HTTP by hand, one request a connection: nothing here hides what the sidecar sends.
+//! A minimal HTTP client that uses one connection per request and exposes the sidecar's raw responses.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -26,7 +26,7 @@ impl Answer {
     }
 }
 
-/// One request; status 0 if nobody answers.
+/// Sends one request. The status is 0 if there is no response.
 pub(crate) fn request(
     to: SocketAddr,
     method: &str,
@@ -64,7 +64,7 @@ fn try_request(
     Ok(Answer { status, head: head.to_owned(), body: body.to_owned() })
 }
 
-/// Waits for what must come to pass.
+/// Polls until `holds` returns true, and panics on timeout.
 pub(crate) fn until(what: &str, mut holds: impl FnMut() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(40);
     while !holds() {
@@ -73,8 +73,8 @@ pub(crate) fn until(what: &str, mut holds: impl FnMut() -> bool) {
     }
 }
 
-/// A port that nobody listens on, and that was given to nobody else here: processes are started on it later. Not one of
-/// those that the kernel gives to connections: a process that is started again has to find it free.
+/// Returns an unused port for a process that starts later, and never the same one twice. It is below the
+/// ephemeral range, so that it is still free when the process restarts.
 pub(crate) fn free_port() -> u16 {
     static NEXT: LazyLock<AtomicU16> = LazyLock::new(|| AtomicU16::new(std::process::id() as u16));
     let mut some = std::iter::repeat_with(|| 20_000 + NEXT.fetch_add(1, Ordering::SeqCst) % 10_000);

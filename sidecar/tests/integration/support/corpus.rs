@@ -1,4 +1,5 @@
-//! Odd records that somebody with a plain Kafka client may write: each is a command like any other, or void everywhere.
+//! Unusual records that a plain Kafka client could write. Each is either an ordinary command or void on every
+//! agent.
 
 use bytes::Bytes;
 use decree_wire::record::Record;
@@ -9,7 +10,7 @@ fn record(headers: &[(&str, &[u8])], value: Option<&[u8]>) -> Record {
     Record { value: value.map(Bytes::copy_from_slice), headers: headers.collect() }
 }
 
-/// What they are, and themselves, in the order in which they are written.
+/// The records with their descriptions, in the order in which they are written.
 pub(crate) fn corpus() -> Vec<(&'static str, Record)> {
     let request = |more: &[(&str, &[u8])]| {
         let method: (&str, &[u8]) = ("ce_decreemethod", b"PUT");

@@ -1,4 +1,4 @@
-//! A client that does not care who answers.
+//! A TLS client configuration that skips server certificate verification.
 
 use decree_sidecar::backend::raft::peers::identity::Material;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};

@@ -1,4 +1,4 @@
-//! One who issues certificates as the operator does: to who shows the token, over HTTPS.
+//! A stand-in for the operator's certificate issuer, served over HTTPS and authenticated by token.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -19,7 +19,8 @@ use super::authority::Authority;
 
 pub(crate) const TOKEN: &str = "token-of-an-agent";
 
-/// Issues to this agent, in the name of `authority`; `serving` vouches for who it is itself, as `localhost`.
+/// Serves certificates for `agent`, signed by `authority`. `serving` signs the server's own certificate for
+/// `localhost`.
 pub(crate) async fn issues(authority: Arc<Authority>, serving: &Authority, agent: Peer) -> SocketAddr {
     let answer = move |headers: HeaderMap, Json(request): Json<Request>| async move {
         if headers["authorization"] != format!("Bearer {TOKEN}") {

@@ -1,4 +1,4 @@
-//! Sidecars of one group as processes on loopback, each beside its application.
+//! Runs the sidecars of one group as processes on loopback, each with its own application.
 
 use std::fs::File;
 use std::net::SocketAddr;
@@ -18,7 +18,7 @@ use super::application::Application;
 use super::authority::{Authority, When, peer};
 use super::client::{Answer, free_port, request, until};
 
-/// A group of so many members.
+/// The members of one group and their CA.
 pub(crate) struct Members {
     pub(crate) authority: Authority,
     pub(crate) all: Vec<Member>,
@@ -29,7 +29,7 @@ pub(crate) struct Member {
     folder: tempfile::TempDir,
     ports: [u16; 4],
     pub(crate) application: Application,
-    /// What else its process finds there.
+    /// Extra environment variables for the sidecar process.
     pub(crate) environment: Vec<(&'static str, String)>,
     child: Option<Child>,
 }
@@ -44,12 +44,12 @@ impl Drop for Member {
 }
 
 impl Members {
-    /// Of a group that is written down.
+    /// Creates members with static membership.
     pub(crate) fn new(count: usize) -> Self {
         Self::fixed(count, Durability::Quorum, |_| {})
     }
 
-    /// The same with more in their document.
+    /// Creates members with static membership. `more` adjusts each sidecar configuration.
     pub(crate) fn fixed(count: usize, durability: Durability, more: impl Fn(&mut Document)) -> Self {
         let members = Self::unformed(count);
         let all = members.all.iter();
@@ -66,7 +66,7 @@ impl Members {
         members
     }
 
-    /// Of a group that somebody forms.
+    /// Creates members that wait for the operator to form their group.
     pub(crate) fn unformed(count: usize) -> Self {
         let all: Vec<_> = (0..count).map(|n| Member::new(format!("a-{n}"))).collect();
         all.iter().for_each(|member| member.told(|_| {}));
@@ -75,12 +75,12 @@ impl Members {
         members
     }
 
-    /// Gives a member another certificate.
+    /// Gives member `n` a new certificate.
     pub(crate) fn certify(&self, n: usize) {
         self.certify_as(n, &peer(&self.all[n].pod), When::Now);
     }
 
-    /// Gives a member a certificate of somebody.
+    /// Gives member `n` a certificate for the identity `of`.
     pub(crate) fn certify_as(&self, n: usize, of: &Peer, when: When) {
         let member = &self.all[n];
         let material = self.authority.sign(of, when);
@@ -101,7 +101,7 @@ impl Members {
         }
     }
 
-    /// Which of them leads, if one says so.
+    /// The index of the member that reports itself as the leader, if any.
     pub(crate) fn leader(&self) -> Option<usize> {
         self.all.iter().position(|member| {
             let group = member.status()["group"].clone();
@@ -109,7 +109,7 @@ impl Members {
         })
     }
 
-    /// The same once one does: during an election nobody leads.
+    /// Waits for a leader, since there is none during an election.
     pub(crate) fn until_led(&self) -> usize {
         let mut leader = None;
         until("one leads", || {
@@ -119,7 +119,7 @@ impl Members {
         leader.unwrap()
     }
 
-    /// So many vote, as one that leads sees it.
+    /// The number of voters according to the leader, or 0 without a leader.
     pub(crate) fn voters(&self) -> usize {
         let Some(leader) = self.leader() else { return 0 };
         let members = self.all[leader].status()["group"]["members"].clone();
@@ -148,25 +148,25 @@ impl Member {
         self.folder.path().join(name)
     }
 
-    /// Writes a file beside its document.
+    /// Atomically writes a file in the configuration directory.
     pub(crate) fn put(&self, file: &str, text: &str) {
         std::fs::write(self.path("new"), text).unwrap();
         std::fs::rename(self.path("new"), self.path("document").join(file)).unwrap();
     }
 
-    /// Writes its document, with its group as that says.
+    /// Writes the default sidecar configuration, with its group section adjusted by `group`.
     pub(crate) fn told(&self, group: impl FnOnce(&mut Group)) {
         self.instructed(|document| group(document.group.as_mut().unwrap()));
     }
 
-    /// The same with all of the document.
+    /// Writes the default sidecar configuration, adjusted by `change`.
     pub(crate) fn instructed(&self, change: impl FnOnce(&mut Document)) {
         let mut document = document(self.application.port());
         change(&mut document);
         self.put("document.json", &serde_json::to_string(&document).unwrap());
     }
 
-    /// Changes what its document says of its group.
+    /// Edits the group section of the current sidecar configuration.
     pub(crate) fn amend(&self, group: impl FnOnce(&mut Group)) {
         let text = std::fs::read_to_string(self.path("document").join("document.json")).unwrap();
         let mut document: Document = serde_json::from_str(&text).unwrap();
@@ -174,7 +174,7 @@ impl Member {
         self.put("document.json", &serde_json::to_string(&document).unwrap());
     }
 
-    /// All that its processes have said.
+    /// The output of all of this member's processes so far.
     pub(crate) fn said(&self) -> String {
         std::fs::read_to_string(self.path("said")).unwrap_or_default()
     }
@@ -183,7 +183,7 @@ impl Member {
         ([127, 0, 0, 1], self.ports[door]).into()
     }
 
-    /// Where its application proposes.
+    /// The address of the local API.
     pub(crate) fn api(&self) -> SocketAddr {
         self.address(0)
     }
@@ -192,14 +192,15 @@ impl Member {
         self.address(1)
     }
 
-    /// Where peers come in.
+    /// The address of the peer listener.
     pub(crate) fn peers(&self) -> SocketAddr {
         self.address(3)
     }
 
     pub(crate) fn start(&mut self) {
         let Peer { namespace, uid, .. } = peer(&self.pod);
-        // A write beyond a limit then fails, as on a full disk, instead of killing who writes.
+        // Ignore SIGXFSZ, so that a write past the file size limit fails as on a full disk instead of killing
+        // the process.
         let mut command = Command::new("/bin/sh");
         command
             .args(["-c", "trap '' XFSZ; exec \"$0\" \"$@\"", env!("CARGO_BIN_EXE_decree-sidecar")])
@@ -211,7 +212,8 @@ impl Member {
             .env("DECREE_RESTART", "Container")
             .env("DECREE_LOG", std::env::var("DECREE_LOG").unwrap_or_else(|_| "warn".into()))
             .envs(self.environment.iter().map(|(name, value)| (*name, value)));
-        // Through pipes, as a container's runtime reads it: what it says does not end on the disk that may be full.
+        // Capture output through a pipe, like a container runtime, so that the file size limit does not
+        // affect logging.
         let (mut reads, writes) = std::io::pipe().unwrap();
         let mut said = File::options().create(true).append(true).open(self.path("said")).unwrap();
         command.stdout(writes.try_clone().unwrap()).stderr(writes);
@@ -232,30 +234,30 @@ impl Member {
         }
     }
 
-    /// SIGTERM, and no word of whether it ends.
+    /// Sends SIGTERM without waiting for the process to exit.
     pub(crate) fn signal(&self) {
         let pid = self.child.as_ref().unwrap().id();
         assert!(Command::new("kill").arg("-TERM").arg(pid.to_string()).status().unwrap().success());
     }
 
-    /// From now on its files take nothing more, as on a full disk.
+    /// Makes all further file writes fail, as on a full disk.
     pub(crate) fn refuse_writes(&self) {
         let child = Pid::from_child(self.child.as_ref().unwrap());
         let limit = Rlimit { current: Some(1), ..getrlimit(Resource::Fsize) };
         prlimit(Some(child), Resource::Fsize, limit).unwrap();
     }
 
-    /// Whether it has ended, with an error that the kubelet sees.
+    /// Whether the process has exited with an error.
     pub(crate) fn has_failed(&mut self) -> bool {
         self.child.as_mut().unwrap().try_wait().unwrap().is_some_and(|status| !status.success())
     }
 
-    /// Whether it has ended, without complaint.
+    /// Whether the process has exited successfully.
     pub(crate) fn has_ended(&mut self) -> bool {
         self.child.as_mut().unwrap().try_wait().unwrap().is_some_and(|status| status.success())
     }
 
-    /// SIGTERM; how long it then took to end, without complaint.
+    /// Sends SIGTERM, asserts a clean exit and returns how long it took.
     pub(crate) fn terminate(&mut self) -> Duration {
         let mut child = self.child.take().unwrap();
         let begun = Instant::now();
@@ -264,7 +266,7 @@ impl Member {
         begun.elapsed()
     }
 
-    /// Ended by itself, and started again, as a kubelet does.
+    /// Waits for the process to exit by itself and restarts it, like the kubelet.
     pub(crate) fn until_started_again(&mut self) {
         let child = self.child.as_mut().unwrap();
         until("it ends by itself", || child.try_wait().unwrap().is_some());
@@ -272,17 +274,17 @@ impl Member {
         self.start();
     }
 
-    /// Is found elsewhere with its next start.
+    /// Changes the peer port that the next start uses.
     pub(crate) fn moves(&mut self) {
         self.ports[3] = free_port();
     }
 
-    /// Where its log of the group is.
+    /// The directory of the Raft log.
     pub(crate) fn log(&self) -> PathBuf {
         self.path("state").join("raft/log")
     }
 
-    /// Loses its disk, and with it its member's id.
+    /// Deletes the state directory, and with it the member id.
     pub(crate) fn lose_disk(&self) {
         std::fs::remove_dir_all(self.path("state")).unwrap();
         std::fs::create_dir(self.path("state")).unwrap();
@@ -297,7 +299,8 @@ impl Member {
         request(self.health(), "GET", "/metrics", &[], "").body
     }
 
-    /// Proposes as a client does that repeats by id what no quorum took in time: leaders change on a busy machine.
+    /// Proposes a command and retries with the same id until it is committed, since leaders change on a busy
+    /// machine.
     pub(crate) fn orders(&self, id: &str, body: &str) -> Answer {
         let mut ordered = None;
         until("it is ordered", || {
@@ -309,19 +312,19 @@ impl Member {
         ordered.unwrap()
     }
 
-    /// Proposes once, and waits until it is ordered.
+    /// Proposes a command once and waits for it to be committed, not applied.
     pub(crate) fn propose(&self, id: &str, body: &str) -> Answer {
         let headers = [("ce-id", id), ("prefer", "respond-async")];
         request(self.address(0), "POST", "/v1/commands", &headers, body)
     }
 
-    /// Ends the application; its next life has the same port, and has taken nothing.
+    /// Replaces the application with a new, empty instance on the same port.
     pub(crate) fn another_life(&mut self) {
         self.application.stop();
         self.application = Application::at(self.application.port());
     }
 
-    /// What a kubelet does: an application whose sidecar says that it is to be restarted gets another life.
+    /// Restarts the application if its sidecar requests that, like the kubelet. Returns whether it did.
     pub(crate) fn heal(&mut self) -> bool {
         let called = self.status()["replica"]["callsFor"] == "ContainerRestart";
         if called {
@@ -330,7 +333,7 @@ impl Member {
         called
     }
 
-    /// The most memory that it ever had.
+    /// Peak resident memory.
     pub(crate) fn most_kib(&self) -> u64 {
         let pid = self.child.as_ref().unwrap().id();
         let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
@@ -339,7 +342,7 @@ impl Member {
     }
 }
 
-/// The settings of the engine that all are of.
+/// The settings of the engine that all members belong to.
 pub(crate) fn settings() -> Settings {
     let Peer { cluster, namespace, engine, .. } = peer("any");
     Settings {

@@ -1,4 +1,4 @@
-//! What the operator asks of sidecars, over their peers' port with the operator's certificate.
+//! A client that calls the sidecars' peer port as the operator does.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -20,13 +20,13 @@ use super::insecure_client;
 
 const LIMIT: Duration = Duration::from_secs(20);
 
-/// Asks, on a connection of its own each time.
+/// Opens a new connection for each request.
 pub(crate) struct Operator {
     runtime: Runtime,
     config: Arc<ClientConfig>,
 }
 
-/// Status and body.
+/// A response's status and body.
 #[derive(Debug)]
 pub(crate) struct Said(pub(crate) u16, pub(crate) String);
 
@@ -38,13 +38,13 @@ impl Said {
 }
 
 impl Operator {
-    /// With that certificate.
+    /// Creates a client that presents the certificate in `material`.
     pub(crate) fn new(material: &Material) -> Self {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         Self { runtime, config: Arc::new(insecure_client::config(Some(material))) }
     }
 
-    /// What a member says of itself, if it answers.
+    /// The state that a member reports, if it responds.
     pub(crate) fn member(&self, at: SocketAddr) -> Option<member::Member> {
         let said = self.get(at, path::MEMBER);
         (said.0 == 200).then(|| said.read())
@@ -62,7 +62,7 @@ impl Operator {
         self.ask(at, "POST", path, what.into())
     }
 
-    /// Status 0: nobody answered.
+    /// The status is 0 if there is no response.
     fn ask(&self, at: SocketAddr, method: &str, path: &str, body: Bytes) -> Said {
         let request = Request::builder().method(method).uri(format!("https://sidecar{path}"));
         let request = request.body(Full::new(body)).unwrap();
