@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use architecture::imports::{self, Edges};
 use architecture::tree;
 
-/// Each crate, its folder, and the crates of the workspace that it may use.
+/// Each crate's name, its folder and the workspace crates that it may depend on.
 const CRATES: [(&str, &str, &[&str]); 8] = [
     ("decree-wire", "crds/wire", &[]),
     ("decree-crds", "crds", &["decree-wire"]),

@@ -1,12 +1,12 @@
-//! Which files a crate has, and which of them its `mod` declarations reach.
+//! Finds a crate's source files and the ones that its `mod` declarations reach.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-/// A module's path from its crate's root (`a::b`; empty for the root) and its file.
+/// Maps a module path (`a::b`, or empty for the crate root) to its file.
 pub(crate) type Modules = BTreeMap<String, PathBuf>;
 
-/// Every Rust file of a crate, without those of crates inside its folder.
+/// Every Rust file of a crate, excluding nested crates.
 pub(crate) fn files(crate_root: &Path) -> Vec<PathBuf> {
     let mut files = Vec::new();
     let mut folders = vec![crate_root.to_owned()];
@@ -26,7 +26,7 @@ pub(crate) fn files(crate_root: &Path) -> Vec<PathBuf> {
     files
 }
 
-/// The files that cargo starts from: libraries, binaries, tests, benches, build script.
+/// The root files of Cargo targets: library, binaries, tests, benches, examples and build script.
 pub(crate) fn entry_points(crate_root: &Path) -> Vec<PathBuf> {
     let single = ["src/lib.rs", "src/main.rs", "build.rs"].map(|f| crate_root.join(f));
     let folders = ["src/bin", "tests", "benches", "examples"].map(|f| crate_root.join(f));
@@ -37,15 +37,15 @@ pub(crate) fn entry_points(crate_root: &Path) -> Vec<PathBuf> {
     single.into_iter().chain(found).filter(|p| p.is_file()).collect()
 }
 
-/// Every file that some entry point's `mod` declarations lead to.
+/// Every file reachable through `mod` declarations from an entry point.
 pub(crate) fn reached(crate_root: &Path) -> BTreeSet<PathBuf> {
     entry_points(crate_root).iter().flat_map(|entry| modules(entry).into_values()).collect()
 }
 
-/// All modules in files below an entry point.
+/// All file-backed modules reachable from an entry point.
 pub(crate) fn modules(entry: &Path) -> Modules {
     let mut modules = Modules::new();
-    // A root's children lie beside it, another file's in the folder of its name.
+    // A crate root's child modules are next to it. Other modules keep theirs in a folder of the same name.
     collect(String::new(), entry, entry.parent().expect("an entry point lies in a folder"), &mut modules);
     modules
 }
@@ -72,7 +72,7 @@ fn declared(items: &[syn::Item], name: &str, folder: &Path, modules: &mut Module
     }
 }
 
-/// The file that a `#[path]` names: tests may share one.
+/// The file named by a `#[path]` attribute, which tests use to share modules.
 fn elsewhere(module: &syn::ItemMod) -> Option<String> {
     let attribute = module.attrs.iter().find(|attribute| attribute.path().is_ident("path"))?;
     let syn::Meta::NameValue(pair) = &attribute.meta else { return None };
@@ -80,7 +80,7 @@ fn elsewhere(module: &syn::ItemMod) -> Option<String> {
     Some(file.value())
 }
 
-/// A file's syntax tree.
+/// Parses a file into a syntax tree.
 #[expect(clippy::panic, reason = "it names the file that can't be read")]
 pub(crate) fn parse(file: &Path) -> syn::File {
     let text = std::fs::read_to_string(file).unwrap_or_else(|e| panic!("{}: {e}", file.display()));

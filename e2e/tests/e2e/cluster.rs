@@ -1,4 +1,4 @@
-//! The test cluster itself works: pods on every node, Services, DNS, volumes and Kafka.
+//! Smoke tests for the test cluster itself: pods on every node, Services, DNS, volumes and Kafka.
 
 mod kafka;
 
@@ -73,7 +73,7 @@ fn pods_run_on_every_node_behind_a_service_with_a_name() -> Result<()> {
         let names = r#"[http.send({"method": "GET", "url": "http://opa/health"}).status_code,
                         net.lookup_ip_addr("kafka-1.kafka")[_]]"#;
         for pod in pods.iter().filter_map(|pod| pod["metadata"]["name"].as_str()) {
-            // Where one of them fails, OPA prints nothing and calls that a success.
+            // If either lookup fails, OPA prints nothing and still exits successfully.
             ns.wait("names in a pod", Duration::from_secs(60), || {
                 let seen = ns.exec(pod, "opa", &["/opa", "eval", "--format=raw", names])?;
                 let expected = r#"[200,"10.77.0.11"]"#;

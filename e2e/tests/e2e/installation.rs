@@ -1,4 +1,4 @@
-//! Decree comes by Helm or by plain `kubectl apply`, and what is applied twice changes nothing.
+//! Decree installs with Helm or plain `kubectl apply`, and applying it twice changes nothing.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -16,7 +16,7 @@ const ENGINE: &str = "ledger";
 const LIMIT: Duration = Duration::from_secs(60);
 const CHARTS: [&str; 2] = ["decree-crds", "decree"];
 
-/// There is one installation.
+/// Serializes the tests that use the cluster's only installation.
 static INSTALLATION: Mutex<()> = Mutex::new(());
 
 #[test]
@@ -26,7 +26,7 @@ fn charts_are_well_formed() -> Result<()> {
     for chart in CHARTS {
         cluster.helm(&["lint", "--strict", &path(chart)])?;
     }
-    // As a dependency of somebody's own chart, which says whether it is wanted.
+    // A parent chart passes `enabled` when it uses this chart as a dependency.
     let rendered =
         cluster.helm(&["template", "decree-crds", &path("decree-crds"), "--set", "enabled=true"])?;
     ensure!(rendered.contains("kind: CustomResourceDefinition"), "no definitions in {rendered}");
@@ -59,11 +59,11 @@ fn charts_are_well_formed() -> Result<()> {
     for refusal in ["sidecar.istio.io/inject: \"false\"", "linkerd.io/inject: disabled"] {
         ensure!(rendered.matches(refusal).count() == 2, "{refusal} is not on both pods");
     }
-    // Whatever a release is called, its webhook's turn is before those of service meshes.
+    // Webhooks run in name order, and Decree's must precede service meshes for any release name.
     let named = template_as("platform", &[])?;
     let configuration = "kind: MutatingWebhookConfiguration\nmetadata:\n  name: decree-platform-decree\n";
     ensure!(named.contains(configuration), "no {configuration} in {named}");
-    // OpenShift refuses users that are not the namespace's own.
+    // OpenShift rejects user IDs outside the namespace's range.
     let named = "runAsUser";
     ensure!(rendered.contains(named), "no {named} in {rendered}");
     let rendered = template(&["--api-versions", "security.openshift.io/v1"])?;
@@ -95,7 +95,8 @@ fn applied_twice_an_engine_changes_nothing() -> Result<()> {
         ensure!(difference.as_ref().is_ok_and(|text| text.trim().is_empty()), "{difference:?}");
         let after = namespace.get_json("decisionengine", ENGINE)?;
         ensure!(before["metadata"]["generation"] == after["metadata"]["generation"], "the spec was changed");
-        // A change that is in no document has the operator look again; what it then writes must be what is there.
+        // This change triggers a reconcile but is not part of the sidecar configuration, so the Secret must
+        // stay the same.
         let patch = r#"{"spec":{"failureDetection":{"suspectAfter":4}}}"#;
         namespace.kubectl(&["patch", "decisionengine", ENGINE, "--type=merge", "-p", patch])?;
         namespace.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
@@ -118,7 +119,7 @@ fn plain_kubectl_apply_installs_it_as_helm_does() -> Result<()> {
     let result = install_plainly(&cluster)
         .and_then(|()| works(&cluster, "by-kubectl"))
         .and_then(|()| remove_plainly_and_let_go(&cluster));
-    // What Helm is to own must not be there already.
+    // Helm cannot install over objects that it does not own.
     let removed = remove_plainly(&cluster);
     let restored = install::helm(&cluster, &Progress::new());
     result.and(removed).and(restored)?;
@@ -171,12 +172,12 @@ fn upgraded_uninstalled_and_installed_again_it_harms_nothing_that_runs() -> Resu
         ensure!(first["metadata"]["uid"] == after["metadata"]["uid"], "another engine");
         ensure!(first["status"]["topic"]["id"] == after["status"]["topic"]["id"], "another log");
         ensure!(lives(namespace)? == before, "an agent was restarted");
-        // The pod that began without a sidecar is found, and made anew.
+        // The pod that started without a sidecar is detected and replaced.
         namespace.wait_agents(ENGINE, 2, Duration::from_secs(240)).map(drop)
     })
 }
 
-/// Does something while labelled pods are created all the time, dry, and none of them is refused.
+/// Runs `work` while continuously creating labeled pods as dry runs, and fails if any is rejected.
 fn admitting<T>(namespace: &Namespace, work: impl FnOnce() -> Result<T>) -> Result<T> {
     let (pod, over) = (manifests::recorder_pod(ENGINE).to_string(), AtomicBool::new(false));
     let create = ["--namespace", namespace.name(), "create", "--dry-run=server", "-f", "-"];
@@ -194,13 +195,14 @@ fn admitting<T>(namespace: &Namespace, work: impl FnOnce() -> Result<T>) -> Resu
     })
 }
 
-/// Whom the members of groups trust.
+/// The CA that group members trust.
 fn peers_authority(cluster: &TestCluster) -> Result<String> {
     let secret = format!("{RELEASE}-peers");
     cluster.kubectl(&["-n", NAMESPACE, "get", "secret", &secret, "-o", r"jsonpath={.data.ca\.crt}"])
 }
 
-/// Uninstalls; nothing of an engine goes, and a namespace ends whatever its engines' policy.
+/// Uninstalls Decree. Checks that engines keep their resources, and that a namespace can be deleted even with
+/// `deletionPolicy: Delete`.
 fn without_an_operator(cluster: &TestCluster, namespace: &Namespace) -> Result<()> {
     let other = cluster.namespace("unheld")?;
     let mut engine = manifests::recorder_engine(cluster, ENGINE);
@@ -253,7 +255,7 @@ fn remove_plainly(cluster: &TestCluster) -> Result<()> {
     cluster.kubectl_with_input(&arguments, &manifests).map(drop)
 }
 
-/// What docs/how-to/install.md says to do then takes Decree's finalizer off an engine, and leaves that of somebody else.
+/// Checks that the cleanup command in docs/how-to/install.md removes Decree's finalizer and keeps others.
 fn remove_plainly_and_let_go(cluster: &TestCluster) -> Result<()> {
     cluster.in_namespace("held", |namespace| {
         let mut engine = manifests::recorder_engine(cluster, ENGINE);
@@ -266,7 +268,7 @@ fn remove_plainly_and_let_go(cluster: &TestCluster) -> Result<()> {
             cluster.shell(&documented("kubectl get decisionengines -A")?)?;
             namespace.get_json("decisionengine", ENGINE)
         });
-        // Or the namespace would never end.
+        // Otherwise the namespace would never terminate.
         let patch = r#"{"metadata":{"finalizers":null}}"#;
         namespace.kubectl(&["patch", "decisionengine", ENGINE, "--type=merge", "-p", patch])?;
         let left = finalizers(&result?);
@@ -276,7 +278,7 @@ fn remove_plainly_and_let_go(cluster: &TestCluster) -> Result<()> {
     })
 }
 
-/// An engine is provisioned and a pod becomes its agent.
+/// Checks that an engine is provisioned and a pod becomes its agent.
 fn works(cluster: &TestCluster, prefix: &str) -> Result<()> {
     cluster.in_namespace(prefix, |namespace| {
         namespace.apply(&manifests::recorder_engine(cluster, ENGINE).to_string())?;
@@ -290,7 +292,7 @@ fn path(chart: &str) -> String {
     install::workspace().join("charts").join(chart).display().to_string()
 }
 
-/// What docs/how-to/install.md says to apply, with this bed's images in it.
+/// Renders a chart with the command from docs/how-to/install.md and the test cluster's images.
 fn rendered(cluster: &TestCluster, chart: &str) -> Result<String> {
     let command = documented(&format!("helm template {chart} "))?;
     let (render, _) =
@@ -304,7 +306,7 @@ fn rendered(cluster: &TestCluster, chart: &str) -> Result<String> {
     cluster.helm(&words.iter().map(String::as_str).collect::<Vec<_>>())
 }
 
-/// The command that begins so in docs/how-to/install.md: what users copy is what is tested.
+/// Finds the command with this prefix in docs/how-to/install.md, so that the test runs what users copy.
 fn documented(beginning: &str) -> Result<String> {
     let page = install::workspace().join("docs/how-to/install.md");
     let page = std::fs::read_to_string(page).context("read docs/how-to/install.md")?;
@@ -314,19 +316,19 @@ fn documented(beginning: &str) -> Result<String> {
 }
 
 fn apply_server_side(cluster: &TestCluster, namespace: &str, manifests: &str) -> Result<()> {
-    // Helm's own fields are taken over: a person who changes from one to the other does the same.
+    // Take over Helm's fields, as a user who migrates from Helm would.
     let arguments = ["apply", "--server-side", "--force-conflicts", "--field-manager=gitops", "-f", "-"];
     cluster.kubectl_with_input(&[&["--namespace", namespace][..], &arguments].concat(), manifests).map(drop)
 }
 
-/// Generation, or where there is none the resource version, of each object in the manifests.
+/// The generation of each object in the manifests, or its resource version if it has none.
 fn versions(cluster: &TestCluster, manifests: &str) -> Result<BTreeMap<String, Value>> {
     let list = cluster.kubectl_with_input(&["get", "-f", "-", "-o", "json"], manifests)?;
     let list: Value = serde_json::from_str(&list).context("parse what kubectl get printed")?;
     Ok(versions_in(list["items"].as_array().map_or(&[], Vec::as_slice)))
 }
 
-/// The same of what the operator keeps for an engine.
+/// Like [`versions`], for all objects of these kinds in the namespace.
 fn owned(namespace: &Namespace, kinds: &[&str]) -> Result<BTreeMap<String, Value>> {
     let lists = kinds.iter().map(|kind| namespace.list_json(kind, "")).collect::<Result<Vec<_>>>()?;
     Ok(versions_in(&lists.concat()))
@@ -335,7 +337,7 @@ fn owned(namespace: &Namespace, kinds: &[&str]) -> Result<BTreeMap<String, Value
 fn versions_in(objects: &[Value]) -> BTreeMap<String, Value> {
     let version = |object: &Value| {
         let metadata = &object["metadata"];
-        // A Deployment's status changes by itself.
+        // Prefer the generation, because status updates change a Deployment's resource version.
         let number = if metadata["generation"].is_null() { "resourceVersion" } else { "generation" };
         (format!("{} {}", object["kind"], metadata["name"]), metadata[number].clone())
     };

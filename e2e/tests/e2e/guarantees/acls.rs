@@ -1,5 +1,5 @@
-//! The rights that docs/how-to/kafka.md lists are enough, and each that is missing is named: by the engine, or by its
-//! agents.
+//! The Kafka ACLs listed in docs/how-to/kafka.md are sufficient, and the engine or its agents report each
+//! missing one.
 
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ fn each_missing_right_is_named() -> Result<()> {
         let (topic, beats) = (["--topic", log.as_str()], ["--topic", heartbeats.as_str()]);
         let groups = format!("{log}.");
         let group = ["--group", groups.as_str(), "--resource-pattern-type", "prefixed"];
-        // The bed allows what no list speaks of; from here on lists speak of all of it.
+        // The test brokers allow access to any resource without ACLs, so give each resource one.
         for resource in [&topic[..], &beats, &group] {
             change(namespace, "--add", "somebody", &["DELETE"], resource)?;
         }
@@ -38,7 +38,7 @@ fn each_missing_right_is_named() -> Result<()> {
         };
         let operator =
             |rights: &[&str], of: &[&str]| change(namespace, "--add", &user("operator"), rights, of);
-        // Who may make any topic needs no right to this one; and where no list speaks of the cluster, that is everybody.
+        // CREATE on the cluster overrides topic ACLs, and everyone has it while the cluster has no ACLs.
         let deny = format!("User:{}", user("operator"));
         let deny_create = ["--force", "--deny-principal", &deny, "--operation", "CREATE", "--cluster"];
         namespace.cluster().kafka_tool("kafka-acls", &[&["--add"][..], &deny_create].concat(), None)?;
@@ -48,7 +48,7 @@ fn each_missing_right_is_named() -> Result<()> {
 
         apply_engine_with_passwords(namespace)?;
 
-        // One after the other, each named until it is given.
+        // Each missing ACL is reported in turn until it is granted.
         let refused = |right: &str| says(namespace, "KafkaUnauthorized", &[right, "docs/how-to/kafka.md"]);
         refused(&format!("DESCRIBE on topic {log}"))?;
         operator(&["DESCRIBE"], &topic)?;
@@ -69,7 +69,8 @@ fn each_missing_right_is_named() -> Result<()> {
         operator(&["DESCRIBE", "DELETE"], &group)?;
         namespace.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
 
-        // With exactly the agents' rights everything works; without one they say which, and go on once it is back.
+        // The agents' documented ACLs are sufficient. If one is revoked, the agents report it and recover
+        // when it is restored.
         namespace.apply(&manifests::recorders(ENGINE, 2, &[]).to_string())?;
         let pods = namespace.wait_agents(ENGINE, 2, LIMIT)?;
         let begun = lives(namespace)?;
@@ -89,7 +90,7 @@ fn each_missing_right_is_named() -> Result<()> {
 
         agents("--remove", &["READ"], &topic)?;
         troubled(namespace, &pods, &format!("READ on topic {log}"))?;
-        refused(&format!("agents need a right: use topic {log}"))?;
+        refused(&format!("The agents are missing a Kafka ACL: use topic {log}"))?;
         agents("--add", &["READ"], &topic)?;
         untroubled(namespace, &pods)?;
         says_no_more(namespace, &["KafkaUnauthorized"])?;
@@ -104,7 +105,7 @@ fn each_missing_right_is_named() -> Result<()> {
         troubled(namespace, &pods, &format!("READ on group {groups}"))?;
         says(namespace, "KafkaRefuses", &[&format!("READ on group {groups}")])?;
         agents("--add", &["READ"], &group)?;
-        // Positions are committed where there are new ones.
+        // Offsets are only committed when they advance, so keep proposing.
         let mut numbers = 100..;
         namespace.wait("positions are committed again", LIMIT, || {
             let number = numbers.next().unwrap_or_default();
@@ -114,7 +115,8 @@ fn each_missing_right_is_named() -> Result<()> {
         says_no_more(namespace, &["KafkaRefuses"])?;
 
         agents("--remove", &["WRITE"], &topic)?;
-        // One that still gets through is known from then on, and would be answered without the brokers.
+        // Use a new ID each time: a command that gets through is deduplicated later without asking the
+        // brokers.
         let mut numbers = 10_000..;
         let answer = namespace.wait("a proposal is refused", LIMIT, || {
             let answer = pods[0].replicated().send(&command(numbers.next().unwrap_or_default()))?;
@@ -133,7 +135,7 @@ fn each_missing_right_is_named() -> Result<()> {
 fn change(namespace: &Namespace, change: &str, user: &str, rights: &[&str], of: &[&str]) -> Result<()> {
     let principal = format!("User:{user}");
     let mut arguments = vec![change, "--force", "--allow-principal", &principal];
-    // The tool knows `ALTER_CONFIGS` as `AlterConfigs`, single words as they are.
+    // `kafka-acls` expects multi-word operations in camel case.
     let spelled: Vec<&str> = rights
         .iter()
         .map(|right| match *right {

@@ -1,4 +1,5 @@
-//! An injected pod holds pod-security `restricted`, and stays its user's.
+//! Injected pods meet the `restricted` Pod Security Standard and keep the application as their default
+//! container.
 
 use std::time::Duration;
 
@@ -41,7 +42,7 @@ fn a_restricted_namespace_admits_what_was_injected() -> Result<()> {
     })
 }
 
-/// Who labels nothing is not touched, whatever becomes of Decree.
+/// Pods without the engine label are never modified, whatever state Decree is in.
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn a_pod_without_the_label_is_left_alone() -> Result<()> {

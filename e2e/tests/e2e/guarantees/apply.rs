@@ -1,4 +1,5 @@
-//! An application with an endpoint for commands sees each exactly once, in one order; an id names one command.
+//! An application with a command endpoint receives each command exactly once and in the same order on every
+//! pod. An ID identifies one command.
 
 use std::sync::Barrier;
 use std::time::Duration;
@@ -14,7 +15,7 @@ use serde_json::Value;
 
 const ENGINE: &str = "ledger";
 const LIMIT: Duration = Duration::from_secs(30);
-/// Of each proposer; there are two a pod.
+/// Commands per proposer. Each pod has two proposers.
 const COMMANDS: usize = 50;
 const SHARED: usize = 20;
 
@@ -56,7 +57,7 @@ fn equal_digests(namespace: &Namespace, agents: &[decree_e2e::fixtures::agents::
     namespace.wait_equal_digests(agents, LIMIT).map(|digest| println!("all: {digest}"))
 }
 
-/// Two proposers a pod, each with ids of its own; every answer is the application's.
+/// Runs two proposers per pod with distinct IDs, and checks that every response comes from the application.
 fn propose_from_all(apis: &[Client]) -> Result<()> {
     let propose = |proposer: usize| {
         for number in 0..COMMANDS {

@@ -1,4 +1,5 @@
-//! Credentials for Kafka that are missing or wrong are named, heal when they are mended, and are exchanged live.
+//! Missing or wrong Kafka credentials are reported, the engine recovers once they are fixed, and rotation
+//! needs no restart.
 
 use std::fs;
 use std::time::Duration;
@@ -14,7 +15,7 @@ use serde_json::{Value, json};
 
 pub(crate) const ENGINE: &str = "ledger";
 const AGENTS: usize = 2;
-/// A changed Secret reaches a pod within the kubelet's sync period and its cache's age.
+/// Covers the kubelet's sync period plus its cache TTL, which delay a Secret update.
 const LIMIT: Duration = Duration::from_secs(180);
 
 #[test]
@@ -45,27 +46,27 @@ fn passwords_are_named_healed_and_rotated() -> Result<()> {
         let lives = lives(namespace)?;
         propose(&agents, 0..20)?;
 
-        // Wrong for the agents: what they have goes on, and they say what is wrong.
+        // With a wrong new password, the agents keep their existing connection and report the error.
         secret(namespace, "agents", &[("username", &user("agents")), ("password", "second")])?;
         troubled(namespace, &agents, "rejected the credentials")?;
         propose(&agents, 20..40)?;
-        // The engine says so too, whether there are agents or not, and is as ready as before.
+        // The engine also reports it, with or without agents, and stays ready.
         says(namespace, "KafkaUnauthenticated", &["Agents cannot connect to Kafka", "spec.kafka.sasl"])?;
         says(namespace, "KafkaRefuses", &["rejected the credentials"])?;
         namespace.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
-        // Mended at the other end: nobody has to touch anything here.
+        // Fixing the password on the brokers is enough. Nothing changes in Kubernetes.
         set_password(namespace, &user("agents"), "second")?;
         went_over(namespace, &agents, 1)?;
         untroubled(namespace, &agents)?;
         says_no_more(namespace, &["KafkaUnauthenticated", "KafkaRefuses"])?;
         propose(&agents, 40..60)?;
-        // Gone while they run: it is named, and they go on with what they have.
+        // A deleted Secret is reported, and running agents keep their credentials.
         namespace.kubectl(&["delete", "secret", "agents"])?;
         says(namespace, "SecretMissing", &["Secret agents"])?;
         propose(&agents, 60..70)?;
         secret(namespace, "agents", &[("username", &user("agents")), ("password", "second")])?;
         namespace.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
-        // The operator's, changed at both ends.
+        // Rotate the operator's password on the brokers and in its Secret.
         set_password(namespace, &user("operator"), "third")?;
         secret(namespace, "operator", &[("username", &user("operator")), ("password", "third")])?;
         namespace.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
@@ -90,11 +91,11 @@ fn certificates_are_named_healed_and_renewed() -> Result<()> {
         engine["spec"]["kafka"]["bootstrapServers"] = servers(namespace, MUTUAL_TLS);
         engine["spec"]["kafka"]["tls"] =
             json!({"caSecret": {"name": "ca"}, "clientSecret": {"name": "client"}});
-        // The application's own, added at each delivery.
+        // The application's own token, which the sidecar adds to each delivery.
         let token = "Bearer of-the-secret";
         secret(namespace, "token", &[("Authorization", token)])?;
         engine["spec"]["agents"][0]["app"]["deliverHeaders"] = json!({"secret": {"name": "token"}});
-        // A certificate, but not of who signed the brokers'.
+        // A valid certificate, but not the brokers' CA.
         secret(namespace, "ca", &[("ca.crt", &pem("client.crt")?)])?;
         client("client")?;
         namespace.apply(&engine.to_string())?;
@@ -112,7 +113,7 @@ fn certificates_are_named_healed_and_renewed() -> Result<()> {
         client(&renewed)?;
         went_over(namespace, &agents, 1)?;
         propose(&agents, 20..40)?;
-        // The first broker is named no more.
+        // Remove the first bootstrap server.
         let left = engine["spec"]["kafka"]["bootstrapServers"].as_array_mut().context("read the servers")?;
         left.remove(0);
         namespace.apply(&engine.to_string())?;
@@ -124,7 +125,7 @@ fn certificates_are_named_healed_and_renewed() -> Result<()> {
     })
 }
 
-/// An engine that comes in with what the Secrets `agents` and `operator` hold.
+/// Applies an engine that authenticates with the Secrets `agents` and `operator`.
 pub(crate) fn apply_engine_with_passwords(namespace: &Namespace) -> Result<()> {
     let mut engine = manifests::replicated_recorder_engine(namespace.cluster(), ENGINE);
     let sasl = |secret: &str| json!({"mechanism": "SCRAM-SHA-512", "secret": {"name": secret}});
@@ -151,7 +152,7 @@ pub(crate) fn secret(namespace: &Namespace, name: &str, entries: &[(&str, &str)]
     namespace.apply(&secret.to_string()).map(drop)
 }
 
-/// Waits for a condition with that reason and these words.
+/// Waits for a condition with this reason whose message contains all of `words`.
 pub(crate) fn says(namespace: &Namespace, reason: &str, words: &[&str]) -> Result<()> {
     namespace.wait(&format!("{reason} that says {words:?}"), LIMIT, || {
         let engine = namespace.get_json("decisionengine", ENGINE)?;
@@ -167,7 +168,7 @@ pub(crate) fn says(namespace: &Namespace, reason: &str, words: &[&str]) -> Resul
     Ok(())
 }
 
-/// Waits until none of these conditions is there any more.
+/// Waits until none of these conditions is present.
 pub(crate) fn says_no_more(namespace: &Namespace, conditions: &[&str]) -> Result<()> {
     namespace.wait(&format!("no {conditions:?}"), LIMIT, || {
         let engine = namespace.get_json("decisionengine", ENGINE)?;
@@ -177,7 +178,7 @@ pub(crate) fn says_no_more(namespace: &Namespace, conditions: &[&str]) -> Result
     })
 }
 
-/// What of each pod changes when it is made anew or a container of it restarts.
+/// Each pod's UID and restart counts, for detecting replacements and restarts.
 pub(crate) fn lives(namespace: &Namespace) -> Result<Vec<Value>> {
     let pods = namespace.list_json("pods", "")?;
     let restarts = |pod: &Value, field: &str| {
@@ -201,13 +202,13 @@ pub(crate) fn command(number: usize) -> Request {
         method: "POST",
         path: "/decisions".into(),
         id: Some(format!("number-{number}")),
-        // A client's credentials are for the sidecar at most: they are in no log, and reach no application.
+        // A client's credentials must not be written to the log or reach the application.
         headers: vec![("authorization", "Bearer of-the-client".to_owned())],
         body: number.to_string(),
     }
 }
 
-/// Each number once, to one agent after the other, each repeated until it is answered.
+/// Proposes each number to the agents in round-robin order, retrying until it gets a response.
 pub(crate) fn propose(agents: &[Agent], numbers: std::ops::Range<usize>) -> Result<()> {
     for number in numbers {
         let agent = &agents[number % agents.len()];
@@ -259,7 +260,7 @@ fn went_over(namespace: &Namespace, agents: &[Agent], times: usize) -> Result<()
     Ok(())
 }
 
-/// All agents have recorded so many, with this authorization.
+/// Checks that every agent recorded `count` commands, each with this `Authorization` header.
 fn settle(namespace: &Namespace, agents: &[Agent], count: usize, authorization: Option<&str>) -> Result<()> {
     for agent in agents {
         agent.wait_recorded(count, LIMIT)?;

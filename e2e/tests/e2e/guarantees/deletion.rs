@@ -1,4 +1,5 @@
-//! Deleting an engine keeps its topic or deletes it, as its policy says, and its namespace always terminates.
+//! Deleting an engine keeps or deletes its topic according to `deletionPolicy`, and never blocks namespace
+//! deletion.
 
 use std::time::Duration;
 
@@ -10,9 +11,9 @@ use serde_json::{Value, json};
 
 const ENGINE: &str = "ledger";
 const LIMIT: Duration = Duration::from_secs(60);
-/// After two minutes an engine goes without its topics.
+/// The operator stops trying to delete the topics after two minutes and removes the finalizer.
 const GIVEN_UP: Duration = Duration::from_secs(200);
-/// Nobody listens there.
+/// A broker's host with a closed port.
 const AWAY: &str = "10.77.0.11:9999";
 
 #[test]
@@ -34,7 +35,7 @@ fn retain_keeps_the_topic_and_an_engine_of_that_name_goes_on_with_it() -> Result
             second["status"]
         );
         ensure!(second["status"]["topic"]["created"] == false, "{}", second["status"]);
-        // Nor does that one take it along, and it says why.
+        // The second engine did not create the topic, so it keeps it even with `Delete` and reports why.
         change_policy_to_delete(namespace)?;
         namespace.kubectl(&["delete", "decisionengine", ENGINE, "--timeout=60s"])?;
         println!("{}", namespace.wait_event(ENGINE, "existed before this engine", LIMIT)?["message"]);
@@ -50,7 +51,7 @@ fn delete_takes_what_the_engine_made_with_it() -> Result<()> {
         namespace.apply(&engine(namespace.cluster(), "Delete").to_string())?;
         let found = namespace.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
         ensure!(found["metadata"]["finalizers"] == json!(["decree.dev/topics"]), "{}", found["metadata"]);
-        // Back and forth: the finalizer follows.
+        // The finalizer follows the policy in both directions.
         namespace.apply(&engine(namespace.cluster(), "Retain").to_string())?;
         namespace.wait("no finalizer", LIMIT, || {
             let found = namespace.get_json("decisionengine", ENGINE)?;

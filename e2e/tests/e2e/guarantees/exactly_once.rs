@@ -1,6 +1,7 @@
-//! An application that knows nothing ends with exactly what was acknowledged, once, though every part of it is killed.
+//! An unmodified application ends up with each acknowledged command exactly once, while its containers,
+//! sidecars and pods are killed.
 //!
-//! The gate runs a short form; `DECREE_LONG=1` makes it 50 containers, 50 sidecars and 10 pods.
+//! `DECREE_LONG=1` raises the number of faults to 50 containers, 50 sidecars and 10 pods.
 
 mod application;
 mod clients;
@@ -25,7 +26,7 @@ const ENGINE: &str = "tally";
 const POSTS: usize = 2000;
 const SHORT: Form = Form { containers: 6, sidecars: 6, pods: 2 };
 const LONG: Form = Form { containers: 50, sidecars: 50, pods: 10 };
-/// From the last fault until all agents serve again.
+/// Time allowed after the last fault for all agents to serve again.
 const RECOVERY: Duration = Duration::from_secs(300);
 
 #[test]
@@ -86,7 +87,7 @@ fn survives(application: Application) -> Result<Vec<Doubt>> {
     })
 }
 
-/// Every agent has what a fold over the log gives, and that has every acknowledged post once.
+/// Checks that every agent's state equals a fold over the log, which contains each acknowledged post once.
 fn judge(namespace: &Namespace, application: Application, posted: &[Posted]) -> Result<()> {
     let agents = namespace.wait_agents(ENGINE, AGENTS, RECOVERY)?;
     let digest = namespace.wait_equal_digests(&agents, Duration::from_secs(60))?;

@@ -1,5 +1,5 @@
-//! An engine orders by a group among its own sidecars, with no Kafka: nothing that was acknowledged is lost, and nothing is
-//! there twice, whoever of them is restarted, replaced, added or taken away.
+//! The Raft backend, without Kafka, neither loses nor duplicates an acknowledged command when members are
+//! restarted, replaced, added or removed.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -17,14 +17,14 @@ pub(super) const ENGINE: &str = "tally";
 pub(super) const VOTERS: usize = 3;
 const CLIENTS: usize = 4;
 const PACE: Duration = Duration::from_millis(50);
-/// So long applications keep their answer to one command, and so many others are proposed behind it.
+/// Applications delay one response by `HELD`, while `BEHIND` more commands are proposed.
 const HELD: Duration = Duration::from_secs(15);
 const BEHIND: usize = 20;
-/// So often that is tried: on a slow machine another one may come to lead, or the time be over too soon.
+/// Maximum attempts. On a slow machine, the leader can change or the delay can expire too early.
 const ROUNDS: usize = 5;
-/// A client repeats a request for so long before it gives it up.
+/// How long a client retries a request.
 const PATIENCE: Duration = Duration::from_secs(300);
-/// A group that had something taken away or added is whole again within this.
+/// Time allowed for a group to become healthy after a membership change.
 pub(super) const WHOLE: Duration = Duration::from_secs(180);
 
 #[test]
@@ -86,7 +86,7 @@ fn a_rollout_and_other_numbers_of_pods_need_no_hand() -> Result<()> {
     })
 }
 
-/// Has one command keep every application waiting, and sees the same leader order others behind it meanwhile.
+/// Checks that the same leader keeps committing commands while one command blocks every application.
 fn ordered_behind_slow_applications(namespace: &Namespace, service: &Client) -> Result<History> {
     let mut history = History::default();
     for round in 1..=ROUNDS {
@@ -100,7 +100,7 @@ fn ordered_behind_slow_applications(namespace: &Namespace, service: &Client) -> 
     bail!("in {ROUNDS} rounds no leader was seen to order behind slow applications")
 }
 
-/// Gives all that was posted for it, and whether it was seen.
+/// Runs one attempt. Returns the posts and whether the behavior was observed.
 fn behind_slow_applications(
     namespace: &Namespace,
     service: &Client,
@@ -142,7 +142,8 @@ fn behind_slow_applications(
     })
 }
 
-/// Engine, group and pods, once all of them vote; gives a client of the engine's Service.
+/// Creates the engine, group and pods, waits until all are voters, and returns a client for the engine's
+/// Service.
 pub(super) fn start(namespace: &Namespace) -> Result<Client> {
     namespace.apply(&manifests::group(ENGINE, VOTERS).to_string())?;
     namespace.apply(&manifests::grouped_counter_engine(namespace.cluster(), ENGINE).to_string())?;
@@ -154,7 +155,7 @@ pub(super) fn start(namespace: &Namespace) -> Result<Client> {
     Ok(Client::new(format!("http://{}", namespace.service_address(ENGINE)?)))
 }
 
-/// Waits until the group has so many members, of which as many vote as shall, and none of those that are gone.
+/// Waits until the group has `pods` members and the desired number of voters, with no member from `gone`.
 pub(super) fn whole(namespace: &Namespace, pods: usize, gone: &BTreeSet<String>) -> Result<()> {
     let wanted = VOTERS.min(pods);
     namespace.wait(&format!("a group of {pods} with {wanted} voters"), WHOLE, || {
@@ -173,7 +174,7 @@ pub(super) fn whole(namespace: &Namespace, pods: usize, gone: &BTreeSet<String>)
     })
 }
 
-/// Who leads the group now, as its sidecars themselves say: its status tells of that later.
+/// The current leader according to the sidecars, because the group's status lags.
 pub(super) fn leader(namespace: &Namespace) -> Result<Agent> {
     namespace.wait("a leader", WHOLE, || Agent::of_pod(&namespace.leading_pod(ENGINE)?).map(Some))
 }
@@ -199,11 +200,11 @@ pub(super) fn posts(service: &Client, name: &str, count: usize) -> History {
     history
 }
 
-/// How far the clients have come.
+/// The number of acknowledged posts.
 pub(super) struct Progress(AtomicUsize);
 
 impl Progress {
-    /// Waits until so many more posts are acknowledged.
+    /// Waits for `more` further acknowledgments.
     pub(super) fn wait(&self, more: usize) -> Result<()> {
         let wanted = self.0.load(Ordering::SeqCst) + more;
         decree_e2e::util::wait::until(format!("{more} more posts"), PATIENCE, || {
@@ -213,7 +214,7 @@ impl Progress {
     }
 }
 
-/// Posts all the time while something happens, and every post is answered.
+/// Posts continuously while `happens` runs, and fails unless every post is acknowledged.
 pub(super) fn under_load(
     service: &Client,
     name: &str,
@@ -225,7 +226,7 @@ pub(super) fn under_load(
     Ok(history)
 }
 
-/// Posts all the time while something happens; who is not answered gives up after a while.
+/// Posts continuously while `happens` runs. Clients retry each post for up to `patience`.
 pub(super) fn loaded(
     service: &Client,
     name: &str,
@@ -271,14 +272,14 @@ pub(super) fn loaded(
     Ok(history)
 }
 
-/// What an agent's application has counted, in its order.
+/// The tokens in an agent's application, in order.
 pub(super) fn tokens(agent: &Agent) -> Result<Vec<String>> {
     let own = Client::new(format!("http://{}:{}", agent.address, manifests::COUNTER_PORT));
     let tokens: Vec<Value> = serde_json::from_value(own.get_json("/tokens")?)?;
     Ok(tokens.iter().filter_map(|token| token.as_str().map(str::to_owned)).collect())
 }
 
-/// Every pod has every acknowledged post once, all in one order.
+/// Checks that every pod has each acknowledged post once, in the same order.
 pub(super) fn judge(namespace: &Namespace, agents: &[Agent], history: &History) -> Result<()> {
     namespace.wait_equal_digests(agents, Duration::from_secs(60))?;
     let mut first: Option<Vec<String>> = None;

@@ -1,4 +1,4 @@
-//! The disk of a group's leader stands still for a while, as those of clouds do: the others go on, and nothing is lost.
+//! When the leader's disk stalls, as cloud disks do, the other members continue and nothing is lost.
 
 use std::time::{Duration, Instant};
 
@@ -11,12 +11,12 @@ use decree_wire::pod::CONTAINER;
 
 use super::group::{ENGINE, VOTERS, WHOLE, judge, leader, posts, start};
 
-/// Who is at work answers within this, an election in the middle included: the disk stands still for longer.
+/// Time allowed for a healthy member to respond, including an election. The stall lasts longer.
 const ANSWERED: Duration = Duration::from_secs(60);
-/// One attempt may have been handed to the leader whose disk stands still.
+/// Timeout per attempt, because a request may be forwarded to the stalled leader.
 const ATTEMPT: Duration = Duration::from_secs(5);
 const POSTS: usize = 20;
-/// Between two posts while the disk stands still: for ten election timeouts in all.
+/// Interval between posts during the stall, which add up to ten election timeouts.
 const PACE: Duration = Duration::from_millis(500);
 
 #[test]
@@ -27,7 +27,7 @@ fn a_leader_whose_disk_stands_still_keeps_nobody_waiting() -> Result<()> {
         let mut disks = Vec::new();
         for pod in namespace.agent_pods(ENGINE)? {
             disks.push((Agent::of_pod(&pod)?.pod, namespace.cluster().own_disk(&pod, CONTAINER)?));
-            // Its sidecar was killed for that.
+            // Swapping the disk killed the sidecar.
             namespace.wait_restarted(&pod, CONTAINER, WHOLE)?;
             namespace.wait_agents(ENGINE, VOTERS, WHOLE)?;
         }
@@ -39,7 +39,7 @@ fn a_leader_whose_disk_stands_still_keeps_nobody_waiting() -> Result<()> {
         let stands = disk.stand_still()?;
         others.retain(|agent| agent.pod != leads.pod);
         history.append(posts_at(&others)?);
-        // One whose disk keeps nothing can't say what is certain: another one leads by now.
+        // A leader that cannot persist entries cannot commit them, so another member must lead by now.
         others.iter().try_for_each(|agent| agent.read_after_barrier("/count").map(drop))?;
         let now = others[0].status()?["group"]["leader"].take();
         println!("{before} led with a disk that stood still, and {now} after it");

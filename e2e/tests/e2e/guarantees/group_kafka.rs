@@ -1,5 +1,6 @@
-//! A group takes proposals from Kafka and publishes its decisions there: a plain Python client proposes and reads, and nothing
-//! is lost or there twice, whoever of the group is killed, also where all of it is, and where it is deleted and made again.
+//! A group ingests proposals from Kafka and publishes decisions to it, driven by a plain Python client.
+//! Nothing is lost or duplicated when one or all members are killed, or when the group is deleted and
+//! recreated.
 
 use std::time::Duration;
 
@@ -36,7 +37,7 @@ fn a_python_client_proposes_and_reads_while_leaders_are_killed() -> Result<()> {
     })
 }
 
-/// All that was acknowledged is on the topic of decisions, so that nobody has to accept a loss.
+/// Every acknowledged command is on the decisions topic, so recovery needs no approval.
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn all_pods_on_ephemeral_disks_at_once_come_back_by_themselves_with_all_that_was_published() -> Result<()> {

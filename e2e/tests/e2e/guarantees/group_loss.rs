@@ -1,5 +1,5 @@
-//! A group that loses a quorum of its pods at once: what is lost is said before it happens and afterwards, nothing begins by
-//! itself in the place of what is lost, and a person lets the rest go on. With volumes nothing is lost.
+//! Quorum loss. The risk is reported beforehand and the loss afterward, and the group stays unavailable until
+//! an administrator approves recovery. With persistent volumes, nothing is lost.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,11 +14,11 @@ use serde_json::{Value, json};
 
 use super::group::{ENGINE, VOTERS, WHOLE, judge, leader, loaded, posts, start, tokens, under_load, whole};
 
-/// Who is not answered while nobody can order gives up after this.
+/// How long clients retry while the group has no quorum.
 const IMPATIENT: Duration = Duration::from_secs(2);
-/// A loss is seen within this.
+/// Time allowed for detecting a loss.
 const SEEN: Duration = Duration::from_secs(60);
-/// A group that lost its quorum does nothing by itself for so long.
+/// How long to check that a group without a quorum does not recover by itself.
 const RESTS: Duration = Duration::from_secs(15);
 const VOLUME: &str = "decree";
 
@@ -62,7 +62,7 @@ fn all_pods_on_ephemeral_disks_at_once_are_a_loss_that_a_person_accepts() -> Res
         let history = posts(&service, "after", 20);
         ensure!(history.count(ClientResult::Acknowledged) == 20, "some posts were not answered: {history:?}");
         judge(namespace, &agents, &history)?;
-        // The word that is still there says nothing of this life.
+        // The leftover annotation does not approve recovery of the new epoch.
         kill(namespace, &pods(namespace)?)?;
         let again = namespace.wait_group_condition(ENGINE, "QuorumLost", SEEN)?;
         stands_still(namespace, &self::incarnation(&again)?)
@@ -80,7 +80,7 @@ fn the_pod_that_is_left_goes_on_with_all_that_it_has() -> Result<()> {
         victims.retain(|pod| *pod != survivor);
         let mut history = loaded(&service, "before", IMPATIENT, |progress| {
             progress.wait(40)?;
-            // A pod that is deleted by force runs on for a moment, in which the rest could do without it.
+            // A force-deleted pod runs a moment longer, which could let the group remove it cleanly.
             victims.iter().try_for_each(|pod| namespace.kill_container(pod, "decree", "SIGSTOP"))?;
             kill(namespace, &victims)?;
             std::thread::sleep(Duration::from_secs(3));
@@ -130,7 +130,7 @@ fn with_volumes_all_pods_at_once_come_back_whole() -> Result<()> {
             }
             Ok(())
         })?;
-        // With none left they are made one after the other, each once the one before is ready: the first is, without the others.
+        // `OrderedReady` starts one pod at a time, so the first must become ready without the others.
         namespace.kubectl(&["delete", "statefulset", ENGINE, "--cascade=orphan"])?;
         kill(namespace, &pods(namespace)?)?;
         let mut ordered = manifests::kept_counters(ENGINE, VOTERS, VOLUME);
@@ -169,7 +169,7 @@ fn with_volumes_a_restart_takes_no_vote_and_any_two_disks_go_on() -> Result<()> 
             whole(namespace, VOTERS, &BTreeSet::new())
         })?;
         no_vote_was_taken(namespace)?;
-        // Of votes that are taken one after the other the greatest id's would be the last.
+        // If voters were removed one by one, the member with the highest ID would be the last one left.
         let last = members.last().context("find a member")?;
         let all = group["status"]["members"].as_array().into_iter().flatten();
         let pod = all.filter(|member| member["id"] == json!(last)).find_map(|member| member["pod"].as_str());
@@ -194,7 +194,7 @@ fn with_volumes_a_restart_takes_no_vote_and_any_two_disks_go_on() -> Result<()> 
     })
 }
 
-/// A group of three whose sidecars have a volume each; gives a client of its Service.
+/// Starts a group of three with a persistent volume per sidecar, and returns a client for its Service.
 fn start_kept(namespace: &Namespace) -> Result<Client> {
     namespace.apply(&manifests::group(ENGINE, VOTERS).to_string())?;
     let mut engine = manifests::grouped_counter_engine(namespace.cluster(), ENGINE);
@@ -225,7 +225,7 @@ fn no_vote_was_taken(namespace: &Namespace) -> Result<()> {
     Ok(())
 }
 
-/// Of folders of a node Kubernetes makes no group's own, as it does of other volumes: a pod's `fsGroup` has no effect there.
+/// Makes the volumes writable, because Kubernetes does not apply `fsGroup` to host directories.
 fn open_volumes(namespace: &Namespace) -> Result<()> {
     let volumes = namespace.wait("a volume for each pod", SEEN, || {
         let claims = namespace.list_json("persistentvolumeclaims", "")?;
@@ -241,7 +241,7 @@ fn pods(namespace: &Namespace) -> Result<Vec<String>> {
     Ok(pods.iter().filter_map(|pod| pod["metadata"]["name"].as_str().map(str::to_owned)).collect())
 }
 
-/// All of them at once, without any grace.
+/// Deletes the pods simultaneously, without a grace period.
 fn kill(namespace: &Namespace, pods: &[String]) -> Result<()> {
     println!("killed at once: {}", pods.join(", "));
     let names: Vec<&str> = pods.iter().map(String::as_str).collect();
@@ -264,7 +264,7 @@ fn annotate(namespace: &Namespace, incarnation: &str) -> Result<()> {
     namespace.kubectl(&["annotate", "consensusgroup", ENGINE, &annotation, "--overwrite"]).map(drop)
 }
 
-/// No other log is begun by itself, and nobody is ready.
+/// Checks that no new epoch starts automatically and that no pod is ready.
 fn stands_still(namespace: &Namespace, life: &str) -> Result<()> {
     std::thread::sleep(RESTS);
     let group = namespace.wait_group_condition(ENGINE, "QuorumLost", SEEN)?;

@@ -1,10 +1,10 @@
-//! Members that are not as they should be, and callers that are none: a disk that fills up, a clock that is an hour ahead, the
-//! certificates of a deleted pod and of another engine's, garbage on the members' port. Nothing is lost, the sidecar stays
-//! small, and its log says who was refused.
+//! Faulty members and unauthorized peers: a full disk, a clock one hour ahead, certificates from a deleted
+//! pod and from another engine, and garbage on the peer port. Nothing is lost, the sidecar's memory stays
+//! bounded, and it logs each rejected peer.
 //!
-//! The gate sends 256 MiB of garbage; `DECREE_LONG=1` makes it 1 GiB.
+//! The test sends 256 MiB of garbage, or 1 GiB with `DECREE_LONG=1`.
 //!
-//! A clock that is an hour behind, and members that lead with such clocks, are in the sidecar's own tests.
+//! The sidecar's own tests cover clocks that are behind and leaders with skewed clocks.
 
 mod caller;
 mod full;
@@ -30,18 +30,18 @@ use super::group_remediation::gone;
 use caller::Caller;
 use full::refuses_until_there_is_room;
 
-/// Another engine, with one agent.
+/// A second engine, with one agent.
 const OTHER: &str = "other";
-/// Debian's, of the package libfaketime.
+/// From Debian's libfaketime package.
 const FAKETIME: &str = "/usr/lib/x86_64-linux-gnu/faketime/libfaketime.so.1";
 const LIMIT: Duration = Duration::from_secs(180);
 const FIFTY_MINUTES: u64 = 50 * 60;
-/// So many more are acknowledged after each thing that is done.
+/// Acknowledgments to wait for after each step.
 const MORE: usize = 20;
 /// Bytes of garbage.
 const SHORT: usize = 256 << 20;
 const LONG: usize = 1 << 30;
-/// A sidecar may grow by so much meanwhile, of which the clients' commands take a part.
+/// Allowed memory growth of the sidecar, part of which is due to the clients' commands.
 const SLACK_KIB: u64 = 48 << 10;
 
 #[test]
@@ -80,17 +80,17 @@ fn clocks_strangers_and_garbage_cost_a_group_nothing() -> Result<()> {
     })
 }
 
-/// The sidecar's image, in which it is an hour later.
+/// Builds a sidecar image whose clock is one hour ahead.
 fn an_hour_ahead(cluster: &TestCluster) -> Result<Image> {
     let library = fs::read(FAKETIME).with_context(|| format!("read {FAKETIME}"))?;
     let image = install::sidecar_image(cluster, "sidecar-ahead")?.with_file("libfaketime.so.1", library);
-    // The clock on the wall alone: how long something takes is the same for all.
+    // Skew only the wall clock, not the monotonic clock.
     let image = image.with_environment("FAKETIME_DONT_FAKE_MONOTONIC", "1");
     Ok(image.with_environment("FAKETIME", "+1h").with_environment("LD_PRELOAD", "/libfaketime.so.1"))
 }
 
-/// Has a pod with this image for its sidecar take the place of one beside `member`. Gives who has the certificate of the one that
-/// is gone, which was good as long as that was there.
+/// Replaces a pod other than `member` with one that uses this sidecar image. Returns a caller with the
+/// deleted pod's certificate, which was accepted while that pod existed.
 fn replace_another(namespace: &Namespace, member: &Agent, image: &str) -> Result<Caller> {
     let before = namespace.wait_agents(ENGINE, VOTERS, WHOLE)?;
     let going = before.iter().find(|agent| agent.pod != member.pod).context("find another member")?;
@@ -99,7 +99,7 @@ fn replace_another(namespace: &Namespace, member: &Agent, image: &str) -> Result
 
     let patch = json!({"spec": {"sidecar": {"image": image}}}).to_string();
     namespace.kubectl(&["patch", "decisionengine", ENGINE, "--type=merge", "-p", &patch])?;
-    // It is known by now what the next pod gets.
+    // Once this is reported, new pods get the new image.
     namespace.wait_engine_reason(ENGINE, "PodsOutdated", LIMIT)?;
     namespace.delete_pod(&going.pod)?;
     whole(namespace, VOTERS, &BTreeSet::from([going.pod.clone()]))?;
@@ -112,7 +112,8 @@ fn replace_another(namespace: &Namespace, member: &Agent, image: &str) -> Result
     Ok(caller)
 }
 
-/// Has a member's sidecar hear soon who is gone: a kubelet brings a Secret once a minute, and when its pod changes.
+/// Speeds up delivery of the list of deleted pods. The kubelet syncs Secrets once a minute, or when the pod
+/// changes.
 fn bring_document(namespace: &Namespace, member: &Agent) -> Result<()> {
     namespace.wait("the document to name who is gone", LIMIT, || {
         Ok((!gone(namespace)?.is_empty()).then_some(()))
@@ -120,7 +121,7 @@ fn bring_document(namespace: &Namespace, member: &Agent) -> Result<()> {
     namespace.kubectl(&["annotate", "pod", &member.pod, "example.com/changed=true"]).map(drop)
 }
 
-/// Waits until a caller is not let in, and the member says who that was.
+/// Waits until the member rejects the caller and logs its identity.
 fn is_refused(namespace: &Namespace, member: &Agent, caller: &Caller, reason: &str) -> Result<()> {
     namespace.wait(&format!("{} to be refused", caller.pod), LIMIT, || {
         ensure!(!caller.is_let_in(member)?, "it is let in");
@@ -128,7 +129,7 @@ fn is_refused(namespace: &Namespace, member: &Agent, caller: &Caller, reason: &s
     })
 }
 
-/// Fails unless a member has counted a refusal for this reason, and its log says whose it was.
+/// Fails unless the member counted a rejection for this reason and logged it with `whose`.
 fn tells(namespace: &Namespace, member: &Agent, reason: &str, whose: &str) -> Result<()> {
     let health = Client::new(format!("http://{}:{}", member.address, port::HEALTH));
     let request = Request { method: "GET", path: "/metrics".to_owned(), ..Request::default() };
@@ -147,7 +148,7 @@ fn garbage() -> usize {
     if std::env::var_os("DECREE_LONG").is_some() { LONG } else { SHORT }
 }
 
-/// Half of it is no TLS at all. The other half begins a handshake, with a first message that is as long as one may be.
+/// Half of the garbage is not TLS. The other half starts a handshake with a maximum-length first message.
 fn takes_garbage(namespace: &Namespace, member: &Agent) -> Result<()> {
     let pod = namespace.get_json("pod", &member.pod)?;
     let sidecar = namespace.cluster().container_process(&pod, CONTAINER)?.id();
@@ -164,7 +165,7 @@ fn takes_garbage(namespace: &Namespace, member: &Agent) -> Result<()> {
     Ok(())
 }
 
-/// Sends so many bytes, over one connection after the other: each is closed in the middle of it.
+/// Sends `bytes` bytes, reconnecting whenever the member closes the connection.
 fn flood(member: &Agent, piece: &[u8], bytes: usize) -> Result<()> {
     let mut sent = 0;
     while sent < bytes {

@@ -1,6 +1,5 @@
-//! The members of a group are cared for: one that has to be made anew lets another lead first, all of them may have to be at
-//! once, who was deleted can't come back with the certificate that it had, and who goes on with other timings than the spec has
-//! is named.
+//! Remediation for group members. A leader transfers leadership before its eviction, and all members can need
+//! eviction at once. A deleted pod's certificate is revoked, and pods with outdated timings are reported.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,14 +14,14 @@ use serde_json::Value;
 use super::group::{ENGINE, VOTERS, WHOLE, judge, leader, posts, whole};
 
 const LIMIT: Duration = Duration::from_secs(60);
-/// So many leaders are evicted at most, until one was seen to hand over.
+/// Maximum number of leaders to evict until a leadership transfer is observed.
 const LEADERS: usize = 3;
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn a_leader_hands_over_before_its_eviction_and_all_at_once_are_evicted_one_by_one() -> Result<()> {
     TestCluster::of_test()?.in_namespace("heir", |namespace| {
-        // What the application writes outlives its container: where that ends by itself, only a new pod helps.
+        // The application's files outlive its container, so a crash requires a new pod.
         let service = start(namespace, &manifests::counters_on_disk(ENGINE, VOTERS))?;
         let history = posts(&service, "before", 20);
         ensure!(history.count(ClientResult::Acknowledged) == 20, "some posts were not answered: {history:?}");
@@ -31,11 +30,11 @@ fn a_leader_hands_over_before_its_eviction_and_all_at_once_are_evicted_one_by_on
         }
         let mut evicted = 1;
         while !evicted_leader(namespace)?.contains("after a leadership transfer to member") {
-            // Another one led by then, or it took too long to hand over: it is evicted all the same.
+            // The leader had changed or the transfer timed out. The pod is evicted either way.
             evicted += 1;
             ensure!(evicted <= LEADERS, "none of {LEADERS} leaders handed over");
         }
-        // Now none is ready, which alone would keep each where it is: their group knows that it can do without one.
+        // No pod is ready now, which would normally block evictions. The group can still spare one member.
         let before = namespace.wait_agents(ENGINE, VOTERS, WHOLE)?;
         let before: BTreeSet<String> = before.into_iter().map(|agent| agent.pod).collect();
         before.iter().try_for_each(|pod| namespace.kill_container(pod, "counter", "SIGKILL"))?;
@@ -66,7 +65,7 @@ fn pods_with_other_timings_are_named_and_peers_are_told_to_refuse_one_that_was_d
     })
 }
 
-/// Has the leader's pod made anew; gives what was said of its eviction.
+/// Triggers the leader's eviction and returns the Event message.
 fn evicted_leader(namespace: &Namespace) -> Result<String> {
     let leads = leader(namespace)?.pod;
     namespace.kill_container(&leads, "counter", "SIGKILL")?;
@@ -77,7 +76,8 @@ fn evicted_leader(namespace: &Namespace) -> Result<String> {
     Ok(told)
 }
 
-/// Changes a timing, which members take with their next start, and waits until the group names this pod for it.
+/// Changes a timing that only takes effect on restart, and waits until the group reports this pod as
+/// outdated.
 fn named_with_other_timings(namespace: &Namespace, pod: &str) -> Result<()> {
     let patch = r#"{"spec":{"electionTimeout":"2s"}}"#;
     namespace.kubectl(&["patch", "consensusgroup", ENGINE, "--type=merge", "-p", patch])?;
@@ -90,7 +90,7 @@ fn named_with_other_timings(namespace: &Namespace, pod: &str) -> Result<()> {
     })
 }
 
-/// Whom the engine's sidecars are told to refuse.
+/// The UIDs of the pods that the engine's sidecars must reject.
 pub(super) fn gone(namespace: &Namespace) -> Result<Vec<String>> {
     let file = decree_wire::document::FILE;
     let template = format!("go-template={{{{index .data \"{file}\" | base64decode}}}}");

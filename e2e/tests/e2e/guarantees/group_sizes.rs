@@ -1,5 +1,5 @@
-//! A group follows the number of its pods, whoever sets that: a StatefulSet that starts one pod after the other and restarts
-//! them so, and a Deployment that an autoscaler takes to one and back.
+//! Group membership follows the number of pods, both for a StatefulSet with ordered starts and restarts and
+//! for a Deployment that an autoscaler scales to one and back.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ const ENGINE: &str = "tally";
 const VOTERS: usize = 3;
 const LIMIT: Duration = Duration::from_secs(60);
 const WHOLE: Duration = Duration::from_secs(300);
-/// So many are counted after each change.
+/// Posts after each change.
 const POSTS: usize = 20;
 
 #[test]
@@ -61,7 +61,7 @@ fn an_autoscaler_wants_five_three_one_and_three_again() -> Result<()> {
     })
 }
 
-/// Whether the engine says that no drain takes its pods: the log ends with one that is alone.
+/// Waits until `DrainsBlocked` matches `blocked`. Evicting a group's only pod would lose the log.
 fn drains_are_blocked(namespace: &Namespace, blocked: bool) -> Result<()> {
     namespace.wait("the engine to say whether its pods can be drained", LIMIT, || {
         let engine = namespace.get_json("decisionengine", ENGINE)?;
@@ -71,7 +71,7 @@ fn drains_are_blocked(namespace: &Namespace, blocked: bool) -> Result<()> {
     })
 }
 
-/// One that wants so many pods whatever it measures, so that nothing need be measured.
+/// An autoscaler with a fixed replica count, so that it needs no metrics.
 fn autoscaler(pods: usize) -> Value {
     json!({
         "apiVersion": "autoscaling/v2",
@@ -85,7 +85,7 @@ fn autoscaler(pods: usize) -> Value {
     })
 }
 
-/// Engine, group and pods, once as many vote as shall; gives a client of the engine's Service.
+/// Creates the engine, group and pods, waits for all voters, and returns a client for the engine's Service.
 fn start(namespace: &Namespace, pods: &Value) -> Result<Client> {
     let (group, engine) =
         (manifests::group(ENGINE, VOTERS), manifests::grouped_counter_engine(namespace.cluster(), ENGINE));
@@ -113,7 +113,7 @@ fn post(service: &Client, posted: &mut Vec<String>) -> Result<()> {
     Ok(())
 }
 
-/// In every pod, once and in the order in which one client posted them.
+/// Checks that every pod has each token once, in the order posted.
 fn have_all(namespace: &Namespace, pods: usize, posted: &[String]) -> Result<()> {
     let agents = namespace.wait_agents(ENGINE, pods, WHOLE)?;
     namespace.wait_equal_digests(&agents, LIMIT)?;

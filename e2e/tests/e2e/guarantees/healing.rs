@@ -1,4 +1,4 @@
-//! An engine whose Kafka or topic is not as it must be says so, and heals when that is mended.
+//! An engine reports an unreachable Kafka or a misconfigured topic, and recovers once that is fixed.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ fn an_unreachable_kafka_is_named_and_heals() -> Result<()> {
     TestCluster::of_test()?.in_namespace("unreachable", |namespace| {
         let right = manifests::recorder_engine(namespace.cluster(), ENGINE);
         let mut wrong = right.clone();
-        // A broker's host, and a port where nobody listens.
+        // A broker's host with a closed port.
         wrong["spec"]["kafka"]["bootstrapServers"] = json!(["10.77.0.11:9999"]);
         namespace.apply(&wrong.to_string())?;
         let condition = namespace.wait_engine_reason(ENGINE, "KafkaUnreachable", LIMIT)?;
@@ -70,7 +70,7 @@ fn a_topics_settings_are_put_back() -> Result<()> {
             namespace.cluster().kafka_tool("kafka-configs", &[arguments, &about].concat(), None)
         };
         configs(&["--alter", "--add-config", "retention.ms=60000"])?;
-        // Nobody has the operator look: it does so by itself.
+        // Nothing triggers a reconcile. The operator's periodic check must find the drift.
         namespace.wait("retention.ms=-1", Duration::from_secs(120), || {
             let described = configs(&["--describe"])?;
             ensure!(described.contains("retention.ms=-1"), "{described}");

@@ -1,4 +1,4 @@
-//! Plain Kafka clients take part: what they produce is applied, what sidecars wrote they read, the lag they see.
+//! Plain Kafka clients can produce commands, consume what sidecars wrote, and see the agents' consumer lag.
 
 use std::time::Duration;
 
@@ -94,7 +94,7 @@ fn consume(namespace: &Namespace, topic: &str, position: &str) -> Result<String>
     namespace.cluster().kafka_tool("kafka-console-consumer", arguments.as_flattened(), None)
 }
 
-/// The column LAG of the one partition.
+/// Reads the LAG column for the only partition.
 fn lag(namespace: &Namespace, group: &str) -> Result<u64> {
     let table =
         namespace.cluster().kafka_tool("kafka-consumer-groups", &["--describe", "--group", group], None)?;

@@ -1,4 +1,5 @@
-//! Clients that change policies and data of Open Policy Agents through an engine's Service, and remember it.
+//! Clients that change Open Policy Agent policies and data through an engine's Service and record their
+//! history.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,14 +10,14 @@ use decree_e2e::client::{Client, Request};
 use decree_e2e::util::random::SeededRng;
 use serde_json::{Value, json};
 
-/// A client repeats a request for so long before it gives it up.
+/// How long a client retries a request.
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// Tells where in the list a token stands: an answer that shows order, not only contents.
+/// Returns a token's index in the list, so that the result depends on order as well as content.
 const POLICY: &str =
     "package decide\nplaces := [i | data.tokens[i] == input.token]\nallow if count(places) == 1\n";
 
-/// Lays what all clients work on.
+/// Creates the token list and the policy that all clients share.
 pub(crate) fn prepare(service: &Client) -> Result<()> {
     for (path, body) in [("/v1/data/tokens", "[]"), ("/v1/policies/decide", POLICY)] {
         let request = put(path, body, "prepare");
@@ -26,7 +27,7 @@ pub(crate) fn prepare(service: &Client) -> Result<()> {
     Ok(())
 }
 
-/// One client: its name is in all that it writes.
+/// One client. Everything that it writes contains its name.
 #[derive(Debug)]
 pub(crate) struct Writer {
     pub(crate) name: String,
@@ -50,14 +51,14 @@ impl Writer {
         }
     }
 
-    /// Appends a token to the list of all.
+    /// Appends a token to the shared list.
     pub(crate) fn append(&mut self) {
         let token = format!("{}-{}", self.name, self.sent);
         let patch = json!([{"op": "add", "path": "/-", "value": token}]);
         self.send(self.patch("/v1/data/tokens", &patch), Change::Append { token });
     }
 
-    /// Changes something: a token, a document or a policy.
+    /// Makes a random change to the token list, a document or a policy.
     pub(crate) fn change(&mut self) {
         let (name, value) = (self.name.clone(), self.sent.to_string());
         let document = format!("{name}/k{}", self.dice.throw(6));
@@ -107,7 +108,7 @@ impl Writer {
         let outcome = self.service.send_until_answered(&request, LIMIT);
         self.repeated += usize::from(outcome.attempts > 1);
         let fate = outcome.fate();
-        // What is not there can't be removed or replaced, but there is always a place for a token.
+        // Removing or replacing a missing document can fail, but appending a token never should.
         let is_token = matches!(change, Change::Append { .. });
         if fate == ClientResult::Unknown || (fate == ClientResult::Refused && is_token) {
             eprintln!("{} {:?} after {} attempts: {:?}", self.name, request, outcome.attempts, outcome.last);
@@ -118,13 +119,13 @@ impl Writer {
 
 fn put(path: &str, body: &str, id: &str) -> Request {
     let content_type = if path.starts_with("/v1/policies") { "text/plain" } else { "application/json" };
-    // An id names a command of the whole engine: what differs must not share one.
+    // IDs are unique per engine, so different requests must not share one.
     let id = format!("{id} {path}");
     let headers = vec![("content-type", content_type.to_owned())];
     Request { method: "PUT", path: path.to_owned(), id: Some(id), headers, body: body.to_owned() }
 }
 
-/// Reads from `GET /v1/data` what the clients wrote.
+/// Extracts the clients' writes from the response to `GET /v1/data`.
 pub(crate) fn found(data: &Value) -> Result<Found> {
     let data = &data["result"];
     let text =

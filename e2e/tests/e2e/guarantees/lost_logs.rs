@@ -1,4 +1,4 @@
-//! A log that was deleted, made again or trimmed is recognised and named, and no agent goes on with a wrong entry.
+//! A deleted, recreated or trimmed log is detected and reported, and no agent applies a wrong entry.
 
 use std::time::Duration;
 
@@ -12,9 +12,9 @@ use serde_json::{Value, json};
 
 const ENGINE: &str = "ledger";
 const LIMIT: Duration = Duration::from_secs(60);
-/// The operator looks at a topic that nobody complains of now and then only.
+/// The operator checks a topic infrequently unless an agent reports a problem.
 const NAMED: Duration = Duration::from_secs(120);
-/// Commands before the log vanishes, and those that somebody else puts in its place.
+/// The number of commands in the original log, and in the topic that replaces it.
 const BEFORE: usize = 10;
 const STRANGE: usize = 40;
 
@@ -28,7 +28,7 @@ fn a_deleted_topic_is_called_lost_and_not_made_again() -> Result<()> {
         println!("{condition}");
         ensure!(said(&condition).contains(&log.topic), "the topic is not named: {condition}");
 
-        // Any change has the operator look again; it must not make what it knows to have made.
+        // Any spec change triggers a reconcile, which must not recreate the topic.
         let patch = r#"{"spec":{"failureDetection":{"suspectAfter":4}}}"#;
         namespace.kubectl(&["patch", "decisionengine", ENGINE, "--type=merge", "-p", patch])?;
         namespace.wait("the change to be seen", LIMIT, || {
@@ -42,8 +42,8 @@ fn a_deleted_topic_is_called_lost_and_not_made_again() -> Result<()> {
     })
 }
 
-/// A person gives the old log up: each agent that followed it is replaced, and begins with the one in its place, where so
-/// many commands stand.
+/// Accepts the loss of the old log. Checks that every agent is replaced and replays the new log, which
+/// already holds `there` commands.
 fn give_up(namespace: &Namespace, log: &Log<'_>, before: &[Agent], there: usize) -> Result<()> {
     let engine = namespace.get_json("decisionengine", ENGINE)?;
     let id = engine["status"]["topic"]["id"].as_str().context("find the lost topic's id")?;
@@ -79,11 +79,11 @@ fn a_topic_made_again_is_not_followed() -> Result<()> {
         for agent in &agents {
             println!("{}: {}", agent.pod, wait_trouble(namespace, agent, "LogReplaced")?);
             ensure_prefix(agent, &log.commands, BEFORE)?;
-            // All share it: were they unready for it, nobody could read any more.
+            // All agents have this problem. If it made them unready, reads would fail too.
             ensure!(agent.status()?["ready"] == true, "{} is not ready", agent.pod);
         }
 
-        // One that knows nothing of the old log must not begin with the new one either.
+        // A new agent that never saw the old log must not follow the new one either.
         namespace.kill_pod(&agents[0].pod)?;
         let fresh = fresh_agent(namespace, &agents)?;
         println!("{}: {}", fresh.pod, wait_trouble(namespace, &fresh, "LogReplaced")?);
@@ -101,7 +101,7 @@ fn a_log_trimmed_past_an_agent_halts_that_agent_alone() -> Result<()> {
         let (log, agents) = start(namespace)?;
         let (behind, ahead) = (&agents[0], &agents[1]);
         let stopped = namespace.stop_container(&behind.pod, CONTAINER)?;
-        // Twice: what a stopped sidecar has asked for already may still reach it, in one piece.
+        // Two batches, because a fetch that was already in flight may still deliver the first.
         log.produce("missed", 1)?;
         log.produce("missed-too", BEFORE)?;
         ahead.wait_recorded(2 * BEFORE + 1, LIMIT)?;
@@ -120,12 +120,12 @@ fn a_log_trimmed_past_an_agent_halts_that_agent_alone() -> Result<()> {
         let whole = ahead.wait_recorded(2 * BEFORE + 2, LIMIT)?;
         let whole: Vec<String> = whole.iter().map(body).collect();
         ensure!(whole[..BEFORE] == log.commands[..], "{whole:?}");
-        // Its application may have been restarted: nothing answered for it while its sidecar was stopped.
+        // The application may have restarted, because its probes failed while the sidecar was stopped.
         let kept = namespace.wait("the recorder to answer", LIMIT, || behind.recorded().map(Some))?.len();
         ensure!(kept <= BEFORE + 1, "{} has {kept} commands, some from behind the gap", behind.pod);
         ensure_prefix(behind, &whole, kept)?;
 
-        // A new pod would need the log's start.
+        // A new pod needs the start of the log.
         namespace.kubectl(&["scale", &format!("deployment/{ENGINE}"), "--replicas=3"])?;
         let fresh = fresh_agent(namespace, &agents)?;
         println!("{}: {}", fresh.pod, wait_trouble(namespace, &fresh, "LogTrimmed")?);
@@ -134,7 +134,7 @@ fn a_log_trimmed_past_an_agent_halts_that_agent_alone() -> Result<()> {
     })
 }
 
-/// An engine with two recorders that have applied the first commands.
+/// Starts an engine with two recorders and waits until they have applied the first commands.
 fn start(namespace: &Namespace) -> Result<(Log<'_>, Vec<Agent>)> {
     namespace.apply(&manifests::recorder_engine(namespace.cluster(), ENGINE).to_string())?;
     namespace.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
@@ -153,11 +153,11 @@ fn start(namespace: &Namespace) -> Result<(Log<'_>, Vec<Agent>)> {
     Ok((log, agents))
 }
 
-/// The engine's topic as one with every right would treat it.
+/// Administrative access to the engine's topic.
 struct Log<'a> {
     cluster: &'a TestCluster,
     topic: String,
-    /// What it held before it vanished.
+    /// The commands in the original log.
     commands: Vec<String>,
 }
 
@@ -189,7 +189,7 @@ impl Log<'_> {
         fold::offset(self.cluster, &self.topic, "latest")
     }
 
-    /// Drops everything before an offset.
+    /// Deletes all records before `offset`.
     fn trim_to(&self, offset: u64) -> Result<()> {
         let file = tempfile::NamedTempFile::new().context("make a file for kafka-delete-records")?;
         let wanted = json!({
@@ -205,7 +205,7 @@ impl Log<'_> {
     }
 }
 
-/// The agent that was not there before.
+/// Waits for an agent that is not in `before`.
 fn fresh_agent(namespace: &Namespace, before: &[Agent]) -> Result<Agent> {
     namespace.wait("a new pod whose sidecar answers", LIMIT, || {
         let pods = namespace.list_json("pods", &format!("app={ENGINE}"))?;
@@ -218,7 +218,7 @@ fn fresh_agent(namespace: &Namespace, before: &[Agent]) -> Result<Agent> {
     })
 }
 
-/// Waits until the sidecar itself gives this reason.
+/// Waits until the sidecar's status reports this reason.
 fn wait_trouble(namespace: &Namespace, agent: &Agent, reason: &str) -> Result<Value> {
     namespace.wait(&format!("{reason} of {}", agent.pod), LIMIT, || {
         let status = agent.status()?;
@@ -229,7 +229,7 @@ fn wait_trouble(namespace: &Namespace, agent: &Agent, reason: &str) -> Result<Va
     })
 }
 
-/// Fails unless the agent's recorder was given just the first so many commands.
+/// Fails unless the agent's recorder received exactly the first `count` commands.
 fn ensure_prefix(agent: &Agent, commands: &[String], count: usize) -> Result<()> {
     let recorded: Vec<String> = agent.recorded()?.iter().map(body).collect();
     ensure!(

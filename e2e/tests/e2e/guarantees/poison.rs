@@ -1,6 +1,6 @@
-//! A command that kills the application each time halts every agent at its position, soon and visibly, and what stands
-//! behind it is applied once the application is mended, or the command is given up; a request that the application answers with
-//! 500 halts nobody.
+//! A poison command, which crashes the application every time, halts every agent at its position and is
+//! reported promptly. Later commands are applied once the application is fixed or the command is skipped. A
+//! 500 response halts no agent.
 
 use std::time::{Duration, Instant};
 
@@ -17,9 +17,9 @@ const ENGINE: &str = "tally";
 const AGENTS: usize = 3;
 const ATTEMPTS: u64 = 3;
 const LIMIT: Duration = Duration::from_secs(120);
-/// From the last attempt until the engine names it: what is promised.
+/// The guaranteed time from the last attempt until the engine reports the halt.
 const SAID_WITHIN: SignedDuration = SignedDuration::from_secs(10);
-/// Commands before and behind the one that kills.
+/// The number of commands before and after the poison command.
 const BEFORE: usize = 20;
 const BEHIND: usize = 5;
 
@@ -37,7 +37,7 @@ fn a_command_that_kills_halts_all_at_its_position() -> Result<()> {
         let patient = Client::patient(format!("http://{address}"), LIMIT);
         let (seen, condition) = std::thread::scope(|scope| {
             let halted = scope.spawn(|| wait_all_halted(namespace));
-            // The one who asks is told that nobody can say, and that repeating it is safe.
+            // The proposer learns that the outcome is unknown and that a retry is safe.
             let asked = scope.spawn(|| patient.send(&deadly));
             namespace.wait("the deadly command in the log", LIMIT, || {
                 Ok((Fold::of_topic(namespace.cluster(), &topic)?.times("deadly") == 1).then_some(()))
@@ -55,7 +55,7 @@ fn a_command_that_kills_halts_all_at_its_position() -> Result<()> {
         ensure!(condition.contains(&format!("position {position} ")), "the position {position} is not named");
         for pod in &pods {
             let agent = Agent::of_pod(pod)?;
-            // What the last death took is rebuilt, up to there and no further.
+            // After the last crash, the application is rebuilt up to the poison command and no further.
             namespace.wait(&format!("{} to stand before position {position}", agent.pod), LIMIT, || {
                 let replica = agent.replica()?;
                 let stands = replica["state"] == "Halted" && replica["position"] == position - 1;
@@ -79,7 +79,7 @@ fn a_command_that_kills_halts_all_at_its_position() -> Result<()> {
     })
 }
 
-/// Does what the engine's condition says where the application can't be mended.
+/// Skips the command, as the engine's condition advises if the application cannot be fixed.
 fn give_up(namespace: &Namespace, condition: &str, position: u64) -> Result<()> {
     let start = Instant::now();
     let word = format!("decree.dev/skip={position}");
@@ -93,12 +93,12 @@ fn give_up(namespace: &Namespace, condition: &str, position: u64) -> Result<()> 
     Ok(())
 }
 
-/// Does what the engine's condition says: the application is mended, and its pods are made anew.
+/// Fixes the application and replaces its pods, as the engine's condition advises.
 fn mend(namespace: &Namespace, mut counters: Value) -> Result<()> {
     let start = Instant::now();
     let arguments = &mut counters["spec"]["template"]["spec"]["containers"][0]["args"];
     arguments.as_array_mut().context("find the application's arguments")?.push(json!("--mended"));
-    // None of them is ready: there is nobody to spare.
+    // No pod is ready, so all can be replaced at once.
     counters["spec"]["strategy"] = json!({"rollingUpdate": {"maxSurge": "100%", "maxUnavailable": "100%"}});
     namespace.apply(&counters.to_string())?;
     all_go_on(namespace, 0)?;
@@ -106,9 +106,10 @@ fn mend(namespace: &Namespace, mut counters: Value) -> Result<()> {
     Ok(())
 }
 
-/// Waits until all agents have applied what stands before the deadly command, and so many behind it.
+/// Waits until all agents have applied the commands before the poison command and `behind_it` commands after
+/// it.
 fn all_go_on(namespace: &Namespace, behind_it: usize) -> Result<Vec<Agent>> {
-    // A kubelet may bring a Secret's change late, and there are two.
+    // Skipping takes two Secret updates, and the kubelet can delay each.
     let agents = namespace.wait_agents(ENGINE, AGENTS, 2 * LIMIT)?;
     let before = (0..BEFORE).map(|number| json!(format!("before-{number}")));
     let expected: Vec<Value> = before.chain((0..behind_it).map(|number| json!(behind(number)))).collect();
@@ -124,12 +125,13 @@ fn all_go_on(namespace: &Namespace, behind_it: usize) -> Result<Vec<Agent>> {
     Ok(agents)
 }
 
-/// What it wrote outlives its container, so each attempt takes a pod, and all that its sidecar knew of it.
+/// The application's files outlive its container, so each attempt costs a pod and its sidecar's attempt
+/// count.
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn a_command_that_kills_one_pod_after_the_other_halts_all() -> Result<()> {
     const PODS: u64 = 2;
-    /// Longer than an owner's pods are left alone after the first evictions.
+    /// Longer than the backoff after the first evictions of an owner's pods.
     const QUIET: Duration = Duration::from_secs(30);
     TestCluster::of_test()?.in_namespace("deadly", |namespace| {
         let service = agents(namespace, PODS, &manifests::counters_on_disk(ENGINE, AGENTS))?;
@@ -141,7 +143,7 @@ fn a_command_that_kills_one_pod_after_the_other_halts_all() -> Result<()> {
         let patient = Client::patient(format!("http://{address}"), LIMIT);
         let (seen, condition) = std::thread::scope(|scope| {
             let halted = scope.spawn(|| wait_all_halted(namespace));
-            // Its agent may be the one that is evicted, and its connection with it.
+            // The connection breaks if the agent that handles the request is evicted.
             let reply = patient.send(&post("/die", "deadly"));
             ensure!(reply.as_ref().map_or(true, is_not_now), "the deadly command was answered {reply:?}");
             halted.join().map_err(|_| anyhow!("who looks at the engine panicked"))?
@@ -227,12 +229,12 @@ fn acknowledged(service: &Client, request: &Request) -> Result<()> {
     Ok(())
 }
 
-/// Not now, perhaps later, and repeating it is safe.
+/// Whether the response is a temporary failure that is safe to retry.
 fn is_not_now(reply: &Reply) -> bool {
     matches!(reply.status, 503 | 504)
 }
 
-/// As a Kafka client that knows how replicated requests are written: no agent may take any now.
+/// Produces replicated requests directly to Kafka, because the agents no longer accept proposals.
 fn produce_behind(namespace: &Namespace, topic: &str) -> Result<()> {
     let lines: String = (0..BEHIND)
         .map(|number| {
@@ -251,7 +253,7 @@ fn produce_behind(namespace: &Namespace, topic: &str) -> Result<()> {
     namespace.cluster().kafka_tool("kafka-console-producer", &arguments, Some(&lines)).map(drop)
 }
 
-/// The moment at which the engine was seen to say so of all agents, and its words.
+/// Waits until the engine reports all agents as halted. Returns the time and the condition's message.
 fn wait_all_halted(namespace: &Namespace) -> Result<(Timestamp, String)> {
     let start = Instant::now();
     let said = namespace.wait("all agents halted, in the engine's status", LIMIT, || {
@@ -270,7 +272,7 @@ fn wait_all_halted(namespace: &Namespace) -> Result<(Timestamp, String)> {
     Ok(said)
 }
 
-/// Pods of agents but those that are on their way out, which may take a while.
+/// The agents' pods, excluding terminating ones, which can linger.
 fn agents_there(namespace: &Namespace) -> Result<Vec<Value>> {
     let mut pods = namespace.agent_pods(ENGINE)?;
     pods.retain(|pod| pod["metadata"]["deletionTimestamp"].is_null());
@@ -288,8 +290,8 @@ fn ensure_said_soon(condition: &str, seen: Timestamp, last: Option<Timestamp>) -
     Ok(())
 }
 
-/// The agents' pods once each shows so many deaths of its application, which a kubelet says a moment later; and when the last of
-/// them was, if that is known.
+/// Waits until the kubelet reports at least `times` application crashes for each pod. Returns the pods and
+/// the time of the last crash, if known.
 fn wait_all_died(namespace: &Namespace, times: u64) -> Result<(Vec<Value>, Option<Timestamp>)> {
     let pods = namespace.wait("each pod to show its application's last death", LIMIT, || {
         let pods = agents_there(namespace)?;
@@ -297,7 +299,8 @@ fn wait_all_died(namespace: &Namespace, times: u64) -> Result<(Vec<Value>, Optio
         ensure!(died.iter().all(|died| *died >= times), "they have died {died:?} times");
         Ok(Some(pods))
     })?;
-    // A kubelet that removed a dead container before it looked how that ended never says when, and that one may be the last.
+    // The kubelet reports no finish time for a container that it removed before inspecting it, and that crash
+    // may have been the last.
     let finished: Option<Vec<_>> = pods
         .iter()
         .map(|pod| pod["status"]["containerStatuses"][0]["lastState"]["terminated"]["finishedAt"].as_str())

@@ -1,4 +1,5 @@
-//! Ports by name lead to the sidecar, probes to the application, and a liveness check that fails still restarts it.
+//! Named ports route to the sidecar, probes reach the application, and a failing liveness probe still
+//! restarts it.
 
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use decree_wire::pod::{CONTAINER, port};
 use serde_json::{Value, json};
 
 const ENGINE: &str = "policy";
-/// The Service that a user had before there was Decree.
+/// A Service that the user had before installing Decree.
 const OWN_SERVICE: &str = "own";
 const CHANGES: usize = 12;
 const LIMIT: Duration = Duration::from_secs(60);
@@ -33,7 +34,7 @@ fn a_users_own_service_with_a_named_port_leads_through_the_sidecar() -> Result<(
 
         let client = Client::new(format!("http://{}", namespace.service_address(OWN_SERVICE)?));
         for number in 0..CHANGES {
-            // OPA answers a new document with 204.
+            // OPA responds with 204 for a new document.
             let request = change("PUT", format!("/v1/data/named/k{number}"), number);
             let reply = client.send_until_answered(&request, LIMIT).last?;
             ensure!(reply.status < 300, "{request:?}: {reply:?}");

@@ -1,4 +1,4 @@
-//! A pod is ready only when it has caught up; one that can't be says why in an Event.
+//! A pod becomes ready only after catching up. If it cannot, an Event explains why.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Running agents are cared for: evicted one at a time when only that helps, guarded by one budget, and what leads around
-//! the log or runs outdated is named.
+//! Remediation for running agents. They are evicted one at a time when nothing else helps, and exactly one
+//! disruption budget protects them. Services that bypass the log and outdated pods are reported.
 
 use std::time::Duration;
 
@@ -41,7 +41,7 @@ fn one_budget_keeps_agents_from_being_evicted_at_once() -> Result<()> {
         println!("the second at once: {}", refusal.lines().last().unwrap_or_default());
         namespace.wait_agents(ENGINE, 2, START)?;
 
-        // Beside a user's own budget two would make every eviction fail.
+        // Decree must remove its budget, because evictions fail for a pod that two budgets select.
         let own = json!({
             "apiVersion": "policy/v1", "kind": "PodDisruptionBudget", "metadata": {"name": "own"},
             "spec": {"minAvailable": 1, "selector": {"matchLabels": {"app": ENGINE}}},
@@ -49,7 +49,7 @@ fn one_budget_keeps_agents_from_being_evicted_at_once() -> Result<()> {
         namespace.apply(&own.to_string())?;
         let condition = namespace.wait_engine_reason(ENGINE, "OtherDisruptionBudget", LIMIT)?;
         println!("{}", condition["message"]);
-        ensure!(said(&condition).contains("own"), "{condition}");
+        ensure!(said(&condition).contains("PodDisruptionBudget own selects"), "{condition}");
         namespace.wait("Decree's budget to go", LIMIT, || {
             ensure!(names(namespace, "poddisruptionbudget")? == ["own"], "it is still there");
             Ok(Some(()))
@@ -89,7 +89,7 @@ fn what_leads_around_the_log_or_is_outdated_is_named() -> Result<()> {
         namespace.kubectl(&["delete", "service", "numbered"])?;
         wait_no_condition(namespace, "Bypassed")?;
 
-        // Nothing on a bed enforces a policy: that it is as it should be is all that can be seen.
+        // The test cluster does not enforce NetworkPolicies, so only the object can be checked.
         engine["spec"]["agents"][0]["replicate"]["isolate"] = json!(true);
         namespace.apply(&engine.to_string())?;
         let policy = namespace.wait("a NetworkPolicy", LIMIT, || {
@@ -135,7 +135,7 @@ fn pods_without_a_sidecar_are_found_and_replaced() -> Result<()> {
         let owned = pod_name(&namespace.wait_ready_pods(&format!("app={ENGINE}"), 1, START)?[0])?;
         namespace.wait_ready_pods("app=lone", 1, START)?;
 
-        // As if it had started while the webhook was away.
+        // Simulates a pod that started while the webhook was unavailable.
         namespace.kubectl(&["label", "pod", "lone", &label])?;
         let condition = namespace.wait_engine_reason(ENGINE, "BareAgents", LIMIT)?;
         println!("{}", condition["message"]);
@@ -187,7 +187,7 @@ fn what_outlives_its_container_is_evicted_and_a_lone_pod_is_reported() -> Result
             Ok(Some(()))
         })?;
 
-        // Before the first command a new life is as empty as the last one.
+        // Apply some commands first. Until then, a restart leaves no state behind and needs no eviction.
         let client = Client::new(format!("http://{}", namespace.service_address(ENGINE)?));
         for number in 0..3 {
             let request = Request {

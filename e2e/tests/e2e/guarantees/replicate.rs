@@ -1,4 +1,5 @@
-//! Three unmodified Open Policy Agents stay the same while eight clients change them and one pod is deleted.
+//! Three unmodified Open Policy Agents stay identical while eight clients write to them and one pod is
+//! deleted.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -17,12 +18,12 @@ use super::load::{self, Writer};
 const ENGINE: &str = "policy";
 const CLIENTS: usize = 8;
 const CHANGES: usize = 500;
-/// The pod is deleted once so many changes were answered.
+/// The number of changes after which the pod is deleted.
 const DELETE_AFTER: usize = 150;
 const QUERIES: u64 = 50;
-/// A sidecar may put one off for a moment.
+/// Retry limit for a query, which a sidecar may reject temporarily.
 const ANSWERED: Duration = Duration::from_secs(30);
-/// Between two changes of a client, so that the load lasts until the pod is gone and beyond.
+/// Interval between a client's changes, so that the load outlasts the pod's deletion.
 const PACE: Duration = Duration::from_millis(150);
 
 #[test]
@@ -104,7 +105,7 @@ fn compare_with_history(agents: &[Agent], history: &History) -> Result<()> {
     Ok(())
 }
 
-/// Policy decisions and reads, each asked of every agent.
+/// Sends the same policy queries and reads to every agent and compares the responses.
 fn compare_answers(agents: &[Agent], seed: u64) -> Result<()> {
     let mut dice = SeededRng::new(seed);
     for _ in 0..QUERIES {

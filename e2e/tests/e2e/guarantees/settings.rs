@@ -1,4 +1,5 @@
-//! What of the spec decides what replicas do is an entry in the log: a change is one more, everywhere at once.
+//! Spec fields that affect replica behavior are stored in the log. A change appends a settings entry, so it
+//! takes effect at the same position on every replica.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -79,7 +80,7 @@ fn somebodys_topic_becomes_the_log_where_the_spec_says_so() -> Result<()> {
     TestCluster::of_test()?.in_namespace("adopt", |namespace| {
         let commands = "ce_specversion:1.0\tone\nce_specversion:1.0\ttwo\n";
         let begun = format!("{}\n{commands}", settings_of(namespace.name(), REBUILT, "lost")?);
-        // Nobody's, and that of an engine whose cluster is lost.
+        // One topic that belongs to no engine, and one from an engine whose cluster was lost.
         let logs = [(ENGINE, commands, Value::Null), (REBUILT, begun.as_str(), json!("lost"))];
         for (name, records, _) in &logs {
             adopt(namespace, name, records)?;
@@ -98,7 +99,7 @@ fn somebodys_topic_becomes_the_log_where_the_spec_says_so() -> Result<()> {
     })
 }
 
-/// Makes a topic with these records, and an engine of that log, which takes it once its spec says so.
+/// Creates a topic with these records and an engine that uses it only after `topic.adopt` is set.
 fn adopt(namespace: &Namespace, name: &str, records: &str) -> Result<()> {
     let cluster = namespace.cluster();
     let topic = format!("decree.{}.{name}", namespace.name());
@@ -115,7 +116,7 @@ fn adopt(namespace: &Namespace, name: &str, records: &str) -> Result<()> {
     namespace.apply(&engine.to_string()).map(drop)
 }
 
-/// The settings entry that a log of this engine begins with on that cluster, as a line of the console producer's.
+/// The first settings entry of this engine's log on cluster `uid`, as an input line for the console producer.
 fn settings_of(namespace: &str, engine: &str, uid: &str) -> Result<String> {
     let settings = Settings {
         engine: EngineName { namespace: namespace.to_owned(), name: engine.to_owned() },
@@ -128,7 +129,7 @@ fn settings_of(namespace: &str, engine: &str, uid: &str) -> Result<String> {
     Ok(format!("ce_specversion:1.0,ce_type:dev.decree.control.settings\t{settings}"))
 }
 
-/// Where the settings entry in force stands, once that is behind `after`.
+/// Waits until the active settings entry is past `after`, and returns its position.
 fn in_force(namespace: &Namespace, after: i64) -> Result<i64> {
     namespace.wait("the settings entry in force", LIMIT, || {
         let engine = namespace.get_json("decisionengine", ENGINE)?;

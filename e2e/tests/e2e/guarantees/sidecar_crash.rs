@@ -1,5 +1,5 @@
-//! A sidecar that is killed while commands flow goes on where its application stands, or has it built anew from the
-//! log; no life of an application is given anything twice.
+//! A sidecar killed under load resumes at the application's position, or has the application rebuilt from the
+//! log. No application instance receives a command twice.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -15,10 +15,11 @@ use serde_json::Value;
 const ENGINE: &str = "ledger";
 const RECORDER: &str = "recorder";
 const LIMIT: Duration = Duration::from_secs(60);
-/// At least so many, and more until one went on: a kill may always meet a delivery.
+/// Minimum number of kills. More follow until the sidecar resumes once, because any kill can interrupt a
+/// delivery.
 const KILLS: usize = 3;
 const MOST_KILLS: usize = 10;
-/// Between two commands: most kills then fall between two deliveries, as on a cluster in ordinary use.
+/// Interval between commands. Most kills then fall between deliveries, as under ordinary load.
 const PACE: Duration = Duration::from_millis(60);
 
 #[test]
@@ -70,7 +71,7 @@ fn a_delivery_in_doubt_is_never_repeated_to_the_same_life() -> Result<()> {
         println!("{}: {}", killed.pod, replica["trouble"]["message"]);
         ensure!(replica["trouble"]["reason"] == "ApplicationStateUnknown", "for another reason: {replica}");
 
-        // The life that had the first could have had the second, or the first again, if anybody gave it.
+        // Until its restart, this instance must receive neither the second command nor the first one again.
         let mut most = 0;
         namespace.wait("the kubelet to restart the application", Duration::from_secs(120), || {
             let health = begun();
@@ -115,7 +116,7 @@ fn propose_until(over: &AtomicBool, api: &Client) -> Result<usize> {
     Ok(proposed)
 }
 
-/// Kills the sidecar and waits until it goes on, again and again; how often its application had to do nothing for it.
+/// Kills the sidecar repeatedly, and returns how often it resumed without a rebuild.
 fn kill_repeatedly(namespace: &Namespace, agent: &Agent) -> Result<usize> {
     let mut resumed = 0;
     for kill in 1..=MOST_KILLS {
@@ -134,7 +135,7 @@ fn kill_repeatedly(namespace: &Namespace, agent: &Agent) -> Result<usize> {
     Ok(resumed)
 }
 
-/// Whether the same life of the application went on.
+/// Returns whether the sidecar resumed with the same application instance.
 fn goes_on_after_kill(namespace: &Namespace, agent: &Agent) -> Result<bool> {
     let (before, rebuilds) = (sidecar_restarts(namespace, agent)?, rebuilds(agent)?);
     namespace.kill_container(&agent.pod, CONTAINER, "SIGKILL")?;

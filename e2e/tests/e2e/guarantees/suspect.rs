@@ -1,4 +1,5 @@
-//! An agent that falls silent is called suspect by name within seconds, and no longer when it is heard again.
+//! An agent that stops sending heartbeats is reported as suspect within seconds, and cleared when they
+//! resume.
 
 use std::time::{Duration, Instant};
 
@@ -9,8 +10,8 @@ use decree_wire::pod::CONTAINER;
 use serde_json::Value;
 
 const ENGINE: &str = "ledger";
-/// It takes seconds, which begin anew where the other agent is not heard for a moment. After a minute the kubelet restarts a
-/// sidecar that stands still.
+/// Detection takes seconds, but starts over if the other agent's heartbeats also pause. The limit stays under
+/// the minute after which the kubelet restarts a stopped sidecar.
 const LIMIT: Duration = Duration::from_secs(45);
 
 #[test]
@@ -44,7 +45,7 @@ fn wait_suspects(namespace: &Namespace, count: u64, limit: Duration) -> Result<V
     })
 }
 
-/// In a condition of the engine, or in an Event about it.
+/// Checks that a condition or Event of the engine names the pod.
 fn named(namespace: &Namespace, status: &Value, pod: &str) -> Result<()> {
     if let Some(condition) =
         status["conditions"].as_array().into_iter().flatten().find(|each| each.to_string().contains(pod))

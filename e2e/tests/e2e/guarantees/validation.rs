@@ -1,4 +1,4 @@
-//! What can't work is refused when it is applied, with the field's name and the remedy.
+//! Invalid manifests are rejected on apply, with a message that names the field and the fix.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 const ENGINE: &str = "policy";
 
-/// A fault in a manifest: what is done to a good one, and words that the refusal must contain.
+/// A test case: its name, a change that breaks a valid manifest, and fragments that the error must contain.
 type Fault = (&'static str, fn(&mut Value), &'static [&'static str]);
 
 const ENGINE_FAULTS: [Fault; 21] = [
@@ -124,7 +124,7 @@ const POD_FAULTS: [Fault; 5] = [
     (
         "no class where there are two",
         |p| p["metadata"]["labels"]["decree.dev/engine"] = json!("two-classes"),
-        &["decree.dev/class", "one", "two"],
+        &["decree.dev/class", "several classes: one, two"],
     ),
     ("the host's network", |p| p["spec"]["hostNetwork"] = json!(true), &["hostNetwork"]),
     (
@@ -132,7 +132,11 @@ const POD_FAULTS: [Fault; 5] = [
         |p| p["spec"]["containers"][0]["ports"] = json!([{"containerPort": 7071}]),
         &["7071"],
     ),
-    ("a container named decree", |p| p["spec"]["containers"][0]["name"] = json!("decree"), &["decree"]),
+    (
+        "a container named decree",
+        |p| p["spec"]["containers"][0]["name"] = json!("decree"),
+        &["already has a container named \"decree\""],
+    ),
 ];
 
 #[test]
@@ -206,7 +210,7 @@ fn a_pod_that_cannot_be_an_agent_is_refused() -> Result<()> {
                 )
                 .map(Some)
         })?;
-        // The webhook hears a moment after the API server which other engines there are.
+        // The webhook's engine cache lags slightly behind the API server.
         namespace.wait("a refusal that names both engines", Duration::from_secs(60), || {
             refuse_each(namespace, &pod, &POD_FAULTS[..1]).map(Some)
         })?;

@@ -1,5 +1,5 @@
-//! An engine's version is raised: agents that understand it go on, the others stand before it, nothing is lost, and it never
-//! falls.
+//! When an engine's version is raised, agents that support it continue and the others halt at that position.
+//! Nothing is lost, and the version never decreases.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 const ENGINE: &str = "ledger";
 const LIMIT: Duration = Duration::from_secs(60);
-/// So many before the version rises, and as many behind.
+/// The number of commands before the version change, and again after it.
 const COMMANDS: usize = 10;
 
 #[test]
@@ -53,7 +53,7 @@ fn a_raised_version_leaves_old_agents_behind_and_loses_nothing() -> Result<()> {
     })
 }
 
-/// Recorders that are said to understand this version, in a Deployment of their own.
+/// A separate Deployment of recorders that declare support for this version.
 fn recorders(name: &str, replicas: usize, version: u32) -> Value {
     let mut deployment = manifests::recorders(ENGINE, replicas, &[]);
     deployment["metadata"]["name"] = json!(name);
@@ -83,7 +83,7 @@ fn wait_version(namespace: &Namespace, version: u32) -> Result<()> {
     })
 }
 
-/// It has what was ordered before the version rose, says why it stands, and orders nothing more.
+/// Checks that the old agent applied only the earlier commands, reports why it halted, and rejects proposals.
 fn stands_behind(namespace: &Namespace, old: &Agent) -> Result<()> {
     namespace.wait("the old agent to stand still", LIMIT, || {
         let replica = old.replica()?;

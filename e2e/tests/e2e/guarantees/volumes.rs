@@ -1,4 +1,4 @@
-//! What an application may write to: nothing that outlives its pod, unless somebody said that its content does not matter.
+//! An application may not write to a volume that outlives its pod, unless the volume is declared as scratch.
 
 use std::time::Duration;
 
@@ -58,7 +58,7 @@ fn a_stateful_set_runs_once_its_claim_is_called_scratch() -> Result<()> {
     })
 }
 
-/// A lone recorder with a volume.
+/// A standalone recorder pod with a volume.
 fn keeper(volume: &Value, read_only: bool) -> Value {
     let mut pod = manifests::recorder_pod(ENGINE);
     pod["spec"]["volumes"] = json!([volume]);
@@ -78,7 +78,7 @@ fn stateful_set() -> Value {
     set
 }
 
-/// What the injection says that a restart takes, of a pod that is not made.
+/// Creates the pod as a dry run and returns the restart scope that the webhook chose.
 fn restart(namespace: &Namespace, pod: &Value) -> Result<String> {
     let arguments = ["--namespace", namespace.name(), "apply", "--dry-run=server", "-o", "json", "-f", "-"];
     let admitted = namespace.cluster().kubectl_with_input(&arguments, &pod.to_string())?;

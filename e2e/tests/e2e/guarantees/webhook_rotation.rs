@@ -1,4 +1,4 @@
-//! The webhook's certificate authority is replaced under a stream of admissions, and not one of them fails.
+//! The webhook's CA is rotated under continuous admission requests, and none of them fails.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -12,9 +12,9 @@ use serde_json::Value;
 
 const ENGINE: &str = "ledger";
 const LIMIT: Duration = Duration::from_secs(90);
-/// So many clients create pods all the time.
+/// The number of clients that create pods continuously.
 const CLIENTS: usize = 3;
-/// How long they go on after the new authority has signed.
+/// How long the clients continue after the new CA becomes active.
 const AFTER: Duration = Duration::from_secs(10);
 
 #[test]
@@ -46,7 +46,7 @@ fn a_new_authority_signs_and_no_admission_fails() -> Result<()> {
     })
 }
 
-/// Asks for a new authority and follows it: trusted first, then signing. Gives when each was seen.
+/// Requests a CA rotation. Returns how long it took until the new CA was announced, and until it was active.
 fn rotate(namespace: &Namespace, before: &str) -> Result<(Duration, Duration)> {
     let cluster = namespace.cluster();
     let begun = Instant::now();
@@ -60,7 +60,7 @@ fn rotate(namespace: &Namespace, before: &str) -> Result<(Duration, Duration)> {
         "decree.dev/rotate-ca=now",
     ])?;
     let next = namespace.wait("the next authority", LIMIT, || {
-        // Both at once: in between the next one may begin to sign.
+        // Read both in one request, because the next CA could become active between two.
         let both = "go-template={{index .data \"ca.crt\" | base64decode}}{{index .data \"next-ca.crt\" | base64decode}}";
         let both = cluster.kubectl(&["--namespace", NAMESPACE, "get", "secret", &secret, "-o", both])?;
         let next = both.strip_prefix(before.trim()).context("it signs, and was never announced")?;

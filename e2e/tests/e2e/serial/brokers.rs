@@ -1,7 +1,7 @@
-//! Kafka loses brokers: with one away proposals go on, with two or all they are answered in time, those that come back at another
-//! port are found there, and in the end nothing acknowledged is lost and nothing is there twice.
+//! Kafka broker outages. Proposals continue with one broker down, and fail promptly with two or three down.
+//! Brokers that return on another port are found. No acknowledged command is lost or duplicated.
 //!
-//! The gate has twenty seconds without any broker; `DECREE_LONG=1` makes it an hour.
+//! The full outage lasts twenty seconds, or an hour with `DECREE_LONG=1`.
 
 mod moves;
 mod outage;
@@ -25,17 +25,19 @@ use super::repair;
 
 const ENGINE: &str = "ledger";
 const LIMIT: Duration = Duration::from_secs(60);
-/// A proposer that says nothing else is answered within 30 s; then the way back.
+/// The default proposal timeout of 30 s, plus a margin for the response.
 const ANSWER_LIMIT: Duration = Duration::from_secs(40);
-/// So many more answers show that proposals go on.
+/// Further acknowledgments that show progress.
 const MORE: usize = 40;
-/// Commands sent while two brokers are away.
+/// Commands sent while two brokers are down.
 const PROBES: usize = 2;
-/// Each client asks one of the three brokers, whichever it was told leads them: of so many, some ask the one that goes.
+/// Each admin client talks to the broker advertised to it as the controller. With this many, some use the one
+/// that is killed.
 const ADMINS: usize = 12;
 const ADMIN_LIMIT: Duration = Duration::from_secs(20);
 const AGAIN: Duration = Duration::from_millis(100);
-/// After all were away these come back at another port, which clients can hear of the last one alone.
+/// Brokers that return on another port after the full outage. Clients can only discover them through the
+/// third.
 const MOVED: [usize; BROKERS - 1] = [1, 2];
 
 #[test]
@@ -80,7 +82,7 @@ fn brokers_come_and_go_and_nothing_is_lost_or_twice() -> Result<()> {
     })
 }
 
-/// It is the one that leads the engine's log: agents need not notice that another is away. Returns which it was.
+/// Kills the log's partition leader, since agents might not notice losing another broker. Returns its ID.
 fn one_is_lost(namespace: &Namespace, tally: &Tally) -> Result<usize> {
     let cluster = namespace.cluster();
     let runtime = Runtime::new()?;
@@ -105,14 +107,14 @@ fn one_is_lost(namespace: &Namespace, tally: &Tally) -> Result<usize> {
     Ok(leader)
 }
 
-/// The broker that leads a topic of one partition.
+/// The leader of a single-partition topic.
 fn leader(cluster: &TestCluster, topic: &str) -> Result<usize> {
     let described = cluster.kafka_tool("kafka-topics", &["--describe", "--topic", topic], None)?;
     let leader = described.split_once("Leader: ").and_then(|(_, rest)| rest.split_whitespace().next());
     leader.and_then(|id| id.parse().ok()).with_context(|| format!("find the leader in {described:?}"))
 }
 
-/// Has all of them describe a topic at once, and again where a broker went with the question.
+/// Describes the topic from all clients concurrently, retrying if a broker is unreachable.
 async fn ask(admins: &[Admin], topic: &str) -> Result<()> {
     let mut asked = JoinSet::new();
     for admin in admins {
@@ -133,7 +135,8 @@ async fn ask(admins: &[Admin], topic: &str) -> Result<()> {
     Ok(())
 }
 
-/// With two of three away there is no quorum and no second copy: nothing may be acknowledged, and all is answered.
+/// Two brokers down means no quorum and no second replica. Every request must get a response, and none may be
+/// acknowledged.
 fn two_are_lost(cluster: &TestCluster, lost: usize, service: &Client, tally: &Tally) -> Result<()> {
     cluster.kill_broker(lost % BROKERS + 1)?;
     std::thread::scope(|scope| {
@@ -152,7 +155,7 @@ fn two_are_lost(cluster: &TestCluster, lost: usize, service: &Client, tally: &Ta
     Ok(())
 }
 
-/// Asks for an answer sooner than proposers are given one who say nothing.
+/// Proposes with a timeout shorter than the default, and expects a retryable error.
 fn is_put_off(service: &Client, number: usize) -> Result<()> {
     let start = Instant::now();
     let mut hasty = probe(number);
@@ -173,7 +176,7 @@ fn probe(number: usize) -> Request {
     }
 }
 
-/// It recovered by itself: in the pods of before, and nothing was restarted in them.
+/// Checks that recovery needed no container restarts.
 fn ensure_nothing_restarted(namespace: &Namespace) -> Result<()> {
     for pod in namespace.list_json("pods", "")? {
         for kind in ["initContainerStatuses", "containerStatuses"] {

@@ -1,5 +1,5 @@
-//! `kubectl drain` of a node under load: no request fails for good, nothing is lost or twice, and the agents of a class
-//! are never all evicted at once.
+//! During `kubectl drain` under load, no request fails permanently, nothing is lost or duplicated, and a
+//! class's agents are never all evicted at once.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -21,7 +21,7 @@ const LIMIT: Duration = Duration::from_secs(60);
 const AGENTS: usize = 3;
 const DRAINED: &str = "node1";
 
-/// All agents stand on the node that is drained: without a budget they would all be evicted in one breath.
+/// All agents run on the drained node, so without a disruption budget they would be evicted together.
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn a_drained_node_loses_nothing_and_never_all_agents() -> Result<()> {
@@ -58,7 +58,7 @@ fn a_drained_node_loses_nothing_and_never_all_agents() -> Result<()> {
     })
 }
 
-/// Starts the agents while only one node takes pods; gives their names.
+/// Starts the agents while only one node is schedulable, and returns their names.
 fn all_on_one_node(namespace: &Namespace) -> Result<Vec<String>> {
     let others: Vec<String> =
         (1..=NODES).map(|node| format!("node{node}")).filter(|node| node != DRAINED).collect();
@@ -75,7 +75,7 @@ fn all_on_one_node(namespace: &Namespace) -> Result<Vec<String>> {
     Ok(agents.into_iter().map(|agent| agent.pod).collect())
 }
 
-/// Drains the node as its owner would; gives the fewest ready agents that were seen meanwhile.
+/// Drains the node and returns the lowest number of ready agents observed.
 fn drain_and_watch(namespace: &Namespace) -> Result<usize> {
     let over = AtomicBool::new(false);
     std::thread::scope(|scope| {
@@ -104,7 +104,7 @@ fn fewest_ready(namespace: &Namespace, over: &AtomicBool) -> Result<usize> {
     Ok(fewest)
 }
 
-/// Ready, and not asked to end.
+/// Ready and not terminating.
 fn serves(pod: &Value) -> bool {
     is_ready(pod) && pod["metadata"]["deletionTimestamp"].is_null()
 }

@@ -1,5 +1,5 @@
-//! A group goes on within seconds when its leader's sidecar is killed or its leader's node cut off, and no command fails for
-//! good. How many seconds, the benchmark `failover` says.
+//! A group fails over within seconds when the leader's sidecar is killed or its node is partitioned, and no
+//! command fails permanently. The `failover` benchmark measures the exact time.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use super::repair;
 const ENGINE: &str = "tally";
 const AGENTS: usize = 3;
 const WHOLE: Duration = Duration::from_secs(180);
-/// The goal is twice the election timeout of a second; a busy machine may take longer.
+/// The target is twice the one-second election timeout, but a busy machine can take longer.
 const GENEROUS: Duration = Duration::from_secs(15);
 
 #[test]

@@ -1,8 +1,7 @@
-//! A group that Kafka feeds and mirrors, under the same random faults as groups without Kafka and with brokers that are killed and
-//! restarted: what stands on the topic of proposals, and what is proposed over HTTP beside it, is decided once, and what is
-//! decided is published once and in order.
+//! A group with Kafka ingest and publishing, under the random group faults plus broker kills and restarts.
+//! Each proposal from Kafka or HTTP is decided once, and each decision is published once and in order.
 //!
-//! The gate has each kind of fault, which takes less than two minutes; `DECREE_LONG=1` makes it twenty.
+//! The test injects every kind of fault in under two minutes, or runs for twenty with `DECREE_LONG=1`.
 
 mod commands;
 
@@ -17,10 +16,10 @@ use super::repair;
 use commands::Commands;
 
 const TARGET: Target = Target { name: "mirrored", container: "recorder" };
-/// One takes 50 ms and more.
+/// The number of proposals. Each takes at least 50 ms.
 const SHORT: usize = 1500;
 const LONG: usize = 20_000;
-/// So many answers come between the end of a fault and what takes a disk away.
+/// Responses required between the end of one fault and a fault that destroys a disk.
 const ANSWERS: usize = 5;
 
 #[test]
@@ -36,7 +35,7 @@ fn whatever_fails_no_proposal_is_lost_and_no_decision_repeated() -> Result<()> {
         let acknowledged = std::thread::scope(|scope| {
             let producer = scope.spawn(|| mirrored.propose_to_all());
             let beside = scope.spawn(|| commands.propose());
-            // On a slow machine, too, no kind is left out.
+            // Inject every kind of fault, even on a slow machine.
             let goes_on = |faults: usize| faults < kinds || !producer.is_finished();
             let faults = injector.run(goes_on, |_| commands.wait_more(ANSWERS));
             let produced = joined(producer);

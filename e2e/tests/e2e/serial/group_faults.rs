@@ -1,7 +1,7 @@
-//! Two applications, each ordered by a group among its own sidecars and with no Kafka, under random faults and sixteen clients
-//! each: every acknowledged command is in every replica once and in one order, and what was read is linearizable.
+//! Two applications on the Raft backend, each with sixteen clients, under random faults. Every replica has
+//! each acknowledged command once and in the same order, and reads are linearizable.
 //!
-//! The gate has three minutes of it; `DECREE_LONG=1` makes it thirty.
+//! The test runs for three minutes, or thirty with `DECREE_LONG=1`.
 
 mod clients;
 pub(crate) mod injector;
@@ -21,7 +21,7 @@ use replicated::Replicated;
 const BOTH: [Replicated; 2] = [Replicated::Opa, Replicated::Counter];
 const SHORT: Duration = Duration::from_secs(180);
 const LONG: Duration = Duration::from_secs(1800);
-/// So many answers of each application come between the end of a fault and what takes a disk away.
+/// Responses required from an application between the end of one fault and a fault that destroys a disk.
 const ANSWERS: usize = 10;
 const LIMIT: Duration = Duration::from_secs(60);
 
@@ -43,7 +43,7 @@ fn groups_survive_random_faults_and_stay_linearizable() -> Result<()> {
             let load = loads.iter().find(|load| load.which.target() == which).context("find its load")?;
             load.wait_more(ANSWERS, LIMIT)
         };
-        // On a slow machine, too, no kind is left out.
+        // Inject every kind of fault, even on a slow machine.
         let goes_on = |faults: usize| faults < kinds || begun.elapsed() < time;
         let ((), heard) = under_load(&loads, || injector.run(goes_on, answers))?;
         println!("{}", injector.summary());
@@ -54,7 +54,7 @@ fn groups_survive_random_faults_and_stay_linearizable() -> Result<()> {
     })
 }
 
-/// What happened, and what all clients heard meanwhile, a list a load.
+/// Runs `happens` under load. Returns its result and one client history per load.
 fn under_load<T>(loads: &[Load<'_>], happens: impl FnOnce() -> Result<T>) -> Result<(T, Vec<Vec<Heard>>)> {
     std::thread::scope(|scope| {
         let clients: Vec<Vec<_>> = loads.iter().map(|load| load.start(scope)).collect();

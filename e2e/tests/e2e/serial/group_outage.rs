@@ -1,6 +1,8 @@
-//! A group begins once though all operators die as it does; it goes on though its sidecars all restart while no operator is
-//! there; and when its pods were all deleted then, it does not start a second history, nor give a position again once a person
-//! accepts the loss.
+//! Groups during an operator outage.
+//!
+//! A group bootstraps only once, even if all operator replicas are killed meanwhile, and survives a restart
+//! of all sidecars without an operator. If all its pods are deleted during the outage, it does not start a
+//! second history, and it reuses no position after an administrator accepts the loss.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -76,7 +78,7 @@ fn there_is_no_second_history_of_a_group_that_was_lost_unseen() -> Result<()> {
     })
 }
 
-/// Waits until the first member was asked to begin, or is about to be; gives the incarnation.
+/// Waits until the first member is, or is about to be, asked to bootstrap. Returns the incarnation.
 fn begun(namespace: &Namespace) -> Result<String> {
     namespace.wait("the group's beginning", LIMIT, || {
         let group = namespace.get_json("consensusgroup", ENGINE)?;
@@ -86,7 +88,7 @@ fn begun(namespace: &Namespace) -> Result<String> {
     })
 }
 
-/// Gives its position.
+/// Sends an increment and returns its position.
 fn increment(service: &Client, id: &str) -> Result<u64> {
     let request = Request {
         method: "POST",
@@ -107,7 +109,7 @@ fn restart_sidecars(namespace: &Namespace) -> Result<()> {
     names.try_for_each(|pod| namespace.kill_container(pod, CONTAINER, "SIGKILL"))
 }
 
-/// So many operators run; gives how many were wanted before.
+/// Scales the operator and returns the previous replica count.
 fn scaled(cluster: &TestCluster, replicas: u64) -> Result<u64> {
     let selector = format!("app.kubernetes.io/instance={}", install::RELEASE);
     let found =

@@ -1,5 +1,5 @@
-//! A group that Kafka mirrors loses all its pods, and the operator that is to begin its next life is killed behind each of its
-//! steps.
+//! A group that publishes to Kafka loses all its pods, and the operator is killed after each step of the
+//! restore.
 
 use std::collections::BTreeSet;
 
@@ -35,7 +35,7 @@ fn a_restore_ends_whoever_began_it() -> Result<()> {
     })
 }
 
-/// What the group's status says last of its restore.
+/// The latest restore step shown in the group's status.
 fn step(group: &Value, life: &Value) -> Option<&'static str> {
     let genesis = &group["status"]["genesis"];
     if genesis["incarnation"] != *life {

@@ -1,8 +1,10 @@
-//! A Deployment that is restarted again and again under load, operators killed in the middle of it, and at last its leader's node
-//! drained: nothing acknowledged is lost, no more vote than shall, no id comes back, and a quorum of those that vote has
-//! everything at any time. The new pods' certificates are of another authority than those of the members that they join.
+//! Repeated rollouts under load with operator kills, followed by a drain of the leader's node.
 //!
-//! The gate restarts it twice; `DECREE_LONG=1` makes it ten times.
+//! No acknowledged command is lost, the voter count never exceeds the limit, no member ID is reused, and a
+//! quorum of voters always holds every committed entry. New pods get certificates from a different CA than
+//! the members that they join.
+//!
+//! The test runs two rollouts, or ten with `DECREE_LONG=1`.
 
 mod rotation;
 mod watch;
@@ -28,10 +30,10 @@ const AGENTS: usize = 3;
 const SHORT: u64 = 2;
 const LONG: u64 = 10;
 const WHOLE: Duration = Duration::from_secs(300);
-/// A client is answered within this, whatever is under way: an election, or a pod that is going.
+/// Maximum response time, even during an election or a pod's termination.
 const SLOWEST: Duration = Duration::from_secs(30);
 const MORE: usize = 20;
-/// The operator is killed at a moment within this after a rollout began.
+/// The operator is killed at a random time within this window after a rollout starts.
 const MIDDLE_MS: u64 = 15_000;
 
 #[test]
@@ -84,11 +86,11 @@ fn start(namespace: &Namespace) -> Result<Client> {
     }
     namespace.wait_group(ENGINE, AGENTS, AGENTS, WHOLE)?;
     let service = format!("http://{}", namespace.service_address(ENGINE)?);
-    // One that lands on a pod that is gone asks another soon.
+    // A short timeout makes requests to a deleted pod retry quickly.
     Ok(Client::patient(service, Duration::from_secs(2)))
 }
 
-/// One rollout to its end, in the middle of which all operators are killed, or the one that reconciles is lost for good.
+/// Runs one rollout, during which either all operator replicas are killed or the leading one is deleted.
 fn roll(namespace: &Namespace, dice: &mut SeededRng, number: u64, tally: &Tally) -> Result<()> {
     let (cluster, deployment) = (namespace.cluster(), format!("deployment/{ENGINE}"));
     tally.wait_more(MORE, Duration::from_secs(60))?;
@@ -106,7 +108,7 @@ fn roll(namespace: &Namespace, dice: &mut SeededRng, number: u64, tally: &Tally)
     let what = match lost {
         None => "all operators were killed".to_owned(),
         Some(lost) => {
-            // The group may have been whole before: a Lease lasts a while longer than who held it.
+            // The group may recover first, because a Lease outlasts its holder.
             let leads = namespace.wait("another operator to lead", Duration::from_secs(60), || {
                 Ok(Some(install::leader(cluster)?).filter(|leads| *leads != lost))
             })?;
@@ -117,7 +119,7 @@ fn roll(namespace: &Namespace, dice: &mut SeededRng, number: u64, tally: &Tally)
     Ok(())
 }
 
-/// Drains the node of the group's leader as its owner would, and gives it back.
+/// Drains the node of the group's leader, then uncordons it.
 fn drain(namespace: &Namespace, tally: &Tally) -> Result<()> {
     let (cluster, begun) = (namespace.cluster(), std::time::Instant::now());
     let leader = namespace.wait("a leader", WHOLE, || namespace.leading_pod(ENGINE).map(Some))?;

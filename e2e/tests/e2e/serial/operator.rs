@@ -1,16 +1,16 @@
-//! The operator's processes, without a word of farewell.
+//! Kills the operator's processes without a graceful shutdown.
 
 use anyhow::{Result, ensure};
 use decree_e2e::TestCluster;
 use decree_e2e::faults::ContainerProcess;
 use decree_e2e::install::{self, NAMESPACE, RELEASE};
 
-/// Kills all of its replicas at one moment; the kubelets start them again.
+/// Kills all replicas at once. The kubelets restart them.
 pub(crate) fn kill(cluster: &TestCluster) -> Result<()> {
     processes(cluster)?.iter().try_for_each(ContainerProcess::kill)
 }
 
-/// Those of all its replicas.
+/// The processes of all running replicas.
 pub(crate) fn processes(cluster: &TestCluster) -> Result<Vec<ContainerProcess>> {
     let selector = format!("app.kubernetes.io/instance={RELEASE}");
     let pods = cluster.list(NAMESPACE, "pods", &selector)?;
@@ -20,7 +20,8 @@ pub(crate) fn processes(cluster: &TestCluster) -> Result<Vec<ContainerProcess>> 
     Ok(processes)
 }
 
-/// Kills the replica that reconciles, and deletes its pod, so that it can't go on under its name; gives which it was.
+/// Kills the leading replica and deletes its pod, so that it cannot resume under the same name. Returns that
+/// name.
 pub(crate) fn lose_leader(cluster: &TestCluster) -> Result<String> {
     let leader = install::leader(cluster)?;
     cluster.kill_container(NAMESPACE, &leader, "operator", "SIGKILL")?;

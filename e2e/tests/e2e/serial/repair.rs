@@ -1,23 +1,23 @@
-//! The bed made whole again after a test that broke parts of it.
+//! Repairs the test cluster after a destructive test.
 
 use anyhow::Result;
 use decree_e2e::cluster::{BROKERS, NODES};
 use decree_e2e::install::{NAMESPACE, RELEASE};
 use decree_e2e::{Namespace, TestCluster};
 
-/// Runs a test in a namespace of its own on a whole bed, and mends the bed however the test ends.
+/// Runs a test in its own namespace, and repairs the cluster whether or not the test passes.
 pub(crate) fn in_namespace(prefix: &str, test: impl FnOnce(&Namespace) -> Result<()>) -> Result<()> {
     let cluster = TestCluster::of_test()?;
     let _mend = Mend(&cluster);
     cluster.in_namespace(prefix, |namespace| {
         let result = test(namespace);
-        // Before the namespace is deleted: with brokers away that takes its time.
+        // Repair first, because deleting the namespace is slow while brokers are down.
         let mended = mend(&cluster);
         result.and(mended)
     })
 }
 
-/// Also where a test panics.
+/// Repairs the cluster if the test panics.
 #[derive(Debug)]
 struct Mend<'a>(&'a TestCluster);
 

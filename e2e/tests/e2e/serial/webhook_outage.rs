@@ -1,5 +1,5 @@
-//! The operator is killed, all of its replicas, while labelled pods start: each ends with a sidecar or is visibly
-//! refused, and none ever runs without.
+//! All operator replicas are killed while labeled pods start. Each pod either gets a sidecar or is visibly
+//! rejected, and none runs without one.
 
 use std::time::Duration;
 
@@ -18,9 +18,9 @@ const ENGINE: &str = "ledger";
 const LIMIT: Duration = Duration::from_secs(60);
 const BEFORE: usize = 5;
 const PODS: usize = 30;
-/// The first of the new pods is looked for so often.
+/// Poll interval for the first new pod.
 const LOOK: Duration = Duration::from_millis(5);
-/// The kill and the pods race; so often at most, until a pod was refused.
+/// Maximum attempts to get a pod rejected, because the kill races with pod creation.
 const ATTEMPTS: usize = 5;
 
 #[test]
@@ -51,7 +51,7 @@ fn start_while_the_operator_dies(namespace: &Namespace, name: &str) -> Result<()
     let selector = format!("app={name}");
     wait_injected(namespace, &selector, BEFORE)?;
 
-    // Found before, as all pods are there within a second.
+    // Resolve the processes first, because all pods are created within a second.
     let operators = operator::processes(namespace.cluster())?;
     let replicas = format!("--replicas={PODS}");
     namespace.kubectl(&["scale", &format!("deployment/{name}"), &replicas])?;
@@ -63,7 +63,7 @@ fn start_while_the_operator_dies(namespace: &Namespace, name: &str) -> Result<()
     println!("the operator was killed when {there} of {PODS} pods were there");
     wait_injected(namespace, &selector, PODS)?;
     println!("{PODS} pods, each with a sidecar");
-    // That the pods of the outage are agents as any others: the first of them are enough.
+    // Pods created during the outage must become normal agents. Checking the first is enough.
     namespace.wait("more ready agents than before the outage", 2 * LIMIT, || {
         let ready = namespace.list_json("pods", &selector)?.iter().filter(|pod| is_serving(pod)).count();
         ensure!(ready > BEFORE, "{ready} are ready");
@@ -71,7 +71,7 @@ fn start_while_the_operator_dies(namespace: &Namespace, name: &str) -> Result<()
     })
 }
 
-/// Waits until so many pods are there. Each that is ever seen has a sidecar.
+/// Waits for `count` pods, and fails if any pod is ever seen without a sidecar.
 fn wait_injected(namespace: &Namespace, selector: &str, count: usize) -> Result<()> {
     let bare = namespace.wait(&format!("{count} pods"), 2 * LIMIT, || {
         let pods = namespace.list_json("pods", selector)?;
@@ -92,7 +92,7 @@ fn has_sidecar(pod: &Value) -> bool {
     containers.is_some_and(|all| all.iter().any(|container| container["name"] == CONTAINER))
 }
 
-/// All replicas, without a word: their processes first, so that none says goodbye.
+/// Deletes all replicas. Their processes are killed first to prevent a graceful shutdown.
 fn lose(cluster: &TestCluster, operators: &[ContainerProcess]) -> Result<()> {
     operators.iter().try_for_each(ContainerProcess::kill)?;
     let selector = format!("--selector=app.kubernetes.io/instance={}", install::RELEASE);
@@ -100,7 +100,7 @@ fn lose(cluster: &TestCluster, operators: &[ContainerProcess]) -> Result<()> {
     cluster.kubectl(&delete).map(drop).context("delete the operator's pods")
 }
 
-/// What the Deployment's ReplicaSet said of a pod that it could not create.
+/// The message of a `FailedCreate` Event from the Deployment's ReplicaSet, if any.
 fn refusal(namespace: &Namespace, deployment: &str) -> Result<Option<String>> {
     let events = namespace.list_json("events", "")?;
     let of_deployment = |event: &&Value| {

@@ -1,4 +1,4 @@
-//! Where somebody takes away what the API server trusts the webhook by, it is back at once: until then no pod is admitted.
+//! The operator promptly restores a removed webhook `caBundle`, without which no labeled pod is admitted.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! Applications that know nothing of Decree, as the fault runs use them: how to change one, and what it then holds.
+//! The unmodified applications under test, and how to write and read their state.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -14,17 +14,18 @@ use serde_json::{Value, json};
 pub(crate) const AGENTS: usize = 3;
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// What runs in the pods.
+/// The application that runs in the pods.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Application {
     CounterInMemory,
-    /// Its files, in an emptyDir, outlive the container.
+    /// Keeps its files in an emptyDir, which outlives the container.
     CounterOnDisk,
     Opa,
 }
 
 impl Application {
-    /// Puts engine and agents there, and waits until they serve; gives a client of the engine's Service.
+    /// Creates the engine and its agents, waits until they serve, and returns a client for the engine's
+    /// Service.
     pub(crate) fn start(self, namespace: &Namespace, engine: &str) -> Result<Client> {
         let cluster = namespace.cluster();
         let (declared, pods) = match self {
@@ -58,12 +59,12 @@ impl Application {
         if self == Self::Opa { "opa" } else { "counter" }
     }
 
-    /// Whether it tells that an increment waits for its answer.
+    /// Whether the application reports increments whose response it is delaying.
     pub(crate) fn holds(self) -> bool {
         self != Self::Opa
     }
 
-    /// A change that leaves this token; the answer is held for a while, where the application can.
+    /// A request that appends `token`. The counter delays its response by `hold`.
     pub(crate) fn change(self, token: &str, hold: Duration) -> Request {
         let id = Some(token.to_owned());
         if self == Self::Opa {
@@ -78,7 +79,7 @@ impl Application {
         Request { method: "POST", path, id, body: token.to_owned(), ..Request::default() }
     }
 
-    /// The token that a command of the log leaves.
+    /// The token that a logged command appends.
     pub(crate) fn token(self, command: &Folded) -> Option<String> {
         if self != Self::Opa {
             return Some(command.body.clone());
@@ -87,13 +88,13 @@ impl Application {
         Some(patch[0]["value"].as_str()?.to_owned())
     }
 
-    /// How many increments wait for their answer.
+    /// The number of increments whose response is being delayed.
     pub(crate) fn holding(self, address: &str) -> Result<u64> {
         let health = self.own_port(address).get_json("/health")?;
         health["holding"].as_u64().with_context(|| format!("find what is held in {health}"))
     }
 
-    /// All tokens, in their order, as the application itself has them.
+    /// Reads all tokens in order, directly from the application.
     pub(crate) fn tokens(self, agent: &Agent) -> Result<Vec<String>> {
         let own = self.own_port(&agent.address);
         let tokens = match self {

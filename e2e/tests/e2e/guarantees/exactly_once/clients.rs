@@ -1,4 +1,5 @@
-//! Sixteen clients that post one token after the other, each again until it is answered, at the pace of the faults.
+//! Sixteen clients that post tokens and retry each until it gets a response. The fault injector sets their
+//! pace.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::{Scope, ScopedJoinHandle};
@@ -13,14 +14,14 @@ use decree_e2e::util::wait;
 use super::application::Application;
 
 const CLIENTS: usize = 16;
-/// A client repeats a request for so long before it gives it up.
+/// How long a client retries a request.
 const PATIENCE: Duration = Duration::from_secs(300);
-/// One answer in so many is held for so long, so that a kill meets a delivery.
+/// One in `HELD` responses is delayed by `HOLD`, so that kills can interrupt a delivery.
 const HELD: u64 = 10;
 const HOLD: Duration = Duration::from_millis(250);
 const PACE: Duration = Duration::from_millis(20);
 
-/// What all clients post together, as far as it is released.
+/// The workload shared by all clients. They only post tokens that have been released.
 #[derive(Debug)]
 pub(crate) struct Load<'a> {
     application: Application,
@@ -33,14 +34,14 @@ pub(crate) struct Load<'a> {
     over: AtomicBool,
 }
 
-/// What a client heard of one token.
+/// The result of posting one token.
 #[derive(Debug)]
 pub(crate) struct Posted {
     pub(crate) token: String,
     pub(crate) fate: ClientResult,
     pub(crate) attempts: usize,
     pub(crate) took: Duration,
-    /// The last answer, or why there is none.
+    /// The last response or error.
     pub(crate) last: String,
 }
 
@@ -60,7 +61,7 @@ impl<'a> Load<'a> {
         }
     }
 
-    /// Starts all clients; each ends when everything is posted, or at [`Load::stop`].
+    /// Starts the clients. They exit when all tokens are posted, or on [`Load::stop`].
     pub(crate) fn start<'scope>(
         &'scope self,
         scope: &'scope Scope<'scope, '_>,
@@ -68,17 +69,17 @@ impl<'a> Load<'a> {
         (0..CLIENTS).map(|_| scope.spawn(|| self.post_all())).collect()
     }
 
-    /// Lets clients post up to so many in all.
+    /// Lets the clients post up to `count` tokens in total.
     pub(crate) fn release(&self, count: usize) {
         self.released.store(count.min(self.total), Ordering::SeqCst);
     }
 
-    /// Whoever waits for a release ends.
+    /// Stops clients that are waiting for a release.
     pub(crate) fn stop(&self) {
         self.over.store(true, Ordering::SeqCst);
     }
 
-    /// Waits until so many are acknowledged.
+    /// Waits until `count` posts are acknowledged.
     pub(crate) fn wait_acknowledged(&self, count: usize) -> Result<()> {
         wait::until(format!("{count} acknowledged posts"), PATIENCE, || {
             let now = self.acknowledged.load(Ordering::SeqCst);

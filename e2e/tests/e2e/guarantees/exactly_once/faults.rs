@@ -1,4 +1,4 @@
-//! Random faults by seed: application containers and sidecars that are killed, pods that are deleted.
+//! Seeded random faults: killed application containers, killed sidecars and deleted pods.
 
 use std::fmt;
 use std::time::{Duration, Instant};
@@ -17,12 +17,12 @@ use super::application::Application;
 use super::clients::Load;
 
 const LIMIT: Duration = Duration::from_secs(300);
-/// A kill that is to meet a delivery waits so long for one.
+/// How long to wait for an in-flight delivery before a kill that should interrupt one.
 const AIM: Duration = Duration::from_secs(3);
-/// The most that passes between two faults beside what the clients' progress takes.
+/// Maximum random delay between faults, in addition to waiting for the clients.
 const GAP_MS: u64 = 2000;
 
-/// How many of each.
+/// The number of faults of each kind.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Form {
     pub(crate) containers: usize,
@@ -37,16 +37,16 @@ enum Kind {
     Pod,
 }
 
-/// What was done, and to whom.
+/// An injected fault and its target.
 #[derive(Debug, Clone)]
 pub(crate) struct Fault {
     kind: Kind,
     pub(crate) pod: String,
-    /// It hit while an answer was held; or the pod had no grace.
+    /// The kill interrupted a delivery, or the pod was deleted without a grace period.
     hard: bool,
 }
 
-/// Makes faults one by one.
+/// Injects faults one at a time.
 #[derive(Debug)]
 pub(crate) struct Injector<'a> {
     pub(crate) namespace: &'a Namespace,
@@ -60,7 +60,7 @@ impl Form {
         self.containers + self.sidecars + self.pods
     }
 
-    /// All faults in an order that the dice give.
+    /// All faults in random order.
     fn shuffled(self, dice: &mut SeededRng) -> Vec<Kind> {
         let of = |kind, count| std::iter::repeat_n(kind, count);
         let mut left: Vec<Kind> = of(Kind::Container, self.containers)
@@ -77,7 +77,7 @@ impl Form {
 }
 
 impl Fault {
-    /// Whether the pod itself was taken away.
+    /// Whether the fault deleted the pod.
     pub(crate) fn is_of_pod(&self) -> bool {
         self.kind == Kind::Pod
     }
@@ -98,7 +98,8 @@ impl fmt::Display for Fault {
 }
 
 impl Injector<'_> {
-    /// Makes all faults of a form, spread over the load: each once a random part of its share is acknowledged.
+    /// Spreads the faults over the workload. Each is injected once a random part of its share of posts is
+    /// acknowledged.
     pub(crate) fn run(&mut self, form: Form, load: &Load<'_>, total: usize) -> Result<Vec<Fault>> {
         let (kinds, mut faults) = (form.shuffled(&mut self.dice), Vec::new());
         let share = total / (kinds.len() + 1);
@@ -129,7 +130,7 @@ impl Injector<'_> {
             return Ok(Fault { kind, pod, hard });
         }
         let container = if kind == Kind::Sidecar { CONTAINER } else { self.application.container() };
-        // A process may end on its own before it is killed: that is another fault's doing, and another is chosen.
+        // An earlier fault may terminate the process first. In that case, pick another.
         wait::until("a process to kill", LIMIT, || {
             let (agent, process) = self.victim(container)?;
             let hard = hard && self.application.holds() && self.wait_for_delivery(&agent);
@@ -138,7 +139,8 @@ impl Injector<'_> {
         })
     }
 
-    /// An agent whose container of this name runs, and its process: a signal to that meets a delivery that was seen.
+    /// Picks an agent in which this container is running. The process is resolved up front, so that the
+    /// signal arrives while an observed delivery is still in flight.
     fn victim(&mut self, container: &str) -> Result<(Agent, ContainerProcess)> {
         wait::until(format!("an agent whose {container} runs"), LIMIT, || {
             let pods = self.pods()?;
@@ -160,7 +162,7 @@ impl Injector<'_> {
         pods.get(usize::try_from(self.dice.throw(pods.len() as u64)).ok()?)
     }
 
-    /// Whether one was seen.
+    /// Returns whether an in-flight delivery was observed.
     fn wait_for_delivery(&self, agent: &Agent) -> bool {
         let start = Instant::now();
         while start.elapsed() < AIM {

@@ -1,4 +1,5 @@
-//! Watches all agents while faults fall on them: which deliveries were in doubt, and what became of each.
+//! Polls all agents during fault injection to record which deliveries were in doubt and how each was
+//! resolved.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -17,17 +18,17 @@ use super::faults::Fault;
 const LIST: Duration = Duration::from_secs(1);
 const LOOK: Duration = Duration::from_millis(100);
 
-/// What a sidecar said at a moment, as far as it differs from what it said before.
+/// A sample of a sidecar's status. Only changes are recorded.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Said {
-    /// Since the pod's beginning.
+    /// Counted since the pod started.
     doubts: u64,
     rebuilds: u64,
     calls_for: Option<String>,
     ready: bool,
 }
 
-/// A delivery in doubt, and what became of it.
+/// A delivery in doubt and its resolution.
 #[derive(Debug)]
 pub(crate) struct Doubt {
     pub(crate) pod: String,
@@ -37,18 +38,18 @@ pub(crate) struct Doubt {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Resolution {
-    /// The application had died: its next life was built from the log.
+    /// The application had exited, and its next instance was rebuilt from the log.
     Rebuilt,
-    /// The liveness probe had its container restarted first.
+    /// The liveness probe restarted the container before the rebuild.
     RestartedAndRebuilt,
     Evicted,
-    /// By the test, before anything else came of it.
+    /// The test deleted the pod before any other resolution.
     PodDeleted,
     PodGone,
     Open,
 }
 
-/// The agents' history, by pod.
+/// The agents' status history, by pod.
 #[derive(Debug)]
 pub(crate) struct Watch<'a> {
     namespace: &'a Namespace,
@@ -70,7 +71,7 @@ impl<'a> Watch<'a> {
         self.over.store(true, Ordering::SeqCst);
     }
 
-    /// Looks at all pods of the engine, whichever they are, until [`Watch::stop`].
+    /// Polls all of the engine's pods, including new ones, until [`Watch::stop`].
     pub(crate) fn run(&self) {
         let mut known: BTreeSet<String> = BTreeSet::new();
         std::thread::scope(|scope| {
@@ -106,7 +107,7 @@ impl<'a> Watch<'a> {
     fn follow(&self, agent: &Agent) {
         let is_gone = || self.gone.lock().unwrap_or_else(PoisonError::into_inner).contains_key(&agent.pod);
         while !self.over.load(Ordering::SeqCst) && !is_gone() {
-            // Before it has opened its journal it can't tell.
+            // The sidecar has no replica status until it has opened its journal.
             if let Some(status) = agent.status().ok().filter(|status| status["replica"].is_object()) {
                 let said = Said::of(&status);
                 let mut all = self.said.lock().unwrap_or_else(PoisonError::into_inner);
@@ -119,7 +120,7 @@ impl<'a> Watch<'a> {
         }
     }
 
-    /// Fails if two agents ever disagreed.
+    /// Fails if the engine ever reported divergence.
     pub(crate) fn ensure_never_diverged(&self) -> Result<()> {
         match &*self.diverged.lock().unwrap_or_else(PoisonError::into_inner) {
             Some(status) => bail!("agents diverged: {status}"),
@@ -127,7 +128,7 @@ impl<'a> Watch<'a> {
         }
     }
 
-    /// Every delivery that was in doubt, and how that ended.
+    /// Every delivery that was in doubt, with its resolution.
     pub(crate) fn doubts(&self, faults: &[Fault]) -> Result<Vec<Doubt>> {
         let said = self.said.lock().unwrap_or_else(PoisonError::into_inner);
         let gone = self.gone.lock().unwrap_or_else(PoisonError::into_inner);
@@ -150,8 +151,8 @@ impl<'a> Watch<'a> {
     }
 }
 
-/// What followed from a doubt that the first of these tells of, and when. Before it there were so many rebuilds: the next one may
-/// be told of together with the doubt.
+/// Determines how and when the doubt in the first sample of `later` was resolved. `rebuilds` is the count
+/// before that sample, because one sample can contain both the doubt and the rebuild.
 fn resolved(
     later: &[(Instant, Said)],
     rebuilds: u64,

@@ -1,4 +1,4 @@
-//! One who calls at the port of a group's members with the certificate of a pod, and does not care who answers.
+//! A TLS client that connects to the peer port with a pod's certificate and does not verify the server.
 
 use std::fs;
 use std::io::{ErrorKind, Read};
@@ -17,20 +17,20 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::{ClientConfig, ClientConnection, DigitallySignedStruct, Error, SignatureScheme, StreamOwned};
 use serde_json::Value;
 
-/// Who is let in hears something within this, and who is not is told so.
+/// Time allowed for a member to accept or reject the connection.
 const LIMIT: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
 pub(super) struct Caller {
-    /// Whose certificate it is.
+    /// The pod that the certificate was issued to.
     pub(super) pod: String,
-    /// When it was issued, by that pod's clock, in seconds of Unix time.
+    /// Issue time in Unix seconds, by that pod's clock.
     pub(super) issued_at: u64,
     config: Arc<ClientConfig>,
 }
 
 impl Caller {
-    /// Has what was issued to a pod's sidecar, and its key: nobody else in the cluster sees the volume on which that is kept.
+    /// Reads a sidecar's certificate and key through `/proc`, because no other container mounts that volume.
     pub(super) fn with_key_of(namespace: &Namespace, agent: &Agent) -> Result<Self> {
         let pod = agent.pod.clone();
         let sidecar = namespace.cluster().container_process(&namespace.get_json("pod", &pod)?, CONTAINER)?;
@@ -41,7 +41,7 @@ impl Caller {
         Ok(Self { pod, issued_at, config: Arc::new(config(&kept["material"])?) })
     }
 
-    /// Whether this member lets it in: then it begins to speak HTTP/2 by itself.
+    /// Whether the member accepts the connection, in which case it sends the first HTTP/2 frame.
     pub(super) fn is_let_in(&self, member: &Agent) -> Result<bool> {
         let stream = TcpStream::connect((member.address.as_str(), port::PEERS)).context("call a member")?;
         stream.set_read_timeout(Some(LIMIT))?;
@@ -68,7 +68,7 @@ fn config(material: &Value) -> Result<ClientConfig> {
     Ok(config)
 }
 
-/// May answer.
+/// Accepts any server certificate.
 #[derive(Debug)]
 struct Anyone;
 

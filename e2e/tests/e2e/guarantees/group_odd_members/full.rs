@@ -1,5 +1,5 @@
-//! The only member of a group, whose disk fills up: that is said first, then proposals are refused, and taken again once there is
-//! room.
+//! When the disk of a single-member group fills up, the group first warns, then rejects proposals, and
+//! accepts them again once space is freed.
 
 use std::time::Duration;
 
@@ -12,18 +12,19 @@ use decree_wire::heartbeat::reason;
 use decree_wire::pod::CONTAINER;
 
 const LIMIT: Duration = Duration::from_secs(180);
-/// So much room there is before.
+/// Initial free space.
 const ROOM_KIB: u64 = 64 << 10;
-/// These parts of the disk are left then. A small one with a quarter left is nearly full, and an eighth is kept free.
+/// Divisors of the disk size that give the space left free. A small disk is nearly full at a quarter, and an
+/// eighth is reserved.
 const NEARLY_FULL: u64 = 5;
 const FULL: u64 = 16;
 
-/// Fills the disk of that engine's only agent, and frees it again.
+/// Fills the disk of the engine's only agent, then frees it.
 pub(super) fn refuses_until_there_is_room(namespace: &Namespace, engine: &str) -> Result<()> {
     namespace.wait_agents(engine, 1, LIMIT)?;
     let pod = namespace.agent_pods(engine)?.pop().context("find the only member")?;
     let disk = namespace.cluster().small_disk(&pod, CONTAINER, ROOM_KIB)?;
-    // Its sidecar was killed for that.
+    // Swapping the disk killed the sidecar.
     namespace.wait_restarted(&pod, CONTAINER, LIMIT)?;
     namespace.wait_agents(engine, 1, LIMIT)?;
     let member = Agent::of_pod(&pod)?;

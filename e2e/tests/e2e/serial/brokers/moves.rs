@@ -1,4 +1,5 @@
-//! Brokers that moved are found by agents and by the operator, whose clients are those of before; then they come home.
+//! Agents and the operator find moved brokers with their existing clients. The brokers then return to their
+//! original ports.
 
 use anyhow::Result;
 use decree_e2e::Namespace;
@@ -8,14 +9,14 @@ use decree_e2e::workload::posting::Tally;
 
 use super::{LIMIT, MORE, MOVED};
 
-/// An engine whose topic is made once they have moved.
+/// An engine whose topic is created after the move.
 const LATER: &str = "later";
 
-/// Restarts each broker in turn, first the one that stayed: then one that moved leads the log.
+/// Restarts each broker in turn. The unmoved one goes first, so that a moved one becomes the log's leader.
 pub(super) fn each_is_restarted(namespace: &Namespace, tally: &Tally) -> Result<()> {
     let cluster = namespace.cluster();
     cluster.stop_broker(BROKERS)?;
-    // Nothing is promised while it is away: of the brokers that the engine names it is the only one left.
+    // No progress is expected while it is down, because it is the only valid bootstrap server.
     cluster.start_broker(BROKERS)?;
     tally.wait_more(MORE / 2, LIMIT)?;
     namespace.apply(&manifests::replicated_recorder_engine(cluster, LATER).to_string())?;

@@ -1,4 +1,5 @@
-//! Kafka is away altogether: the agents say so to everybody in time, do not grow meanwhile, and go on by themselves.
+//! During a full Kafka outage, agents fail every request promptly and their memory stays bounded. They
+//! recover automatically.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,20 +19,20 @@ use super::{ANSWER_LIMIT, LIMIT, MORE, MOVED, probe};
 
 const SHORT: Duration = Duration::from_secs(20);
 const LONG: Duration = Duration::from_secs(3600);
-/// The memory is measured for the first time after so long, for what is kept once it was needed.
+/// Delay before the baseline memory sample, so that it includes one-time allocations.
 const SETTLED: Duration = Duration::from_secs(10);
-/// What an allocator may keep beside what is in use.
+/// Allowance for memory that the allocator retains.
 const SLACK_KIB: u64 = 4 << 10;
-/// For each agent, each with a command of its own.
+/// Clients per agent, each with its own command.
 const CLIENTS: usize = 32;
-/// Between an answer and the next attempt.
+/// Delay between a response and the next attempt.
 const PACE: Duration = Duration::from_millis(100);
 
 pub(super) fn length() -> Duration {
     if std::env::var_os("DECREE_LONG").is_some() { LONG } else { SHORT }
 }
 
-/// Returns the ids of what was asked for meanwhile; each of them is acknowledged in the end.
+/// Returns the IDs of the commands sent during the outage, all of which are acknowledged afterward.
 pub(super) fn all_are_lost(namespace: &Namespace, agents: &[Agent], tally: &Tally) -> Result<Vec<String>> {
     let cluster = namespace.cluster();
     for broker in 1..=BROKERS {
@@ -77,7 +78,7 @@ fn asked_by(client: usize) -> Request {
     Request { id: Some(format!("meanwhile-{client}")), ..probe(client) }
 }
 
-/// Asks again and again for the same; gives how often it heard what.
+/// Retries one command until `over`, and returns the number of responses by status.
 fn is_put_off_until(over: &AtomicBool, agent: &Agent, client: usize) -> Result<BTreeMap<u16, usize>> {
     let (service, command) = (Client::patient(agent.replicated_base(), ANSWER_LIMIT), asked_by(client));
     let mut heard = BTreeMap::new();
@@ -90,7 +91,7 @@ fn is_put_off_until(over: &AtomicBool, agent: &Agent, client: usize) -> Result<B
     Ok(heard)
 }
 
-/// Waits for as long as Kafka is away.
+/// Waits out the outage and checks that the sidecars' memory does not grow.
 fn stay_small(namespace: &Namespace, agents: &[Agent]) -> Result<()> {
     let process = |agent: &Agent| {
         namespace.cluster().container_process(&namespace.get_json("pod", &agent.pod)?, CONTAINER)

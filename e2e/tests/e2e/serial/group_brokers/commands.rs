@@ -1,4 +1,5 @@
-//! One command after the other over sidecars' local API, each under its id until one of the pods has answered it.
+//! Proposes commands sequentially through the sidecars' local API, retrying each with the same ID until a pod
+//! responds.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -9,7 +10,7 @@ use decree_e2e::util::wait;
 use decree_e2e::workload::kafka_pipeline::{OVER_HTTP, propose_at};
 
 const PAUSE: Duration = Duration::from_millis(100);
-/// Whatever was done to the group, each has its answer within this.
+/// Time allowed for each command, under any fault.
 const PATIENCE: Duration = Duration::from_secs(300);
 const LIMIT: Duration = Duration::from_secs(120);
 
@@ -26,7 +27,7 @@ impl<'a> Commands<'a> {
         Self { namespace, engine, acknowledged: AtomicUsize::new(0), over: AtomicBool::new(false) }
     }
 
-    /// Proposes until it is stopped; gives the numbers, all of which were acknowledged.
+    /// Proposes until stopped, and returns the command numbers. All were acknowledged.
     pub(crate) fn propose(&self) -> Result<Vec<u64>> {
         let (mut numbers, mut pods) = (Vec::new(), Vec::new());
         for number in OVER_HTTP.. {
@@ -39,7 +40,7 @@ impl<'a> Commands<'a> {
                 }
                 let asked = propose_at(self.namespace, pods.last().context("find a pod")?, number);
                 if asked.is_err() {
-                    // The next attempt is with another one, and after the last with those that are there then.
+                    // Try the next pod. After the last one, list the pods again.
                     pods.pop();
                 }
                 asked.map(Some)
@@ -55,7 +56,7 @@ impl<'a> Commands<'a> {
         self.over.store(true, Ordering::SeqCst);
     }
 
-    /// Waits until so many more are acknowledged.
+    /// Waits for `count` further acknowledgments.
     pub(crate) fn wait_more(&self, count: usize) -> Result<()> {
         let done = || self.acknowledged.load(Ordering::SeqCst);
         let goal = done() + count;

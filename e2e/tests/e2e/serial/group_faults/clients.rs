@@ -1,4 +1,5 @@
-//! Sixteen clients that write and read: a write is repeated under its id until it is answered, a read is asked once.
+//! Sixteen clients that write and read. Writes are retried with the same ID until they get a response. Reads
+//! are sent once.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::thread::{Scope, ScopedJoinHandle};
@@ -13,16 +14,16 @@ use decree_e2e::util::wait;
 use super::replicated::{Deed, Replicated};
 
 const CLIENTS: usize = 16;
-/// A client repeats a request for so long before it gives it up.
+/// How long a client retries a request.
 const PATIENCE: Duration = Duration::from_secs(300);
-/// Between an answer and the next deed, on average.
+/// Mean delay between a response and the next operation.
 const PACE_MS: u64 = 200;
-/// So many keys are written and read side by side, and others after so many deeds: histories of one key stay short, and
-/// still see several faults.
+/// `KEYS` keys are in use at a time, and each is retired after about `DEEDS_A_KEY` operations. This keeps
+/// each key's history short while it still spans several faults.
 const KEYS: u64 = 8;
 const DEEDS_A_KEY: u64 = 500;
 
-/// What all clients of one application do.
+/// The workload of one application.
 #[derive(Debug)]
 pub(crate) struct Load<'a> {
     pub(crate) which: Replicated,
@@ -34,17 +35,17 @@ pub(crate) struct Load<'a> {
     over: AtomicBool,
 }
 
-/// What a client heard of one deed.
+/// The result of one operation.
 #[derive(Debug)]
 pub(crate) struct Heard {
     pub(crate) deed: Deed,
-    /// From the first attempt to the answer, by the clock of all.
+    /// The time of the first attempt and of the response, on the clock shared by all clients.
     pub(crate) begun: Duration,
     pub(crate) ended: Duration,
     pub(crate) fate: ClientResult,
     pub(crate) number: Option<u64>,
     pub(crate) attempts: usize,
-    /// The last answer, or why there is none.
+    /// The last response or error.
     pub(crate) last: String,
 }
 
@@ -68,12 +69,12 @@ impl<'a> Load<'a> {
         (0..CLIENTS).map(|_| scope.spawn(|| self.act())).collect()
     }
 
-    /// Each client ends with the answer that it waits for.
+    /// Stops each client after its current operation.
     pub(crate) fn stop(&self) {
         self.over.store(true, Ordering::SeqCst);
     }
 
-    /// Waits until so many more deeds are done.
+    /// Waits for `count` further acknowledged operations.
     pub(crate) fn wait_more(&self, count: usize, limit: Duration) -> Result<()> {
         let done = || self.acknowledged.load(Ordering::SeqCst);
         let goal = done() + count;
@@ -82,7 +83,7 @@ impl<'a> Load<'a> {
         })
     }
 
-    /// Now, by the clock of all.
+    /// The current time on the clock shared by all clients.
     pub(crate) fn now(&self) -> Duration {
         self.origin.elapsed()
     }

@@ -1,4 +1,5 @@
-//! Random faults by seed, on everything that groups stand on: processes, pods, nodes, lines, disks and brokers.
+//! Seeded random faults in everything that a group depends on: processes, pods, nodes, network links, disks
+//! and brokers.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,29 +15,29 @@ use decree_e2e::util::wait;
 use decree_wire::pod::CONTAINER;
 use serde_json::Value;
 
-/// So many pods a group has.
+/// Pods per group.
 pub(crate) const AGENTS: usize = 3;
-/// Whatever was done to a group, it is whole again within this.
+/// Time allowed for a group to recover from any fault.
 pub(crate) const RECOVERY: Duration = Duration::from_secs(300);
 const LIMIT: Duration = Duration::from_secs(60);
-/// Something that is to stand still or be cut off does so for this at least, and for this at most.
+/// Minimum and maximum duration of a pause or partition.
 const SHORTEST_MS: u64 = 1000;
 const LONGEST_MS: u64 = 10_000;
-/// The most that passes between two faults.
+/// Maximum delay between faults.
 const GAP_MS: u64 = 4000;
-/// A disk that is to be full has so much room before.
+/// Free space on a disk before it is filled.
 const ROOM_KIB: u64 = 24 << 10;
 
-/// Whom faults happen to: a group, its engine and their Deployment, all of that name.
+/// A fault target: a group, engine and Deployment that share one name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Target {
     pub(crate) name: &'static str,
-    /// The application's.
+    /// The application's container.
     pub(crate) container: &'static str,
 }
 
 impl Target {
-    /// Waits until all is well with its group.
+    /// Waits until the group is healthy.
     pub(crate) fn recovered(self, namespace: &Namespace) -> Result<()> {
         namespace.wait_group(self.name, AGENTS, AGENTS, RECOVERY)
     }
@@ -59,7 +60,7 @@ enum Kind {
     BrokerRestarted,
 }
 
-/// Each comes once before any comes again.
+/// Every kind is injected once before any repeats.
 const KINDS: [Kind; 11] = [
     Kind::Sidecar,
     Kind::Leader,
@@ -73,14 +74,15 @@ const KINDS: [Kind; 11] = [
     Kind::DiskFull,
     Kind::Rollout,
 ];
-/// Beside them, where Kafka feeds and mirrors a group.
+/// Additional kinds for a group with Kafka ingest and publishing.
 const OF_BROKERS: [Kind; 2] = [Kind::BrokerKilled, Kind::BrokerRestarted];
-/// They come first there, with those of brokers: they may hit who feeds and publishes, and in a short run all may be fed before the
-/// others have come.
+/// Kinds that can hit the member that ingests and publishes. They run first, along with the broker faults,
+/// because a short run may finish ingesting before every kind has occurred.
 const OF_MIRRORS: [Kind; 4] = [Kind::Leader, Kind::LeaderStopped, Kind::DiskFull, Kind::NodeUnplugged];
 
 impl Kind {
-    /// Whether a member's disk goes with it. A second one may not, before the first is replaced: nobody could survive that.
+    /// Whether the fault destroys a member's disk. No group survives losing a second disk before the first is
+    /// replaced.
     fn takes_disks(self) -> bool {
         matches!(self, Self::Pod | Self::PodWithoutGrace | Self::Rollout)
     }
@@ -106,7 +108,7 @@ impl fmt::Display for Kind {
     }
 }
 
-/// Makes faults one by one.
+/// Injects faults one at a time.
 #[derive(Debug)]
 pub(crate) struct Injector<'a> {
     namespace: &'a Namespace,
@@ -122,14 +124,14 @@ impl<'a> Injector<'a> {
         Self { namespace, all, dice, kinds: KINDS.to_vec(), left: Vec::new(), done: BTreeMap::new() }
     }
 
-    /// Brokers suffer too, and first.
+    /// Adds broker faults and schedules them first.
     pub(crate) fn with_brokers(mut self) -> Self {
         self.kinds.extend(OF_BROKERS);
         self.left.extend(OF_BROKERS.iter().chain(&OF_MIRRORS));
         self
     }
 
-    /// So many kinds there are: after as many faults, each has come.
+    /// The number of kinds. After this many faults, each has occurred.
     pub(crate) fn kinds(&self) -> usize {
         self.kinds.len()
     }
@@ -138,14 +140,14 @@ impl<'a> Injector<'a> {
         self.done.values().sum()
     }
 
-    /// How many of each kind there were.
+    /// The number of injected faults by kind.
     pub(crate) fn summary(&self) -> String {
         let each: Vec<String> = self.done.iter().map(|(kind, times)| format!("{times} x {kind}")).collect();
         format!("{} faults: {}", self.faults(), each.join(", "))
     }
 
-    /// Makes faults for as long as it goes on after so many. `answers` waits until a target has answered again, which it has to
-    /// between the end of a fault and what takes a disk away.
+    /// Injects faults while `goes_on` returns true for the count so far. `answers` waits until a target
+    /// responds again, which is required before a fault that destroys a disk.
     pub(crate) fn run(
         &mut self,
         goes_on: impl Fn(usize) -> bool,
@@ -168,7 +170,7 @@ impl<'a> Injector<'a> {
         Ok(())
     }
 
-    /// One of those that came least often.
+    /// Picks one of the least frequent kinds so far.
     fn kind(&mut self) -> Kind {
         if self.left.is_empty() {
             let times = |kind: &Kind| self.done.get(kind).copied().unwrap_or_default();
@@ -183,7 +185,7 @@ impl<'a> Injector<'a> {
         of.get(usize::try_from(self.dice.throw(of.len() as u64)).ok()?).copied()
     }
 
-    /// To whom it happened, and what there is to say of it.
+    /// Injects one fault and returns a description of it.
     fn inject(&mut self, kind: Kind, which: Target) -> Result<String> {
         match kind {
             Kind::Sidecar => self.kill(which, CONTAINER),
@@ -202,7 +204,7 @@ impl<'a> Injector<'a> {
         }
     }
 
-    /// A process may end on its own before it is killed: that is another fault's doing, and another is chosen.
+    /// Kills a container. If an earlier fault terminates the process first, picks another.
     fn kill(&mut self, which: Target, container: &str) -> Result<String> {
         wait::until("a process to kill", LIMIT, || {
             let pod = self.pod(which)?;
@@ -221,7 +223,7 @@ impl<'a> Injector<'a> {
         Ok(pod)
     }
 
-    /// The leader's node, or any; its link, or what passes over it.
+    /// Partitions the leader's node or a random one, by taking its link down or dropping its traffic.
     fn cut(&mut self, kind: Kind, which: Target) -> Result<String> {
         let cluster = self.namespace.cluster();
         let pod = if self.dice.throw(2) == 0 {
@@ -265,7 +267,7 @@ impl<'a> Injector<'a> {
             let disk = self.namespace.cluster().small_disk(&pod, CONTAINER, ROOM_KIB)?;
             Ok(Some((Agent::of_pod(&pod)?.pod, disk)))
         })?;
-        // On its new disk it starts anew, and is to work there when that becomes full.
+        // Let the sidecar restart on the new disk, so that it is running when the disk fills up.
         std::thread::sleep(Duration::from_secs(3));
         let taken = disk.fill()?;
         std::thread::sleep(time);

@@ -1,4 +1,4 @@
-//! What must hold when the faults are over.
+//! The invariants to check after fault injection.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,7 +17,8 @@ use super::replicated::{Deed, Replicated};
 
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// Fails unless every acknowledged command is in every replica once, in one order, and all answers are linearizable.
+/// Fails unless every replica has each acknowledged command once and in the same order, and all responses are
+/// linearizable.
 pub(crate) fn judge(namespace: &Namespace, load: &Load<'_>, heard: Vec<Heard>) -> Result<()> {
     let name = load.which.name();
     load.which.target().recovered(namespace)?;
@@ -73,7 +74,7 @@ fn every_write_was_answered(heard: &[Heard]) -> Result<()> {
     Ok(())
 }
 
-/// What all agents have alike.
+/// Checks that all agents have the same state, and returns it.
 fn agree(which: Replicated, agents: &[Agent]) -> Result<(Vec<String>, BTreeMap<String, u64>)> {
     let of = |agent: &Agent| Ok((which.tokens(agent)?, which.kept(agent)?));
     let mut all = agents.iter().map(of).collect::<Result<Vec<_>>>()?;
@@ -100,7 +101,7 @@ fn once(heard: &[Heard], tokens: &[String]) -> Result<()> {
     Ok(())
 }
 
-/// By key; what is kept in the end, or that nothing is, is one more read of each.
+/// Builds the register history by key. Each key's final value, or its absence, counts as one more read.
 fn registers(
     heard: Vec<Heard>,
     mut kept: BTreeMap<String, u64>,
@@ -127,7 +128,8 @@ fn registers(
     calls
 }
 
-/// All of one object. Where a token stands in the end says which count its increment came to, also where nobody heard that.
+/// Builds the counter's history. A token's final index gives the result of its increment, even if the
+/// response was lost.
 fn counts_of(
     heard: Vec<Heard>,
     tokens: &[String],

@@ -1,4 +1,4 @@
-//! The two applications: how each is changed and read, and what it then holds.
+//! The two applications under test, and how to write and read their state.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,18 +13,18 @@ use serde_json::{Value, json};
 
 use super::injector::{AGENTS, Target};
 
-/// For one attempt: who was cut off is not waited for long.
+/// Timeout per attempt, so that clients do not wait long for a partitioned pod.
 const ATTEMPT: Duration = Duration::from_secs(5);
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// What runs in the pods; the engine, its group and the Deployment have its name.
+/// The application that runs in the pods. Its engine, group and Deployment share one name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Replicated {
     Opa,
     Counter,
 }
 
-/// What a client does.
+/// A client operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Deed {
     Put { key: String, value: u64 },
@@ -34,7 +34,8 @@ pub(crate) enum Deed {
 }
 
 impl Replicated {
-    /// Puts groups, engines and agents there, and waits until all of them are whole; gives a client of each Service.
+    /// Creates the groups, engines and agents, waits until they are healthy, and returns a client for each
+    /// Service.
     pub(crate) fn start_all(all: &[Self], namespace: &Namespace) -> Result<Vec<Client>> {
         all.iter().try_for_each(|each| each.declare(namespace))?;
         let start = |each: &Self| {
@@ -67,7 +68,7 @@ impl Replicated {
             Self::Counter => (manifests::counter_engine(cluster, name), manifests::counters(name, AGENTS)),
         };
         let mut engine = manifests::grouped(engine);
-        // A disk that is filled on purpose is one in memory, and counted as the sidecar's.
+        // The disk-full fault uses a memory-backed disk, which counts toward the sidecar's limit.
         engine["spec"]["sidecar"] = json!({"resources": {"limits": {"memory": "512Mi"}}});
         for manifest in [manifests::group(name, AGENTS), engine, pods] {
             namespace.apply(&manifest.to_string())?;
@@ -89,7 +90,7 @@ impl Replicated {
         }
     }
 
-    /// Reads come behind a barrier.
+    /// Builds the request for an operation. Reads use a barrier.
     pub(crate) fn request(self, deed: &Deed, id: &str) -> Request {
         let get = |path: String| {
             let headers = vec![("decree-read", "barrier".to_owned())];
@@ -115,7 +116,7 @@ impl Replicated {
         }
     }
 
-    /// The number in an answer, where there is one: what was read, or the count after an increment.
+    /// The number in a response, if any: the value read, or the count after an increment.
     pub(crate) fn number(self, reply: &Reply) -> Result<Option<u64>> {
         if reply.body.is_empty() {
             return Ok(None);
@@ -126,7 +127,7 @@ impl Replicated {
         Ok(body[field].as_u64())
     }
 
-    /// All tokens, in their order, as the application itself has them.
+    /// Reads all tokens in order, directly from the application.
     pub(crate) fn tokens(self, agent: &Agent) -> Result<Vec<String>> {
         let own = self.own_door(agent);
         let tokens = match self {
@@ -136,7 +137,7 @@ impl Replicated {
         serde_json::from_value(tokens).with_context(|| format!("read the tokens of {}", agent.pod))
     }
 
-    /// All that was put, by its key, as the application itself has it.
+    /// Reads all stored values by key, directly from the application.
     pub(crate) fn kept(self, agent: &Agent) -> Result<BTreeMap<String, u64>> {
         if self == Self::Counter {
             return Ok(BTreeMap::new());

@@ -1,4 +1,4 @@
-//! Another authority comes to sign members' certificates while those of before go on with theirs.
+//! Rotates the peer CA while existing members keep their certificates.
 
 use std::time::{Duration, Instant, SystemTime};
 
@@ -9,26 +9,27 @@ use decree_e2e::util::wait;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair, KeyUsagePurpose};
 use serde_json::json;
 
-/// The operator waits for a day and two hours after it announced one: by then all certificates from before have ended.
+/// The operator activates a CA 26 hours after announcing it, when all earlier certificates have expired.
 const LONG_AGO: Duration = Duration::from_secs(30 * 60 * 60);
-/// It looks once a minute, and when the Secret changes.
+/// The operator checks once a minute and whenever the Secret changes.
 const LIMIT: Duration = Duration::from_secs(120);
 
-/// An authority that is to sign next.
+/// The next CA.
 #[derive(Debug)]
 pub(super) struct Next(KeyPair);
 
 impl Next {
-    /// Announces it where the operator does so itself: who gets a certificate from now on trusts it, too.
+    /// Announces a new CA in the Secret, as the operator would. Pods that get a certificate from now on also
+    /// trust it.
     pub(super) fn announce(cluster: &TestCluster) -> Result<Self> {
-        // Where there is none yet, the first one would take its place.
+        // Wait for the initial CA, whose creation would overwrite this one.
         wait::until("the first authority", LIMIT, || authority(cluster, "peers").map(Some))?;
         let next = Self(KeyPair::generate()?);
         next.write(cluster, SystemTime::now())?;
         Ok(next)
     }
 
-    /// Dates the announcement back, and waits until the operator has this authority sign.
+    /// Backdates the announcement and waits until the operator activates this CA.
     pub(super) fn take_over(&self, cluster: &TestCluster) -> Result<()> {
         let (begun, next) = (Instant::now(), self.write(cluster, SystemTime::now() - LONG_AGO)?);
         wait::until("the next authority to sign", LIMIT, || {
@@ -40,7 +41,8 @@ impl Next {
         Ok(())
     }
 
-    /// Gives its certificate. It has the name of all others: who checks one has to go by the key.
+    /// Writes the CA to the Secret and returns its certificate. All peer CAs share one subject, so verifiers
+    /// must tell them apart by key.
     fn write(&self, cluster: &TestCluster, announced: SystemTime) -> Result<String> {
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, "decree-peers-ca");

@@ -1,4 +1,4 @@
-//! Looks at a group's membership all the while, as its leaders themselves say it is.
+//! Continuously checks a group's membership as its leader reports it.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,7 +13,7 @@ use serde_json::Value;
 
 const LOOK: Duration = Duration::from_millis(250);
 
-/// What was seen of one group.
+/// Observations of one group.
 #[derive(Debug)]
 pub(crate) struct Watch<'a> {
     namespace: &'a Namespace,
@@ -24,19 +24,19 @@ pub(crate) struct Watch<'a> {
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Seen {
-    /// At which a leader could say what the others hold.
+    /// The number of polls in which the leader knew its followers' progress.
     looks: usize,
     most_voters: usize,
     leaders: usize,
     last_leader: u64,
     term: u64,
-    /// Up to where the log was certain when that term's leader was first seen.
+    /// The commit position when this term's leader was first observed.
     elected_at: u64,
-    /// The same at the look before.
+    /// The commit position at the previous poll.
     certain: u64,
-    /// Whether too few held that at the last look.
+    /// Whether fewer than a quorum held that position at the last poll.
     too_few: bool,
-    /// Whose each id is or was.
+    /// The pod of every member ID seen so far.
     pods: BTreeMap<u64, String>,
     wrong: Vec<String>,
 }
@@ -57,7 +57,7 @@ impl<'a> Watch<'a> {
         Self { namespace, engine, voters, seen: Mutex::default() }
     }
 
-    /// Looks while something happens.
+    /// Polls while `happens` runs.
     pub(crate) fn during<T>(&self, happens: impl FnOnce() -> T) -> T {
         let over = AtomicBool::new(false);
         std::thread::scope(|scope| {
@@ -72,7 +72,7 @@ impl<'a> Watch<'a> {
         })
     }
 
-    /// Fails if anything was wrong at any time.
+    /// Returns the observations, or fails if an invariant was ever violated.
     pub(crate) fn seen(&self) -> Result<Seen> {
         let seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner).clone();
         ensure!(seen.wrong.is_empty(), "{}", seen.wrong.join("\n"));
@@ -83,7 +83,8 @@ impl<'a> Watch<'a> {
     fn look(&self) {
         let group = self.namespace.leading_pod(self.engine).and_then(|pod| Agent::of_pod(&pod)?.status());
         let Ok(group) = group.map(|mut status| status["group"].take()) else { return };
-        // Asked again, it may lead no more: then it does not know how far the others are.
+        // The pod may have lost leadership since the first request, and then does not know the followers'
+        // progress.
         if group["leader"] != group["member"] {
             return;
         }
@@ -115,21 +116,23 @@ fn judge(seen: &mut Seen, group: &Value, most: usize) -> Result<()> {
     ensure_held(seen, group, (hold, voters))
 }
 
-/// Fails unless most voters hold what was certain at the look before. What came since may be on its way: in the middle of a change
-/// only those are called voters who vote before and after it, and one that is to go may have made it certain.
+/// Fails unless a majority of voters hold what was committed at the previous poll. Newer entries may still be
+/// in flight: during a membership change only voters of both configurations are reported, and a departing
+/// voter may have helped commit them.
 fn ensure_held(seen: &mut Seen, group: &Value, (hold, voters): (usize, usize)) -> Result<()> {
     let committed = group["committed"].as_u64().context("find what is committed")?;
     let term = group["term"].as_u64().context("find the term")?;
     if seen.term != term {
         (seen.term, seen.elected_at, seen.too_few) = (term, committed, false);
     }
-    // Who was just elected has yet to find out what the others hold: it knows once it has made something certain itself.
+    // A new leader only knows its followers' progress once it has committed an entry itself.
     if committed == seen.elected_at {
         return Ok(());
     }
     seen.looks += 1;
     let too_few = hold <= voters / 2;
-    // Once, it may be such a change and a voter that is slow: by the next look the change is made.
+    // Tolerate one miss, which a membership change and a slow voter can cause. The change completes by the
+    // next poll.
     let again = std::mem::replace(&mut seen.too_few, too_few);
     ensure!(!(too_few && again), "{hold} of {voters} voters hold the log up to {}", seen.certain);
     if !too_few {
@@ -138,7 +141,7 @@ fn ensure_held(seen: &mut Seen, group: &Value, (hold, voters): (usize, usize)) -
     Ok(())
 }
 
-/// Ends the looking also where what happens panics.
+/// Stops the polling, even on a panic.
 struct Over<'a>(&'a AtomicBool);
 
 impl Drop for Over<'_> {
