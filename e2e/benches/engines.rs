@@ -1,8 +1,9 @@
-//! What the operator costs: to one engine while another's Kafka is away, to a pod that is created, and at rest with many
+//! Operator benchmark: isolation between engines, admission latency, and resource usage with many idle
 //! engines.
 //!
-//! `cargo bench -p decree-e2e --bench engines` brings up a bed of its own, installs the operator as users get it and prints
-//! three tables. `-- --engines 100` takes fewer engines, `--bed NAME` another bed, which is left up.
+//! `cargo bench -p decree-e2e --bench engines` starts its own test cluster, installs a release build of the
+//! operator, and prints three tables. Pass `-- --engines 100` for fewer engines, or `--bed NAME` to use
+//! another test cluster and leave it running.
 
 #[path = "engines/admission.rs"]
 mod admission;
@@ -18,25 +19,25 @@ use clap::Parser;
 use decree_e2e::parts::progress::Progress;
 use decree_e2e::{TestCluster, install};
 
-/// The bed of a run without `--bed`.
-const BED: &str = "engines";
+/// Test cluster used without `--bed`.
+const DEFAULT_CLUSTER: &str = "engines";
 
-/// Measures the operator.
+/// Benchmarks the operator.
 #[derive(Debug, Parser)]
 struct Arguments {
-    /// How many engines rest
+    /// Number of idle engines
     #[arg(long, default_value_t = 1000)]
     engines: usize,
-    /// For how long their operator is watched, in seconds
+    /// How long to measure the operator, in seconds
     #[arg(long, default_value_t = 180)]
     seconds: u64,
-    /// Use this bed, start it if it is down, and leave it up
+    /// Use this test cluster, starting it if necessary, and leave it running
     #[arg(long)]
     bed: Option<String>,
-    /// Decree is on the bed already
+    /// Skip installing Decree
     #[arg(long)]
     installed: bool,
-    /// What cargo passes to every benchmark
+    /// Passed by Cargo to every benchmark
     #[arg(long, hide = true)]
     bench: bool,
 }
@@ -44,10 +45,10 @@ struct Arguments {
 fn main() -> Result<()> {
     let arguments = Arguments::parse();
     let progress = Progress::new();
-    let cluster = TestCluster::named(arguments.bed.as_deref().unwrap_or(BED))?;
+    let cluster = TestCluster::named(arguments.bed.as_deref().unwrap_or(DEFAULT_CLUSTER))?;
     if !arguments.installed {
         install::prepare(&cluster, &progress)?;
-        // Before there is a cluster that takes its share of the machine.
+        // Compile before the cluster starts competing for CPU.
         install::build_for_users(&cluster, &["decree-operator"], &progress)?;
     }
     let cluster = TestCluster::up(cluster.name(), &progress)?;

@@ -1,11 +1,12 @@
-//! How long a group of three orders nothing when its leader is killed, cut off or deleted, on a real cluster.
+//! Failover benchmark: how long a group of three is unavailable when its leader is killed, disconnected or
+//! deleted.
 //!
-//! `cargo bench -p decree-e2e --bench failover` brings up a bed of its own, installs Decree, takes ten leaders away in each way
-//! and prints how long the next answer through another pod took. `-- --times 3` takes fewer, `--bed NAME` another bed, which is
-//! left up.
+//! `cargo bench -p decree-e2e --bench failover` starts its own test cluster, installs Decree, injects each
+//! fault ten times, and prints the time to the next response through another pod. Pass `-- --times 3` for
+//! fewer repetitions, or `--bed NAME` to use another test cluster and leave it running.
 
 #[path = "order/numbers.rs"]
-#[allow(dead_code)] // of figures that are no times
+#[allow(dead_code)] // `median` is not used here
 mod numbers;
 
 use std::time::Duration;
@@ -19,25 +20,25 @@ use decree_e2e::{Namespace, TestCluster, install};
 
 use numbers::{ms, percentile};
 
-/// The bed of a run without `--bed`.
-const BED: &str = "failover";
+/// Test cluster used without `--bed`.
+const DEFAULT_CLUSTER: &str = "failover";
 const ENGINE: &str = "tally";
 const AGENTS: usize = 3;
-const WHOLE: Duration = Duration::from_secs(180);
+const READY_TIMEOUT: Duration = Duration::from_secs(180);
 
-/// Takes leaders away.
+/// Benchmarks leader failover.
 #[derive(Debug, Parser)]
 struct Arguments {
-    /// How often, in each way
+    /// Repetitions per fault
     #[arg(long, default_value_t = 10)]
     times: usize,
-    /// Use this bed, start it if it is down, and leave it up
+    /// Use this test cluster, starting it if necessary, and leave it running
     #[arg(long)]
     bed: Option<String>,
-    /// Decree is on the bed already
+    /// Skip installing Decree
     #[arg(long)]
     installed: bool,
-    /// What cargo passes to every benchmark
+    /// Passed by Cargo to every benchmark
     #[arg(long, hide = true)]
     bench: bool,
 }
@@ -45,7 +46,7 @@ struct Arguments {
 fn main() -> Result<()> {
     let arguments = Arguments::parse();
     let progress = Progress::new();
-    let cluster = TestCluster::named(arguments.bed.as_deref().unwrap_or(BED))?;
+    let cluster = TestCluster::named(arguments.bed.as_deref().unwrap_or(DEFAULT_CLUSTER))?;
     if !arguments.installed {
         install::prepare(&cluster, &progress)?;
         install::build(&cluster, &progress)?;
@@ -71,23 +72,23 @@ fn run(namespace: &Namespace, times: usize) -> Result<()> {
     ] {
         namespace.apply(&manifest.to_string())?;
     }
-    println!("\nUntil the next answer through another pod; election timeout 1 s, {times} leaders each\n");
-    println!("{:48} {:>9} {:>9} {:>9} {:>9}   goal", "the leader", "least", "p50", "p90", "most");
+    println!("\nTime to the next response through another pod; election timeout 1 s, {times} runs each\n");
+    println!("{:48} {:>9} {:>9} {:>9} {:>9}   goal", "fault", "min", "p50", "p90", "max");
     for (what, how, goal) in [
-        ("sidecar killed with SIGKILL", How::Killed, "p50 < 2 s"),
-        ("node cut off", How::CutOff, "p50 < 2 s"),
-        ("pod deleted: the longest pause of a hand-over", How::Deleted, "p50 < 100 ms"),
-        ("stays, another pod is deleted: the longest pause", How::OtherDeleted, "what that alone costs"),
+        ("leader sidecar killed with SIGKILL", How::Killed, "p50 < 2 s"),
+        ("leader node disconnected", How::CutOff, "p50 < 2 s"),
+        ("leader pod deleted (longest pause)", How::Deleted, "p50 < 100 ms"),
+        ("follower pod deleted (longest pause)", How::OtherDeleted, "baseline"),
     ] {
         let mut took = Vec::new();
         for _ in 0..times {
-            namespace.wait_group(ENGINE, AGENTS, AGENTS, WHOLE)?;
+            namespace.wait_group(ENGINE, AGENTS, AGENTS, READY_TIMEOUT)?;
             took.push(namespace.fail_over(ENGINE, how)?.took);
         }
         took.sort_unstable();
         let [least, p50, p90, most] = [0.0, 0.5, 0.9, 1.0].map(|part| ms(percentile(&mut took, part)));
         println!("{what:48} {least:>7}ms {p50:>7}ms {p90:>7}ms {most:>7}ms   {goal}");
-        println!("  each: {took:.2?}");
+        println!("  samples: {took:.2?}");
     }
     Ok(())
 }

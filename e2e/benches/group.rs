@@ -1,10 +1,9 @@
-//! What a group of three sidecars costs, beside three members of etcd and the least that any three take: propose to ordered,
-//! turn by turn, with real fdatasync.
+//! Raft benchmark: commit latency and throughput of three sidecars, compared with three etcd members and a
+//! minimal replication baseline. All use real fdatasync and run in alternating rounds.
 //!
-//! `cargo bench -p decree-e2e --bench group` builds etcd, if the cache has none, and the sidecar as images have it, and
-//! prints one table: latency and throughput at 1, 64 and 256 clients, and what both hold and burn meanwhile.
-//! `-- --seconds 3` shortens every measurement, `-- --clients 64` leaves the others out; `-- --sidecar PATH` measures another
-//! program.
+//! `cargo bench -p decree-e2e --bench group` builds etcd if it is not cached and a release sidecar. It prints
+//! latency, throughput, memory and CPU at 1, 64 and 256 clients. Pass `-- --seconds 3` for shorter
+//! measurements, `-- --clients 64` for one client count, or `-- --sidecar PATH` for another binary.
 
 #[path = "group/baseline.rs"]
 mod baseline;
@@ -35,26 +34,26 @@ use decree_e2e::{TestCluster, install};
 use numbers::{median, ms, percentile};
 use receiver::Busy;
 
-/// No bed is brought up: the name is where parts and programs are looked for.
-const BED: &str = "bench";
+/// Used only to locate parts and binaries. No test cluster is started.
+const CLUSTER_NAME: &str = "bench";
 const MEMBERS: usize = 3;
-/// Both take turns so often: the machine is not the same from one second to the next.
+/// The systems alternate for this many rounds, to even out variations in machine load.
 const ROUNDS: u32 = 3;
 const PAYLOAD: usize = 200;
 
-/// Measures a group of sidecars beside etcd.
+/// Benchmarks a group of sidecars against etcd.
 #[derive(Debug, Parser)]
 struct Arguments {
-    /// How long each measurement takes
+    /// Duration of each measurement, in seconds
     #[arg(long, default_value_t = 9)]
     seconds: u64,
-    /// How many clients ask at once, measurement after measurement
+    /// Numbers of concurrent clients, one measurement each
     #[arg(long, value_delimiter = ',', default_value = "1,64,256")]
     clients: Vec<usize>,
-    /// A sidecar that is built already
+    /// Use this sidecar binary instead of building one
     #[arg(long)]
     sidecar: Option<PathBuf>,
-    /// What cargo passes to every benchmark
+    /// Passed by Cargo to every benchmark
     #[arg(long, hide = true)]
     bench: bool,
 }
@@ -63,7 +62,7 @@ fn main() -> Result<()> {
     let arguments = Arguments::parse();
     ensure_on_disk(&std::env::temp_dir())?;
     let progress = Progress::new();
-    let cluster = TestCluster::named(BED)?;
+    let cluster = TestCluster::named(CLUSTER_NAME)?;
     cluster.parts().ensure_etcd(&progress)?;
     let sidecar = match arguments.sidecar {
         Some(sidecar) => sidecar,
@@ -82,25 +81,25 @@ fn main() -> Result<()> {
     ))
 }
 
-/// All members write beneath this folder. In memory an fdatasync takes nothing, and the table would be of no use.
+/// Rejects a tmpfs data directory, where fdatasync is free and the results would be meaningless.
 fn ensure_on_disk(folder: &Path) -> Result<()> {
-    let found = rustix::fs::statfs(folder).with_context(|| format!("look at {}", folder.display()))?;
+    let found = rustix::fs::statfs(folder).with_context(|| format!("statfs {}", folder.display()))?;
     let in_memory = found.f_type == 0x0102_1994; // TMPFS_MAGIC of statfs(2)
     ensure!(
         !in_memory,
-        "{} is in memory (tmpfs), and this measures disks: set TMPDIR to a folder on one",
+        "{} is a tmpfs, but this benchmark measures disk writes: set TMPDIR to a directory on a disk",
         folder.display()
     );
     Ok(())
 }
 
-/// What one turn of one side gave.
+/// Result of one round for one system.
 struct Turn {
     latencies: Vec<Duration>,
     seconds: f64,
-    /// The largest process, and the cores that all of them burnt.
+    /// Memory of the largest process in MB, and total CPU in cores.
     usage: (f64, f64),
-    /// So much longer it took until all was applied everywhere.
+    /// Extra time until all replicas had applied everything.
     settled: Duration,
 }
 
@@ -128,7 +127,7 @@ impl Side {
         let [p50, p99, rate, mb, cores, applied] =
             [self.p50, self.p99, self.rate, self.mb, self.cores, self.applied].map(median);
         let t = |seconds| ms(Duration::from_secs_f64(seconds));
-        // Threads of this process hold nothing of their own.
+        // The in-process baselines have no memory figure of their own.
         let held =
             if mb > 0.0 { format!("{mb:>5.1} {cores:>6.2}") } else { format!("{:>5} {:>6}", "-", "-") };
         println!(
@@ -144,18 +143,15 @@ async fn run(parts: &Parts, sidecar: &Path, seconds: Duration, clients: &[usize]
     let etcd = etcd::Cluster::start(&parts.etcd.join("etcd")).await?;
     let group = sidecars::Group::start(sidecar).await?;
     let least = baseline::Least::start().await?;
-    let door = receiver::start(Busy::default()).await?.0;
+    let http_only = receiver::start(Busy::default()).await?.0;
     let turn = seconds / ROUNDS;
     println!(
-        "\n{MEMBERS} members each, {PAYLOAD} bytes, fdatasync before an answer; medians of {ROUNDS} turns each"
+        "\n{MEMBERS} members each, {PAYLOAD} bytes, fdatasync before each response; medians of {ROUNDS} rounds"
     );
     println!(
-        "etcd: put over gRPC; group: propose over HTTP, answered when it is ordered; clients spread over the members"
+        "etcd: put over gRPC; group: propose over HTTP, response on commit; clients spread over the members"
     );
-    println!(
-        "clients | {:<26} |     p50      p99  per second  × etcd   applied |    MB  cores",
-        "who orders"
-    );
+    println!("clients | {:<26} |     p50      p99  per second  × etcd   applied |    MB  cores", "system");
     for &clients in clients {
         let [mut theirs, mut ours, mut alone, mut http, mut none, mut both] =
             [(); 6].map(|()| Side::default());
@@ -163,7 +159,7 @@ async fn run(parts: &Parts, sidecar: &Path, seconds: Duration, clients: &[usize]
             theirs.add(etcd.turn(clients, turn).await?);
             ours.add(group.turn(clients, turn).await?);
             alone.add(group.turn_unapplied(clients, turn).await?);
-            http.add(sidecars::proposed(&[door], &[], 200, clients, turn).await?);
+            http.add(sidecars::proposed(&[http_only], &[], 200, clients, turn).await?);
             none.add(least.turn(clients, turn).await?);
             both.add(sidecars::proposed(&[least.http], &[], 202, clients, turn).await?);
         }
@@ -171,16 +167,16 @@ async fn run(parts: &Parts, sidecar: &Path, seconds: Duration, clients: &[usize]
         theirs.print(clients, "etcd", base);
         ours.print(clients, "group", base);
         alone.print(clients, "group, applications busy", base);
-        http.print(clients, "HTTP alone", base);
-        none.print(clients, "bytes and disks alone", base);
-        both.print(clients, "HTTP, bytes and disks", base);
+        http.print(clients, "HTTP only", base);
+        none.print(clients, "TCP + disk", base);
+        both.print(clients, "HTTP + TCP + disk", base);
     }
     println!(
-        "applied: by all three applications, each over HTTP, one command at a time; the next turn waits for them\n\
-         applications busy: they answer only after the turn, so that ordering has the machine for itself, as etcd has\n\
-         HTTP alone: the same proposals, answered at once by a server that does nothing else\n\
-         bytes and disks alone: what any three members take, without elections, TLS and HTTP\n\
-         HTTP, bytes and disks: those three, asked over HTTP: the most that a group could ever reach here"
+        "applied: commands per second applied by all three applications, one HTTP request at a time\n\
+         applications busy: applications respond only after the round, so ordering has the CPU to itself, like etcd\n\
+         HTTP only: the same requests against a server that responds immediately\n\
+         TCP + disk: minimal three-member replication without elections, TLS or HTTP\n\
+         HTTP + TCP + disk: the same behind HTTP, which is the upper bound for a group on this machine"
     );
     println!(
         "goal: at 1 client half of etcd's p50; at 64 and 256 four times its throughput at a quarter of its p50; less memory"
@@ -188,7 +184,7 @@ async fn run(parts: &Parts, sidecar: &Path, seconds: Duration, clients: &[usize]
     Ok(())
 }
 
-/// Runs one client a future, all at once, and watches the members meanwhile.
+/// Runs all clients concurrently and measures the members' resource usage.
 async fn side_by_side<F>(pids: &[u32], turn: Duration, clients: Vec<F>) -> Result<Turn>
 where
     F: Future<Output = Result<Vec<Duration>>> + Send + 'static,
@@ -204,7 +200,7 @@ where
     Ok(Turn { latencies, seconds: turn.as_secs_f64(), usage, settled: Duration::ZERO })
 }
 
-/// Asks again and again as long as the turn lasts.
+/// Repeats a request until the round ends, and returns the latencies.
 async fn again<F>(turn: Duration, mut ask: impl FnMut() -> F) -> Result<Vec<Duration>>
 where
     F: Future<Output = Result<()>>,

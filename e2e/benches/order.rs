@@ -1,9 +1,11 @@
-//! What Decree costs on the Kafka order: beside bare librdkafka, and at a rising rate in three agents.
+//! Kafka backend benchmark: overhead compared with plain librdkafka, and end-to-end latency at increasing
+//! rates.
 //!
-//! `cargo bench -p decree-e2e --bench order` brings up three brokers, builds the sidecar as images have it, and prints
-//! two tables: propose to ordered beside the same produce with librdkafka alone and behind the least HTTP; and publish to
-//! applied in all three agents in an open loop beside consumers written by hand, with what a sidecar holds and burns.
-//! `-- --seconds 3` shortens every measurement; `-- --sidecar PATH` measures another program.
+//! `cargo bench -p decree-e2e --bench order` starts three brokers, builds a release sidecar, and prints two
+//! tables. The first compares proposal latency with librdkafka, both directly and behind a minimal HTTP
+//! server. The second compares open-loop latency until three agents have applied a command with plain
+//! consumers, and shows sidecar memory and CPU. Pass `-- --seconds 3` for shorter measurements, or `--
+//! --sidecar PATH` for another binary.
 
 #[path = "order/agent.rs"]
 mod agent;
@@ -32,19 +34,19 @@ use clap::Parser;
 use decree_e2e::parts::progress::Progress;
 use decree_e2e::{TestCluster, install};
 
-/// The bed of benchmarks: brokers alone, so that no cluster burns what is measured.
-const BED: &str = "bench";
+/// Test cluster for benchmarks. It runs only brokers, so that Kubernetes does not compete for CPU.
+const CLUSTER_NAME: &str = "bench";
 
 /// Measures ordering and applying on Kafka.
 #[derive(Debug, Parser)]
 struct Arguments {
-    /// How long each measurement takes
+    /// Duration of each measurement, in seconds
     #[arg(long, default_value_t = 8)]
     seconds: u64,
-    /// A sidecar that is built already
+    /// Use this sidecar binary instead of building one
     #[arg(long)]
     sidecar: Option<PathBuf>,
-    /// What cargo passes to every benchmark
+    /// Passed by Cargo to every benchmark
     #[arg(long, hide = true)]
     bench: bool,
 }
@@ -52,19 +54,19 @@ struct Arguments {
 fn main() -> Result<()> {
     let arguments = Arguments::parse();
     let progress = Progress::new();
-    // Before there are brokers that take their share of the machine.
+    // Compile before the brokers start competing for CPU.
     let sidecar = match arguments.sidecar {
         Some(sidecar) => sidecar,
-        None => install::build_for_users(&TestCluster::named(BED)?, &["decree-sidecar"], &progress)?
+        None => install::build_for_users(&TestCluster::named(CLUSTER_NAME)?, &["decree-sidecar"], &progress)?
             .join("decree-sidecar"),
     };
-    let cluster = TestCluster::brokers_up(BED, &progress)?;
+    let cluster = TestCluster::brokers_up(CLUSTER_NAME, &progress)?;
     let measured = measure(&cluster, &sidecar, Duration::from_secs(arguments.seconds));
     measured.and(cluster.down())
 }
 
 fn measure(cluster: &TestCluster, sidecar: &std::path::Path, seconds: Duration) -> Result<()> {
-    // Before the runtime's threads are made: they inherit where this one is.
+    // Enter the network namespace first, so that the runtime's threads inherit it.
     cluster.enter()?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)

@@ -1,4 +1,5 @@
-//! A client as people write them: every wait has a limit, and what nobody answered is repeated with the same id.
+//! HTTP client that behaves like a typical application: it uses timeouts and retries with the same
+//! idempotency key.
 
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
@@ -11,49 +12,49 @@ use crate::client::history::ClientResult;
 
 pub mod history;
 
-/// For one attempt; a pod that is gone answers nothing at all.
+/// Timeout per attempt. A deleted pod never responds.
 const ATTEMPT_LIMIT: Duration = Duration::from_secs(10);
-const PAUSE: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Where a process that is outside of the cluster finds a proxy inside.
+/// Environment variable with the address of the in-cluster proxy, for processes outside the cluster.
 pub const TUNNEL_VARIABLE: &str = "DECREE_DOOR";
 
 static TUNNEL: OnceLock<Option<ureq::Proxy>> = OnceLock::new();
 
-/// Has all clients of this process that are made from now on go through a proxy.
+/// Routes all clients that this process creates from now on through a proxy.
 pub fn go_through(address: &str) -> Result<()> {
     let proxy = ureq::Proxy::new(address).with_context(|| format!("read {address} as a proxy"))?;
-    ensure!(TUNNEL.set(Some(proxy)).is_ok(), "the way into the cluster was chosen already");
+    ensure!(TUNNEL.set(Some(proxy)).is_ok(), "the cluster proxy is already configured");
     Ok(())
 }
 
-/// What speaks HTTP to an address: through the door if there is one and the address is not this machine's.
+/// Creates an HTTP agent. It uses the tunnel if there is one, except for loopback addresses.
 pub fn http(base: &str, limit: Duration) -> ureq::Agent {
-    let door = TUNNEL.get_or_init(|| ureq::Proxy::new(&std::env::var(TUNNEL_VARIABLE).ok()?).ok());
-    let proxy = door.clone().filter(|_| !base.starts_with("http://127.0.0.1:"));
+    let tunnel = TUNNEL.get_or_init(|| ureq::Proxy::new(&std::env::var(TUNNEL_VARIABLE).ok()?).ok());
+    let proxy = tunnel.clone().filter(|_| !base.starts_with("http://127.0.0.1:"));
     let config = ureq::Agent::config_builder().timeout_global(Some(limit)).http_status_as_error(false);
     config.proxy(proxy).build().new_agent()
 }
 
-/// Speaks HTTP to one address.
+/// HTTP client for one base address.
 #[derive(Debug, Clone)]
 pub struct Client {
     http: ureq::Agent,
     base: String,
 }
 
-/// A request to repeat as it is until it is answered.
+/// A request that can be retried unchanged.
 #[derive(Debug, Clone, Default)]
 pub struct Request {
     pub method: &'static str,
     pub path: String,
-    /// `Idempotency-Key`, what makes repeating safe.
+    /// The `Idempotency-Key` header, which makes retries safe.
     pub id: Option<String>,
     pub headers: Vec<(&'static str, String)>,
     pub body: String,
 }
 
-/// An answer.
+/// An HTTP response.
 #[derive(Debug, Clone)]
 pub struct Reply {
     pub status: u16,
@@ -61,10 +62,10 @@ pub struct Reply {
     pub body: String,
 }
 
-/// What came of a request that was repeated, and how often it was sent.
+/// Result of a request after retries.
 #[derive(Debug)]
 pub struct Outcome {
-    /// The last answer; without one, why there is none.
+    /// The response or error of the last attempt.
     pub last: Result<Reply>,
     pub attempts: usize,
 }
@@ -75,7 +76,7 @@ impl Client {
         Self::patient(base, ATTEMPT_LIMIT)
     }
 
-    /// One that waits so long for each answer.
+    /// Creates a client with a custom timeout per attempt.
     pub fn patient(base: impl Into<String>, limit: Duration) -> Self {
         let base = base.into();
         Self { http: http(&base, limit), base }
@@ -102,7 +103,7 @@ impl Client {
         Ok(Reply { status: response.status().as_u16(), headers: response.headers().clone(), body })
     }
 
-    /// Sends a request until it has a final answer or the limit is over.
+    /// Retries a request until it gets a final response or `limit` elapses.
     pub fn send_until_answered(&self, request: &Request, limit: Duration) -> Outcome {
         let start = Instant::now();
         let mut attempts = 0;
@@ -113,11 +114,11 @@ impl Client {
             if is_final || start.elapsed() >= limit {
                 return Outcome { last, attempts };
             }
-            std::thread::sleep(PAUSE);
+            std::thread::sleep(RETRY_DELAY);
         }
     }
 
-    /// Reads JSON; any other answer than 200 is an error.
+    /// Gets JSON. Any status other than 200 is an error.
     pub fn get_json(&self, path: &str) -> Result<Value> {
         self.send(&Request { method: "GET", path: path.to_owned(), ..Request::default() })?.json()
     }
@@ -135,13 +136,14 @@ impl Reply {
 
     /// The body of a 200 as JSON.
     pub fn json(&self) -> Result<Value> {
-        ensure!(self.status == 200, "answered {}: {}", self.status, self.body);
+        ensure!(self.status == 200, "status {}: {}", self.status, self.body);
         serde_json::from_str(&self.body).with_context(|| format!("parse {:?}", self.body))
     }
 }
 
 impl Outcome {
-    /// What the client may believe. An answer that is not final says nothing of the attempts before it.
+    /// What the client can conclude. A retryable response does not reveal whether an earlier attempt took
+    /// effect.
     pub fn fate(&self) -> ClientResult {
         match &self.last {
             Ok(reply) if reply.status < 400 => ClientResult::Acknowledged,
@@ -159,7 +161,7 @@ mod tests {
 
     use super::*;
 
-    /// Answers with these status codes, one after the other, and tells the ids that it saw.
+    /// Serves these status codes in order, and reports the idempotency keys that it receives.
     fn server(answers: &'static [u16]) -> (Client, mpsc::Receiver<String>) {
         let server = tiny_http::Server::http("127.0.0.1:0").unwrap();
         let client = Client::new(format!("http://{}", server.server_addr().to_ip().unwrap()));

@@ -1,4 +1,4 @@
-//! What a bed is: its name, its places on this machine, its addresses; and how a process gets inside.
+//! [`TestCluster`]: a test cluster's name, paths and addresses, and access to its network.
 
 use std::fs::{self, File, Permissions};
 use std::os::fd::AsFd;
@@ -30,13 +30,13 @@ pub(crate) mod process;
 mod startup;
 mod teardown;
 
-/// Kubernetes nodes, and brokers, of every bed; both are counted from 1.
+/// Number of Kubernetes nodes and of brokers in a test cluster. Both are numbered from 1.
 pub const NODES: usize = 3;
 pub const BROKERS: usize = 3;
 
 /// Where Helm installs the operator.
 pub const OPERATORS_NAMESPACE: &str = "decree-system";
-/// Helm's name for it, and its service account's.
+/// Name of the operator's Helm release and service account.
 pub const OPERATOR: &str = "decree";
 
 /// The address of the switch: the API server and DNS listen there.
@@ -46,23 +46,25 @@ pub(crate) const SERVICE_RANGE: &str = "10.96.0.0/16";
 pub(crate) const KUBERNETES_SERVICE: &str = "10.96.0.1";
 pub(crate) const DNS_SERVICE: &str = "10.96.0.10";
 
-/// A test finds its bed by the name in this variable.
+/// Environment variable that tells a test which test cluster to use.
 pub(crate) const CLUSTER_VARIABLE: &str = "DECREE_BED";
 
-/// Where beds live: not under /run, which may be memory, and short, for the sockets in it.
+/// Parent directory of all test clusters. Not under /run, which may be a tmpfs, and short enough for Unix
+/// socket paths.
 const ROOT: &str = "/var/lib/decree-bed";
 
-/// One bed, running or not: everything about it follows from its name. Or a cluster of the user's that takes its place.
+/// Handle to a test cluster, running or not, or to an external cluster. All paths and addresses derive from
+/// the name.
 #[derive(Debug, Clone)]
 pub struct TestCluster {
     name: String,
     pub(crate) parts: Parts,
     foreign: Option<ExternalCluster>,
-    /// What reads from its API server.
+    /// Client for the API server proxy.
     pub(crate) api: Arc<OnceLock<Client>>,
 }
 
-/// From inside a bed no proxy of this machine is reached, and all else is.
+/// Removes proxy variables. The host's proxies are unreachable inside a test cluster, which needs none.
 pub(crate) fn without_proxy(command: &mut Command) {
     for name in ["HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY", "http_proxy", "https_proxy", "all_proxy"] {
         command.env_remove(name);
@@ -70,38 +72,38 @@ pub(crate) fn without_proxy(command: &mut Command) {
 }
 
 impl TestCluster {
-    /// The bed of this name, without asking whether it runs.
+    /// Returns a handle without checking whether the test cluster is running.
     pub fn named(name: &str) -> Result<Self> {
         ensure!(
             (1..=20).contains(&name.len())
                 && name.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-'),
-            "a bed's name has 1 to 20 characters of a-z, 0-9 and -, not {name:?}"
+            "invalid test cluster name {name:?}: use 1 to 20 characters from a-z, 0-9 and -"
         );
         Ok(Self { name: name.to_owned(), parts: Parts::locate()?, foreign: None, api: Arc::default() })
     }
 
-    /// A cluster of the user's.
+    /// Returns a handle to an external cluster.
     pub fn foreign(cluster: ExternalCluster) -> Result<Self> {
         Ok(Self { foreign: Some(cluster), ..Self::named("foreign")? })
     }
 
-    /// The cluster of the user's that this is, if it is no bed.
+    /// The external cluster, or `None` for a test cluster.
     pub(crate) fn as_foreign(&self) -> Option<&ExternalCluster> {
         self.foreign.as_ref()
     }
 
-    /// Whether it is a bed: this program's to break.
+    /// Whether this is a local test cluster, where faults may be injected.
     pub fn is_own(&self) -> bool {
         self.foreign.is_none()
     }
 
-    /// Fails on a cluster of the user's. A test that needs the bed's hands is named in `cargo verify` as left out there.
+    /// Fails on an external cluster. `cargo verify` lists the tests that need this as skipped there.
     pub(crate) fn ensure_own(&self, what: &str) -> Result<()> {
-        ensure!(self.is_own(), "only on a bed of its own can this program {what}");
+        ensure!(self.is_own(), "cannot {what} on an external cluster: this needs a local test cluster");
         Ok(())
     }
 
-    /// Names of the beds that this machine has anything of.
+    /// Names of all test clusters on this machine, running or not.
     pub fn all() -> Result<Vec<String>> {
         let Ok(entries) = std::fs::read_dir(ROOT) else { return Ok(Vec::new()) };
         let mut names: Vec<String> = entries
@@ -116,12 +118,12 @@ impl TestCluster {
         &self.name
     }
 
-    /// The binaries that the bed is made of.
+    /// The third-party programs that the test cluster runs.
     pub fn parts(&self) -> &Parts {
         &self.parts
     }
 
-    /// The bed's directory: state, logs and volumes of all its processes.
+    /// Directory for the state, logs and volumes of all processes.
     pub fn dir(&self) -> PathBuf {
         match self.foreign {
             None => Path::new(ROOT).join(&self.name),
@@ -129,22 +131,23 @@ impl TestCluster {
         }
     }
 
-    /// One log file a process.
+    /// Directory with one log file per process.
     pub fn logs(&self) -> PathBuf {
         self.dir().join("log")
     }
 
-    /// What the operator has asked the API server for, a line of JSON each, in Kubernetes' form of an audit.
+    /// Kubernetes audit log of the operator's API requests, in JSON Lines format.
     pub fn operators_requests(&self) -> PathBuf {
         self.logs().join("operators-requests.log")
     }
 
-    /// Where what is written on its volumes lies, a folder each.
+    /// Directory with one subdirectory per persistent volume.
     pub(crate) fn volumes(&self) -> PathBuf {
         self.dir().join("volumes")
     }
 
-    /// Lets everybody write on a bound volume, as a pod's `fsGroup` does with most: folders of a node are left as they are.
+    /// Makes a bound volume world-writable. This stands in for `fsGroup`, which does not apply to hostPath
+    /// volumes.
     pub fn open_volume(&self, name: &str) -> Result<()> {
         let volume = self.kubectl_json(&["get", "persistentvolume", name])?;
         let path = volume["spec"]["hostPath"]["path"].as_str().context("find the volume's folder")?;
@@ -153,7 +156,7 @@ impl TestCluster {
             .with_context(|| format!("open {}", folder.display()))
     }
 
-    /// Credentials that may do everything.
+    /// Path of the administrator's kubeconfig.
     pub fn kubeconfig(&self) -> PathBuf {
         self.dir().join("pki/admin.kubeconfig")
     }
@@ -171,8 +174,8 @@ impl TestCluster {
         format!("decree-{}-{host}", self.name)
     }
 
-    /// A command that runs in the bed's switch, where Services, pods and brokers can be reached, with the bed's
-    /// kubectl and Helm first in its path.
+    /// Builds a command that runs in the switch namespace, where Services, pods and brokers are reachable.
+    /// The test cluster's kubectl and Helm come first in its `PATH`.
     pub fn command_inside(&self, program: impl AsRef<std::ffi::OsStr>) -> Command {
         let mut command = if self.foreign.is_some() {
             Command::new(program)
@@ -191,7 +194,8 @@ impl TestCluster {
         command
     }
 
-    /// kubectl or Helm: the bed's own, which is built in a directory, or the user's for a cluster of the user's.
+    /// Builds a kubectl or Helm command: from `directory` for a test cluster, from `PATH` for an external
+    /// cluster.
     pub(crate) fn tool(&self, directory: &Path, name: &str) -> Command {
         match self.foreign {
             None => self.command_inside(directory.join(name)),
@@ -199,7 +203,7 @@ impl TestCluster {
         }
     }
 
-    /// An image of this checkout or of a test's application: `operator`, `sidecar`, `opa`, ….
+    /// Full image reference for a short name such as `operator`, `sidecar` or `opa`.
     pub fn image(&self, name: &str) -> String {
         match &self.foreign {
             None => external::image(name),
@@ -207,7 +211,7 @@ impl TestCluster {
         }
     }
 
-    /// The brokers' plain listeners; empty where the user's cluster has none.
+    /// The brokers' plaintext listeners. Empty for an external cluster without Kafka.
     pub fn kafka_bootstrap(&self) -> String {
         match &self.foreign {
             None => self.kafka_listeners(9092),
@@ -222,13 +226,13 @@ impl TestCluster {
         brokers.join(",")
     }
 
-    /// Certificates for the listeners with TLS: `ca.crt`, and of a client `client.crt`, `client.key`, both in
-    /// `client.pem`.
+    /// Directory of the certificates for the TLS listeners: `ca.crt`, `client.crt`, `client.key`, and
+    /// `client.pem` with both the client's key and certificate.
     pub fn kafka_certificates(&self) -> PathBuf {
         self.dir().join("kafka/pki")
     }
 
-    /// What a process on the bed finds in its environment.
+    /// Environment variables for a process that uses this cluster.
     pub fn environment(&self) -> Vec<(&'static str, String)> {
         if let Some(cluster) = &self.foreign {
             return cluster.environment();
@@ -252,13 +256,13 @@ impl TestCluster {
         own.into_iter().chain(kafka.into_iter().filter(|_| has_kafka)).collect()
     }
 
-    /// Moves the calling thread, and the threads and processes it starts from now on, into the bed's switch.
-    /// A program that wants to be inside as a whole calls this first.
+    /// Moves the calling thread into the switch namespace. Threads and processes that it starts later inherit
+    /// the namespace, so call this first to move a whole program.
     pub fn enter(&self) -> Result<()> {
         self.enter_host("switch")
     }
 
-    /// Runs a function in the bed's switch, on a thread of its own.
+    /// Runs `work` on a new thread in the switch namespace.
     pub fn inside<T: Send>(&self, work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
         self.inside_host("switch", work)
     }
@@ -275,7 +279,7 @@ impl TestCluster {
             work()
         };
         std::thread::scope(|scope| scope.spawn(enter_and_work).join())
-            .map_err(|_| anyhow!("a thread inside {host} of bed {:?} panicked", self.name))?
+            .map_err(|_| anyhow!("a thread in {host} of test cluster {:?} panicked", self.name))?
     }
 
     fn enter_host(&self, host: &str) -> Result<()> {

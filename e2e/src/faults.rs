@@ -1,4 +1,4 @@
-//! Faults on purpose: containers, nodes, links and brokers that die or are cut off, and their repair.
+//! Fault injection and repair for containers, nodes, network links and brokers.
 
 use std::fs;
 use std::os::fd::AsFd;
@@ -16,31 +16,31 @@ use crate::fixtures::namespace::Namespace;
 pub mod disk;
 pub mod failover;
 
-/// Which part of a node's traffic gets lost.
+/// Direction of the traffic to drop.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lost {
-    /// It speaks, and hears nobody.
+    /// The node can send but not receive.
     Incoming,
-    /// It hears, and nobody hears it.
+    /// The node can receive but not send.
     Outgoing,
     Both,
 }
 
-/// Whose traffic with a node that is.
+/// The peers whose traffic with a node is dropped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum With {
-    /// And their pods. The API server and clients still reach it.
+    /// Other nodes and their pods. The API server and clients still reach the node.
     OtherNodes,
     Everybody,
 }
 
 impl TestCluster {
-    /// Cuts a node off: it runs on, but nobody reaches it and it reaches nobody.
+    /// Disconnects a node from the network. It keeps running.
     pub fn cut_node(&self, node: usize) -> Result<()> {
         network::set_link(self, &checked_node(self, node)?, false)
     }
 
-    /// Has a part of a node's traffic get lost. Connections stay as they are, and nobody is told.
+    /// Silently drops part of a node's traffic. Connections are not reset.
     pub fn lose_traffic(&self, node: usize, lost: Lost, with: With) -> Result<()> {
         let name = checked_node(self, node)?;
         let others = (1..=NODES).filter(|other| *other != node && with == With::OtherNodes);
@@ -54,15 +54,15 @@ impl TestCluster {
         directions.iter().try_for_each(|incoming| network::lose(self, &name, *incoming, &peers))
     }
 
-    /// Ends whatever was done to a node's traffic.
+    /// Removes all network faults from a node.
     pub fn heal_node(&self, node: usize) -> Result<()> {
         let name = checked_node(self, node)?;
         network::lose_nothing(self, &name)?;
         network::set_link(self, &name, true)
     }
 
-    /// Has the kubelets wait as they come before they start a container again, ten seconds and doubling; or a second
-    /// at most, as every bed begins.
+    /// Selects the kubelets' default restart back-off (ten seconds, doubling), or the one-second maximum that
+    /// a new test cluster uses.
     pub fn set_default_back_off(&self, default: bool) -> Result<()> {
         let file = node::default_back_off(self);
         if default {
@@ -82,37 +82,37 @@ impl TestCluster {
         network::set_link(self, &checked_broker(self, broker)?, true)
     }
 
-    /// Stops a broker in its own order, and waits until it has ended.
+    /// Stops a broker gracefully and waits until it exits.
     pub fn stop_broker(&self, broker: usize) -> Result<()> {
         checked_broker(self, broker)?;
         kafka::stop(self, broker, Signal::TERM)
     }
 
-    /// Ends a broker at once.
+    /// Kills a broker with SIGKILL.
     pub fn kill_broker(&self, broker: usize) -> Result<()> {
         checked_broker(self, broker)?;
         kafka::stop(self, broker, Signal::KILL)
     }
 
-    /// Has clients find a broker at another port from its next start on, and nobody at the old one. It ends if it runs.
+    /// Stops a broker and moves its plaintext listener to another port for its next start.
     pub fn move_broker(&self, broker: usize) -> Result<()> {
         checked_broker(self, broker)?;
         kafka::place(self, broker, kafka::ELSEWHERE)
     }
 
-    /// Takes that back in the same way. One that never moved runs on.
+    /// Reverts [`Self::move_broker`], which also stops the broker. A broker that was not moved keeps running.
     pub fn bring_broker_home(&self, broker: usize) -> Result<()> {
         checked_broker(self, broker)?;
         kafka::place(self, broker, kafka::PLAINTEXT)
     }
 
-    /// Starts a broker and waits until it takes part.
+    /// Starts a broker and waits until it has joined the cluster.
     pub fn start_broker(&self, broker: usize) -> Result<()> {
         checked_broker(self, broker)?;
         kafka::start(self, kafka::Compiled::Quickly, [broker])
     }
 
-    /// Starts all brokers that are down, at once: after an end of all, none takes part alone.
+    /// Starts all stopped brokers together. After a full outage, a single broker cannot form a quorum.
     pub fn start_brokers(&self) -> Result<()> {
         self.ensure_own("start brokers")?;
         kafka::start(self, kafka::Compiled::Quickly, 1..=BROKERS)
@@ -128,7 +128,7 @@ impl TestCluster {
             .with_context(|| format!("send {signal} to {container} of {pod}"))
     }
 
-    /// The process of a running container of a listed pod, to be killed at a moment that is no guess.
+    /// Looks up the process of a running container, so that a test can signal it at a precise moment.
     pub fn container_process(&self, pod: &Value, container: &str) -> Result<ContainerProcess> {
         self.ensure_own("kill a container's process")?;
         let (node, id) = place(pod, container)?;
@@ -136,29 +136,29 @@ impl TestCluster {
         let text = fs::read_to_string(&file).with_context(|| format!("read {}", file.display()))?;
         let pid = text.trim().parse().ok().and_then(Pid::from_raw);
         let pid = pid.with_context(|| format!("read a pid in {text:?}"))?;
-        // An ended container's folder may stand for a moment longer.
+        // The directory of an exited container may linger briefly.
         test_kill_process(pid).with_context(|| format!("find the process of {container}"))?;
         Ok(ContainerProcess(pid))
     }
 }
 
-/// The first process of a container, as the machine counts.
+/// A container's first process, identified by its host PID.
 #[derive(Debug)]
 pub struct ContainerProcess(Pid);
 
 impl ContainerProcess {
-    /// SIGKILL, at once: through containerd it takes a good part of a second.
+    /// Sends SIGKILL directly. Going through containerd takes a large fraction of a second.
     pub fn kill(&self) -> Result<()> {
         kill_process(self.0, Signal::KILL).context("kill the process of a container")
     }
 
-    /// Has it stand still until it is dropped: to everybody else it is as if it had stopped answering.
+    /// Suspends the process with SIGSTOP until the guard is dropped.
     pub fn stop(&self) -> Result<Stopped> {
         kill_process(self.0, Signal::STOP).context("stop the process of a container")?;
         Ok(Stopped(self.0))
     }
 
-    /// Does something where the pod's localhost is, on a thread of its own.
+    /// Runs `work` on a new thread in the pod's network namespace.
     pub fn inside<T: Send>(&self, work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
         let path = format!("/proc/{}/ns/net", self.id());
         let enter_and_work = || {
@@ -171,19 +171,20 @@ impl ContainerProcess {
             .map_err(|_| anyhow!("a thread inside a pod panicked"))?
     }
 
-    /// As the machine counts.
+    /// The host PID.
     pub fn id(&self) -> u32 {
         self.0.as_raw_nonzero().get().unsigned_abs()
     }
 }
 
-/// A process that stands still. It goes on also where a test fails: it could not be ended in its own order.
+/// Guard for a suspended process. Resumes it on drop, even if the test fails, so that it can terminate
+/// gracefully.
 #[derive(Debug)]
 pub struct Stopped(Pid);
 
 impl Drop for Stopped {
     fn drop(&mut self) {
-        // Killed meanwhile is as good.
+        // The process may have been killed in the meantime.
         let _ = kill_process(self.0, Signal::CONT);
     }
 }
@@ -191,10 +192,10 @@ impl Drop for Stopped {
 /// The number of the node that a pod is on.
 pub fn node_of(pod: &Value) -> Result<usize> {
     let (name, node) = (&pod["metadata"]["name"], &pod["spec"]["nodeName"]);
-    let node = node.as_str().with_context(|| format!("pod {name} is on no node"))?;
+    let node = node.as_str().with_context(|| format!("pod {name} is not scheduled"))?;
     (1..=NODES)
         .find(|number| node_name(*number) == node)
-        .with_context(|| format!("node {node} is not of this bed"))
+        .with_context(|| format!("node {node} is not part of this test cluster"))
 }
 
 /// The node that a pod is on, and the id of its started container.
@@ -217,17 +218,17 @@ impl Namespace {
         self.cluster().kill_container(self.name(), pod, container, signal)
     }
 
-    /// Has the first process of a container stand still until this value is dropped.
+    /// Suspends a container's first process until the guard is dropped.
     pub fn stop_container(&self, pod: &str, container: &str) -> Result<Stopped> {
         self.cluster().container_process(&self.get_json("pod", pod)?, container)?.stop()
     }
 
-    /// Waits until Kubernetes knows of the next life of a container that was killed since its pod was listed: before that it
-    /// may still call it ready.
+    /// Waits until Kubernetes reports a new container in place of the one in `pod`. Until then it may still
+    /// report the killed container as ready.
     pub fn wait_restarted(&self, pod: &Value, container: &str, limit: Duration) -> Result<()> {
         let name = pod["metadata"]["name"].as_str().context("find a pod's name")?;
         let (_, killed) = place(pod, container)?;
-        self.wait(&format!("the next life of {container} in {name}"), limit, || {
+        self.wait(&format!("{container} in {name} to restart"), limit, || {
             let (_, now) = place(&self.get_json("pod", name)?, container)?;
             Ok((now != killed).then_some(()))
         })
@@ -235,13 +236,13 @@ impl Namespace {
 }
 
 fn checked_node(cluster: &TestCluster, node: usize) -> Result<String> {
-    cluster.ensure_own("break nodes")?;
+    cluster.ensure_own("inject node faults")?;
     ensure!((1..=NODES).contains(&node), "there is no node {node}, only 1 to {NODES}");
     Ok(node_name(node))
 }
 
 fn checked_broker(cluster: &TestCluster, broker: usize) -> Result<String> {
-    cluster.ensure_own("break brokers")?;
+    cluster.ensure_own("inject broker faults")?;
     ensure!((1..=BROKERS).contains(&broker), "there is no broker {broker}, only 1 to {BROKERS}");
     Ok(broker_name(broker))
 }

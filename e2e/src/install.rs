@@ -1,4 +1,4 @@
-//! Decree itself on a bed: its binaries built, its images brought to the nodes, its charts installed with Helm.
+//! Installs Decree on a cluster: builds the binaries, loads the images, and installs the Helm charts.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -12,11 +12,11 @@ pub use crate::cluster::{OPERATOR as RELEASE, OPERATORS_NAMESPACE as NAMESPACE};
 use crate::parts::progress::Progress;
 use crate::util::command::finish_silently;
 
-/// Cargo's profile of what tests run, and where its binaries are.
-const FOR_TESTS: &str = "debug";
-/// The one of what users get.
-const FOR_USERS: &str = "dist";
-/// Every test, on a machine that is busy with other things, takes less.
+/// Output directory of the Cargo profile that tests use.
+const TEST_PROFILE: &str = "debug";
+/// Cargo profile of released images.
+const RELEASE_PROFILE: &str = "dist";
+/// Long enough for the whole test suite on a busy machine.
 const RUN_LIMIT: Duration = Duration::from_secs(3 * 3600);
 
 /// The root of the checkout that this program was built from.
@@ -30,7 +30,7 @@ pub fn target_directory(cluster: &TestCluster) -> Result<PathBuf> {
     decree_start::target(&workspace(), cluster.parts.cache()).context("find the folder of compiled crates")
 }
 
-/// Installs and builds what everything else needs: compilers and libraries first of all.
+/// Installs the compilers and libraries, and builds all parts of the test cluster.
 pub fn prepare(cluster: &TestCluster, progress: &Progress) -> Result<()> {
     cluster.parts.ensure(progress)
 }
@@ -42,20 +42,20 @@ pub fn cargo(cluster: &TestCluster, arguments: &[&str]) -> Result<Command> {
     let copy = decree_start::prepare(&mut cargo, &workspace(), &target).context("prepare cargo")?;
     let copy = copy.with_context(|| {
         let folder = target.display();
-        format!("another checkout is being compiled in {folder}; wait for it, or name another folder in CARGO_TARGET_DIR")
+        format!("another checkout is being compiled in {folder}; wait for it, or set CARGO_TARGET_DIR to another directory")
     })?;
     cargo.args(arguments).current_dir(copy);
     Ok(cargo)
 }
 
-/// Runs a command, whose output a person sees, to its end.
+/// Runs a command to completion with its output visible.
 pub fn check(command: &mut Command, what: &str) -> Result<()> {
     let status = finish_silently(what, command, RUN_LIMIT)?;
-    ensure!(status.success(), "{what} failed ({status}); what it printed stands above");
+    ensure!(status.success(), "{what} failed ({status}); see its output above");
     Ok(())
 }
 
-/// Compiles what runs in the cluster. Cargo's own progress is shown.
+/// Compiles the programs that run in the cluster.
 pub fn build(cluster: &TestCluster, progress: &Progress) -> Result<()> {
     let packages = ["-p", "decree-operator", "-p", "decree-sidecar", "-p", "decree-e2e", "--bins"];
     progress.step("compiling Decree", None, || {
@@ -66,22 +66,22 @@ pub fn build(cluster: &TestCluster, progress: &Progress) -> Result<()> {
     })
 }
 
-/// Compiles packages as users get them, and gives the folder of their programs: another profile measures other ones, and an
-/// optimizing compiler refuses what another one takes.
+/// Compiles packages with the release image profile and returns the binary directory. Benchmarks need this
+/// profile, and an optimized build can fail where a debug build succeeds.
 pub fn build_for_users(cluster: &TestCluster, packages: &[&str], progress: &Progress) -> Result<PathBuf> {
-    progress.step(&format!("compiling {} as users get it", packages.join(" and ")), None, || {
-        let mut build = cargo(cluster, &["build", "--locked", "--quiet", "--profile", FOR_USERS])?;
+    progress.step(&format!("compiling {} with the dist profile", packages.join(" and ")), None, || {
+        let mut build = cargo(cluster, &["build", "--locked", "--quiet", "--profile", RELEASE_PROFILE])?;
         packages.iter().for_each(|package| _ = build.args(["--package", package]));
         check(&mut build, "cargo build")
     })?;
-    Ok(target_directory(cluster)?.join(FOR_USERS))
+    Ok(target_directory(cluster)?.join(RELEASE_PROFILE))
 }
 
-/// Brings the images of this checkout, and those of the applications, to every node of a running bed.
+/// Loads the Decree and test application images onto every node of a running test cluster.
 pub fn load_images(cluster: &TestCluster, progress: &Progress) -> Result<()> {
-    let binaries = target_directory(cluster)?.join(FOR_TESTS);
-    progress.step("bringing images to the nodes", None, || {
-        images::load(cluster, &operator_image(cluster, FOR_TESTS)?)?;
+    let binaries = target_directory(cluster)?.join(TEST_PROFILE);
+    progress.step("loading images onto the nodes", None, || {
+        images::load(cluster, &operator_image(cluster, TEST_PROFILE)?)?;
         images::load(cluster, &sidecar_image(cluster, "sidecar")?)?;
         for (image, binary) in [
             ("recorder", binaries.join("recorder")),
@@ -95,9 +95,9 @@ pub fn load_images(cluster: &TestCluster, progress: &Progress) -> Result<()> {
     })
 }
 
-/// The sidecar's image of this checkout, under a name like that of the others.
+/// This checkout's sidecar image, under the short name `name`.
 pub fn sidecar_image(cluster: &TestCluster, name: &str) -> Result<Image> {
-    let binary = target_directory(cluster)?.join(FOR_TESTS).join("decree-sidecar");
+    let binary = target_directory(cluster)?.join(TEST_PROFILE).join("decree-sidecar");
     Image::of_containerfile(&cluster.image(name), &workspace().join("sidecar/Containerfile"), &binary)
 }
 
@@ -106,28 +106,31 @@ fn operator_image(cluster: &TestCluster, profile: &str) -> Result<Image> {
     Image::of_containerfile(&cluster.image("operator"), &workspace().join("operator/Containerfile"), &binary)
 }
 
-/// The pod of the operator that reconciles: it holds the Lease.
+/// The operator pod that holds the leader Lease.
 pub fn leader(cluster: &TestCluster) -> Result<String> {
     let lease = cluster.kubectl_json(&["--namespace", NAMESPACE, "get", "lease", RELEASE])?;
-    lease["spec"]["holderIdentity"].as_str().map(str::to_owned).context("find who holds the operator's Lease")
+    lease["spec"]["holderIdentity"]
+        .as_str()
+        .map(str::to_owned)
+        .context("find the holder of the operator's Lease")
 }
 
-/// The authority that signs now for the `webhook-tls` or the `peers`.
+/// The current CA certificate. `of` is `webhook-tls` or `peers`.
 pub fn authority(cluster: &TestCluster, of: &str) -> Result<String> {
     let secret = format!("{RELEASE}-{of}");
     let template = "go-template={{index .data \"ca.crt\" | base64decode}}";
     let text = cluster.kubectl(&["--namespace", NAMESPACE, "get", "secret", &secret, "-o", template])?;
-    ensure!(text.contains("BEGIN CERTIFICATE"), "Secret {secret} has none");
+    ensure!(text.contains("BEGIN CERTIFICATE"), "Secret {secret} has no CA certificate");
     Ok(text)
 }
 
-/// The authorities that the API server trusts to know the webhook by.
+/// The CA bundle that the API server uses to verify the webhook.
 pub fn webhook_bundle(cluster: &TestCluster) -> Result<String> {
     let template = "go-template={{(index .webhooks 0).clientConfig.caBundle | base64decode}}";
     cluster.kubectl(&["get", "mutatingwebhookconfiguration", RELEASE, "-o", template])
 }
 
-/// What `helm install decree` is given on a bed, beside the chart.
+/// Helm values that select this cluster's images.
 pub fn values(cluster: &TestCluster) -> Vec<String> {
     let image = |key: &str, name: &str| {
         let image = cluster.image(name);
@@ -139,16 +142,16 @@ pub fn values(cluster: &TestCluster) -> Vec<String> {
 
 /// Installs or upgrades both charts and waits until the operator is ready.
 pub fn helm(cluster: &TestCluster, progress: &Progress) -> Result<()> {
-    helm_of(cluster, FOR_TESTS, progress)
+    helm_of(cluster, TEST_PROFILE, progress)
 }
 
-/// The same with the operator as users get it, and nothing beside it: compiled, brought to the nodes, installed.
+/// Builds, loads and installs only the operator, with the release image profile.
 pub fn operator_for_users(cluster: &TestCluster, progress: &Progress) -> Result<()> {
     build_for_users(cluster, &["decree-operator"], progress)?;
-    progress.step("bringing its image to the nodes", None, || {
-        images::load(cluster, &operator_image(cluster, FOR_USERS)?)
+    progress.step("loading the operator image onto the nodes", None, || {
+        images::load(cluster, &operator_image(cluster, RELEASE_PROFILE)?)
     })?;
-    helm_of(cluster, FOR_USERS, progress)
+    helm_of(cluster, RELEASE_PROFILE, progress)
 }
 
 fn helm_of(cluster: &TestCluster, profile: &str, progress: &Progress) -> Result<()> {
@@ -160,7 +163,7 @@ fn helm_of(cluster: &TestCluster, profile: &str, progress: &Progress) -> Result<
         cluster.helm(&[&["upgrade", "--install", "decree-crds", &crds][..], &place].concat())?;
         let mut values = values(cluster);
         if cluster.as_foreign().is_none() {
-            // The same tag may name another image than before: a template that says which makes the Deployment roll.
+            // The tag is reused across builds, so annotate the pods with the digest to trigger a rollout.
             let image = operator_image(cluster, profile)?.digest();
             values.push(format!("podAnnotations.image=sha256-{image}"));
         }

@@ -1,24 +1,37 @@
-//! The bed: a real Kubernetes cluster and, unless it is to have none, a real Kafka on one machine, for the tests and the
-//! demo, as a library.
+//! The test cluster: a real Kubernetes cluster, with optional Kafka brokers, on one machine. The end-to-end
+//! tests, the benchmarks and the `cargo demo`, `cargo bed` and `cargo verify` programs use this library.
 //!
 //! ```text
-//!   decree-<bed>-switch (network namespace, no uplink)
+//!   decree-<name>-switch (network namespace, no uplink)
 //!   ┌──────────────────────────────────────────────────────────────┐
 //!   │ etcd  kube-apiserver  controller-manager  scheduler          │
-//!   │ CoreDNS  kube-proxy  and whoever calls `Bed::enter`          │
+//!   │ CoreDNS  kube-proxy  callers of `TestCluster::enter`         │
 //!   │                    br0  10.77.0.1                            │
 //!   └──┬─────────┬─────────┬──────────┬─────────┬─────────┬────────┘
-//!    node1     node2     node3      kafka1    kafka2    kafka3     a network namespace each
+//!    node1     node2     node3      kafka1    kafka2    kafka3     one network namespace each
 //!    .101      .102      .103       .11       .12       .13
-//!    containerd, kubelet, kube-proxy    a broker that is a controller too
+//!    containerd, kubelet, kube-proxy    combined broker and controller
 //!    pods 10.78.<node>.0/24
 //! ```
 //!
-//! A bed is made of [`parts`], built once into a cache. [`TestCluster::up`] starts them, [`TestCluster::up_without_kafka`] all but the
-//! brokers, [`TestCluster::attach`] finds a running one, [`TestCluster::down`] leaves nothing. A test takes a [`crate::fixtures::namespace::Namespace`] of
-//! its own and works through [`crate::cluster::kubectl`], [`crate::cluster::kafka`], [`crate::cluster::images`] and [`faults`]. It puts engines and applications there
-//! from [`crate::fixtures::manifests`], speaks to them with a [`client`] and through [`crate::fixtures::agents`], and has what it heard judged by a
-//! [`crate::client::history`], as [`crate::checkers::linearizable`], or by a [`crate::checkers::fold`] over the log.
+//! [`TestCluster::up`] starts a cluster, [`TestCluster::up_without_kafka`] starts one without brokers,
+//! [`TestCluster::attach`] connects to a running one, and [`TestCluster::down`] removes it.
+//!
+//! A typical test creates a [`Namespace`], applies [`fixtures::manifests`], runs a [`workload`] while it
+//! injects [`faults`], and passes the results to one of the [`checkers`].
+//!
+//! | Module | Purpose |
+//! | --- | --- |
+//! | [`parts`] | Builds or downloads Kubernetes, Kafka and other third-party programs into a cache |
+//! | [`cluster`] | Starts and stops the cluster, loads images, runs kubectl, Helm and the Kafka tools |
+//! | [`install`] | Compiles Decree and installs it with Helm |
+//! | [`fixtures`] | Test namespaces, manifests, and access to agents and groups |
+//! | [`client`] | HTTP client with idempotent retries, and the history of its results |
+//! | [`workload`] | Background load over HTTP and Kafka |
+//! | [`faults`] | Process, network, broker and disk faults |
+//! | [`checkers`] | Linearizability checks and comparison of replicas with the log |
+//! | [`test_run`] | Runs a test binary with a timeout and collects its results |
+//! | [`util`] | Polling, subprocesses, seeded randomness and resource usage |
 
 pub mod checkers;
 pub mod fixtures;

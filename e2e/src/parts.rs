@@ -1,4 +1,5 @@
-//! The bed's ingredients: what is built from package registries, once, into a cache outside the work tree.
+//! Parts: the third-party programs of a test cluster, built or downloaded once into a cache outside the work
+//! tree.
 
 mod cache;
 mod conda;
@@ -47,9 +48,9 @@ impl Source {
     }
 
     fn ensure(self, cache: &Path, progress: &Progress) -> Result<()> {
-        cache::ensure(cache, &self.recipe(), progress, |order| match self {
-            Self::Prebuilt(part) => part.install(order),
-            Self::Go(part) => part.build(order),
+        cache::ensure(cache, &self.recipe(), progress, |context| match self {
+            Self::Prebuilt(part) => part.install(context),
+            Self::Go(part) => part.build(context),
         })
     }
 }
@@ -58,7 +59,7 @@ fn directory(cache: &Path, recipe: &Recipe) -> PathBuf {
     cache.join("parts").join(recipe.directory())
 }
 
-/// Where each part is, or will be: the directory of its binaries.
+/// The cache directory of each part, whether or not it has been built.
 #[derive(Debug, Clone)]
 pub struct Parts {
     cache: PathBuf,
@@ -74,7 +75,7 @@ pub struct Parts {
 }
 
 impl Parts {
-    /// Where the parts of this version of the bed belong.
+    /// Computes the paths of the pinned versions without building anything.
     pub fn locate() -> Result<Self> {
         let micromamba = conda::is_available(&std::env::var_os("PATH").unwrap_or_default());
         Ok(Self::in_cache(decree_start::cache()?, micromamba))
@@ -98,7 +99,7 @@ impl Parts {
         }
     }
 
-    /// The cache itself.
+    /// The root directory of the cache.
     pub fn cache(&self) -> &Path {
         &self.cache
     }
@@ -108,17 +109,17 @@ impl Parts {
         self.opa.join("opa")
     }
 
-    /// Only Kafka's own tools: all that a cluster of the user's is not reached with by the user's tools.
+    /// Only Kafka and its tools, which is the only part that an external cluster needs.
     pub fn ensure_kafka_tools(&self, progress: &Progress) -> Result<()> {
         cache::ensure(&self.cache, &kafka::recipe(), progress, kafka::build)
     }
 
-    /// Only a Python client of Kafka's.
+    /// Only the Python Kafka client.
     pub fn ensure_kafka_python(&self, progress: &Progress) -> Result<()> {
         cache::ensure(&self.cache, &python::recipe(), progress, python::build)
     }
 
-    /// Only etcd: what a group of sidecars is measured beside.
+    /// Only etcd, the baseline of the Raft benchmark.
     pub fn ensure_etcd(&self, progress: &Progress) -> Result<()> {
         Source::Go(&go::ETCD).ensure(&self.cache, progress)
     }
@@ -134,10 +135,11 @@ impl Parts {
         self.ensure_kafka_tools(progress)
     }
 
-    /// Builds what is missing, and installs the Debian packages that are.
+    /// Installs missing Debian packages and builds missing parts.
     pub fn ensure(&self, progress: &Progress) -> Result<()> {
         debian::ensure(&[debian::BUILD, debian::NETWORK, debian::NODES, debian::KAFKA].concat(), progress)?;
-        // Maven mostly waits for the network, the Go builds take every core: one beside the others, those in turn.
+        // Maven is network-bound and the Go builds use every core, so run Maven alongside the sequential Go
+        // builds.
         std::thread::scope(|scope| {
             let jars = scope.spawn(|| self.ensure_kafka_tools(progress));
             let built = self.ensure_built(progress);
@@ -146,7 +148,7 @@ impl Parts {
         })
     }
 
-    /// The same for a bed without brokers: neither Java nor Maven is needed, nor asked for.
+    /// Like [`Self::ensure`], without Kafka. Java and Maven are not required.
     pub fn ensure_without_kafka(&self, progress: &Progress) -> Result<()> {
         debian::ensure(&[debian::BUILD, debian::NETWORK, debian::NODES].concat(), progress)?;
         self.ensure_built(progress)

@@ -1,4 +1,4 @@
-//! A run of tests, whose output is passed on: one that hangs is ended, and said to have hung by its name.
+//! Runs a test binary and forwards its output. On timeout, kills it and names the tests that hung.
 
 use std::io::{Read, Write};
 use std::process::{Child, Command, Stdio};
@@ -15,12 +15,12 @@ mod report;
 
 use report::Report;
 
-/// When people see what tests print.
+/// When test output is displayed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shown {
-    /// As it comes.
+    /// Streamed as it arrives.
     AtOnce,
-    /// In one piece: something else is told meanwhile.
+    /// Buffered until the end, because other output is being displayed.
     AtTheEnd,
 }
 
@@ -44,8 +44,7 @@ impl Tally {
 /// Runs one test binary to completion and adds its results to `tally`. A crash or a timeout counts as one failure.
 ///
 /// # Errors
-/// If a test fails, with what it said; or if not all have ended within the limit: they are killed then, with all that they
-/// started.
+/// If a test fails, with its output. On timeout, after killing the binary and all of its descendants.
 pub fn check(what: &str, command: &mut Command, limit: Duration, shown: Shown, tally: &Tally) -> Result<()> {
     let mut child = command
         .stdin(Stdio::null())
@@ -53,8 +52,8 @@ pub fn check(what: &str, command: &mut Command, limit: Duration, shown: Shown, t
         .spawn()
         .with_context(|| format!("start {what}"))?;
     let mut output = child.stdout.take().with_context(|| format!("open the output of {what}"))?;
-    let heard = Arc::<Mutex<Heard>>::default();
-    let hears = Arc::clone(&heard);
+    let captured = Arc::<Mutex<Captured>>::default();
+    let shared = Arc::clone(&captured);
     let passing = std::thread::spawn(move || -> std::io::Result<()> {
         let mut buffer = [0; 8192];
         loop {
@@ -62,49 +61,49 @@ pub fn check(what: &str, command: &mut Command, limit: Duration, shown: Shown, t
             if read == 0 {
                 return Ok(());
             }
-            let mut heard = hears.lock().unwrap_or_else(PoisonError::into_inner);
-            heard.report.see(&buffer[..read]);
-            heard.untold.extend(&buffer[..read]);
+            let mut captured = shared.lock().unwrap_or_else(PoisonError::into_inner);
+            captured.report.see(&buffer[..read]);
+            captured.pending.extend(&buffer[..read]);
             if shown == Shown::AtOnce {
-                heard.tell()?;
+                captured.flush()?;
             }
         }
     });
     let status = until_ended_or(what, &mut child, limit, kill_tree)?;
     let passed = status.map(|_| passing.join());
-    let mut heard = heard.lock().unwrap_or_else(PoisonError::into_inner);
-    let (passed_tests, failed_tests) = heard.report.counts();
+    let mut captured = captured.lock().unwrap_or_else(PoisonError::into_inner);
+    let (passed_tests, failed_tests) = captured.report.counts();
     let succeeded = status.is_some_and(|status| status.success());
     tally.passed.fetch_add(passed_tests, Ordering::Relaxed);
     tally.failed.fetch_add(failed_tests.max((!succeeded).into()), Ordering::Relaxed);
-    heard.tell().with_context(|| format!("pass on what {what} say"))?;
+    captured.flush().with_context(|| format!("forward the output of {what}"))?;
     let Some((status, passed)) = status.zip(passed) else {
-        let hung = heard.report.under_way();
-        bail!("{what} did not end within {} s, and were killed; under way: {hung}", limit.as_secs());
+        let hung = captured.report.under_way();
+        bail!("{what} timed out after {} s; tests still running: {hung}", limit.as_secs());
     };
     passed
-        .map_err(|_| anyhow!("the thread that passes on what {what} say panicked"))?
-        .with_context(|| format!("pass on what {what} say"))?;
-    ensure!(status.success(), "{what} failed ({status}){}", heard.report.failures());
+        .map_err(|_| anyhow!("the thread that forwards the output of {what} panicked"))?
+        .with_context(|| format!("forward the output of {what}"))?;
+    ensure!(status.success(), "{what} failed ({status}){}", captured.report.failures());
     Ok(())
 }
 
-/// What tests have printed.
+/// Captured test output.
 #[derive(Debug, Default)]
-struct Heard {
+struct Captured {
     report: Report,
-    untold: Vec<u8>,
+    pending: Vec<u8>,
 }
 
-impl Heard {
-    fn tell(&mut self) -> std::io::Result<()> {
+impl Captured {
+    fn flush(&mut self) -> std::io::Result<()> {
         let mut own = std::io::stdout().lock();
-        own.write_all(&std::mem::take(&mut self.untold))?;
+        own.write_all(&std::mem::take(&mut self.pending))?;
         own.flush()
     }
 }
 
-/// With all that it started, the youngest first, so that nobody starts another.
+/// Kills a process and its descendants, deepest first.
 fn kill_tree(child: &mut Child) -> std::io::Result<()> {
     kill_below(child.id());
     child.kill()?;
@@ -120,7 +119,7 @@ fn kill_below(pid: u32) {
         .collect();
     for child in children {
         kill_below(child);
-        // It may have ended by itself.
+        // The process may have exited already.
         let _ = Pid::from_raw(child.cast_signed()).map(|pid| kill_process(pid, Signal::KILL));
     }
 }
@@ -140,8 +139,8 @@ mod tests {
         let error = check("tests", &mut hangs, Duration::from_secs(2), Shown::AtTheEnd, &tally)
             .unwrap_err()
             .to_string();
-        assert!(error.contains("did not end within 2 s") && error.contains("hung"), "{error}");
-        assert!(begun.elapsed() < Duration::from_secs(60), "what it started holds its output open");
+        assert!(error.contains("timed out after 2 s") && error.contains("hung"), "{error}");
+        assert!(begun.elapsed() < Duration::from_secs(60), "a descendant kept the output pipe open");
         assert_eq!((tally.passed(), tally.failed()), (0, 1));
     }
 }

@@ -1,4 +1,4 @@
-//! How long the webhook holds up the creation of a pod, beside one that it is not asked about.
+//! Measures the latency that the webhook adds to pod creation.
 
 use std::time::{Duration, Instant};
 
@@ -9,15 +9,15 @@ use decree_e2e::fixtures::manifests;
 use serde_json::{Value, json};
 
 const ENGINE: &str = "ledger";
-const LIMIT: Duration = Duration::from_secs(60);
-/// So many of each are timed, in turn, after so many that are not.
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
+/// Timed pods of each kind, created alternately after the warm-up pods.
 const PODS: usize = 200;
-const WARM: usize = 20;
+const WARMUP_PODS: usize = 20;
 
 pub(crate) fn run(cluster: &TestCluster) -> Result<()> {
     cluster.in_namespace("admission", |namespace| {
         namespace.apply(&manifests::recorder_engine(cluster, ENGINE).to_string())?;
-        namespace.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
+        namespace.wait_engine(ENGINE, "Ready", "True", READY_TIMEOUT)?;
         let agent = manifests::recorder_pod(ENGINE);
         let mut other = agent.clone();
         other["metadata"]["labels"] = json!({"app": "other"});
@@ -26,27 +26,29 @@ pub(crate) fn run(cluster: &TestCluster) -> Result<()> {
         let (asked, not) = cluster.inside(|| {
             let client = api.client();
             let mut times = (Vec::new(), Vec::new());
-            for number in 0..PODS + WARM {
+            for number in 0..PODS + WARMUP_PODS {
                 let (agent, other) =
-                    (created(&client, &path, &agent, 2)?, created(&client, &path, &other, 1)?);
-                if number >= WARM {
+                    (time_creation(&client, &path, &agent, 2)?, time_creation(&client, &path, &other, 1)?);
+                if number >= WARMUP_PODS {
                     times.0.push(agent);
                     times.1.push(other);
                 }
             }
             Ok(times)
         })?;
-        println!("\nA pod's creation in a dry run, {PODS} of each, one after the other\n");
+        println!("\nDry-run pod creation, {PODS} of each kind, sequential\n");
         println!("{:44} {:>9} {:>9}", "", "p50", "p99");
-        let (asked, not) =
-            (shown("an agent, injected by the webhook", asked), shown("no agent, not asked about", not));
-        println!("{:44} {:>9} {:>6.1} ms   goal 50", "the webhook's part of p99", "", asked - not);
+        let (asked, not) = (
+            print_row("agent pod, injected by the webhook", asked),
+            print_row("other pod, webhook not called", not),
+        );
+        println!("{:44} {:>9} {:>6.1} ms   goal 50", "p99 added by the webhook", "", asked - not);
         Ok(())
     })
 }
 
-/// How long it took; it has so many containers then.
-fn created(client: &Client, path: &str, pod: &Value, containers: usize) -> Result<Duration> {
+/// Times one pod creation and checks the resulting number of containers.
+fn time_creation(client: &Client, path: &str, pod: &Value, containers: usize) -> Result<Duration> {
     let headers = vec![("content-type", "application/json".to_owned())];
     let request = Request {
         method: "POST",
@@ -66,8 +68,8 @@ fn created(client: &Client, path: &str, pod: &Value, containers: usize) -> Resul
     Ok(took)
 }
 
-/// Prints a row; gives p99 in milliseconds.
-fn shown(what: &str, mut times: Vec<Duration>) -> f64 {
+/// Prints a row and returns the p99 in milliseconds.
+fn print_row(what: &str, mut times: Vec<Duration>) -> f64 {
     times.sort_unstable();
     let at = |share: usize| {
         let index = (times.len() * share / 100).min(times.len().saturating_sub(1));

@@ -1,4 +1,4 @@
-//! How long one engine's change waits for its reconcile, beside another engine that is in trouble.
+//! Measures one engine's reconcile latency while another engine is failing.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -10,44 +10,44 @@ use decree_e2e::{Namespace, TestCluster};
 use serde_json::json;
 
 const ENGINE: &str = "ledger";
-const LIMIT: Duration = Duration::from_secs(60);
-/// So many changes are timed.
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
+/// Number of timed changes.
 const CHANGES: u64 = 30;
-/// A broker's host, and a port where nobody listens.
-const AWAY: &str = "10.77.0.11:9999";
+/// A broker's address with a closed port.
+const UNREACHABLE_BROKER: &str = "10.77.0.11:9999";
 
 pub(crate) fn run(cluster: &TestCluster) -> Result<()> {
     cluster.in_namespace("well", |well| {
         well.apply(&manifests::recorder_engine(cluster, ENGINE).to_string())?;
-        well.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
+        well.wait_engine(ENGINE, "Ready", "True", READY_TIMEOUT)?;
         let alone = changes(well, 0)?;
         cluster.in_namespace("unwell", |unwell| {
             let mut engine = manifests::recorder_engine(cluster, ENGINE);
-            engine["spec"]["kafka"]["bootstrapServers"] = json!([AWAY]);
+            engine["spec"]["kafka"]["bootstrapServers"] = json!([UNREACHABLE_BROKER]);
             unwell.apply(&engine.to_string())?;
-            unwell.wait_engine_reason(ENGINE, "KafkaUnreachable", LIMIT)?;
+            unwell.wait_engine_reason(ENGINE, "KafkaUnreachable", READY_TIMEOUT)?;
             let over = AtomicBool::new(false);
             let (beside, events) = std::thread::scope(|scope| {
                 let flood = scope.spawn(|| flood(unwell, &over));
                 let beside = changes(well, CHANGES);
                 over.store(true, Ordering::Relaxed);
-                let events = flood.join().map_err(|_| anyhow!("who makes events panicked"))?;
+                let events = flood.join().map_err(|_| anyhow!("the event generator panicked"))?;
                 anyhow::Ok((beside?, events?))
             })?;
-            println!("\nA change until its status is written, {CHANGES} of them, through kubectl\n");
+            println!("\nTime from spec change to status update, {CHANGES} changes through kubectl\n");
             println!("{:44} {:>8} {:>8}", "", "p50", "max");
-            for (what, times) in [("alone", alone), ("beside an engine without Kafka, and events", beside)] {
+            for (what, times) in [("alone", alone), ("with a failing, constantly updated engine", beside)] {
                 let longest = times.last().copied().unwrap_or_default();
                 let median = times.get(times.len() / 2).copied().unwrap_or_default();
                 println!("{what:44} {:>5} ms {:>5} ms", median.as_millis(), longest.as_millis());
             }
-            println!("events of the other meanwhile: {events:.0} a second");
+            println!("updates to the failing engine: {events:.0} per second");
             Ok(())
         })
     })
 }
 
-/// Changes the engine again and again; how long each took, sorted.
+/// Changes the engine repeatedly and returns the sorted latencies.
 fn changes(namespace: &Namespace, from: u64) -> Result<Vec<Duration>> {
     let mut times = Vec::new();
     for change in from..from + CHANGES {
@@ -74,7 +74,7 @@ fn changes(namespace: &Namespace, from: u64) -> Result<Vec<Duration>> {
     Ok(times)
 }
 
-/// As many events as one client can make; how many that were a second.
+/// Updates the engine as fast as one client can, and returns the updates per second.
 fn flood(namespace: &Namespace, over: &AtomicBool) -> Result<f64> {
     let api = namespace.cluster().api_server()?;
     let path = format!("/apis/decree.dev/v1alpha1/namespaces/{}/decisionengines/{ENGINE}", namespace.name());

@@ -1,6 +1,5 @@
-//! The least that three members take on this machine: one that leads for good, two that follow it, nothing but bytes over TCP
-//! and fdatasync; with or without HTTP before it. What a group or etcd takes beyond this is elections, certainty about what a disk
-//! holds, TLS, and reads.
+//! Minimal replication baseline: a fixed leader and two followers, with only TCP and fdatasync, optionally
+//! behind HTTP. A group or etcd additionally pays for elections, storage integrity, TLS and reads.
 
 use std::convert::Infallible;
 use std::fs::File;
@@ -22,19 +21,19 @@ use tokio::sync::{Mutex, mpsc, oneshot, watch};
 
 use crate::{MEMBERS, PAYLOAD, Turn, again, side_by_side};
 
-/// More than there are clients.
-const TOGETHER: usize = 1024;
+/// Maximum batch size, larger than any client count.
+const MAX_BATCH: usize = 1024;
 
-const LIMIT: Duration = Duration::from_secs(20);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A payload, and who waits until a quorum has it on disk.
+/// A payload, and the channel to notify once a quorum has it on disk.
 type Waiting = (Vec<u8>, oneshot::Sender<()>);
 type Queue = mpsc::Sender<Waiting>;
 
-/// Its members are threads that run until the process ends.
+/// The baseline cluster. Its members are threads that run until the process exits.
 pub(crate) struct Least {
     leader: SocketAddr,
-    /// Where the same is asked for over HTTP, as a group is asked.
+    /// HTTP endpoint that accepts the same proposals as a sidecar.
     pub(crate) http: SocketAddr,
     _folder: tempfile::TempDir,
 }
@@ -54,8 +53,8 @@ impl Least {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
             runtime.block_on(lead(log, &followers, leads))
         });
-        let (leader, queue) = leader.await.context("nobody leads")?;
-        // Beside the leader's thread, which waits for its disk: the next proposals are read meanwhile.
+        let (leader, queue) = leader.await.context("the leader did not start")?;
+        // Serve HTTP off the leader's thread, so that requests are read while it blocks on the disk.
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let http = listener.local_addr()?;
         tokio::spawn(accept(listener, queue, serve_http));
@@ -71,8 +70,8 @@ impl Least {
                 async move {
                     let mut stream = stream.lock().await;
                     stream.write_all(&[7; PAYLOAD]).await?;
-                    let answered = tokio::time::timeout(LIMIT, stream.read_exact(&mut [0])).await;
-                    answered.context("no answer in time")?.context("the leader ended")?;
+                    let answered = tokio::time::timeout(REQUEST_TIMEOUT, stream.read_exact(&mut [0])).await;
+                    answered.context("request timed out")?.context("the leader exited")?;
                     Ok(())
                 }
             }));
@@ -81,9 +80,9 @@ impl Least {
     }
 }
 
-/// A thread that says why it ended.
+/// Spawns a member thread that logs its error.
 fn member(run: impl FnOnce() -> Result<()> + Send + 'static) {
-    std::thread::spawn(move || run().inspect_err(|error| eprintln!("a member ended: {error:#}")));
+    std::thread::spawn(move || run().inspect_err(|error| eprintln!("a member failed: {error:#}")));
 }
 
 async fn connect(to: SocketAddr) -> Result<TcpStream> {
@@ -108,33 +107,33 @@ async fn lead(
                 if answers.read_exact(&mut [0]).await.is_err() {
                     return;
                 }
-                // Of two that follow one is enough.
+                // One of the two followers completes the quorum.
                 has.send_if_modified(|had| std::mem::replace(had, number.max(*had)) < number);
             }
         });
         ways.push(way);
     }
-    // With the last of those that follow, the wait for them ends too.
+    // Drop this sender so that waiting fails once both followers are gone.
     drop(has);
     let listener = TcpListener::bind("127.0.0.1:0").await?;
-    let (queue, mut waiting) = mpsc::channel(TOGETHER);
+    let (queue, mut waiting) = mpsc::channel(MAX_BATCH);
     let _ = leads.send((listener.local_addr()?, queue.clone()));
     tokio::spawn(accept(listener, queue, serve));
     for number in 1.. {
-        let mut together: Vec<Waiting> = Vec::new();
-        if waiting.recv_many(&mut together, TOGETHER).await == 0 {
+        let mut batch: Vec<Waiting> = Vec::new();
+        if waiting.recv_many(&mut batch, MAX_BATCH).await == 0 {
             break;
         }
-        let bytes: Vec<u8> = together.iter().flat_map(|(payload, _)| payload).copied().collect();
+        let bytes: Vec<u8> = batch.iter().flat_map(|(payload, _)| payload).copied().collect();
         let framed = [&u32::try_from(bytes.len())?.to_be_bytes(), &bytes[..]].concat();
         for way in &mut ways {
             way.write_all(&framed).await?;
         }
-        // There is nothing else to do meanwhile.
+        // Blocking is fine here, because the leader has no other work.
         log.write_all(&bytes)?;
         log.sync_data()?;
         had.wait_for(|had| *had >= number).await?;
-        for (_, answer) in together {
+        for (_, answer) in batch {
             let _ = answer.send(());
         }
     }

@@ -22,7 +22,7 @@ impl Authority {
         Ok(Self { issuer: Issuer::new(params, key), certificate })
     }
 
-    /// A certificate and its key.
+    /// Issues a peer certificate and returns it with its key, both in PEM format.
     pub(crate) fn sign(&self, peer: &Peer) -> Result<(String, String)> {
         let key = KeyPair::generate()?;
         let mut params = CertificateParams::default();

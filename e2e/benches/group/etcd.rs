@@ -1,4 +1,4 @@
-//! Three members of etcd on loopback, as they come, and clients that put over gRPC.
+//! Three etcd members on loopback with default settings, and gRPC clients that put keys.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -18,11 +18,11 @@ use crate::{MEMBERS, PAYLOAD, Turn, again, free, side_by_side};
 const READY_LIMIT: Duration = Duration::from_secs(30);
 const PUT_LIMIT: Duration = Duration::from_secs(20);
 
-/// Ends with this value.
+/// The etcd processes, killed on drop.
 pub(crate) struct Cluster {
     children: Vec<Child>,
     _folder: tempfile::TempDir,
-    /// The leader's first.
+    /// Client addresses, leader first.
     clients: Vec<SocketAddr>,
 }
 
@@ -95,7 +95,7 @@ impl Cluster {
     }
 }
 
-/// Whether the member at this address leads.
+/// Whether the member at this URL is the leader.
 fn leads(url: &str) -> Result<bool> {
     let status: serde_json::Value =
         ureq::post(url).send_json(serde_json::json!({}))?.body_mut().read_json()?;
@@ -110,7 +110,8 @@ async fn connect(to: SocketAddr) -> Result<SendRequest<Full<Bytes>>> {
     Ok(connection)
 }
 
-/// `etcdserverpb.PutRequest`: the key is field 1, the value field 2, both bytes; gRPC puts a flag and the length before.
+/// Sends an `etcdserverpb.PutRequest`: key in field 1 and value in field 2, after gRPC's flag and length
+/// prefix.
 async fn put(mut connection: SendRequest<Full<Bytes>>, key: String) -> Result<()> {
     let value = [7_u8; PAYLOAD];
     let mut message = BytesMut::new();
@@ -134,12 +135,12 @@ async fn put(mut connection: SendRequest<Full<Bytes>>, key: String) -> Result<()
         .body(Full::new(body.freeze()))?;
     let answer = async {
         let response = connection.send_request(request).await?;
-        ensure!(response.status() == 200, "a put was answered {}", response.status());
+        ensure!(response.status() == 200, "put returned HTTP status {}", response.status());
         let body = response.into_body().collect().await?;
         match body.trailers().and_then(|trailers| trailers.get("grpc-status")) {
             Some(status) if status == "0" => Ok(()),
-            other => bail!("a put was answered {other:?}"),
+            other => bail!("put returned gRPC status {other:?}"),
         }
     };
-    tokio::time::timeout(PUT_LIMIT, answer).await.context("no answer in time")?
+    tokio::time::timeout(PUT_LIMIT, answer).await.context("request timed out")?
 }

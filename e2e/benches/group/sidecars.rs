@@ -1,4 +1,4 @@
-//! Three sidecars on loopback that order among themselves, each beside an application that answers at once.
+//! A Raft group of three sidecars on loopback, each with an application that responds immediately.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -21,17 +21,17 @@ use crate::{MEMBERS, PAYLOAD, Turn, again, free, side_by_side};
 const READY_LIMIT: Duration = Duration::from_secs(60);
 const SETTLE_LIMIT: Duration = Duration::from_secs(120);
 
-/// Ends with this value.
+/// The sidecar processes, killed on drop.
 pub(crate) struct Group {
     children: Vec<Child>,
     _folder: tempfile::TempDir,
-    /// The leader's first.
-    doors: Vec<Doors>,
+    /// Listener addresses, leader first.
+    endpoints: Vec<Endpoints>,
     busy: Busy,
 }
 
 #[derive(Clone, Copy)]
-struct Doors {
+struct Endpoints {
     api: SocketAddr,
     health: SocketAddr,
     replicate: SocketAddr,
@@ -50,15 +50,16 @@ impl Drop for Group {
 impl Group {
     pub(crate) async fn start(sidecar: &Path) -> Result<Self> {
         let (folder, authority) = (tempfile::tempdir()?, Authority::new()?);
-        let door = |_| Ok(Doors { api: free()?, health: free()?, replicate: free()?, peers: free()? });
-        let doors = (0..MEMBERS).map(door).collect::<Result<Vec<_>>>()?;
-        let members: Vec<_> = doors
+        let endpoint =
+            |_| Ok(Endpoints { api: free()?, health: free()?, replicate: free()?, peers: free()? });
+        let endpoints = (0..MEMBERS).map(endpoint).collect::<Result<Vec<_>>>()?;
+        let members: Vec<_> = endpoints
             .iter()
             .enumerate()
             .map(|(n, own)| json!({"pod": pod(n), "address": own.peers.to_string()}))
             .collect();
         let (mut children, busy) = (Vec::new(), Busy::default());
-        for (n, own) in doors.iter().enumerate() {
+        for (n, own) in endpoints.iter().enumerate() {
             let (application, _) = receiver::start(busy.clone()).await?;
             let at = folder.path().join(n.to_string());
             for name in ["document", "state", "run"] {
@@ -83,41 +84,44 @@ impl Group {
             for flag in ["document", "state", "run"] {
                 command.arg(format!("--{flag}")).arg(at.join(flag));
             }
-            let Doors { api, health, replicate, peers } = own;
+            let Endpoints { api, health, replicate, peers } = own;
             for (flag, at) in [("api", api), ("health", health), ("replicate", replicate), ("peers", peers)] {
                 command.arg(format!("--{flag}")).arg(at.to_string());
             }
             command.stdout(Stdio::null());
             children.push(command.spawn().with_context(|| format!("start {}", sidecar.display()))?);
         }
-        let mut group = Self { children, _folder: folder, doors, busy };
+        let mut group = Self { children, _folder: folder, endpoints, busy };
         group.leader_first().await?;
         Ok(group)
     }
 
-    /// Once all three vote.
+    /// Waits until all three members are voters, then moves the leader to the front.
     async fn leader_first(&mut self) -> Result<()> {
         let begun = Instant::now();
         loop {
             for n in 0..MEMBERS {
-                let url = format!("http://{}/status", self.doors[n].health);
+                let url = format!("http://{}/status", self.endpoints[n].health);
                 let status = tokio::task::spawn_blocking(move || status(&url)).await?.unwrap_or_default();
                 let group = &status["group"];
                 let voters = group["members"].as_array().into_iter().flatten();
                 let voters = voters.filter(|member| member["voter"] == true).count();
                 if group["leader"].is_number() && group["leader"] == group["member"] && voters == MEMBERS {
                     self.children.swap(0, n);
-                    self.doors.swap(0, n);
+                    self.endpoints.swap(0, n);
                     return self.all_ready(begun).await;
                 }
             }
-            ensure!(begun.elapsed() < READY_LIMIT, "the group is not whole after {READY_LIMIT:?}");
+            ensure!(
+                begun.elapsed() < READY_LIMIT,
+                "the group lacks a leader or voters after {READY_LIMIT:?}"
+            );
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     }
 
     async fn all_ready(&self, begun: Instant) -> Result<()> {
-        for own in &self.doors {
+        for own in &self.endpoints {
             while Caller::connect(own.health).await?.get("/readyz").await? != 200 {
                 ensure!(begun.elapsed() < READY_LIMIT, "a sidecar is not ready after {READY_LIMIT:?}");
                 tokio::time::sleep(Duration::from_millis(100)).await;
@@ -126,7 +130,7 @@ impl Group {
         Ok(())
     }
 
-    /// While the applications answer nothing: as soon as each has its first command, what is ordered burdens no one.
+    /// Runs a round with the applications blocked on their first command, so that delivery uses no CPU.
     pub(crate) async fn turn_unapplied(&self, clients: usize, turn: Duration) -> Result<Turn> {
         let busy = self.busy.write().await;
         let turn = self.ordered(clients, turn).await?;
@@ -140,22 +144,22 @@ impl Group {
     }
 
     async fn ordered(&self, clients: usize, turn: Duration) -> Result<Turn> {
-        let doors: Vec<_> = self.doors.iter().map(|own| own.api).collect();
+        let endpoints: Vec<_> = self.endpoints.iter().map(|own| own.api).collect();
         let pids: Vec<_> = self.children.iter().map(Child::id).collect();
-        proposed(&doors, &pids, 202, clients, turn).await
+        proposed(&endpoints, &pids, 202, clients, turn).await
     }
 
-    /// Waits until all is applied everywhere: what the applications still had to do would burden the next turn.
+    /// Waits until all replicas have caught up, so that the backlog does not affect the next round.
     async fn settle(&self) -> Result<Duration> {
         let begun = Instant::now();
-        for own in &self.doors {
+        for own in &self.endpoints {
             loop {
                 let url = format!("http://{}/status", own.health);
                 let status = tokio::task::spawn_blocking(move || status(&url)).await??;
                 if status["replica"]["lag"] == 0 {
                     break;
                 }
-                ensure!(begun.elapsed() < SETTLE_LIMIT, "not all is applied after {SETTLE_LIMIT:?}");
+                ensure!(begun.elapsed() < SETTLE_LIMIT, "replicas still lag after {SETTLE_LIMIT:?}");
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
         }
@@ -163,9 +167,9 @@ impl Group {
     }
 }
 
-/// Proposes at these doors, which are to answer this status.
+/// Sends proposals to these endpoints and expects the status `expected`.
 pub(crate) async fn proposed(
-    doors: &[SocketAddr],
+    endpoints: &[SocketAddr],
     pids: &[u32],
     expected: u16,
     clients: usize,
@@ -174,16 +178,16 @@ pub(crate) async fn proposed(
     static IDS: AtomicU64 = AtomicU64::new(0);
     let payload = Bytes::from(vec![7_u8; PAYLOAD]);
     let mut running = Vec::new();
-    for door in doors.iter().cycle().take(clients) {
-        let caller = Arc::new(Mutex::new(Caller::connect(*door).await?));
+    for endpoint in endpoints.iter().cycle().take(clients) {
+        let caller = Arc::new(Mutex::new(Caller::connect(*endpoint).await?));
         let payload = payload.clone();
         running.push(again(turn, move || {
             let (caller, payload) = (caller.clone(), payload.clone());
             async move {
                 let id = format!("p-{}", IDS.fetch_add(1, Ordering::Relaxed));
-                // Its one client holds it for one question at a time.
+                // The lock is uncontended: one client sends one request at a time.
                 let status = caller.lock().await.propose(&id, payload).await?;
-                ensure!(status == expected, "a proposal was answered {status}");
+                ensure!(status == expected, "a proposal returned status {status}");
                 Ok(())
             }
         }));

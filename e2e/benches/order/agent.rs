@@ -1,4 +1,5 @@
-//! Agents without Kubernetes: an engine's topics and settings, and sidecars as processes beside their applications.
+//! Runs agents without Kubernetes: creates an engine's topics and settings, and starts sidecars as local
+//! processes.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -16,10 +17,10 @@ use serde_json::json;
 use crate::http::Caller;
 
 const READY_LIMIT: Duration = Duration::from_secs(60);
-/// What a sidecar says, in its folder.
+/// Name of the log file in the sidecar's directory.
 const LOG: &str = "log";
 
-/// An engine's topics on the brokers, as the operator makes them.
+/// An engine's topics, created as the operator would create them.
 #[derive(Debug)]
 pub(crate) struct Engine {
     pub(crate) brokers: String,
@@ -57,7 +58,7 @@ impl Engine {
                 return Err(error).context("append the settings");
             }
         }
-        let id = admin.topic(&topic).await?.context("find the topic that was just made")?.id;
+        let id = admin.topic(&topic).await?.context("find the newly created topic")?.id;
         Ok(Self { brokers: brokers.to_owned(), topic, id })
     }
 
@@ -83,7 +84,7 @@ impl Engine {
     }
 }
 
-/// A sidecar that runs, as a pod has it. It ends with this value.
+/// A sidecar process, killed on drop.
 #[derive(Debug)]
 pub(crate) struct Agent {
     child: Child,
@@ -143,9 +144,9 @@ impl Agent {
             }
             let ended = self.child.try_wait()?;
             if ended.is_some() || begun.elapsed() > READY_LIMIT {
-                let state = ended.map_or("is not ready".to_owned(), |status| format!("ended with {status}"));
+                let state = ended.map_or("is not ready".to_owned(), |status| format!("exited with {status}"));
                 let said = std::fs::read_to_string(self.folder.path().join(LOG))?;
-                bail!("the sidecar at {} {state} after {:?}; it said: {said}", self.health, begun.elapsed());
+                bail!("the sidecar at {} {state} after {:?}; log: {said}", self.health, begun.elapsed());
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
         }

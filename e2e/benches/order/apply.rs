@@ -1,5 +1,5 @@
-//! Publish to applied in all three agents, in an open loop at a rising rate, beside three consumers written by hand, and what
-//! a sidecar costs meanwhile.
+//! Measures open-loop latency until all three agents have applied a command, at increasing rates, against
+//! three plain Kafka consumers. Also measures sidecar memory and CPU.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -20,19 +20,19 @@ use crate::receiver::{self, Arrivals, Busy};
 
 const AGENTS: usize = 3;
 const RATES: [usize; 9] = [500, 1000, 1500, 2000, 3000, 4000, 6000, 8000, 12_000];
-/// Connections to each agent; more commands than these wait in the generator, and that counts.
+/// Connections per agent. Further commands queue in the generator, and that time counts as latency.
 const CONNECTIONS: usize = 48;
-/// Brokers that have just begun compile what they run for so long; nobody's brokers have just begun.
-const WARM: usize = 20;
+/// Warm-up time in seconds for the brokers' JIT compiler, to match long-running brokers.
+const WARMUP_SECONDS: usize = 20;
 
-/// Three replicas written by hand: they take a record where the sidecar's application takes a request.
-struct ByHand {
+/// Baseline of three plain Kafka consumers. Receiving a record counts as applying it.
+struct Baseline {
     topic: String,
     producers: Vec<FutureProducer>,
     arrivals: Vec<Arrivals>,
 }
 
-/// Three agents, each beside its application.
+/// Three sidecars with their applications.
 struct Agents {
     all: Vec<Agent>,
     arrivals: Vec<Arrivals>,
@@ -47,11 +47,11 @@ pub(crate) async fn run(brokers: &str, sidecar: &Path, seconds: Duration) -> Res
         agents.arrivals.push(arrived);
     }
     println!(
-        "\n{AGENTS} agents, {PAYLOAD} bytes, open loop; latency from the moment a command was due until all have applied it, and until\n\
-         {AGENTS} consumers written by hand have it in memory, offered the same with librdkafka alone"
+        "\n{AGENTS} agents, {PAYLOAD} bytes, open loop; latency from a command's due time until all agents have applied it\n\
+         baseline: the same load with librdkafka only, until {AGENTS} plain consumers have received it"
     );
     println!(
-        "offered/s  ordered/s  applied/s |  p50 due→applied  by hand  ordered→applied |  p99 due→applied    by hand | sidecar MB   core"
+        "offered/s  ordered/s  applied/s |  p50 due→applied baseline  ordered→applied |  p99 due→applied   baseline | sidecar MB   core"
     );
     tokio::time::sleep(Duration::from_secs(3)).await;
     let idle = watch(&agents.all)?;
@@ -61,14 +61,14 @@ pub(crate) async fn run(brokers: &str, sidecar: &Path, seconds: Duration) -> Res
         "{:>9} {:>10} {:>10} | {:>16} {:>8} {:>16} | {:>16} {:>10} | {mb:>10.1} {core:>6.3}",
         0, "-", "-", "-", "-", "-", "-", "-"
     );
-    let by_hand = ByHand::start(brokers).await?;
+    let baseline = Baseline::start(brokers).await?;
     let mut first = 0;
-    by_hand.at(first, RATES[1], WARM).await?;
-    agents.at(first, RATES[1], WARM).await?;
-    first += RATES[1] * WARM;
+    baseline.at(first, RATES[1], WARMUP_SECONDS).await?;
+    agents.at(first, RATES[1], WARMUP_SECONDS).await?;
+    first += RATES[1] * WARMUP_SECONDS;
     for rate in RATES {
         let seconds = usize::try_from(seconds.as_secs())?;
-        let beside = by_hand.at(first, rate, seconds).await?;
+        let beside = baseline.at(first, rate, seconds).await?;
         let (row, (mb, core)) = agents.at(first, rate, seconds).await?;
         first += rate * seconds;
         println!(
@@ -87,15 +87,15 @@ pub(crate) async fn run(brokers: &str, sidecar: &Path, seconds: Duration) -> Res
         }
     }
     println!(
-        "goal: 20 MB idle, 40 MB at 1,000 a second, p50 below 10 ms there. Dapr 1.18 pub/sub on such a machine, measured"
+        "goal: 20 MB idle; 40 MB and p50 below 10 ms at 1,000/s. Earlier measurement of Dapr 1.18 pub/sub on a similar machine:"
     );
     println!(
-        "before: 1,000 a second to two subscribers at p50 70 to 159 ms, behind at 1,500; 100 MB idle, 120 at load, half a core"
+        "p50 70 to 159 ms at 1,000/s to two subscribers, falls behind at 1,500/s; 100 MB idle, 120 MB and half a core under load"
     );
     Ok(())
 }
 
-impl ByHand {
+impl Baseline {
     async fn start(brokers: &str) -> Result<Self> {
         let topic = Engine::create(brokers, "by-hand").await?.topic;
         let producers = (0..AGENTS).map(|_| kafka_baseline::producer(brokers)).collect::<Result<_>>()?;
@@ -117,12 +117,12 @@ impl ByHand {
 }
 
 impl Agents {
-    /// With what the largest of them held and the busiest burnt.
+    /// Runs one rate. Also returns the highest memory and CPU usage among the sidecars.
     async fn at(&self, first: usize, rate: usize, seconds: usize) -> Result<(Row, (f64, f64))> {
         let (tally, offered) = (Tally::new(first), rate * seconds);
         let mut queues = Vec::new();
         for agent in &self.all {
-            // As long as the whole run: an open loop never waits for what it measures.
+            // The queue holds the whole run, because an open loop must never block on the system under test.
             let (queue, work) = mpsc::channel(offered);
             publish(agent, work, &tally).await?;
             queues.push(queue);
@@ -132,7 +132,7 @@ impl Agents {
     }
 }
 
-/// Connections that take the next command as soon as their last one is answered.
+/// Opens connections that each send the next queued command as soon as the previous one completes.
 async fn publish(agent: &Agent, work: mpsc::Receiver<usize>, tally: &Tally) -> Result<()> {
     let work = Arc::new(tokio::sync::Mutex::new(work));
     let payload = Bytes::from(vec![7_u8; PAYLOAD]);
@@ -157,7 +157,7 @@ fn watch(agents: &[Agent]) -> Result<Vec<Usage>> {
     agents.iter().map(|agent| Usage::of(agent.pid())).collect()
 }
 
-/// The largest and the busiest.
+/// The highest memory and CPU usage.
 fn worst(watched: &[Usage]) -> Result<(f64, f64)> {
     let read = watched.iter().map(Usage::read).collect::<Result<Vec<_>>>()?;
     Ok(read

@@ -1,4 +1,4 @@
-//! One kept connection to a sidecar: a request at a time, as a client library with keep-alive does it.
+//! A keep-alive HTTP/1.1 connection to a sidecar, with one request at a time.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -11,9 +11,9 @@ use hyper::header::HOST;
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 
-const LIMIT: Duration = Duration::from_secs(20);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A connection that is kept.
+/// A persistent connection.
 #[derive(Debug)]
 pub(crate) struct Caller {
     connection: SendRequest<Full<Bytes>>,
@@ -51,6 +51,6 @@ impl Caller {
             response.into_body().collect().await?;
             anyhow::Ok(status)
         };
-        tokio::time::timeout(LIMIT, answer).await.context("no answer in time")?
+        tokio::time::timeout(REQUEST_TIMEOUT, answer).await.context("request timed out")?
     }
 }

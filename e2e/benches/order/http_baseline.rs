@@ -1,4 +1,4 @@
-//! The least that a way to Kafka over HTTP costs: a request is produced with librdkafka, and answered once it is durable.
+//! Minimal HTTP-to-Kafka proxy: produces each request with librdkafka and responds once it is durable.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -13,9 +13,9 @@ use hyper_util::rt::TokioIo;
 use rdkafka::producer::{FutureProducer, FutureRecord};
 use tokio::net::TcpListener;
 
-const LIMIT: Duration = Duration::from_secs(5);
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Listens on a port of its own until the process ends, and appends to `topic`.
+/// Listens on an ephemeral port until the process exits, and appends requests to `topic`.
 pub(crate) async fn start(producer: FutureProducer, topic: &str) -> Result<SocketAddr> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let (address, topic) = (listener.local_addr()?, topic.to_owned());
@@ -44,7 +44,7 @@ async fn append(
         Ok(body) => {
             let payload = body.to_bytes();
             let record = FutureRecord::<(), _>::to(topic).partition(0).payload(&*payload);
-            let sent = producer.send(record, LIMIT).await;
+            let sent = producer.send(record, QUEUE_TIMEOUT).await;
             if sent.is_ok() { StatusCode::ACCEPTED } else { StatusCode::SERVICE_UNAVAILABLE }
         }
         Err(_) => StatusCode::BAD_REQUEST,

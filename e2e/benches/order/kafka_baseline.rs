@@ -1,4 +1,4 @@
-//! What a user would write by hand: librdkafka's producer, and a consumer in each replica that reads all of the topic.
+//! Baseline without Decree: a librdkafka producer, and one consumer per replica that reads the whole topic.
 
 use std::time::Instant;
 
@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 use crate::load::{PAYLOAD, Tally};
 use crate::receiver::{Arrivals, note};
 
-/// librdkafka with what the sidecar asks of it, and nothing between.
+/// A librdkafka producer with the sidecar's settings.
 pub(crate) fn producer(brokers: &str) -> Result<FutureProducer> {
     ClientConfig::new()
         .set("bootstrap.servers", brokers)
@@ -19,10 +19,10 @@ pub(crate) fn producer(brokers: &str) -> Result<FutureProducer> {
         .set("max.in.flight.requests.per.connection", "1")
         .set("linger.ms", "0")
         .create()
-        .context("make a producer")
+        .context("create a producer")
 }
 
-/// Produces what comes in the queue, each as soon as it comes.
+/// Produces each queued command immediately.
 pub(crate) fn produce(producer: FutureProducer, topic: &str, mut work: mpsc::Receiver<usize>, tally: Tally) {
     let topic = topic.to_owned();
     tokio::spawn(async move {
@@ -46,14 +46,14 @@ pub(crate) fn produce(producer: FutureProducer, topic: &str, mut work: mpsc::Rec
     });
 }
 
-/// Reads the topic from its start until the process ends, and notes when each record came.
+/// Consumes the topic from the start until the process exits, and records arrival times.
 pub(crate) fn consume(brokers: &str, topic: &str) -> Result<Arrivals> {
     let consumer: StreamConsumer = ClientConfig::new()
         .set("bootstrap.servers", brokers)
         .set("group.id", "bench")
         .set("enable.auto.commit", "false")
         .create()
-        .context("make a consumer")?;
+        .context("create a consumer")?;
     let mut partitions = TopicPartitionList::new();
     partitions.add_partition_offset(topic, 0, Offset::Beginning)?;
     consumer.assign(&partitions)?;

@@ -1,4 +1,5 @@
-//! An open loop: commands become due at a rate, whatever becomes of those before, and are timed until all replicas have them.
+//! Open-loop load generator: commands are due at a fixed rate regardless of earlier ones, and are timed until
+//! all replicas have them.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,13 +12,13 @@ use crate::numbers::percentile;
 use crate::receiver::Arrivals;
 
 pub(crate) const PAYLOAD: usize = 200;
-/// What was published has to be there so long after the last one, or the replicas have fallen behind.
+/// Replicas that have not caught up this long after the last command count as behind.
 const DRAIN: Duration = Duration::from_secs(5);
 
 /// When a command was due, and when it was ordered.
 type Times = (Instant, Option<Instant>);
 
-/// The times of each command, and how many were refused; ids count from `first` on.
+/// Timings per command and the number of rejected commands. Ids start at `first`.
 #[derive(Clone, Debug)]
 pub(crate) struct Tally {
     first: usize,
@@ -43,7 +44,8 @@ impl Tally {
     }
 }
 
-/// What one rate gave. Latencies from the moment a command was due, and from the moment it was ordered, until all have it.
+/// Results at one rate. Latencies run from the due time (`p50_ordered`: the commit time) until all replicas
+/// have the command.
 #[derive(Debug)]
 pub(crate) struct Row {
     pub(crate) ordered: f64,
@@ -54,7 +56,7 @@ pub(crate) struct Row {
     pub(crate) behind: bool,
 }
 
-/// Offers `rate` a second to the queues in turn. `done` is called when the last one was offered.
+/// Offers `rate` commands per second to the queues, round-robin. Calls `done` after the last one.
 pub(crate) async fn offer<T>(
     tally: &Tally,
     queues: Vec<mpsc::Sender<usize>>,
@@ -68,7 +70,7 @@ pub(crate) async fn offer<T>(
         let due = begun + Duration::from_secs_f64(n as f64 / rate as f64);
         tokio::time::sleep_until(due.into()).await;
         lock(&tally.times).push((due, None));
-        queues[n % queues.len()].try_send(n).context("hand a command to a publisher")?;
+        queues[n % queues.len()].try_send(n).context("queue a command")?;
     }
     let done = done()?;
     drop(queues);
@@ -96,13 +98,13 @@ pub(crate) async fn offer<T>(
         p50: percentile(&mut from_due, 0.5),
         p50_ordered: percentile(&mut from_ordered, 0.5),
         p99,
-        // A backlog that grows shows in the slowest: a second at the end of a run is one.
+        // A growing backlog shows in the tail latency, so a p99 above one second counts as behind.
         behind: applied.len() < offered || p99 > Duration::from_secs(1),
     };
     Ok((row, done))
 }
 
-/// The commands that all replicas have, each with when the last of them got it.
+/// The commands that all replicas have received, with the latest arrival time of each.
 fn everywhere(arrivals: &[Arrivals], first: usize, count: usize) -> Vec<(usize, Instant)> {
     let all: Vec<_> = arrivals.iter().map(lock).collect();
     let by_all =

@@ -1,4 +1,5 @@
-//! Propose to ordered through the sidecar, beside the same produce with librdkafka alone and behind the least HTTP, turn by turn.
+//! Measures proposal latency through the sidecar against librdkafka, both directly and behind a minimal HTTP
+//! server.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -17,11 +18,11 @@ use crate::receiver::{self, Busy};
 use crate::{http_baseline, kafka_baseline};
 
 const CLIENTS: [usize; 3] = [1, 64, 256];
-/// Both take turns so often: the machine is not the same from one second to the next.
+/// The systems alternate for this many rounds, to even out variations in machine load.
 const ROUNDS: usize = 3;
 const PAYLOAD: usize = 200;
 
-/// What one turn of one side gave.
+/// Result of one round for one system.
 #[derive(Debug, Default)]
 struct Turn {
     latencies: Vec<Duration>,
@@ -53,22 +54,20 @@ pub(crate) async fn run(brokers: &str, sidecar: &Path, seconds: Duration) -> Res
     let agent = Agent::start(&engine, sidecar, "bench-0", application).await?;
     let beside = Engine::create(brokers, "bare").await?;
     let bare = kafka_baseline::producer(brokers)?;
-    let door = http_baseline::start(kafka_baseline::producer(brokers)?, &beside.topic).await?;
+    let proxy = http_baseline::start(kafka_baseline::producer(brokers)?, &beside.topic).await?;
     let turn = seconds / u32::try_from(ROUNDS)?;
+    println!("\nProposal latency, {PAYLOAD} bytes, acks=all, three brokers; medians of {ROUNDS} rounds");
     println!(
-        "\npropose to ordered, {PAYLOAD} bytes, acks from all, three brokers; medians of {ROUNDS} turns each"
+        "  bare: librdkafka only; http: librdkafka behind a minimal HTTP/1.1 server in the client process"
     );
     println!(
-        "  bare: librdkafka alone; door: the same behind the least server of HTTP/1.1, in the process of the clients"
-    );
-    println!(
-        "clients   p50 bare      door   sidecar    added |  p99 bare      door   sidecar | per second bare    door sidecar  to bare to door"
+        "clients   p50 bare      http   sidecar    added |  p99 bare      http   sidecar | per second bare    http sidecar  vs bare vs http"
     );
     for clients in CLIENTS {
         let (mut alone, mut least, mut through) = (Side::default(), Side::default(), Side::default());
         for _ in 0..ROUNDS {
             alone.add(produce(&bare, &beside.topic, clients, turn).await?);
-            least.add(propose(door, clients, turn).await?);
+            least.add(propose(proxy, clients, turn).await?);
             through.add(propose(agent.api, clients, turn).await?);
         }
         let ([a50, a99, a_rate], [l50, l99, l_rate], [s50, s99, s_rate]) =
@@ -129,7 +128,7 @@ async fn propose(to: SocketAddr, clients: usize, turn: Duration) -> Result<Turn>
                 let id = format!("p-{}", IDS.fetch_add(1, Ordering::Relaxed));
                 let sent = Instant::now();
                 let status = caller.propose(&id, payload.clone()).await?;
-                ensure!(status == 202, "a proposal was answered {status}");
+                ensure!(status == 202, "a proposal returned status {status}");
                 latencies.push(sent.elapsed());
             }
             Ok(latencies)

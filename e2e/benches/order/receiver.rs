@@ -1,4 +1,4 @@
-//! An application that answers at once and notes when each command came.
+//! Benchmark application that responds immediately and records each command's arrival time.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -15,12 +15,12 @@ use hyper_util::rt::TokioIo;
 use tokio::net::TcpListener;
 use tokio::sync::RwLock;
 
-/// When command n came, for those that did.
+/// Arrival time per command number.
 pub(crate) type Arrivals = Arc<Mutex<Vec<Option<Instant>>>>;
-/// Applications that share one answer nothing while somebody holds it for writing.
+/// Holding the write lock blocks the responses of all applications that share it.
 pub(crate) type Busy = Arc<RwLock<()>>;
 
-/// Listens on a port of its own until the process ends.
+/// Listens on an ephemeral port until the process exits.
 pub(crate) async fn start(busy: Busy) -> Result<(SocketAddr, Arrivals)> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let address = listener.local_addr()?;
@@ -56,7 +56,7 @@ async fn take(
     Ok(Response::new(Full::from("ok")))
 }
 
-/// Command `id` came.
+/// Records the arrival of command `id`.
 pub(crate) fn note(arrivals: &Arrivals, id: usize, now: Instant) {
     let mut arrivals = arrivals.lock().unwrap_or_else(PoisonError::into_inner);
     if arrivals.len() <= id {

@@ -1,4 +1,4 @@
-//! `cargo bed`: brings the test cluster up, takes it down, and gets people inside.
+//! `cargo bed`: starts and stops test clusters, and runs commands inside them.
 
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
@@ -9,7 +9,7 @@ use clap::{Parser, Subcommand};
 use decree_e2e::TestCluster;
 use decree_e2e::parts::progress::Progress;
 
-/// A real Kubernetes cluster and a real Kafka on this machine, without a link to its network.
+/// Manage local test clusters: real Kubernetes and Kafka, isolated from the host network.
 #[derive(Debug, Parser)]
 #[command(name = "cargo bed")]
 struct Arguments {
@@ -19,33 +19,33 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Build what is missing and start a bed, unless it is up
+    /// Start a test cluster, building any missing components first
     Up {
         #[command(flatten)]
         name: Name,
-        /// No brokers: `up` without this adds them later
+        /// Skip the Kafka brokers. Run `up` again without this flag to add them
         #[arg(long)]
         without_kafka: bool,
     },
-    /// Stop a bed and remove all of it, also what a crash left
+    /// Stop a test cluster and remove its data, including leftovers from a crash
     Down(Name),
-    /// List beds and what of them runs
+    /// List test clusters and the state of their processes
     Status,
-    /// Print what a shell needs: `eval "$(cargo bed env)"`
+    /// Print the environment variables of a test cluster: `eval "$(cargo bed env)"`
     Env(Name),
-    /// Have the kubelets of a bed wait before they start a container again
+    /// Set the kubelets' container restart back-off
     BackOff {
         #[command(flatten)]
         name: Name,
-        /// As they come (ten seconds, doubling to five minutes), or a second at most, as every bed begins
+        /// `default`: 10 s, doubling up to 5 min. `short`: at most 1 s, the setting of a new test cluster
         #[arg(value_enum)]
         which: BackOff,
     },
-    /// Run a command inside a bed
+    /// Run a command inside a test cluster's network
     Sh {
         #[command(flatten)]
         name: Name,
-        /// The command; a shell if there is none
+        /// Command to run (default: bash)
         #[arg(last = true)]
         command: Vec<OsString>,
     },
@@ -59,7 +59,7 @@ enum BackOff {
 
 #[derive(Debug, clap::Args)]
 struct Name {
-    /// Which bed
+    /// Name of the test cluster
     #[arg(long, default_value = "dev", env = "DECREE_BED")]
     name: String,
 }
@@ -80,7 +80,7 @@ fn run(action: Action) -> Result<()> {
         Action::Down(Name { name }) => {
             let cluster = TestCluster::named(&name)?;
             let progress = Progress::new();
-            progress.step(&format!("taking bed {name:?} down"), None, || cluster.down())
+            progress.step(&format!("removing test cluster {name:?}"), None, || cluster.down())
         }
         Action::Status => status(),
         Action::Env(Name { name }) => env(&TestCluster::attach(&name)?),
@@ -97,29 +97,29 @@ fn up(name: &str, without_kafka: bool) -> Result<()> {
     let option = if name == "dev" { String::new() } else { format!(" --name {name}") };
     let kafka =
         if without_kafka { String::new() } else { format!("Kafka at {}, ", cluster.kafka_bootstrap()) };
-    println!("bed {name:?}: {kafka}kubeconfig {}", cluster.kubeconfig().display());
-    println!("  inside: cargo bed sh{option} -- kubectl get pods -A");
-    println!("  down:   cargo bed down{option}");
+    println!("test cluster {name:?}: {kafka}kubeconfig {}", cluster.kubeconfig().display());
+    println!("  run a command: cargo bed sh{option} -- kubectl get pods -A");
+    println!("  remove it:     cargo bed down{option}");
     Ok(())
 }
 
 fn status() -> Result<()> {
     let names = TestCluster::all()?;
     if names.is_empty() {
-        println!("no bed");
+        println!("no test clusters");
     }
     for name in names {
         let cluster = TestCluster::named(&name)?;
         let state = match (cluster.is_up(), cluster.brokers_are_up()) {
             (true, _) => "up",
             (false, true) => "brokers only",
-            (false, false) => "remains: `cargo bed down` or `up` clears them",
+            (false, false) => "stopped (`cargo bed down` or `cargo bed up` removes the leftovers)",
         };
         let processes = cluster.processes();
         let running = processes.iter().filter(|(_, alive)| *alive).count();
-        println!("{name}: {state}, {running} of {} processes run", processes.len());
+        println!("{name}: {state}, {running} of {} processes running", processes.len());
         for (process, _) in processes.iter().filter(|(_, alive)| !alive) {
-            println!("  {process} has ended: {}", cluster.logs().join(format!("{process}.log")).display());
+            println!("  {process} exited, see {}", cluster.logs().join(format!("{process}.log")).display());
         }
     }
     Ok(())

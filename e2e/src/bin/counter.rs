@@ -1,9 +1,15 @@
-//! A test application: a counter in memory, or in files of a folder, that knows nothing of who speaks to it.
+//! Test application: a counter, kept in memory or on disk, with no knowledge of Decree.
 //!
-//! `POST /increment` counts, remembers the body as a token, and answers the count; `GET /count` and `GET /tokens` say
-//! what it has; `GET /health` says that it is well. Faults on demand: `?hold-until=MILLISECONDS` (since 1970) on an
-//! increment holds its answer until then, once it has counted; `POST /fail` answers 500; `POST /die` ends the process
-//! in place of an answer, unless it is `--mended`; `POST /garble` counts, and has no answer but rubbish to it the first time.
+//! - `POST /increment` increments, stores the body as a token, and returns the count.
+//! - `GET /count` and `GET /tokens` return the state. `GET /health` is the health check.
+//!
+//! Fault injection:
+//!
+//! - `?hold-until=MILLISECONDS` (Unix time) on an increment applies it, then delays the response until that
+//!   time.
+//! - `POST /fail` returns 500.
+//! - `POST /die` exits without responding, unless `--mended` is set.
+//! - `POST /garble` increments, and sends a malformed response the first time.
 
 use std::fs::{self, File};
 use std::io::{Read, Write};
@@ -18,19 +24,19 @@ use clap::Parser;
 use serde_json::{Value, json};
 use tiny_http::{Header, Method, Request, Response, Server};
 
-/// An answer that is held must not keep health checks waiting.
+/// Several workers, so that a delayed response does not block health checks.
 const WORKERS: usize = 8;
 const BODY_LIMIT: u64 = 1 << 20;
 
-/// Counts what it is POSTed.
+/// Counts POST requests.
 #[derive(Debug, Parser)]
 struct Arguments {
     #[arg(long, default_value_t = 8080)]
     port: u16,
-    /// Keep the tokens in a file of this folder, and begin with those that are there
+    /// Persist tokens in this directory and load them on startup
     #[arg(long)]
     state: Option<PathBuf>,
-    /// Don't die any more
+    /// Respond to `POST /die` instead of exiting
     #[arg(long)]
     mended: bool,
 }
@@ -38,14 +44,14 @@ struct Arguments {
 #[derive(Debug)]
 struct Counter {
     tokens: Mutex<Tokens>,
-    /// Increments that are counted and not answered yet.
+    /// Increments that are applied but whose response is still delayed.
     holding: AtomicUsize,
-    /// Rubbish was answered.
+    /// Whether the malformed response has been sent.
     garbled: AtomicBool,
     mended: bool,
 }
 
-/// One token an increment, in their order.
+/// One token per increment, in order.
 #[derive(Debug)]
 struct Tokens {
     all: Vec<String>,
@@ -53,7 +59,7 @@ struct Tokens {
 }
 
 fn main() -> Result<()> {
-    // The first process of a container has no default for SIGTERM: without this it would not end.
+    // PID 1 in a container has no default SIGTERM action, so it needs a handler to exit.
     let always = Arc::new(AtomicBool::new(true));
     signal_hook::flag::register_conditional_shutdown(signal_hook::consts::SIGTERM, 0, always)
         .context("listen for SIGTERM")?;
@@ -82,7 +88,7 @@ impl Tokens {
         Ok(Self { all: kept.lines().map(str::to_owned).collect(), file: Some(file) })
     }
 
-    /// Counts a token; gives the count.
+    /// Appends a token and returns the new count.
     fn add(&mut self, token: String) -> std::io::Result<usize> {
         if let Some(file) = &mut self.file {
             writeln!(file, "{token}")?;
@@ -101,7 +107,7 @@ impl Counter {
                 self.increment(&mut request, query);
                 let mut raw = request.into_writer();
                 if let Err(error) = raw.write_all(b"rubbish\r\n\r\n").and_then(|()| raw.flush()) {
-                    eprintln!("answer {path}: {error}");
+                    eprintln!("respond to {path}: {error}");
                 }
                 return;
             }
@@ -119,7 +125,7 @@ impl Counter {
             response.add_header(json);
         }
         if let Err(error) = request.respond(response) {
-            eprintln!("answer {path}: {error}");
+            eprintln!("respond to {path}: {error}");
         }
     }
 
@@ -137,7 +143,7 @@ impl Counter {
         self.holding.fetch_sub(1, Ordering::SeqCst);
         match count {
             Ok(count) => (200, json!({"count": count})),
-            Err(error) => (500, json!({"error": format!("keep the token: {error}")})),
+            Err(error) => (500, json!({"error": format!("store the token: {error}")})),
         }
     }
 
@@ -146,7 +152,7 @@ impl Counter {
     }
 }
 
-/// How long an answer is to wait: not at all once the moment has passed, so that old requests are quickly repeated.
+/// Remaining response delay. Zero once the requested time has passed, so that replay is fast.
 fn hold(query: &str) -> Duration {
     let until = query.strip_prefix("hold-until=").and_then(|text| text.parse().ok()).unwrap_or(0);
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();

@@ -1,4 +1,5 @@
-//! A proxy in a pod for clients outside of the cluster: it connects to whatever a `CONNECT` names, on port 3128.
+//! HTTP `CONNECT` proxy on port 3128. It runs in a pod so that clients outside the cluster can reach pods and
+//! Services.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream, ToSocketAddrs};
@@ -13,7 +14,7 @@ const CONNECT_LIMIT: Duration = Duration::from_secs(5);
 const HEAD_LIMIT: usize = 8 << 10;
 
 fn main() -> Result<()> {
-    // The first process of a container has no default for SIGTERM: without this it would not end.
+    // PID 1 in a container has no default SIGTERM action, so it needs a handler to exit.
     let always = Arc::new(AtomicBool::new(true));
     signal_hook::flag::register_conditional_shutdown(signal_hook::consts::SIGTERM, 0, always)
         .context("listen for SIGTERM")?;
@@ -46,13 +47,13 @@ fn serve(mut client: TcpStream) -> Result<()> {
     Ok(())
 }
 
-/// What the client wants to be connected to; none if it says nothing at all, as a probe does.
+/// Reads the `CONNECT` target. Returns `None` if the client closes first, as a TCP probe does.
 fn target(client: &mut TcpStream) -> Result<Option<String>> {
     client.set_read_timeout(Some(CONNECT_LIMIT))?;
     let (mut head, mut byte) = (Vec::new(), [0]);
     while !head.ends_with(b"\r\n\r\n") {
-        ensure!(head.len() < HEAD_LIMIT, "a client's head is too long");
-        if client.read(&mut byte).context("read a client's head")? == 0 {
+        ensure!(head.len() < HEAD_LIMIT, "request headers are too long");
+        if client.read(&mut byte).context("read request headers")? == 0 {
             return Ok(None);
         }
         head.push(byte[0]);
@@ -70,7 +71,7 @@ fn connect(target: &str) -> Result<TcpStream> {
     TcpStream::connect_timeout(&address, CONNECT_LIMIT).with_context(|| format!("connect to {target}"))
 }
 
-/// One direction, until its end; the other may go on. A connection that breaks ends both.
+/// Copies one direction until EOF, then half-closes. An error closes both directions.
 fn copy(mut from: TcpStream, mut to: TcpStream) {
     if std::io::copy(&mut from, &mut to).is_ok() {
         let _ = to.shutdown(Shutdown::Write);

@@ -1,9 +1,10 @@
-//! A test application: it records what it is POSTed, in order, in memory, and knows nothing of who POSTs it.
+//! Test application: records POST requests in memory, in order, with no knowledge of Decree.
 //!
-//! `POST /decisions` records a request and answers how many there are now; `GET /log` gives them all; `GET /healthz`
-//! says that it is well. `GET /livez` says so too, until somebody POSTs to `/sicken`: from then on, and until the end of
-//! the process, it answers 500. A JSON body may ask for something else than a prompt 200: `{"hold_ms": 500}` an answer that
-//! takes its time, `{"answer": 422}` a refusal, which is not recorded.
+//! - `POST /decisions` records the request and returns the count. With the JSON body `{"hold_ms": 500}` the
+//!   response is delayed. With `{"answer": 422}` the request is rejected with that status and not recorded.
+//! - `GET /log` returns all recorded requests.
+//! - `GET /healthz` is the health check.
+//! - `GET /livez` returns 200 until `POST /sicken`, then 500 until the process exits.
 
 use std::io::Read;
 use std::net::SocketAddr;
@@ -16,19 +17,19 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tiny_http::{Header, Method, Request, Response, Server};
 
-/// A delivery that waits for its answer must not keep health checks waiting.
+/// Several workers, so that a slow delivery does not block health checks.
 const WORKERS: usize = 4;
 const BODY_LIMIT: u64 = 8 << 20;
 
-/// What the environment asks for.
+/// Settings from environment variables.
 #[derive(Debug)]
 struct Settings {
     port: u16,
-    /// Nothing listens before this has passed.
+    /// Delay before the port is opened.
     start_delay: Duration,
-    /// Every delivery takes so long.
+    /// Delay added to every delivery.
     apply_delay: Duration,
-    /// It ends, well, once it has recorded so many.
+    /// Exit successfully after recording this many requests.
     exit_after: Option<usize>,
 }
 
@@ -46,10 +47,10 @@ struct Recorded {
     body: String,
 }
 
-/// What a body may ask for.
+/// Behavior that a request body can select.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct Wish {
+struct Behavior {
     hold_ms: u64,
     answer: Option<u16>,
 }
@@ -58,13 +59,13 @@ struct Wish {
 struct Recorder {
     settings: Settings,
     log: Mutex<Vec<Recorded>>,
-    /// Requests to record, those at work included.
+    /// Deliveries started, including those in progress.
     begun: AtomicUsize,
     sick: AtomicBool,
 }
 
 fn main() -> Result<()> {
-    // The first process of a container has no default for SIGTERM: without this it would not end.
+    // PID 1 in a container has no default SIGTERM action, so it needs a handler to exit.
     let always = Arc::new(AtomicBool::new(true));
     signal_hook::flag::register_conditional_shutdown(signal_hook::consts::SIGTERM, 0, always)
         .context("listen for SIGTERM")?;
@@ -86,7 +87,7 @@ fn main() -> Result<()> {
                 for request in server.incoming_requests() {
                     recorder.answer(request);
                     if recorder.is_full() && !full.swap(true, Ordering::SeqCst) {
-                        // What was answered is on its way; a moment later nobody needs us any more.
+                        // Let the last response reach the client before exiting.
                         std::thread::sleep(Duration::from_millis(200));
                         std::process::exit(0);
                     }
@@ -136,7 +137,7 @@ impl Recorder {
             response.add_header(json);
         }
         if let Err(error) = request.respond(response) {
-            eprintln!("answer {path}: {error}");
+            eprintln!("respond to {path}: {error}");
         }
     }
 
@@ -146,9 +147,9 @@ impl Recorder {
             return (400, json!({"error": format!("read the body: {error}")}));
         }
         self.begun.fetch_add(1, Ordering::SeqCst);
-        let wish: Wish = serde_json::from_str(&body).unwrap_or_default();
-        std::thread::sleep(self.settings.apply_delay + Duration::from_millis(wish.hold_ms));
-        if let Some(status) = wish.answer {
+        let behavior: Behavior = serde_json::from_str(&body).unwrap_or_default();
+        std::thread::sleep(self.settings.apply_delay + Duration::from_millis(behavior.hold_ms));
+        if let Some(status) = behavior.answer {
             return (status, json!({"answered": status}));
         }
         let recorded = Recorded {

@@ -1,7 +1,8 @@
-//! An oracle for replicas: the engine's topic, read with Kafka's own tools and folded into what must have been applied.
+//! Replica oracle: reads the engine's topic with Kafka's own tools and derives what replicas must have
+//! applied.
 //!
-//! The log holds what it holds; of records with one identity the first counts. What an agent's application was given
-//! must be just that, in this order.
+//! Records are deduplicated by source and id, and the first one wins. Each application must have received
+//! exactly the remaining commands, in order.
 
 use std::collections::BTreeSet;
 
@@ -12,16 +13,16 @@ use serde_json::Value;
 use crate::cluster::TestCluster;
 use crate::fixtures::agents::Agent;
 
-/// Between the parts of a record, and between its headers, as the console consumer is told to print them.
+/// Field and header separators passed to the console consumer.
 const PART: &str = "<|>";
 const HEADER: &str = "<,>";
 
-/// A record of the topic that is a command.
+/// A command record from the topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Folded {
     pub position: u64,
     pub source: Option<String>,
-    /// None of a plain record, which is a command of its own.
+    /// `None` for a plain record, which is never deduplicated.
     pub id: Option<String>,
     pub body: String,
 }
@@ -29,14 +30,14 @@ pub struct Folded {
 /// What replicas of a log must have applied.
 #[derive(Debug)]
 pub struct Fold {
-    /// In order, each identity once.
+    /// Deduplicated commands in log order.
     pub commands: Vec<Folded>,
-    /// Records that repeat one of them.
+    /// Number of duplicate records.
     pub repeats: usize,
 }
 
 impl Fold {
-    /// Reads a topic from its start to its end of now. What is in it has no line breaks.
+    /// Reads a topic from its start to its current end. Records must not contain line breaks.
     pub fn of_topic(cluster: &TestCluster, topic: &str) -> Result<Self> {
         let (start, end) = (offset(cluster, topic, "earliest")?, offset(cluster, topic, "latest")?);
         if start == end {
@@ -75,12 +76,12 @@ impl Fold {
         Self { repeats: all - commands.len(), commands }
     }
 
-    /// How often this id was ordered as a command of its own: once, whoever repeated it, or never.
+    /// Number of deduplicated commands with this id: one regardless of retries, or zero.
     pub fn times(&self, id: &str) -> usize {
         self.commands.iter().filter(|command| command.id.as_deref() == Some(id)).count()
     }
 
-    /// Fails unless an agent's recorder was given just these commands, in this order.
+    /// Fails unless the agent's recorder received exactly these commands, in order.
     pub fn ensure_recorded(&self, agent: &Agent) -> Result<()> {
         self.ensure_matches(&agent.recorded()?).with_context(|| format!("compare {} with the log", agent.pod))
     }
@@ -90,7 +91,7 @@ impl Fold {
             let same = given["position"] == command.position
                 && command.id.as_deref().is_none_or(|id| given["id"] == id)
                 && given["body"] == command.body.as_str();
-            ensure!(same, "command {number} must be {command:?} and is {given}");
+            ensure!(same, "command {number}: expected {command:?}, found {given}");
         }
         let (ordered, given) = (self.commands.len(), recorded.len());
         ensure!(ordered == given, "the log has {ordered} commands, {given} were applied");
@@ -105,7 +106,7 @@ pub fn offset(cluster: &TestCluster, topic: &str, which: &str) -> Result<u64> {
     number.parse().with_context(|| format!("read the {which} offset of {topic} in {text:?}"))
 }
 
-/// One line of the console consumer; none for a control entry.
+/// Parses one line of console consumer output. Returns `None` for a control entry.
 fn read(line: &str) -> Result<Option<Folded>> {
     let mut parts = line.splitn(3, PART);
     let mut part = || parts.next().with_context(|| format!("find three parts in {line:?}"));

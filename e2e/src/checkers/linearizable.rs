@@ -1,10 +1,11 @@
-//! Whether calls that overlap could have come from one object that answers one call after the other, each somewhere between
-//! its begin and its end: linearizability, decided and not sampled.
+//! Exhaustive linearizability checker: decides whether concurrent calls have a valid sequential order in
+//! which each takes effect between its invocation and its response.
 //!
-//! The search is that of J. Wing and C. Gong, "Testing and verifying concurrent objects" (1993), with the memory of G. Lowe,
-//! "Testing for linearizability" (2017): what was chosen already and the state that this led to is looked at once, in
-//! whichever order it was chosen. Histories are split by object first, which changes no verdict (M. Herlihy and J. Wing,
-//! "Linearizability", 1990). A call that nobody answered may take effect at any moment after its begin, or never.
+//! The search follows J. Wing and C. Gong, "Testing and verifying concurrent objects" (1993), with the
+//! memoization of G. Lowe, "Testing for linearizability" (2017): each pair of linearized call set and
+//! resulting state is visited once. Histories are first partitioned by object, which preserves the verdict
+//! (M. Herlihy and J. Wing, "Linearizability", 1990). A call without a response may take effect at any time
+//! after its invocation, or never.
 
 pub mod counter;
 pub mod register;
@@ -16,49 +17,50 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 
-/// A search that has seen so many states of one object gives up, and says so.
-const STATES: usize = 1_000_000;
-/// So many calls that fit nowhere are named.
-const NAMED: usize = 8;
+/// Maximum states searched per object before the verdict is "undecided".
+const MAX_STATES: usize = 1_000_000;
+/// Maximum offending calls listed in a failure.
+const MAX_REPORTED_CALLS: usize = 8;
 
-/// What is called, with the answer that it got.
+/// An operation together with its observed response.
 pub trait Act: Debug {
     type State: Clone + Eq + Hash + Debug + Default;
 
-    /// The state after this, if it may get this answer in this state; a call without an answer may always.
+    /// The next state, or `None` if the response is impossible in `state`. A call without a response is
+    /// always possible.
     fn after(&self, state: &Self::State) -> Option<Self::State>;
 
-    /// Whether it can't get its answer any more, whatever comes after this state: what need not be searched.
+    /// Whether the response is impossible in every state reachable from `state`. Used to prune the search.
     fn is_too_late(&self, state: &Self::State) -> bool;
 }
 
-/// One call, from its first attempt to its answer, by one clock for all clients.
+/// One call, from its first attempt to its response. All clients share one clock.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Call<A> {
     pub act: A,
     pub begun: Duration,
-    /// None: nobody knows what became of it.
+    /// `None` if the result is unknown.
     pub ended: Option<Duration>,
 }
 
-/// What a history shows, and how many states it took to see that.
+/// Result of a check, with the number of states searched.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
     Linearizable {
         states: usize,
     },
-    /// With the calls that no order has room for.
+    /// `why` lists the calls that could not be linearized.
     Not {
         why: String,
         states: usize,
     },
-    /// Neither was shown within the bound.
+    /// The search reached its bound.
     Undecided {
         states: usize,
     },
 }
 
-/// What a whole history came to.
+/// Totals for a checked history.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub struct Checked {
     pub objects: usize,
@@ -66,14 +68,14 @@ pub struct Checked {
     pub states: usize,
 }
 
-/// Fails unless the calls to each object are linearizable, and also where that was not decided.
+/// Fails unless the calls to each object are linearizable. An undecided search also fails.
 pub fn ensure<K: Debug + Ord, A: Act>(calls: impl IntoIterator<Item = (K, Call<A>)>) -> Result<Checked> {
     let mut objects: BTreeMap<K, Vec<Call<A>>> = BTreeMap::new();
     calls.into_iter().for_each(|(key, call)| objects.entry(key).or_default().push(call));
     let mut checked = Checked { objects: objects.len(), ..Checked::default() };
     for (key, calls) in objects {
         let count = calls.len();
-        match check(calls, STATES) {
+        match check(calls, MAX_STATES) {
             Verdict::Linearizable { states } => {
                 checked.calls += count;
                 checked.states += states;
@@ -84,7 +86,7 @@ pub fn ensure<K: Debug + Ord, A: Act>(calls: impl IntoIterator<Item = (K, Call<A
     Ok(checked)
 }
 
-/// Looks for an order of the calls to one object, through so many states at most.
+/// Searches for a linearization of the calls to one object, visiting at most `bound` states.
 pub fn check<A: Act>(calls: Vec<Call<A>>, bound: usize) -> Verdict {
     let history = History::new(calls);
     let mut seen: HashSet<Chosen<A::State>> = HashSet::new();
@@ -109,20 +111,20 @@ pub fn check<A: Act>(calls: Vec<Call<A>>, bound: usize) -> Verdict {
     Verdict::Not { why: history.stuck(&furthest), states: seen.len() }
 }
 
-/// Calls by their begin.
+/// Calls sorted by invocation time.
 struct History<A> {
     answered: Vec<(Call<A>, Duration)>,
     unanswered: Vec<Call<A>>,
 }
 
-/// Which calls took effect, in some order, and the state that led to.
+/// The set of linearized calls and the resulting state.
 #[derive(Debug, Default, Clone, PartialEq, Eq, Hash)]
 struct Chosen<S> {
-    /// Of those with an answer all before this one.
+    /// All completed calls before this index are linearized.
     front: usize,
-    /// And these behind it, ascending.
+    /// Linearized completed calls after `front`, ascending.
     beyond: Vec<usize>,
-    /// And these of those without, ascending.
+    /// Linearized calls that had no response, ascending.
     unanswered: Vec<usize>,
     state: S,
 }
@@ -147,7 +149,7 @@ impl<A: Act> History<A> {
         Self { answered, unanswered }
     }
 
-    /// Those that could come next: with an answer, begun before any that is left has ended.
+    /// Completed calls that may be linearized next: those invoked before any remaining call ended.
     fn candidates(&self, chosen: &Chosen<A::State>) -> (Vec<usize>, Duration) {
         let (mut candidates, mut first_end) = (Vec::new(), Duration::MAX);
         for (index, (call, ended)) in self.answered.iter().enumerate().skip(chosen.front) {
@@ -159,12 +161,13 @@ impl<A: Act> History<A> {
                 first_end = first_end.min(*ended);
             }
         }
-        // Of the later ones some began before an end that was found after them.
+        // `first_end` may have decreased after a candidate was added.
         candidates.retain(|index| self.answered[*index].0.begun <= first_end);
         (candidates, first_end)
     }
 
-    /// What may be chosen next, the most promising last: that which ended first, and what nobody answered only at need.
+    /// Successor states, most promising last. The call that ended first is tried first, and calls without a
+    /// response last.
     fn next(&self, chosen: &Chosen<A::State>) -> Vec<Chosen<A::State>> {
         let (mut candidates, first_end) = self.candidates(chosen);
         if candidates.iter().any(|index| self.answered[*index].0.act.is_too_late(&chosen.state)) {
@@ -200,9 +203,9 @@ impl<A: Act> History<A> {
     fn stuck(&self, furthest: &Chosen<A::State>) -> String {
         let (candidates, _) = self.candidates(furthest);
         let named: Vec<&Call<A>> =
-            candidates.iter().take(NAMED).map(|index| &self.answered[*index].0).collect();
+            candidates.iter().take(MAX_REPORTED_CALLS).map(|index| &self.answered[*index].0).collect();
         format!(
-            "{} of {} answers fit in some order, to the state {:?}; then none of these does: {named:?}",
+            "linearized {} of {} completed calls, reaching state {:?}; none of these can follow: {named:?}",
             furthest.count(),
             self.answered.len(),
             furthest.state

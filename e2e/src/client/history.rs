@@ -1,11 +1,12 @@
-//! An oracle for order and loss: from what clients attempted and heard, what an agent's state may be.
+//! Oracle for ordering and data loss: checks an agent's state against the results that clients observed.
 //!
-//! An attempt that nobody answered is *unknown*: it may have happened, also later than what its client did next.
+//! An attempt without a response is *unknown*. It may have taken effect, even after the client's later
+//! changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What a client wanted to change. Keys belong to one client each, which goes on when it knows a change's fate or
-/// has given it up; tokens are appended by all.
+/// A change that a client attempted. Each key belongs to one client, which sends its next change only after
+/// the previous one completes or is abandoned. All clients append tokens.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Change {
     Set { key: String, value: String },
@@ -13,23 +14,23 @@ pub enum Change {
     Append { token: String },
 }
 
-/// What the client heard of it in the end.
+/// The final result that the client observed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ClientResult {
     Acknowledged,
-    /// It certainly changed nothing.
+    /// The change definitely had no effect.
     Refused,
     Unknown,
 }
 
-/// What an agent's state was found to be.
+/// The observed state of an agent.
 #[derive(Debug, Default)]
 pub struct Found {
     pub values: BTreeMap<String, String>,
     pub tokens: Vec<String>,
 }
 
-/// Attempts of all clients, those of one client in its order.
+/// Attempts of all clients, in order per client.
 #[derive(Debug, Default)]
 pub struct History {
     attempts: Vec<(Change, ClientResult)>,
@@ -44,7 +45,8 @@ impl History {
         self.attempts.extend(other.attempts);
     }
 
-    /// Tokens beyond these may have been lost, though they were acknowledged: a person accepted that.
+    /// Marks all tokens not in `held` as possibly lost, even acknowledged ones. Use after data loss was
+    /// approved.
     pub fn lost_beyond(&mut self, held: &[String]) {
         for (change, fate) in &mut self.attempts {
             if matches!(change, Change::Append { token } if !held.contains(token)) {
@@ -68,7 +70,7 @@ impl History {
             }
         }
         let strange = found.values.keys().filter(|key| !possible.contains_key(*key));
-        wrong.extend(strange.map(|key| format!("nobody set {key}")));
+        wrong.extend(strange.map(|key| format!("{key} was never set")));
         wrong
     }
 
@@ -81,10 +83,10 @@ impl History {
             match (fate, times.remove(token.as_str()).unwrap_or(0)) {
                 (ClientResult::Acknowledged | ClientResult::Unknown, 1)
                 | (ClientResult::Refused | ClientResult::Unknown, 0) => {}
-                (fate, times) => wrong.push(format!("{token}, {fate:?}, is there {times} times")),
+                (fate, times) => wrong.push(format!("{token} ({fate:?}) appears {times} times")),
             }
         }
-        wrong.extend(times.keys().map(|token| format!("nobody appended {token}")));
+        wrong.extend(times.keys().map(|token| format!("{token} was never appended")));
         wrong
     }
 
@@ -107,7 +109,7 @@ impl History {
     }
 }
 
-/// What a key may hold: what was last acknowledged, or what an unanswered change brings, whenever it comes.
+/// Possible values of a key: the last acknowledged one, or that of any change with an unknown result.
 #[derive(Debug, Default)]
 struct Possible {
     last: Option<String>,
@@ -175,6 +177,6 @@ mod tests {
 
     #[test]
     fn what_nobody_set_is_strange() {
-        assert_eq!(history(&[]).contradictions(&found(Some("1"), &[])), ["nobody set k"]);
+        assert_eq!(history(&[]).contradictions(&found(Some("1"), &[])), ["k was never set"]);
     }
 }

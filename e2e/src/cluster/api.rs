@@ -1,5 +1,5 @@
-//! Objects as the API server has them, read through the one kubectl that a bed runs as a proxy: tests look several times a
-//! second, and a process for each look was half of what they cost.
+//! Reads Kubernetes objects through one long-running `kubectl proxy`. Tests poll several times per second,
+//! and starting a process per poll accounted for half of their cost.
 
 use std::time::Duration;
 
@@ -11,10 +11,10 @@ use crate::cluster::TestCluster;
 use crate::cluster::process::{self, Program};
 
 const PROCESS: &str = "kubectl-proxy";
-/// In the bed's switch, whose loopback nobody else has.
+/// A fixed port is safe because the switch namespace has its own loopback interface.
 const PORT: u16 = 8001;
-const LIMIT: Duration = Duration::from_secs(60);
-/// Kinds that are read often, as kubectl knows them, and their lists' paths around the namespace.
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// Frequently read kinds: kubectl names, API path prefix and plural.
 const KINDS: [(&[&str], &str, &str); 7] = [
     (&["pod", "pods"], "api/v1", "pods"),
     (&["secret", "secrets"], "api/v1", "secrets"),
@@ -25,17 +25,17 @@ const KINDS: [(&[&str], &str, &str); 7] = [
     (&["consensusgroup", "consensusgroups"], "apis/decree.dev/v1alpha1", "consensusgroups"),
 ];
 
-/// Starts the proxy, and waits until it answers.
+/// Starts the proxy and waits until it responds.
 pub(crate) fn start(cluster: &TestCluster) -> Result<()> {
     Program::new(PROCESS, "switch", cluster.parts.kubernetes.join("kubectl"))
         .arg(format!("--kubeconfig={}", cluster.kubeconfig().display()))
         .args(["proxy".to_owned(), format!("--port={PORT}")])
         .start(cluster)?;
-    process::wait_ready(cluster, &[PROCESS], LIMIT, || cluster.read("/version").map(drop))
+    process::wait_ready(cluster, &[PROCESS], TIMEOUT, || cluster.read("/version").map(drop))
 }
 
 impl TestCluster {
-    /// An object; an error that says NotFound where there is none.
+    /// Gets an object. If it does not exist, the error contains `NotFound`.
     pub fn get(&self, namespace: &str, kind: &str, name: &str) -> Result<Value> {
         match self.path(namespace, kind) {
             Some(path) => self.read(&format!("{path}/{name}")),
@@ -43,7 +43,7 @@ impl TestCluster {
         }
     }
 
-    /// Objects of a kind; an empty selector takes all.
+    /// Lists objects of a kind. An empty selector matches all.
     pub fn list(&self, namespace: &str, kind: &str, selector: &str) -> Result<Vec<Value>> {
         let mut list = match self.path(namespace, kind) {
             Some(path) => self.read(&format!("{path}?labelSelector={}", encoded(selector)))?,
@@ -55,7 +55,7 @@ impl TestCluster {
         }
     }
 
-    /// Whether a namespace is there, if only to terminate.
+    /// Whether a namespace exists, even if it is terminating.
     pub fn has_namespace(&self, name: &str) -> Result<bool> {
         let found = match self.as_foreign() {
             None => self.read(&format!("/api/v1/namespaces/{name}")),
@@ -67,7 +67,7 @@ impl TestCluster {
         }
     }
 
-    /// What a container has printed so far.
+    /// Returns a container's log.
     pub(crate) fn printed(&self, namespace: &str, pod: &str, container: &str) -> Result<String> {
         if self.as_foreign().is_some() {
             return self.kubectl(&["--namespace", namespace, "logs", pod, "--container", container]);
@@ -75,23 +75,23 @@ impl TestCluster {
         self.ask(&format!("/api/v1/namespaces/{namespace}/pods/{pod}/log?container={container}"))
     }
 
-    /// None where kubectl is asked itself: of other kinds, and of clusters that are no beds.
+    /// API path of a kind. `None` for other kinds and for external clusters, which are read with kubectl.
     fn path(&self, namespace: &str, kind: &str) -> Option<String> {
         let (_, group, plural) = KINDS.iter().find(|(names, ..)| names.contains(&kind))?;
         self.as_foreign().is_none().then(|| format!("/{group}/namespaces/{namespace}/{plural}"))
     }
 
     fn read(&self, path: &str) -> Result<Value> {
-        serde_json::from_str(&self.ask(path)?).with_context(|| format!("parse the answer to GET {path}"))
+        serde_json::from_str(&self.ask(path)?).with_context(|| format!("parse the response to GET {path}"))
     }
 
     fn ask(&self, path: &str) -> Result<String> {
-        let client = self.api.get_or_init(|| Client::patient(format!("http://127.0.0.1:{PORT}"), LIMIT));
+        let client = self.api.get_or_init(|| Client::patient(format!("http://127.0.0.1:{PORT}"), TIMEOUT));
         let request = Request { method: "GET", path: path.to_owned(), ..Request::default() };
         let reply = self.inside(|| client.send(&request))?;
         if reply.status != 200 {
             let said: Value = serde_json::from_str(&reply.body).unwrap_or_default();
-            // As kubectl says it.
+            // Same format as kubectl.
             let reason = said["reason"].as_str().unwrap_or("Unknown");
             bail!("Error from server ({reason}): {}", said["message"].as_str().unwrap_or(&reply.body));
         }
@@ -99,7 +99,7 @@ impl TestCluster {
     }
 }
 
-/// Selectors hold what stands for something else in a query.
+/// Percent-encodes a label selector for a query string.
 fn encoded(selector: &str) -> String {
     let byte = |byte: u8| match byte {
         b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'.' => char::from(byte).to_string(),

@@ -1,7 +1,8 @@
-//! A control group a host of the bed, in every hierarchy: whatever a bed started is found there, also after a crash.
+//! One cgroup per host in every hierarchy, so that teardown finds all processes of a test cluster, even after
+//! a crash.
 //!
-//! Of version 1 there are several hierarchies, one a controller; of version 2 one with all of them, in which a group that has
-//! groups below it has no processes of its own (the kernel's Documentation/admin-guide/cgroup-v2.rst).
+//! cgroup v1 has one hierarchy per controller. cgroup v2 has a single hierarchy, in which only leaf groups
+//! may contain processes (see the kernel's Documentation/admin-guide/cgroup-v2.rst).
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -14,21 +15,21 @@ use rustix::process::{Pid, Signal, kill_process};
 use crate::cluster::TestCluster;
 use crate::util::wait;
 
-/// Makes the group of one host and gives its `cgroup.procs` files: who writes itself there belongs to it, and so
-/// do its children, containers included.
+/// Creates a host's cgroups and returns their `cgroup.procs` files. A process joins by writing its PID to
+/// them, and its children, including containers, inherit the membership.
 pub(crate) fn create(cluster: &TestCluster, host: &str) -> Result<Vec<PathBuf>> {
     let mut members = Vec::new();
     for top in groups_of(cluster)? {
         let group = top.join(host);
         fs::create_dir_all(&group).with_context(|| format!("create {}", group.display()))?;
         if top.starts_with(ROOT) && is_unified() {
-            [Path::new(ROOT), &top, &group].into_iter().try_for_each(hand_down)?;
+            [Path::new(ROOT), &top, &group].into_iter().try_for_each(delegate_controllers)?;
             let own = group.join("bed");
             fs::create_dir_all(&own).with_context(|| format!("create {}", own.display()))?;
             members.push(own.join("cgroup.procs"));
             continue;
         }
-        // A new cpuset is empty, and an empty one takes no process.
+        // A new cpuset is empty and accepts no processes until it is configured.
         for parent in [&top, &group] {
             for file in ["cpuset.cpus", "cpuset.mems"] {
                 inherit(parent, file)?;
@@ -39,21 +40,21 @@ pub(crate) fn create(cluster: &TestCluster, host: &str) -> Result<Vec<PathBuf>> 
     Ok(members)
 }
 
-/// Where version 2 is, if it has the controllers.
+/// Mount point of the unified (v2) hierarchy.
 const ROOT: &str = "/sys/fs/cgroup";
 
-/// Whether the machine has version 2 alone, as Debian has it unless it is told otherwise.
+/// Whether the machine uses only cgroup v2, which is Debian's default.
 pub(crate) fn is_unified() -> bool {
     Path::new(ROOT).join("cgroup.controllers").exists()
 }
 
-/// The group of one host below the root of version 2.
+/// A host's cgroup path relative to the v2 root.
 pub(crate) fn below_root(cluster: &TestCluster, host: &str) -> PathBuf {
     Path::new("/").join(name(cluster)).join(host)
 }
 
-/// Groups below this one have all the controllers that it has.
-fn hand_down(group: &Path) -> Result<()> {
+/// Enables all controllers of `group` for its children.
+fn delegate_controllers(group: &Path) -> Result<()> {
     let read = fs::read_to_string(group.join("cgroup.controllers"));
     let controllers = read.with_context(|| format!("read the controllers of {}", group.display()))?;
     let all: Vec<String> = controllers.split_whitespace().map(|name| format!("+{name}")).collect();
@@ -79,7 +80,7 @@ fn name(cluster: &TestCluster) -> String {
     format!("decree-bed-{}", cluster.name())
 }
 
-/// The bed's group in each hierarchy, there or not.
+/// The test cluster's cgroup path in each hierarchy, whether or not it exists.
 fn groups_of(cluster: &TestCluster) -> Result<Vec<PathBuf>> {
     let mounts = fs::read_to_string("/proc/self/mounts").context("read the table of mounts")?;
     let hierarchies = mounts.lines().filter_map(|line| {
@@ -90,20 +91,20 @@ fn groups_of(cluster: &TestCluster) -> Result<Vec<PathBuf>> {
     Ok(hierarchies.collect())
 }
 
-/// Kills all processes of the bed.
+/// Kills all processes of the test cluster.
 pub(crate) fn kill(cluster: &TestCluster) -> Result<()> {
     let groups = groups_of(cluster)?;
     wait::until_every(
         Duration::from_millis(20),
-        "the bed's processes to end",
+        "the test cluster's processes to exit",
         Duration::from_secs(30),
         || {
             let alive: BTreeSet<i32> = groups.iter().flat_map(|group| processes_below(group)).collect();
             for pid in alive.iter().filter_map(|pid| Pid::from_raw(*pid)) {
-                // Gone already is as good.
+                // The process may have exited already.
                 let _ = kill_process(pid, Signal::KILL);
             }
-            anyhow::ensure!(alive.is_empty(), "still there: {alive:?}");
+            anyhow::ensure!(alive.is_empty(), "still running: {alive:?}");
             Ok(Some(()))
         },
     )
@@ -123,10 +124,10 @@ fn children(group: &Path) -> Vec<PathBuf> {
     entries.filter_map(|entry| entry.ok().map(|entry| entry.path())).filter(|path| path.is_dir()).collect()
 }
 
-/// Removes the bed's groups, which must be empty of processes.
+/// Removes the test cluster's cgroups, which must contain no processes.
 pub(crate) fn remove(cluster: &TestCluster) -> Result<()> {
     let groups = groups_of(cluster)?;
-    // The kernel lets go of a group a little after its last process has ended.
+    // The kernel releases a cgroup shortly after its last process exits.
     wait::until_every(
         Duration::from_millis(20),
         "control groups to be removed",

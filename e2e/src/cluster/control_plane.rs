@@ -1,4 +1,4 @@
-//! etcd, the API server, its controllers and the scheduler, in the bed's switch.
+//! Runs etcd, the API server, the controller manager and the scheduler in the switch namespace.
 
 use std::fs;
 use std::path::PathBuf;
@@ -17,7 +17,7 @@ use crate::cluster::{
 
 const START_LIMIT: Duration = Duration::from_secs(90);
 
-/// Makes all certificates and keys of the cluster.
+/// Creates the cluster's certificates and keys.
 pub(crate) fn create_credentials(cluster: &TestCluster) -> Result<()> {
     let authority = Authority::create(cluster, "pki")?;
     let names = ["kubernetes", "kubernetes.default", "kubernetes.default.svc", "localhost"];
@@ -53,7 +53,7 @@ pub(crate) fn start_api_server(cluster: &TestCluster) -> Result<()> {
     })
 }
 
-/// Starts what works through the API server.
+/// Starts the controller manager and the scheduler.
 pub(crate) fn start_controllers(cluster: &TestCluster) -> Result<()> {
     controller_manager(cluster)?.start(cluster)?;
     scheduler(cluster).start(cluster)?;
@@ -69,7 +69,7 @@ fn etcd(cluster: &TestCluster) -> Program {
         .arg(format!("--data-dir={}", cluster.dir().join("etcd").display()))
         .args(["--listen-client-urls=http://127.0.0.1:2379", "--advertise-client-urls=http://127.0.0.1:2379"])
         .args(["--listen-peer-urls=http://127.0.0.1:2380", "--log-level=warn"])
-        // The store need not survive the machine.
+        // The data does not need to survive a host crash.
         .arg("--unsafe-no-fsync")
 }
 
@@ -77,7 +77,7 @@ fn audit_policy(cluster: &TestCluster) -> PathBuf {
     cluster.dir().join("audit-policy.json")
 }
 
-/// The operator's requests, each once, and nobody else's.
+/// Audit policy that logs each operator request once, and nothing else.
 fn audited() -> Value {
     let operator = format!("system:serviceaccount:{}:{}", OPERATORS_NAMESPACE, OPERATOR);
     json!({
@@ -103,12 +103,12 @@ fn api_server(cluster: &TestCluster) -> Program {
         .arg(format!("--service-account-key-file={}", pki(cluster, "service-accounts.pub")))
         .arg(format!("--service-account-signing-key-file={}", pki(cluster, "service-accounts.key")))
         .arg("--authorization-mode=Node,RBAC")
-        // The second as OpenShift has it: who changes an object's owners must have the right to delete the object.
+        // The second plugin matches OpenShift: changing an object's owners requires permission to delete it.
         .arg("--enable-admission-plugins=NodeRestriction,OwnerReferencesPermissionEnforcement")
 }
 
-/// The provisioner of volumes makes directories in a fixed place, which is the bed's own in its mount namespace;
-/// and open ones, for it sets no owner.
+/// The hostPath provisioner uses a fixed directory, so it gets a mount namespace with this cluster's volumes
+/// mounted there. It sets no owner, so `umask 0` makes the volumes world-writable.
 fn controller_manager(cluster: &TestCluster) -> Result<Program> {
     let name = "kube-controller-manager";
     let volumes = volumes(cluster)?;
@@ -127,7 +127,7 @@ fn controller_manager(cluster: &TestCluster) -> Result<Program> {
         .arg("--enable-hostpath-provisioner=true"))
 }
 
-/// The shell command that puts the bed's volumes where Kubernetes' hostpath provisioner has them.
+/// Shell command that mounts the test cluster's volumes at the hostPath provisioner's fixed directory.
 pub(crate) fn volumes(cluster: &TestCluster) -> Result<String> {
     let (own, fixed) = (cluster.volumes(), "/tmp/hostpath_pv");
     for directory in [own.as_path(), fixed.as_ref()] {

@@ -1,4 +1,4 @@
-//! DNS of the cluster: CoreDNS as a process in the switch, behind the Service that pods are told of.
+//! Cluster DNS: a CoreDNS process in the switch namespace, behind the `kube-dns` Service.
 
 use std::fs;
 
@@ -28,7 +28,7 @@ pub(crate) fn start(cluster: &TestCluster) -> Result<()> {
     Ok(())
 }
 
-/// Whether it has seen the cluster's Services.
+/// Succeeds once CoreDNS has synced the cluster's Services.
 pub(crate) fn is_ready(cluster: &TestCluster) -> Result<()> {
     cluster.inside(|| {
         ureq::get("http://127.0.0.1:8181/ready")
@@ -36,7 +36,7 @@ pub(crate) fn is_ready(cluster: &TestCluster) -> Result<()> {
             .proxy(None)
             .build()
             .call()
-            .context("ask CoreDNS whether it is ready")?;
+            .context("check CoreDNS readiness")?;
         Ok(())
     })
 }

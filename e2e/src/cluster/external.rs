@@ -1,32 +1,33 @@
-//! A cluster that the user has already, in place of a bed: reached from outside with the user's own kubectl and Helm.
+//! An existing cluster used instead of a test cluster, accessed with the user's own kubectl and Helm.
 
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 
-/// Where a program that was started for such a cluster finds it again.
+/// Environment variables that pass the external cluster to child processes.
 const KUBECONFIG: &str = "DECREE_KUBECONFIG";
 const KAFKA: &str = "DECREE_KAFKA";
 const IMAGES: &str = "DECREE_IMAGES";
 
-/// Images of this checkout on a bed are named so; no registry has them.
+/// Image prefix on a test cluster. These images are in no registry.
 const LOCAL_IMAGES: &str = "decree.dev";
 
-/// The cluster's options on a command line: none of them, or all but perhaps Kafka.
+/// Command-line options for an external cluster. `--kubeconfig` and `--images` go together, and `--kafka` is
+/// optional.
 #[derive(Debug, Clone, clap::Args)]
 pub struct Options {
-    /// Use the cluster of this kubeconfig in place of a bed
+    /// Use the cluster in this kubeconfig instead of a local test cluster
     #[arg(long, requires = "images")]
     kubeconfig: Option<PathBuf>,
-    /// That cluster's Kafka, as its pods and this machine reach it: HOST:PORT,…
+    /// Kafka bootstrap servers, reachable from both that cluster's pods and this machine
     #[arg(long, requires = "kubeconfig", value_name = "HOST:PORT,…")]
     kafka: Option<String>,
-    /// Where its nodes pull images: PREFIX/operator:dev, PREFIX/sidecar:dev and those of the test applications
+    /// Registry prefix for PREFIX/operator:dev, PREFIX/sidecar:dev and the test application images
     #[arg(long, requires = "kubeconfig", value_name = "PREFIX")]
     images: Option<String>,
 }
 
-/// What is known of the cluster.
+/// Connection details of an external cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ExternalCluster {
     pub(crate) kubeconfig: PathBuf,
@@ -43,7 +44,7 @@ impl Options {
 }
 
 impl ExternalCluster {
-    /// Whether it has a Kafka, as far as was said.
+    /// Whether Kafka bootstrap servers were given.
     pub fn has_kafka(&self) -> bool {
         self.kafka.is_some()
     }
@@ -72,7 +73,7 @@ fn path(path: &Path) -> String {
     std::path::absolute(path).unwrap_or_else(|_| path.to_owned()).display().to_string()
 }
 
-/// The image of this name that the environment's cluster has.
+/// Full image reference for a short name, using the prefix from the environment.
 pub fn image(name: &str) -> String {
     image_of(&std::env::var(IMAGES).unwrap_or_else(|_| LOCAL_IMAGES.to_owned()), name)
 }

@@ -1,4 +1,4 @@
-//! Container images without a registry: a root file system, assembled and brought to every node.
+//! Builds container images and loads them onto the nodes without a registry.
 
 mod archive;
 mod containerfile;
@@ -18,7 +18,7 @@ use root::RootFiles;
 /// The user that images of binaries run as.
 pub const USER: &str = "65532:65532";
 
-/// An image in memory: files, and what runs.
+/// An in-memory image: its files and runtime configuration.
 #[derive(Debug)]
 pub struct Image {
     name: String,
@@ -30,10 +30,14 @@ pub struct Image {
 }
 
 impl Image {
-    /// An image of one binary, at `/<its file name>` and the entry point, with the libraries that it loads.
-    /// `name` is `name:tag`.
+    /// Builds an image with one binary and its shared libraries. The binary is at `/<file name>` and is the
+    /// entry point. `name` has the form `name:tag`.
     pub fn of_binary(name: &str, binary: &Path) -> Result<Self> {
-        let file = binary.file_name().context("an image's binary has a name")?.to_string_lossy().into_owned();
+        let file = binary
+            .file_name()
+            .context("find the file name of the image's binary")?
+            .to_string_lossy()
+            .into_owned();
         let files = RootFiles::of_program(binary).with_context(|| format!("assemble image {name}"))?;
         Ok(Self {
             name: name.to_owned(),
@@ -45,7 +49,7 @@ impl Image {
         })
     }
 
-    /// The image that a Containerfile makes, of a binary that was built here.
+    /// Builds the image that a Containerfile describes, from a locally built binary.
     pub fn of_containerfile(name: &str, containerfile: &Path, binary: &Path) -> Result<Self> {
         let Containerfile { user, entrypoint } = Containerfile::read(containerfile)?;
         let image = Self::of_binary(name, binary)?;
@@ -53,13 +57,13 @@ impl Image {
         Ok(Self { user, ..image })
     }
 
-    /// Adds a file; a path without the leading slash.
+    /// Adds a file. `path` has no leading slash.
     pub fn with_file(mut self, path: &str, content: impl Into<Vec<u8>>) -> Self {
         self.files.add(path, 0o644, content.into());
         self
     }
 
-    /// Arguments that a pod may replace.
+    /// Sets the default arguments, which a pod may override.
     pub fn with_command(mut self, command: &[&str]) -> Self {
         self.command = command.iter().map(|part| (*part).to_owned()).collect();
         self
@@ -79,7 +83,7 @@ impl Image {
         &self.name
     }
 
-    /// What tells this image from another of its name.
+    /// Hash of the image's files and configuration.
     pub fn digest(&self) -> String {
         let mut hash = Sha256::new();
         self.files.hash_into(&mut hash);
@@ -103,13 +107,13 @@ impl Image {
     }
 }
 
-/// Brings an image to all nodes, unless they have just this one.
+/// Loads an image onto all nodes that do not have this exact version.
 pub fn load(cluster: &TestCluster, image: &Image) -> Result<()> {
     let nodes: Vec<usize> = (1..=NODES).collect();
     load_on(cluster, image, &nodes)
 }
 
-/// The same for some nodes.
+/// Like [`load`], for the given nodes.
 pub(crate) fn load_on(cluster: &TestCluster, image: &Image, nodes: &[usize]) -> Result<()> {
     let digest = image.digest();
     let seen = |node: usize| {
@@ -140,7 +144,7 @@ pub(crate) fn load_on(cluster: &TestCluster, image: &Image, nodes: &[usize]) -> 
             import.join().map_err(|_| anyhow!("a thread that imports an image panicked"))?
         })
     })
-    .with_context(|| format!("bring image {} to the nodes", image.name))
+    .with_context(|| format!("load image {} onto the nodes", image.name))
 }
 
 fn import(cluster: &TestCluster, node: usize, archive: &Path) -> Result<()> {

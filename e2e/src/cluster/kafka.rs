@@ -1,4 +1,4 @@
-//! Three Kafka brokers that are controllers too, with every kind of listener, and Kafka's own tools.
+//! Three Kafka nodes in combined broker and controller mode, with plaintext, TLS and SASL listeners.
 
 mod python;
 mod tools;
@@ -15,30 +15,30 @@ use crate::cluster::process::{self, Program};
 use crate::cluster::{BROKERS, TestCluster, broker_address, broker_name};
 use crate::util::log_file;
 
-/// Ports of the listeners. Those with SASL know SCRAM-SHA-512 and PLAIN.
+/// Listener ports. The SASL listeners support SCRAM-SHA-512 and PLAIN.
 pub const PLAINTEXT: u16 = 9092;
 pub const TLS: u16 = 9093;
 pub const MUTUAL_TLS: u16 = 9094;
 pub const SASL: u16 = 9095;
 pub const SASL_TLS: u16 = 9096;
-/// In place of the plain one, where a broker moved.
+/// Plaintext port of a broker that a test has moved.
 pub(crate) const ELSEWHERE: u16 = 9192;
 
-/// Users of the SASL listeners, with passwords: the first may do everything, the second what lists of access allow.
+/// SASL user names and passwords. `ADMIN` is a superuser, and `USER` is subject to ACLs.
 pub const ADMIN: (&str, &str) = ("admin", "admin-secret");
 pub const USER: (&str, &str) = ("decree", "decree-secret");
 
 const CLUSTER_ID: &str = "DecreeBedKafka00000001";
-/// Three at once, beside compilers on two cores, have taken more than 90 s.
+/// Starting three brokers during a compilation on two cores has taken more than 90 s.
 const START_LIMIT: Duration = Duration::from_secs(300);
 
-/// Whether the brokers were prepared whole.
+/// Whether [`create`] has completed.
 pub(crate) fn is_created(cluster: &TestCluster) -> bool {
-    // The last thing that `create` makes.
+    // `create` writes this file last.
     disk(cluster, BROKERS).join("bootstrap.checkpoint").exists()
 }
 
-/// Whether all of them run.
+/// Whether all brokers are running.
 pub(crate) fn all_run(cluster: &TestCluster) -> bool {
     (1..=BROKERS).all(|broker| process::is_alive(cluster, &process_name(broker)))
 }
@@ -48,7 +48,7 @@ pub(crate) fn create(cluster: &TestCluster) -> Result<()> {
     if is_created(cluster) {
         return Ok(());
     }
-    // What an interrupted start left: a disk is formatted once.
+    // Remove leftovers of an interrupted start, because a disk can be formatted only once.
     let folder = cluster.dir().join("kafka");
     if folder.exists() {
         fs::remove_dir_all(&folder).with_context(|| format!("remove {}", folder.display()))?;
@@ -66,7 +66,7 @@ pub(crate) fn create(cluster: &TestCluster) -> Result<()> {
     format_disks(cluster)
 }
 
-/// All names that a broker can be asked for: this machine's and the brokers'.
+/// Writes a hosts file with every name that a broker resolves: the host's and the brokers'.
 fn write_hosts(cluster: &TestCluster) -> Result<PathBuf> {
     let file = cluster.dir().join("kafka/hosts");
     let own = fs::read_to_string("/proc/sys/kernel/hostname").context("read the machine's name")?;
@@ -77,13 +77,14 @@ fn write_hosts(cluster: &TestCluster) -> Result<PathBuf> {
 }
 
 impl TestCluster {
-    /// Another certificate for the listeners with TLS, as `client.crt` and `client.key` are but with this file name.
+    /// Issues another TLS client certificate, like `client.crt` and `client.key` but named `file`.
     pub fn sign_kafka_client(&self, file: &str) -> Result<()> {
         Authority::open(self, "kafka/pki")?.sign(file, &Subject { name: USER.0, ..Subject::default() })
     }
 }
 
-/// Formats the first broker's disk; the others' differ from it in two lines, and a format costs a JVM each.
+/// Formats the first broker's disk and copies it. The others differ in only two lines, and each format starts
+/// a JVM.
 fn format_disks(cluster: &TestCluster) -> Result<()> {
     let scram = |(name, password): (&str, &str)| format!("SCRAM-SHA-512=[name={name},password={password}]");
     let config = settings_file(cluster, 1).display().to_string();
@@ -110,7 +111,7 @@ fn format_disks(cluster: &TestCluster) -> Result<()> {
     Ok(())
 }
 
-/// Another id of a directory: its first character changed, in an alphabet of 64.
+/// Derives a distinct directory id by changing the first base64 character.
 fn sibling_id(id: &str, broker: usize) -> String {
     let replacement =
         ["Q", "R", "S", "T", "U"].into_iter().filter(|letter| !id.starts_with(letter)).nth(broker % 4);
@@ -125,13 +126,15 @@ fn settings_file(cluster: &TestCluster, broker: usize) -> PathBuf {
     cluster.dir().join("kafka").join(format!("{}.properties", broker_name(broker)))
 }
 
-/// A test that was interrupted may have left brokers elsewhere: they end, and are to be started again.
+/// Restores the default port of brokers that an interrupted test moved. Those brokers stop and must be
+/// restarted.
 pub(crate) fn bring_home(cluster: &TestCluster) -> Result<()> {
     let there = (1..=BROKERS).filter(|broker| settings_file(cluster, *broker).exists());
     there.into_iter().try_for_each(|broker| place(cluster, broker, PLAINTEXT))
 }
 
-/// Has a broker's plain listener be at this port. One that has it at another ends: its next start is there.
+/// Sets the port of a broker's plaintext listener. If the configuration changes, the broker stops and must be
+/// restarted.
 pub(crate) fn place(cluster: &TestCluster, broker: usize, port: u16) -> Result<()> {
     let (file, settings) = (settings_file(cluster, broker), settings(cluster, broker, port));
     if fs::read_to_string(&file).is_ok_and(|found| found == settings) {
@@ -212,16 +215,16 @@ fn process_name(broker: usize) -> String {
     format!("kafka-{broker}")
 }
 
-/// How well the JVM compiles a broker.
+/// JIT compilation mode of a broker's JVM.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Compiled {
-    /// With its first compiler alone: tests are over before the second one has earned the minute that it takes of a core.
+    /// C1 only. C2 costs a minute of CPU time, which tests are too short to recoup.
     Quickly,
-    /// As users have it.
+    /// The JVM's default, as in production.
     Well,
 }
 
-/// Starts brokers and waits until each of them takes part.
+/// Starts brokers and waits until each has joined the cluster.
 pub(crate) fn start(
     cluster: &TestCluster,
     compiled: Compiled,
@@ -233,14 +236,14 @@ pub(crate) fn start(
         let log = cluster.logs().join(format!("{name}.log"));
         process::wait_ready(cluster, &[&name], START_LIMIT, || {
             let said = log_file::read_from(&log, before);
-            ensure!(said.contains("Kafka Server started"), "it has not joined the others");
+            ensure!(said.contains("Kafka Server started"), "the broker has not joined the cluster yet");
             Ok(())
         })?;
     }
     Ok(())
 }
 
-/// Starts a broker; gives its name and how long its log was before.
+/// Starts a broker. Returns its process name and the previous length of its log.
 fn start_one(cluster: &TestCluster, compiled: Compiled, broker: usize) -> Result<(String, usize)> {
     let name = process_name(broker);
     let before = log_file::length(&cluster.logs().join(format!("{name}.log")));
@@ -248,8 +251,8 @@ fn start_one(cluster: &TestCluster, compiled: Compiled, broker: usize) -> Result
         return Ok((name, 0));
     }
     Program::new(&name, broker_name(broker), "java")
-        // With SASL a broker looks its own name up for each connection, in the thread that serves all of them; no
-        // name server can be reached from here, and to learn that can take five seconds each time.
+        // With SASL, a broker resolves its own name for each connection, on a shared network thread. No name
+        // server is reachable here, so each lookup could block for five seconds.
         .arg(format!("-Djdk.net.hosts.file={}", write_hosts(cluster)?.display()))
         .args(["-Xms96m", "-Xmx384m", "-XX:+UseSerialGC", "-XX:-UsePerfData"])
         .args((compiled == Compiled::Quickly).then_some("-XX:TieredStopAtLevel=1"))
@@ -259,7 +262,7 @@ fn start_one(cluster: &TestCluster, compiled: Compiled, broker: usize) -> Result
     Ok((name, before))
 }
 
-/// Ends a broker: with SIGTERM in its own order, with SIGKILL at once.
+/// Stops a broker: gracefully with SIGTERM, or immediately with SIGKILL.
 pub(crate) fn stop(cluster: &TestCluster, broker: usize, signal: Signal) -> Result<()> {
     ensure!((1..=BROKERS).contains(&broker), "there is no broker {broker}, only 1 to {BROKERS}");
     process::stop(cluster, &process_name(broker), signal, Duration::from_secs(60))

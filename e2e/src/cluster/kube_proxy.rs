@@ -1,4 +1,4 @@
-//! kube-proxy: Service addresses, on every node and in the switch.
+//! Runs kube-proxy on every node and in the switch namespace, to route Service addresses.
 
 use std::fs;
 
@@ -8,7 +8,8 @@ use serde_json::json;
 use crate::cluster::process::Program;
 use crate::cluster::{POD_RANGE, TestCluster};
 
-/// Starts the proxy of a host on behalf of a node. The switch is no node: its proxy goes by another's name.
+/// Starts kube-proxy on `host` under the name of `node`. The switch is not a node, so it borrows a node's
+/// name.
 pub(crate) fn start(cluster: &TestCluster, host: &str, node: &str) -> Result<()> {
     let config = json!({
         "apiVersion": "kubeproxy.config.k8s.io/v1alpha1",
@@ -17,7 +18,7 @@ pub(crate) fn start(cluster: &TestCluster, host: &str, node: &str) -> Result<()>
         "clusterCIDR": POD_RANGE,
         "hostnameOverride": node,
         "clientConnection": {"kubeconfig": cluster.dir().join("pki/kube-proxy.kubeconfig")},
-        // The table of connections is the machine's: not to be resized.
+        // The conntrack table is shared with the host and must not be resized.
         "conntrack": {"maxPerCore": 0, "min": 0},
         "oomScoreAdj": 0,
     });
@@ -41,7 +42,7 @@ pub(crate) fn is_ready(cluster: &TestCluster, host: &str) -> Result<()> {
             .proxy(None)
             .build()
             .call()
-            .context("ask kube-proxy for its health")?;
+            .context("check kube-proxy health")?;
         Ok(())
     })
 }

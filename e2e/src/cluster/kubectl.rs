@@ -1,4 +1,4 @@
-//! What is asked of Kubernetes goes through the bed's own kubectl, and of charts through its Helm.
+//! Runs kubectl and Helm against the cluster.
 
 use std::process::Command;
 use std::time::Duration;
@@ -9,28 +9,28 @@ use serde_json::Value;
 use crate::cluster::TestCluster;
 use crate::util::command::finish;
 
-/// Longer than every time-out that they are told to have themselves.
-const LIMIT: Duration = Duration::from_secs(600);
+/// Longer than any `--timeout` passed to these tools.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(600);
 
 impl TestCluster {
-    /// Runs kubectl and gives what it printed; what it complained of is in the error.
+    /// Runs kubectl and returns its stdout. On failure, the error contains its stderr.
     pub fn kubectl(&self, arguments: &[&str]) -> Result<String> {
         run("kubectl", arguments, &mut self.kubectl_command(arguments), None)
     }
 
-    /// The same with something on its standard input.
+    /// Runs kubectl with `input` on stdin.
     pub fn kubectl_with_input(&self, arguments: &[&str], input: &str) -> Result<String> {
         run("kubectl", arguments, &mut self.kubectl_command(arguments), Some(input))
     }
 
-    /// Gives parsed what kubectl prints with `-o json`.
+    /// Runs kubectl with `-o json` and parses the output.
     pub fn kubectl_json(&self, arguments: &[&str]) -> Result<Value> {
         let text = self.kubectl(&[arguments, &["-o", "json"]].concat())?;
         serde_json::from_str(&text)
-            .with_context(|| format!("parse what kubectl {} printed", arguments.join(" ")))
+            .with_context(|| format!("parse the output of kubectl {}", arguments.join(" ")))
     }
 
-    /// The command itself, for who wants it in the background (`port-forward`, `logs -f`, `get -w`).
+    /// Builds a kubectl command, for running it in the background (`port-forward`, `logs -f`, `get -w`).
     pub fn kubectl_command(&self, arguments: &[&str]) -> Command {
         let mut command = self.tool(&self.parts.kubernetes, "kubectl");
         command.arg(format!("--cache-dir={}", self.dir().join("kubectl-cache").display())).args(arguments);
@@ -42,14 +42,15 @@ impl TestCluster {
         self.kubectl_with_input(&["apply", "-f", "-"], manifests)
     }
 
-    /// Runs a line of shell that uses kubectl, as a person would, and gives what it printed.
+    /// Runs a shell command line that uses kubectl, and returns its stdout.
     pub fn shell(&self, line: &str) -> Result<String> {
         let mut command = self.command_inside("sh");
-        // Where kubectl fails at a pipe's beginning, the one at its end has nothing to do, and fails too.
+        // No `pipefail` is needed: if the first kubectl in a pipeline fails, the last gets no input and fails
+        // too.
         run("sh", &[line], command.args(["-ec", line]), None)
     }
 
-    /// Runs Helm and gives what it printed.
+    /// Runs Helm and returns its stdout.
     pub fn helm(&self, arguments: &[&str]) -> Result<String> {
         let mut command = self.tool(&self.parts.helm, "helm");
         for (variable, directory) in
@@ -63,7 +64,7 @@ impl TestCluster {
 
 fn run(program: &str, arguments: &[&str], command: &mut Command, input: Option<&str>) -> Result<String> {
     let what = format!("{program} {}", arguments.join(" "));
-    let output = finish(&what, command, input.unwrap_or_default(), LIMIT)?;
+    let output = finish(&what, command, input.unwrap_or_default(), COMMAND_TIMEOUT)?;
     ensure!(output.status.success(), "{what}: {}", String::from_utf8_lossy(&output.stderr).trim());
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }

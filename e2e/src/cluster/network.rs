@@ -1,4 +1,4 @@
-//! Network namespaces on one bridge: the bed's own small internet, without a link to the machine's.
+//! The test cluster's network: namespaces on one bridge, isolated from the host network.
 
 use std::process::Command;
 use std::time::Duration;
@@ -10,10 +10,10 @@ use crate::cluster::{
 };
 use crate::util::command::{finish, finish_silently};
 
-/// The kernel does it at once; a busy machine may take longer.
-const LIMIT: Duration = Duration::from_secs(60);
+/// These commands normally return immediately. The margin is for busy machines.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Makes the namespaces, their links and their routes.
+/// Creates the namespaces, links and routes.
 pub(crate) fn create(cluster: &TestCluster) -> Result<()> {
     modules()?;
     let names = std::iter::once("switch".to_owned()).chain(hosts().map(|(host, _)| host));
@@ -49,13 +49,13 @@ pub(crate) fn create(cluster: &TestCluster) -> Result<()> {
     Ok(())
 }
 
-/// What of the kernel is not there yet. The machine's own bridges, which its virtual machines may be on, stay as they are: from
-/// its start on that module has the firewall see what passes there.
+/// Loads missing kernel modules. Loading `br_netfilter` sends bridged traffic through the firewall, so this
+/// turns that off again for the host's own bridges, which its virtual machines may use.
 fn modules() -> Result<()> {
     let script = "cd /proc/sys/net; [ -e netfilter/nf_conntrack_max ] || modprobe nf_conntrack; \
                   [ -e bridge ] || { modprobe br_netfilter; \
                   for each in iptables ip6tables arptables; do echo 0 > bridge/bridge-nf-call-$each; done; }";
-    let status = finish_silently("sh", Command::new("sh").args(["-ec", script]), LIMIT)?;
+    let status = finish_silently("sh", Command::new("sh").args(["-ec", script]), COMMAND_TIMEOUT)?;
     ensure!(status.success(), "load the kernel modules br_netfilter and nf_conntrack");
     Ok(())
 }
@@ -68,8 +68,9 @@ fn pod_routes(host: &str) -> String {
         .collect()
 }
 
-/// Kernel settings of one namespace. Traffic between pods of one node must pass iptables, or answers of a Service
-/// on the same node keep the pod's address; what the switch merely passes on between hosts must not.
+/// Sets the sysctls of one namespace. Traffic between pods on a node must pass through iptables, or replies
+/// from a Service on the same node keep the pod's address. Traffic that the switch forwards between hosts
+/// must not.
 fn settings(cluster: &TestCluster, host: &str, bridged_traffic_filtered: bool) -> Result<()> {
     let script = format!(
         "cd /proc/sys/net; echo 1 > ipv4/ip_forward; \
@@ -81,7 +82,7 @@ fn settings(cluster: &TestCluster, host: &str, bridged_traffic_filtered: bool) -
     command
         .arg(format!("--net={}", cluster.network_namespace(host).display()))
         .args(["--", "sh", "-ec", &script]);
-    let status = finish_silently("nsenter", &mut command, LIMIT)?;
+    let status = finish_silently("nsenter", &mut command, COMMAND_TIMEOUT)?;
     ensure!(status.success(), "set the kernel settings of {host}");
     Ok(())
 }
@@ -92,10 +93,10 @@ pub(crate) fn set_link(cluster: &TestCluster, host: &str, up: bool) -> Result<()
     ip(&["-netns", &cluster.namespace_name("switch"), "link", "set", host, state], "")
 }
 
-/// Has what comes to a host, or goes from it, get lost: everything, or what is exchanged with these addresses. Nothing is
-/// closed or refused: whoever is there hears nothing more.
+/// Silently drops a host's incoming or outgoing packets: those exchanged with `peers`, or all if it is empty.
+/// Connections are neither closed nor refused.
 pub(crate) fn lose(cluster: &TestCluster, host: &str, incoming: bool, peers: &[String]) -> Result<()> {
-    // Before anything else is decided of a packet, and after everything: for the host's pods as for itself.
+    // The first and last netfilter hooks, so that the rule covers both the host and its pods.
     let (place, link, end) = if incoming {
         (["-t", "raw", "-A", "PREROUTING"], "-i", "-s")
     } else {
@@ -108,7 +109,7 @@ pub(crate) fn lose(cluster: &TestCluster, host: &str, incoming: bool, peers: &[S
     Ok(())
 }
 
-/// Ends what [`lose`] began. Nobody else has rules there.
+/// Removes the rules that [`lose`] added. Nothing else uses these chains.
 pub(crate) fn lose_nothing(cluster: &TestCluster, host: &str) -> Result<()> {
     iptables(cluster, host, &["-t", "raw", "-F", "PREROUTING"])?;
     iptables(cluster, host, &["-t", "mangle", "-F", "POSTROUTING"])
@@ -120,18 +121,18 @@ fn iptables(cluster: &TestCluster, host: &str, arguments: &[&str]) -> Result<()>
         .arg(format!("--net={}", cluster.network_namespace(host).display()))
         .args(["--", "iptables", "-w"])
         .args(arguments);
-    let status = finish_silently("iptables", &mut command, LIMIT)?;
+    let status = finish_silently("iptables", &mut command, COMMAND_TIMEOUT)?;
     ensure!(status.success(), "iptables {} on {host}", arguments.join(" "));
     Ok(())
 }
 
-/// Removes all network namespaces of the bed; links go with them.
+/// Removes the test cluster's network namespaces, and with them their links.
 pub(crate) fn remove(cluster: &TestCluster) -> Result<()> {
     let prefix = cluster.namespace_name("");
     let Ok(entries) = std::fs::read_dir("/run/netns") else { return Ok(()) };
     for entry in entries {
         let name = entry?.file_name().to_string_lossy().into_owned();
-        // `decree-a-switch` belongs to bed `a`, `decree-a-b-switch` to bed `a-b`.
+        // `decree-a-switch` belongs to cluster `a`, `decree-a-b-switch` to cluster `a-b`.
         if name.strip_prefix(&prefix).is_some_and(|host| !host.contains('-')) {
             ip(&["netns", "delete", &name], "")?;
         }
@@ -140,7 +141,7 @@ pub(crate) fn remove(cluster: &TestCluster) -> Result<()> {
 }
 
 fn ip(arguments: &[&str], input: &str) -> Result<()> {
-    let output = finish("ip", Command::new("ip").args(arguments), input, LIMIT)?;
+    let output = finish("ip", Command::new("ip").args(arguments), input, COMMAND_TIMEOUT)?;
     let errors = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.success(), "ip {}: {}", arguments.join(" "), errors.trim());
     Ok(())

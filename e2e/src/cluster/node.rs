@@ -1,4 +1,4 @@
-//! A Kubernetes node: containerd and a kubelet in a network and a mount namespace of their own.
+//! A Kubernetes node: containerd and a kubelet in their own network and mount namespaces.
 
 use std::fs;
 use std::os::unix::net::UnixStream;
@@ -18,13 +18,13 @@ const START_LIMIT: Duration = Duration::from_secs(30);
 
 pub(crate) const PAUSE_IMAGE: &str = "decree-pause:1";
 
-/// Places that Kubernetes and containerd have by heart. A node has its own empty ones, in memory; as its mounts
-/// are in its mount namespace alone, they end with its processes.
-const FIXED_PLACES: [&str; 4] =
+/// Paths that Kubernetes and containerd hard-code. Each node mounts an empty tmpfs on them in its mount
+/// namespace, so the mounts disappear with its processes.
+const HARD_CODED_PATHS: [&str; 4] =
     ["/var/lib/kubelet", "/var/lib/cni", "/var/log/containers", "/run/containerd"];
 
-/// Settings of the whole machine's kernel that a kubelet makes its own: how much memory may be promised, and that an error of the
-/// kernel restarts the machine. Each node has copies of them, which nobody follows.
+/// Host-wide sysctls that a kubelet overwrites, such as memory overcommit and reboot on panic. Each node gets
+/// bind-mounted copies, so its writes do not affect the host.
 const KERNEL_SETTINGS: [&str; 6] = [
     "vm/overcommit_memory",
     "vm/panic_on_oom",
@@ -34,7 +34,7 @@ const KERNEL_SETTINGS: [&str; 6] = [
     "kernel/keys/root_maxbytes",
 ];
 
-/// Starts containerd and waits until images can be brought to it.
+/// Starts containerd and waits until it can import images.
 pub(crate) fn start_runtime(cluster: &TestCluster, node: usize) -> Result<()> {
     let directory = directory(cluster, node);
     fs::create_dir_all(directory.join("cni")).with_context(|| format!("create {}", directory.display()))?;
@@ -45,14 +45,14 @@ pub(crate) fn start_runtime(cluster: &TestCluster, node: usize) -> Result<()> {
     let mut mounts = vec!["mount --make-rshared /".to_owned(), control_plane::volumes(cluster)?];
     let mut spaces = vec!["--mount"];
     if !cgroup::is_unified() {
-        // Without groups by quality of service, the kubelet leaves it to containerd where containers go, and that takes
-        // a place below the root: the node's own group is the root that both see.
+        // Without QoS cgroups, containerd places containers directly below the cgroup root. Make the node's
+        // cgroup the root for both containerd and the kubelet.
         for (own, root) in cgroup::roots(cluster, &node_name(node))? {
             mounts.push(format!("mount --bind {} {}", own.display(), root.display()));
         }
         spaces.push("--cgroup");
     }
-    for place in FIXED_PLACES {
+    for place in HARD_CODED_PATHS {
         fs::create_dir_all(place).with_context(|| format!("create {place}"))?;
         mounts.push(format!("mount -t tmpfs -o mode=755 {} {place}", node_name(node)));
     }
@@ -79,13 +79,13 @@ pub(crate) fn start_kubelet(cluster: &TestCluster, node: usize) -> Result<()> {
     kube_proxy::start(cluster, &node_name(node), &node_name(node))
 }
 
-/// Starts the kubelet anew, with what it is to do by now; containers run on meanwhile.
+/// Restarts the kubelet with the current configuration. Containers keep running.
 pub(crate) fn restart_kubelet(cluster: &TestCluster, node: usize) -> Result<()> {
     process::stop(cluster, &kubelet_name(node), Signal::TERM, START_LIMIT)?;
     start_kubelet_alone(cluster, node)
 }
 
-/// Where it stands that containers are started again with the kubelet's own back-off.
+/// Marker file that selects the kubelet's default restart back-off.
 pub(crate) fn default_back_off(cluster: &TestCluster) -> PathBuf {
     cluster.dir().join("default-back-off")
 }
@@ -113,7 +113,7 @@ pub(crate) fn directory(cluster: &TestCluster, node: usize) -> PathBuf {
     cluster.dir().join(node_name(node))
 }
 
-/// containerd's own client, as a process of the bed: it waits for ever for a containerd that is gone.
+/// Builds a `ctr` command. It runs as a managed process because it hangs forever if containerd is gone.
 pub(crate) fn runtime_client(cluster: &TestCluster, node: usize) -> Program {
     Program::new(format!("ctr-{}", node_name(node)), node_name(node), "ctr")
         .args(["--address".to_owned(), runtime_socket(cluster, node).display().to_string()])
@@ -126,7 +126,7 @@ pub(crate) fn container_pid(cluster: &TestCluster, node: usize, container: &str)
     directory(cluster, node).join(tasks).join(container).join("init.pid")
 }
 
-/// Where the kubelet keeps what belongs to pods, in the node's own view of the machine.
+/// The kubelet's pod directory, as seen in the node's mount namespace.
 pub(crate) fn pods(cluster: &TestCluster, node: usize) -> PathBuf {
     directory(cluster, node).join("kubelet/pods")
 }
@@ -219,13 +219,14 @@ fn kubelet_config(cluster: &TestCluster, node: usize) -> String {
         "cgroupsPerQOS": false,
         "enforceNodeAllocatable": [],
         "localStorageCapacityIsolation": false,
-        // The machine is shared with whatever else is on it: its full disk is no reason to evict or to delete images.
+        // The disk is shared with the host, so disk pressure must not evict pods or delete images.
         "evictionHard": {},
         "imageGCHighThresholdPercent": 100,
         "failSwapOn": false,
         "oomScoreAdj": 0,
         "serializeImagePulls": false,
-        // Without groups a pod, a container that ends while its resources are compared ends the kubelet (nil pointer).
+        // Without per-pod cgroups, the kubelet crashes (nil pointer) if a container exits while its resources
+        // are compared.
         "featureGates": {"InPlacePodVerticalScaling": false},
     });
     if cgroup::is_unified() {

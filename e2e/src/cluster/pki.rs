@@ -1,4 +1,4 @@
-//! The bed's certificates: one authority for Kubernetes, one for Kafka, and what they sign.
+//! The test cluster's certificates, with one CA for Kubernetes and one for Kafka.
 
 use std::fs;
 use std::path::PathBuf;
@@ -11,14 +11,14 @@ use rcgen::{
 
 use crate::cluster::{SWITCH, TestCluster};
 
-/// A certificate authority with its files in the bed's directory.
+/// A CA whose files are in the test cluster's directory.
 #[derive(Debug)]
 pub(crate) struct Authority {
     directory: PathBuf,
     issuer: Issuer<'static, KeyPair>,
 }
 
-/// Whom a certificate is for.
+/// The subject of a certificate.
 #[derive(Debug, Default)]
 pub(crate) struct Subject<'a> {
     pub(crate) name: &'a str,
@@ -27,7 +27,7 @@ pub(crate) struct Subject<'a> {
 }
 
 impl Authority {
-    /// Makes an authority: `ca.crt` and `ca.key` in a directory of the bed's.
+    /// Creates a CA and writes `ca.crt` and `ca.key` to a subdirectory of the test cluster.
     pub(crate) fn create(cluster: &TestCluster, directory: &str) -> Result<Self> {
         let directory = cluster.dir().join(directory);
         fs::create_dir_all(&directory).with_context(|| format!("create {}", directory.display()))?;
@@ -39,14 +39,14 @@ impl Authority {
         Ok(Self { directory, issuer: Issuer::new(params, key) })
     }
 
-    /// The authority that was made in that directory: its key, and the same words about it.
+    /// Loads an existing CA from its key, with the same certificate parameters.
     pub(crate) fn open(cluster: &TestCluster, directory: &str) -> Result<Self> {
         let directory = cluster.dir().join(directory);
-        let key = fs::read_to_string(directory.join("ca.key")).context("read an authority's key")?;
+        let key = fs::read_to_string(directory.join("ca.key")).context("read the CA key")?;
         Ok(Self { directory, issuer: Issuer::new(authority(cluster), KeyPair::from_pem(&key)?) })
     }
 
-    /// Signs a certificate for both ends of a connection: `<file>.crt`, `<file>.key`, and both in `<file>.pem`.
+    /// Issues a certificate for server and client use: `<file>.crt`, `<file>.key`, and both in `<file>.pem`.
     pub(crate) fn sign(&self, file: &str, subject: &Subject<'_>) -> Result<()> {
         let key = KeyPair::generate()?;
         let mut params = CertificateParams::new(subject.hosts.clone())?;

@@ -1,4 +1,4 @@
-//! The bed's processes: started to outlive who started them, known again by pid and start time.
+//! Test cluster processes. They outlive their parent and are identified by PID and start time.
 
 use std::fs::{self, File};
 use std::path::PathBuf;
@@ -14,10 +14,10 @@ use crate::util::command::finish_silently;
 use crate::util::log_file;
 use crate::util::wait;
 
-/// What is run to its end prepares something within seconds; a busy machine may take longer.
+/// Timeout for setup commands. They normally take seconds, and the margin is for busy machines.
 const RUN_LIMIT: Duration = Duration::from_secs(300);
 
-/// A program to run on one host of the bed.
+/// A program to run on one host of the test cluster.
 #[derive(Debug)]
 pub(crate) struct Program {
     name: String,
@@ -42,26 +42,26 @@ impl Program {
         self
     }
 
-    /// Runs it with the mounts and the control groups that this process sees.
+    /// Runs the program in the mount and cgroup namespaces of process `pid`.
     pub(crate) fn with_view_of(mut self, pid: u32) -> Self {
         self.beside = Some(pid);
         self
     }
 
-    /// Starts it, to run on after who started it. It has a log file and is known by its name from now on.
+    /// Starts the program detached, with a log file, and records it under its name.
     pub(crate) fn start(&self, cluster: &TestCluster) -> Result<u32> {
         let child = self.command(cluster)?.spawn().with_context(|| format!("start {}", self.name))?;
         Record::of(child.id())?.write(cluster, &self.name)?;
         Ok(child.id())
     }
 
-    /// Runs it to its end.
+    /// Runs the program to completion.
     pub(crate) fn run(&self, cluster: &TestCluster) -> Result<()> {
         let status = finish_silently(&self.name, &mut self.command(cluster)?, RUN_LIMIT)?;
         if status.success() { Ok(()) } else { Err(ended(cluster, &self.name)) }
     }
 
-    /// In a session of its own, in its host's network namespace and control group.
+    /// Builds a command that runs in a new session, in the host's network namespace and cgroup.
     fn command(&self, cluster: &TestCluster) -> Result<Command> {
         let join: String = cgroup::create(cluster, &self.host)?
             .iter()
@@ -73,7 +73,7 @@ impl Program {
 
         let mut command = Command::new("setsid");
         cluster::without_proxy(&mut command);
-        // The group is joined first: who sees another's mounts no longer sees the machine's hierarchies.
+        // Join the cgroup first: the host's hierarchies are not visible from another mount namespace.
         command.args(["sh", "-c", &format!("{join}exec \"$@\""), &self.name]);
         command.arg("nsenter").arg(format!("--net={}", cluster.network_namespace(&self.host).display()));
         if let Some(pid) = self.beside {
@@ -90,7 +90,7 @@ impl Program {
     }
 }
 
-/// What is remembered of a process: a pid alone may be somebody else's by now.
+/// Identifies a process. The start time guards against PID reuse.
 #[derive(Debug, PartialEq)]
 struct Record {
     pid: u32,
@@ -101,12 +101,12 @@ impl Record {
     fn of(pid: u32) -> Result<Self> {
         let stat = fs::read_to_string(format!("/proc/{pid}/stat"))
             .with_context(|| format!("read the state of {pid}"))?;
-        // The second field is the program's name in brackets and may hold anything.
+        // The second field is the program name in parentheses and may contain any character.
         let (_, fields) = stat.rsplit_once(')').context("find the end of the name in /proc/<pid>/stat")?;
         let fields: Vec<&str> = fields.split_whitespace().collect();
         let (state, started) = (fields.first().copied(), fields.get(19).and_then(|field| field.parse().ok()));
         match (state, started) {
-            (Some("Z" | "X") | None, _) => bail!("process {pid} has ended"),
+            (Some("Z" | "X") | None, _) => bail!("process {pid} has exited"),
             (_, started) => Ok(Self { pid, started: started.context("read a start time")? }),
         }
     }
@@ -115,7 +115,7 @@ impl Record {
         let directory = cluster.dir().join("processes");
         fs::create_dir_all(&directory)?;
         fs::write(directory.join(name), format!("{} {}", self.pid, self.started))
-            .with_context(|| format!("remember process {name}"))
+            .with_context(|| format!("record process {name}"))
     }
 
     fn read(cluster: &TestCluster, name: &str) -> Option<Self> {
@@ -125,7 +125,7 @@ impl Record {
     }
 }
 
-/// Pid of a process of the bed, if it runs.
+/// PID of the named process, if it is running.
 pub(crate) fn pid(cluster: &TestCluster, name: &str) -> Option<u32> {
     let record = Record::read(cluster, name)?;
     (Record::of(record.pid).ok()? == record).then_some(record.pid)
@@ -144,17 +144,17 @@ pub(crate) fn all(cluster: &TestCluster) -> Vec<(String, bool)> {
     all
 }
 
-/// Sends a signal and waits until the process has ended.
+/// Sends a signal and waits until the process exits.
 pub(crate) fn stop(cluster: &TestCluster, name: &str, signal: Signal, limit: Duration) -> Result<()> {
     if let Some(pid) = pid(cluster, name).and_then(|pid| Pid::from_raw(pid.cast_signed())) {
         kill_process(pid, signal).with_context(|| format!("send a signal to {name}"))?;
-        wait::until(format!("{name} to end"), limit, || Ok((!is_alive(cluster, name)).then_some(())))?;
+        wait::until(format!("{name} to exit"), limit, || Ok((!is_alive(cluster, name)).then_some(())))?;
     }
     let _ = fs::remove_file(cluster.dir().join("processes").join(name));
     Ok(())
 }
 
-/// Waits until a check passes. That one of the processes it is about has ended is the end of the waiting, too.
+/// Waits until `check` passes. Fails early if one of the named processes exits.
 pub(crate) fn wait_ready(
     cluster: &TestCluster,
     names: &[&str],
@@ -171,7 +171,7 @@ pub(crate) fn wait_ready(
 
 fn ended(cluster: &TestCluster, name: &str) -> Error {
     let log = cluster.logs().join(format!("{name}.log"));
-    anyhow!("{name} has ended; the end of {}:\n{}", log.display(), log_file::tail(&log, 40))
+    anyhow!("{name} exited; last lines of {}:\n{}", log.display(), log_file::tail(&log, 40))
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Bringing a bed up: what waits for what, and the rest side by side.
+//! Starts a test cluster, running independent steps in parallel.
 
 use std::fs::{self, File};
 use std::path::PathBuf;
@@ -20,39 +20,40 @@ use crate::parts::progress::Progress;
 const READY_LIMIT: Duration = Duration::from_secs(120);
 
 impl TestCluster {
-    /// The running bed of this name, brought up if it is not; one that is up without brokers, or has lost one, gets it.
+    /// Starts the named test cluster if necessary. If it is already running, starts any missing brokers.
     pub fn up(name: &str, progress: &Progress) -> Result<Self> {
         let cluster = Self::named(name)?;
         let _lock = cluster.lock_to_start()?;
         kafka::bring_home(&cluster)?;
         if cluster.is_up() && kafka::all_run(&cluster) {
-            progress.say(&format!("bed {name:?} is up already"));
+            progress.say(&format!("test cluster {name:?} is already running"));
             return Ok(cluster);
         }
         cluster.parts.ensure(progress)?;
         match cluster.is_up() {
-            true => {
-                progress.step(&format!("starting the brokers of bed {name:?}"), None, || cluster.add_kafka())
-            }
-            false => progress.step(&format!("starting bed {name:?}"), None, || cluster.start(true)),
+            true => progress.step(&format!("starting the brokers of test cluster {name:?}"), None, || {
+                cluster.add_kafka()
+            }),
+            false => progress.step(&format!("starting test cluster {name:?}"), None, || cluster.start(true)),
         }?;
         Ok(cluster)
     }
 
-    /// The running bed of this name, brought up without brokers if it is not up: nobody then builds any.
+    /// Starts the named test cluster if necessary, without building or starting Kafka.
     pub fn up_without_kafka(name: &str, progress: &Progress) -> Result<Self> {
         let cluster = Self::named(name)?;
         let _lock = cluster.lock_to_start()?;
         if cluster.is_up() {
-            progress.say(&format!("bed {name:?} is up already"));
+            progress.say(&format!("test cluster {name:?} is already running"));
             return Ok(cluster);
         }
         cluster.parts.ensure_without_kafka(progress)?;
-        progress.step(&format!("starting bed {name:?}, without brokers"), None, || cluster.start(false))?;
+        progress
+            .step(&format!("starting test cluster {name:?} without Kafka"), None, || cluster.start(false))?;
         Ok(cluster)
     }
 
-    /// Brokers and nothing else, started anew: what a benchmark needs. [`TestCluster::down`] takes them away.
+    /// Starts only the brokers, from scratch, for benchmarks. [`TestCluster::down`] removes them.
     pub fn brokers_up(name: &str, progress: &Progress) -> Result<Self> {
         let cluster = Self::named(name)?;
         let _lock = cluster.lock()?;
@@ -89,14 +90,18 @@ impl TestCluster {
         kafka::all_run(self)
     }
 
-    /// The running bed of this name.
+    /// Returns the named test cluster, which must be running.
     pub fn attach(name: &str) -> Result<Self> {
         let cluster = Self::named(name)?;
-        ensure!(cluster.is_up(), "bed {name:?} is not up: `cargo bed up --name {name}`");
+        ensure!(
+            cluster.is_up(),
+            "test cluster {name:?} is not running: start it with `cargo bed up --name {name}`"
+        );
         Ok(cluster)
     }
 
-    /// The running bed, or cluster of the user's, that the environment names: what a test on a cluster calls first.
+    /// Returns the test cluster or external cluster that the environment names. End-to-end tests call this
+    /// first.
     pub fn of_test() -> Result<Self> {
         if let Some(external) = ExternalCluster::of_environment()? {
             return Self::foreign(external);
@@ -104,7 +109,9 @@ impl TestCluster {
         match std::env::var(CLUSTER_VARIABLE) {
             Ok(name) => Self::attach(&name),
             Err(_) => {
-                bail!("this test needs a bed: run `cargo verify`, or set {CLUSTER_VARIABLE} to a running one")
+                bail!(
+                    "this test needs a cluster: run `cargo verify`, or set {CLUSTER_VARIABLE} to a running test cluster"
+                )
             }
         }
     }
@@ -124,27 +131,27 @@ impl TestCluster {
         Ok(cluster)
     }
 
-    /// Whether it was brought up to the end and not taken down since.
+    /// Whether startup completed and the API server is still running.
     pub fn is_up(&self) -> bool {
         self.ready_file().exists() && process::is_alive(self, "kube-apiserver")
     }
 
-    /// The bed's processes by name, and which of them run.
+    /// The name of each process, and whether it is running.
     pub fn processes(&self) -> Vec<(String, bool)> {
         process::all(self)
     }
 
-    /// Takes the bed down: nothing of it is left on the machine.
+    /// Stops the test cluster and removes all of its state.
     pub fn down(&self) -> Result<()> {
         let _lock = self.lock()?;
         teardown::everything(self)
     }
 
-    /// Whether a bed can be made at all: to be asked before half an hour is spent on what it needs.
+    /// Checks for root privileges. Call this before spending half an hour on building the parts.
     pub fn ensure_possible() -> Result<()> {
         ensure!(
             rustix::process::geteuid().is_root(),
-            "a bed makes network namespaces and mounts: run this as root"
+            "a test cluster creates network namespaces and mounts: run this command as root"
         );
         Ok(())
     }
@@ -154,24 +161,24 @@ impl TestCluster {
         self.lock()
     }
 
-    /// Two that bring the same bed up or down go one after the other.
+    /// Serializes startup and teardown of the same test cluster.
     fn lock(&self) -> Result<File> {
         let directory = self.dir();
-        let beds = directory.parent().context("find the directory of beds")?;
-        fs::create_dir_all(beds).with_context(|| format!("create {}", beds.display()))?;
-        let path: PathBuf = beds.join(format!("{}.lock", self.name()));
+        let root = directory.parent().context("find the parent directory of the test cluster")?;
+        fs::create_dir_all(root).with_context(|| format!("create {}", root.display()))?;
+        let path: PathBuf = root.join(format!("{}.lock", self.name()));
         let file = File::create(&path).with_context(|| format!("create {}", path.display()))?;
         flock(&file, FlockOperation::LockExclusive).with_context(|| format!("lock {}", path.display()))?;
         Ok(file)
     }
 
     fn start(&self, brokers: bool) -> Result<()> {
-        // What a crash left.
+        // Remove leftovers from a crash.
         teardown::everything(self)?;
         fs::create_dir_all(self.dir()).with_context(|| format!("create {}", self.dir().display()))?;
         let started = self.start_all(brokers);
         if started.is_err() {
-            // The logs stay: they say why.
+            // Keep the logs for diagnosis.
             teardown::all_but_logs(self)?;
         }
         started
@@ -185,11 +192,11 @@ impl TestCluster {
         kafka::start(self, compiled, 1..=BROKERS)
     }
 
-    /// Brokers for a bed that runs, and their names for its pods.
+    /// Adds brokers and their Services to a running test cluster.
     fn add_kafka(&self) -> Result<()> {
         kafka::create(self)?;
         kafka::start(self, kafka::Compiled::Quickly, 1..=BROKERS)?;
-        self.apply(&names_of_brokers()).map(drop)
+        self.apply(&broker_services()).map(drop)
     }
 
     fn start_all(&self, brokers: bool) -> Result<()> {
@@ -216,10 +223,10 @@ impl TestCluster {
             self.apply(&manifests())?;
             wait_until_ready(scope, self)?;
             let Some(brokers) = brokers else { return Ok(()) };
-            self.apply(&names_of_brokers())?;
+            self.apply(&broker_services())?;
             joined(brokers)
         })?;
-        fs::write(self.ready_file(), "").context("mark the bed as ready")
+        fs::write(self.ready_file(), "").context("mark the test cluster as ready")
     }
 }
 
@@ -230,10 +237,10 @@ fn start_runtime(cluster: &TestCluster, node: usize) -> Result<()> {
 }
 
 fn joined<T>(thread: ScopedJoinHandle<'_, Result<T>>) -> Result<T> {
-    thread.join().map_err(|_| anyhow!("a thread that brings up the bed panicked"))?
+    thread.join().map_err(|_| anyhow!("a test cluster startup thread panicked"))?
 }
 
-/// Nodes, Service addresses everywhere, and DNS.
+/// Waits for the nodes, every kube-proxy, and DNS.
 fn wait_until_ready<'scope>(scope: &'scope Scope<'scope, '_>, cluster: &'scope TestCluster) -> Result<()> {
     let nodes = scope.spawn(|| {
         let kubelets: Vec<String> = (1..=NODES).map(node::kubelet_name).collect();
@@ -262,7 +269,7 @@ fn ready_nodes(nodes: &Value) -> usize {
     nodes["items"].as_array().map_or(0, |nodes| nodes.iter().filter(is_ready).count())
 }
 
-/// What every cluster has and this one gets by hand: DNS's Service, and a class of volumes.
+/// The DNS Service and default StorageClass that a cluster installer would normally create.
 fn manifests() -> String {
     let mut items = vec![json!({
         "apiVersion": "storage.k8s.io/v1",
@@ -278,8 +285,8 @@ fn manifests() -> String {
     list(&items)
 }
 
-/// `kafka-1.kafka:9092` to any pod.
-fn names_of_brokers() -> String {
+/// Services that let pods reach the brokers as `kafka-1.kafka:9092` and so on.
+fn broker_services() -> String {
     let mut items = vec![json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "kafka"}})];
     for broker in 1..=BROKERS {
         let ports = [
@@ -298,7 +305,7 @@ fn list(items: &[Value]) -> String {
     json!({"apiVersion": "v1", "kind": "List", "items": items}).to_string()
 }
 
-/// A Service without a selector and the slice of its one endpoint.
+/// A Service without a selector, and an EndpointSlice with its single endpoint.
 fn service(
     namespace: &str,
     name: &str,

@@ -1,4 +1,4 @@
-//! Taking a bed down, whatever state it is in: nothing here relies on what its bring-up remembered.
+//! Removes a test cluster in any state, without relying on records from startup.
 
 use std::fs;
 use std::path::Path;
@@ -11,10 +11,10 @@ use crate::cluster::TestCluster;
 use crate::cluster::{cgroup, network};
 use crate::util::command::finish_silently;
 
-/// A lazy unmount waits for nothing.
+/// A lazy unmount does not block.
 const UNMOUNT_LIMIT: Duration = Duration::from_secs(60);
 
-/// Processes, control groups, network namespaces, mounts, files.
+/// Removes all processes, cgroups, network namespaces, mounts and files.
 pub(crate) fn everything(cluster: &TestCluster) -> Result<()> {
     all_but_logs(cluster)?;
     let directory = cluster.dir();
@@ -24,18 +24,22 @@ pub(crate) fn everything(cluster: &TestCluster) -> Result<()> {
     Ok(())
 }
 
-/// The same, but who wonders why a bed did not come up finds its logs.
+/// Like [`everything`], but keeps the logs for diagnosing a failed startup.
 pub(crate) fn all_but_logs(cluster: &TestCluster) -> Result<()> {
     let directory = cluster.dir();
     let _ = fs::remove_file(cluster.ready_file());
-    // All of them, containers and their shims included, are in the bed's control groups; a node's mounts and its
-    // pods' network namespaces are held by its processes alone.
+    // All processes, including containers and their shims, are in the test cluster's cgroups. Killing them
+    // also releases the nodes' mounts and the pods' network namespaces.
     cgroup::kill(cluster)?;
     cgroup::remove(cluster)?;
     network::remove(cluster)?;
     unmount_below(&directory)?;
     let left = processes_with_mounts_below(&directory)?;
-    ensure!(left.is_empty(), "outside the bed's control groups something of it runs on: {}", left.join(", "));
+    ensure!(
+        left.is_empty(),
+        "test cluster processes are still running outside its cgroups: {}",
+        left.join(", ")
+    );
     let Ok(entries) = fs::read_dir(&directory) else { return Ok(()) };
     for entry in entries {
         let path = entry?.path();
@@ -48,13 +52,13 @@ pub(crate) fn all_but_logs(cluster: &TestCluster) -> Result<()> {
     Ok(())
 }
 
-/// Containers and whatever else runs in a mount namespace of a node's, told apart by no more than that.
+/// Finds containers and other processes in a node's mount namespace, by their mounts alone.
 fn processes_with_mounts_below(directory: &Path) -> Result<Vec<String>> {
     let mut found = Vec::new();
     let below = format!("{}/", directory.display());
     for process in fs::read_dir("/proc").context("list the processes")? {
         let process = process?.path();
-        // What is no process has no such file, and who has just ended has none any more.
+        // Skip entries that are not processes, and processes that have just exited.
         let Ok(mounts) = fs::read_to_string(process.join("mountinfo")) else { continue };
         if mounts.contains(&below) {
             let name = fs::read_to_string(process.join("comm")).unwrap_or_default();
@@ -64,8 +68,8 @@ fn processes_with_mounts_below(directory: &Path) -> Result<Vec<String>> {
     Ok(found)
 }
 
-/// Nothing of the bed is mounted in the machine's own mount namespace, unless by hand: but to delete what is
-/// mounted would be to delete its content.
+/// Unmounts anything that was mounted below `directory` manually, so that deleting the directory does not
+/// delete the mounted content.
 fn unmount_below(directory: &Path) -> Result<()> {
     let mounts = fs::read_to_string("/proc/self/mounts").context("read the table of mounts")?;
     let targets = mounts

@@ -1,6 +1,8 @@
-//! Another disk under the state of a running sidecar: a small one to be filled up, or one that can stand still. The bed's nodes
-//! have one disk for all, and limit no emptyDir; so it is exchanged while the process stands still, and the next one finds on it
-//! what was there.
+//! Disk faults: replaces a sidecar's state volume with a small disk that can be filled, or one that can be
+//! frozen.
+//!
+//! Test cluster nodes share one disk and do not limit emptyDir volumes. The volume is therefore copied and
+//! replaced while the sidecar is suspended, and the restarted sidecar finds its state on the new disk.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Write};
@@ -18,7 +20,8 @@ use crate::faults::node_of;
 /// The volume of a pod in which its sidecar keeps its state.
 const VOLUME: &str = "decree-state";
 
-/// `$1` the volume's folder, `$2` one beside, on which the first of these mounts the disk.
+/// Copies the volume `$1` to the disk that one of the next two scripts mounted at `$2`, then mounts that disk
+/// over `$1`.
 const EXCHANGE: &str = r#"
 cp -a "$1/." "$2/"
 mount --bind "$2" "$1"
@@ -26,14 +29,14 @@ umount "$2"
 rmdir "$2"
 "#;
 
-/// `$3`: what it has room for beyond what is there, in KiB.
+/// Mounts a tmpfs with `$3` KiB of free space beyond the current contents.
 const IN_MEMORY: &str = r#"
 used=$(du -sk "$1" | cut -f1)
 mkdir "$2"
 mount -t tmpfs -o size=$((used + $3))k decree-disk "$2"
 "#;
 
-/// The file that it is on goes with the last mount.
+/// Mounts a loop device. Its backing file is freed with the last unmount.
 const ON_A_FILE: &str = r#"
 PATH="$PATH:/usr/sbin:/sbin"
 truncate -s 1G "$2.file"
@@ -43,46 +46,46 @@ mount -o loop "$2.file" "$2"
 rm "$2.file"
 "#;
 
-/// `$1` the volume's folder: a log that is kept whole grows on.
+/// Enlarges the volume `$1`, because an untruncated log keeps growing.
 const ENLARGE: &str = r#"if mountpoint -q "$1"; then mount -o remount,size=1g "$1"; fi"#;
 
-/// Where a sidecar's exchanged disk is.
+/// Location of a replaced disk.
 #[derive(Debug)]
 struct Place {
     cluster: TestCluster,
     node: usize,
-    /// The node's containerd, in whose namespace it is mounted.
+    /// PID of the node's containerd, whose mount namespace holds the mount.
     runtime: u32,
     volume: PathBuf,
 }
 
-/// A sidecar's disk, with little room on it.
+/// A sidecar disk with little free space.
 #[derive(Debug)]
 pub struct SmallDisk {
     place: Place,
     filler: PathBuf,
 }
 
-/// A sidecar's disk that can stand still.
+/// A sidecar disk that can be frozen.
 #[derive(Debug)]
 pub struct OwnDisk(Place);
 
-/// Ends with this value.
+/// Guard that unfreezes the disk on drop.
 #[derive(Debug)]
 pub struct StandsStill<'a>(&'a Place);
 
 impl TestCluster {
-    /// Gives the sidecar of a listed pod a disk with so much room beyond what it has now. Its process is killed for it: one
-    /// does not exchange a disk under a running one.
+    /// Gives a pod's sidecar a disk with `room_kib` of free space. Kills the sidecar, because a running
+    /// process cannot switch disks.
     pub fn small_disk(&self, pod: &Value, container: &str, room_kib: u64) -> Result<SmallDisk> {
         let place = self.exchange_disk(pod, container, IN_MEMORY, &[room_kib.to_string()])?;
-        // As the node's own processes see it: the mount is in their namespace.
+        // The mount is visible only in the node's mount namespace.
         let root = PathBuf::from(format!("/proc/{}/root", place.runtime));
         let disk = root.join(place.volume.strip_prefix("/").unwrap_or(&place.volume));
         Ok(SmallDisk { filler: disk.join("filler"), place })
     }
 
-    /// Gives the sidecar of a listed pod a disk that nobody else is on. Its process is killed for it, too.
+    /// Gives a pod's sidecar a dedicated disk. Kills the sidecar.
     pub fn own_disk(&self, pod: &Value, container: &str) -> Result<OwnDisk> {
         self.exchange_disk(pod, container, ON_A_FILE, &[]).map(OwnDisk)
     }
@@ -98,7 +101,7 @@ impl TestCluster {
 
         let stopped = sidecar.stop()?;
         let arguments = [&[own.join("other-disk").display().to_string()], others].concat();
-        place.run(&format!("{mount}{EXCHANGE}"), &arguments).context("exchange a sidecar's disk")?;
+        place.run(&format!("{mount}{EXCHANGE}"), &arguments).context("replace the sidecar's disk")?;
         sidecar.kill()?;
         drop(stopped);
         Ok(place)
@@ -106,7 +109,7 @@ impl TestCluster {
 }
 
 impl Place {
-    /// Runs a script as the node; `$1` is the volume's folder.
+    /// Runs a script on the node, with the volume's directory as `$1`.
     fn run(&self, script: &str, others: &[String]) -> Result<()> {
         Program::new(format!("disk-node{}", self.node), crate::cluster::node_name(self.node), "sh")
             .with_view_of(self.runtime)
@@ -119,7 +122,7 @@ impl Place {
 }
 
 impl OwnDisk {
-    /// From now on whoever writes to it waits, as on a disk of a cloud that is moved or throttled.
+    /// Freezes the file system so that writes block, like a cloud disk that is being migrated or throttled.
     pub fn stand_still(&self) -> Result<StandsStill<'_>> {
         self.0
             .run(r#"PATH="$PATH:/usr/sbin:/sbin"; fsfreeze --freeze "$1""#, &[])
@@ -129,11 +132,12 @@ impl OwnDisk {
 }
 
 impl Drop for OwnDisk {
-    /// The kubelet takes away no folder with a disk on it that it has not mounted, and the pod would never be gone. The sidecar
-    /// that runs keeps its disk; its next one would find what was there before.
+    /// The kubelet cannot remove a directory with an unknown mount, so the pod would never finish
+    /// terminating. The running sidecar keeps the disk, but a restarted one would see the state from before
+    /// the replacement.
     fn drop(&mut self) {
         if let Err(error) = self.0.run(r#"umount "$1""#, &[]) {
-            eprintln!("a disk stays mounted, and keeps its pod: {error:#}");
+            eprintln!("failed to unmount a disk, which blocks the deletion of its pod: {error:#}");
         }
     }
 }
@@ -141,13 +145,13 @@ impl Drop for OwnDisk {
 impl Drop for StandsStill<'_> {
     fn drop(&mut self) {
         if let Err(error) = self.0.run(r#"PATH="$PATH:/usr/sbin:/sbin"; fsfreeze --unfreeze "$1""#, &[]) {
-            eprintln!("a disk stands still for ever: {error:#}");
+            eprintln!("failed to unfreeze a disk: {error:#}");
         }
     }
 }
 
 impl SmallDisk {
-    /// Takes all the room that there is, as somebody else on the same disk would; gives how much that was.
+    /// Fills the disk, as another process on it might. Returns the number of bytes written.
     pub fn fill(&self) -> Result<u64> {
         let mut file = File::create(&self.filler).with_context(|| describe(&self.filler))?;
         let (mut taken, mut piece) = (0, vec![0; 1 << 20]);
@@ -158,11 +162,11 @@ impl SmallDisk {
                 Err(error) => return Err(error).with_context(|| describe(&self.filler)),
             }
         }
-        ensure!(taken > 0, "there was no room to take at {}", self.filler.display());
+        ensure!(taken > 0, "no free space to fill at {}", self.filler.display());
         Ok(taken)
     }
 
-    /// Takes room until one part in so many of the disk is left.
+    /// Fills the disk until `1/part` of it is free.
     pub fn leave(&self, part: u64) -> Result<()> {
         let what = || describe(&self.filler);
         let mut file = File::options().append(true).create(true).open(&self.filler).with_context(what)?;
@@ -171,7 +175,7 @@ impl SmallDisk {
         io::copy(&mut io::repeat(0).take(taken), &mut file).map(drop).with_context(what)
     }
 
-    /// Gives the room back, and more for all that comes. A disk that went with its pod needs none.
+    /// Deletes the filler and enlarges the disk. Succeeds if the disk was removed with its pod.
     pub fn free(&self) -> Result<()> {
         match fs::remove_file(&self.filler) {
             Err(error) if error.kind() != ErrorKind::NotFound => {
@@ -186,11 +190,11 @@ impl SmallDisk {
 impl Drop for SmallDisk {
     fn drop(&mut self) {
         if let Err(error) = self.free() {
-            eprintln!("a disk stays full: {error:#}");
+            eprintln!("failed to free a full disk: {error:#}");
         }
     }
 }
 
 fn describe(filler: &Path) -> String {
-    format!("fill a disk by {}", filler.display())
+    format!("fill the disk with {}", filler.display())
 }

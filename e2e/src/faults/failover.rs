@@ -1,4 +1,4 @@
-//! How long a group orders nothing when its leader goes: until the next answer through another pod.
+//! Measures failover time: from the loss of a group's leader to the next response through another pod.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -14,39 +14,39 @@ use crate::fixtures::agents::Agent;
 use crate::fixtures::namespace::Namespace;
 use crate::util::wait;
 
-/// A client that is not answered within this asks again under the same id.
-const ATTEMPT: Duration = Duration::from_secs(1);
+/// Timeout after which a client retries with the same id.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
 const PACE: Duration = Duration::from_millis(5);
-/// So many answers come before anything is done, and after it.
+/// Responses to wait for before and after the fault.
 const ANSWERS: usize = 20;
-/// Whatever was done, others answer again within this.
-const LIMIT: Duration = Duration::from_secs(60);
-/// A kubelet's longest back-off, and a moment more.
-const RESTARTED: Duration = Duration::from_secs(330);
+/// Deadline for the other pods to respond again after any fault.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
+/// Slightly more than the kubelet's maximum restart back-off.
+const RESTART_TIMEOUT: Duration = Duration::from_secs(330);
 
-/// What is done to the leader.
+/// The fault to inject.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum How {
-    /// SIGKILL to its sidecar.
+    /// The leader's sidecar gets SIGKILL.
     Killed,
-    /// Its node is cut off from everybody.
+    /// The leader's node is disconnected.
     CutOff,
-    /// Its pod is deleted in Kubernetes' order, and it hands over.
+    /// The leader's pod is deleted gracefully and transfers leadership.
     Deleted,
-    /// Nothing: it is another pod that is deleted. What the others feel of that is no hand-over.
+    /// A follower's pod is deleted. This is the baseline without a leadership transfer.
     OtherDeleted,
 }
 
-/// A leader that went, or whoever went instead.
+/// The pod that was removed, and the resulting outage.
 #[derive(Debug)]
 pub struct Gone {
     pub pod: String,
-    /// Killed or cut off: from then until the answer to a command that was sent afterwards. Deleted: the longest time between
-    /// two answers.
+    /// For a kill or disconnect, the time until a command sent after the fault completes. For a deletion, the
+    /// longest gap between two responses.
     pub took: Duration,
 }
 
-/// What one client was answered, in its order.
+/// Timings of completed commands.
 type Answers = Mutex<Vec<Answer>>;
 
 #[derive(Debug, Clone, Copy)]
@@ -56,15 +56,16 @@ struct Answer {
 }
 
 impl Namespace {
-    /// Takes away the leader of the group that orders for this engine of counters, and waits until others answer. No command
-    /// fails for good meanwhile. A node that was cut off is healed, and a sidecar that was killed has its next life.
+    /// Injects a fault into the group of a counter engine and waits until the other pods respond. Fails if
+    /// any command fails permanently. Before returning, reconnects the node or waits for the killed sidecar
+    /// to restart.
     pub fn fail_over(&self, engine: &str, how: How) -> Result<Gone> {
-        let mut going = wait::until("a leader", LIMIT, || self.leading_pod(engine).map(Some))?;
+        let mut going = wait::until("a leader", RECOVERY_TIMEOUT, || self.leading_pod(engine).map(Some))?;
         if how == How::OtherDeleted {
             let leader = node_of(&going)?;
             let mut pods = self.agent_pods(engine)?;
             pods.retain(|pod| node_of(pod).is_ok_and(|node| node != leader));
-            going = pods.pop().context("find an agent beside the leader's node")?;
+            going = pods.pop().context("find an agent on another node than the leader's")?;
         }
         let pod = Agent::of_pod(&going)?.pod;
         let others = self.elsewhere(engine, &going)?;
@@ -72,7 +73,7 @@ impl Namespace {
         let (took, clients) = std::thread::scope(|scope| {
             let clients: Vec<_> =
                 others.iter().map(|other| scope.spawn(|| ask(other, &over, &answers))).collect();
-            let took = self.take_away(engine, &going, how, &answers);
+            let took = self.inject_fault(engine, &going, how, &answers);
             over.store(true, Ordering::SeqCst);
             let clients: Result<Vec<()>> = clients
                 .into_iter()
@@ -83,12 +84,12 @@ impl Namespace {
         let gone = Gone { took: took?, pod };
         clients?;
         if how == How::Killed {
-            self.wait_restarted(&going, CONTAINER, RESTARTED)?;
+            self.wait_restarted(&going, CONTAINER, RESTART_TIMEOUT)?;
         }
         Ok(gone)
     }
 
-    /// Agents that are reached when this one's node is not.
+    /// Agents on other nodes than `going`.
     fn elsewhere(&self, engine: &str, going: &Value) -> Result<Vec<Agent>> {
         let node = node_of(going)?;
         let mut others = self.agent_pods(engine)?;
@@ -98,7 +99,7 @@ impl Namespace {
         Ok(others)
     }
 
-    fn take_away(&self, engine: &str, going: &Value, how: How, answers: &Answers) -> Result<Duration> {
+    fn inject_fault(&self, engine: &str, going: &Value, how: How, answers: &Answers) -> Result<Duration> {
         wait_answers(answers, Instant::now())?;
         let cluster = self.cluster();
         match how {
@@ -119,18 +120,18 @@ impl Namespace {
             }
             How::Deleted => self.deleted(going, answers, |pod| {
                 let now = Agent::of_pod(&self.leading_pod(engine)?)?.pod;
-                ensure!(now != pod, "{now} leads still");
+                ensure!(now != pod, "{now} is still the leader");
                 Ok(Some(()))
             }),
             How::OtherDeleted => self.deleted(going, answers, |pod| {
                 let pods = self.agent_pods(engine)?;
-                ensure!(!pods.iter().any(|other| other["metadata"]["name"] == pod), "{pod} is there still");
+                ensure!(!pods.iter().any(|other| other["metadata"]["name"] == pod), "{pod} still exists");
                 Ok(Some(()))
             }),
         }
     }
 
-    /// The longest pause since a pod is deleted, until what that leads to.
+    /// Deletes a pod and returns the longest gap between responses until `over` succeeds.
     fn deleted(
         &self,
         pod: &Value,
@@ -139,24 +140,24 @@ impl Namespace {
     ) -> Result<Duration> {
         let (name, at) = (Agent::of_pod(pod)?.pod, Instant::now());
         self.kubectl(&["delete", "pod", &name, "--wait=false"])?;
-        wait::until("what a deleted pod leads to", LIMIT, || over(&name))?;
+        wait::until("the pod deletion to take effect", RECOVERY_TIMEOUT, || over(&name))?;
         wait_answers(answers, Instant::now())?;
         longest_pause(answers, at)
     }
 }
 
-/// Sends one command after the other, each until it is answered.
+/// Sends commands sequentially, retrying each until it completes.
 fn ask(agent: &Agent, over: &AtomicBool, answers: &Answers) -> Result<()> {
     static IDS: AtomicU64 = AtomicU64::new(0);
-    let door = Client::patient(agent.replicated_base(), ATTEMPT);
+    let client = Client::patient(agent.replicated_base(), ATTEMPT_TIMEOUT);
     while !over.load(Ordering::SeqCst) {
         let token = format!("probe-{}", IDS.fetch_add(1, Ordering::SeqCst));
         let (method, path, id) = ("POST", "/increment".to_owned(), Some(token.clone()));
         let request = Request { method, path, id, body: token, ..Request::default() };
         let begun = Instant::now();
-        let reply = door.send_until_answered(&request, LIMIT).last;
+        let reply = client.send_until_answered(&request, RECOVERY_TIMEOUT).last;
         let reply = reply.with_context(|| format!("propose through {}", agent.pod))?;
-        ensure!(reply.status == 200, "{} answered {reply:?}", agent.pod);
+        ensure!(reply.status == 200, "{} returned {reply:?}", agent.pod);
         let answer = Answer { begun, ended: Instant::now() };
         answers.lock().unwrap_or_else(PoisonError::into_inner).push(answer);
         std::thread::sleep(PACE);
@@ -170,21 +171,21 @@ fn since(answers: &Answers, at: Instant) -> Vec<Answer> {
 }
 
 fn wait_answers(answers: &Answers, at: Instant) -> Result<()> {
-    wait::until(format!("{ANSWERS} answers through other pods"), LIMIT, || {
+    wait::until(format!("{ANSWERS} responses through other pods"), RECOVERY_TIMEOUT, || {
         let there = since(answers, at).len();
-        ensure!(there >= ANSWERS, "{there} came");
+        ensure!(there >= ANSWERS, "received {there}");
         Ok(Some(()))
     })
 }
 
 fn first_since(answers: &Answers, at: Instant) -> Result<Duration> {
     let first = since(answers, at).iter().map(|answer| answer.ended).min();
-    first.map(|first| first - at).context("find an answer")
+    first.map(|first| first - at).context("find a response")
 }
 
-/// What nobody was answered in, whoever asked.
+/// The longest interval in which no client received a response.
 fn longest_pause(answers: &Answers, at: Instant) -> Result<Duration> {
     let mut ends: Vec<Instant> = since(answers, at).iter().map(|answer| answer.ended).collect();
     ends.sort_unstable();
-    ends.windows(2).map(|pair| pair[1] - pair[0]).max().context("find two answers")
+    ends.windows(2).map(|pair| pair[1] - pair[0]).max().context("find two responses")
 }

@@ -1,4 +1,5 @@
-//! The cache of built parts: keyed by what goes into them, whole or absent, built by one process at a time.
+//! Build cache for parts. Entries are keyed by their inputs, created atomically, and built by one process at
+//! a time.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -13,10 +14,10 @@ use super::progress::Progress;
 use crate::util::command::finish_silently;
 use crate::util::log_file::tail;
 
-/// The longest build takes a tenth of it; a slow network and a busy machine take their share.
+/// Ten times the longest build, to allow for a slow network and a busy machine.
 const BUILD_LIMIT: Duration = Duration::from_secs(90 * 60);
 
-/// What a part is built from. A change of any of it is another part.
+/// The inputs of a part. Changing any of them changes the cache key.
 #[derive(Debug)]
 pub(super) struct Recipe {
     pub(super) name: &'static str,
@@ -38,7 +39,7 @@ impl Recipe {
     }
 }
 
-/// One build in progress: its sources, where its result belongs, and its log.
+/// The source directory, output directory and log of a running build.
 #[derive(Debug)]
 pub(super) struct BuildContext<'a> {
     pub(super) source: &'a Path,
@@ -46,7 +47,7 @@ pub(super) struct BuildContext<'a> {
     log: &'a Path,
 }
 
-/// Builds a part unless it is there.
+/// Builds a part unless it is cached.
 pub(super) fn ensure(
     cache: &Path,
     recipe: &Recipe,
@@ -64,7 +65,8 @@ pub(super) fn ensure(
         return Ok(());
     }
 
-    // Renamed into place when complete: an interrupted build is never taken for a part.
+    // Build in a temporary directory and rename it, so that an interrupted build is never mistaken for a
+    // part.
     let prefix = format!("building-{}-", recipe.name);
     remove_interrupted(&parts, &prefix)?;
     let work = tempfile::Builder::new().prefix(&prefix).tempdir_in(&parts)?;
@@ -79,12 +81,12 @@ pub(super) fn ensure(
     let log = logs.join(format!("{}.log", recipe.directory()));
     File::create(&log).with_context(|| format!("create {}", log.display()))?;
 
-    let order = BuildContext { source: &source, output: &output, log: &log };
-    progress.step(&format!("building {} {}", recipe.name, recipe.version), Some(&log), || build(&order))?;
+    let context = BuildContext { source: &source, output: &output, log: &log };
+    progress.step(&format!("building {} {}", recipe.name, recipe.version), Some(&log), || build(&context))?;
     fs::rename(&output, &target).with_context(|| format!("move {} into the cache", recipe.name))
 }
 
-/// What builds left that were killed; under the part's lock there is no other.
+/// Removes leftovers of killed builds. The caller holds the part's lock, so no other build is running.
 fn remove_interrupted(parts: &Path, prefix: &str) -> Result<()> {
     for entry in fs::read_dir(parts)? {
         let entry = entry?;
@@ -98,7 +100,7 @@ fn remove_interrupted(parts: &Path, prefix: &str) -> Result<()> {
 fn lock(path: &Path, part: &str, progress: &Progress) -> Result<File> {
     let file = File::create(path).with_context(|| format!("create {}", path.display()))?;
     if flock(&file, FlockOperation::NonBlockingLockExclusive).is_err() {
-        progress.step(&format!("waiting for another process that builds {part}"), None, || {
+        progress.step(&format!("waiting for another process to finish building {part}"), None, || {
             flock(&file, FlockOperation::LockExclusive).with_context(|| format!("lock {}", path.display()))
         })?;
     }
@@ -106,13 +108,13 @@ fn lock(path: &Path, part: &str, progress: &Progress) -> Result<File> {
 }
 
 impl BuildContext<'_> {
-    /// Runs a build command with its output in the log; fails with the log's end.
+    /// Runs a build command and logs its output. On failure, the error includes the last log lines.
     pub(super) fn run(&self, command: &mut Command) -> Result<()> {
         run_logged(command, self.log)
     }
 }
 
-/// Runs a command with its output appended to a file; fails with that file's end.
+/// Runs a command and appends its output to `log`. On failure, the error includes the last log lines.
 pub(super) fn run_logged(command: &mut Command, log: &Path) -> Result<()> {
     run_within(command, log, BUILD_LIMIT)
 }
@@ -121,9 +123,11 @@ fn run_within(command: &mut Command, log: &Path, limit: Duration) -> Result<()> 
     let program = command.get_program().to_string_lossy().into_owned();
     let output = File::options().create(true).append(true).open(log)?;
     let status = finish_silently(&program, command.stdout(output.try_clone()?).stderr(output), limit)
-        .with_context(|| format!("build with {program}; the end of {}:\n{}", log.display(), tail(log, 40)))?;
+        .with_context(|| {
+            format!("build with {program}; last lines of {}:\n{}", log.display(), tail(log, 40))
+        })?;
     if !status.success() {
-        bail!("{program} ended with {status}; the end of {}:\n{}", log.display(), tail(log, 40));
+        bail!("{program} failed ({status}); last lines of {}:\n{}", log.display(), tail(log, 40));
     }
     Ok(())
 }
@@ -137,8 +141,8 @@ mod tests {
         Recipe { name: "thing", version: "1", files, flags: vec![flag.to_owned()] }
     }
 
-    fn built(order: &BuildContext<'_>) -> Result<()> {
-        order.run(Command::new("cp").arg(order.source.join("input")).arg(order.output.join("result")))
+    fn built(context: &BuildContext<'_>) -> Result<()> {
+        context.run(Command::new("cp").arg(context.source.join("input")).arg(context.output.join("result")))
     }
 
     #[test]
@@ -163,7 +167,7 @@ mod tests {
         let (cache, progress) = (tempfile::tempdir().unwrap(), Progress::new());
         let recipe = recipe("one", "");
         let fail =
-            |order: &BuildContext<'_>| order.run(Command::new("sh").args(["-c", "echo why >&2; exit 3"]));
+            |context: &BuildContext<'_>| context.run(Command::new("sh").args(["-c", "echo why >&2; exit 3"]));
         let error = ensure(cache.path(), &recipe, &progress, fail).unwrap_err();
         assert!(error.to_string().contains("why"), "{error}");
         ensure(cache.path(), &recipe, &progress, built).unwrap();
@@ -177,7 +181,7 @@ mod tests {
         let error =
             run_within(&mut hangs, &directory.path().join("log"), Duration::from_secs(5)).unwrap_err();
         let said = format!("{error:#}");
-        assert!(said.contains("so far") && said.contains("did not end within 5 s"), "{said}");
+        assert!(said.contains("so far") && said.contains("timed out after 5 s"), "{said}");
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! Debian packages that the bed runs on and that Decree's build needs: installed as root, otherwise named.
+//! Debian packages needed by the test cluster and the build. Installs them as root, and otherwise lists them
+//! in an error.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -38,7 +39,7 @@ pub(super) fn ensure(packages: &[&'static str], progress: &Progress) -> Result<(
     let names = missing.join(" ");
     if !rustix::process::geteuid().is_root() {
         bail!(
-            "Debian packages are missing: run this as root, which installs them, or `apt-get install {names}`"
+            "Debian packages are missing: run `apt-get install {names}`, or rerun this command as root to install them"
         );
     }
     progress.step(&format!("installing Debian packages: {names}"), None, || install(&missing))
@@ -53,21 +54,22 @@ fn missing(packages: &[&'static str]) -> Result<Vec<&'static str>> {
     let output = Command::new("dpkg-query")
         .args(["--show", "--showformat", "${db:Status-Status} ${Package}, ${Provides}\n"])
         .output()
-        .context("start dpkg-query: the bed runs on Debian")?;
+        .context("start dpkg-query (the test cluster requires Debian)")?;
     let listing = String::from_utf8_lossy(&output.stdout).into_owned();
     let installed = provided(&listing);
     Ok(packages.iter().copied().filter(|package| !installed.contains(package)).collect())
 }
 
-/// The packages that are installed, and those in whose place they are: Docker's own containerd.io brings containerd and runc.
+/// Installed packages and the names that they provide. For example, Docker's containerd.io provides
+/// containerd and runc.
 fn provided(listing: &str) -> BTreeSet<&str> {
     let installed = listing.lines().filter_map(|line| line.strip_prefix("installed "));
     installed.flat_map(|names| names.split(", ")).filter_map(|name| name.split_whitespace().next()).collect()
 }
 
-/// The bed starts its own containerd; the package's must not run beside it. What says so to apt ends with the shell, which
-/// outlives whoever is interrupted: left behind, it would keep apt from starting any service of this machine. Whatever is
-/// installed stays.
+/// Installs packages without removing any or starting their services, because the test cluster runs its own
+/// containerd. The shell removes `policy-rc.d` on exit, even if the caller is interrupted. A leftover file
+/// would stop apt from starting any service on this machine.
 const INSTALL: &str = r#"
     policy=/usr/sbin/policy-rc.d
     ours='# Of a bed of Decree, while it installs packages.'

@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 
 use super::cache::{BuildContext, Recipe};
 
-/// One Go module of the bed's and the commands that it builds.
+/// A Go module and the commands to build from it.
 #[derive(Debug)]
 pub(super) struct GoPart {
     name: &'static str,
@@ -14,9 +14,9 @@ pub(super) struct GoPart {
     module: &'static str,
     sums: &'static str,
     packages: &'static [&'static str],
-    /// The binary's name; empty where the packages' own names will do.
+    /// Name of the binary, or empty to use the package names.
     binary: &'static str,
-    /// Variables that the linker sets, mostly versions: clients decide by them.
+    /// Variables set at link time, mostly version numbers that clients check.
     variables: &'static [(&'static str, &'static str)],
 }
 
@@ -60,7 +60,7 @@ pub(super) const HELM: GoPart = GoPart {
     binary: "helm",
     variables: &[
         ("helm.sh/helm/v3/internal/version.version", "v3.19.0"),
-        // What `helm template` and `helm lint` take for the cluster's version.
+        // The Kubernetes version that `helm template` and `helm lint` assume.
         ("helm.sh/helm/v3/pkg/chartutil.k8sVersionMajor", "1"),
         ("helm.sh/helm/v3/pkg/chartutil.k8sVersionMinor", "34"),
         ("helm.sh/helm/v3/pkg/lint/rules.k8sVersionMajor", "1"),
@@ -103,13 +103,14 @@ impl GoPart {
         fixed.into_iter().chain([format!("-ldflags=-s -w{variables}")]).collect()
     }
 
-    pub(super) fn build(&self, order: &BuildContext<'_>) -> Result<()> {
+    pub(super) fn build(&self, context: &BuildContext<'_>) -> Result<()> {
         ensure_toolchain()?;
         let mut command = Command::new("go");
-        command.arg("build").args(self.flags()).arg("-o").arg(order.output.join(self.binary));
-        command.args(self.packages).current_dir(order.source);
-        // The caller's flags and workspace are not the part's; static, so that it runs in any root file system.
-        order.run(command.env("CGO_ENABLED", "0").env("GOFLAGS", "").env("GOWORK", "off"))
+        command.arg("build").args(self.flags()).arg("-o").arg(context.output.join(self.binary));
+        command.args(self.packages).current_dir(context.source);
+        // Ignore the caller's flags and workspace. Link statically so that the binary runs in any root file
+        // system.
+        context.run(command.env("CGO_ENABLED", "0").env("GOFLAGS", "").env("GOWORK", "off"))
     }
 }
 

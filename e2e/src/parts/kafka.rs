@@ -11,11 +11,11 @@ pub(super) fn recipe() -> Recipe {
     Recipe { name: "kafka", version: "4.1.1", files, flags: Vec::new() }
 }
 
-pub(super) fn build(order: &BuildContext<'_>) -> Result<()> {
-    order.run(
+pub(super) fn build(context: &BuildContext<'_>) -> Result<()> {
+    context.run(
         Command::new("mvn")
             .args(["--batch-mode", "dependency:copy-dependencies"])
-            .arg(format!("-DoutputDirectory={}", order.output.display()))
-            .current_dir(order.source),
+            .arg(format!("-DoutputDirectory={}", context.output.display()))
+            .current_dir(context.source),
     )
 }

@@ -1,4 +1,4 @@
-//! The program in every pod's sandbox: it waits, and it reaps.
+//! The pause program of pod sandboxes, which sleeps and reaps zombies.
 
 use std::process::Command;
 
@@ -13,7 +13,7 @@ pub(super) fn recipe() -> Recipe {
     Recipe { name: "pause", version: "1", files, flags: FLAGS.map(str::to_owned).to_vec() }
 }
 
-pub(super) fn build(order: &BuildContext<'_>) -> Result<()> {
-    let (source, output) = (order.source.join("pause.c"), order.output.join("pause"));
-    order.run(Command::new("cc").args(FLAGS).arg("-o").arg(output).arg(source))
+pub(super) fn build(context: &BuildContext<'_>) -> Result<()> {
+    let (source, output) = (context.source.join("pause.c"), context.output.join("pause"));
+    context.run(Command::new("cc").args(FLAGS).arg("-o").arg(output).arg(source))
 }

@@ -1,4 +1,4 @@
-//! What is going on and for how long, told on standard error while people wait.
+//! Reports the progress and duration of long-running steps on stderr.
 
 use std::path::Path;
 use std::sync::mpsc::{RecvTimeoutError, channel};
@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
 
-/// How often a step that goes on is told, and less often once it is known to take long.
+/// Interval between progress lines. The slower interval applies once a step has run for a long time.
 const HEARTBEAT: Duration = Duration::from_secs(15);
 const SLOW_HEARTBEAT: Duration = Duration::from_secs(60);
 const LONG: Duration = Duration::from_secs(120);
 
-/// Tells the steps of one long piece of work.
+/// Progress reporter for a sequence of steps.
 #[derive(Debug)]
 pub struct Progress {
     start: Instant,
@@ -26,23 +26,23 @@ impl Progress {
         Self { start: Instant::now(), finished: Mutex::default() }
     }
 
-    /// Since when this tells.
+    /// Time since this reporter was created.
     pub fn elapsed(&self) -> Duration {
         self.start.elapsed()
     }
 
-    /// One line that belongs to no step.
+    /// Prints a line outside any step.
     pub fn say(&self, line: &str) {
         eprintln!("[{:>7}] {line}", pretty(self.start.elapsed()));
     }
 
-    /// Does one step: a line at its start, one at its end, and one now and then between.
+    /// Runs a step, and prints a line at its start, at its end, and periodically in between.
     pub fn step<T>(&self, what: &str, log: Option<&Path>, work: impl FnOnce() -> Result<T>) -> Result<T> {
         let start = Instant::now();
         self.say(what);
         let (done, wait) = channel::<()>();
         let result = std::thread::scope(|scope| {
-            let teller = scope.spawn(move || {
+            let ticker = scope.spawn(move || {
                 let next = || if start.elapsed() < LONG { HEARTBEAT } else { SLOW_HEARTBEAT };
                 while wait.recv_timeout(next()) == Err(RecvTimeoutError::Timeout) {
                     let lines = log.map(lines_of).unwrap_or_default();
@@ -51,7 +51,7 @@ impl Progress {
             });
             let result = work();
             drop(done);
-            teller.join().map_err(|_| anyhow!("the thread that tells progress panicked"))?;
+            ticker.join().map_err(|_| anyhow!("the progress thread panicked"))?;
             result
         });
         let end = if result.is_ok() { "done" } else { "failed" };
@@ -73,7 +73,7 @@ impl Progress {
     }
 }
 
-/// A build's log grows by a line a package: the only sign of life that a compiler gives.
+/// A build logs one line per package, which is the compiler's only sign of progress.
 fn lines_of(log: &Path) -> String {
     let lines =
         std::fs::read(log).map(|text| text.iter().filter(|byte| **byte == b'\n').count()).unwrap_or(0);

@@ -1,4 +1,4 @@
-//! A plain Python client of Kafka's, which knows nothing of Decree.
+//! The kafka-python client, used to test access to Decree's topics from a standard client.
 
 use std::process::Command;
 
@@ -12,10 +12,10 @@ pub(super) fn recipe() -> Recipe {
     Recipe { name: "kafka-python", version: "3.0.12", files: Vec::new(), flags: vec![PACKAGE.to_owned()] }
 }
 
-pub(super) fn build(order: &BuildContext<'_>) -> Result<()> {
+pub(super) fn build(context: &BuildContext<'_>) -> Result<()> {
     let mut install = Command::new("python3");
     install.args(["-m", "pip", "install", "--quiet", "--no-deps", "--only-binary=:all:", "--target"]);
-    order
-        .run(install.arg(order.output).arg(PACKAGE))
-        .context("install a Python client of Kafka's; it takes python3 with pip (Debian: python3-pip)")
+    context
+        .run(install.arg(context.output).arg(PACKAGE))
+        .context("install kafka-python (requires python3 and pip; on Debian, python3-pip)")
 }

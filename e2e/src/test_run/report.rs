@@ -1,23 +1,24 @@
-//! What libtest reports of a run, as it comes.
+//! Incremental parser for libtest output.
 
 use std::collections::VecDeque;
 
-/// So many lines of what failed tests printed are told again: why a test failed stands at the end of its own.
-const TOLD_AGAIN: usize = 80;
+/// Lines of failure output to repeat. The last lines are kept, because a test prints its error last.
+const MAX_FAILURE_LINES: usize = 80;
 
-/// Which tests have begun and not ended, and what those that failed printed.
+/// The running tests and the output of failed ones.
 #[derive(Debug, Default)]
 pub(super) struct Report {
-    /// It names a test at its start where it runs one at a time, and otherwise once it has run for a minute.
+    /// libtest names a test when it starts if tests run serially, and otherwise after it has run for a
+    /// minute.
     under_way: Vec<String>,
-    /// From its headline of failures to the line that counts them.
+    /// Lines between `failures:` and the result line.
     failures: VecDeque<String>,
-    tells_failures: bool,
-    /// Such a list is longer than all that it says.
-    tells_calls: bool,
+    in_failures: bool,
+    /// Inside a stack backtrace, which is omitted because it would crowd out the error.
+    in_backtrace: bool,
     /// Passed and failed tests in the last result line. Earlier ones come from child processes of tests.
     counts: (usize, usize),
-    /// Of the last line, which may not be whole.
+    /// The current, incomplete line.
     line: Vec<u8>,
 }
 
@@ -37,15 +38,14 @@ impl Report {
     fn see_line(&mut self, line: &str) {
         self.counts = counts(line).unwrap_or(self.counts);
         let ends = |text: &str| text == "ok" || text == "FAILED";
-        self.tells_failures =
-            (self.tells_failures || line == "failures:") && !line.starts_with("test result: ");
-        self.tells_calls =
-            line.eq_ignore_ascii_case("stack backtrace:") || (self.tells_calls && line.starts_with(' '));
-        if self.tells_failures {
-            if !self.tells_calls {
+        self.in_failures = (self.in_failures || line == "failures:") && !line.starts_with("test result: ");
+        self.in_backtrace =
+            line.eq_ignore_ascii_case("stack backtrace:") || (self.in_backtrace && line.starts_with(' '));
+        if self.in_failures {
+            if !self.in_backtrace {
                 self.failures.push_back(line.to_owned());
             }
-            if self.failures.len() > TOLD_AGAIN {
+            if self.failures.len() > MAX_FAILURE_LINES {
                 self.failures.pop_front();
             }
         } else if let Some((name, rest)) = begun(line) {
@@ -54,7 +54,7 @@ impl Report {
                 self.under_way.push(name.to_owned());
             }
         } else if ends(line) {
-            // Of the one that runs alone: it had printed something.
+            // A serial test printed output, so its result is on a separate line.
             self.under_way.pop();
         }
     }
@@ -64,7 +64,7 @@ impl Report {
         self.counts
     }
 
-    /// Their names.
+    /// Names of the running tests.
     pub(super) fn under_way(&self) -> String {
         let line = String::from_utf8_lossy(&self.line);
         let mut names = self.under_way.clone();
@@ -72,7 +72,7 @@ impl Report {
         if names.is_empty() { "none that has run for a minute".into() } else { names.join(", ") }
     }
 
-    /// The end of it, on lines of its own; nothing where no test failed.
+    /// The last lines of failure output, each preceded by a newline. Empty if no test failed.
     pub(super) fn failures(&self) -> String {
         self.failures.iter().flat_map(|line| ["\n", line]).collect()
     }
@@ -86,7 +86,7 @@ fn counts(line: &str) -> Option<(usize, usize)> {
     Some((passed.parse().ok()?, failed.parse().ok()?))
 }
 
-/// The name of the test that a line is about, and what it says of it.
+/// Splits a test's status line into its name and the remainder.
 fn begun(line: &str) -> Option<(&str, &str)> {
     let line = line.strip_prefix("test ")?;
     line.split_once(" ... ").or_else(|| line.split_once(" has been running for "))
@@ -137,7 +137,7 @@ mod tests {
         assert_eq!(told, format!("\nfailures:\n\n---- b stdout ----\nmore\n{said}"));
         let told = report(&failed(1000)).failures();
         assert!(told.ends_with(said), "{told}");
-        assert_eq!(told.matches('\n').count(), TOLD_AGAIN);
+        assert_eq!(told.matches('\n').count(), MAX_FAILURE_LINES);
         assert_eq!(report("test a ... ok\n\ntest result: ok. 1 passed\n").failures(), "");
     }
 }

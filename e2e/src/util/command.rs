@@ -1,4 +1,4 @@
-//! Runs a command to its end, within a limit: what hangs is killed, and said with all that it printed.
+//! Runs commands with a timeout. A command that hangs is killed, and the error includes its output.
 
 use std::io::{Read, Write};
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail};
 
-const LOOK: Duration = Duration::from_millis(10);
-/// Of a command that was killed, the last so much is shown.
-const SHOWN: usize = 4000;
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// Trailing bytes of output shown for a killed command.
+const MAX_SHOWN_BYTES: usize = 4000;
 
-/// Runs `command` with `input`, and gives what it printed.
+/// Runs `command` with `input` on stdin and returns its output.
 pub(crate) fn finish(what: &str, command: &mut Command, input: &str, limit: Duration) -> Result<Output> {
     let mut child = command
         .stdin(Stdio::piped())
@@ -20,43 +20,38 @@ pub(crate) fn finish(what: &str, command: &mut Command, input: &str, limit: Dura
         .stderr(Stdio::piped())
         .spawn()
         .with_context(|| format!("start {what}"))?;
-    // Threads of their own: a program that prints while it reads would wait for us as we for it.
+    // Use a thread per pipe, or a program that writes while it reads would deadlock.
     let mut stdin = child.stdin.take().with_context(|| format!("open the input of {what}"))?;
     let input = input.as_bytes().to_vec();
     let writer = std::thread::spawn(move || stdin.write_all(&input));
     let stdout = Printed::of(child.stdout.take().with_context(|| format!("open the output of {what}"))?);
     let stderr = Printed::of(child.stderr.take().with_context(|| format!("open the errors of {what}"))?);
     let Some(status) = until_ended(what, &mut child, limit)? else {
-        bail!(
-            "{what} did not end within {} s; it printed: {}{}",
-            limit.as_secs(),
-            stdout.end(),
-            stderr.end()
-        );
+        bail!("{what} timed out after {} s; output: {}{}", limit.as_secs(), stdout.end(), stderr.end());
     };
     let written = writer.join().map_err(|_| anyhow!("the thread that feeds {what} panicked"))?;
-    // A program that fails early need not read all.
+    // A program that fails early may not read all of its input.
     if status.success() {
         written.with_context(|| format!("write to {what}"))?;
     }
     Ok(Output { status, stdout: stdout.all(what)?, stderr: stderr.all(what)? })
 }
 
-/// Runs `command`, whose output goes elsewhere.
+/// Runs `command` without capturing its output.
 pub(crate) fn finish_silently(what: &str, command: &mut Command, limit: Duration) -> Result<ExitStatus> {
     let mut child = command.stdin(Stdio::null()).spawn().with_context(|| format!("start {what}"))?;
     match until_ended(what, &mut child, limit)? {
         Some(status) => Ok(status),
-        None => bail!("{what} did not end within {} s", limit.as_secs()),
+        None => bail!("{what} timed out after {} s", limit.as_secs()),
     }
 }
 
-/// How it ended; none if it had to be killed.
+/// Waits for the exit status. Returns `None` if the child was killed on timeout.
 fn until_ended(what: &str, child: &mut Child, limit: Duration) -> Result<Option<ExitStatus>> {
     until_ended_or(what, child, limit, |child| child.kill().and_then(|()| child.wait()).map(drop))
 }
 
-/// The same, with a way of its own to kill it.
+/// Waits for the exit status. On timeout, calls `kill` and returns `None`.
 pub(crate) fn until_ended_or(
     what: &str,
     child: &mut Child,
@@ -72,11 +67,11 @@ pub(crate) fn until_ended_or(
             kill(child).with_context(|| format!("kill {what}"))?;
             return Ok(None);
         }
-        std::thread::sleep(LOOK);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
-/// What a pipe has given so far.
+/// Output read from a pipe so far.
 struct Printed {
     bytes: Arc<Mutex<Vec<u8>>>,
     reader: JoinHandle<std::io::Result<()>>,
@@ -106,7 +101,7 @@ impl Printed {
 
     fn end(&self) -> String {
         let bytes = self.bytes.lock().unwrap_or_else(PoisonError::into_inner);
-        String::from_utf8_lossy(&bytes[bytes.len().saturating_sub(SHOWN)..]).into_owned()
+        String::from_utf8_lossy(&bytes[bytes.len().saturating_sub(MAX_SHOWN_BYTES)..]).into_owned()
     }
 }
 
@@ -122,6 +117,6 @@ mod tests {
         let mut hangs = Command::new("sh");
         hangs.args(["-c", "echo so far; exec sleep 600"]);
         let error = finish("sh", &mut hangs, "", Duration::from_secs(5)).unwrap_err().to_string();
-        assert!(error.contains("did not end within 5 s") && error.contains("so far"), "{error}");
+        assert!(error.contains("timed out after 5 s") && error.contains("so far"), "{error}");
     }
 }

@@ -1,4 +1,4 @@
-//! Chance that can be repeated: a test prints its seed, and `DECREE_SEED` brings the same throws again.
+//! Reproducible randomness. A test prints its seed, and setting `DECREE_SEED` repeats the sequence.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -21,7 +21,7 @@ impl SeededRng {
     }
 }
 
-/// The seed of a test run: the one that the environment names, else another each time.
+/// The seed from `DECREE_SEED`, or one derived from the clock.
 pub fn seed() -> u64 {
     let named = std::env::var("DECREE_SEED").ok().and_then(|text| text.parse().ok());
     named.unwrap_or_else(|| {

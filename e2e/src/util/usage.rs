@@ -1,13 +1,13 @@
-//! What a process holds and burns, as the kernel counts it.
+//! Reads a process's memory and CPU usage from `/proc`.
 
 use std::time::Instant;
 
 use anyhow::{Context, Result};
 
-/// What the kernel shows to programs, on every architecture.
+/// `USER_HZ`, the unit of CPU times in `/proc`.
 const TICKS_PER_SECOND: f64 = 100.0;
 
-/// A process, watched from now on.
+/// Measures a process's usage from the time of creation of this value.
 #[derive(Debug)]
 pub struct Usage {
     pid: u32,
@@ -20,30 +20,30 @@ impl Usage {
         Ok(Self { pid, since: Instant::now(), ticks: ticks(pid)? })
     }
 
-    /// Resident MB now, and the share of one core burnt since this began.
+    /// Returns the current resident memory in MB and the average CPU usage in cores.
     pub fn read(&self) -> Result<(f64, f64)> {
         let burnt = (ticks(self.pid)? - self.ticks) as f64 / TICKS_PER_SECOND;
         Ok((mb(resident_kib(self.pid)?), burnt / self.since.elapsed().as_secs_f64()))
     }
 }
 
-/// As tables have it.
+/// Converts KiB to decimal megabytes.
 #[must_use]
 pub fn mb(kib: u64) -> f64 {
     kib as f64 * 1024.0 / 1e6
 }
 
-/// The memory that a process holds.
+/// Resident set size.
 pub fn resident_kib(pid: u32) -> Result<u64> {
     status_kib(pid, "VmRSS:")
 }
 
-/// The most that it ever held.
+/// Peak resident set size.
 pub fn most_resident_kib(pid: u32) -> Result<u64> {
     status_kib(pid, "VmHWM:")
 }
 
-/// How much of that is its program as it lies on the disk: other processes of the same image hold the same.
+/// File-backed resident memory, which is shared with other processes that run the same binary.
 pub fn program_kib(pid: u32) -> Result<u64> {
     status_kib(pid, "RssFile:")
 }
@@ -55,7 +55,7 @@ fn status_kib(pid: u32, field: &str) -> Result<u64> {
     line.trim().trim_end_matches(" kB").parse().with_context(|| format!("read {line:?}"))
 }
 
-/// User and system time: fields 14 and 15, counted behind the name, which may hold spaces.
+/// User plus system time (fields 14 and 15). Fields are counted after the name, which may contain spaces.
 fn ticks(pid: u32) -> Result<u64> {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat"))?;
     let (_, rest) = stat.rsplit_once(") ").context("read a process's times")?;

@@ -1,4 +1,4 @@
-//! Waiting for a condition with a deadline, and saying at its end what was last seen.
+//! Polls a condition until a deadline, and reports the last observation on timeout.
 
 use std::fmt::Display;
 use std::time::{Duration, Instant};
@@ -6,21 +6,21 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail};
 
 const INTERVAL: Duration = Duration::from_millis(250);
-/// What takes long is looked at less often: each look costs the machine on which it is to happen.
-const LONGEST: Duration = Duration::from_millis(500);
-/// What took longer is told, with what was outstanding last.
-const LONG: Duration = Duration::from_secs(60);
+/// Maximum poll interval. Long waits poll less often, because polling competes with the system under test.
+const MAX_INTERVAL: Duration = Duration::from_millis(500);
+/// Waits longer than this are logged with their last observation.
+const SLOW_WAIT: Duration = Duration::from_secs(60);
 
-/// Polls until the condition gives a value. What it fails with is taken for what it saw, not for the end.
+/// Polls until `condition` returns a value. Errors are retried, and the last one is reported on timeout.
 pub fn until<T>(
     what: impl Display,
     limit: Duration,
     condition: impl FnMut() -> Result<Option<T>>,
 ) -> Result<T> {
-    poll(|waited| (waited / 16).clamp(INTERVAL, LONGEST), what, limit, condition)
+    poll(|waited| (waited / 16).clamp(INTERVAL, MAX_INTERVAL), what, limit, condition)
 }
 
-/// The same, for conditions that are cheap to ask.
+/// Like [`until`], with a fixed interval, for conditions that are cheap to check.
 pub fn until_every<T>(
     interval: Duration,
     what: impl Display,
@@ -40,7 +40,7 @@ fn poll<T>(
     loop {
         seen = match condition() {
             Ok(Some(value)) => {
-                if start.elapsed() > LONG {
+                if start.elapsed() > SLOW_WAIT {
                     eprintln!("{what} took {:.0?}; seen before: {seen}", start.elapsed());
                 }
                 return Ok(value);

@@ -1,4 +1,5 @@
-//! A group that Kafka feeds and mirrors, as a plain Python client sees it: it proposes, and reads what was decided.
+//! Workload for a group that ingests from and publishes to Kafka. A Python client proposes values and reads
+//! the decisions.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,7 +15,7 @@ use crate::fixtures::manifests;
 use crate::fixtures::namespace::Namespace;
 use crate::util::wait;
 
-/// Proposes so many values, each acknowledged before the next.
+/// Produces `count` values, waiting for each acknowledgment.
 const PROPOSE: &str = r#"
 import json, sys, time
 from kafka import KafkaProducer
@@ -27,7 +28,7 @@ for n in range(count):
 print(count)
 "#;
 
-/// Prints what stands on a topic: up to where it ends as this begins, however long a broker takes.
+/// Prints a topic up to its end offset at startup, however slow the broker is.
 const READ: &str = r#"
 import json, sys
 from kafka import KafkaConsumer, TopicPartition
@@ -42,29 +43,30 @@ while consumer.position(topic) < end:
         print(json.dumps({"position": headers.get("decree-position"), "life": headers.get("decree-incarnation"), "proposal": headers.get("decree-proposal"), "ended": headers.get("decree-ended"), "value": json.loads(record.value)}))
 "#;
 
-/// What a client of Kafka's may take at all, and for each value beyond that.
-const LIMIT: Duration = Duration::from_secs(240);
-const EACH: Duration = Duration::from_millis(500);
-/// Until the agents are there, and have applied all.
-const WHOLE: Duration = Duration::from_secs(180);
+/// Timeout for a Python client: a base time, plus a time per value.
+const CLIENT_TIMEOUT: Duration = Duration::from_secs(240);
+const TIMEOUT_PER_VALUE: Duration = Duration::from_millis(500);
+/// Timeout for the agents to start and catch up.
+const READY_TIMEOUT: Duration = Duration::from_secs(180);
 
-/// The same where the log is read back from Kafka first, and what one that was killed had begun to write there has to time out.
-const MADE_AGAIN: Duration = Duration::from_secs(300);
+/// Timeout when the log must first be restored from Kafka, and a killed leader's open transaction must
+/// expire.
+const RESTORE_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// So many values show that a group goes on.
-const MORE: usize = 20;
+/// Number of values proposed to show that a recreated group makes progress.
+const EXTRA_VALUES: usize = 20;
 
-/// So long values are proposed before something happens.
-const BEFORE: Duration = Duration::from_secs(8);
+/// How long values are proposed before a fault.
+const WARMUP: Duration = Duration::from_secs(8);
 
-/// Values from here on are proposed over HTTP, those below on Kafka.
+/// Values from this one up are proposed over HTTP, and lower ones through Kafka.
 pub const OVER_HTTP: u64 = 1_000_000;
-/// So many of them are acknowledged right before all pods are deleted.
-const LAST: u64 = 10;
-/// For one attempt: who was cut off is not waited for long.
-const ATTEMPT: Duration = Duration::from_secs(5);
+/// Number of HTTP proposals acknowledged just before all pods are deleted.
+const HTTP_VALUES: u64 = 10;
+/// Timeout per attempt. Short, because the sidecar may be partitioned.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The group of that name, fed and mirrored, that orders for so many recorders; and the values that are proposed to it.
+/// A recorder engine whose group ingests from and publishes to Kafka, and its workload.
 #[derive(Debug)]
 pub struct Mirrored<'a> {
     namespace: &'a Namespace,
@@ -74,7 +76,7 @@ pub struct Mirrored<'a> {
 }
 
 impl<'a> Mirrored<'a> {
-    /// Starts it, and waits until its agents are there.
+    /// Creates the resources and waits until the agents are ready.
     pub fn start(
         namespace: &'a Namespace,
         engine: &'static str,
@@ -82,7 +84,7 @@ impl<'a> Mirrored<'a> {
         proposals: usize,
     ) -> Result<Self> {
         let this = Self { namespace, engine, agents, proposals };
-        this.apply(WHOLE)?;
+        this.apply(READY_TIMEOUT)?;
         Ok(this)
     }
 
@@ -90,43 +92,45 @@ impl<'a> Mirrored<'a> {
         let Self { namespace, engine, agents, .. } = *self;
         namespace.apply(&manifests::mirrored_group(engine, agents).to_string())?;
         let mut recorders = manifests::mirrored_recorder_engine(namespace.cluster(), engine);
-        // A disk that is filled on purpose is one in memory, and counted as the sidecar's.
+        // Disk-full tests use a tmpfs, which counts against the sidecar's memory limit.
         recorders["spec"]["sidecar"] = json!({"resources": {"limits": {"memory": "512Mi"}}});
         namespace.apply(&recorders.to_string())?;
         namespace.apply(&manifests::recorders(engine, agents, &[]).to_string())?;
         namespace.wait_agents(engine, agents, limit).map(drop)
     }
 
-    /// Proposes all of them, one every 50 ms and more, with what a client of Python's does by itself.
+    /// Proposes all values, at least 50 ms apart, with the Python client's default settings.
     pub fn propose(&self) -> Result<()> {
         self.propose_as(self.proposals, &[])
     }
 
-    /// The same, each acknowledged by all brokers in sync: what only one of them has goes with that one.
+    /// Proposes all values with `acks=all`, so that they survive the loss of a broker.
     pub fn propose_to_all(&self) -> Result<()> {
         self.propose_as(self.proposals, &["all"])
     }
 
     fn propose_as(&self, count: usize, acks: &[&str]) -> Result<()> {
-        let limit = LIMIT + EACH * u32::try_from(count)?;
+        let limit = CLIENT_TIMEOUT + TIMEOUT_PER_VALUE * u32::try_from(count)?;
         let (topic, count) = (self.topic("proposals"), count.to_string());
         self.cluster()
             .kafka_python(PROPOSE, &[&[topic.as_str(), count.as_str()], acks].concat(), limit)
             .map(drop)
     }
 
-    /// Deletes all pods at once while values are proposed, and waits until the group has gone on by itself, as the child of the
-    /// life before and with nothing lost. `meanwhile` is given what the group says, again and again. Gives the values that were
-    /// acknowledged over HTTP before: of those on Kafka the group could take the proposals once more, of these nobody else knows.
+    /// Deletes all pods at once under load, and waits until the group recovers automatically into a child
+    /// epoch without data loss. Calls `meanwhile` with the group on every poll.
+    ///
+    /// Returns the values acknowledged over HTTP before the deletion. Unlike Kafka proposals, these cannot be
+    /// ingested again.
     pub fn lose_all_pods(&self, mut meanwhile: impl FnMut(&Value) -> Result<()>) -> Result<Vec<u64>> {
-        let life = self.genesis()?["incarnation"].clone();
-        let acknowledged: Vec<u64> = (OVER_HTTP..OVER_HTTP + LAST).collect();
+        let epoch = self.genesis()?["incarnation"].clone();
+        let acknowledged: Vec<u64> = (OVER_HTTP..OVER_HTTP + HTTP_VALUES).collect();
         std::thread::scope(|scope| {
             let producer = scope.spawn(|| self.propose());
-            std::thread::sleep(BEFORE);
+            std::thread::sleep(WARMUP);
             let pods = self.namespace.agent_pods(self.engine)?;
             for (value, pod) in acknowledged.iter().zip(pods.iter().cycle()) {
-                wait::until(format!("an answer to {value}"), WHOLE, || {
+                wait::until(format!("a response to {value}"), READY_TIMEOUT, || {
                     propose_at(self.namespace, pod, *value).map(Some)
                 })?;
             }
@@ -134,71 +138,75 @@ impl<'a> Mirrored<'a> {
             let delete = ["delete", "pod", "--grace-period=0", "--force", "--wait=false"];
             self.namespace.kubectl(&[&delete[..], &pods].concat())?;
             println!("deleted at once: {}", pods.join(", "));
-            wait::until("the next life of the group", WHOLE, || {
+            wait::until("the group's next epoch", READY_TIMEOUT, || {
                 let group = self.namespace.get_json("consensusgroup", self.engine)?;
                 meanwhile(&group)?;
                 let now = &group["status"]["genesis"];
-                Ok((now["incarnation"] != life && now["asked"] != 0).then_some(()))
+                Ok((now["incarnation"] != epoch && now["asked"] != 0).then_some(()))
             })?;
             producer.join().map_err(|_| anyhow!("the producer panicked"))?
         })?;
-        self.ensure_goes_on(&life)?;
+        self.ensure_goes_on(&epoch)?;
         Ok(acknowledged)
     }
 
-    /// Deletes the engine, its group and all pods, as an uninstall does, and applies them again: the group goes on with what stands
-    /// on its topic, and with some more values.
+    /// Deletes the engine, group and pods, as an uninstall does, and recreates them. Checks that the group
+    /// restores from its decisions topic, then proposes more values.
     pub fn make_again(&self) -> Result<()> {
-        let life = self.genesis()?["incarnation"].clone();
+        let epoch = self.genesis()?["incarnation"].clone();
         for kind in ["deployment", "decisionengine", "consensusgroup"] {
             self.namespace.kubectl(&["delete", kind, self.engine])?;
         }
-        self.namespace.wait("the end of all pods", WHOLE, || {
+        self.namespace.wait("all pods to terminate", READY_TIMEOUT, || {
             let pods = self.namespace.agent_pods(self.engine)?;
             let left: Vec<&str> = pods.iter().filter_map(|pod| pod["metadata"]["name"].as_str()).collect();
             if !left.is_empty() {
-                // A group's last members would use all of their grace to find somebody who votes in their place.
+                // The last members would otherwise spend their whole grace period waiting for replacement
+                // voters.
                 let delete = ["delete", "pod", "--grace-period=0", "--force", "--ignore-not-found"];
                 self.namespace.kubectl(&[&delete[..], &left].concat())?;
             }
             Ok(left.is_empty().then_some(()))
         })?;
-        self.apply(MADE_AGAIN)?;
-        self.ensure_goes_on(&life)?;
-        self.propose_as(MORE, &[])
+        self.apply(RESTORE_TIMEOUT)?;
+        self.ensure_goes_on(&epoch)?;
+        self.propose_as(EXTRA_VALUES, &[])
     }
 
-    /// Fails unless the group has gone on in the place of that life, with nothing lost.
-    fn ensure_goes_on(&self, life: &Value) -> Result<()> {
+    /// Fails unless the group's current epoch descends from `epoch` without data loss.
+    fn ensure_goes_on(&self, epoch: &Value) -> Result<()> {
         let genesis = self.genesis()?;
         println!("{genesis}");
         let mut before = genesis["ancestors"].as_array().into_iter().flatten();
         ensure!(
-            before.any(|before| before["incarnation"] == *life && before["fork"].is_number()),
-            "not a child of {life}: {genesis}"
+            before.any(|before| before["incarnation"] == *epoch && before["fork"].is_number()),
+            "not a child of {epoch}: {genesis}"
         );
         ensure!(genesis["lost"].is_null(), "nothing that was acknowledged may be lost: {genesis}");
-        self.namespace.wait_group(self.engine, self.agents, self.agents, WHOLE)
+        self.namespace.wait_group(self.engine, self.agents, self.agents, READY_TIMEOUT)
     }
 
-    /// The genesis that the group's status says.
+    /// The genesis in the group's status.
     pub fn genesis(&self) -> Result<Value> {
         Ok(self.namespace.get_json("consensusgroup", self.engine)?["status"]["genesis"].clone())
     }
 
-    /// Each proposal that is on its topic is decided once, in that order, and every value that was acknowledged is among them;
-    /// what every agent applied is what was published, in that order. Beside them those are decided, once, that were acknowledged
-    /// over HTTP, and no others.
+    /// Checks the run:
+    ///
+    /// - Every acknowledged value is on the proposals topic, and each proposal is decided once, in topic
+    ///   order.
+    /// - Every agent applied exactly the published decisions, in order.
+    /// - The only other decisions are the values in `over_http`, once each.
     pub fn judge(&self, over_http: &[u64]) -> Result<()> {
         let proposed = numbers(&self.read("proposals", &[])?);
         let missing = (0..self.proposals as u64).filter(|n| !proposed.contains(n)).count();
-        ensure!(missing == 0, "the topic of proposals itself has lost {missing}");
+        ensure!(missing == 0, "the proposals topic itself lost {missing} values");
 
-        let agents = self.namespace.wait_agents(self.engine, self.agents, WHOLE)?;
-        self.namespace.wait_equal_digests(&agents, WHOLE)?;
-        // A leader that has just begun takes what is on the topic of proposals a little later, and publishes behind that.
+        let agents = self.namespace.wait_agents(self.engine, self.agents, READY_TIMEOUT)?;
+        self.namespace.wait_equal_digests(&agents, READY_TIMEOUT)?;
+        // A new leader ingests the proposals topic after a short delay, and publishes after that.
         let (decisions, published, applied) =
-            wait::until("all that was proposed to be decided and published", WHOLE, || {
+            wait::until("all proposals to be decided and published", READY_TIMEOUT, || {
                 let decisions = self.decisions(&["read_committed"])?;
                 let fed = decisions.iter().filter(|each| each["proposal"].is_string()).count();
                 ensure!(fed >= proposed.len(), "{fed} of {} proposals are decided", proposed.len());
@@ -212,15 +220,15 @@ impl<'a> Mirrored<'a> {
 
         let positions: Vec<u64> = decisions.iter().filter_map(position).collect();
         let grow = positions.windows(2).all(|pair| pair[0] < pair[1]);
-        ensure!(grow && positions.len() == decisions.len(), "positions don't grow: {positions:?}");
+        ensure!(grow && positions.len() == decisions.len(), "positions do not increase: {positions:?}");
         self.ensure_alike_by_default(&decisions)?;
         for own in &applied {
-            ensure!(*own == published, "of {published:?} an agent applied {own:?}");
+            ensure!(*own == published, "published {published:?}, but an agent applied {own:?}");
         }
         let (fed, others): (Vec<Value>, Vec<Value>) =
             decisions.into_iter().partition(|each| each["proposal"].is_string());
         let decided = numbers(&fed);
-        ensure!(decided == proposed, "of {proposed:?} are decided: {decided:?}");
+        ensure!(decided == proposed, "proposed {proposed:?}, but decided {decided:?}");
         let mut others = numbers_applied(&others);
         others.sort_unstable();
         ensure!(others == over_http, "over HTTP {over_http:?} were acknowledged, and {others:?} are decided");
@@ -234,13 +242,14 @@ impl<'a> Mirrored<'a> {
         Ok(())
     }
 
-    /// A consumer that was told nothing of transactions sees the same, and beside it what was aborted: that is there again, at the
-    /// same positions. Only of the life that goes on: what one that has ended did not finish may have no place in the log.
+    /// Checks that a consumer with the default isolation level sees the same decisions, plus aborted records
+    /// that are repeated at the same positions. Covers only the current epoch, because aborted records of an
+    /// earlier one may not be in the log.
     fn ensure_alike_by_default(&self, decisions: &[Value]) -> Result<()> {
-        let life = &decisions.last().context("find a decision")?["life"];
-        let committed: Vec<&Value> = decisions.iter().filter(|each| each["life"] == *life).collect();
+        let epoch = &decisions.last().context("find a decision")?["life"];
+        let committed: Vec<&Value> = decisions.iter().filter(|each| each["life"] == *epoch).collect();
         let all = self.decisions(&[])?;
-        let all: Vec<&Value> = all.iter().filter(|each| each["life"] == *life).collect();
+        let all: Vec<&Value> = all.iter().filter(|each| each["life"] == *epoch).collect();
         let (mut once, mut highest) = (all.clone(), None::<u64>);
         once.retain(|each| {
             let is_new = position(each) > highest;
@@ -250,25 +259,26 @@ impl<'a> Mirrored<'a> {
         let differs = committed.iter().zip(&once).find(|(one, other)| one != other);
         ensure!(
             differs.is_none() && committed.len() <= once.len(),
-            "of {} decisions {} are seen by default, and {differs:?}",
+            "{} decisions are committed, {} are visible at the default isolation level; first difference: {differs:?}",
             committed.len(),
             once.len()
         );
-        println!("{} decisions are there twice by default", all.len() - once.len());
+        println!("{} decisions appear twice at the default isolation level", all.len() - once.len());
         Ok(())
     }
 
-    /// What is on the topic of decisions, but for what ends a life.
+    /// The records on the decisions topic, without end-of-epoch markers.
     fn decisions(&self, isolation: &[&str]) -> Result<Vec<Value>> {
         let mut decisions = self.read("decisions", isolation)?;
         decisions.retain(|each| each["ended"].is_null());
         Ok(decisions)
     }
 
-    /// As a consumer with that isolation level sees it; none: with the one that it has by default.
+    /// Reads a topic at the given isolation level, or at the default level if `isolation` is empty.
     fn read(&self, of: &str, isolation: &[&str]) -> Result<Vec<Value>> {
         let topic = self.topic(of);
-        let printed = self.cluster().kafka_python(READ, &[&[topic.as_str()], isolation].concat(), LIMIT)?;
+        let printed =
+            self.cluster().kafka_python(READ, &[&[topic.as_str()], isolation].concat(), CLIENT_TIMEOUT)?;
         let lines = printed.lines();
         lines.map(|line| serde_json::from_str(line).with_context(|| format!("read {line}"))).collect()
     }
@@ -282,8 +292,8 @@ impl<'a> Mirrored<'a> {
     }
 }
 
-/// Proposes a value once over the local API of a pod's sidecar; fails unless it was acknowledged. Its id is its own, so that it may
-/// be proposed again.
+/// Proposes a value once through a sidecar's local API, and fails unless it is acknowledged. The id derives
+/// from the value, so retries are safe.
 pub fn propose_at(namespace: &Namespace, pod: &Value, value: u64) -> Result<()> {
     let request = Request {
         method: "POST",
@@ -294,7 +304,7 @@ pub fn propose_at(namespace: &Namespace, pod: &Value, value: u64) -> Result<()> 
     };
     let sidecar = namespace.cluster().container_process(pod, CONTAINER)?;
     let api = format!("http://127.0.0.1:{}", port::API);
-    let reply = sidecar.inside(|| Client::patient(api, ATTEMPT).send(&request))?;
+    let reply = sidecar.inside(|| Client::patient(api, ATTEMPT_TIMEOUT).send(&request))?;
     ensure!(reply.status == 200, "{reply:?}");
     Ok(())
 }
@@ -307,8 +317,8 @@ fn numbers(values: &[Value]) -> Vec<u64> {
     values.iter().filter_map(|each| each["value"]["n"].as_u64()).collect()
 }
 
-/// The same of decisions. Whoever asks again under an id may have another entry made, which is then applied nowhere; what comes from
-/// Kafka without an id is another command each time.
+/// The values that agents must apply. An HTTP retry may create a duplicate entry, which is not applied. Kafka
+/// proposals have no id and are never deduplicated.
 fn numbers_applied(decisions: &[Value]) -> Vec<u64> {
     let mut seen = BTreeSet::new();
     let own = |each: &&Value| {
@@ -317,7 +327,7 @@ fn numbers_applied(decisions: &[Value]) -> Vec<u64> {
     numbers(&decisions.iter().filter(own).cloned().collect::<Vec<_>>())
 }
 
-/// The values that an agent's recorder was given.
+/// The values that an agent's recorder received.
 fn values_applied(agent: &Agent) -> Result<Vec<u64>> {
     let recorded = agent.recorded()?;
     let bodies = recorded.iter().filter_map(|each| each["body"].as_str());

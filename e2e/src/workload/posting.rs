@@ -1,5 +1,5 @@
-//! Clients that post one command after the other while something happens, each under an id of its own and again until
-//! it is answered; and what they heard.
+//! HTTP workload: clients post commands sequentially, each with a unique id, retry them, and record the
+//! results.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -14,41 +14,41 @@ use crate::client::{Client, Request};
 use crate::fixtures::agents::Agent;
 use crate::util::wait;
 
-/// How many clients post, where, and how.
+/// Configuration of the workload.
 #[derive(Debug)]
 pub struct Posting<'a> {
     pub service: &'a Client,
     pub path: &'static str,
-    /// In the ids of all: two runs on one log must not share any.
+    /// Prefix of all ids. It must differ between runs on the same log.
     pub name: &'static str,
     pub clients: usize,
-    /// Between an answer and the next command.
+    /// Delay between a response and the next command.
     pub pace: Duration,
-    /// After so long a client gives a command up.
+    /// How long a client retries one command.
     pub patience: Duration,
 }
 
-/// What has been answered so far.
+/// Live count of acknowledged commands.
 #[derive(Debug, Default)]
 pub struct Tally {
     acknowledged: AtomicUsize,
 }
 
-/// What all clients heard.
+/// Results of all clients.
 #[derive(Debug, Default)]
 pub struct Posted {
-    /// Ids by what became of them.
+    /// Command ids, grouped by result.
     pub acknowledged: BTreeSet<String>,
     pub refused: BTreeMap<String, String>,
     pub unknown: BTreeMap<String, String>,
     /// Commands that were sent more than once.
     pub repeated: usize,
-    /// The longest that a client waited from its first attempt to the answer.
+    /// Longest time from a first attempt to its final response.
     pub slowest: Duration,
 }
 
 impl Posting<'_> {
-    /// Posts until `work` has ended, and a command of each client has its answer then.
+    /// Posts until `work` returns, then lets each client finish its current command.
     pub fn during<T>(&self, work: impl FnOnce(&Tally) -> Result<T>) -> Result<(T, Posted)> {
         let (over, tally) = (AtomicBool::new(false), Tally::default());
         std::thread::scope(|scope| {
@@ -108,7 +108,7 @@ impl Tally {
         self.acknowledged.load(Ordering::SeqCst)
     }
 
-    /// Waits until so many more are acknowledged.
+    /// Waits for `count` more acknowledgments.
     pub fn wait_more(&self, count: usize, limit: Duration) -> Result<()> {
         let goal = self.acknowledged() + count;
         wait::until(format!("{count} more acknowledged commands"), limit, || {
@@ -127,16 +127,16 @@ impl Posted {
         self.slowest = self.slowest.max(slowest);
     }
 
-    /// Fails unless every command got an answer, and it was no refusal.
+    /// Fails unless every command was acknowledged.
     pub fn ensure_all_acknowledged(&self) -> Result<()> {
-        ensure!(self.refused.is_empty(), "refused for good: {:?}", self.refused);
-        ensure!(self.unknown.is_empty(), "not answered in the end: {:?}", self.unknown);
+        ensure!(self.refused.is_empty(), "rejected: {:?}", self.refused);
+        ensure!(self.unknown.is_empty(), "no final response: {:?}", self.unknown);
         ensure!(!self.acknowledged.is_empty(), "nothing was posted");
         Ok(())
     }
 
-    /// Fails unless what was acknowledged is in the log once, nothing is there that nobody posted, and every agent's
-    /// recorder was given just what the log holds.
+    /// Fails unless every acknowledged command is in the log once, the log has no unexpected commands, and
+    /// every agent's recorder received exactly the log.
     pub fn ensure_once(&self, fold: &Fold, agents: &[Agent]) -> Result<()> {
         for id in &self.acknowledged {
             ensure!(fold.times(id) == 1, "{id} was acknowledged and is in the log {} times", fold.times(id));
@@ -146,12 +146,12 @@ impl Posted {
                 .id
                 .as_ref()
                 .is_some_and(|id| self.acknowledged.contains(id) || self.unknown.contains_key(id));
-            ensure!(posted, "nobody may have posted {command:?}");
+            ensure!(posted, "unexpected command in the log: {command:?}");
         }
         agents.iter().try_for_each(|agent| fold.ensure_recorded(agent))
     }
 
-    /// One line for people.
+    /// A one-line summary for test output.
     pub fn summary(&self, fold: &Fold) -> String {
         format!(
             "{} acknowledged, {} sent more than once, {} more than once in the log; the slowest took {:.1} s",

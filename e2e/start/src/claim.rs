@@ -1,4 +1,5 @@
-//! Whose sources are compiled in a folder: two clones that compile there at once would get each other's programs.
+//! Locks a target directory to one checkout. Two checkouts that built there concurrently would run each
+//! other's binaries.
 
 use std::fs::{self, File};
 use std::io::{Read, Result, Seek, Write};
@@ -7,14 +8,14 @@ use std::process;
 
 use crate::copy::{about, bring};
 
-/// The file that names the clone, and below it the processes that use what it compiled.
+/// Lock file. It holds the checkout's path, followed by the processes that use its build.
 const NAME: &str = "decree-checkout";
 
-/// Brings the copy of a checkout that is compiled in the `target` folder in step with it. `false`: another checkout is at work
-/// there. This process counts as one that is until it ends, whatever program it becomes.
+/// Claims `target` for a checkout and syncs `copy` with it. Returns `false` if another checkout is using
+/// `target`. The claim lasts until this process exits, including across `exec`.
 ///
 /// # Errors
-/// If something can't be read, or the folder can't be written to.
+/// If a file cannot be read, or `target` is not writable.
 pub(crate) fn claim(target: &Path, checkout: &Path, copy: &Path) -> Result<bool> {
     fs::create_dir_all(target).map_err(|error| about(target, &error))?;
     let path = target.join(NAME);
@@ -40,12 +41,13 @@ pub(crate) fn claim(target: &Path, checkout: &Path, copy: &Path) -> Result<bool>
     Ok(true)
 }
 
-/// A process: its id may be another's by now, so with the time at which it began (proc(5), field 22 of its `stat`).
+/// Identifies a process by PID and start time (field 22 of `stat`, see proc(5)), which guards against PID
+/// reuse.
 fn user(id: u32) -> Option<String> {
     let stat = fs::read_to_string(format!("/proc/{id}/stat")).ok()?;
     let (_, fields) = stat.rsplit_once(')')?;
     let fields: Vec<&str> = fields.split_whitespace().collect();
-    // One that has ended stays there until its parent has asked for it.
+    // An exited process remains as a zombie until its parent reaps it.
     let runs = fields.first().is_some_and(|state| !matches!(*state, "Z" | "X"));
     fields.get(19).filter(|_| runs).map(|began| format!("{id} {began}"))
 }
@@ -72,14 +74,14 @@ mod tests {
         let claims = |clone: usize| claim(&target, &clones[clone], &copy).unwrap();
         let compiled = || fs::read_to_string(copy.join("lib.rs")).unwrap();
         assert!(claims(0) && compiled() == "a");
-        assert!(claims(1) && compiled() == "b", "this process is the only one, whichever it works for");
+        assert!(claims(1) && compiled() == "b", "the only user may switch checkouts");
         let mut other = process::Command::new("sleep").arg("60").spawn().unwrap();
         let mark =
             |user: &str| fs::write(target.join(NAME), format!("{}\n{user}", clones[1].display())).unwrap();
         mark(&user(other.id()).unwrap());
-        assert!(!claims(0) && compiled() == "b" && claims(1), "another works there");
+        assert!(!claims(0) && compiled() == "b" && claims(1), "another process holds the claim");
         mark(&format!("{} 1", other.id()));
-        assert!(claims(0), "its id is somebody else's by now");
+        assert!(claims(0), "the PID was reused");
         other.kill().and_then(|()| other.wait()).unwrap();
     }
 }

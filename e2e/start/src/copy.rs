@@ -1,31 +1,31 @@
-//! A copy of a checkout in the folder where it is compiled, so that all clones are compiled in one place.
+//! Syncs a checkout into the target directory, so that all clones build from the same path.
 //!
-//! Cargo tells by a source's time whether it has compiled it. In a new clone all are new; here a file keeps its time as long as
-//! no clone brings another text, and only what differs is compiled.
+//! Cargo detects changes by modification time, and every file in a fresh clone is new. In the copy, a file
+//! keeps its time until its content changes, so Cargo rebuilds only what differs.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::{Error, Result};
 use std::path::Path;
 
-/// What is no source: compiled crates, and history.
-const LEFT_OUT: [&str; 2] = ["target", ".git"];
+/// Build output and Git history are not copied.
+const EXCLUDED: [&str; 2] = ["target", ".git"];
 
-/// Makes `copy` hold what `original` does, and touches nothing that is the same already. `except` lies in neither.
+/// Makes `copy` match `original` without touching unchanged files. Skips the path `except`.
 ///
 /// # Errors
-/// If something can't be read or written; it names the file.
+/// If a file cannot be read or written. The error names the file.
 pub(crate) fn bring(original: &Path, copy: &Path, except: &Path) -> Result<()> {
     fs::create_dir_all(copy).map_err(|error| about(copy, &error))?;
     let mut names = BTreeSet::new();
     for entry in fs::read_dir(original).map_err(|error| about(original, &error))? {
         let entry = entry?;
         let (from, name) = (entry.path(), entry.file_name());
-        if from == except || LEFT_OUT.iter().any(|left_out| name == *left_out) {
+        if from == except || EXCLUDED.iter().any(|left_out| name == *left_out) {
             continue;
         }
         let to = copy.join(&name);
-        // Where a link leads counts, not that it is one.
+        // Follow symbolic links.
         let is_folder = fs::metadata(&from).map_err(|error| about(&from, &error))?.is_dir();
         if to.exists() && to.is_dir() != is_folder {
             remove(&to)?;
@@ -89,7 +89,7 @@ mod tests {
         for name in ["src/same.rs", "src/other.rs"] {
             fs::File::options().append(true).open(copy.join(name)).unwrap().set_modified(old).unwrap();
         }
-        // A new clone has the same text with other times.
+        // A fresh clone has the same content with new modification times.
         write("src/same.rs", "1");
         write("src/other.rs", "2");
         fs::remove_file(original.join("src/gone.rs")).unwrap();

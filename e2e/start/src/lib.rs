@@ -1,4 +1,4 @@
-//! Where compiled crates are kept: outside of work trees, so that a new clone compiles its own sources and no others.
+//! Keeps Cargo's build output outside the work tree, so that a fresh clone reuses earlier builds.
 
 use std::env;
 use std::io::{Error, Result};
@@ -8,13 +8,13 @@ use std::process::Command;
 mod claim;
 mod copy;
 
-/// The copy of a checkout, in the folder where it is compiled.
+/// Name of the checkout's copy in the target directory.
 const COPY: &str = "checkout";
 
-/// The folder of all that is slow to build.
+/// The root directory of the build cache.
 ///
 /// # Errors
-/// If no variable says where it may be.
+/// If none of `DECREE_CACHE`, `XDG_CACHE_HOME` and `HOME` is set.
 pub fn cache() -> Result<PathBuf> {
     let variable = |name: &str| env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
     variable("DECREE_CACHE")
@@ -25,11 +25,11 @@ pub fn cache() -> Result<PathBuf> {
         })
 }
 
-/// Where cargo keeps what it compiles for a checkout: one folder a compiler, or the one that `CARGO_TARGET_DIR` names. Cargo itself
-/// knows by what went into them which of them it may use.
+/// The target directory for a checkout: `CARGO_TARGET_DIR` if set, otherwise one cache directory per compiler
+/// version. Cargo's fingerprints decide which artifacts are reused.
 ///
 /// # Errors
-/// If rustc does not say its version.
+/// If `rustc -V` fails.
 pub fn target(checkout: &Path, cache: &Path) -> Result<PathBuf> {
     if let Some(chosen) = env::var_os("CARGO_TARGET_DIR").filter(|value| !value.is_empty()) {
         return Ok(chosen.into());
@@ -42,19 +42,20 @@ pub fn target(checkout: &Path, cache: &Path) -> Result<PathBuf> {
     Ok(cache.join("target").join(said.split_whitespace().nth(1).unwrap_or("unknown")))
 }
 
-/// Lets a command of cargo's compile a checkout in `target`. Gives the folder that it is to work in: a copy of the checkout, which
-/// all clones share, or none if another clone is being compiled there. A checkout that is that copy itself is compiled as it is.
+/// Configures a Cargo command to build `checkout` in `target`. Returns the directory to run it in, which is
+/// the shared copy of the checkout, or `None` if another clone is using `target`. If `checkout` is that copy,
+/// it is used as is.
 ///
 /// # Errors
-/// If the copy can't be brought in step with the checkout.
+/// If the copy cannot be synced with the checkout.
 pub fn prepare(cargo: &mut Command, checkout: &Path, target: &Path) -> Result<Option<PathBuf>> {
     let copy = target.join(COPY);
     if checkout != copy && !claim::claim(target, checkout, &copy)? {
         return Ok(None);
     }
     cargo.env("CARGO_TARGET_DIR", target);
-    // Of the cargo that started this program: its manifest's folder is not the one that the next is about, and build scripts
-    // look at these, too.
+    // Remove variables inherited from the parent Cargo. They describe another package, and build scripts read
+    // them.
     for (name, _) in env::vars_os() {
         let bytes = name.as_encoded_bytes();
         if bytes.starts_with(b"CARGO_PKG_") || bytes.starts_with(b"CARGO_MANIFEST_") {

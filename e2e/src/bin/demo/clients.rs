@@ -1,4 +1,4 @@
-//! Clients that change policy and data through the engine's Service, all the while.
+//! Clients that continuously write policy and data through the engine's Service.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -9,27 +9,28 @@ use decree_e2e::util::wait;
 use serde_json::json;
 
 pub(crate) const CLIENTS: usize = 4;
-/// So many customers, each of whom is changed at least once.
+/// Number of customers. Each is updated at least once.
 const CUSTOMERS: usize = 100;
 const PACE: Duration = Duration::from_millis(10);
 const POLICY: &str = include_str!("discount.rego");
-/// A client repeats a change for so long.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// How long a client retries one write.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What came of the changes.
+/// Statistics of the writes.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Changed {
-    /// How many there were.
+    /// Number of writes.
     pub(crate) count: usize,
-    /// How long that one waited for its answer that waited longest.
+    /// Latency of the slowest write, including retries.
     pub(crate) longest: Duration,
 }
 
-/// Sends the policy and then changes of data from [`CLIENTS`] clients; `half_way` happens in the middle, and they go on
-/// until it is over. A client repeats what was not answered, under the same id: that is all that it has to know. Gives
-/// what `half_way` gave, too.
+/// Uploads the policy, then writes data from [`CLIENTS`] clients. Calls `half_way` midway, keeps writing
+/// until it returns, and returns its result with the statistics.
+///
+/// Clients need no knowledge of Decree beyond retrying with the same idempotency key.
 pub(crate) fn change<T>(service: &str, half_way: impl FnOnce() -> Result<T>) -> Result<(Changed, T)> {
-    // Ids of this run, so that a second demo on the same log is not taken for a repeat of the first.
+    // Keys are unique per run, so that a second demo on the same log is not deduplicated against the first.
     let run = SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis();
     send(&format!("{run}-policy"), "PUT", &format!("{service}/v1/policies/discount"), "text/plain", POLICY)?;
     let data = format!("{service}/v1/data/discounts");
@@ -55,7 +56,7 @@ pub(crate) fn change<T>(service: &str, half_way: impl FnOnce() -> Result<T>) -> 
         let client = &client;
         let clients: Vec<_> = (0..CLIENTS).map(|n| scope.spawn(move || client(n))).collect();
         let half = || Ok((sent.load(Ordering::Relaxed) * 2 >= CUSTOMERS).then_some(()));
-        let happened = wait::until("half of the changes", PATIENCE, half).and_then(|()| half_way());
+        let happened = wait::until("half of the writes", RETRY_TIMEOUT, half).and_then(|()| half_way());
         over.store(true, Ordering::Relaxed);
         let mut longest = Duration::ZERO;
         for client in clients {
@@ -65,7 +66,7 @@ pub(crate) fn change<T>(service: &str, half_way: impl FnOnce() -> Result<T>) -> 
     })
 }
 
-/// Sends one change until it is answered, and gives how long that took.
+/// Retries one write until it succeeds, and returns the total latency.
 fn send(id: &str, method: &str, url: &str, content_type: &str, body: &str) -> Result<Duration> {
     let start = Instant::now();
     loop {
@@ -81,8 +82,8 @@ fn send(id: &str, method: &str, url: &str, content_type: &str, body: &str) -> Re
             Ok(mut answer) if !matches!(answer.status().as_u16(), 429 | 502..=504) => {
                 bail!("{method} {url}: {} {}", answer.status(), answer.body_mut().read_to_string()?)
             }
-            _ if start.elapsed() < PATIENCE => std::thread::sleep(Duration::from_millis(100)),
-            Ok(answer) => bail!("{method} {url}: {} for a minute", answer.status()),
+            _ if start.elapsed() < RETRY_TIMEOUT => std::thread::sleep(Duration::from_millis(100)),
+            Ok(answer) => bail!("{method} {url}: still {} after retrying for a minute", answer.status()),
             Err(error) => return Err(error).with_context(|| format!("{method} {url}")),
         }
     }

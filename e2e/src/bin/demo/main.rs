@@ -1,4 +1,5 @@
-//! `cargo demo`: three unmodified policy agents that stay the same, on a real cluster, while one of them is killed.
+//! `cargo demo`: replicates three unmodified Open Policy Agent pods, kills one, and checks that all stay
+//! consistent.
 
 mod order;
 
@@ -21,13 +22,13 @@ use order::Order;
 use pods::{ENGINE, PODS};
 use report::Report;
 
-/// Show Decree on a cluster of this machine's own.
+/// Replicate three Open Policy Agent pods with Decree on a local test cluster, and kill one under load.
 #[derive(Debug, Parser)]
 #[command(name = "cargo demo")]
 struct Arguments {
-    /// Who agrees on the order; the group, unless --kafka names brokers
+    /// Ordering backend (default: group, or kafka if --kafka is set)
     order: Option<Order>,
-    /// Which bed to use; it is started if it is down, and stays up
+    /// Name of the test cluster. It is started if necessary and left running
     #[arg(long, default_value = "demo", conflicts_with = "kubeconfig")]
     name: String,
     #[command(flatten)]
@@ -35,7 +36,7 @@ struct Arguments {
 }
 
 impl Arguments {
-    /// Whoever was asked for; of a user's cluster Kafka where it was named.
+    /// The requested backend. Defaults to Kafka only for an external cluster with `--kafka`.
     fn order(&self, external: Option<&ExternalCluster>) -> Result<Order> {
         let has_kafka = external.map(ExternalCluster::has_kafka);
         let order = self.order.unwrap_or(match has_kafka {
@@ -43,7 +44,10 @@ impl Arguments {
             Some(false) | None => Order::Group,
         });
         let there = order == Order::Group || has_kafka != Some(false);
-        ensure!(there, "to show this order name the cluster's Kafka: --kafka HOST:PORT,…");
+        ensure!(
+            there,
+            "the Kafka backend needs broker addresses on an external cluster: pass --kafka HOST:PORT,…"
+        );
         Ok(order)
     }
 }
@@ -54,13 +58,13 @@ fn main() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("error: {error:#}");
-            eprintln!("What the cluster says: {}kubectl get events -A", inside(&arguments));
+            eprintln!("To see cluster events, run: {}kubectl get events -A", inside(&arguments));
             ExitCode::FAILURE
         }
     }
 }
 
-/// What precedes a command that is to see the cluster.
+/// Command prefix that gives access to the cluster.
 fn inside(arguments: &Arguments) -> String {
     match arguments.foreign.clone().cluster() {
         None => format!("cargo bed sh --name {} -- ", arguments.name),
@@ -73,17 +77,17 @@ fn run(arguments: &Arguments) -> Result<()> {
     let external = arguments.foreign.clone().cluster();
     let order = arguments.order(external.as_ref())?;
     let cluster = match external.clone() {
-        None => own_bed(&arguments.name, order, &progress)?,
+        None => start_test_cluster(&arguments.name, order, &progress)?,
         Some(external) => TestCluster::foreign(external)?,
     };
     install::helm(&cluster, &progress)?;
-    // Pods of another cluster are not reached from here.
-    let _door = external.map(|_| Tunnel::open(&cluster)).transpose()?;
+    // Pods of an external cluster are reachable only through the tunnel.
+    let _tunnel = external.map(|_| Tunnel::open(&cluster)).transpose()?;
     progress.step("starting three Open Policy Agent pods", None, || start(&cluster, order))?;
     let service = service(&cluster, order)?;
     let what = match order {
-        Order::Group => "changing policy and data while the pod that leads is killed",
-        Order::Kafka => "changing policy and data while a pod is killed",
+        Order::Group => "writing policy and data while killing the leader pod",
+        Order::Kafka => "writing policy and data while killing a pod",
     };
     let (changed, killed) = progress
         .step(what, None, || cluster.inside(|| clients::change(&service, || pods::kill(&cluster, order))))?;
@@ -92,16 +96,16 @@ fn run(arguments: &Arguments) -> Result<()> {
     let report = Report { order, killed: &killed, changed, rows: &rows, inside: &inside(arguments) };
     report.pods()?;
     let position = rows.iter().map(|row| row.position).max().unwrap_or_default();
-    let what = "waiting until the resources say so, whose numbers change twice a minute at most";
+    let what = "waiting for the resource status to catch up (its counters update at most every 30 s)";
     progress.step(what, None, || settled(&cluster, order, position))?;
     report.resources(&cluster)
 }
 
-/// A bed that has the images of this checkout, and brokers where they are to be shown.
-fn own_bed(name: &str, order: Order, progress: &Progress) -> Result<TestCluster> {
+/// Starts a test cluster with this checkout's images, and with brokers if the backend needs them.
+fn start_test_cluster(name: &str, order: Order, progress: &Progress) -> Result<TestCluster> {
     TestCluster::ensure_possible()?;
     let cluster = TestCluster::named(name)?;
-    // Compilers and libraries that the crates link come first.
+    // Install the compilers and native libraries before building the crates.
     match order {
         Order::Group => cluster.parts().ensure_without_kafka(progress)?,
         Order::Kafka => cluster.parts().ensure(progress)?,
@@ -115,7 +119,7 @@ fn own_bed(name: &str, order: Order, progress: &Progress) -> Result<TestCluster>
     Ok(cluster)
 }
 
-/// Engine and pods, until all are ready.
+/// Creates the engine and its pods, and waits until they are ready.
 fn start(cluster: &TestCluster, order: Order) -> Result<()> {
     let namespace = order.namespace();
     let exists = cluster.kubectl(&["get", "namespace", namespace, "--ignore-not-found", "-o", "name"])?;
@@ -136,14 +140,14 @@ fn service(cluster: &TestCluster, order: Order) -> Result<String> {
     Ok(format!("http://{address}"))
 }
 
-/// Waits until the statuses tell what the pods did, up to this position; their numbers are written now and then.
+/// Waits until the resource statuses reach `position`. The operator updates their counters only periodically.
 fn settled(cluster: &TestCluster, order: Order, position: u64) -> Result<()> {
     let status = |kind: &str| -> Result<serde_json::Value> {
         let object = cluster.kubectl_json(&["-n", order.namespace(), "get", kind, ENGINE])?;
         Ok(object["status"].clone())
     };
     let all = format!("{PODS}/{PODS}");
-    wait::until("the engine's status to show three equal agents", Duration::from_secs(90), || {
+    wait::until("the engine status to show three agents with equal digests", Duration::from_secs(90), || {
         let engine = status("decisionengine")?;
         let shown = engine["agents"]["summary"] == *all && engine["digests"] == "equal";
         let head = engine["head"].as_u64().is_some_and(|head| head > position);
@@ -172,7 +176,7 @@ mod tests {
         for words in [&[][..], &["group"], &external, &[&["group"], &with_kafka[..]].concat()] {
             assert_eq!(order(words).unwrap(), Order::Group, "{words:?}");
         }
-        // As `cargo demo -- kafka` comes here, too.
+        // `cargo demo -- kafka` passes the `--` through.
         for words in [&["kafka"][..], &["--", "kafka"], &with_kafka, &["kafka", "--name", "b"]] {
             assert_eq!(order(words).unwrap(), Order::Kafka, "{words:?}");
         }

@@ -10,7 +10,7 @@ spec:
     metadata:
       labels:
         app: opa
-        decree.dev/engine: policy # the one line that Decree needs
+        decree.dev/engine: policy # the only line that Decree needs
     spec:
       containers:
       - name: opa

@@ -1,27 +1,28 @@
-//! The two orders that can be shown, and what differs between them.
+//! The two ordering backends of the demo and their manifests.
 
 use anyhow::{Result, ensure};
 use decree_e2e::TestCluster;
 use serde_json::json;
 
-/// Who agrees on the order.
+/// Ordering backend.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Order {
-    /// The pods' own sidecars, by Raft; nothing else is needed
+    /// Raft among the pods' sidecars, with no external dependency
     Group,
-    /// Kafka, in one partition
+    /// A single Kafka partition
     Kafka,
 }
 
 const GROUP: &str = include_str!("group.yaml");
 const KAFKA: &str = include_str!("kafka.yaml");
 const APPLICATION: &str = include_str!("opa.yaml");
-/// What the manifests name on a bed, and is the user's own elsewhere.
-const BED_SERVERS: &str = r#"["10.77.0.11:9092", "10.77.0.12:9092", "10.77.0.13:9092"]"#;
-const BED_IMAGE: &str = "decree.dev/opa:dev";
+/// Test cluster values in the manifests. They are replaced for an external cluster.
+const LOCAL_BROKERS: &str = r#"["10.77.0.11:9092", "10.77.0.12:9092", "10.77.0.13:9092"]"#;
+const LOCAL_IMAGE: &str = "decree.dev/opa:dev";
 
 impl Order {
-    /// One for each, so that both can be seen on one cluster: an engine keeps its order for life.
+    /// Each backend has its own namespace, so both demos can share a cluster: an engine's backend is
+    /// immutable.
     pub(crate) fn namespace(self) -> &'static str {
         match self {
             Self::Group => "shop",
@@ -29,24 +30,24 @@ impl Order {
         }
     }
 
-    /// One `DecisionEngine`, with a `ConsensusGroup` or a Kafka cluster; and a Deployment that differs from any other by
-    /// one label.
+    /// A `DecisionEngine` backed by a `ConsensusGroup` or Kafka, and an ordinary Deployment with one extra
+    /// label.
     pub(crate) fn manifests(self, cluster: &TestCluster) -> Result<String> {
         ensure!(
-            KAFKA.contains(BED_SERVERS) && APPLICATION.contains(BED_IMAGE),
-            "the manifests name a bed's parts"
+            KAFKA.contains(LOCAL_BROKERS) && APPLICATION.contains(LOCAL_IMAGE),
+            "the demo manifests must contain the test cluster's broker addresses and image"
         );
         let engine = match self {
             Self::Group => GROUP.to_owned(),
             Self::Kafka => {
                 let servers: Vec<String> = cluster.kafka_bootstrap().split(',').map(str::to_owned).collect();
-                KAFKA.replace(BED_SERVERS, &json!(servers).to_string())
+                KAFKA.replace(LOCAL_BROKERS, &json!(servers).to_string())
             }
         };
-        Ok(format!("{engine}---\n{}", APPLICATION.replace(BED_IMAGE, &cluster.image("opa"))))
+        Ok(format!("{engine}---\n{}", APPLICATION.replace(LOCAL_IMAGE, &cluster.image("opa"))))
     }
 
-    /// The kinds of Decree's own that there are then.
+    /// The Decree resource kinds that this backend uses.
     pub(crate) fn kinds(self) -> &'static [&'static str] {
         match self {
             Self::Group => &["decisionengines", "consensusgroups"],

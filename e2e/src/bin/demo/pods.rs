@@ -1,4 +1,4 @@
-//! The pods: what each says of itself, and the end of one of them.
+//! Queries the demo's pods and kills one of them.
 
 use std::time::Duration;
 
@@ -9,16 +9,16 @@ use serde_json::{Value, json};
 
 use crate::order::Order;
 
-/// The engine, and its group.
+/// Name of both the engine and its group.
 pub(crate) const ENGINE: &str = "policy";
 pub(crate) const PODS: usize = 3;
-/// A new pod starts, gets the whole log, and becomes a voter within this, also on a busy machine.
-const REPLACED: Duration = Duration::from_secs(180);
+/// Time for a replacement pod to start, replay the log and become a voter, even on a busy machine.
+const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(180);
 
-/// What one pod says.
+/// The state that one pod reports.
 pub(crate) struct Row {
     pub(crate) pod: String,
-    /// Its part in the group, if there is one.
+    /// Raft role. `None` with the Kafka backend.
     pub(crate) role: Option<String>,
     pub(crate) position: u64,
     pub(crate) digest: String,
@@ -31,8 +31,8 @@ pub(crate) struct Killed {
     pub(crate) led: bool,
 }
 
-/// Kills the leader where there is one, else any pod: its sidecar at once, so that it hands nothing over, as far as that
-/// is in our hands; then what Kubernetes knows of it.
+/// Kills the leader, or any pod with the Kafka backend, and force-deletes it. On a test cluster the sidecar
+/// gets SIGKILL first, so that it cannot transfer leadership.
 pub(crate) fn kill(cluster: &TestCluster, order: Order) -> Result<Killed> {
     let pods = wait::until("a pod to kill", Duration::from_secs(30), || {
         let pods = list(cluster, order)?;
@@ -50,7 +50,7 @@ pub(crate) fn kill(cluster: &TestCluster, order: Order) -> Result<Killed> {
     Ok(pods)
 }
 
-/// The pod that says that it leads.
+/// The pod that reports itself as the leader.
 fn leader(pods: &[(String, String)]) -> Result<Option<String>> {
     for (pod, address) in pods {
         if role(&status(address)?).as_deref() == Some("Leader") {
@@ -60,7 +60,7 @@ fn leader(pods: &[(String, String)]) -> Result<Option<String>> {
     Ok(None)
 }
 
-/// Names and addresses of the pods that are not ending.
+/// Names and addresses of the pods that are not terminating.
 fn list(cluster: &TestCluster, order: Order) -> Result<Vec<(String, String)>> {
     let selector = format!("decree.dev/engine={ENGINE}");
     let list = cluster.kubectl_json(&["-n", order.namespace(), "get", "pods", "-l", &selector])?;
@@ -70,9 +70,9 @@ fn list(cluster: &TestCluster, order: Order) -> Result<Vec<(String, String)>> {
     Ok(living.map(|pod| (text(&pod["metadata"]["name"]), text(&pod["status"]["podIP"]))).collect())
 }
 
-/// Asks every pod until the killed one is replaced, in the group too, and all have dealt with the same last entry.
+/// Polls all pods until the killed one is replaced, also as a group member, and all are at the same position.
 pub(crate) fn compare(cluster: &TestCluster, order: Order) -> Result<Vec<Row>> {
-    wait::until(format!("{PODS} pods at one position"), REPLACED, || {
+    wait::until(format!("{PODS} pods at the same position"), REPLACEMENT_TIMEOUT, || {
         let pods = list(cluster, order)?;
         ensure!(pods.len() == PODS, "{} pods", pods.len());
         let rows = pods.iter().map(|(pod, address)| ask(pod, address)).collect::<Result<Vec<_>>>()?;
@@ -84,7 +84,7 @@ pub(crate) fn compare(cluster: &TestCluster, order: Order) -> Result<Vec<Row>> {
         let roles: Vec<&str> = rows.iter().filter_map(|row| row.role.as_deref()).collect();
         let has = |role: &str| roles.iter().filter(|each| **each == role).count();
         if order == Order::Group && (has("Leader"), has("Follower")) != (1, PODS - 1) {
-            bail!("the group is not whole: {}", roles.join(", "))
+            bail!("expected one leader and two followers, found: {}", roles.join(", "))
         }
         Ok(Some(rows))
     })
@@ -99,8 +99,8 @@ fn ask(pod: &str, address: &str) -> Result<Row> {
         .send(question)?
         .body_mut()
         .read_to_string()?;
-    let decision: Value =
-        serde_json::from_str(&decision).with_context(|| format!("{pod} answered {decision:?}"))?;
+    let decision: Value = serde_json::from_str(&decision)
+        .with_context(|| format!("parse the response of {pod}: {decision:?}"))?;
     let status = status(address)?;
     let replica = &status["replica"];
     let digest = replica["digest"]["hash"].as_str().map(|hash| hash.chars().take(16).collect());

@@ -1,4 +1,4 @@
-//! What the demo prints in the end.
+//! Prints the results of the demo.
 
 use anyhow::{Result, ensure};
 use decree_e2e::{TestCluster, install};
@@ -7,41 +7,41 @@ use crate::clients::{CLIENTS, Changed};
 use crate::order::Order;
 use crate::pods::{ENGINE, Killed, PODS, Row};
 
-/// What happened.
+/// Results of one demo run.
 pub(crate) struct Report<'a> {
     pub(crate) order: Order,
     pub(crate) killed: &'a Killed,
     pub(crate) changed: Changed,
     pub(crate) rows: &'a [Row],
-    /// What precedes a command that is to see the cluster.
+    /// Command prefix that gives access to the cluster.
     pub(crate) inside: &'a str,
 }
 
 impl Report<'_> {
-    /// What was done, and what became of it in every pod.
+    /// Prints the workload summary and the state of each pod. Fails if the pods have diverged.
     pub(crate) fn pods(&self) -> Result<()> {
         let Report { order, killed, changed: Changed { count, longest }, rows, inside: _ } = self;
         println!(
-            "\n{count} changes went through Service \"{ENGINE}\" from {CLIENTS} clients, ordered by {}.",
+            "\n{CLIENTS} clients sent {count} writes through Service \"{ENGINE}\", ordered by {}.",
             by(*order)
         );
-        let who = if killed.led { ", which led them," } else { "" };
+        let who = if killed.led { " (the leader)" } else { "" };
         println!(
-            "In the middle {}{who} was killed; nobody waited longer than {:.1} s for an answer.",
+            "Pod {}{who} was killed midway. The slowest write took {:.1} s.",
             killed.pod,
             longest.as_secs_f64()
         );
-        println!("Every pod now says:\n");
+        println!("State of each pod:\n");
         table(rows);
         let same = rows.iter().all(|row| row.digest == rows[0].digest && row.decision == rows[0].decision);
-        ensure!(same && !rows[0].digest.is_empty(), "the pods differ: this is a bug in Decree");
+        ensure!(same && !rows[0].digest.is_empty(), "the replicas have diverged: this is a bug in Decree");
         println!(
-            "Equal in all {PODS}. The pods' image is Open Policy Agent as it is; their manifest has one label more.\n"
+            "All {PODS} replicas match. They run unmodified Open Policy Agent with one extra pod label.\n"
         );
         Ok(())
     }
 
-    /// What Kubernetes has of it, and where to go from here.
+    /// Prints the Decree resources and suggests next steps.
     pub(crate) fn resources(&self, cluster: &TestCluster) -> Result<()> {
         println!();
         for kind in self.order.kinds() {
@@ -59,24 +59,24 @@ impl Report<'_> {
         println!("  {inside}kubectl -n {namespace} rollout restart deployment opa");
         println!("  {inside}kubectl explain decisionengine.spec");
         if inside.is_empty() {
-            println!("Remove it:");
+            println!("Clean up:");
             println!("  kubectl delete namespace {namespace}");
             println!("  helm uninstall {} -n {}", install::RELEASE, install::NAMESPACE);
             return;
         }
         if self.order == Order::Group {
-            println!("  cargo demo kafka      the same, ordered by Kafka");
+            println!("  cargo demo kafka      run this demo with the Kafka backend");
         }
         let name = cluster.name();
-        println!("  cargo bed sh --name {name}      a shell inside, with kubectl and helm");
-        println!("Take it down:");
+        println!("  cargo bed sh --name {name}      open a shell with kubectl and helm");
+        println!("Clean up:");
         println!("  cargo bed down --name {name}");
     }
 }
 
 fn by(order: Order) -> &'static str {
     match order {
-        Order::Group => "the pods' own sidecars",
+        Order::Group => "Raft among the pods' sidecars",
         Order::Kafka => "Kafka",
     }
 }
@@ -84,7 +84,7 @@ fn by(order: Order) -> &'static str {
 fn table(rows: &[Row]) {
     let grouped = rows.iter().any(|row| row.role.is_some());
     let part = |role: &str| if grouped { format!("{role:<9}") } else { String::new() };
-    println!("  {:<24} {}{:>8}  {:<16}  discount of customer-41", "POD", part("ROLE"), "POSITION", "DIGEST");
+    println!("  {:<24} {}{:>8}  {:<16}  DISCOUNT (customer-41)", "POD", part("ROLE"), "POSITION", "DIGEST");
     for Row { pod, role, position, digest, decision } in rows {
         let role = part(role.as_deref().unwrap_or_default());
         println!("  {pod:<24} {role}{position:>8}  {digest:<16}  {decision}");

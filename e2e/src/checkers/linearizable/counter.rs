@@ -1,11 +1,11 @@
-//! A number that is added to, one each time, and read.
+//! Model of a counter with increment and read operations.
 
 use super::Act;
 
-/// A call, and what it answered.
+/// An operation and its response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Counter {
-    /// The number after it; none where it was not heard.
+    /// The value after the increment, or `None` if no response was received.
     Add(Option<u64>),
     Count(u64),
 }
@@ -23,7 +23,7 @@ impl Act for Counter {
         }
     }
 
-    /// It never becomes less.
+    /// The counter never decreases.
     fn is_too_late(&self, state: &Self::State) -> bool {
         match self {
             Self::Add(heard) => heard.is_some_and(|heard| heard <= *state),
@@ -93,7 +93,7 @@ mod tests {
         let verdict = check(calls.clone(), 100_000);
         assert!(matches!(verdict, Verdict::Linearizable { .. }), "{verdict:?}");
         calls.push(call(Counter::Count(8_000), 60_000, Some(60_001)));
-        let Verdict::Not { why, .. } = check(calls, 100_000) else { panic!("it is wrong") };
+        let Verdict::Not { why, .. } = check(calls, 100_000) else { panic!("expected a violation") };
         assert!(why.contains("Count(8000)"), "{why}");
     }
 

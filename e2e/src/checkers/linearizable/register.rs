@@ -1,9 +1,11 @@
-//! A value that is put and read. Whoever puts, puts another one each time, so that a reader knows whose it was: then no search
-//! is needed, and every history is decided (P. Gibbons and E. Korach, "Testing shared memories", 1997).
+//! Linearizability check for a read/write register. Every put writes a unique value, so each read identifies
+//! its put and every history is decided without a search (P. Gibbons and E. Korach, "Testing shared
+//! memories", 1997).
 //!
-//! A put and the reads that found it follow each other at once in any order that explains them. Where one of them has ended
-//! before another has begun, they fill all the time between: two such stretches must not overlap. The others can be at one
-//! moment: it must not lie within such a stretch for sure.
+//! In any linearization, a put and the reads of its value are contiguous. If one of these calls ends before
+//! another begins, the value occupies the interval between them, and two such intervals must not overlap.
+//! Otherwise the calls can all take effect at one instant, which must not be forced inside another value's
+//! interval.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -13,11 +15,11 @@ use anyhow::{Result, bail};
 
 use super::{Act, Call, Checked};
 
-/// A call, and what it answered.
+/// An operation and its response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Register {
     Put(u64),
-    /// None: nothing was put yet.
+    /// `None` is the initial value.
     Get(Option<u64>),
 }
 
@@ -50,7 +52,7 @@ pub fn ensure<K: Debug + Ord>(calls: impl IntoIterator<Item = (K, Call<Register>
     Ok(checked)
 }
 
-/// Why no order explains the calls to one register; none where one does.
+/// Explains why the calls to one register are not linearizable. Returns `None` if they are.
 pub fn contradiction(calls: &[Call<Register>]) -> Option<String> {
     let values = match values(calls) {
         Ok(values) => values,
@@ -61,7 +63,7 @@ pub fn contradiction(calls: &[Call<Register>]) -> Option<String> {
     stretches.sort_by_key(|value| value.first_end);
     let overlap = stretches.windows(2).find(|pair| pair[1].first_end < pair[0].last_begin);
     if let Some([one, other]) = overlap {
-        return Some(format!("both must have been there at one time: {one:?} and {other:?}"));
+        return Some(format!("two values must have been current at the same time: {one:?} and {other:?}"));
     }
     moments.retain(|value| {
         let before = stretches.partition_point(|stretch| stretch.first_end < value.last_begin);
@@ -69,23 +71,23 @@ pub fn contradiction(calls: &[Call<Register>]) -> Option<String> {
     });
     let value = moments.first()?;
     let around = stretches.iter().rfind(|stretch| stretch.first_end < value.last_begin)?;
-    Some(format!("there was no time for {value:?}, as this was there all the while: {around:?}"))
+    Some(format!("{value:?} cannot have been current, because this value was current throughout: {around:?}"))
 }
 
-/// A put and the reads that found it.
+/// A put and the reads that returned its value.
 #[derive(Debug)]
 struct Value<'a> {
-    /// None: what was there before the first put.
+    /// `None` for the initial value.
     put: Option<&'a Call<Register>>,
     first_end: Duration,
     last_begin: Duration,
-    /// The two reads that matter.
+    /// The reads that set `first_end` and `last_begin`.
     ends_first: Option<&'a Call<Register>>,
     begins_last: Option<&'a Call<Register>>,
 }
 
-/// By the value. A put that nobody answered counts for nothing if its value was never read, and ended with the first read that
-/// found it if it was.
+/// Groups calls by value. A put without a response is ignored if its value was never read. Otherwise it ends
+/// with the first read of that value.
 fn values(calls: &[Call<Register>]) -> Result<BTreeMap<Option<u64>, Value<'_>>, String> {
     let before = Value {
         put: None,
@@ -106,9 +108,10 @@ fn values(calls: &[Call<Register>]) -> Result<BTreeMap<Option<u64>, Value<'_>>, 
     }
     for call in calls {
         let (Register::Get(found), Some(ended)) = (call.act, call.ended) else { continue };
-        let value = values.get_mut(&found).ok_or_else(|| format!("nobody ever put this: {call:?}"))?;
+        let value =
+            values.get_mut(&found).ok_or_else(|| format!("read a value that was never put: {call:?}"))?;
         if value.put.is_some_and(|put| ended < put.begun) {
-            return Err(format!("{call:?} found what was put later: {:?}", value.put));
+            return Err(format!("{call:?} read a value that was put later: {:?}", value.put));
         }
         if ended < value.first_end {
             (value.first_end, value.ends_first) = (ended, Some(call));
@@ -132,7 +135,7 @@ mod tests {
         Call { act, begun: Duration::from_millis(begun), ended }
     }
 
-    /// `(value, begun, ended)`; an end of nought is none.
+    /// `(value, begun, ended)`, where `ended == 0` means no response.
     fn put((value, begun, ended): (u64, u64, u64)) -> Call<Register> {
         call(Register::Put(value), begun, ended)
     }
@@ -141,7 +144,7 @@ mod tests {
         call(Register::Get((value > 0).then_some(value)), begun, ended)
     }
 
-    /// As decided here, and as the search finds.
+    /// Returns the verdict, and asserts that the general search agrees.
     fn holds(calls: &[Call<Register>]) -> bool {
         let (why, searched) = (contradiction(calls), check(calls.to_vec(), 1_000_000));
         match &searched {
@@ -161,16 +164,16 @@ mod tests {
         for (puts, gets) in [
             (&[(1, 1, 2)][..], &[(1, 3, 4)][..]),
             (&[], &[(0, 1, 2)]),
-            // While a put is under way both values are to be had, in one order.
+            // During a put, reads may return the old value and then the new one.
             (&[(1, 1, 10)], &[(0, 2, 3), (1, 4, 5), (1, 6, 7)]),
             (&[(1, 1, 10), (2, 1, 10)], &[(2, 11, 12)]),
             (&[(1, 1, 10), (2, 1, 10)], &[(1, 11, 12)]),
             (&[(1, 1, 10), (2, 2, 3)], &[(1, 11, 12), (2, 4, 5)]),
-            // Without an answer: never, or at any time.
+            // A put without a response takes effect at any time, or never.
             (&[(1, 1, 2), (2, 3, 0)], &[(1, 4, 5), (1, 100, 101)]),
             (&[(1, 1, 2), (2, 3, 0)], &[(1, 4, 5), (2, 100, 101)]),
             (&[(1, 1, 2), (2, 3, 0), (3, 4, 5)], &[(3, 6, 7), (2, 8, 9)]),
-            // Ends that touch are not apart.
+            // Calls that share an endpoint are concurrent.
             (&[(1, 1, 2)], &[(0, 2, 3)]),
         ] {
             assert!(holds(&both(puts, gets)), "{puts:?} {gets:?}");
@@ -185,13 +188,13 @@ mod tests {
             (&[(1, 1, 2), (2, 3, 4)], &[(1, 5, 6)]),
             (&[(1, 1, 2)], &[(7, 3, 4)]),
             (&[(1, 5, 6)], &[(1, 2, 3)]),
-            // Seen and then not any more.
+            // A new value is read, then the old one.
             (&[(1, 1, 10)], &[(1, 2, 3), (0, 4, 5)]),
             (&[(1, 1, 2), (2, 3, 0)], &[(2, 4, 5), (1, 6, 7)]),
             // Two readers that disagree about the order of two puts.
             (&[(1, 1, 10), (2, 1, 10)], &[(1, 2, 3), (2, 4, 5), (1, 6, 7)]),
             (&[(2, 3, 0), (3, 4, 5)], &[(2, 6, 7), (3, 8, 9), (2, 10, 11)]),
-            // Before it was begun, although nobody knows its end.
+            // A read precedes the invocation of a put that has no response.
             (&[(1, 5, 0)], &[(1, 2, 3)]),
         ] {
             assert!(!holds(&both(puts, gets)), "{puts:?} {gets:?}");
@@ -229,7 +232,7 @@ mod tests {
                 calls.push(put((value, begun, begun + 50)));
                 calls.push(get((value, begun + 49, begun + 50)));
             }
-            // And one in each round of which nobody ever heard.
+            // One put per round has no response and is never read.
             calls.push(put((1_000_000 + round, 100 * round + 1, 0)));
         }
         assert_eq!(contradiction(&calls), None);

@@ -1,4 +1,4 @@
-//! An image as one tar file of the kind that `docker save` writes and containerd reads.
+//! Writes an image in the `docker save` tar format, which containerd can import.
 
 use std::fs::File;
 use std::io::Write;
@@ -9,7 +9,7 @@ use sha2::{Digest, Sha256};
 
 use super::root::RootFiles;
 
-/// The machine's architecture as images name it.
+/// The host architecture in OCI notation.
 pub(super) fn architecture() -> &'static str {
     match std::env::consts::ARCH {
         "x86_64" => "amd64",
@@ -18,7 +18,7 @@ pub(super) fn architecture() -> &'static str {
     }
 }
 
-/// Writes manifest, configuration and the one layer; the configuration names the layer's digest.
+/// Writes the manifest, the configuration and a single layer. `config` receives the layer's digest.
 pub(super) fn write(
     file: &File,
     name: &str,

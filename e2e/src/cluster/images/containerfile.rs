@@ -1,13 +1,13 @@
-//! What the last stage of a Containerfile says of an image: the same file makes the image of a user and of a test cluster.
+//! Parses the last stage of a Containerfile, so that test images match released images.
 
 use std::path::Path;
 
 use anyhow::{Context, Result, bail, ensure};
 
-/// The one instruction that may fill the image, after `root.sh` has made the directory.
+/// The only `COPY` allowed. It copies the directory that `root.sh` creates.
 const COPY: &str = "--from=build /root-of-image/ /";
 
-/// How an image runs.
+/// Runtime configuration of an image.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Containerfile {
     pub(super) user: String,
@@ -20,7 +20,7 @@ impl Containerfile {
         Self::parse(&text).with_context(|| format!("read {}", path.display()))
     }
 
-    /// An instruction that is not known here would make another image than the one that is tested, and is refused.
+    /// Rejects unknown instructions, because they would make the released image differ from the tested one.
     fn parse(text: &str) -> Result<Self> {
         let (build, last) =
             text.rsplit_once("\nFROM scratch\n").context("find the last stage, FROM scratch")?;
@@ -32,7 +32,7 @@ impl Containerfile {
                 ("ENTRYPOINT", words) => {
                     entrypoint = Some(serde_json::from_str::<Vec<String>>(words).context("read ENTRYPOINT")?);
                 }
-                _ => bail!("{line:?} is not understood"),
+                _ => bail!("unsupported instruction {line:?}"),
             }
         }
         ensure!(copied, "nothing is copied into the image");

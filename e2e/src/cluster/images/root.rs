@@ -1,4 +1,4 @@
-//! The root file system of an image, as `root.sh` makes it for the Containerfiles too.
+//! Builds an image's root file system with `root.sh`, the script that the Containerfiles also use.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -18,9 +18,9 @@ pub(super) struct RootFiles {
 }
 
 impl RootFiles {
-    /// One program and what it needs.
+    /// Collects one program and its runtime dependencies.
     pub(super) fn of_program(binary: &Path) -> Result<Self> {
-        let root = tempfile::tempdir().context("make a directory for a root file system")?;
+        let root = tempfile::tempdir().context("create a directory for the root file system")?;
         let output = Command::new("sh").arg(SCRIPT).arg(binary).arg(root.path()).output();
         let output = output.with_context(|| format!("start {SCRIPT}"))?;
         ensure!(output.status.success(), "{SCRIPT}: {}", String::from_utf8_lossy(&output.stderr).trim());
@@ -33,7 +33,7 @@ impl RootFiles {
         let entries = fs::read_dir(directory).with_context(|| format!("read {}", directory.display()))?;
         for entry in entries {
             let path = entry?.path();
-            let metadata = fs::metadata(&path).with_context(|| format!("look at {}", path.display()))?;
+            let metadata = fs::metadata(&path).with_context(|| format!("stat {}", path.display()))?;
             if metadata.is_dir() {
                 self.add_directory(root, &path)?;
             } else {
@@ -53,7 +53,7 @@ impl RootFiles {
         self.files.iter().map(|(path, (mode, content))| (path.as_str(), *mode, content.as_slice()))
     }
 
-    /// Directories of all files, parents first, and the one that everybody may write to.
+    /// The directories of all files, parents first, and a world-writable `tmp`.
     pub(super) fn directories(&self) -> Vec<(String, u32)> {
         let mut directories = BTreeSet::new();
         for path in self.files.keys() {

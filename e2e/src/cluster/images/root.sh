@@ -1,7 +1,7 @@
 #!/bin/sh
-# root.sh BINARY DIRECTORY: makes the root file system of an image of one program: the program without debug symbols at
-# /, the libraries that it loads with their loader, users, name resolution, certificates if this machine has them, and
-# a /tmp. The Containerfiles and the test clusters make their images with it.
+# root.sh BINARY DIRECTORY: creates the root file system of a single-program image. It contains the program at /
+# without debug symbols, its shared libraries and loader, users, name resolution, the host's CA certificates if any,
+# and /tmp. Used by both the Containerfiles and the test cluster.
 set -eu
 binary=$1
 root=$2
@@ -37,6 +37,6 @@ else
 fi
 
 program=$root/$(basename "$binary")
-# What can't be stripped, or is there no `strip`, goes as it is.
+# Copy the binary unchanged if `strip` fails or is missing.
 strip --strip-debug -o "$program" "$binary" 2> /dev/null || cp "$binary" "$program"
 chmod 755 "$program"

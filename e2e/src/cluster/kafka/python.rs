@@ -1,4 +1,4 @@
-//! A plain Python client of Kafka's, run beside the brokers.
+//! Runs kafka-python programs against the brokers.
 
 use std::time::Duration;
 
@@ -10,19 +10,19 @@ use crate::parts::progress::Progress;
 use crate::util::command::finish;
 
 impl TestCluster {
-    /// Runs a Python program, which may `import kafka`, to its end, and gives what it printed. Its first argument are the
-    /// brokers.
+    /// Runs a Python program to completion and returns its output. The program can `import kafka`, and its
+    /// first argument is the list of bootstrap servers.
     pub fn kafka_python(&self, program: &str, arguments: &[&str], limit: Duration) -> Result<String> {
         let parts = Parts::locate()?;
         parts.ensure_kafka_python(&Progress::new())?;
         let mut command = self.command_inside("python3");
         command.env("PYTHONPATH", &parts.kafka_python).args(["-c", program]);
         command.arg(self.kafka_bootstrap()).args(arguments);
-        let output = finish("a Python client of Kafka's", &mut command, "", limit)?;
+        let output = finish("the Python Kafka client", &mut command, "", limit)?;
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         ensure!(
             output.status.success(),
-            "a Python client of Kafka's ended with {}: {}{}",
+            "the Python Kafka client failed ({}): {}{}",
             output.status,
             text(&output.stdout),
             text(&output.stderr)

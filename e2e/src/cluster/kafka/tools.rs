@@ -8,10 +8,10 @@ use anyhow::{Context, Result, ensure};
 use crate::cluster::TestCluster;
 use crate::util::command::finish;
 
-/// A tool starts within seconds, also on a busy machine, and its own requests end after a minute.
-const LIMIT: Duration = Duration::from_secs(180);
+/// A tool starts within seconds, even on a busy machine, and its own requests time out after a minute.
+const TOOL_TIMEOUT: Duration = Duration::from_secs(180);
 
-/// Tools by the names of their scripts; what those run; whether they take `--bootstrap-server`.
+/// Script name, main class, and whether the tool takes `--bootstrap-server`.
 const TOOLS: [(&str, &str, bool); 13] = [
     ("kafka-acls", "org.apache.kafka.tools.AclCommand", true),
     ("kafka-configs", "kafka.admin.ConfigCommand", true),
@@ -29,16 +29,20 @@ const TOOLS: [(&str, &str, bool); 13] = [
 ];
 
 impl TestCluster {
-    /// Runs a tool of Kafka's to its end and gives what it printed. The brokers' plain listeners are its servers
-    /// unless the arguments name others.
+    /// Runs a Kafka tool to completion and returns its output. Connects to the plaintext listeners unless
+    /// `arguments` contains `--bootstrap-server`.
     pub fn kafka_tool(&self, tool: &str, arguments: &[&str], input: Option<&str>) -> Result<String> {
         let what = format!("{tool} {}", arguments.join(" "));
-        let output =
-            finish(&what, &mut self.kafka_command(tool, arguments)?, input.unwrap_or_default(), LIMIT)?;
+        let output = finish(
+            &what,
+            &mut self.kafka_command(tool, arguments)?,
+            input.unwrap_or_default(),
+            TOOL_TIMEOUT,
+        )?;
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         ensure!(
             output.status.success(),
-            "{what} ended with {}: {}{}",
+            "{what} failed ({}): {}{}",
             output.status,
             text(&output.stdout),
             text(&output.stderr)
@@ -46,12 +50,12 @@ impl TestCluster {
         Ok(text(&output.stdout))
     }
 
-    /// The command that runs a tool of Kafka's, for who wants it in the background.
+    /// Builds the command for a Kafka tool, for running it in the background.
     pub fn kafka_command(&self, tool: &str, arguments: &[&str]) -> Result<Command> {
         let (_, class, connects) = TOOLS
             .iter()
             .find(|(name, ..)| *name == tool)
-            .with_context(|| format!("no tool of Kafka's is {tool}"))?;
+            .with_context(|| format!("unknown Kafka tool {tool}"))?;
         let mut command = self.command_inside("java");
         command.args(java(self)).arg(class);
         if *connects && !arguments.contains(&"--bootstrap-server") {
@@ -62,7 +66,8 @@ impl TestCluster {
     }
 }
 
-/// The JVM of a tool: quick to start, small, and quiet, or its clients' logs are megabytes.
+/// JVM options for a tool: fast startup, a small heap, and error logging only, because client logs reach
+/// megabytes.
 pub(super) fn java(cluster: &TestCluster) -> Vec<String> {
     let jars = format!("{}/*", cluster.parts.kafka.display());
     let quiet = "-Dorg.slf4j.simpleLogger.defaultLogLevel=error";
