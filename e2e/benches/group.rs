@@ -178,9 +178,6 @@ async fn run(parts: &Parts, sidecar: &Path, seconds: Duration, clients: &[usize]
          TCP + disk: minimal three-member replication without elections, TLS or HTTP\n\
          HTTP + TCP + disk: the same behind HTTP, which is the upper bound for a group on this machine"
     );
-    println!(
-        "goal: at 1 client half of etcd's p50; at 64 and 256 four times its throughput at a quarter of its p50; less memory"
-    );
     Ok(())
 }
 

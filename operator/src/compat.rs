@@ -7,7 +7,7 @@ pub mod care {
     }
 
     pub mod bare {
-        pub use crate::remediation::uninjected::{bare, replaceable, would_be_injected};
+        pub use crate::remediation::uninjected::{replaceable, without_sidecar as bare, would_be_injected};
     }
 
     pub mod bypass {
@@ -396,7 +396,7 @@ pub mod identity {
 }
 
 pub mod inject {
-    pub use crate::admission::inject::{Answer, answer};
+    pub use crate::admission::inject::{Admission as Answer, admit as answer};
 
     pub mod container {
         pub use crate::admission::inject::container::{MESH, container, place};
@@ -471,7 +471,7 @@ pub mod render {
     }
 
     pub mod document {
-        pub use crate::resources::sidecar_config::{Log, document};
+        pub use crate::resources::sidecar_config::{Log, render as document};
     }
 
     pub mod gone {

@@ -19,7 +19,7 @@ use crate::app::probe::Probe;
 use crate::backend::raft::RaftLog;
 use crate::backend::raft::member::LocalMember;
 use crate::config::Pod;
-use crate::config::watcher::Documents;
+use crate::config::watcher::ConfigUpdates;
 use crate::log::Log;
 use crate::log::failures::BlockedOperations;
 use crate::proposal::barrier;
@@ -55,7 +55,7 @@ pub struct Agent(Arc<Inner>);
 #[derive(Debug)]
 struct Inner {
     pod: Pod,
-    documents: Documents,
+    documents: ConfigUpdates,
     shutdown: shutdown::Handle,
     metrics: Metrics,
     probe: Probe,
@@ -80,7 +80,7 @@ pub struct Heartbeats {
 impl Agent {
     /// Creates an agent that has no engine yet.
     #[must_use]
-    pub fn new(pod: Pod, documents: Documents, metrics: Metrics) -> Self {
+    pub fn new(pod: Pod, documents: ConfigUpdates, metrics: Metrics) -> Self {
         Self(Arc::new(Inner {
             probe: Probe::new(pod.liveness.clone(), pod.ip.clone()),
             shutdown: shutdown::Handle::new(
@@ -165,7 +165,7 @@ impl Agent {
 
     /// Subscribes to changes of the sidecar configuration.
     #[must_use]
-    pub fn documents(&self) -> Documents {
+    pub fn documents(&self) -> ConfigUpdates {
         self.0.documents.clone()
     }
 

@@ -238,7 +238,7 @@ pub(crate) mod in_config {
     pub use crate::config::Locations as Places;
 
     pub mod document {
-        pub use crate::config::watcher::{Documents, State, Watch};
+        pub use crate::config::watcher::{ConfigUpdates as Documents, State, Watch};
     }
 }
 

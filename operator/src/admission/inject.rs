@@ -35,7 +35,7 @@ use sidecar::Sidecar;
 
 /// The admission result for a pod.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Answer {
+pub enum Admission {
     /// The pod is admitted unchanged.
     Unchanged(Skip),
     /// The pod is rejected.
@@ -54,7 +54,7 @@ pub enum Answer {
     },
 }
 
-impl Answer {
+impl Admission {
     /// The label value for metrics and logs.
     #[must_use]
     pub fn reason(&self) -> &'static str {
@@ -70,19 +70,19 @@ impl Answer {
 /// Decides how to admit a new pod in `namespace`, given that namespace's `engines`.
 ///
 /// `installed` holds the default sidecar settings from the operator's installation.
-pub fn answer<E: Borrow<DecisionEngine>>(
+pub fn admit<E: Borrow<DecisionEngine>>(
     pod: &Pod,
     namespace: &str,
     engines: &[E],
     installed: &Sidecar,
-) -> Answer {
+) -> Admission {
     match select::select(pod, namespace, engines, installed) {
-        Decision::Skip(skip) => Answer::Unchanged(skip),
-        Decision::Refuse(refusal) => Answer::Refused(refusal),
+        Decision::Skip(skip) => Admission::Unchanged(skip),
+        Decision::Refuse(refusal) => Admission::Refused(refusal),
         Decision::Inject(injection) => {
             let patch = patch::patch(pod, &injection);
-            Answer::Injected { injection, patch }
+            Admission::Injected { injection, patch }
         }
-        Decision::Amend(status) => Answer::Amended { patch: patch::amend(pod, &status) },
+        Decision::Amend(status) => Admission::Amended { patch: patch::amend(pod, &status) },
     }
 }

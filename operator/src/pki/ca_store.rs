@@ -46,7 +46,7 @@ pub struct CaStore {
 
 impl fmt::Debug for CaStore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Custody")
+        f.debug_struct("CaStore")
             .field("name", &self.name)
             .field("profile", &self.profile)
             .finish_non_exhaustive()

@@ -111,7 +111,7 @@ pub struct WebhookCertManager {
 
 impl fmt::Debug for WebhookCertManager {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Keeper").field("config", &self.config).finish_non_exhaustive()
+        f.debug_struct("WebhookCertManager").field("config", &self.config).finish_non_exhaustive()
     }
 }
 

@@ -12,11 +12,11 @@ use super::history::EvictionHistory;
 use crate::admission::inject::rejection::Refusal;
 use crate::admission::inject::select::Skip;
 use crate::admission::inject::sidecar::Sidecar;
-use crate::admission::inject::{self, Answer};
+use crate::admission::inject::{self, Admission};
 use crate::kubernetes::pods;
 
 /// Live pods that carry the engine label but have no sidecar.
-pub fn bare(all: &[Arc<Pod>]) -> impl Iterator<Item = &Pod> {
+pub fn without_sidecar(all: &[Arc<Pod>]) -> impl Iterator<Item = &Pod> {
     all.iter()
         .map(AsRef::as_ref)
         .filter(|pod| !pods::is_terminating(pod) && !pods::is_terminal(pod) && !pods::is_injected(pod))
@@ -36,7 +36,7 @@ pub fn replaceable<'a>(all: &'a [Arc<Pod>], memory: &EvictionHistory) -> Vec<&'a
             of_owner && made_since && pods::is_ready(other)
         })
     };
-    bare(all).filter(hopeful).collect()
+    without_sidecar(all).filter(hopeful).collect()
 }
 
 /// Checks that the webhook would admit a replacement for this pod. An already injected pod passes.
@@ -45,14 +45,16 @@ pub fn replaceable<'a>(all: &'a [Arc<Pod>], memory: &EvictionHistory) -> Vec<&'a
 /// Returns a user-facing reason if the replacement would be rejected or left uninjected.
 pub fn would_be_injected(pod: &Pod, engine: &DecisionEngine, installed: &Sidecar) -> Result<(), String> {
     let namespace = pod.namespace().unwrap_or_default();
-    match inject::answer(&as_submitted(pod), &namespace, &[engine], installed) {
-        Answer::Injected { .. } | Answer::Amended { .. } | Answer::Unchanged(Skip::AlreadyInjected) => Ok(()),
+    match inject::admit(&as_submitted(pod), &namespace, &[engine], installed) {
+        Admission::Injected { .. }
+        | Admission::Amended { .. }
+        | Admission::Unchanged(Skip::AlreadyInjected) => Ok(()),
         // The pod's annotation was overwritten. Its replacement comes from a template without the sidecar.
-        Answer::Refused(Refusal::ContainerTaken) if pods::is_injected(pod) => Ok(()),
-        Answer::Refused(refusal) => {
+        Admission::Refused(Refusal::ContainerTaken) if pods::is_injected(pod) => Ok(()),
+        Admission::Refused(refusal) => {
             Err(format!("eviction is blocked because the replacement pod would be rejected: {refusal}"))
         }
-        Answer::Unchanged(skip) => {
+        Admission::Unchanged(skip) => {
             Err(format!("eviction is blocked because injection skips this pod: {}", skip.reason()))
         }
     }
@@ -90,7 +92,7 @@ mod tests {
     fn an_owner_is_tried_once_and_again_when_that_helped() {
         let mut memory = EvictionHistory::default();
         let all = [pod("a", false), pod("b", false), pod("c", true)];
-        assert_eq!(bare(&all).count(), 2);
+        assert_eq!(without_sidecar(&all).count(), 2);
         assert_eq!(names(&replaceable(&all, &memory)), ["a", "b"]);
         memory.tried("owner", all.iter().filter_map(|pod| pod.uid()).collect());
         assert!(replaceable(&all[1..], &memory).is_empty(), "c had its sidecar before");

@@ -53,7 +53,7 @@ mod tests {
 
     use super::*;
     use crate::model::spec::{Backend, example};
-    use crate::resources::sidecar_config::{Log, document};
+    use crate::resources::sidecar_config::{Log, render};
 
     #[test]
     fn a_sidecar_can_read_it_before_the_group_has_begun() {
@@ -61,7 +61,7 @@ mod tests {
         engine.order = Backend::Group("policy".into());
         let spec = ConsensusGroupSpec::default();
         let group = group("policy", &spec, None, "decree-webhook.decree.svc:443", Some("PEM".into()));
-        let written = document(&engine, "cluster", Log::Group(Box::new(group)));
+        let written = render(&engine, "cluster", Log::Group(Box::new(group)));
         let read = Document::read(&serde_json::to_vec(&written).unwrap()).unwrap();
         assert_eq!(read, written);
         assert!(read.kafka.is_none());

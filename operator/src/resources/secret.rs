@@ -48,12 +48,12 @@ pub fn skips(engine: &str, secret: Option<&Secret>) -> Skips {
 mod tests {
     use super::*;
     use crate::model::spec::example;
-    use crate::resources::sidecar_config::{Log, document};
+    use crate::resources::sidecar_config::{Log, render};
 
     #[test]
     fn a_sidecar_can_read_it_before_and_after_the_topic_is_there() {
         for id in [None, Some("abc")] {
-            let written = document(&example(), "cluster", Log::Topic(id.map(str::to_owned)));
+            let written = render(&example(), "cluster", Log::Topic(id.map(str::to_owned)));
             let secret = secret(&example(), &written, &Data::new()).unwrap();
             assert_eq!(secret.metadata.name.as_deref(), Some("decree-policy"));
             let read = Document::read(&secret.data.unwrap()[FILE].0).unwrap();

@@ -19,7 +19,7 @@ pub enum Log {
 
 /// Renders an engine's sidecar configuration, without skipped commands.
 #[must_use]
-pub fn document(engine: &Engine, cluster: &str, log: Log) -> Document {
+pub fn render(engine: &Engine, cluster: &str, log: Log) -> Document {
     let Engine {
         name,
         uid: _,

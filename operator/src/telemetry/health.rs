@@ -86,10 +86,10 @@ pub async fn serve(
     stop: CancellationToken,
 ) -> Result<(), Error> {
     let listener = TcpListener::bind(address).map_err(|source| Error::Listen { address, source })?;
-    answer(listener, routes(readiness, metrics), stop).await
+    serve_routes(listener, routes(readiness, metrics), stop).await
 }
 
-async fn answer(listener: TcpListener, routes: Router, stop: CancellationToken) -> Result<(), Error> {
+async fn serve_routes(listener: TcpListener, routes: Router, stop: CancellationToken) -> Result<(), Error> {
     let server =
         axum_server::from_tcp(listener).map_err(Error::Serve)?.acceptor(ConnectionLimiter::of(CONNECTIONS));
     tokio::select! {
@@ -138,7 +138,7 @@ mod tests {
         let address = listener.local_addr().unwrap();
         let stop = CancellationToken::new();
         let served =
-            tokio::spawn(answer(listener, routes(Readiness::default(), Metrics::new()), stop.clone()));
+            tokio::spawn(serve_routes(listener, routes(Readiness::default(), Metrics::new()), stop.clone()));
         let mut crowd = Vec::new();
         for _ in 0..3 * CONNECTIONS {
             crowd.push(tokio::net::TcpStream::connect(address).await.unwrap());

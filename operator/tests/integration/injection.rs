@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use decree_crds::DecisionEngine;
 use decree_operator::admission::inject::select::Skip;
 use decree_operator::admission::inject::sidecar::Sidecar;
-use decree_operator::admission::inject::{Answer, answer};
+use decree_operator::admission::inject::{Admission, admit};
 use k8s_openapi::api::core::v1::Pod;
 use serde::Deserialize;
 use serde_json::Value;
@@ -90,8 +90,8 @@ fn golden_of(name: &str, sidecar: &Sidecar) {
 
     let again: Pod = serde_json::from_value(after).unwrap();
     assert_eq!(
-        answer(&again, "shop", &engines(), sidecar),
-        Answer::Unchanged(Skip::AlreadyInjected),
+        admit(&again, "shop", &engines(), sidecar),
+        Admission::Unchanged(Skip::AlreadyInjected),
         "a second call patches nothing"
     );
 }
@@ -106,8 +106,8 @@ fn giving_users() -> Sidecar {
 
 fn injected(before: &Value, sidecar: &Sidecar) -> Value {
     let pod: Pod = serde_json::from_value(before.clone()).unwrap();
-    match answer(&pod, "shop", &engines(), sidecar) {
-        Answer::Injected { patch, .. } => {
+    match admit(&pod, "shop", &engines(), sidecar) {
+        Admission::Injected { patch, .. } => {
             let mut after = before.clone();
             json_patch::patch(&mut after, &patch).unwrap();
             after

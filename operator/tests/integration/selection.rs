@@ -3,7 +3,7 @@
 use decree_crds::DecisionEngine;
 use decree_operator::admission::inject::select::Skip;
 use decree_operator::admission::inject::sidecar::Sidecar;
-use decree_operator::admission::inject::{Answer, answer};
+use decree_operator::admission::inject::{Admission, admit};
 use k8s_openapi::api::core::v1::Pod;
 use proptest::prelude::*;
 use serde_json::{Value, json};
@@ -46,9 +46,9 @@ fn proxied() -> Value {
     })
 }
 
-fn decided(pod: &Value) -> Answer {
+fn decided(pod: &Value) -> Admission {
     let pod: Pod = serde_json::from_value(pod.clone()).unwrap();
-    answer(&pod, "shop", &engines(), &Sidecar::new("decree/sidecar:test"))
+    admit(&pod, "shop", &engines(), &Sidecar::new("decree/sidecar:test"))
 }
 
 fn pod(labels: &Value, spec: &Value) -> Value {
@@ -156,7 +156,7 @@ fn what_can_not_be_an_agent_is_refused_with_the_remedy() {
         ),
     ];
     for (reason, pod, parts) in cases {
-        let Answer::Refused(refusal) = decided(&pod) else { panic!("{reason}: not refused: {pod}") };
+        let Admission::Refused(refusal) = decided(&pod) else { panic!("{reason}: not refused: {pod}") };
         assert_eq!(refusal.reason(), reason);
         let message = refusal.to_string();
         assert!(parts.iter().all(|part| message.contains(part)), "{reason}: {message}");
@@ -198,7 +198,7 @@ fn a_volume_that_another_webhook_adds_later_is_refused_too() {
     let mut after = injected(&with_volumes("proxied", &json!([]))).unwrap();
     let mounts = after["spec"]["containers"][0]["volumeMounts"].as_array_mut().unwrap();
     mounts.push(json!({"name": "data", "mountPath": "/d"}));
-    let Answer::Refused(refusal) = decided(&after) else { panic!() };
+    let Admission::Refused(refusal) = decided(&after) else { panic!() };
     assert_eq!(refusal.reason(), "OutlivingVolume");
 }
 
@@ -208,12 +208,16 @@ fn an_empty_dir_that_another_webhook_adds_later_takes_the_whole_pod() {
     let mounts = after["spec"]["containers"][0]["volumeMounts"].as_array_mut().unwrap();
     mounts.push(json!({"name": "cache", "mountPath": "/c"}));
     after["spec"]["containers"].as_array_mut().unwrap().push(json!({"name": "added"}));
-    let Answer::Amended { patch } = decided(&after) else { panic!() };
+    let Admission::Amended { patch } = decided(&after) else { panic!() };
     json_patch::patch(&mut after, &patch).unwrap();
     assert_eq!(variable(&after, "DECREE_RESTART"), "Pod");
     let status = after["metadata"]["annotations"]["decree.dev/status"].as_str().unwrap();
     assert!(status.contains(r#""because":"it writes to the volume cache (emptyDir)""#), "{status}");
-    assert_eq!(decided(&after), Answer::Unchanged(Skip::AlreadyInjected), "and a third call patches nothing");
+    assert_eq!(
+        decided(&after),
+        Admission::Unchanged(Skip::AlreadyInjected),
+        "and a third call patches nothing"
+    );
 }
 
 #[test]
@@ -264,7 +268,7 @@ fn a_member_takes_no_more_than_the_disk_space_that_it_was_given() {
     let pod: Pod = serde_json::from_value(with_empty_dir(&json!({"sizeLimit": "4Gi"}))).unwrap();
     let mut installed = Sidecar::new("decree/sidecar:test");
     installed.resources = serde_json::from_value(json!({"limits": {"ephemeral-storage": "2112Mi"}})).unwrap();
-    let Answer::Injected { injection, .. } = answer(&pod, "shop", &engines(), &installed) else { panic!() };
+    let Admission::Injected { injection, .. } = admit(&pod, "shop", &engines(), &installed) else { panic!() };
     assert_eq!(injection.state_limit, Some(2 << 30));
 }
 
@@ -272,14 +276,14 @@ fn a_member_takes_no_more_than_the_disk_space_that_it_was_given() {
 fn a_container_that_another_webhook_adds_later_is_not_the_application() {
     let mut after = injected(&pod(&of("single"), &app())).unwrap();
     after["spec"]["containers"].as_array_mut().unwrap().push(json!({"name": "added"}));
-    assert_eq!(decided(&after), Answer::Unchanged(Skip::AlreadyInjected));
+    assert_eq!(decided(&after), Admission::Unchanged(Skip::AlreadyInjected));
 }
 
 #[test]
 fn the_picture_of_a_static_pod_is_not_painted_over() {
     let mut pod = pod(&of("single"), &app());
     pod["metadata"]["annotations"] = json!({"kubernetes.io/config.mirror": "x"});
-    let Answer::Refused(refusal) = decided(&pod) else { panic!() };
+    let Admission::Refused(refusal) = decided(&pod) else { panic!() };
     assert_eq!(refusal.reason(), "StaticPod");
 }
 
@@ -293,7 +297,7 @@ fn variable(pod: &Value, name: &str) -> Value {
 fn where_there_is_no_engine_the_refusal_says_so() {
     let pod: Pod = serde_json::from_value(pod(&of("policy"), &app())).unwrap();
     let none: [DecisionEngine; 0] = [];
-    let Answer::Refused(refusal) = answer(&pod, "shop", &none, &Sidecar::new("s")) else { panic!() };
+    let Admission::Refused(refusal) = admit(&pod, "shop", &none, &Sidecar::new("s")) else { panic!() };
     assert!(refusal.to_string().contains("it has no engines"), "{refusal}");
 }
 
@@ -302,7 +306,7 @@ fn a_version_is_an_integer_of_at_least_one() {
     for value in ["", "0", "-1", "1.5", "two", "99999999999"] {
         let mut pod = pod(&of("single"), &app());
         pod["metadata"]["annotations"] = json!({"decree.dev/version": value});
-        let Answer::Refused(refusal) = decided(&pod) else { panic!("{value} is accepted") };
+        let Admission::Refused(refusal) = decided(&pod) else { panic!("{value} is accepted") };
         assert_eq!(refusal.reason(), "InvalidVersion");
     }
 }
@@ -310,13 +314,13 @@ fn a_version_is_an_integer_of_at_least_one() {
 #[test]
 fn a_pod_without_the_label_is_left_alone() {
     let pod = pod(&json!({"app": "x", "decree.dev/class": "only"}), &app());
-    assert_eq!(decided(&pod), Answer::Unchanged(Skip::NotLabelled));
+    assert_eq!(decided(&pod), Admission::Unchanged(Skip::NotLabelled));
 }
 
 #[test]
 fn a_mesh_proxy_is_never_taken_for_the_application() {
     let spec = json!({"containers": [{"name": "istio-proxy"}, {"name": "server"}]});
-    let Answer::Injected { injection, .. } = decided(&pod(&of("single"), &spec)) else { panic!() };
+    let Admission::Injected { injection, .. } = decided(&pod(&of("single"), &spec)) else { panic!() };
     assert_eq!(injection.application, "server");
 }
 
@@ -324,12 +328,12 @@ fn a_mesh_proxy_is_never_taken_for_the_application() {
 fn a_pod_copied_from_another_engines_agent_is_refused() {
     let mut copied = injected(&pod(&of("single"), &app())).unwrap();
     copied["metadata"]["labels"]["decree.dev/engine"] = json!("named");
-    let Answer::Refused(refusal) = decided(&copied) else { panic!() };
+    let Admission::Refused(refusal) = decided(&copied) else { panic!() };
     assert_eq!(refusal.reason(), "ContainerTaken");
 }
 
 fn injected(pod: &Value) -> Option<Value> {
-    let Answer::Injected { patch, .. } = decided(pod) else { return None };
+    let Admission::Injected { patch, .. } = decided(pod) else { return None };
     let mut after = pod.clone();
     json_patch::patch(&mut after, &patch).unwrap();
     Some(after)
@@ -485,7 +489,7 @@ proptest! {
     #[test]
     fn a_second_run_patches_nothing_and_the_first_changes_only_what_it_must(pod in any_pod()) {
         if let Some(after) = injected(&pod) {
-            prop_assert_eq!(decided(&after), Answer::Unchanged(Skip::AlreadyInjected));
+            prop_assert_eq!(decided(&after), Admission::Unchanged(Skip::AlreadyInjected));
             prop_assert_eq!(without_empty(stripped(after)), without_empty(stripped(pod)));
         }
     }

@@ -27,7 +27,7 @@ pub struct Status {
     ready: bool,
     unready: Vec<Trouble>,
     troubles: Vec<Trouble>,
-    document: Document,
+    document: ConfigStatus,
     group: Option<Group>,
     replica: Option<Replica>,
     proposals: Option<Proposals>,
@@ -36,7 +36,7 @@ pub struct Status {
 
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Document {
+struct ConfigStatus {
     known: bool,
     trouble: Option<String>,
     topic: Option<String>,
@@ -134,7 +134,7 @@ pub fn status(agent: &Agent) -> Status {
         ready: unready.is_empty(),
         unready,
         troubles: agent.troubles(),
-        document: Document {
+        document: ConfigStatus {
             known: documents.current.is_some(),
             trouble: documents.trouble,
             topic: kafka.map(|kafka| kafka.topic.clone()),

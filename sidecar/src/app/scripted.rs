@@ -122,7 +122,7 @@ impl ScriptedApp {
     }
 }
 
-fn answer(status: u16, body: Bytes) -> Outcome {
+fn outcome_of(status: u16, body: Bytes) -> Outcome {
     Outcome { status, headers: vec![("content-type".into(), "text/plain".into())], body, omitted: None }
 }
 
@@ -161,21 +161,21 @@ impl App for ScriptedApp {
         };
         match act {
             Some(ScriptedResponse::Answer(status, body)) => {
-                Ok(answer(status, Bytes::from_static(body.as_bytes())))
+                Ok(outcome_of(status, Bytes::from_static(body.as_bytes())))
             }
             Some(ScriptedResponse::Late(status, after)) => {
                 tokio::time::sleep(after).await;
-                Ok(answer(status, Bytes::new()))
+                Ok(outcome_of(status, Bytes::new()))
             }
             Some(ScriptedResponse::Large(status, bytes)) => Ok(Outcome {
                 omitted: Some(Omitted { bytes, sha256: [0; 32] }),
-                ..answer(status, Bytes::new())
+                ..outcome_of(status, Bytes::new())
             }),
             Some(ScriptedResponse::Hang) => {
                 self.released.notified().await;
-                Ok(answer(200, delivery.command.payload.clone()))
+                Ok(outcome_of(200, delivery.command.payload.clone()))
             }
-            _ => Ok(answer(200, delivery.command.payload.clone())),
+            _ => Ok(outcome_of(200, delivery.command.payload.clone())),
         }
     }
 

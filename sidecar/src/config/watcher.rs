@@ -28,7 +28,7 @@ pub struct State {
 }
 
 /// Receives configuration updates.
-pub type Documents = watch::Receiver<State>;
+pub type ConfigUpdates = watch::Receiver<State>;
 
 /// Why the configuration was rejected.
 #[derive(Debug, thiserror::Error)]
@@ -56,7 +56,7 @@ impl Watch {
     /// Creates the watcher and loads the configuration synchronously. `class` is this pod's class, or `None`
     /// if the engine has only one.
     #[must_use]
-    pub fn new(place: PathBuf, class: Option<String>) -> (Self, Documents) {
+    pub fn new(place: PathBuf, class: Option<String>) -> (Self, ConfigUpdates) {
         let (sender, documents) = watch::channel(State::default());
         let mut watch = Self { place, class, seen: None, sender };
         watch.reload();

@@ -21,7 +21,7 @@ use crate::app::instance::system::KernelDetector;
 use crate::backend::heartbeat::Publish;
 use crate::backend::raft::member::LocalMember;
 use crate::config::Locations;
-use crate::config::watcher::Documents;
+use crate::config::watcher::ConfigUpdates;
 use crate::log::Log;
 use crate::proposal::Proposer;
 use crate::proposal::barrier::Barriers;
@@ -201,7 +201,7 @@ fn incarnation(agent: &Agent, document: &Document) -> Option<Incarnation> {
 /// The application's port and delivery mode change only for new pods. Updates reach pods at different times,
 /// and two pods that deliver one position differently have diverged.
 async fn apply_config_updates(
-    mut documents: Documents,
+    mut documents: ConfigUpdates,
     agent: &Agent,
     (app, opened): (&HttpApp, Settings),
     LiveConfig { cluster, expected, skips }: &LiveConfig,

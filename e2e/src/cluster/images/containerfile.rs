@@ -38,7 +38,7 @@ impl Containerfile {
         ensure!(copied, "nothing is copied into the image");
         let entrypoint = entrypoint.context("find ENTRYPOINT")?;
         let program = entrypoint.first().map(|path| path.trim_start_matches('/')).unwrap_or_default();
-        let made = format!("RUN sh e2e/src/images/root.sh target/dist/{program} /root-of-image");
+        let made = format!("RUN sh e2e/src/cluster/images/root.sh target/dist/{program} /root-of-image");
         ensure!(build.lines().any(|line| line == made), "the build stage has no line {made:?}");
         Ok(Self { user: user.context("find USER")?, entrypoint })
     }
@@ -50,7 +50,7 @@ mod tests {
 
     const GOOD: &str = "\
 FROM rust AS build
-RUN sh e2e/src/images/root.sh target/dist/decree-x /root-of-image
+RUN sh e2e/src/cluster/images/root.sh target/dist/decree-x /root-of-image
 
 FROM scratch
 # Everything.

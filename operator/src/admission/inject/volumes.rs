@@ -12,7 +12,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
 use super::quantity::bytes;
 
-const DOCUMENT: &str = "decree-document";
+const CONFIG: &str = "decree-document";
 const STATE: &str = "decree-state";
 const RUN: &str = "decree-run";
 /// Disk-backed, so that a member keeps its certificate across a node restart even while the operator is
@@ -24,7 +24,7 @@ const TOKEN: &str = "decree-token";
 const TOKEN_SECONDS: i64 = 3600;
 
 /// The names of all injected volumes.
-pub const NAMES: [&str; 5] = [DOCUMENT, STATE, RUN, TOKEN, IDENTITY];
+pub const NAMES: [&str; 5] = [CONFIG, STATE, RUN, TOKEN, IDENTITY];
 
 /// Local volumes that would block cluster autoscaler scale-down. They are safe to evict: their content is
 /// rebuilt from the log or reissued.
@@ -53,7 +53,7 @@ pub fn of_pod(engine: &str, member: bool, own: Option<&str>) -> Vec<Volume> {
         secret_name: Some(labels::document_secret(engine)),
         ..SecretVolumeSource::default()
     };
-    let document = Volume { name: DOCUMENT.to_owned(), secret: Some(secret), ..Volume::default() };
+    let document = Volume { name: CONFIG.to_owned(), secret: Some(secret), ..Volume::default() };
     let state = own.is_none().then(|| empty(STATE, STATE_LIMIT.0));
     let identity = member.then(|| empty(IDENTITY, "1Mi"));
     let volumes = [Some(document), state, Some(empty(RUN, "1Mi")), member.then(token), identity];
@@ -83,7 +83,7 @@ fn place() -> (&'static str, &'static str) {
 pub fn of_sidecar(member: bool, own: Option<&str>) -> Vec<VolumeMount> {
     let token = VolumeMount { read_only: Some(true), ..mount(TOKEN, place().0) };
     let of_member = [token, mount(IDENTITY, path::IDENTITY)].into_iter().filter(|_| member);
-    let document = VolumeMount { read_only: Some(true), ..mount(DOCUMENT, path::DOCUMENT) };
+    let document = VolumeMount { read_only: Some(true), ..mount(CONFIG, path::DOCUMENT) };
     let state = mount(own.unwrap_or(STATE), path::STATE);
     [document, state, mount(RUN, path::RUN)].into_iter().chain(of_member).collect()
 }

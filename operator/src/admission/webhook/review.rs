@@ -18,7 +18,7 @@ use tokio::time::timeout;
 
 use super::engines::Engines;
 use crate::admission::inject::sidecar::Sidecar;
-use crate::admission::inject::{self, Answer};
+use crate::admission::inject::{self, Admission};
 use crate::telemetry::metrics::{Metrics, ResultLabel};
 
 /// Maximum request body size. Pods are at most a few hundred kilobytes, and the API server's own limit is 3
@@ -136,7 +136,7 @@ impl Reviewer {
             None => Vec::new(),
         };
         let engines: Vec<_> = engines.iter().map(AsRef::as_ref).collect();
-        let answer = inject::answer(pod, namespace, &engines, &self.sidecar);
+        let answer = inject::admit(pod, namespace, &engines, &self.sidecar);
         let name = if request.name.is_empty() {
             pod.metadata.generate_name.as_deref().unwrap_or_default()
         } else {
@@ -153,9 +153,11 @@ impl Reviewer {
             self.count(answer.reason());
         }
         match answer {
-            Answer::Unchanged(_) => Ok(response),
-            Answer::Injected { patch, .. } | Answer::Amended { patch } => Ok(response.with_patch(patch)?),
-            Answer::Refused(refusal) => Ok(refused(response, &refusal.to_string())),
+            Admission::Unchanged(_) => Ok(response),
+            Admission::Injected { patch, .. } | Admission::Amended { patch } => {
+                Ok(response.with_patch(patch)?)
+            }
+            Admission::Refused(refusal) => Ok(refused(response, &refusal.to_string())),
         }
     }
 }

@@ -271,10 +271,10 @@ async fn exchange(
         let error = failed.into_error();
         if unsent { not_sent(agent, &error) } else { no_answer(error_chain(&error)) }
     })?;
-    timeout_at(deadline, answer(agent, response)).await.map_err(late)?
+    timeout_at(deadline, read_response(agent, response)).await.map_err(late)?
 }
 
-async fn answer(agent: &Agent, response: Response<Incoming>) -> Result<Bytes, Error> {
+async fn read_response(agent: &Agent, response: Response<Incoming>) -> Result<Bytes, Error> {
     let status = response.status();
     let body = Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect().await;
     if !status.is_success() {

@@ -124,7 +124,9 @@ impl AclChecker {
     ) {
         let answers = ReceiverStream::new(questions).map(|(name, question)| {
             let (clusters, tries) = (clusters.clone(), self.tries(&name));
-            async move { (name, fingerprint(&question), answer(&question, tries, clusters.as_ref()).await) }
+            async move {
+                (name, fingerprint(&question), check_with_retries(&question, tries, clusters.as_ref()).await)
+            }
         });
         let mut answers =
             Box::pin(answers.buffer_unordered(MAX_CONCURRENT_CHECKS).take_until(stop.cancelled()));
@@ -202,7 +204,7 @@ pub fn doubted(view: &View) -> bool {
     view.agents.values().any(|agent| agent.liveness != Liveness::Live || !agent.lasting.is_empty())
 }
 
-async fn answer(question: &AclCheck, mut tries: u32, clusters: &dyn Clusters) -> CheckResult {
+async fn check_with_retries(question: &AclCheck, mut tries: u32, clusters: &dyn Clusters) -> CheckResult {
     let cluster = clusters.at(&question.connection)?;
     loop {
         match check_topics(question, cluster.as_ref()).await {

@@ -410,7 +410,7 @@ mod tests {
             let place = Place { log: Incarnation("one".into()), position: Position(7) };
             let withheld = released.map(|released| Withheld { place, asked: 1, released, of_itself: false });
             let skips = Skips { withheld, ..Skips::default() };
-            let document = resources::sidecar_config::document(&example(), "cluster", Log::Topic(None));
+            let document = resources::sidecar_config::render(&example(), "cluster", Log::Topic(None));
             let secret = resources::secret::secret(&example(), &Document { skips, ..document }, &Data::new());
             needs_complete_pod_list(&object, Some(&secret.unwrap()), &[])
         };

@@ -378,7 +378,7 @@ mod tests {
     use crate::backend::kafka::credentials::Data;
     use crate::model::spec::{Backend, Engine, example, example_kafka};
     use crate::resources;
-    use crate::resources::sidecar_config::{Log, document};
+    use crate::resources::sidecar_config::{Log, render};
 
     fn engine(policy: &str, held: bool, created: Option<bool>, deleted: Option<i64>) -> DecisionEngine {
         let finalizers =
@@ -439,7 +439,7 @@ mod tests {
         let mut group =
             resources::group::group("policy", &decree_crds::ConsensusGroupSpec::default(), None, "i:1", None);
         let named = |group: &Group| {
-            let written = document(&engine, "cluster", Log::Group(Box::new(group.clone())));
+            let written = render(&engine, "cluster", Log::Group(Box::new(group.clone())));
             mirrors(&resources::secret::secret(&engine, &written, &Data::new()).unwrap())
         };
         assert_eq!(named(&group), [""; 0]);

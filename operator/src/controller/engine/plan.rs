@@ -370,7 +370,7 @@ fn secret(engine: &Engine, fetched: &Fetched, mirror: &GroupTopics, plan: &mut P
     };
     // Use the cluster UID recorded in the log, even while Kafka is unavailable.
     let began = plan.topic.as_ref().and_then(|topic| topic.cluster.as_ref());
-    let document = resources::sidecar_config::document(engine, began.unwrap_or(&fetched.cluster), log);
+    let document = resources::sidecar_config::render(engine, began.unwrap_or(&fetched.cluster), log);
     let told = resources::secret::skips(&engine.name.name, fetched.secret.as_ref());
     let document = Document { skips: skips(engine, fetched, &told, plan), ..document };
     let mut desired = match resources::secret::secret(engine, &document, &files(&document, fetched)) {

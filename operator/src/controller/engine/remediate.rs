@@ -295,7 +295,7 @@ fn evictions(outstanding: &[PendingEviction]) -> Option<Alert> {
 }
 
 fn without_sidecar(all: &[Arc<Pod>], outstanding: &[PendingEviction]) -> Option<Alert> {
-    let names: Vec<String> = uninjected::bare(all).map(|pod| pod.name_any()).collect();
+    let names: Vec<String> = uninjected::without_sidecar(all).map(|pod| pod.name_any()).collect();
     let hindrances: BTreeSet<String> = outstanding
         .iter()
         .filter(|out| out.cause.bare)

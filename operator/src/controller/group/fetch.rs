@@ -356,7 +356,7 @@ async fn ask(pods: Vec<Arc<Pod>>, engine: &EngineStatus, context: &Context) -> V
     let questions = pods.into_iter().map(|pod| async move {
         let agent = agent(&pod, &engine.name);
         let answer = match &agent {
-            Some(agent) if has_begun(&pod) => answer(agent, &context.calls).await,
+            Some(agent) if has_begun(&pod) => query_member(agent, &context.calls).await,
             Some(_) | None => None,
         };
         QueriedPod { pod, agent, answer }
@@ -364,7 +364,7 @@ async fn ask(pods: Vec<Arc<Pod>>, engine: &EngineStatus, context: &Context) -> V
     futures::stream::iter(questions).buffer_unordered(MAX_CONCURRENT_QUERIES).collect().await
 }
 
-async fn answer(agent: &Agent, calls: &PeerClient) -> Option<Member> {
+async fn query_member(agent: &Agent, calls: &PeerClient) -> Option<Member> {
     match timeout(MEMBER_QUERY_TIMEOUT, calls.get::<Member>(agent, path::MEMBER)).await {
         Ok(Ok(member)) => Some(member),
         Ok(Err(error)) if error.is_unreachable() => {

@@ -110,7 +110,7 @@ impl Issuer {
 
     /// A router that serves [`PATH`].
     pub fn routes(self) -> Router {
-        Router::new().route(PATH, post(answer)).with_state(self)
+        Router::new().route(PATH, post(handle_request)).with_state(self)
     }
 
     async fn issued(&self, request: Request) -> Result<(Peer, Issued), Error> {
@@ -147,7 +147,7 @@ fn token(headers: &HeaderMap) -> Option<&str> {
     (token.len() <= MAX_TOKEN && token.split('.').count() == 3).then_some(token)
 }
 
-async fn answer(State(issuer): State<Issuer>, request: Request) -> Response {
+async fn handle_request(State(issuer): State<Issuer>, request: Request) -> Response {
     let answered = timeout(REQUEST_TIMEOUT, issuer.issued(request)).await.unwrap_or(Err(Error::TooSlow));
     let result = answered.as_ref().map_or_else(Error::reason, |_| "issued");
     issuer.metrics.identities.get_or_create(&ResultLabel { result }).inc();
@@ -203,7 +203,7 @@ mod tests {
         if let Some(token) = token {
             request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
         }
-        let answered = answer(State(issuer.clone()), request.body(Body::from(body)).unwrap()).await;
+        let answered = handle_request(State(issuer.clone()), request.body(Body::from(body)).unwrap()).await;
         let status = answered.status().as_u16();
         (status, to_bytes(answered.into_body(), 1 << 20).await.unwrap().to_vec())
     }
@@ -245,7 +245,7 @@ mod tests {
         let silent = || {
             let body = Body::from_stream(futures::stream::pending::<Result<Bytes, std::io::Error>>());
             let request = Request::post(PATH).header(header::AUTHORIZATION, "Bearer a.good.token");
-            answer(State(issuer.clone()), request.body(body).unwrap())
+            handle_request(State(issuer.clone()), request.body(body).unwrap())
         };
         let silent: Vec<_> = (0..MAX_CONCURRENT_READS).map(|_| tokio::spawn(silent())).collect();
         while issuer.readings.available_permits() > 0 {

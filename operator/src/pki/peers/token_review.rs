@@ -85,7 +85,7 @@ pub struct ApiTokenReviewer {
 
 impl fmt::Debug for ApiTokenReviewer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Cluster").field("uid", &self.uid).finish_non_exhaustive()
+        f.debug_struct("ApiTokenReviewer").field("uid", &self.uid).finish_non_exhaustive()
     }
 }
 

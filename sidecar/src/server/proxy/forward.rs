@@ -62,7 +62,7 @@ pub(super) struct Forwarder {
 
 impl fmt::Debug for Forwarder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Forward").finish_non_exhaustive()
+        f.debug_struct("Forwarder").finish_non_exhaustive()
     }
 }
 

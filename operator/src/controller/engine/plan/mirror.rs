@@ -155,7 +155,7 @@ mod tests {
     use crate::backend::kafka::topics::Error;
     use crate::model::spec::{Backend, example, example_kafka};
     use crate::resources;
-    use crate::resources::sidecar_config::{Log, document};
+    use crate::resources::sidecar_config::{Log, render};
 
     const PROPOSALS: &str = "p";
     const DECISIONS: &str = "d";
@@ -250,7 +250,7 @@ mod tests {
         let mirrors = Some(Box::new(example_kafka()));
         let engine =
             crate::model::spec::Engine { order: Backend::Group("policy".into()), mirrors, ..example() };
-        let written = document(&engine, "cluster", Log::Group(Box::new(group)));
+        let written = render(&engine, "cluster", Log::Group(Box::new(group)));
         assert_eq!(written.kafka.as_ref().map(|kafka| kafka.topic.as_str()), Some(""));
         let secret =
             resources::secret::secret(&engine, &written, &crate::backend::kafka::credentials::Data::new())

@@ -167,7 +167,7 @@ fn step(engine: &Engine, fetched: &Fetched, log: Log<'_>, before: Option<Withhel
     let asks = || Withheld { place: place.clone(), asked: now, released: false, of_itself: false };
     let is_held = before.as_ref().is_some_and(|withheld| !withheld.released);
     let withheld = before.unwrap_or_else(asks);
-    let answers = answers(fetched, log, &withheld);
+    let answers = hold_responses(fetched, log, &withheld);
     let HoldResponses { applied, missing, .. } = &answers;
     match (applied.as_slice(), is_held, missing.as_slice()) {
         ([], true, []) => Step::Skip,
@@ -191,7 +191,7 @@ struct HoldResponses {
 /// Collects the response of every pod that may be running an agent. Terminating pods count, because they can
 /// apply commands until they are gone. Unscheduled pods do not, because they will see the hold before they
 /// apply anything.
-fn answers(fetched: &Fetched, log: Log<'_>, withheld: &Withheld) -> HoldResponses {
+fn hold_responses(fetched: &Fetched, log: Log<'_>, withheld: &Withheld) -> HoldResponses {
     let mut answers = HoldResponses::default();
     let may_run = |pod: &Pod| pods::is_injected(pod) && !pods::is_terminal(pod) && !pods::is_unscheduled(pod);
     for pod in fetched.pods.iter().filter(|pod| may_run(pod)) {

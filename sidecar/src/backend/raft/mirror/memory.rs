@@ -110,7 +110,7 @@ impl MemoryDecisions {
     }
 }
 
-fn away() -> Error {
+fn unavailable() -> Error {
     Error::Away("the in-memory topic is unavailable".into())
 }
 
@@ -119,7 +119,7 @@ impl Decisions for MemoryDecisions {
     async fn take_over(&self) -> Result<Box<dyn Writer>, Error> {
         let mut held = self.held();
         if held.away {
-            return Err(away());
+            return Err(unavailable());
         }
         held.epoch += 1;
         let last = held.entries.last().map(|entry| entry.position);
@@ -148,7 +148,7 @@ impl Writer for MemoryWriter {
             return Err(Error::Fenced("another writer has taken over".into()));
         }
         if held.away {
-            return Err(away());
+            return Err(unavailable());
         }
         held.writes += 1;
         let writes = held.writes;

@@ -36,7 +36,7 @@ struct AddressOverride {
 
 impl fmt::Debug for AddressBook {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Places").field(&*self.told()).finish()
+        f.debug_tuple("AddressBook").field(&*self.told()).finish()
     }
 }
 

@@ -45,7 +45,7 @@ pub struct OfflineStore {
 
 impl fmt::Debug for OfflineStore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Seed").field("id", &self.id).field("last", &self.last).finish_non_exhaustive()
+        f.debug_struct("OfflineStore").field("id", &self.id).field("last", &self.last).finish_non_exhaustive()
     }
 }
 
