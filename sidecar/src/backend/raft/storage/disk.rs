@@ -149,7 +149,11 @@ impl Disk {
             return Err(Error::Replaced(format!("this member was not frozen in incarnation {of}")));
         }
         if first && end != last {
-            let why = format!("the local log ends at {last:?}, but {next} starts after {end:?}");
+            let [last, end] = [last, end].map(|entry| match entry {
+                Some((index, position)) => format!("position {position} (index {index})"),
+                None => "no entry".to_owned(),
+            });
+            let why = format!("the local log ends with {last}, but {next} starts after {end}");
             return Err(Error::Replaced(why));
         }
         let told = match first {

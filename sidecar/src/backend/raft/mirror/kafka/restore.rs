@@ -53,8 +53,10 @@ pub async fn restore(
             tokio::time::sleep(RETRY_DELAY).await;
             continue;
         };
-        let entries =
-            entries.ok_or_else(|| Error::Odd(format!("the topic ends at {at:?}, before position {last}")))?;
+        let entries = entries.ok_or_else(|| {
+            let end = at.unwrap_or(Position(0));
+            Error::Odd(format!("the topic ends at position {end}, before position {last}"))
+        })?;
         let entries: Vec<_> = entries.into_iter().filter(|entry| entry.position <= last).collect();
         at = entries.last().map(|entry| entry.position).max(at);
         time = entries.last().map_or(time, |entry| entry.log_time);
