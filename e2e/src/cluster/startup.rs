@@ -220,7 +220,11 @@ impl TestCluster {
                 node::start_kubelet(self, node)?;
             }
             kube_proxy::start(self, "switch", &node_name(1))?;
-            self.apply(&manifests())?;
+            // The first apply makes the API server build its OpenAPI document. On a busy machine that outlasts
+            // kubectl's 32-second timeout, so retry.
+            process::wait_ready(self, &["kube-apiserver"], READY_LIMIT, || {
+                self.apply(&manifests()).map(drop)
+            })?;
             wait_until_ready(scope, self)?;
             let Some(brokers) = brokers else { return Ok(()) };
             self.apply(&broker_services())?;
