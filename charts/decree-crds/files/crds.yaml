@@ -23,19 +23,19 @@ spec:
     - jsonPath: .status.order
       name: Order
       type: string
-    - description: Agents that are ready, of all
+    - description: Ready agents out of the total
       jsonPath: .status.agents.summary
       name: Agents
       type: string
-    - description: The next position
+    - description: Next position in the log
       jsonPath: .status.head
       name: Head
       type: integer
-    - description: Of the slowest agent
+    - description: Lag of the slowest agent
       jsonPath: .status.lag
       name: Lag
       type: string
-    - description: The log's command version
+    - description: Command version of the log
       jsonPath: .status.version
       name: Version
       type: integer
@@ -48,37 +48,39 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: One totally ordered log of commands, and the agents (pods labelled `decree.dev/engine`) that apply it in that order.
+        description: A DecisionEngine is a totally ordered log of commands and the agents that apply it. An agent is a pod labeled `decree.dev/engine`.
         properties:
           spec:
-            description: One totally ordered log of commands, and the agents (pods labelled `decree.dev/engine`) that apply it in that order.
+            description: 'Desired state of an engine: its ordering backend and the agent classes that apply its log.'
             properties:
               agents:
-                description: 'The agent classes: agents of one class run the same application. One class is enough for most.'
+                description: |-
+                  Agent classes, 1 to 16. All agents of a class run the same application, and most engines need only one
+                  class. Classes cannot be added, removed or renamed after creation.
                 items:
-                  description: Agents that run the same application.
+                  description: A class of agents that run the same application.
                   properties:
                     app:
-                      description: The application.
+                      description: How the sidecar connects to the application and handles delivery failures.
                       properties:
                         container:
-                          description: The application's container. Needed where the pod has several.
+                          description: Name of the application container. Required if the pod has more than one container.
                           maxLength: 63
                           minLength: 1
                           nullable: true
                           type: string
                         deliverHeaders:
                           description: |-
-                            Headers that every delivery gets, such as a token that the application wants: `Authorization` and `Cookie` of clients
-                            never travel in the log. Whoever reaches the sidecar's port 7072 can then write with these; `replicate.isolate` closes
-                            the other way.
+                            Headers added to every delivery, such as an API token. Clients' `Authorization` and `Cookie` headers
+                            are never stored in the log. Anyone who can reach sidecar port 7072 can write with these credentials.
+                            Use `replicate.isolate` to block direct access to the application's port.
                           nullable: true
                           properties:
                             secret:
-                              description: A Secret whose keys are the headers' names.
+                              description: Secret in the engine's namespace. Each key is a header name, and its value is the header value.
                               properties:
                                 name:
-                                  description: Its name.
+                                  description: Name of a Secret in the engine's namespace.
                                   maxLength: 253
                                   minLength: 1
                                   pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
@@ -90,11 +92,13 @@ spec:
                           - secret
                           type: object
                         health:
-                          description: 'What says that the application is well. Default: the port accepts a connection. Delivery waits for it.'
+                          description: |-
+                            HTTP health check for the application. Delivery waits until it passes. Default: the application is
+                            healthy when its port accepts a TCP connection.
                           nullable: true
                           properties:
                             path:
-                              description: The path, as `/health`.
+                              description: Path to request, for example `/health`. Must begin with `/`. A 2xx or 3xx response means healthy.
                               maxLength: 1024
                               minLength: 1
                               type: string
@@ -106,44 +110,47 @@ spec:
                           type: object
                         maxAttempts:
                           description: |-
-                            So many failed attempts at one command, over all lives of the application, and the agent halts there until a
-                            person decides, or until the application takes what it had only refused. Default: 8. A change holds from its place in
-                            the log on.
+                            Maximum delivery attempts per command, counted across application restarts. The agent then halts until
+                            the command is skipped (see `onPoison`) or the application accepts a command that it had only
+                            rejected. Changes are recorded in the log and apply from that position. Range: 1 to 1000. Default: 8.
                           format: int32
                           maximum: 1000.0
                           minimum: 1.0
                           type: integer
                         onPoison:
                           description: |-
-                            What becomes of a command that halts agents so. Halt: a person mends the application, or gives the command up with the
-                            annotation `decree.dev/skip`. Skip: it is given up once it halts every agent of the class that is heard, unless any
-                            agent has ever come past it. Default: Halt.
+                            What to do with a poison command, one that has exhausted `maxAttempts`. Halt: agents wait until you
+                            fix the application or skip the command with the annotation `decree.dev/skip`. Skip: the command is
+                            skipped automatically once it has halted every live agent of the class, unless any agent has ever
+                            advanced past it. Default: Halt.
                           enum:
                           - Halt
                           - Skip
                           type: string
                         overdueAfter:
-                          description: 'No answer to a delivery for so long, and the agent is reported overdue; the delivery goes on. Default: 30s.'
+                          description: |-
+                            How long a delivery may go without a response before the agent is reported as overdue. The delivery is
+                            not canceled. Range: 1s to 24h. Default: 30s.
                           maxLength: 16
                           type: string
                           x-kubernetes-validations:
-                          - message: app.overdueAfter must be a duration from 1s to 24h, as 30s
+                          - message: app.overdueAfter must be a duration from 1s to 24h, for example 30s
                             rule: self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('1s') && duration(self) <= duration('24h')
                         port:
-                          description: The port that the application listens on.
+                          description: Port that the application listens on. Ports 7070 to 7073 are reserved for the sidecar.
                           format: int32
                           maximum: 65535.0
                           minimum: 1.0
                           type: integer
                           x-kubernetes-validations:
-                          - message: ports 7070 to 7073 are the sidecar's own; let the application listen on another port
+                          - message: ports 7070 to 7073 are reserved for the sidecar. Run the application on a different port.
                             rule: self < 7070 || self > 7073
                         scratch:
                           description: |-
-                            Volumes of the pod whose content does not matter (caches, `/tmp`): the application may find there what an earlier
-                            life of it left. Any other that it can write to counts as its state: one that outlives the pod is refused at
-                            admission, and for one that outlives the container (emptyDir) the whole pod is evicted where otherwise the container
-                            alone is restarted.
+                            Names of up to 32 pod volumes that hold only disposable data, such as caches or `/tmp`. A restarted
+                            application may find old content in them. Every other writable volume counts as application state. If
+                            such a volume outlives the pod, the pod is rejected at admission. If it outlives only the container
+                            (emptyDir), a rebuild evicts the pod instead of restarting the container.
                           items:
                             maxLength: 63
                             minLength: 1
@@ -156,17 +163,20 @@ spec:
                       - port
                       type: object
                     apply:
-                      description: Each command is POSTed to an endpoint that the application has for it.
+                      description: |-
+                        Delivers each command as a POST to a dedicated application endpoint. Set exactly one of `replicate`
+                        and `apply`.
                       nullable: true
                       properties:
                         idempotent:
                           description: |-
-                            To get a command twice does the application no harm, also where the first one takes effect late, after commands that
-                            follow: where nobody can say whether it acted on one, it gets it again, and is not restarted and rebuilt for it. Default:
-                            false. A change holds from its place in the log on.
+                            Declares that commands are safe to deliver twice, even if the first delivery takes effect late, after
+                            subsequent commands. When a delivery is in doubt, the sidecar then retries it instead of restarting
+                            and rebuilding the application. Changes are recorded in the log and apply from that position. Default:
+                            false.
                           type: boolean
                         path:
-                          description: Each command is POSTed to this path.
+                          description: Path that receives each command as a POST. Must begin with `/`.
                           maxLength: 1024
                           minLength: 1
                           type: string
@@ -177,49 +187,61 @@ spec:
                       - path
                       type: object
                     class:
-                      description: The class' name, a DNS label; pods name it in the label `decree.dev/class`.
+                      description: |-
+                        Name of the class: a DNS label of at most 40 characters. Pods select it with the label
+                        `decree.dev/class`, which is optional if the engine has only one class.
                       maxLength: 40
                       minLength: 1
                       pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                       type: string
                     digest:
                       description: |-
-                        What of an application's answers must be the same in every agent: Outcome (status and body), Status, or None
-                        (not compared). Default: Outcome. A change holds from its place in the log on.
+                        Which part of the application's responses is compared across agents to detect divergence: Outcome
+                        (status code and body), Status (status code only) or None (no comparison). Changes are recorded in the
+                        log and apply from that position. Default: Outcome.
                       enum:
                       - Outcome
                       - Status
                       - None
                       type: string
                     replicate:
-                      description: 'HTTP replication: requests that match become commands, and every agent''s application gets them.'
+                      description: |-
+                        Enables HTTP replication: requests that match a rule become commands and are sent to every agent's
+                        application. Set exactly one of `replicate` and `apply`.
                       nullable: true
                       properties:
                         isolate:
                           description: |-
-                            A NetworkPolicy that closes the application's own port to everything outside its pod, so that requests can't go
-                            around the log. It takes a network that enforces policies, and allows every other port: where a policy of your own
-                            already selects the agents, none is made, and the condition `IsolationMissing` says so.
+                            Creates a NetworkPolicy that blocks the application's port from outside the pod, so that requests
+                            cannot bypass the log. Requires a network plugin that enforces policies. The policy allows all other
+                            ports, so it is not created if one of your own policies already selects the agents; the
+                            `IsolationMissing` condition reports this. Default: false.
                           type: boolean
                         reads:
-                          description: 'How requests that match no rule are answered, if the client does not say (`Decree-Read`). Default: Local.'
+                          description: |-
+                            Read consistency for requests that match no rule. Local: proxied immediately, so the response may be
+                            stale. Barrier: proxied once this agent has applied everything ordered before the request, so the read
+                            is linearizable. Clients can override this with the `Decree-Read` header. Default: Local.
                           enum:
                           - Local
                           - Barrier
                           type: string
                         rules:
-                          description: Which requests change the application's state. All others pass straight through to the local application.
+                          description: |-
+                            Rules that select the requests that change application state, 1 to 32. Matching requests become
+                            commands. All others are proxied to the local application.
                           items:
-                            description: Requests that become commands.
+                            description: Selects requests that become commands, by method and path.
                             properties:
                               idempotent:
                                 description: |-
-                                  To get such a request twice does the application no harm, also where the first one takes effect late, after requests that
-                                  follow: where nobody can say whether it acted on one, it gets it again, and is not restarted and rebuilt for it. Default:
-                                  false. A change holds from its place in the log on.
+                                  Declares that matching requests are safe to deliver twice, even if the first delivery takes effect
+                                  late, after subsequent requests. When a delivery is in doubt, the sidecar then retries it instead of
+                                  restarting and rebuilding the application. Changes are recorded in the log and apply from that
+                                  position. Default: false.
                                 type: boolean
                               methods:
-                                description: HTTP methods, in upper case, as PUT.
+                                description: HTTP methods to match, in upper case, for example PUT. 1 to 8 entries.
                                 items:
                                   maxLength: 20
                                   minLength: 1
@@ -230,12 +252,14 @@ spec:
                                 type: array
                                 x-kubernetes-list-type: set
                               pathPrefix:
-                                description: The request's path begins with this, up to the end of a name.
+                                description: |-
+                                  Path prefix to match. It must end at a name boundary: `/v1` matches `/v1/x` and `/v1.json`, but not
+                                  `/v1x`. Must begin with `/` and have no query or fragment.
                                 maxLength: 1024
                                 minLength: 1
                                 type: string
                                 x-kubernetes-validations:
-                                - message: pathPrefix must begin with / and is a path without a query, as /v1/
+                                - message: 'pathPrefix must begin with / and must not contain ? or #, for example /v1/'
                                   rule: self.startsWith('/') && !self.contains('?') && !self.contains('#')
                             required:
                             - methods
@@ -245,17 +269,17 @@ spec:
                           minItems: 1
                           type: array
                         service:
-                          description: A Service that the operator makes; it leads to the agents' sidecars.
+                          description: 'Service that the operator creates in front of this class''s sidecars. Default: no Service.'
                           nullable: true
                           properties:
                             name:
-                              description: Its name, in the engine's namespace.
+                              description: Name of the Service, in the engine's namespace. Must be unique across classes.
                               maxLength: 63
                               minLength: 1
                               pattern: ^[a-z]([-a-z0-9]*[a-z0-9])?$
                               type: string
                             port:
-                              description: 'Its port. Default: 80.'
+                              description: 'Port of the Service. Default: 80.'
                               format: int32
                               maximum: 65535.0
                               minimum: 1.0
@@ -271,7 +295,7 @@ spec:
                   - class
                   type: object
                   x-kubernetes-validations:
-                  - message: 'exactly one of replicate and apply must be set: replicate for an application that knows nothing of Decree, apply for one with an endpoint of its own for commands'
+                  - message: exactly one of replicate and apply must be set. Use replicate for an unmodified application, or apply for one with a dedicated command endpoint.
                     rule: has(self.replicate) != has(self.apply)
                 maxItems: 16
                 minItems: 1
@@ -281,12 +305,13 @@ spec:
                 x-kubernetes-list-type: map
               consensusGroup:
                 description: |-
-                  The group among the agents' sidecars that makes the order, in the place of Kafka. It may take proposals from Kafka, and
-                  write its decisions there: see `ingest` and `publish` of the ConsensusGroup.
+                  Selects the Raft backend: the agents' sidecars order the commands, using this ConsensusGroup. The
+                  group can also ingest proposals from Kafka and publish decisions to Kafka; see its `ingest` and
+                  `publish` fields. Cannot be added, removed or changed after creation.
                 nullable: true
                 properties:
                   name:
-                    description: Its name, in the engine's namespace. A group orders for one engine.
+                    description: Name of a ConsensusGroup in the engine's namespace. A group serves only one engine.
                     maxLength: 40
                     minLength: 1
                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -300,26 +325,28 @@ spec:
                   restart:
                     maxUnavailable: 1
                   suspectAfter: 3
-                description: How quickly an agent that falls silent is noticed.
+                description: Agent heartbeat settings and the limit on concurrent evictions.
                 properties:
                   heartbeat:
                     default: 1s
-                    description: How often each sidecar says where it is.
+                    description: |-
+                      Interval between the heartbeats in which each sidecar reports its state and position. Range: 100ms to
+                      1m. Default: 1s.
                     maxLength: 16
                     type: string
                     x-kubernetes-validations:
-                    - message: failureDetection.heartbeat must be a duration from 100ms to 1m, as 1s
+                    - message: failureDetection.heartbeat must be a duration from 100ms to 1m, for example 1s
                       rule: self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('100ms') && duration(self) <= duration('1m')
                   restart:
                     default:
                       maxUnavailable: 1
-                    description: How many agents may be restarted at once.
+                    description: Limits evictions of agents that need a new pod.
                     properties:
                       maxUnavailable:
                         default: 1
                         description: |-
-                          So many agents of a class may be away at once: one that calls for its eviction waits while as many of the others
-                          are not ready, for whatever reason.
+                          Maximum number of unavailable agents per class. The operator delays an agent's eviction while this
+                          many other agents of the class are not ready, for any reason. Range: 1 to 100. Default: 1.
                         format: int32
                         maximum: 100.0
                         minimum: 1.0
@@ -327,7 +354,9 @@ spec:
                     type: object
                   suspectAfter:
                     default: 3
-                    description: So many heartbeats missed in a row, and the agent is suspect.
+                    description: |-
+                      Number of consecutive missed heartbeats after which an agent is marked suspect. Range: 2 to 100.
+                      Default: 3.
                     format: int32
                     maximum: 100.0
                     minimum: 2.0
@@ -335,32 +364,36 @@ spec:
                 type: object
               kafka:
                 description: |-
-                  The Kafka cluster that makes the order, and the log's topic there. Beside `consensusGroup`, which orders then, the cluster
-                  of the topics that feed and mirror the group.
+                  Kafka cluster settings. Without `consensusGroup`, Kafka orders the commands and stores the log. With
+                  `consensusGroup`, the cluster only hosts the group's proposals and decisions topics. At least one of
+                  `kafka` and `consensusGroup` is required.
                 nullable: true
                 properties:
                   admin:
                     description: |-
-                      As whom the operator speaks to the brokers: it makes topics and keeps their settings, and never puts these
-                      credentials in a pod. Absent: as the agents, with a warning, since every pod then could delete the log.
+                      Separate credentials for the operator, which creates and configures the topics. They are never mounted
+                      in a pod. Default: the operator uses the agents' credentials and reports a warning, because any agent
+                      could then delete the log.
                     nullable: true
                     properties:
                       sasl:
-                        description: As `kafka.sasl`, which is not inherited.
+                        description: |-
+                          SASL credentials for the operator. Same format as `kafka.sasl`, and not inherited from it. Default: no
+                          SASL.
                         nullable: true
                         properties:
                           mechanism:
-                            description: How it is shown that the password is known; PLAIN only with TLS.
+                            description: 'SASL mechanism: PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512. PLAIN requires TLS.'
                             enum:
                             - PLAIN
                             - SCRAM-SHA-256
                             - SCRAM-SHA-512
                             type: string
                           secret:
-                            description: A Secret with the keys `username` and `password`.
+                            description: Secret with the keys `username` and `password`.
                             properties:
                               name:
-                                description: Its name.
+                                description: Name of a Secret in the engine's namespace.
                                 maxLength: 253
                                 minLength: 1
                                 pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
@@ -373,22 +406,24 @@ spec:
                         - secret
                         type: object
                       tls:
-                        description: As `kafka.tls`, which is not inherited.
+                        description: 'TLS settings for the operator. Same format as `kafka.tls`, and not inherited from it. Default: no TLS.'
                         nullable: true
                         properties:
                           caSecret:
-                            description: 'The authorities that vouch for the brokers, as PEM in a key of a Secret. Absent: those of the image.'
+                            description: |-
+                              Secret key that holds the PEM CA bundle for verifying the brokers. Default: the container image's CA
+                              bundle.
                             nullable: true
                             properties:
                               key:
                                 default: ca.crt
-                                description: The key.
+                                description: 'Key in the Secret. Default: `ca.crt`.'
                                 maxLength: 253
                                 minLength: 1
                                 pattern: ^[-._a-zA-Z0-9]+$
                                 type: string
                               name:
-                                description: The Secret's name.
+                                description: Name of a Secret in the engine's namespace.
                                 maxLength: 253
                                 minLength: 1
                                 pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
@@ -397,11 +432,13 @@ spec:
                             - name
                             type: object
                           clientSecret:
-                            description: 'A Secret of type `kubernetes.io/tls` (keys `tls.crt` and `tls.key`): the certificate that is shown to the brokers.'
+                            description: |-
+                              Secret of type `kubernetes.io/tls` (keys `tls.crt` and `tls.key`) with the client certificate for
+                              mutual TLS. Default: no client certificate.
                             nullable: true
                             properties:
                               name:
-                                description: Its name.
+                                description: Name of a Secret in the engine's namespace.
                                 maxLength: 253
                                 minLength: 1
                                 pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
@@ -412,7 +449,9 @@ spec:
                         type: object
                     type: object
                   bootstrapServers:
-                    description: '`host:port` of one or more brokers, as pods and the operator reach them.'
+                    description: |-
+                      Bootstrap brokers as `host:port`, 1 to 16 entries. Both the agents and the operator must be able to
+                      reach them.
                     items:
                       maxLength: 262
                       type: string
@@ -421,38 +460,46 @@ spec:
                     type: array
                     x-kubernetes-list-type: set
                     x-kubernetes-validations:
-                    - message: each of bootstrapServers must be host:port without a scheme, as kafka-0.kafka:9092
+                    - message: each entry of bootstrapServers must be host:port without a scheme, for example kafka-0.kafka:9092
                       rule: self.all(s, s.matches('^([[][0-9a-fA-F:.]+[]]|[A-Za-z0-9._-]+):[0-9]{1,5}$'))
                   deletionPolicy:
                     default: Retain
-                    description: What becomes of the topics when the engine is deleted.
+                    description: |-
+                      What happens to the topics when the engine is deleted. Retain: they are kept, and a new engine with
+                      the same name resumes from them. Delete: a log topic that this engine created is deleted, along with
+                      its heartbeats topic and consumer groups. The operator retries for two minutes and then leaves them in
+                      place. Delete cannot be combined with `topic.adopt`. Default: Retain.
                     enum:
                     - Retain
                     - Delete
                     type: string
                   replicationFactor:
                     default: 3
-                    description: Copies of each topic. The number of partitions is always 1. Changing it is reported as drift, not carried out.
+                    description: |-
+                      Replication factor for new topics. Topics always have one partition. A change is not applied to
+                      existing topics; the `ReplicationDrift` condition reports the difference. Range: 1 to 32. Default: 3.
                     format: int32
                     maximum: 32.0
                     minimum: 1.0
                     type: integer
                   sasl:
-                    description: 'As whom the agents speak to the brokers. Absent: as nobody, or as whom the client certificate names.'
+                    description: |-
+                      SASL credentials for the agents. Default: agents connect anonymously, or as the subject of their
+                      client certificate.
                     nullable: true
                     properties:
                       mechanism:
-                        description: How it is shown that the password is known; PLAIN only with TLS.
+                        description: 'SASL mechanism: PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512. PLAIN requires TLS.'
                         enum:
                         - PLAIN
                         - SCRAM-SHA-256
                         - SCRAM-SHA-512
                         type: string
                       secret:
-                        description: A Secret with the keys `username` and `password`.
+                        description: Secret with the keys `username` and `password`.
                         properties:
                           name:
-                            description: Its name.
+                            description: Name of a Secret in the engine's namespace.
                             maxLength: 253
                             minLength: 1
                             pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
@@ -465,22 +512,26 @@ spec:
                     - secret
                     type: object
                   tls:
-                    description: 'Encryption, and how brokers are known. Absent: none.'
+                    description: |-
+                      Enables TLS for the agents' broker connections. Broker host names are always verified. Default: no
+                      TLS.
                     nullable: true
                     properties:
                       caSecret:
-                        description: 'The authorities that vouch for the brokers, as PEM in a key of a Secret. Absent: those of the image.'
+                        description: |-
+                          Secret key that holds the PEM CA bundle for verifying the brokers. Default: the container image's CA
+                          bundle.
                         nullable: true
                         properties:
                           key:
                             default: ca.crt
-                            description: The key.
+                            description: 'Key in the Secret. Default: `ca.crt`.'
                             maxLength: 253
                             minLength: 1
                             pattern: ^[-._a-zA-Z0-9]+$
                             type: string
                           name:
-                            description: The Secret's name.
+                            description: Name of a Secret in the engine's namespace.
                             maxLength: 253
                             minLength: 1
                             pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
@@ -489,11 +540,13 @@ spec:
                         - name
                         type: object
                       clientSecret:
-                        description: 'A Secret of type `kubernetes.io/tls` (keys `tls.crt` and `tls.key`): the certificate that is shown to the brokers.'
+                        description: |-
+                          Secret of type `kubernetes.io/tls` (keys `tls.crt` and `tls.key`) with the client certificate for
+                          mutual TLS. Default: no client certificate.
                         nullable: true
                         properties:
                           name:
-                            description: Its name.
+                            description: Name of a Secret in the engine's namespace.
                             maxLength: 253
                             minLength: 1
                             pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
@@ -505,25 +558,29 @@ spec:
                   topic:
                     default:
                       adopt: false
-                    description: The log's topic.
+                    description: 'Settings for the log topic. Only for the Kafka backend: not allowed with `consensusGroup`.'
                     properties:
                       adopt:
                         default: false
                         description: |-
-                          Take a topic that exists and is no engine's: one partition, and what stands in it are commands. Its settings become
-                          those of a log. Take also the log of the engine of this namespace and name on another cluster, which has to be gone for
-                          good with all its agents.
+                          Allows the engine to adopt an existing topic that belongs to no engine. The topic must have one
+                          partition. Its records become commands, and the operator applies the settings that a log requires.
+                          Also allows adopting the log of an engine with the same namespace and name in another Kubernetes
+                          cluster; that engine and all its agents must be permanently gone. Default: false.
                         type: boolean
                       config:
                         additionalProperties:
                           type: string
-                        description: Further settings of the topic, as Kafka names them. Those that the order depends on are Decree's own.
+                        description: |-
+                          Additional Kafka topic settings, at most 64. Decree manages `cleanup.policy`, `retention.ms`,
+                          `retention.bytes`, `unclean.leader.election.enable` and `message.timestamp.type`, so these are not
+                          allowed.
                         type: object
                         x-kubernetes-validations:
-                        - message: cleanup.policy, retention.ms, retention.bytes, unclean.leader.election.enable and message.timestamp.type of the log are kept by Decree, since another value could lose or reorder entries; remove them from topic.config
+                        - message: cleanup.policy, retention.ms, retention.bytes, unclean.leader.election.enable and message.timestamp.type are managed by Decree, because other values could lose or reorder entries. Remove them from topic.config.
                           rule: '!(''cleanup.policy'' in self) && !(''retention.ms'' in self) && !(''retention.bytes'' in self) && !(''unclean.leader.election.enable'' in self) && !(''message.timestamp.type'' in self)'
                       name:
-                        description: 'The topic''s name. Default: `decree.NAMESPACE.NAME`.'
+                        description: 'Name of the log topic, at most 237 characters. Immutable. Default: `decree.NAMESPACE.NAME`.'
                         maxLength: 237
                         minLength: 1
                         nullable: true
@@ -531,29 +588,31 @@ spec:
                         type: string
                     type: object
                     x-kubernetes-validations:
-                    - message: kafka.topic.name can't change, because the log is what the agents' state comes from; make a new DecisionEngine with that topic
+                    - message: kafka.topic.name is immutable, because the agents' state is derived from the existing log. Create a new DecisionEngine to use a different topic.
                       rule: '(has(self.name) ? self.name : '''') == (has(oldSelf.name) ? oldSelf.name : '''')'
                 required:
                 - bootstrapServers
                 type: object
                 x-kubernetes-validations:
-                - message: kafka.sasl.mechanism PLAIN sends the password itself and needs kafka.tls; set kafka.tls, or use SCRAM-SHA-512
+                - message: kafka.sasl.mechanism PLAIN sends the password in clear text and requires kafka.tls. Set kafka.tls or use SCRAM-SHA-512.
                   rule: '!has(self.sasl) || self.sasl.mechanism != ''PLAIN'' || has(self.tls)'
-                - message: kafka.admin.sasl.mechanism PLAIN sends the password itself and needs kafka.admin.tls; set it, or use SCRAM-SHA-512
+                - message: kafka.admin.sasl.mechanism PLAIN sends the password in clear text and requires kafka.admin.tls. Set kafka.admin.tls or use SCRAM-SHA-512.
                   rule: '!has(self.admin) || !has(self.admin.sasl) || self.admin.sasl.mechanism != ''PLAIN'' || has(self.admin.tls)'
-                - message: 'kafka.deletionPolicy Delete does not go with topic.adopt: a topic that Decree did not make is never deleted; use Retain'
+                - message: kafka.deletionPolicy Delete cannot be combined with topic.adopt, because Decree never deletes a topic that it did not create. Use Retain.
                   rule: '!(has(self.topic) && has(self.topic.adopt) && self.topic.adopt && has(self.deletionPolicy) && self.deletionPolicy == ''Delete'')'
               sidecar:
                 default: {}
-                description: The injected container. Takes effect at a pod's next start.
+                description: Overrides for the injected sidecar container. Changes apply only to new pods.
                 properties:
                   image:
-                    description: 'Its image. Default, and what an empty one means: the one that the operator was installed with.'
+                    description: Sidecar image. If unset or empty, the operator's default is used (Helm value `sidecar.image`).
                     maxLength: 512
                     nullable: true
                     type: string
                   resources:
-                    description: 'Its requests and limits. Default, and what empty ones mean: those that the operator was installed with.'
+                    description: |-
+                      Resource requests and limits of the sidecar. If unset or empty, the operator's defaults are used (Helm
+                      value `sidecar.resources`).
                     nullable: true
                     properties:
                       claims:
@@ -591,12 +650,12 @@ spec:
                     type: object
                   volume:
                     description: |-
-                      The volume of the pod that the sidecar keeps its state on, of a group's member the log. Default: an emptyDir with a limit,
-                      which ends with the pod.
+                      Pod volume for the sidecar's state, which includes the log with the Raft backend. No other container
+                      may use it. Default: a size-limited emptyDir, which is deleted with the pod.
                     nullable: true
                     properties:
                       name:
-                        description: Its name, as in the pod's volumes, or in the volumeClaimTemplates of its StatefulSet.
+                        description: Name of an entry in the pod's `volumes` or in its StatefulSet's `volumeClaimTemplates`.
                         maxLength: 63
                         minLength: 1
                         type: string
@@ -606,9 +665,11 @@ spec:
                 type: object
               version:
                 description: |-
-                  The command version that agents may propose. Raised, it takes effect once enough agents of each class understand it
-                  (`decree.dev/version` on their pods); the others stand still from there on. The log's version never falls: a lower value
-                  here is reported, and changes nothing. Never set: versions are passed on, and decide nothing.
+                  Command version that agents may propose. An increase takes effect once enough agents of each class
+                  support it (all but `failureDetection.restart.maxUnavailable`), as declared by the pod annotation
+                  `decree.dev/version`. Agents that do not support it stop applying at that position. The log's version
+                  never decreases: a lower value is reported in a condition and ignored. If never set, versions are
+                  passed to the application but not enforced. Minimum: 1.
                 format: int32
                 minimum: 1.0
                 nullable: true
@@ -617,32 +678,32 @@ spec:
             - agents
             type: object
             x-kubernetes-validations:
-            - message: one of kafka and consensusGroup is needed, since something has to make the order; set consensusGroup.name to the name of a ConsensusGroup, or kafka.bootstrapServers
+            - message: one of kafka and consensusGroup is required. Set consensusGroup.name to use the Raft backend, or kafka.bootstrapServers to use the Kafka backend.
               rule: has(self.kafka) || has(self.consensusGroup)
-            - message: kafka.topic is the log that Kafka orders, and consensusGroup orders; remove kafka.topic, and name the topics that feed and mirror the group in ingest and publish of the ConsensusGroup
+            - message: kafka.topic cannot be combined with consensusGroup, because it configures the log of the Kafka backend. Remove kafka.topic and use spec.ingest and spec.publish of the ConsensusGroup instead.
               rule: '!has(self.kafka) || !has(self.consensusGroup) || !has(self.kafka.topic) || (!has(self.kafka.topic.name) && (!has(self.kafka.topic.config) || size(self.kafka.topic.config) == 0) && !(has(self.kafka.topic.adopt) && self.kafka.topic.adopt))'
-            - message: the order can't change (consensusGroup added, removed or another one), because the log is what the agents' state comes from; make a new DecisionEngine with that order
+            - message: consensusGroup cannot be added, removed or changed, because the agents' state is derived from the existing log. Create a new DecisionEngine to change the backend or the group.
               rule: '(has(self.consensusGroup) ? self.consensusGroup.name : '''') == (has(oldSelf.consensusGroup) ? oldSelf.consensusGroup.name : '''')'
-            - message: the class names of agents can't change, because what each class applied is bound to this log; make a new DecisionEngine with the classes that you want
+            - message: agent classes cannot be added, removed or renamed, because each class's state is tied to this log. Create a new DecisionEngine with the classes you need.
               rule: self.agents.all(a, oldSelf.agents.exists(b, b.class == a.class)) && oldSelf.agents.all(b, self.agents.exists(a, a.class == b.class))
-            - message: two classes name the same replicate.service; give each class a Service name of its own
+            - message: replicate.service.name must be unique across classes. Give each class its own Service name.
               rule: self.agents.all(a, !has(a.replicate) || !has(a.replicate.service) || self.agents.filter(b, has(b.replicate) && has(b.replicate.service) && b.replicate.service.name == a.replicate.service.name).size() == 1)
           status:
-            description: What the operator knows of an engine.
+            description: Observed state of an engine.
             nullable: true
             properties:
               agents:
-                description: The agents.
+                description: Agent counts and the slowest agent.
                 nullable: true
                 properties:
                   halted:
                     default: 0
-                    description: Those that stopped at a position until somebody mends it.
+                    description: Number of agents that have halted at a position and need intervention.
                     format: int32
                     type: integer
                   ready:
                     default: 0
-                    description: Those that are ready.
+                    description: Number of ready agents.
                     format: int32
                     type: integer
                   slowest:
@@ -651,57 +712,61 @@ spec:
                     properties:
                       pod:
                         default: ''
-                        description: Its pod.
+                        description: Name of the agent's pod.
                         type: string
                       position:
                         default: 0
-                        description: The last entry that it has dealt with.
+                        description: Position of the last entry that the agent processed.
                         format: int64
                         type: integer
                     type: object
                   summary:
                     default: ''
-                    description: Ready agents of all, as `3/3`.
+                    description: Ready agents out of the total, for example `3/3`.
                     type: string
                   suspect:
                     default: 0
-                    description: Those not heard of for `suspectAfter` heartbeats, while others were.
+                    description: |-
+                      Number of agents that missed `failureDetection.suspectAfter` heartbeats while other agents kept
+                      reporting.
                     format: int32
                     type: integer
                   total:
                     default: 0
-                    description: Pods that carry the engine's label and are not ending.
+                    description: Number of pods that have the engine's label and are not terminating.
                     format: int32
                     type: integer
                 type: object
               attempts:
-                description: Commands for which one pod after the other was evicted.
+                description: |-
+                  Attempt counts for commands that caused pod evictions. Stored here so that counting survives an
+                  operator restart.
                 items:
-                  description: 'How often a command was tried in pods that were evicted for it: an operator that takes over counts on.'
+                  description: Number of attempts at one command that ended in a pod eviction.
                   properties:
                     class:
                       default: ''
-                      description: The pods' class.
+                      description: Class of the evicted pods.
                       type: string
                     log:
                       default: ''
-                      description: The log's incarnation.
+                      description: Incarnation (epoch ID) of the log.
                       type: string
                     position:
                       default: 0
-                      description: The command's position.
+                      description: Position of the command.
                       format: int64
                       type: integer
                     times:
                       default: 0
-                      description: Pods that were there together count as one.
+                      description: Number of attempts. Pods that ran at the same time count as one attempt.
                       format: int32
                       type: integer
                   type: object
                 type: array
               conditions:
                 default: []
-                description: '`Ready`, `Reconciling` and `Stalled` as kstatus reads them, and Decree''s own.'
+                description: The kstatus conditions `Ready`, `Reconciling` and `Stalled`, plus conditions specific to Decree.
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:
@@ -737,7 +802,9 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               digests:
-                description: Whether agents of one class agree.
+                description: |-
+                  Result of comparing digests within each class: `equal`, `diverged`, or `unknown` if none could be compared
+                  yet.
                 enum:
                 - equal
                 - diverged
@@ -745,116 +812,120 @@ spec:
                 nullable: true
                 type: string
               head:
-                description: The next position of the log, as agents last reported it.
+                description: Next position in the log, as last reported by the agents.
                 format: int64
                 nullable: true
                 type: integer
               lag:
-                description: How far the slowest agent is behind, as `0.2s`.
+                description: Lag of the slowest agent, for example `0.2s`.
                 nullable: true
                 type: string
               log:
-                description: The log of the group that orders.
+                description: The group's log, with the Raft backend.
                 nullable: true
                 properties:
                   incarnation:
                     default: ''
-                    description: Its incarnation.
+                    description: Incarnation (epoch ID) of the log.
                     type: string
                   settings:
-                    description: The settings entry that is in force at its end.
+                    description: Latest settings entry in the log.
                     nullable: true
                     properties:
                       hash:
                         default: ''
-                        description: A hash of what it says; empty while another one may follow it.
+                        description: Hash of the settings. Empty while it is unknown whether a newer settings entry follows.
                         type: string
                       position:
                         default: 0
-                        description: Where it stands.
+                        description: Position of the entry.
                         format: int64
                         type: integer
                       version:
-                        description: The log's version from there on.
+                        description: Command version in effect from this entry on.
                         format: int64
                         nullable: true
                         type: integer
                     type: object
                 type: object
               observedGeneration:
-                description: The generation of the spec that this status speaks of.
+                description: The `metadata.generation` that this status reflects.
                 format: int64
                 nullable: true
                 type: integer
               order:
-                description: 'What makes the order: `kafka` or `raft`.'
+                description: 'Ordering backend: `kafka` or `raft`.'
                 nullable: true
                 type: string
               passed:
-                description: How far any agent was ever heard to have come; what stands up to there only a person gives up.
+                description: |-
+                  Highest position that any agent has ever reported reaching. Commands up to this position are never
+                  skipped automatically.
                 nullable: true
                 properties:
                   log:
                     default: ''
-                    description: The life of the log in which the position was given.
+                    description: Incarnation (epoch ID) of the log in which the position was assigned.
                     type: string
                   position:
                     default: 0
-                    description: The position.
+                    description: Position in the log.
                     format: int64
                     type: integer
                 type: object
               skipped:
-                description: 'Commands that were given up: no agent applies them.'
+                description: Skipped commands, at most 64. No agent applies them.
                 items:
-                  description: A place in the log.
+                  description: A position in a specific log epoch.
                   properties:
                     log:
                       default: ''
-                      description: The life of the log in which the position was given.
+                      description: Incarnation (epoch ID) of the log in which the position was assigned.
                       type: string
                     position:
                       default: 0
-                      description: The position.
+                      description: Position in the log.
                       format: int64
                       type: integer
                   type: object
                 type: array
               topic:
-                description: The log's topic.
+                description: The log topic, with the Kafka backend.
                 nullable: true
                 properties:
                   cluster:
-                    description: The uid of `kube-system` of the cluster that began the log, where that is another one.
+                    description: |-
+                      UID of the `kube-system` namespace of the Kubernetes cluster that started the log. Set only if that
+                      was a different cluster.
                     nullable: true
                     type: string
                   created:
                     default: false
-                    description: Whether this engine made it.
+                    description: Whether this engine created the topic.
                     type: boolean
                   id:
                     default: ''
-                    description: 'Kafka''s id of it: the log''s incarnation.'
+                    description: Kafka topic ID, which is the log's incarnation (epoch ID).
                     type: string
                   name:
                     default: ''
-                    description: Its name.
+                    description: Topic name.
                     type: string
                   settings:
-                    description: The settings entry that is in force at its end.
+                    description: Latest settings entry in the log.
                     nullable: true
                     properties:
                       hash:
                         default: ''
-                        description: A hash of what it says; empty while another one may follow it.
+                        description: Hash of the settings. Empty while it is unknown whether a newer settings entry follows.
                         type: string
                       position:
                         default: 0
-                        description: Where it stands.
+                        description: Position of the entry.
                         format: int64
                         type: integer
                       version:
-                        description: The log's version from there on.
+                        description: Command version in effect from this entry on.
                         format: int64
                         nullable: true
                         type: integer
@@ -862,8 +933,8 @@ spec:
                 type: object
               version:
                 description: |-
-                  The log's version: none above it is proposed, and agents that understand less stand still. Absent as long as
-                  `spec.version` was never set.
+                  Command version in effect. Agents propose no higher version, and agents that support only a lower one
+                  stop applying. Absent if `spec.version` was never set.
                 format: int64
                 nullable: true
                 type: integer
@@ -873,7 +944,7 @@ spec:
         title: DecisionEngine
         type: object
         x-kubernetes-validations:
-        - message: 'metadata.name must be a DNS label of at most 40 characters: it becomes part of the names of a Secret, topics and pods'' labels; choose a shorter name without dots'
+        - message: metadata.name must be a DNS label of at most 40 characters, because it is used in Secret names, topic names and pod labels. Choose a shorter name without dots.
           rule: self.metadata.name.matches('^[a-z0-9]([-a-z0-9]*[a-z0-9])?$') && size(self.metadata.name) <= 40
     served: true
     storage: true
@@ -906,14 +977,14 @@ spec:
     - jsonPath: .status.leader
       name: Leader
       type: string
-    - description: Voters that are well, of those wanted
+    - description: Healthy voters out of the desired number
       jsonPath: .status.voters
       name: Voters
       type: string
     - jsonPath: .status.term
       name: Term
       type: integer
-    - description: The last position that is certain
+    - description: Last committed position
       jsonPath: .status.committed
       name: Committed
       type: integer
@@ -923,20 +994,19 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: The Raft group among an engine's sidecars that orders its commands.
+        description: A ConsensusGroup is the Raft group that an engine's sidecars form to order its commands.
         properties:
           spec:
-            description: |-
-              The Raft group among an engine's sidecars that orders its commands. Members are added, promoted, replaced and removed by
-              the operator alone.
+            description: Desired state of a Raft group. Only the operator adds, promotes, replaces and removes members.
             properties:
               durability:
                 description: |-
-                  When a proposer is answered, and replicas apply. Quorum: when most voters have it on disk. Published: when it is on
-                  the topic of decisions as well. Decided when the group begins, and shown in `status.genesis`; a later change is
-                  reported and not carried out. Default: Published where `publish` is set, with `ExactlyOnce`, and every disk of the group
-                  ends with its pod; else Quorum. So it is Quorum where the engine names a Kafka cluster and `publish` is absent: nobody
-                  would be answered while Kafka is away.
+                  When a command is acknowledged and applied. Quorum: once a majority of voters has it on disk. Published:
+                  once it is also on the decisions topic. The value is fixed when the group bootstraps and is shown in
+                  `status.genesis`; a later change is reported but not applied. Default: Published if `publish` is set with
+                  the ExactlyOnce guarantee and all members use ephemeral storage, otherwise Quorum. Setting only the
+                  engine's `spec.kafka` does not select Published, because Published blocks writes while Kafka is
+                  unavailable.
                 enum:
                 - Quorum
                 - Published
@@ -945,30 +1015,35 @@ spec:
               electionTimeout:
                 default: 1s
                 description: |-
-                  No word of a leader for so long, and the others elect one. A fail-over takes less than twice this.
-                  A change takes effect at a pod's next start.
+                  How long followers wait without hearing from the leader before they start an election. Failover takes
+                  less than twice this value. Changes apply when a pod next starts. Range: 300ms to 1m. Default: 1s.
                 maxLength: 16
                 type: string
                 x-kubernetes-validations:
-                - message: electionTimeout must be a duration from 300ms to 1m, as 1s
+                - message: electionTimeout must be a duration from 300ms to 1m, for example 1s
                   rule: self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('300ms') && duration(self) <= duration('1m')
               heartbeatInterval:
                 default: 100ms
-                description: How often the leader says that it is there. A change takes effect at a pod's next start.
+                description: |-
+                  Interval between the leader's Raft heartbeats. Changes apply when a pod next starts. Range: 20ms to
+                  20s, and at most a third of `electionTimeout`. Default: 100ms.
                 maxLength: 16
                 type: string
                 x-kubernetes-validations:
-                - message: heartbeatInterval must be a duration from 20ms to 20s, as 100ms
+                - message: heartbeatInterval must be a duration from 20ms to 20s, for example 100ms
                   rule: self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('20ms') && duration(self) <= duration('20s')
               ingest:
-                description: 'Take proposals from a topic, too, so that any Kafka client can propose. The brokers are the engine''s. Absent: no topic.'
+                description: |-
+                  Also accepts proposals from a Kafka topic, so that any Kafka client can propose commands. Uses the
+                  engine's `spec.kafka`. Default: disabled.
                 nullable: true
                 properties:
                   topic:
                     description: |-
-                      The topic; made with one partition where there is none. Each of its records is a command: who may write there may
-                      propose. What is older than its retention (a week, unless you set `retention.ms` on it) and was not taken is lost.
-                      Default: `decree.NAMESPACE.ENGINE.proposals`.
+                      Name of the proposals topic, created with one partition if missing. Every record becomes a command, so
+                      anyone who can write to the topic can propose. Records that expire before they are ingested are lost;
+                      retention is one week unless you set `retention.ms` on the topic. Default:
+                      `decree.NAMESPACE.ENGINE.proposals`.
                     maxLength: 249
                     minLength: 1
                     nullable: true
@@ -976,20 +1051,26 @@ spec:
                     type: string
                 type: object
               publish:
-                description: 'Write every entry to a topic, in order. The brokers are the engine''s. Absent: no topic, but for `durability: Published`.'
+                description: |-
+                  Publishes every log entry to a Kafka topic, in order. Uses the engine's `spec.kafka`. Default:
+                  disabled, unless `durability` is Published.
                 nullable: true
                 properties:
                   guarantee:
                     default: ExactlyOnce
-                    description: How often an entry may stand there.
+                    description: |-
+                      Delivery guarantee for the decisions topic. ExactlyOnce: consumers with
+                      `isolation.level=read_committed` see each entry once. It uses Kafka transactions, which take about 50
+                      ms each. AtLeastOnce: a write takes about 2 ms, but after a failover an entry may be repeated with the
+                      same `decree-position` header. Default: ExactlyOnce.
                     enum:
                     - ExactlyOnce
                     - AtLeastOnce
                     type: string
                   topic:
                     description: |-
-                      The topic; made with one partition where there is none, and nothing on it is ever dropped. The group's leader alone
-                      writes there. Default: `decree.NAMESPACE.ENGINE.decisions`.
+                      Name of the decisions topic, created with one partition if missing. Its retention is unlimited, and
+                      only the group's leader writes to it. Default: `decree.NAMESPACE.ENGINE.decisions`.
                     maxLength: 249
                     minLength: 1
                     nullable: true
@@ -999,8 +1080,9 @@ spec:
               voters:
                 default: 3
                 description: |-
-                  So many members vote, where there are as many; the others are learners, ready to take a voter's place. Odd: an even
-                  number survives no more failures than the odd one below.
+                  Desired number of voting members: 1, 3, 5 or 7. The group has fewer while there are not enough agents.
+                  Additional agents are learners, which can replace a voter. Even numbers are rejected because they add
+                  no fault tolerance. Default: 3.
                 format: int32
                 maximum: 7.0
                 minimum: 1.0
@@ -1010,22 +1092,24 @@ spec:
                   rule: self % 2 == 1
             type: object
             x-kubernetes-validations:
-            - message: heartbeatInterval must be a third of electionTimeout or less, or one late heartbeat would depose a leader
+            - message: heartbeatInterval must be at most a third of electionTimeout, so that one late heartbeat does not trigger an election
               rule: duration(self.heartbeatInterval) + duration(self.heartbeatInterval) + duration(self.heartbeatInterval) <= duration(self.electionTimeout)
-            - message: ingest.topic and publish.topic are the same, and every decision would become a proposal; name two topics
+            - message: ingest.topic and publish.topic must differ, or every decision would be ingested again as a proposal
               rule: '!has(self.ingest) || !has(self.ingest.topic) || !has(self.publish) || !has(self.publish.topic) || self.ingest.topic != self.publish.topic'
           status:
-            description: What the operator knows of a group.
+            description: Observed state of a group.
             nullable: true
             properties:
               committed:
-                description: The last position that is certain.
+                description: Last committed position.
                 format: int64
                 nullable: true
                 type: integer
               conditions:
                 default: []
-                description: '`Ready`, `Reconciling` and `Stalled` as kstatus reads them, `Quorum`, and Decree''s own.'
+                description: |-
+                  The kstatus conditions `Ready`, `Reconciling` and `Stalled`, plus `Quorum` and other conditions
+                  specific to Decree.
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:
@@ -1061,128 +1145,134 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               engine:
-                description: The engine that this group orders for. No other one may name it.
+                description: The engine that this group is bound to. No other engine may reference the group.
                 nullable: true
                 properties:
                   name:
                     default: ''
-                    description: Its name.
+                    description: Name of the DecisionEngine.
                     type: string
                   uid:
                     default: ''
-                    description: Its uid.
+                    description: UID of the DecisionEngine.
                     type: string
                 type: object
               genesis:
-                description: How the group began, or is about to begin.
+                description: Bootstrap parameters of the current epoch. Recorded before the first member is initialized.
                 nullable: true
                 properties:
                   ancestors:
-                    description: The incarnations before this one, oldest first. The last is the one that lost its quorum.
+                    description: Previous epochs, oldest first. The last one is the epoch that lost its quorum.
                     items:
-                      description: An incarnation before this one.
+                      description: A previous epoch of the log.
                       properties:
                         base:
                           default: 0
-                          description: The position before the first, in it.
+                          description: Base position of that epoch.
                           format: int64
                           type: integer
                         fork:
-                          description: 'The last position of it that lives on; none: nothing does.'
+                          description: Last position of that epoch that the current log retains. Absent if it retains none.
                           format: int64
                           nullable: true
                           type: integer
                         incarnation:
                           default: ''
-                          description: Which.
+                          description: Incarnation (epoch ID).
                           type: string
                       type: object
                     type: array
                   asked:
                     default: 0
-                    description: 'How often that member was asked to begin. Counted before it is asked: while this is 0, nothing was ever ordered.'
+                    description: |-
+                      Number of initialization requests to the first member. Incremented before each request, so 0 means
+                      that nothing was ever ordered.
                     format: int64
                     type: integer
                   base:
                     default: 0
-                    description: The position before the first.
+                    description: Base position. An entry's position is the base plus its Raft index.
                     format: int64
                     type: integer
                   durability:
                     default: Quorum
-                    description: When a proposer is answered.
+                    description: |-
+                      Durability in effect. Quorum: commands are acknowledged once a majority of voters has them on disk.
+                      Published: once they are also on the decisions topic.
                     enum:
                     - Quorum
                     - Published
                     type: string
                   ending:
                     description: |-
-                      It lost its quorum, and its end is on the topic of decisions, or about to be: nothing goes on in this incarnation. Written
-                      before that is done.
+                      Whether this epoch lost its quorum and is being closed with an end marker on the decisions topic. Set
+                      before the marker is written. The epoch cannot resume afterwards.
                     type: boolean
                   first:
                     default: ''
-                    description: The id of the member that begins.
+                    description: ID of the member that bootstraps the group.
                     type: string
                   incarnation:
                     default: ''
-                    description: The log's incarnation.
+                    description: Incarnation (epoch ID) of the log.
                     type: string
                   lost:
-                    description: What was given up when this incarnation was begun in the place of another.
+                    description: The data loss that was accepted when this epoch replaced the previous one.
                     nullable: true
                     properties:
                       acceptedBy:
                         default: ''
-                        description: The annotation by which it was accepted.
+                        description: The annotation that accepted the loss.
                         type: string
                       from:
                         default: 0
-                        description: The first position that is lost, if anything stood there.
+                        description: First lost position, if an entry existed there.
                         format: int64
                         type: integer
                       known:
                         default: 0
-                        description: 'The last position that is known to have been given in the incarnation before. Below `from`: nothing is known to be lost.'
+                        description: |-
+                          Last position known to have been assigned in the previous epoch. If it is less than `from`, no loss is
+                          known.
                         format: int64
                         type: integer
                     type: object
                 type: object
               leader:
-                description: The leader's pod.
+                description: Name of the leader's pod.
                 nullable: true
                 type: string
               members:
                 default: []
-                description: The members.
+                description: The group's voters and learners.
                 items:
-                  description: A member.
+                  description: A member of the group.
                   properties:
                     claim:
-                      description: The claim of the volume that its state is on; none where that ends with the pod.
+                      description: PersistentVolumeClaim that holds the member's state. Absent if its storage is deleted with the pod.
                       nullable: true
                       type: string
                     id:
                       default: ''
-                      description: Its id, which belongs to its disk.
+                      description: Member ID. It is tied to the member's storage, not to its pod.
                       type: string
                     lastSeen:
-                      description: When the leader last heard of it.
+                      description: When the member last responded to the leader.
                       format: date-time
                       nullable: true
                       type: string
                     matched:
-                      description: The last position that it certainly has.
+                      description: Last position known to be replicated to the member.
                       format: int64
                       nullable: true
                       type: integer
                     pod:
                       default: ''
-                      description: Its pod.
+                      description: Name of the member's pod.
                       type: string
                     role:
                       default: Learner
-                      description: Its part.
+                      description: 'Raft role: Voter, or Learner (replicates the log but does not vote).'
                       enum:
                       - Learner
                       - Voter
@@ -1193,21 +1283,21 @@ spec:
                 - id
                 x-kubernetes-list-type: map
               membersOf:
-                description: The incarnation that `members` are of.
+                description: Incarnation (epoch ID) that `members` refers to.
                 nullable: true
                 type: string
               observedGeneration:
-                description: The generation of the spec that this status speaks of.
+                description: The `metadata.generation` that this status reflects.
                 format: int64
                 nullable: true
                 type: integer
               term:
-                description: The leader's term.
+                description: The leader's Raft term.
                 format: int64
                 nullable: true
                 type: integer
               voters:
-                description: Voters that are well, of those wanted, as `3/3`.
+                description: Healthy voters out of the desired number, for example `3/3`.
                 nullable: true
                 type: string
             type: object
@@ -1216,7 +1306,7 @@ spec:
         title: ConsensusGroup
         type: object
         x-kubernetes-validations:
-        - message: metadata.name must be a DNS label of at most 40 characters; choose a shorter name without dots
+        - message: metadata.name must be a DNS label of at most 40 characters. Choose a shorter name without dots.
           rule: self.metadata.name.matches('^[a-z0-9]([-a-z0-9]*[a-z0-9])?$') && size(self.metadata.name) <= 40
     served: true
     storage: true
