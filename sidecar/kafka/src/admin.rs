@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::pin::pin;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use rdkafka::ClientContext;
@@ -14,6 +14,7 @@ use tokio::sync::Semaphore;
 
 use crate::client::{self, Context};
 use crate::connection::Connection;
+use crate::consumer::Consumer;
 use crate::error::{Attempt, Error, Result};
 use crate::native::{self, Event, NativeError};
 
@@ -32,6 +33,9 @@ pub struct Admin {
 
 struct Inner {
     client: Option<AdminClient<Context>>,
+    connection: Connection,
+    /// See [`Admin::offsets_client`].
+    offsets_client: Mutex<Option<Arc<Consumer>>>,
     brokers: String,
     limit: Duration,
     blocking: Semaphore,
@@ -52,12 +56,14 @@ impl Admin {
             .map_err(|error| client::creation_error(connection, &error))?;
         let inner = Arc::new(Inner {
             client: Some(client),
+            connection: connection.clone(),
+            offsets_client: Mutex::default(),
             brokers: connection.brokers(),
             limit,
             blocking: Semaphore::new(MAX_BLOCKING_CALLS),
         });
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            runtime.spawn(drain_logs_periodically(Arc::downgrade(&inner)));
+            runtime.spawn(clean_up_periodically(Arc::downgrade(&inner)));
         }
         Ok(Self { inner })
     }
@@ -75,6 +81,25 @@ impl Admin {
 
     pub(crate) fn client(&self) -> &Client<Context> {
         self.rdkafka().inner()
+    }
+
+    /// Returns the client for committed-offset requests, which may be used for any group.
+    ///
+    /// When a broker responds to such a request with `NOT_COORDINATOR`, librdkafka 2.12 dereferences the client's own
+    /// consumer group. An admin client has none and would crash the process, so this is a consumer. It never joins
+    /// `group`, and is closed after a few seconds to release its threads.
+    pub(crate) fn offsets_client(&self, group: &str) -> Result<Arc<Consumer>> {
+        let mut cached = self.inner.offsets_client.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(consumer) = cached.as_ref() {
+            return Ok(consumer.clone());
+        }
+        let config = client::offsets(&self.inner.connection, group)?;
+        Ok(cached.insert(Arc::new(Consumer::open(&self.inner.connection, &config)?)).clone())
+    }
+
+    /// Closes that client once the requests in flight have finished.
+    pub(crate) fn close_offsets_client(&self) {
+        self.inner.offsets_client.lock().unwrap_or_else(PoisonError::into_inner).take();
     }
 
     pub(crate) fn limit(&self) -> Duration {
@@ -207,12 +232,14 @@ impl Admin {
     }
 }
 
-/// Periodically drains the logs of an idle client, until the client is dropped.
-async fn drain_logs_periodically(inner: Weak<Inner>) {
+/// Periodically drains the logs and closes the offsets client, until the admin client is dropped.
+async fn clean_up_periodically(inner: Weak<Inner>) {
     loop {
         tokio::time::sleep(LOG_DRAIN_INTERVAL).await;
         let Some(inner) = inner.upgrade() else { return };
-        Admin { inner }.drain_logs();
+        let admin = Admin { inner };
+        admin.drain_logs();
+        admin.close_offsets_client();
     }
 }
 

@@ -71,6 +71,13 @@ pub(crate) fn admin(connection: &Connection) -> Result<ClientConfig> {
     Ok(config)
 }
 
+/// Configures a consumer that only queries committed offsets.
+pub(crate) fn offsets(connection: &Connection, group: &str) -> Result<ClientConfig> {
+    let mut config = base(connection)?;
+    config.set("group.id", group).set("enable.auto.commit", "false");
+    Ok(config)
+}
+
 pub(crate) fn producer(connection: &Connection, settings: &ProducerSettings) -> Result<ClientConfig> {
     let mut config = base(connection)?;
     config

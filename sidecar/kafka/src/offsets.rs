@@ -1,12 +1,21 @@
 //! Admin operations on watermarks, committed offsets, consumer groups and record deletion.
 
+use std::time::Duration;
+
+use rdkafka::consumer::Consumer as _;
 use rdkafka::types::RDKafkaErrorCode as Code;
 use rdkafka::{Offset, TopicPartitionList};
+use tokio::time::Instant;
 
 use crate::PARTITION;
 use crate::admin::Admin;
 use crate::error::{Error, Result};
 use crate::native;
+
+/// Errors that mean a group's coordinator is moving or starting.
+const COORDINATOR_ERRORS: [Code; 3] =
+    [Code::NotCoordinator, Code::CoordinatorNotAvailable, Code::CoordinatorLoadInProgress];
+const COORDINATOR_RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// The offset range of a topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,8 +42,21 @@ impl Admin {
         let attempt = self
             .attempt(format!("list the committed offsets of group {group}"), topic)
             .needs("DESCRIBE", &format!("group {group}"));
-        let answer = native::committed(self.client(), group, topic, self.limit()).await;
-        self.answered(&attempt, answer)
+        let deadline = Instant::now() + self.limit();
+        loop {
+            let consumer = self.offsets_client(group)?;
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            let response = native::committed(consumer.client().client(), group, topic, remaining).await;
+            // Forward its logs, which would otherwise accumulate.
+            while consumer.poll().is_some() {}
+            let moved = response.as_ref().is_err_and(|error| COORDINATOR_ERRORS.contains(&error.code));
+            if !moved || Instant::now() + COORDINATOR_RETRY_DELAY >= deadline {
+                return self.answered(&attempt, response);
+            }
+            // A new client looks the coordinator up again.
+            self.close_offsets_client();
+            tokio::time::sleep(COORDINATOR_RETRY_DELAY).await;
+        }
     }
 
     /// Deletes the records before `position` and returns the new low watermark.

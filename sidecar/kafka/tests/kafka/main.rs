@@ -6,6 +6,7 @@
 mod cluster;
 
 mod close;
+mod coordinator;
 mod faults;
 mod incarnation;
 mod mirror;
