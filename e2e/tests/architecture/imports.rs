@@ -28,7 +28,8 @@ pub(crate) fn between_siblings(edges: &Edges, depth: usize) -> Edges {
         Some((segments.get(..depth)?.join("::"), segments[..depth - 1].join("::")))
     };
     let mut merged = Edges::new();
-    for (from, targets) in edges {
+    // Unit tests in a file of their own may import anything, like those in an inline module.
+    for (from, targets) in edges.iter().filter(|(from, _)| !from.split("::").any(|name| name == "tests")) {
         let Some((from, parent)) = ancestor(from) else { continue };
         let siblings =
             targets.iter().filter_map(|to| ancestor(to)).filter(|(to, of)| *of == parent && *to != from);

@@ -334,5 +334,5 @@ pub fn on_error(object: Arc<ConsensusGroup>, error: &Error, _: Arc<Context>) -> 
 /// The group's namespace and name.
 #[must_use]
 pub fn name_of(object: &ConsensusGroup) -> GroupName {
-    GroupName { namespace: object.namespace().unwrap_or_default(), name: object.name_any() }
+    GroupName::of(object)
 }

@@ -2,8 +2,9 @@
 
 use std::fmt;
 
-use decree_crds::labels;
+use decree_crds::{ConsensusGroup, labels};
 use decree_wire::position::Incarnation;
+use kube::ResourceExt;
 
 /// A group's namespace and name.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -15,6 +16,10 @@ pub struct GroupName {
 }
 
 impl GroupName {
+    pub(crate) fn of(group: &ConsensusGroup) -> Self {
+        Self { namespace: group.namespace().unwrap_or_default(), name: group.name_any() }
+    }
+
     /// The `kubectl` command that accepts the loss of this group's epoch `lost`.
     pub(crate) fn recover_command(&self, lost: &Incarnation) -> String {
         let Self { namespace, name } = self;

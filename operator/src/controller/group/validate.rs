@@ -17,6 +17,7 @@ use crate::admission::inject::metadata::Status;
 use crate::backend::raft::durability;
 use crate::backend::raft::facts::{Facts, Pod, RecordedMember};
 use crate::backend::raft::genesis;
+use crate::backend::raft::name::GroupName;
 use crate::backend::raft::pod;
 use crate::backend::raft::pod::QueriedPod;
 use crate::kubernetes::pods;
@@ -74,7 +75,7 @@ pub fn validate(fetched: &Fetched) -> Result<Valid, Problem> {
     // An epoch known only from its topic does not fix the durability of the next one.
     let lived = |genesis: &&Genesis| genesis.first != MemberId::NOBODY;
     let facts = Facts {
-        name: super::name_of(object),
+        name: GroupName::of(object),
         voters: usize::try_from(object.spec.voters).unwrap_or(1).max(1),
         election_timeout: Duration::from(object.spec.election_timeout),
         durability: match decided.as_ref().filter(lived) {
