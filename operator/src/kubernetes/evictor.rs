@@ -16,6 +16,9 @@ use serde_json::{Value, json};
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The nonexistent engine that the dry-run pod refers to.
 const DRY_RUN_ENGINE: &str = "decree-injection-check";
+/// The phrase by which the dry run recognizes the webhook's rejection. Do not reword it: during an upgrade, an
+/// operator of another version may serve the request.
+pub(crate) const UNKNOWN_ENGINE: &str = "no DecisionEngine named";
 
 /// Evicts pods. Client retries are disabled, because 429 is how a PodDisruptionBudget refuses an eviction.
 #[derive(Clone)]
@@ -135,7 +138,7 @@ impl Evictor {
             Ok(Ok(_)) => Err("the API server admits labeled pods without calling the webhook; check the \
                               operator's MutatingWebhookConfiguration"
                 .to_owned()),
-            Ok(Err(kube::Error::Api(status))) if status.message.contains("no DecisionEngine named") => Ok(()),
+            Ok(Err(kube::Error::Api(status))) if status.message.contains(UNKNOWN_ENGINE) => Ok(()),
             Ok(Err(error)) => Err(format!("the dry run of a labeled pod failed: {error}")),
         }
     }

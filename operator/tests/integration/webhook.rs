@@ -156,7 +156,10 @@ async fn a_refusal_says_what_to_do() {
     let response = &review["response"];
     assert_eq!(response["allowed"], false);
     assert_eq!(response["status"]["code"], 422);
-    assert!(response["status"]["message"].as_str().unwrap().contains("(available: policy)"), "{response}");
+    let message = response["status"]["message"].as_str().unwrap();
+    assert!(message.contains("(available: policy)"), "{response}");
+    // Operators of every version recognize a working webhook by this phrase.
+    assert!(message.contains("no DecisionEngine named"), "{response}");
     assert!(response["patch"].is_null());
 }
 

@@ -5,12 +5,14 @@ use std::collections::BTreeMap;
 use decree_crds::labels;
 use decree_wire::pod;
 
+use crate::kubernetes::evictor::UNKNOWN_ENGINE;
+
 /// The reason a pod cannot be injected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// The pod's label names an engine that does not exist in the namespace.
     #[error(
-        "DecisionEngine {wanted:?} does not exist in namespace {namespace:?} ({}). Correct the pod's {} \
+        "There is {UNKNOWN_ENGINE} {wanted:?} in namespace {namespace:?} ({}). Correct the pod's {} \
          label, or create the DecisionEngine first.",
         present(.engines), labels::ENGINE
     )]
