@@ -1,21 +1,30 @@
 //! The `DecisionEngine` custom resource.
 
 pub mod agents;
+pub mod conflict_free;
 pub mod consensus_group;
 pub mod failure_detection;
 pub mod kafka;
+pub mod quota;
 pub mod sidecar;
 pub mod status;
+pub mod telemetry;
+pub mod tls;
+pub mod upstreams;
 
 use kube::{CustomResource, KubeSchema};
 use serde::{Deserialize, Serialize};
 
 use agents::Agent;
+use conflict_free::ConflictFree;
 use consensus_group::ConsensusGroupRef;
 use failure_detection::FailureDetection;
 use kafka::Kafka;
+use quota::Quota;
 use sidecar::Sidecar;
 use status::DecisionEngineStatus;
+use telemetry::Telemetry;
+use upstreams::Upstream;
 
 /// Desired state of an engine: its ordering backend and the agent classes that apply its log.
 #[derive(CustomResource, KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -84,4 +93,19 @@ pub struct DecisionEngineSpec {
     /// Overrides for the injected sidecar container. Changes apply only to new pods.
     #[serde(default)]
     pub sidecar: Sidecar,
+    /// Counters and sets in Redis. Agents update them without waiting for the log, and receive the merged
+    /// values through it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub conflict_free: Option<ConflictFree>,
+    /// Services that the application calls through the sidecar's circuit breakers, at most 32.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 32))]
+    #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
+    pub upstreams: Vec<Upstream>,
+    /// Exports a trace of each command with OpenTelemetry.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub telemetry: Option<Telemetry>,
+    /// Rate limits for each agent's proposals.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub quota: Option<Quota>,
 }

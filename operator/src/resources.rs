@@ -2,6 +2,7 @@
 
 pub mod budget;
 pub mod crds;
+pub(crate) mod feature_files;
 pub mod group;
 pub mod network_policy;
 pub mod revoked;

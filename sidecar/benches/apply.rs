@@ -182,7 +182,15 @@ async fn replicate(port: u16, commands: u64, there: u64) -> Result<Turn> {
 fn log(engine: EngineName, commands: u64) -> Result<MemoryLog> {
     let log = MemoryLog::new();
     let dedup = Dedup { window: 1_000_000, outcomes: 10_000, outcome_bytes: 64 << 20 };
-    let settings = Settings { engine, cluster: "bench".into(), version: None, dedup, classes: [].into() };
+    let settings = Settings {
+        engine,
+        cluster: "bench".into(),
+        version: None,
+        level: None,
+        totals: None,
+        dedup,
+        classes: [].into(),
+    };
     log.append_record(NewEntry::Control(Control::Settings(settings)).record()?, 1);
     for n in 0..commands {
         log.append_record(command(n), TIME);

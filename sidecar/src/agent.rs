@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use crate::agent::features::Features;
 use crate::agent::readiness::ReadinessInputs;
 use crate::agent::shutdown::{Phase, ProposalListener};
 use crate::app::probe::Probe;
@@ -27,6 +28,7 @@ use crate::proposal::{self, Proposer};
 use crate::replica::{self, ApplicationHealth, Progress};
 use crate::telemetry::metrics::Metrics;
 
+mod features;
 pub mod readiness;
 pub mod shutdown;
 pub mod status;
@@ -65,6 +67,7 @@ struct Inner {
     was_ready: AtomicBool,
     given_up: CancellationToken,
     refusals: BlockedOperations,
+    features: Features,
 }
 
 /// Status of heartbeat publishing.
@@ -96,6 +99,7 @@ impl Agent {
             was_ready: AtomicBool::new(false),
             given_up: CancellationToken::new(),
             refusals: BlockedOperations::default(),
+            features: Features::default(),
         }))
     }
 
@@ -115,6 +119,11 @@ impl Agent {
     #[must_use]
     pub fn metrics(&self) -> &Metrics {
         &self.0.metrics
+    }
+
+    /// The optional features.
+    pub(crate) fn features(&self) -> &Features {
+        &self.0.features
     }
 
     /// The application's original liveness probe, which the sidecar runs on its behalf.
@@ -249,6 +258,7 @@ impl Agent {
         let mut troubles = self.with_facts(readiness::troubles);
         troubles.extend(self.0.refusals.troubles());
         troubles.extend(self.seat().and_then(LocalMember::log).and_then(RaftLog::fills_up));
+        troubles.extend(self.0.features.crdts.troubles());
         troubles
     }
 

@@ -14,9 +14,11 @@
 //! | [`app`] | The application's HTTP client, instance detection and probes |
 //! | [`backend`] | The Kafka and Raft implementations of the log |
 //! | [`replica`] | The apply loop, delivery, journal and deduplication |
-//! | [`telemetry`] | Metrics |
+//! | [`telemetry`] | Metrics and tracing |
 //! | [`config`] | Flags, the sidecar configuration and credentials |
-//! | [`proposal`] | Proposals and read barriers |
+//! | [`proposal`] | Proposals, quotas and read barriers |
+//! | `crdt` | Counters and sets in Redis |
+//! | `upstream` | Calls to upstreams through circuit breakers |
 //! | [`agent`] | State that the listeners share: readiness, status and shutdown |
 //! | [`server`] | The local API, the proxy and the admin endpoints |
 //! | [`runtime`] | Startup, heartbeats and task supervision |
@@ -28,12 +30,14 @@ pub mod agent;
 pub mod app;
 pub mod backend;
 pub mod config;
+mod crdt;
 pub mod log;
 pub mod proposal;
 pub mod replica;
 pub mod runtime;
 pub mod server;
 pub mod telemetry;
+mod upstream;
 mod util;
 
 mod compat;

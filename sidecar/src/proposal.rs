@@ -15,13 +15,17 @@ use crate::app::Outcome;
 use crate::log::{self, Log, NewEntry};
 use crate::replica::{self, KnownCommand, Progress, Resolution};
 use crate::telemetry::metrics::{Metrics, ProposalResult};
+use crate::telemetry::trace::{Span, Tracing};
 
 pub mod barrier;
 mod error;
 mod pending;
+mod rate_limit;
+mod spans;
 
 pub use error::Error;
 use pending::PendingCommands;
+pub(crate) use rate_limit::RateLimit;
 
 /// Maximum number of pending proposals. Their total size is limited by [`Intake`](crate::server::body::BodyBudget).
 pub const MAX_PENDING: usize = 512;
@@ -93,6 +97,8 @@ pub struct Proposer {
     /// Canceled when no more outcomes can arrive: the agent is shutting down and the application has stopped.
     given_up: CancellationToken,
     ordered: PendingCommands,
+    quota: RateLimit,
+    tracing: Tracing,
 }
 
 impl Proposer {
@@ -117,7 +123,14 @@ impl Proposer {
             slots: Semaphore::new(MAX_PENDING),
             given_up,
             ordered: PendingCommands::default(),
+            quota: RateLimit::default(),
+            tracing: Tracing::default(),
         }
+    }
+
+    /// Makes proposals subject to `quota`, and traces them.
+    pub(crate) fn with(self, quota: RateLimit, tracing: Tracing) -> Self {
+        Self { quota, tracing, ..self }
     }
 
     /// The number of pending proposals.
@@ -130,10 +143,15 @@ impl Proposer {
     ///
     /// # Errors
     /// See [`Error`]. After a timeout (504), it is safe to retry with the same id.
-    pub async fn propose(&self, command: Command, wait: Wait) -> Result<ProposalResponse, Error> {
+    pub async fn propose(&self, mut command: Command, wait: Wait) -> Result<ProposalResponse, Error> {
         let begun = Instant::now();
-        let result = self.answer(command, wait, begun + wait.limit()).await.and_then(require_body);
+        let span = spans::start(&self.tracing, &mut command);
+        let result = self.answer(command, wait, begun + wait.limit(), span.as_ref()).await;
+        let result = result.and_then(require_body);
         self.metrics.proposed(proposed(&result), begun.elapsed());
+        if let Some(span) = span {
+            spans::end(span, result.as_ref().map(|response| (response.id.as_str(), response.position)));
+        }
         result
     }
 
@@ -142,6 +160,7 @@ impl Proposer {
         mut command: Command,
         wait: Wait,
         deadline: Instant,
+        span: Option<&Span>,
     ) -> Result<ProposalResponse, Error> {
         let size = command.payload.len();
         if size > MAX_PAYLOAD {
@@ -167,7 +186,14 @@ impl Proposer {
         let (position, duplicate, repeated) = match ordered {
             Some(position) => (position, true, false),
             None => {
-                let (position, repeated) = self.append(command, &identity, fingerprint, deadline).await?;
+                // Only new entries count, so a client can always fetch the outcome of a retried command.
+                self.quota.admit(&command)?;
+                let span = span.and_then(|span| spans::start_append(span, &mut command));
+                let appended = self.append(command, &identity, fingerprint, deadline).await;
+                if let Some(span) = span {
+                    spans::end_append(span, appended.as_ref().map(|(position, _)| *position));
+                }
+                let (position, repeated) = appended?;
                 (position, false, repeated)
             }
         };
@@ -401,7 +427,7 @@ fn proposed(result: &Result<ProposalResponse, Error>) -> ProposalResult {
         Ok(ProposalResponse { outcome: Some(_), .. }) => ProposalResult::Applied,
         Ok(ProposalResponse { outcome: None, .. }) => ProposalResult::Ordered,
         Err(Error::NotOrdered { .. } | Error::NotApplied { .. }) => ProposalResult::Unknown,
-        Err(Error::Busy { .. }) => ProposalResult::OverQuota,
+        Err(Error::Busy { .. } | Error::OverQuota { .. }) => ProposalResult::OverQuota,
         Err(Error::Draining | Error::NotFollowing(_) | Error::Log { .. } | Error::Replica(_)) => {
             ProposalResult::Unavailable
         }

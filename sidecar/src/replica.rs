@@ -9,14 +9,15 @@
 
 use std::sync::Arc;
 
+use decree_wire::position::Position;
 use decree_wire::probe::Restart;
 use decree_wire::settings::{ClassSettings, Settings};
 use tokio_util::sync::CancellationToken;
 
 use crate::app::App;
 use crate::app::classify::DeliveryMode;
-use crate::app::instance::InstanceDetector;
 use crate::app::instance::verdict::{Observation, RecordedState, Verdict, verdict};
+use crate::app::instance::{InstanceDetector, InstanceId};
 use crate::log::Log;
 
 mod apply_loop;
@@ -36,6 +37,7 @@ mod resume;
 mod schema;
 mod state;
 mod step;
+mod totals;
 mod waiters;
 
 use apply_loop::ApplyLoop;
@@ -49,6 +51,7 @@ pub use handle::Handle;
 pub use journal::Error;
 pub use progress::{ApplicationHealth, Counts, Progress, Tally};
 pub use resolution::{KnownCommand, Resolution};
+pub(crate) use totals::{AppliedTotals, LogTotals};
 
 #[doc(hidden)]
 pub use crate::compat::in_replica::*;
@@ -73,7 +76,18 @@ impl Replica {
     ) -> Result<(Self, Handle), Error> {
         let boot = life.boot().map_err(|e| Error { attempt: "open", detail: e.to_string() })?;
         let (store, left) = Store::open(&config.state, &boot, &config.pod)?;
-        let Recovered { bookmark, settings, begun, attempts, remembered, differs, rebooted } = left;
+        let Recovered {
+            bookmark,
+            settings,
+            begun,
+            unreadable_intent,
+            attempts,
+            remembered,
+            differs,
+            rebooted,
+            totals,
+        } = left;
+        let begun = begun.or_else(|| unreadable_intent.then(|| assumed_intent(bookmark.as_ref(), &*life)));
         let standing = RecordedState {
             life: bookmark.as_ref().and_then(|bookmark| bookmark.life.clone()),
             begun: begun.as_ref().map(DeliveryIntent::standing),
@@ -85,6 +99,7 @@ impl Replica {
         let remembered = remembered.filter(|remembered| position < Some(remembered.last.position));
         let board = Arc::new(ReplicaState::new(store, life, standing, config.skips.clone()));
         board.came_to(remembered.as_ref().map(|remembered| remembered.last.position));
+        board.set_totals(totals);
         match (&stands, &remembered) {
             (Some((bookmark, settings)), _) => {
                 board.holds(settings);
@@ -132,6 +147,19 @@ impl Replica {
             ended = Box::pin(self.follower.run(stop)) => ended,
             () = watch => Ok(()),
         }
+    }
+}
+
+/// Stands in for a delivery intent that this build cannot decode. The delivery is in doubt, and may have gone to
+/// the instance that is listening now.
+fn assumed_intent(checkpoint: Option<&Checkpoint>, detector: &dyn InstanceDetector) -> DeliveryIntent {
+    tracing::warn!("cannot decode the last delivery intent; treating that delivery as in doubt");
+    let listening = detector.current().ok().flatten();
+    DeliveryIntent {
+        position: checkpoint.map_or(Position(0), Checkpoint::next),
+        attempt: 1,
+        life: listening.unwrap_or_else(InstanceId::unseen),
+        idempotent: false,
     }
 }
 

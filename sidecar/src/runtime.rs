@@ -35,6 +35,7 @@ use crate::telemetry::metrics::Metrics;
 
 pub mod bootstrap;
 pub mod fd_limit;
+mod features;
 pub mod heartbeat;
 
 /// Interval between steps of the shutdown state machine once shutdown has begun.
@@ -46,6 +47,8 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 const KEEP_ALIVE: Duration = Duration::from_secs(60);
 
 const ENGINE: &str = "engine";
+/// Subdirectory of the state directory that holds this agent's counter and set updates.
+const CRDT_DIR: &str = "crdt";
 
 /// A fatal error of the sidecar process.
 #[derive(Debug, thiserror::Error)]
@@ -99,6 +102,10 @@ pub async fn run(config: Config) -> Result<(), Error> {
     let mut tasks = Tasks::default();
 
     tasks.add("document", watch.run(stopped.clone()));
+    // Before the listeners open, so that no request bypasses the quota or finds a feature missing.
+    features::configure(&agent).await;
+    tasks.add("features", features::run(agent.clone(), stopped.clone()));
+    tasks.add("crdts", agent.features().crdts.clone().run(places.state.join(CRDT_DIR), stopped.clone()));
     start_listeners(&mut tasks, &agent, &places, &stopped).await?;
     let probing = agent.clone();
     let probe_stop = stopped.clone();

@@ -3,6 +3,7 @@
 pub mod admin;
 pub mod api;
 pub mod body;
+mod hop_by_hop;
 pub mod listener;
 mod prefer;
 pub mod problem;

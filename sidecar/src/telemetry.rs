@@ -1,3 +1,5 @@
-//! Observability of the sidecar.
+//! Metrics and tracing.
 
 pub mod metrics;
+pub(crate) mod trace;
+pub(crate) mod traced_app;

@@ -20,6 +20,22 @@ pub struct Sidecar {
     /// may use it. Default: a size-limited emptyDir, which is deleted with the pod.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub volume: Option<Volume>,
+    /// OpenTelemetry environment variables for the sidecar, at most 32. `spec.telemetry` overrides them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 32))]
+    #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
+    pub env: Vec<Variable>,
+}
+
+/// An environment variable of the sidecar.
+#[derive(KubeSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Variable {
+    /// A name that starts with `OTEL_`.
+    #[schemars(length(max = 128), pattern(r"^OTEL_[A-Z0-9_]+$"))]
+    pub name: String,
+    /// The value. It is visible in the pod's spec, so do not use it for credentials.
+    #[schemars(length(max = 2048))]
+    pub value: String,
 }
 
 /// Reference to a pod volume that only the sidecar uses.

@@ -120,6 +120,9 @@ pub struct SettingsStatus {
     /// Command version in effect from this entry on.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<i64>,
+    /// Protocol level in effect from this entry on. Absent until a feature needs a level above 2.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub level: Option<i64>,
 }
 
 impl SettingsStatus {

@@ -51,6 +51,8 @@ pub const TYPE_RESERVED: &str = "dev.decree.";
 pub const TYPE_HTTP: &str = "dev.decree.http";
 /// The default `ce_type` of a command.
 pub const TYPE_COMMAND: &str = "dev.decree.command";
+/// The `ce_type` of the merged counters and sets. See [`crate::crdt::TotalsRecord`].
+pub const TYPE_TOTALS: &str = "dev.decree.totals";
 /// Prefix of a control entry's `ce_type`, followed by its kind.
 pub const TYPE_CONTROL_PREFIX: &str = "dev.decree.control.";
 

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
+use crate::attributes::TYPE_TOTALS;
 use crate::position::{EngineName, Incarnation, Position};
 
 /// A proposed command. Decree never parses or modifies the payload.
@@ -16,7 +17,7 @@ pub struct Command {
     pub id: Option<String>,
     /// The client's `ce_source`. Defaults to the engine.
     pub source: Option<String>,
-    /// The client's `ce_type`. Never a type reserved for Decree.
+    /// The client's `ce_type`. The only reserved type that appears here is [`TYPE_TOTALS`].
     pub kind: Option<String>,
     /// The client's `ce_time`. Forwarded but not interpreted.
     pub time: Option<String>,
@@ -104,6 +105,20 @@ impl Command {
 
     fn named(&self, engine: &EngineName, id: &str) -> Identity {
         Identity { source: self.source.clone().unwrap_or_else(|| engine_source(engine)), id: id.to_owned() }
+    }
+
+    /// Returns whether this is an aggregator's record of the merged counters and sets.
+    #[must_use]
+    pub fn is_totals(&self) -> bool {
+        self.kind.as_deref() == Some(TYPE_TOTALS)
+    }
+
+    /// Returns the trace ID in `traceparent`, if that trace is sampled.
+    #[must_use]
+    pub fn sampled_trace_id(&self) -> Option<&str> {
+        let mut parts = self.traceparent.as_deref()?.split('-');
+        let (id, flags) = (parts.nth(1)?, u8::from_str_radix(parts.nth(1)?, 16).ok()?);
+        (flags & 1 == 1 && id.len() == 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit())).then_some(id)
     }
 
     /// Hashes the fields that a retry with the same identity must not change.

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::PROTOCOL_LEVEL;
 use crate::settings::Settings;
 use crate::shown::shown;
 
@@ -75,9 +76,16 @@ impl Control {
             BARRIER => serde_json::from_slice(value).map(Self::Barrier),
             _ => return Self::unknown(kind, "this version of Decree does not support it".into()),
         };
-        read.unwrap_or_else(|error| {
-            Self::unknown(kind, format!("the value cannot be parsed: {}", shown(&error.to_string())))
-        })
+        match read {
+            Ok(Self::Settings(settings)) if settings.level() > PROTOCOL_LEVEL => Self::unknown(
+                kind,
+                format!("it needs protocol level {}, and this build has {PROTOCOL_LEVEL}", settings.level()),
+            ),
+            Ok(control) => control,
+            Err(error) => {
+                Self::unknown(kind, format!("the value cannot be parsed: {}", shown(&error.to_string())))
+            }
+        }
     }
 
     fn unknown(kind: &str, reason: String) -> Self {
@@ -102,6 +110,20 @@ mod tests {
         let Control::Settings(settings) = Control::decode("settings", old) else { panic!("not read") };
         assert_eq!(settings.version, None);
         assert_eq!(serde_json::to_vec(&settings).unwrap(), old);
+    }
+
+    #[test]
+    fn settings_above_this_builds_protocol_level_are_unknown() {
+        let at = |level: u32| {
+            let value = format!(
+                r#"{{"engine":{{"namespace":"a","name":"b"}},"cluster":"c","level":{level},"dedup":{{"window":1,"outcomes":1,"outcomeBytes":1}},"classes":{{}}}}"#
+            );
+            Control::decode("settings", value.as_bytes())
+        };
+        assert!(matches!(at(PROTOCOL_LEVEL), Control::Settings(_)));
+        assert!(
+            matches!(at(PROTOCOL_LEVEL + 1), Control::Unknown { reason, .. } if reason.contains("level"))
+        );
     }
 
     #[test]

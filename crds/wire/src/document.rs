@@ -5,11 +5,15 @@ use serde::{Deserialize, Serialize};
 use crate::position::EngineName;
 use crate::settings::Settings;
 
+pub mod features;
 pub mod group;
 pub mod skips;
+mod tls;
 
+use features::Features;
 use group::{Group, IdentityFiles};
 use skips::Skips;
+pub use tls::{ClientCertificate, Tls};
 
 /// Key of the configuration in the engine's Secret, and its file name in the pod.
 pub const FILE: &str = "document.json";
@@ -42,6 +46,9 @@ pub struct Document {
     /// Held and skipped commands. A sidecar that predates this field delivers them and never confirms a hold.
     #[serde(skip_serializing_if = "Skips::is_empty", default)]
     pub skips: Skips,
+    /// Optional features. Their fields are at the top level of the JSON object.
+    #[serde(flatten)]
+    pub features: Features,
 }
 
 /// The ordering backend.
@@ -108,27 +115,6 @@ pub mod file {
     pub fn deliver_headers(class: &str) -> String {
         format!("deliver-headers-{class}.json")
     }
-}
-
-/// Names of the PEM files for Kafka TLS.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Tls {
-    /// CA bundle for verifying the brokers. Defaults to the system's.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub ca: Option<String>,
-    /// Client certificate for mutual TLS.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub client: Option<ClientCertificate>,
-}
-
-/// Names of the files with a client certificate and its key.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ClientCertificate {
-    /// The certificate, followed by any intermediates.
-    pub certificate: String,
-    /// The unencrypted private key.
-    pub key: String,
 }
 
 /// SASL mechanism and credential files.
@@ -255,11 +241,9 @@ impl Document {
 
     /// Returns the names of all files that the configuration references.
     pub fn files(&self) -> impl Iterator<Item = &String> {
-        let tls = || self.kafka.iter().filter_map(|kafka| kafka.tls.as_ref());
-        let client = tls().filter_map(|tls| tls.client.as_ref());
+        let tls = self.kafka.iter().filter_map(|kafka| kafka.tls.as_ref()).flat_map(Tls::files);
         let sasl = self.kafka.iter().filter_map(|kafka| kafka.sasl.as_ref());
         let sasl = sasl.flat_map(|sasl| [&sasl.username, &sasl.password]);
-        let tls = tls().filter_map(|tls| tls.ca.as_ref());
         let identity = self.group.iter().filter_map(|group| group.identity.as_ref());
         let identity = identity.flat_map(|files| {
             let IdentityFiles { authorities, certificate, key } = files;
@@ -267,8 +251,7 @@ impl Document {
         });
         let issuer = self.group.iter().filter_map(|group| Some(&group.issuer.as_ref()?.authorities));
         let headers = self.classes.iter().filter_map(|class| class.deliver_headers.as_ref());
-        let client = client.flat_map(|client| [&client.certificate, &client.key]);
-        tls.chain(client).chain(sasl).chain(identity).chain(issuer).chain(headers)
+        tls.chain(sasl).chain(identity).chain(issuer).chain(headers).chain(self.features.files())
     }
 
     /// Returns whether `settings` from a log belong to this engine and cluster.
@@ -305,6 +288,7 @@ impl Document {
         );
         check(self.skips.skipped.len() <= skips::MOST, "skips.skipped has more than 64 entries");
         faults.extend(self.group.iter().flat_map(Group::faults));
+        faults.extend(self.features.faults());
         faults
     }
 }

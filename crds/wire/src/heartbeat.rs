@@ -60,6 +60,10 @@ pub struct Heartbeat {
     /// The sidecar's version. Empty for sidecars that predate this field.
     #[serde(default)]
     pub build: String,
+    /// Whether heartbeats use their own Kafka client ID. Only then may the operator set a broker quota on the
+    /// agent's client ID, because throttling would otherwise delay them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub isolated: bool,
 }
 
 /// A heartbeat as received by a group's leader.
@@ -195,6 +199,10 @@ pub mod reason {
     pub const VOLUME_FULL: &str = "VolumeFull";
     /// The brokers reject requests.
     pub const KAFKA_REFUSES: &str = "KafkaRefuses";
+    /// Redis is unreachable or rejects requests.
+    pub const REDIS_UNAVAILABLE: &str = "RedisUnavailable";
+    /// The merged counters and sets cannot be appended to the log.
+    pub const TOTALS_STALLED: &str = "TotalsStalled";
     /// The group cannot ingest proposals from Kafka.
     pub const INGEST_STALLED: &str = "IngestStalled";
     /// The group cannot publish decisions to Kafka.
@@ -238,6 +246,7 @@ mod tests {
             withheld: None,
             rebuild: None,
             build: String::new(),
+            isolated: false,
         }
     }
 

@@ -4,7 +4,7 @@
 //! | Path | Modules |
 //! | --- | --- |
 //! | Client to sidecar (HTTP) | [`proposal`], [`command`], [`attributes`], [`path`] |
-//! | Log contents | [`entry`], [`record`], [`control`], [`settings`], [`position`] |
+//! | Log contents | [`entry`], [`record`], [`control`], [`settings`], [`position`], [`crdt`] |
 //! | Sidecar to application (HTTP) | [`delivery`] |
 //! | Operator to sidecar (Secret, pod spec) | [`document`], [`pod`], [`probe`] |
 //! | Sidecar to operator | [`heartbeat`], [`issuance`] |
@@ -14,6 +14,7 @@ pub mod ancestor;
 pub mod attributes;
 pub mod command;
 pub mod control;
+pub mod crdt;
 pub mod delivery;
 pub mod document;
 pub mod entry;
@@ -34,4 +35,4 @@ pub mod shown;
 /// The newest format of configurations, records and heartbeats that this build reads and writes.
 ///
 /// Sidecars report their level in heartbeats. Nothing is written above the lowest level of any live agent.
-pub const PROTOCOL_LEVEL: u32 = 2;
+pub const PROTOCOL_LEVEL: u32 = 3;

@@ -72,10 +72,18 @@ pub fn from_http(headers: &HeaderMap, payload: Bytes) -> Result<Command, Error> 
         _ => {}
     }
     command.content_type = plain(headers, &CONTENT_TYPE)?.map(str::to_owned);
-    let trace =
-        |header: &HeaderName| headers.get(header).and_then(|value| value.to_str().ok()).map(str::to_owned);
-    (command.traceparent, command.tracestate) = (trace(&TRACEPARENT), trace(&TRACESTATE));
+    (command.traceparent, command.tracestate) = trace_context(headers);
     Ok(command)
+}
+
+/// Returns the `traceparent` and `tracestate` headers. Repeated `tracestate` headers are combined in order, as
+/// W3C Trace Context requires.
+#[must_use]
+pub fn trace_context(headers: &HeaderMap) -> (Option<String>, Option<String>) {
+    let parent = headers.get(&TRACEPARENT).and_then(|value| value.to_str().ok());
+    let values = headers.get_all(&TRACESTATE).iter().filter_map(|value| value.to_str().ok());
+    let state: Vec<&str> = values.filter(|value| !value.is_empty()).collect();
+    (parent.map(str::to_owned), (!state.is_empty()).then(|| state.join(",")))
 }
 
 /// Returns the client's `Idempotency-Key` without quotes. The specification requires them, but many clients
@@ -122,6 +130,15 @@ fn non_empty(header: &str, text: String) -> Result<String, Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn repeated_tracestate_headers_are_combined() {
+        let mut headers = HeaderMap::new();
+        for value in ["a=1,b=2", "", "c=3"] {
+            headers.append(&TRACESTATE, HeaderValue::from_static(value));
+        }
+        assert_eq!(from_http(&headers, Bytes::new()).unwrap().tracestate.unwrap(), "a=1,b=2,c=3");
+    }
 
     fn read(pairs: &[(&'static str, &'static str)]) -> Result<Command, Error> {
         let headers = pairs

@@ -5,12 +5,13 @@ use http::{HeaderName, HeaderValue, Method};
 
 use crate::attributes::{
     CONTENT_TYPE, RECORD_PREFIX, REQUEST_HEADER_PREFIX, SPEC_VERSION, TRACEPARENT, TRACESTATE, TYPE_COMMAND,
-    TYPE_CONTROL_PREFIX, TYPE_HTTP, TYPE_RESERVED, header, name,
+    TYPE_CONTROL_PREFIX, TYPE_HTTP, TYPE_RESERVED, TYPE_TOTALS, header, name,
 };
 use crate::command::{Command, Request};
 use crate::control::Control;
 use crate::entry::Body;
 use crate::position::Position;
+use crate::settings::TOTALS_LEVEL;
 use crate::shown::shown;
 
 /// Maximum payload size; a larger record is void. Agents hold two copies of a record during delivery.
@@ -101,12 +102,28 @@ impl Writer {
 }
 
 /// Decodes an untrusted record. Total and deterministic: an invalid record is void in every replica.
+///
+/// This decodes at [`crate::PROTOCOL_LEVEL`]. A replica must pass the result to [`restrict_to_level`].
 #[must_use]
 pub fn decode(record: &Record) -> Body {
     match read(record) {
         Ok(body) => body,
         Err(reason) => Body::Void(reason),
     }
+}
+
+/// Changes a decoded record to what it means at the log's protocol `level`.
+///
+/// A sidecar voids reserved types and attributes that it does not know. Newer sidecars must do the same until
+/// the log's settings raise the level, or the replicas would diverge.
+pub fn restrict_to_level(body: &mut Body, level: u32) {
+    if level < TOTALS_LEVEL && matches!(body, Body::Command(command) if command.is_totals()) {
+        *body = Body::Void(reserved_type(TYPE_TOTALS));
+    }
+}
+
+fn reserved_type(kind: &str) -> String {
+    format!("ce_type {:?} is reserved", shown(kind))
 }
 
 /// Checks a record against the size limits above which it is void.
@@ -193,8 +210,8 @@ fn read(record: &Record) -> Result<Body, String> {
             if let Some(control) = kind.strip_prefix(TYPE_CONTROL_PREFIX) {
                 return Ok(Body::Control(Control::decode(control, &command.payload)));
             }
-            if kind.starts_with(TYPE_RESERVED) {
-                return Err(format!("ce_type {:?} is reserved", shown(kind)));
+            if kind.starts_with(TYPE_RESERVED) && kind != TYPE_TOTALS {
+                return Err(reserved_type(kind));
             }
             command.kind = Some(kind.to_owned());
         }

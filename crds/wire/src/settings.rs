@@ -9,6 +9,10 @@ use crate::position::EngineName;
 
 /// Minimum [`crate::PROTOCOL_LEVEL`] that a sidecar needs to read [`Settings::version`].
 pub const VERSION_LEVEL: u32 = 2;
+/// The protocol level of a log whose settings have no [`Settings::level`].
+pub const BASE_LEVEL: u32 = 2;
+/// The protocol level that adds [`Settings::level`], [`Settings::totals`] and totals records.
+pub const TOTALS_LEVEL: u32 = 3;
 
 /// The value of a `settings` control entry.
 ///
@@ -26,10 +30,60 @@ pub struct Settings {
     /// logs that predate them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<u32>,
+    /// The protocol level by which records are decoded from this position on. It never decreases. A sidecar
+    /// with a lower level stops here. `None` means [`BASE_LEVEL`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub level: Option<u32>,
+    /// Enables totals records. Needs [`TOTALS_LEVEL`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub totals: Option<TotalsSettings>,
     /// Deduplication limits.
     pub dedup: Dedup,
     /// Per-class settings, by class name.
     pub classes: BTreeMap<String, ClassSettings>,
+}
+
+impl Settings {
+    /// The log's protocol level.
+    #[must_use]
+    pub fn level(&self) -> u32 {
+        self.level.unwrap_or(BASE_LEVEL)
+    }
+
+    /// The settings for totals records, if the log accepts them.
+    #[must_use]
+    pub fn enabled_totals(&self) -> Option<&TotalsSettings> {
+        self.totals.as_ref().filter(|_| self.level() >= TOTALS_LEVEL)
+    }
+}
+
+/// How replicas apply the merged counters and sets.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct TotalsSettings {
+    /// The request that `replicate` classes receive. Without it, they receive nothing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deliver: Option<Deliver>,
+}
+
+/// The method and target of the request that carries the totals.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Deliver {
+    /// PUT, POST or PATCH.
+    pub method: String,
+    /// Path and query, beginning with `/`.
+    pub path: String,
+}
+
+impl Deliver {
+    /// Returns whether a request can be built from these values.
+    #[must_use]
+    pub fn is_valid(&self) -> bool {
+        matches!(self.method.as_str(), "PUT" | "POST" | "PATCH")
+            && self.path.starts_with('/')
+            && self.path.parse::<http::uri::PathAndQuery>().is_ok()
+    }
 }
 
 /// Deduplication limits. The window is measured in positions, never in time.

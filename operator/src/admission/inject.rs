@@ -16,7 +16,7 @@ pub mod persistence;
 pub mod pinned;
 pub mod ports;
 mod pre_stop;
-mod quantity;
+pub(crate) mod quantity;
 pub mod rejection;
 pub mod select;
 pub mod sidecar;

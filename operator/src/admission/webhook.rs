@@ -77,6 +77,7 @@ impl Config {
             resources: self.sidecar_resources.clone().unwrap_or(chosen.resources),
             image: chosen.image,
             volume: None,
+            env: Vec::new(),
             user: chosen.user.filter(|_| !self.cluster_gives_users),
         }
     }

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use decree_wire::document::features::Features;
 use decree_wire::document::{Mechanism, Mode};
 use decree_wire::position::EngineName;
-use decree_wire::settings::{ClassSettings, Dedup, Settings};
+use decree_wire::settings::{ClassSettings, Dedup, Settings, TotalsSettings};
 
 /// An engine whose spec is valid.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,6 +29,10 @@ pub struct Engine {
     pub suspect_after: u32,
     /// Maximum number of agents per class that may be unavailable during an eviction.
     pub max_unavailable: usize,
+    /// The optional features, as the sidecars read them.
+    pub features: Features,
+    /// How replicas apply the totals of `spec.conflictFree`, if it is set.
+    pub totals: Option<TotalsSettings>,
 }
 
 /// The backend that orders an engine's commands.
@@ -132,13 +137,16 @@ impl Engine {
         }
     }
 
-    /// The settings entry for this spec. The version is left unset, because it depends on the agents.
+    /// The settings entry for this spec. The version, the level and the totals are left unset, because they
+    /// depend on the agents.
     #[must_use]
     pub fn settings(&self, cluster: &str) -> Settings {
         Settings {
             engine: self.name.clone(),
             cluster: cluster.to_owned(),
             version: None,
+            level: None,
+            totals: None,
             dedup: Dedup::default(),
             classes: self.classes.iter().map(|class| (class.name.clone(), class.settings.clone())).collect(),
         }
@@ -192,5 +200,7 @@ pub(crate) fn example() -> Engine {
         heartbeat: Duration::from_secs(1),
         suspect_after: 3,
         max_unavailable: 1,
+        features: Features::default(),
+        totals: None,
     }
 }

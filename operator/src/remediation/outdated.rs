@@ -28,17 +28,30 @@ const OLDEST: u32 = 1;
 /// or else the lowest supported level.
 #[must_use]
 pub fn level(view: &View, all: &[Arc<Pod>]) -> u32 {
-    let heartbeat = |uid: &String| view.agents.get(uid).and_then(|agent| agent.heartbeat.as_ref());
-    let heard = view.agents.keys().filter_map(heartbeat).map(|heartbeat| heartbeat.level);
-    let there = all.iter().filter(|pod| !pods::is_terminating(pod) && !pods::is_terminal(pod));
-    let agents = there.filter_map(|pod| {
-        let heartbeat = pod.metadata.uid.as_ref().and_then(heartbeat);
-        Some((&pods::sidecar(pod)?.image, heartbeat.map(|heartbeat| heartbeat.level)))
-    });
-    let (heard_of, unheard): (Vec<_>, Vec<_>) = agents.partition(|(_, level)| level.is_some());
-    let levels: BTreeMap<_, _> = heard_of.into_iter().collect();
-    let unheard = unheard.iter().map(|(image, _)| levels.get(image).copied().flatten().unwrap_or(OLDEST));
-    heard.chain(unheard).min().unwrap_or(OLDEST).min(PROTOCOL_LEVEL)
+    levels(view, all).into_iter().map(|(_, level)| level).min().unwrap_or(OLDEST).min(PROTOCOL_LEVEL)
+}
+
+/// The names of the pods that keep [`level`] below `needed`.
+pub(crate) fn below_level<'a>(view: &'a View, all: &'a [Arc<Pod>], needed: u32) -> Vec<&'a str> {
+    levels(view, all).into_iter().filter(|(_, level)| *level < needed).map(|(pod, _)| pod).collect()
+}
+
+/// Each agent's pod name and its reported or assumed level.
+fn levels<'a>(view: &'a View, all: &'a [Arc<Pod>]) -> Vec<(&'a str, u32)> {
+    let reported = |uid: &String| Some(view.agents.get(uid)?.heartbeat.as_ref()?.level);
+    let heard = view.agents.iter().filter_map(|(uid, agent)| Some((agent.pod.as_str(), reported(uid)?)));
+    let mut by_image = BTreeMap::new();
+    let mut unheard = Vec::new();
+    for pod in all.iter().filter(|pod| !pods::is_terminating(pod) && !pods::is_terminal(pod)) {
+        let Some(sidecar) = pods::sidecar(pod) else { continue };
+        match pod.metadata.uid.as_ref().and_then(reported) {
+            Some(level) => _ = by_image.insert(&sidecar.image, level),
+            None => unheard.push((pod.metadata.name.as_deref().unwrap_or_default(), &sidecar.image)),
+        }
+    }
+    let assumed =
+        unheard.into_iter().map(|(pod, image)| (pod, by_image.get(image).copied().unwrap_or(OLDEST)));
+    heard.chain(assumed).collect()
 }
 
 /// Warns about sidecars whose build differs from the operator's or whose protocol level is lower.

@@ -30,6 +30,8 @@ pub fn render(engine: &Engine, cluster: &str, log: Log) -> Document {
         heartbeat,
         suspect_after: _,
         max_unavailable: _,
+        features,
+        totals: _,
     } = engine;
     let (topic_id, group) = match log {
         Log::Topic(id) => (id, None),
@@ -44,6 +46,7 @@ pub fn render(engine: &Engine, cluster: &str, log: Log) -> Document {
         classes: classes.iter().map(class).collect(),
         heartbeat_ms: milliseconds(*heartbeat),
         skips: Skips::default(),
+        features: features.clone(),
     }
 }
 

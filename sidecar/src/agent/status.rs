@@ -1,5 +1,6 @@
 //! The JSON body of `/status` and `GET /v1/status`.
 
+use decree_wire::document::features::Quota;
 use decree_wire::heartbeat::{CallsFor, Digest, Rebuild, State, Trouble};
 use decree_wire::member::Role;
 use decree_wire::position::{Incarnation, Position};
@@ -9,8 +10,11 @@ use crate::agent::shutdown::Phase;
 use crate::agent::{Agent, Heartbeats};
 use crate::backend::raft::member::LocalMember;
 use crate::backend::raft::view::{MemberProgress, View};
+use crate::crdt::CrdtStatus;
 use crate::proposal::MAX_PENDING;
 use crate::replica::{ApplicationHealth, Counts, Progress, Tally};
+use crate::telemetry::trace::TracingStatus;
+use crate::upstream::UpstreamStatus;
 
 /// The agent's full status.
 #[derive(Clone, Debug, Serialize)]
@@ -32,6 +36,14 @@ pub struct Status {
     replica: Option<Replica>,
     proposals: Option<Proposals>,
     heartbeats: Heartbeats,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    conflict_free: Option<CrdtStatus>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    upstreams: Vec<UpstreamStatus>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tracing: Option<TracingStatus>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    quota: Option<Quota>,
 }
 
 #[derive(Clone, Debug, Serialize)]
@@ -145,6 +157,10 @@ pub fn status(agent: &Agent) -> Status {
         proposals: engine
             .map(|engine| Proposals { outstanding: engine.proposer.outstanding(), limit: MAX_PENDING }),
         heartbeats: agent.heartbeats(),
+        conflict_free: agent.features().crdts.status(),
+        upstreams: agent.features().upstreams.status(),
+        tracing: agent.features().tracing.status(),
+        quota: documents.current.as_ref().and_then(|document| document.features.quota),
     }
 }
 

@@ -12,4 +12,9 @@ use decree_wire::heartbeat::Heartbeat;
 pub trait Publish: Send + Sync + fmt::Debug {
     /// Publishes one heartbeat. The error is a user-facing message.
     async fn publish(&self, heartbeat: &Heartbeat) -> Result<(), String>;
+
+    /// See [`Heartbeat::isolated`].
+    fn is_isolated(&self) -> bool {
+        false
+    }
 }

@@ -1,15 +1,20 @@
 //! Loads the credential files that the sidecar configuration references: Kafka TLS and SASL, peer
-//! certificates and delivery headers.
+//! certificates, delivery headers and those of the optional features.
 
 use std::collections::BTreeMap;
 
 use decree_kafka::{ClientCertificate, Connection, Mechanism, Sasl, Tls};
+use decree_wire::document::features::Features;
 use decree_wire::document::group::IdentityFiles;
 use decree_wire::document::{self, Document};
 use http::{HeaderMap, HeaderName, HeaderValue};
 
 use crate::backend::raft::peers::identity::Material;
 use crate::backend::raft::peers::issuance::Issuer;
+
+mod features;
+
+pub use features::FeatureCredentials;
 
 #[doc(hidden)]
 pub use crate::compat::in_config_credentials::*;
@@ -27,6 +32,8 @@ pub struct Credentials {
     pub issuer: Option<Issuer>,
     /// Headers added to every delivery to this pod's application.
     pub deliver_headers: HeaderMap,
+    /// Credentials for Redis, upstreams and the trace collector.
+    pub features: FeatureCredentials,
 }
 
 /// Why a credential file cannot be used.
@@ -65,15 +72,7 @@ pub fn load<'a>(
         text.map_err(|error| Error::Invalid(name.clone(), error.utf8_error().to_string()))
     };
     let kafka = document.kafka.as_ref();
-    let tls = match kafka.and_then(|kafka| kafka.tls.as_ref()) {
-        None => None,
-        Some(document::Tls { ca, client }) => {
-            let client = client.as_ref().map(|client| {
-                Ok(ClientCertificate { certificate: text(&client.certificate)?, key: text(&client.key)? })
-            });
-            Some(Tls { ca: ca.as_ref().map(&text).transpose()?, client: client.transpose()? })
-        }
-    };
+    let tls = kafka.and_then(|kafka| kafka.tls.as_ref()).map(|files| load_tls(files, &text)).transpose()?;
     let sasl = match kafka.and_then(|kafka| kafka.sasl.as_ref()) {
         None => None,
         Some(document::Sasl { mechanism, username, password }) => Some(Sasl {
@@ -104,7 +103,45 @@ pub fn load<'a>(
         None => HeaderMap::new(),
         Some(name) => headers(name, &text(name)?)?,
     };
-    Ok(Credentials { tls, sasl, identity, issuer, deliver_headers })
+    let features = load_features(&document.features, &text)?;
+    Ok(Credentials { tls, sasl, identity, issuer, deliver_headers, features })
+}
+
+/// Reads a referenced file as text.
+type ReadText<'a> = &'a dyn Fn(&String) -> Result<String, Error>;
+
+fn load_tls(document::Tls { ca, client }: &document::Tls, text: ReadText<'_>) -> Result<Tls, Error> {
+    let client = client.as_ref().map(|client| {
+        Ok(ClientCertificate { certificate: text(&client.certificate)?, key: text(&client.key)? })
+    });
+    Ok(Tls { ca: ca.as_ref().map(text).transpose()?, client: client.transpose()? })
+}
+
+fn load_features(features: &Features, text: ReadText<'_>) -> Result<FeatureCredentials, Error> {
+    let tls =
+        |files: &Option<document::Tls>| files.as_ref().map_or(Ok(Tls::default()), |f| load_tls(f, text));
+    let login = |name: &String| {
+        // The parser's message could quote the password.
+        let invalid = |_| Error::Invalid(name.clone(), "expected a JSON object with a password".into());
+        serde_json::from_str(&text(name)?).map_err(invalid)
+    };
+    let mut loaded = FeatureCredentials::default();
+    if let Some(redis) = features.conflict_free.as_ref().map(|settings| &settings.redis) {
+        loaded.redis_login = redis.login.as_ref().map(login).transpose()?;
+        loaded.sentinel_login =
+            redis.sentinel.as_ref().and_then(|s| s.login.as_ref()).map(login).transpose()?;
+        loaded.redis_tls = tls(&redis.tls)?;
+    }
+    for upstream in &features.upstreams {
+        loaded.upstream_tls.insert(upstream.name.clone(), tls(&upstream.tls)?);
+    }
+    if let Some(otlp) = features.telemetry.as_ref().map(|telemetry| &telemetry.otlp) {
+        if let Some(name) = &otlp.headers {
+            loaded.otlp_headers = headers(name, &text(name)?)?;
+        }
+        loaded.otlp_tls = tls(&otlp.tls)?;
+    }
+    Ok(loaded)
 }
 
 fn headers(file: &str, text: &str) -> Result<HeaderMap, Error> {

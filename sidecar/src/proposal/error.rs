@@ -14,6 +14,18 @@ pub enum Error {
         /// The limit that was reached, phrased as a clause.
         what: &'static str,
     },
+    /// The agent has used up its quota.
+    #[error(
+        "this agent's quota of {per_second} {unit} per second is used up; slow down, or raise spec.quota"
+    )]
+    OverQuota {
+        /// The limit that was reached.
+        per_second: u64,
+        /// `commands` or `bytes`.
+        unit: &'static str,
+        /// The time until the command would be admitted.
+        retry_after: std::time::Duration,
+    },
     /// The command exceeds the log's size limit.
     #[error("the command is too large for the log: {0}; send less data, or a reference to it")]
     TooLarge(String),

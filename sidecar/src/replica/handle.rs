@@ -16,6 +16,7 @@ use super::progress::Progress;
 use super::resolution::{KnownCommand, Resolution};
 use super::schema::ApplyResult;
 use super::state::ReplicaState;
+use super::totals::LogTotals;
 use super::waiters::{Wait, Watermarks};
 use crate::app::instance::verdict::{Observation, Verdict, verdict};
 
@@ -97,6 +98,11 @@ impl Handle {
     #[must_use]
     pub fn progress(&self) -> watch::Receiver<Progress> {
         self.board.progress()
+    }
+
+    /// The counters and sets in the log, up to the replica's position.
+    pub(crate) fn totals(&self) -> LogTotals {
+        self.board.totals().clone()
     }
 
     /// Tracks a pass-through request until the guard is dropped, so that a busy application is not reported

@@ -19,6 +19,7 @@ use serde::de::DeserializeOwned;
 use sha2::{Digest, Sha256};
 
 use super::schema::{ApplyResult, Attempts, Checkpoint, DeliveryIntent, DigestMismatch, ReplayTarget};
+use super::totals::AppliedTotals;
 use crate::util::memtable;
 
 mod backfill;
@@ -33,7 +34,7 @@ mod truncate;
 
 use bloom_filter::IdentityFilter;
 pub use error::Error;
-use intent::IntentFile;
+use intent::{IntentFile, Slot};
 use owner::JOURNAL_PREFIX;
 
 fn failed(attempt: &'static str) -> impl Fn(fjall::Error) -> Error {
@@ -57,6 +58,8 @@ const ATTEMPTS: &str = "attempts";
 const REMEMBERED: &str = "remembered";
 const DIFFERS: &str = "differs";
 const REBOOTED: &str = "rebooted";
+/// Written only once the log is at protocol level 3, at which older sidecars halt.
+const TOTALS: &str = "totals";
 
 /// The replica's store, backed by fjall.
 pub(super) struct Store {
@@ -103,12 +106,15 @@ pub(super) struct Recovered {
     pub(super) bookmark: Option<Checkpoint>,
     pub(super) settings: Option<Settings>,
     pub(super) begun: Option<DeliveryIntent>,
+    /// An unfinished delivery has an intent that this build cannot decode.
+    pub(super) unreadable_intent: bool,
     pub(super) attempts: Attempts,
     /// The position and digest from before a rebuild.
     pub(super) remembered: Option<ReplayTarget>,
     pub(super) differs: Option<DigestMismatch>,
     /// A journal from another boot was discarded when this one was created.
     pub(super) rebooted: bool,
+    pub(super) totals: AppliedTotals,
 }
 
 /// The changes from processing one entry, written atomically.
@@ -121,6 +127,8 @@ pub(super) struct ProcessedEntry<'a> {
     pub(super) identity: Option<(IdentityKey, Fingerprint)>,
     /// New settings that take effect.
     pub(super) settings: Option<&'a Settings>,
+    /// The merged totals, if the entry is a totals record.
+    pub(super) totals: Option<&'a AppliedTotals>,
     /// The failed attempts, if they changed.
     pub(super) attempts: Option<&'a Attempts>,
     /// Set if the replay produced a different digest at this entry.
@@ -164,15 +172,18 @@ impl Store {
             bookmark.as_ref().map_or(0, |bookmark| bookmark.ended).max(store.row(ENDED)?.unwrap_or(0));
         store.deliveries.continue_after(ended);
         let begun = begun.filter(|(number, _)| *number > ended).map(|(_, begun)| begun);
+        let unreadable_intent = matches!(begun, Some(None));
         store.start_backfill()?;
         let left = Recovered {
             bookmark,
             settings: store.row(SETTINGS)?,
-            begun: store.migrate_legacy_intent()?.or(begun),
+            begun: store.migrate_legacy_intent()?.or(begun.flatten()),
+            unreadable_intent,
             attempts: store.row(ATTEMPTS)?.unwrap_or_default(),
             remembered: store.row(REMEMBERED)?,
             differs: store.row(DIFFERS)?,
             rebooted: store.row(REBOOTED)?.unwrap_or_default(),
+            totals: store.row(TOTALS)?.unwrap_or_default(),
         };
         Ok((store, left))
     }
@@ -187,7 +198,7 @@ impl Store {
         Ok(Some(begun))
     }
 
-    fn at(path: &Path) -> Result<(Self, Option<(u64, DeliveryIntent)>), Error> {
+    fn at(path: &Path) -> Result<(Self, Option<Slot>), Error> {
         let db = Database::builder(path)
             .cache_size(CACHE)
             .max_journaling_size(JOURNAL)
@@ -242,7 +253,7 @@ impl Store {
     /// only those before its position, and rewrites each one.
     pub(super) fn forget(&self, remembered: Option<&ReplayTarget>, attempts: &Attempts) -> Result<(), Error> {
         let mut batch = self.batch();
-        for row in [CHECKPOINT, SETTINGS] {
+        for row in [CHECKPOINT, SETTINGS, TOTALS] {
             batch.remove(&self.state, row);
         }
         self.put(&mut batch, ENDED, &self.deliveries.number())?;
@@ -305,6 +316,9 @@ impl Store {
         }
         if let Some(settings) = dealt.settings {
             self.put(&mut batch, SETTINGS, settings)?;
+        }
+        if let Some(totals) = dealt.totals {
+            self.put(&mut batch, TOTALS, totals)?;
         }
         if let Some(differs) = dealt.differs {
             self.put(&mut batch, DIFFERS, &differs)?;

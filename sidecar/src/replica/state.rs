@@ -17,6 +17,7 @@ use super::progress::{ApplicationHealth, Counts, Progress, Tally};
 use super::replay_rate::ReplayEstimator;
 use super::resolution::Resolution;
 use super::schema::Checkpoint;
+use super::totals::{AppliedTotals, LogTotals};
 use super::waiters::{Waiters, Watermarks};
 use crate::app::instance::verdict::RecordedState;
 use crate::app::instance::{InstanceDetector, InstanceId};
@@ -38,6 +39,7 @@ pub(super) struct ReplicaState {
     skips: watch::Receiver<Skips>,
     progress: watch::Sender<Progress>,
     seen: Mutex<Inner>,
+    totals: Mutex<LogTotals>,
 }
 
 #[derive(Debug, Default)]
@@ -85,7 +87,16 @@ impl ReplicaState {
         let seen = Inner { standing, ..Inner::default() };
         let progress = watch::Sender::new(Progress::default());
         let reads = Arc::new(Semaphore::new(MAX_CONCURRENT_READS));
-        Self { store, ledger: Waiters::default(), life, reads, skips, progress, seen: Mutex::new(seen) }
+        Self {
+            store,
+            ledger: Waiters::default(),
+            life,
+            reads,
+            skips,
+            progress,
+            seen: Mutex::new(seen),
+            totals: Mutex::default(),
+        }
     }
 
     pub(super) fn progress(&self) -> watch::Receiver<Progress> {
@@ -139,6 +150,15 @@ impl ReplicaState {
     /// Records the settings in effect at the current position.
     pub(super) fn holds(&self, settings: &Settings) {
         self.progress.send_modify(|progress| progress.version = settings.version);
+        self.totals().enabled = settings.enabled_totals().cloned();
+    }
+
+    pub(super) fn totals(&self) -> MutexGuard<'_, LogTotals> {
+        self.totals.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn set_totals(&self, applied: AppliedTotals) {
+        self.totals().applied = Arc::new(applied);
     }
 
     /// Records the position of the log's first entry, which is still to be processed.

@@ -100,15 +100,16 @@ fn owns(settings: &Settings, context: Context<'_>) -> bool {
     settings.engine == *context.engine && settings.cluster == context.settings.cluster
 }
 
-/// Adopts new settings. The log's version never decreases, even if the operator wrote them unaware of the
-/// last barrier.
+/// Adopts new settings. The log's version and protocol level never decrease, even if the operator wrote the
+/// settings unaware of the last increase.
 fn adopt_settings(settings: &Settings, position: Position, context: Context<'_>) -> Action {
     let version = settings.version.max(context.settings.version);
+    let level = settings.level.max(context.settings.level);
     match version {
         Some(version) if version > context.version => {
             Action::Halt(diagnosis::version_behind(position, version, context.version))
         }
-        _ => Action::Settings(Settings { version, ..settings.clone() }),
+        _ => Action::Settings(Settings { version, level, ..settings.clone() }),
     }
 }
 
@@ -135,7 +136,7 @@ fn admit_command(command: &Command, position: Position, context: Context<'_>) ->
              outside the deduplication window; send it again"
         ));
     }
-    if !context.replicates {
+    if !context.replicates || command.is_totals() {
         return Action::Deliver;
     }
     match &command.request {
@@ -164,6 +165,8 @@ mod tests {
             engine: engine(),
             cluster: "c".into(),
             version: None,
+            level: None,
+            totals: None,
             dedup: decree_wire::settings::Dedup { window: 10, outcomes: 5, outcome_bytes: 100 },
             classes: [].into(),
         }

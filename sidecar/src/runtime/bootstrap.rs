@@ -22,11 +22,13 @@ use crate::backend::heartbeat::Publish;
 use crate::backend::raft::member::LocalMember;
 use crate::config::Locations;
 use crate::config::watcher::ConfigUpdates;
+use crate::crdt::LogAccess;
 use crate::log::Log;
 use crate::proposal::Proposer;
 use crate::proposal::barrier::Barriers;
 use crate::replica::{self, Replica};
 use crate::telemetry::metrics::timed::TimedApp;
+use crate::telemetry::traced_app::TracedApp;
 
 mod backend;
 mod kafka;
@@ -145,8 +147,12 @@ pub fn open(
     told: &LiveConfig,
 ) -> Result<(Replica, Barriers), Error> {
     let timed = Arc::new(TimedApp::new(app, agent.metrics().clone()));
+    let features = agent.features();
+    let traced = Arc::new(TracedApp::new(timed, features.tracing.clone()));
     let settings = replica_config(agent, document, class, places, told);
-    let (replica, handle) = Replica::open(settings, log.clone(), timed, life)?;
+    let (replica, handle) = Replica::open(settings, log.clone(), traced.clone(), life)?;
+    traced.watch(handle.progress());
+    features.crdts.attach(LogAccess { log: log.clone(), replica: handle.clone() });
     let (barriers, barrier) = Barriers::new(agent.pod().name.clone(), log.clone(), handle.clone());
     let (name, version) = (document.engine.clone(), agent.pod().version);
     agent.set_engine(Engine {
@@ -157,7 +163,8 @@ pub fn open(
             handle.clone(),
             agent.metrics().clone(),
             agent.given_up().clone(),
-        ),
+        )
+        .with(features.quota.clone(), features.tracing.clone()),
         name,
         port: class.port,
         log,

@@ -47,6 +47,7 @@ pub fn heartbeat(agent: &Agent, sequence: u64) -> Heartbeat {
         withheld: known.and_then(|progress| progress.withheld),
         rebuild: known.and_then(|progress| progress.rebuild),
         build: env!("CARGO_PKG_VERSION").to_owned(),
+        isolated: false,
     }
 }
 
@@ -62,7 +63,7 @@ pub async fn run(
         let current = publisher.borrow_and_update().clone();
         let every = Duration::from_millis(agent.document().map_or(1000, |document| document.heartbeat_ms));
         if let Some(current) = current {
-            let told = heartbeat(&agent, sequence);
+            let told = Heartbeat { isolated: current.is_isolated(), ..heartbeat(&agent, sequence) };
             let publishing = timeout(every.max(Duration::from_secs(3)), current.publish(&told));
             let result = tokio::select! {
                 biased;

@@ -61,7 +61,11 @@ async fn metrics(State(agent): State<Agent>) -> impl IntoResponse {
     let engine = agent.document().map(|document| document.engine.to_string()).unwrap_or_default();
     let class = agent.class().map(|class| class.name).unwrap_or_default();
     let group = agent.seat().and_then(LocalMember::log).map(|log| log.view());
-    let text = agent.metrics().encode(&engine, &class, agent.progress().as_ref(), group.as_ref());
+    let text =
+        agent.metrics().encode_with(&engine, &class, agent.progress().as_ref(), group.as_ref(), |registry| {
+            agent.features().crdts.register_metrics(registry);
+            agent.features().upstreams.register_metrics(registry);
+        });
     ([(header::CONTENT_TYPE, OPENMETRICS)], text)
 }
 

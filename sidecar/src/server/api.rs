@@ -1,6 +1,7 @@
-//! The local API for the application (port 7070 and a Unix socket): commands, decisions, barriers and status.
+//! The local API for the application (port 7070 and a Unix socket): commands, decisions, barriers, counters,
+//! sets, upstreams and status.
 
-use axum::routing::{get, post};
+use axum::routing::{any, get, post, put};
 use axum::{Json, Router};
 use http::StatusCode;
 
@@ -11,10 +12,12 @@ use crate::server::problem::Problem;
 
 mod barrier;
 mod commands;
+mod crdts;
 mod decisions;
 mod drain;
 mod event;
 mod state;
+mod upstreams;
 
 use state::ApiState;
 
@@ -39,6 +42,10 @@ fn routes() -> Router<ApiState> {
         .route("/v1/commands/{*id}", get(commands::get_command))
         .route("/v1/decisions", get(decisions::follow))
         .route("/v1/barrier", post(barrier::pass))
+        .route("/v1/counters/{name}", get(crdts::get_counter).post(crdts::increment))
+        .route("/v1/sets/{name}", get(crdts::get_set))
+        .route("/v1/sets/{name}/{*member}", put(crdts::insert).delete(crdts::remove))
+        .route("/v1/upstreams/{*target}", any(upstreams::call))
         .route(
             "/v1/status",
             get(|state: axum::extract::State<ApiState>| async move { Json(status::status(&state.agent)) }),
@@ -53,7 +60,8 @@ fn routes() -> Router<ApiState> {
         })
         .fallback(|| async {
             Problem::not_found(
-                "available endpoints: /v1/commands, /v1/commands/{id}, /v1/decisions, /v1/barrier, /v1/status",
+                "available endpoints: /v1/commands, /v1/commands/{id}, /v1/decisions, /v1/barrier, \
+                 /v1/counters/{name}, /v1/sets/{name}, /v1/upstreams/{name}, /v1/status",
             )
         })
 }

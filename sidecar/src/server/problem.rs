@@ -1,6 +1,7 @@
 //! Maps errors to HTTP problem details (RFC 9457). Each detail tells the client what to do.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::response::{IntoResponse, Response};
 use decree_wire::attributes::header as names;
@@ -73,7 +74,7 @@ impl Problem {
         Self::unavailable(trouble.message.clone()).because(&trouble.reason).retry_after(5)
     }
 
-    /// 429: a concurrency or memory limit was reached.
+    /// 429: a quota or a concurrency or memory limit was reached.
     #[must_use]
     pub fn over_quota(detail: impl Into<String>) -> Self {
         Self::new(StatusCode::TOO_MANY_REQUESTS, "over-quota", "too many requests", detail).retry_after(1)
@@ -100,6 +101,11 @@ impl Problem {
     fn retry_after(mut self, seconds: u32) -> Self {
         self.0.retry_after = Some(seconds);
         self
+    }
+
+    /// Sets `Retry-After` to `wait`, rounded up to at least one second.
+    pub(crate) fn retry_in(self, wait: Duration) -> Self {
+        self.retry_after(u32::try_from(wait.as_millis().div_ceil(1000)).unwrap_or(u32::MAX).max(1))
     }
 
     /// Attaches the id and position of the affected command.
@@ -150,6 +156,7 @@ impl From<proposal::Error> for Problem {
         let detail = error.to_string();
         match error {
             E::Busy { .. } => Self::over_quota(detail),
+            E::OverQuota { retry_after, .. } => Self::over_quota(detail).retry_in(retry_after),
             E::TooLarge(_) => Self::too_large(detail),
             E::Draining => Self::unavailable(detail),
             // Retrying at this agent cannot succeed, so this is not a 503.

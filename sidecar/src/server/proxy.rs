@@ -25,7 +25,6 @@ use crate::server::response::respond;
 mod capture;
 mod forward;
 mod forwarded_for;
-mod hop_by_hop;
 mod reads;
 mod rules;
 

@@ -35,7 +35,7 @@ pub enum ProposalResult {
     Duplicate,
     /// The result is not known yet.
     Unknown,
-    /// Rejected by a limit on concurrent commands.
+    /// Rejected by the quota or by a limit on concurrent commands.
     OverQuota,
     /// Rejected because this agent or the log is unavailable.
     Unavailable,
@@ -125,6 +125,18 @@ impl Metrics {
         progress: Option<&Progress>,
         group: Option<&View>,
     ) -> String {
+        self.encode_with(engine, class, progress, group, |_| {})
+    }
+
+    /// Like [`Metrics::encode`], with the metrics that `more` registers.
+    pub(crate) fn encode_with(
+        &self,
+        engine: &str,
+        class: &str,
+        progress: Option<&Progress>,
+        group: Option<&View>,
+        more: impl FnOnce(&mut Registry),
+    ) -> String {
         let labels = [("engine", engine), ("class", class)].map(|(k, v)| (k.into(), v.to_owned().into()));
         let mut registry = Registry::with_labels(labels.into_iter());
         self.register(&mut registry);
@@ -134,6 +146,7 @@ impl Metrics {
         if let Some(group) = group {
             self.register_group(&mut registry, group);
         }
+        more(&mut registry);
         let mut text = String::new();
         // Writing to a `String` cannot fail.
         let _ = prometheus_client::encoding::text::encode(&mut text, &registry);

@@ -84,8 +84,15 @@ fn engine() -> EngineName {
 fn log() -> MemoryLog {
     let log = MemoryLog::new();
     let dedup = Dedup { window: 1 << 20, outcomes: 1 << 20, outcome_bytes: 1 << 30 };
-    let settings =
-        Settings { engine: engine(), cluster: "c".into(), version: None, dedup, classes: [].into() };
+    let settings = Settings {
+        engine: engine(),
+        cluster: "c".into(),
+        version: None,
+        level: None,
+        totals: None,
+        dedup,
+        classes: [].into(),
+    };
     log.append_record(NewEntry::Control(Control::Settings(settings)).record().unwrap(), 1);
     for n in 0..COMMANDS {
         let command = Command { id: Some(n.to_string()), ..Command::default() };

@@ -122,7 +122,15 @@ async fn a_command_goes_its_whole_way() {
     let log = Arc::new(KafkaLog::new(log).unwrap());
     let engine = EngineName { namespace: "n".into(), name: "e".into() };
     let dedup = Dedup::default();
-    let settings = Settings { engine, cluster: "c".into(), version: None, dedup, classes: [].into() };
+    let settings = Settings {
+        engine,
+        cluster: "c".into(),
+        version: None,
+        level: None,
+        totals: None,
+        dedup,
+        classes: [].into(),
+    };
     log.append(&NewEntry::Control(Control::Settings(settings))).await.unwrap();
     let (applied, folder) = (Applied::default(), tempfile::tempdir().unwrap());
     let (port, listening) = application(0, applied.clone()).await;

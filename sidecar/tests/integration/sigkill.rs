@@ -92,7 +92,15 @@ async fn log() -> MemoryLog {
     let log = MemoryLog::new();
     let engine = EngineName { namespace: "n".into(), name: "e".into() };
     let dedup = Dedup { window: 500, outcomes: 100, outcome_bytes: 1 << 20 };
-    let settings = Settings { engine, cluster: "c".into(), version: None, dedup, classes: [].into() };
+    let settings = Settings {
+        engine,
+        cluster: "c".into(),
+        version: None,
+        level: None,
+        totals: None,
+        dedup,
+        classes: [].into(),
+    };
     let settings = NewEntry::Control(Control::Settings(settings)).record().unwrap();
     log.append_record(settings, 1);
     for n in 0..COMMANDS {

@@ -41,7 +41,15 @@ fn log() -> MemoryLog {
     let dedup = Dedup { window: 100_000, outcomes: 1_000, outcome_bytes: 1 << 20 };
     let class = ClassSettings { max_attempts: 1_000, ..ClassSettings::default() };
     let classes = [("x".to_owned(), class)].into();
-    let settings = Settings { engine: engine(), cluster: "c".into(), version: None, dedup, classes };
+    let settings = Settings {
+        engine: engine(),
+        cluster: "c".into(),
+        version: None,
+        level: None,
+        totals: None,
+        dedup,
+        classes,
+    };
     log.append_record(NewEntry::Control(Control::Settings(settings)).record().unwrap(), 1);
     for n in 0..COMMANDS {
         let id = if n % 3 == 2 { n - 1 } else { n };

@@ -80,6 +80,7 @@ fn document(mode: Mode, port: u16) -> Document {
         classes: vec![class],
         heartbeat_ms: 1000,
         skips: Default::default(),
+        features: Default::default(),
     }
 }
 
@@ -89,6 +90,8 @@ pub(crate) fn settings() -> Settings {
         engine: engine(),
         cluster: "c".into(),
         version: None,
+        level: None,
+        totals: None,
         dedup: decree_wire::settings::Dedup { window: 1000, outcomes: 3, outcome_bytes: 1 << 20 },
         classes: [("a".to_owned(), decree_wire::settings::ClassSettings::default())].into(),
     }

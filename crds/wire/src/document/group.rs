@@ -135,6 +135,12 @@ impl Group {
             }
         };
         check(!self.name.is_empty(), "group.name is empty");
+        if let Some(Fixed { settings, .. }) = &self.fixed {
+            check(
+                settings.totals.as_ref() == settings.enabled_totals(),
+                "group.fixed.settings.totals requires group.fixed.settings.level 3",
+            );
+        }
         check(self.heartbeat_interval_ms > 0, "group.heartbeatIntervalMs is 0");
         check(
             self.heartbeat_interval_ms.saturating_mul(3) <= self.election_timeout_ms,

@@ -122,6 +122,8 @@ fn settings_of(namespace: &str, engine: &str, uid: &str) -> Result<String> {
         engine: EngineName { namespace: namespace.to_owned(), name: engine.to_owned() },
         cluster: uid.to_owned(),
         version: None,
+        level: None,
+        totals: None,
         dedup: Dedup::default(),
         classes: BTreeMap::new(),
     };

@@ -78,6 +78,7 @@ fn environment(injection: &Injection) -> Vec<EnvVar> {
         let check = serde_json::to_string(check).expect("a liveness check always serializes to JSON");
         variables.push(literal(env::LIVENESS, &check));
     }
+    variables.extend(injection.sidecar.env.iter().map(|variable| literal(&variable.name, &variable.value)));
     variables
 }
 

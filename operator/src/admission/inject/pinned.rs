@@ -2,6 +2,7 @@
 //! recreated.
 
 use decree_crds::engine::agents::Agent;
+use decree_crds::engine::sidecar::Variable;
 use k8s_openapi::api::core::v1::ResourceRequirements;
 use serde::{Deserialize, Serialize};
 
@@ -28,6 +29,9 @@ pub struct Pinned {
     /// The volume for the sidecar's state.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub volume: Option<String>,
+    /// `sidecar.env`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub env: Vec<Variable>,
 }
 
 impl Pinned {
@@ -45,6 +49,7 @@ impl Pinned {
             image: sidecar.image.clone(),
             resources: sidecar.resources.clone(),
             volume: sidecar.volume.clone(),
+            env: sidecar.env.clone(),
         }
     }
 
@@ -61,6 +66,7 @@ impl Pinned {
             ("sidecar.image", self.image != other.image),
             ("sidecar.resources", self.resources != other.resources),
             ("sidecar.volume", self.volume != other.volume),
+            ("sidecar.env", self.env != other.env),
         ];
         fields.into_iter().filter(|(_, differs)| *differs).map(|(field, _)| field).collect()
     }

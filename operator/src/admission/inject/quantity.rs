@@ -7,7 +7,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
 /// The quantity in bytes, rounded down. Returns `None` for an invalid quantity, which the API server would
 /// reject.
-pub(super) fn bytes(quantity: &Quantity) -> Option<u64> {
+pub(crate) fn bytes(quantity: &Quantity) -> Option<u64> {
     let text = quantity.0.as_str();
     let suffix = text.trim_start_matches(|c: char| c.is_ascii_digit() || "+-.".contains(c));
     let number: f64 = text.strip_suffix(suffix)?.parse().ok()?;

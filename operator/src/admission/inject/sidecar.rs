@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use decree_crds::engine::sidecar::Sidecar as Spec;
+use decree_crds::engine::sidecar::{Sidecar as Spec, Variable};
 use k8s_openapi::api::core::v1::{Container, ResourceRequirements};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
@@ -21,6 +21,8 @@ pub struct Sidecar {
     pub volume: Option<String>,
     /// The UID and GID to run as, or `None` to let the cluster assign them.
     pub user: Option<i64>,
+    /// Extra environment variables.
+    pub env: Vec<Variable>,
 }
 
 /// The UID and GID of the sidecar image.
@@ -37,13 +39,13 @@ impl Sidecar {
     #[must_use]
     pub fn new(image: impl Into<String>) -> Self {
         let (pull_policy, resources) = ("IfNotPresent".to_owned(), default_resources());
-        Self { image: image.into(), pull_policy, resources, volume: None, user: Some(USER) }
+        Self { image: image.into(), pull_policy, resources, volume: None, user: Some(USER), env: Vec::new() }
     }
 
     /// Applies an engine's overrides to these settings.
     #[must_use]
     pub fn overlaid(&self, spec: &Spec) -> Self {
-        let Spec { image, resources, volume } = spec;
+        let Spec { image, resources, volume, env } = spec;
         Self {
             image: image.clone().filter(|image| !image.is_empty()).unwrap_or_else(|| self.image.clone()),
             pull_policy: self.pull_policy.clone(),
@@ -54,6 +56,7 @@ impl Sidecar {
                 .unwrap_or_else(|| self.resources.clone()),
             volume: volume.as_ref().map(|volume| volume.name.clone()),
             user: self.user,
+            env: env.clone(),
         }
     }
 }

@@ -57,7 +57,7 @@ fn mechanism(mechanism: kafka::Mechanism) -> Mechanism {
     }
 }
 
-/// The names of all Secrets that `spec` references.
+/// The names of the Secrets that `spec` references for Kafka and for delivery headers.
 #[must_use]
 pub fn names(spec: &DecisionEngineSpec) -> BTreeSet<String> {
     let (agents, admin) = spec.kafka.as_ref().map(accesses).unwrap_or_default();
@@ -93,7 +93,7 @@ pub fn resolve(spec: &DecisionEngineSpec, secrets: &Secrets) -> Credentials {
     for agent in &spec.agents {
         let Some(headers) = &agent.app.deliver_headers else { continue };
         let field = format!("spec.agents[{}].app.deliverHeaders.secret", agent.class);
-        match deliver_headers(&headers.secret.name, &field, secrets) {
+        match self::headers(&headers.secret.name, &field, secrets) {
             Ok(bytes) => _ = files.insert(file::deliver_headers(&agent.class), bytes),
             Err(problem) => problems.push(problem),
         }
@@ -172,7 +172,7 @@ const FRAMING: [&str; 10] = [
 ];
 
 /// Encodes a Secret's headers as a JSON object. Keys are sorted, so the output is deterministic.
-fn deliver_headers(secret: &str, field: &str, secrets: &Secrets) -> Result<Vec<u8>, Problem> {
+pub(crate) fn headers(secret: &str, field: &str, secrets: &Secrets) -> Result<Vec<u8>, Problem> {
     let Some(Some(data)) = secrets.get(secret) else { return Err(absent(secret, field)) };
     let mut headers = BTreeMap::new();
     for key in data.keys() {
@@ -195,7 +195,8 @@ fn deliver_headers(secret: &str, field: &str, secrets: &Secrets) -> Result<Vec<u
     serde_json::to_vec(&headers).map_err(|error| invalid(secret, "", &error.to_string()))
 }
 
-fn text(secret: &str, key: &str, field: &str, secrets: &Secrets) -> Result<String, Problem> {
+/// Reads a key of a Secret, which `field` of the spec references.
+pub(crate) fn text(secret: &str, key: &str, field: &str, secrets: &Secrets) -> Result<String, Problem> {
     let Some(Some(data)) = secrets.get(secret) else { return Err(absent(secret, field)) };
     let bytes = data.get(key).filter(|bytes| !bytes.is_empty()).ok_or_else(|| {
         Problem::person(
@@ -207,7 +208,7 @@ fn text(secret: &str, key: &str, field: &str, secrets: &Secrets) -> Result<Strin
     text.ok_or_else(|| invalid(secret, key, "is not UTF-8 text or contains a NUL byte"))
 }
 
-fn pem(secret: &str, key: &str, text: String) -> Result<String, Problem> {
+pub(crate) fn pem(secret: &str, key: &str, text: String) -> Result<String, Problem> {
     let is_pem = text.contains("-----BEGIN ");
     if is_pem {
         Ok(text)
@@ -217,7 +218,7 @@ fn pem(secret: &str, key: &str, text: String) -> Result<String, Problem> {
 }
 
 /// Rejects line breaks. `echo` without `-n` appends one to a password, which then fails authentication.
-fn line(secret: &str, key: &str, text: String) -> Result<String, Problem> {
+pub(crate) fn line(secret: &str, key: &str, text: String) -> Result<String, Problem> {
     let is_line = !text.contains(['\n', '\r']);
     if is_line {
         Ok(text)

@@ -26,7 +26,7 @@ use crate::controller::context::Context;
 use crate::kubernetes::client;
 use crate::kubernetes::evictor;
 use crate::remediation::detector::suspect::View;
-use crate::resources::{self, revoked};
+use crate::resources::{self, feature_files, revoked};
 
 /// Timeout for inspecting an engine's topics.
 const KAFKA_TIMEOUT: Duration = Duration::from_secs(20);
@@ -119,10 +119,12 @@ pub async fn fetch(name: &EngineName, context: &Context) -> Result<Option<Fetche
     let refusal = context.rights.refusal(name);
     let refused = context.notes.refused(name) || refusal.as_ref().is_some_and(topics::Error::refuses);
     let anew = first || refused;
-    let secrets =
-        context.secrets.of(&context.client, &name.namespace, credentials::names(&object.spec), anew);
+    let mut referenced = credentials::names(&object.spec);
+    referenced.extend(feature_files::secret_names(&object.spec));
+    let secrets = context.secrets.of(&context.client, &name.namespace, referenced, anew);
     let secrets = secrets.await.map_err(|error| api("a referenced Secret", error))?;
     let mut credentials = credentials::resolve(&object.spec, &secrets);
+    feature_files::resolve(&object.spec, &secrets, &mut credentials);
     let group = object.spec.consensus_group.as_ref();
     let mut group = group.map(|group| bound_group::ledger(name, &group.name, &pods, context));
     let topics = match (first, &credentials.operator) {

@@ -2,6 +2,7 @@
 
 pub mod acls;
 pub mod group;
+mod level;
 pub mod log;
 pub mod mirror;
 pub mod settings;
@@ -18,7 +19,7 @@ use decree_wire::document::Document;
 use decree_wire::document::group::Group;
 use decree_wire::document::skips::Skips;
 use decree_wire::position::Incarnation;
-use decree_wire::settings::{Settings, VERSION_LEVEL};
+use decree_wire::settings::{Settings, TOTALS_LEVEL, VERSION_LEVEL};
 use k8s_openapi::api::core::v1::{Pod, Secret, Service};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::{Resource, ResourceExt};
@@ -307,12 +308,16 @@ fn plan_settings(
     let read = fetched.read.as_ref();
     let known = version::known(remembered.as_ref(), read);
     // If the log already has a version, every agent that follows it supports versions.
-    let level = outdated::level(&fetched.view, &fetched.pods).max(known.map_or(0, |_| VERSION_LEVEL));
-    let (version, alert) = version::next(engine, fetched, level, known);
-    let wanted = Settings { version, ..engine.settings(&first.1.cluster) };
+    let supported = outdated::level(&fetched.view, &fetched.pods).max(known.map_or(0, |_| VERSION_LEVEL));
+    let (version, version_alert) = version::next(engine, fetched, supported, known);
+    let (level, level_alert) = level::next(engine, fetched, level::known(remembered.as_ref(), read));
+    let totals = engine.totals.clone().filter(|_| level >= Some(TOTALS_LEVEL));
+    let wanted = Settings { version, level, totals, ..engine.settings(&first.1.cluster) };
     let step = settings::step(&wanted, first, remembered.as_ref(), read);
-    // The log's version is unknown until the scan finishes.
-    plan.alerts.extend(alert.filter(|_| !matches!(step, Step::Read(_))));
+    // The log's version and level are unknown until the scan finishes.
+    if !matches!(step, Step::Read(_)) {
+        plan.alerts.extend(version_alert.into_iter().chain(level_alert));
+    }
     match step {
         Step::Settled => {}
         Step::Remember(status) => return Some(status),

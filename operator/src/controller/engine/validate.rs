@@ -17,6 +17,8 @@ use crate::backend::kafka::credentials;
 use crate::model::conditions::{Problem, ValidationErrors};
 use crate::model::spec::{Backend, Class, Engine, Kafka, Service};
 
+mod features;
+
 /// Kafka's maximum topic name length.
 const MAX_TOPIC_NAME_LENGTH: usize = 249;
 /// The producers' batch size, and therefore the minimum for `max.message.bytes`.
@@ -54,6 +56,8 @@ pub fn validate(object: &DecisionEngine) -> Result<Engine, Problem> {
         heartbeat,
         suspect_after: u32::try_from(spec.failure_detection.suspect_after).unwrap_or(3).max(2),
         max_unavailable: usize::try_from(spec.failure_detection.restart.max_unavailable).unwrap_or(1).max(1),
+        features: features::features(spec, &mut faults),
+        totals: features::totals(spec, &mut faults),
     };
     faults.all().map_or(Ok(engine), |faults| Err(Problem::person("InvalidSpec", faults)))
 }

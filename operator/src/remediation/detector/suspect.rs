@@ -330,6 +330,7 @@ impl View {
 #[cfg(test)]
 pub(crate) fn example(uid: &str) -> Heartbeat {
     Heartbeat {
+        isolated: false,
         level: 1,
         pod: format!("pod-{uid}"),
         uid: uid.into(),

@@ -1,11 +1,12 @@
-//! Publishes heartbeats to the engine's Kafka heartbeat topic, sharing the producer with proposals.
+//! Publishes heartbeats to the engine's Kafka heartbeat topic.
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use decree_kafka::{NewRecord, Producer};
+use decree_kafka::{Connection, NewRecord, Producer, ProducerSettings};
 use decree_wire::heartbeat::Heartbeat;
 
 use crate::backend::heartbeat::Publish;
+use crate::log::Error;
 use crate::log::failures::{BlockedOperations, Operation};
 
 /// Publishes heartbeats to a Kafka topic.
@@ -14,13 +15,27 @@ pub struct TopicPublisher {
     producer: Producer,
     name: String,
     refusals: BlockedOperations,
+    isolated: bool,
 }
 
 impl TopicPublisher {
-    /// Creates a publisher for the topic `name`.
+    /// Creates a publisher for the topic `name` that shares `producer` with proposals.
     #[must_use]
     pub fn new(producer: Producer, name: String, refusals: BlockedOperations) -> Self {
-        Self { producer, name, refusals }
+        Self { producer, name, refusals, isolated: false }
+    }
+
+    /// Creates a publisher with its own producer and client ID, which a quota on the agent's ID does not cover.
+    pub(crate) fn isolated(
+        mut connection: Connection,
+        name: String,
+        refusals: BlockedOperations,
+    ) -> Result<Self, Error> {
+        // A pod's name cannot contain an underscore, so this is not another agent's ID.
+        connection.client_id.push_str("_heartbeats");
+        let producer =
+            Producer::open(&connection, &ProducerSettings::default()).map_err(super::error::error)?;
+        Ok(Self { producer, name, refusals, isolated: true })
     }
 }
 
@@ -40,5 +55,9 @@ impl Publish for TopicPublisher {
             self.refusals.note(Operation::Heartbeat, sent.as_ref().err().map(ToString::to_string));
         }
         sent.map(drop).map_err(|error| error.to_string())
+    }
+
+    fn is_isolated(&self) -> bool {
+        self.isolated
     }
 }

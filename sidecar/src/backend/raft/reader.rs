@@ -180,10 +180,13 @@ fn stored(local: &RaftNode, entry: Entry) -> Option<Result<StoredEntry, Error>> 
 
 /// Adapts a record from the proposals topic.
 ///
-/// A command without an ID is identified by its topic and offset. Control entries become void, because any
-/// proposer can write to that topic.
+/// A command without an ID is identified by its topic and offset. Control entries and totals records become
+/// void, because any proposer can write to that topic.
 fn proposed(from: &Ingested, body: Body) -> Body {
     match body {
+        Body::Command(command) if command.is_totals() => {
+            Body::Void("totals records are not accepted from the proposals topic".into())
+        }
         Body::Command(command) if command.id.is_none() => {
             let source = Some(format!("kafka:{}/0", from.topic));
             Body::Command(Command { source, id: Some(from.offset.to_string()), ..command })
@@ -211,5 +214,8 @@ mod tests {
         assert_eq!(of(named), ("own".into(), None));
         let control = Control::Barrier(Barrier { agent: "a".into() });
         assert!(matches!(proposed(&from, Body::Control(control)), Body::Void(_)));
+        let totals =
+            Command { kind: Some(decree_wire::attributes::TYPE_TOTALS.into()), ..Command::default() };
+        assert!(matches!(proposed(&from, Body::Command(totals)), Body::Void(_)));
     }
 }

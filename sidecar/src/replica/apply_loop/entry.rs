@@ -1,11 +1,13 @@
 //! Processes one entry: decides what to do, delivers it if needed, and records the result atomically.
 
-use decree_wire::ancestor;
+use decree_wire::command::Command;
 use decree_wire::delivery::Place;
 use decree_wire::entry::Body;
 use decree_wire::position::Position;
 use decree_wire::settings::{DigestOf, Settings};
+use decree_wire::{ancestor, record};
 use tokio_util::sync::CancellationToken;
+use tracing::{Instrument, Span};
 
 use super::ApplyLoop;
 use crate::app::Delivery;
@@ -18,6 +20,7 @@ use crate::replica::journal::{IdentityKey, ProcessedEntry};
 use crate::replica::progress::Counts;
 use crate::replica::schema::{ApplyResult, Checkpoint, DigestMismatch, LastEntry, ReplayTarget};
 use crate::replica::step::{self, Action};
+use crate::replica::totals::{self, AppliedTotals};
 use crate::replica::{diagnosis, resume};
 
 impl ApplyLoop {
@@ -47,6 +50,7 @@ impl ApplyLoop {
         }
         self.passes(position, mark)?;
         self.board.begins(entry.log_time);
+        record::restrict_to_level(&mut entry.body, settings.level());
         step::cap_version(&mut entry, settings);
         let identity = step::identity(&entry, self.context(bookmark, settings, position));
         let name = identity.as_ref().map(|(identity, _)| IdentityKey::of(identity));
@@ -59,6 +63,7 @@ impl ApplyLoop {
         let fingerprint = identity.as_ref().map(|(_, fingerprint)| *fingerprint);
         let action = step::step(&entry, fingerprint, found, self.context(bookmark, settings, position));
         let log_time = bookmark.log_time.max(entry.log_time);
+        let (action, totals) = self.merge_totals(action, &mut entry.body, settings, log_time);
         let mut holds = None;
         let mut forgotten = false;
         let fate = match (action, &entry.body, &identity) {
@@ -74,7 +79,9 @@ impl ApplyLoop {
                 let class = self.config.class_in(settings);
                 let idempotent = idempotent(command, &class);
                 let terms = RetryPolicy { max_attempts: class.max_attempts, idempotent };
-                let delivered = Box::pin(self.courier.deliver(&delivery, terms, stop)).await?;
+                let delivered =
+                    Box::pin(self.courier.deliver(&delivery, terms, stop).instrument(log_span(command)))
+                        .await?;
                 forgotten = delivered.forgotten;
                 match idempotent {
                     true => bookmark.chain.unheard(position, class.digest),
@@ -108,6 +115,7 @@ impl ApplyLoop {
             fate: fate.as_ref(),
             identity: name.zip(fingerprint).filter(|_| known),
             settings: holds.as_ref(),
+            totals: totals.as_ref(),
             attempts: forgotten.then_some(&self.courier.attempts),
             differs,
             bounds: settings.dedup,
@@ -115,6 +123,9 @@ impl ApplyLoop {
         self.board.store.record(&dealt, bookmark)?;
         if let Some(DigestMismatch { position }) = differs {
             self.board.suspect(diagnosis::not_deterministic(position));
+        }
+        if let Some(totals) = totals {
+            self.board.set_totals(totals);
         }
         if let Some(holds) = holds {
             self.board.holds(&holds);
@@ -126,6 +137,33 @@ impl ApplyLoop {
             self.board.clear_halt();
         }
         Ok(())
+    }
+
+    /// If the entry is a new totals record, returns the merged state and replaces the record with the command
+    /// that this class receives. The state advances even if that command is skipped.
+    fn merge_totals(
+        &self,
+        action: Action,
+        body: &mut Body,
+        settings: &Settings,
+        log_time: i64,
+    ) -> (Action, Option<AppliedTotals>) {
+        let record = match body {
+            Body::Command(record) if record.is_totals() && action == Action::Deliver => record,
+            _ => return (action, None),
+        };
+        let before = self.board.totals().applied.clone();
+        let merged = match totals::merge(&before, record, settings.enabled_totals(), log_time) {
+            Ok(merged) => merged,
+            Err(why) => return (Action::Void(why), None),
+        };
+        match totals::delivery(record, &merged, self.config.replicates) {
+            Some(delivery) => {
+                *record = delivery;
+                (Action::Deliver, Some(merged))
+            }
+            None => (Action::Pass, Some(merged)),
+        }
     }
 
     /// Checks that a replay encounters the last entry processed before the rebuild.
@@ -180,4 +218,9 @@ impl ApplyLoop {
         self.board.dealt(bookmark, bookmark.next(), resolved, chained, counts);
         Ok(())
     }
+}
+
+/// Adds the ID of a sampled trace to everything that is logged during the command's delivery.
+fn log_span(command: &Command) -> Span {
+    command.sampled_trace_id().map_or_else(Span::none, |trace_id| tracing::warn_span!("delivery", trace_id))
 }

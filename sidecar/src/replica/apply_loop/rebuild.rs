@@ -10,6 +10,7 @@ use crate::app::instance::verdict::{Observation, Recovery, plan_recovery, verdic
 use crate::replica::diagnosis;
 use crate::replica::halt::{Halt, LostEntries, sleep_or_stop};
 use crate::replica::schema::{Checkpoint, ReplayTarget};
+use crate::replica::totals::AppliedTotals;
 
 /// Interval between instance checks while the application's state is unknown.
 const INSTANCE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -60,6 +61,7 @@ impl ApplyLoop {
         self.board.store.forget(self.remembered.as_ref(), &self.courier.attempts)?;
         tracing::warn!(why, remembered = ?self.remembered.as_ref().map(|r| r.last.position), "rebuilding the application");
         self.stands = None;
+        self.board.set_totals(AppliedTotals::default());
         self.board.start_rebuild(self.courier.attempts.tally);
         self.board.came_to(self.remembered.as_ref().map(|remembered| remembered.last.position));
         Ok(())

@@ -21,6 +21,10 @@ const SLOT_BYTES: usize = 16 << 10;
 /// The size of a slot's header: checksum, length and sequence number.
 const HEADER_BYTES: usize = 8 + 4 + 8;
 
+/// A delivery's sequence number and its intent. The intent is `None` if the slot is intact but this build cannot
+/// decode it. That delivery did start.
+pub(super) type Slot = (u64, Option<DeliveryIntent>);
+
 /// The delivery intent file.
 #[derive(Debug)]
 pub(super) struct IntentFile {
@@ -38,7 +42,7 @@ struct Written {
 
 impl IntentFile {
     /// Opens the file and returns the latest intent with its sequence number.
-    pub(super) fn open(folder: &Path) -> Result<(Self, Option<(u64, DeliveryIntent)>), Error> {
+    pub(super) fn open(folder: &Path) -> Result<(Self, Option<Slot>), Error> {
         let io = |error: std::io::Error| Error { attempt: "open", detail: error.to_string() };
         let mut options = OpenOptions::new();
         let file = options.create(true).truncate(false).read(true).write(true).open(folder.join(NAME));
@@ -98,7 +102,7 @@ impl IntentFile {
 }
 
 /// Returns `None` for an empty or torn slot.
-fn decode(place: &[u8]) -> Option<(u64, DeliveryIntent)> {
+fn decode(place: &[u8]) -> Option<Slot> {
     let (sum, rest) = place.split_first_chunk::<8>()?;
     let (length, _) = rest.split_first_chunk::<4>()?;
     let length = usize::try_from(u32::from_be_bytes(*length)).ok()?;
@@ -107,7 +111,7 @@ fn decode(place: &[u8]) -> Option<(u64, DeliveryIntent)> {
         return None;
     }
     let (number, begun) = checked.get(4..)?.split_first_chunk::<8>()?;
-    Some((u64::from_be_bytes(*number), postcard::from_bytes(begun).ok()?))
+    Some((u64::from_be_bytes(*number), postcard::from_bytes(begun).ok()))
 }
 
 #[cfg(test)]
@@ -131,7 +135,7 @@ mod tests {
         for position in 1..=5 {
             deliveries.begin(&begun(position)).unwrap();
         }
-        assert_eq!(open().1, Some((5, begun(5))));
+        assert_eq!(open().1, Some((5, Some(begun(5)))));
         let (deliveries, _) = open();
         deliveries.begin(&begun(6)).unwrap();
         // Corrupt each byte of the sixth intent in turn.
@@ -141,10 +145,10 @@ mod tests {
         for (at, byte) in (0..).zip(&whole) {
             file.write_all_at(&[!byte], at).unwrap();
             let (again, last) = open();
-            assert_eq!((again.number(), last), (5, Some((5, begun(5)))), "byte {at}");
+            assert_eq!((again.number(), last), (5, Some((5, Some(begun(5))))), "byte {at}");
             file.write_all_at(&[*byte], at).unwrap();
         }
-        assert_eq!(open().1, Some((6, begun(6))));
+        assert_eq!(open().1, Some((6, Some(begun(6)))));
     }
 
     #[test]
@@ -155,6 +159,6 @@ mod tests {
         assert_eq!((last, deliveries.file.metadata().unwrap().len()), (None, 2 * SLOT_BYTES as u64));
         deliveries.continue_after(9);
         deliveries.begin(&begun(3)).unwrap();
-        assert_eq!(IntentFile::open(folder.path()).unwrap().1, Some((10, begun(3))));
+        assert_eq!(IntentFile::open(folder.path()).unwrap().1, Some((10, Some(begun(3)))));
     }
 }

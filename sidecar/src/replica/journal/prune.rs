@@ -99,6 +99,7 @@ mod tests {
         let identity = identity(n);
         let position = Position(n);
         let dealt = ProcessedEntry {
+            totals: None,
             position,
             fate: Some(fate),
             identity: Some((IdentityKey::of(&identity), Fingerprint([0; 32]))),

@@ -27,6 +27,7 @@ fn that_a_replay_differs_is_known_as_soon_as_it_has_passed() {
     let mut bookmark = Checkpoint { last: Some(last), ..Checkpoint::new(Incarnation("i".into())) };
     let differs = Some(DigestMismatch { position });
     let nothing = ProcessedEntry {
+        totals: None,
         position,
         fate: None,
         identity: None,
@@ -55,6 +56,7 @@ fn dealt_with(store: &Store, bookmark: &mut Checkpoint, position: Position, fate
     bookmark.last =
         Some(LastEntry { position, mark: EntryFingerprint { hash: [0; 32], leader_epoch: None } });
     let dealt = ProcessedEntry {
+        totals: None,
         position,
         fate: Some(fate),
         identity: None,
@@ -216,6 +218,7 @@ fn what_another_process_wrote_is_found_while_it_is_noted_bit_by_bit() {
         bookmark.last =
             Some(LastEntry { position, mark: EntryFingerprint { hash: [0; 32], leader_epoch: None } });
         let dealt = ProcessedEntry {
+            totals: None,
             position,
             fate: Some(&ApplyResult::Void("x".into())),
             identity: Some((name(n), Fingerprint([0; 32]))),

@@ -22,30 +22,43 @@ use super::backend::OpenBackend;
 /// Delay between attempts to set up a connection.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 
-/// Opens the log and the heartbeat topic on a shared producer. Succeeds even if the brokers are unavailable.
-fn connect(
+/// The settings of the Kafka clients. A change replaces the clients.
+#[derive(Clone, Debug, PartialEq)]
+struct Clients {
     connection: Connection,
+    /// Heartbeats get their own producer and client ID, so that a broker quota cannot delay them.
+    isolate_heartbeats: bool,
+}
+
+/// Opens the log and the heartbeat topic. Succeeds even if the brokers are unavailable.
+fn connect(
+    Clients { connection, isolate_heartbeats }: Clients,
     kafka: &Kafka,
     refusals: &BlockedOperations,
 ) -> Result<(KafkaLog, TopicPublisher), log::Error> {
     let group = connection.client_id.clone();
     let log = KafkaLog::new(Settings {
-        connection,
+        connection: connection.clone(),
         topic: kafka.topic.clone(),
         group,
         refusals: refusals.clone(),
     })?;
-    let topic = TopicPublisher::new(log.producer(), kafka.heartbeats.clone(), refusals.clone());
+    let (name, refusals) = (kafka.heartbeats.clone(), refusals.clone());
+    let topic = match isolate_heartbeats {
+        true => TopicPublisher::isolated(connection, name, refusals)?,
+        false => TopicPublisher::new(log.producer(), name, refusals),
+    };
     Ok((log, topic))
 }
 
 /// The Kafka settings and connection in the current configuration.
-fn configured_connection(agent: &Agent, state: &State) -> Option<(Kafka, Connection)> {
+fn configured_connection(agent: &Agent, state: &State) -> Option<(Kafka, Clients)> {
     let document = state.current.as_ref()?;
     let kafka = document.kafka.clone()?;
     let name = format!("decree.{}.{}.{}", document.engine.namespace, document.engine.name, agent.pod().name);
     let connection = state.credentials.connection(&kafka, name);
-    Some((kafka, connection))
+    let isolate_heartbeats = document.features.quota.is_some_and(|quota| quota.bytes_per_second.is_some());
+    Some((kafka, Clients { connection, isolate_heartbeats }))
 }
 
 /// Connects and returns the log with the task that maintains its connection. Returns `None` on shutdown.
@@ -72,17 +85,17 @@ pub(super) async fn open(
 async fn connect_with_retry(
     agent: &Agent,
     stop: &CancellationToken,
-) -> Option<(KafkaLog, TopicPublisher, Connection)> {
+) -> Option<(KafkaLog, TopicPublisher, Clients)> {
     let mut documents = agent.documents();
     loop {
         let state = documents.borrow_and_update().clone();
         let wanted = configured_connection(agent, &state);
         let waiting = wanted.is_some();
-        if let Some((kafka, connection)) = wanted {
-            let connected = connect(connection.clone(), &kafka, agent.refusals());
+        if let Some((kafka, clients)) = wanted {
+            let connected = connect(clients.clone(), &kafka, agent.refusals());
             agent.refusals().note(Operation::Connect, connected.as_ref().err().map(ToString::to_string));
             match connected {
-                Ok((log, topic)) => return Some((log, topic, connection)),
+                Ok((log, topic)) => return Some((log, topic, clients)),
                 Err(why) => tracing::warn!(%why, "cannot connect to the brokers"),
             }
         }
@@ -98,7 +111,7 @@ async fn connect_with_retry(
 /// Switches to new brokers or credentials whenever the configuration changes, until `stop` is canceled.
 async fn reconnect_on_change(
     agent: &Agent,
-    mut current: Connection,
+    mut current: Clients,
     switch: &SwitchableLog,
     publisher: &watch::Sender<Option<Arc<dyn Publish>>>,
     stop: CancellationToken,
@@ -106,20 +119,23 @@ async fn reconnect_on_change(
     let mut documents = agent.documents();
     loop {
         let state = documents.borrow_and_update().clone();
-        let others = configured_connection(agent, &state).filter(|(_, connection)| *connection != current);
+        let others = configured_connection(agent, &state).filter(|(_, clients)| *clients != current);
         let waiting = others.is_some();
-        if let Some((kafka, connection)) = others {
+        if let Some((kafka, clients)) = others {
             let exchanged = tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
-                exchanged = switch_connection(agent, connection.clone(), &kafka, switch, publisher) => exchanged,
+                exchanged = switch_connection(agent, clients.clone(), &kafka, switch, publisher) => exchanged,
             };
             agent.refusals().note(Operation::Connect, exchanged.as_ref().err().map(ToString::to_string));
             match exchanged {
                 Ok(()) => {
                     agent.refusals().clear();
-                    tracing::info!(brokers = connection.brokers(), "switched to the new broker connection");
-                    current = connection;
+                    tracing::info!(
+                        brokers = clients.connection.brokers(),
+                        "switched to the new broker connection"
+                    );
+                    current = clients;
                     continue;
                 }
                 Err(why) => tracing::warn!(%why, "cannot switch brokers; keeping the previous connection"),
@@ -141,12 +157,12 @@ async fn reconnect_on_change(
 /// replace the current one.
 async fn switch_connection(
     agent: &Agent,
-    connection: Connection,
+    clients: Clients,
     kafka: &Kafka,
     switch: &SwitchableLog,
     publisher: &watch::Sender<Option<Arc<dyn Publish>>>,
 ) -> Result<(), log::Error> {
-    let (log, topic) = connect(connection, kafka, agent.refusals())?;
+    let (log, topic) = connect(clients, kafka, agent.refusals())?;
     if let Some(expected) = &kafka.topic_id {
         let found = log.incarnation().await?;
         if found.0 != *expected {

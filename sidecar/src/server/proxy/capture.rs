@@ -4,10 +4,10 @@ use bytes::Bytes;
 use decree_wire::attributes::{CONTENT_TYPE, HTTP_PREFIX, TRACEPARENT, TRACESTATE, header, name};
 use decree_wire::command::{Command, Request};
 use decree_wire::proposal;
+use http::HeaderMap;
 use http::request::Parts;
-use http::{HeaderMap, HeaderValue};
 
-use super::hop_by_hop::is_hop_by_hop;
+use crate::server::hop_by_hop::is_hop_by_hop;
 
 /// Headers that are never stored. Credentials expire, which would break replay. Content encoding is not
 /// negotiated, so that responses stay comparable. Length and framing are set again for each delivery.
@@ -22,13 +22,13 @@ const FIELD_HEADERS: [&str; 5] = [CONTENT_TYPE, TRACEPARENT, TRACESTATE, "ce-id"
 /// Fails if the headers that identify the command are invalid. This is always a client error.
 pub(super) fn capture(parts: &Parts, body: Bytes, delivered: &HeaderMap) -> Result<Command, proposal::Error> {
     let Command { id, source, content_type, .. } = parse_identity(&parts.headers)?;
-    let plain = |header: &str| parts.headers.get(header).map(HeaderValue::to_str);
+    let (traceparent, tracestate) = proposal::trace_context(&parts.headers);
     Ok(Command {
         id,
         source,
         content_type,
-        traceparent: plain(TRACEPARENT).and_then(Result::ok).map(str::to_owned),
-        tracestate: plain(TRACESTATE).and_then(Result::ok).map(str::to_owned),
+        traceparent,
+        tracestate,
         request: Some(Request {
             method: parts.method.as_str().to_owned(),
             target: target(parts),
@@ -77,6 +77,8 @@ fn stored_headers(parts: &Parts, delivered: &HeaderMap) -> Vec<(String, Bytes)> 
 
 #[cfg(test)]
 mod tests {
+    use http::HeaderValue;
+
     use super::*;
 
     fn captured(headers: &[(&str, &str)]) -> Result<Command, proposal::Error> {

@@ -21,10 +21,10 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, timeout_at};
 use tower::util::{ServiceFn, service_fn};
 
-use super::{forwarded_for, hop_by_hop};
-use crate::server::body;
+use super::forwarded_for;
 use crate::server::listener::HEAD_BYTES;
 use crate::server::problem::Problem;
+use crate::server::{body, hop_by_hop};
 
 /// Maximum number of concurrent forwarded requests.
 const MAX_IN_FLIGHT: usize = 512;

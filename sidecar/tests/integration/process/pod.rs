@@ -224,6 +224,8 @@ fn provision(brokers: &str, topic: &str) -> String {
         engine: engine(),
         cluster: "c".into(),
         version: None,
+        level: None,
+        totals: None,
         dedup: decree_wire::settings::Dedup::default(),
         classes: [("a".to_owned(), ClassSettings::default())].into(),
     };
@@ -279,5 +281,6 @@ fn document(brokers: &str, topic: &str, topic_id: String, port: u16) -> Document
         }],
         heartbeat_ms: 200,
         skips: Default::default(),
+        features: Default::default(),
     }
 }

@@ -23,8 +23,15 @@ async fn a_barrier_is_no_entry_and_waits_for_all_that_was_ordered_anywhere() {
     let group = Group::calm(3, 0).await;
     let engine = EngineName { namespace: "n".into(), name: "e".into() };
     let dedup = Dedup { window: 500, outcomes: 100, outcome_bytes: 1 << 20 };
-    let settings =
-        Settings { engine: engine.clone(), cluster: "c".into(), version: None, dedup, classes: [].into() };
+    let settings = Settings {
+        engine: engine.clone(),
+        cluster: "c".into(),
+        version: None,
+        level: None,
+        totals: None,
+        dedup,
+        classes: [].into(),
+    };
     group.at(0).append(&NewEntry::Control(Control::Settings(settings))).await.unwrap();
 
     let folder = tempfile::tempdir().unwrap();

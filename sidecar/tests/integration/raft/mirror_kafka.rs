@@ -225,7 +225,15 @@ async fn on_kafka_at_least_once_leaves_no_gap() {
 
 fn settings() -> Settings {
     let engine = EngineName { namespace: "shop".into(), name: "policy".into() };
-    Settings { engine, cluster: "c".into(), version: None, dedup: Dedup::default(), classes: BTreeMap::new() }
+    Settings {
+        engine,
+        cluster: "c".into(),
+        version: None,
+        level: None,
+        totals: None,
+        dedup: Dedup::default(),
+        classes: BTreeMap::new(),
+    }
 }
 
 /// Looks up the engine's log on the decisions topic, retrying while the brokers are unavailable.

@@ -76,8 +76,15 @@ async fn begun(folder: &Path) -> (Disk, RaftLog, group::Genesis) {
     disk.adopt(genesis.clone().into()).await.unwrap();
     let log = open(&disk).await;
     let dedup = Dedup { window: 1_000_000, outcomes: 100, outcome_bytes: 1 << 20 };
-    let settings =
-        Settings { engine: engine(), cluster: "c".into(), version: None, dedup, classes: [].into() };
+    let settings = Settings {
+        engine: engine(),
+        cluster: "c".into(),
+        version: None,
+        level: None,
+        totals: None,
+        dedup,
+        classes: [].into(),
+    };
     let settings = NewEntry::Control(Control::Settings(settings));
     timeout(LIMIT, async { while log.append(&settings).await.is_err() {} }).await.unwrap();
     (disk, log, genesis)
@@ -386,8 +393,15 @@ async fn with_nothing_left_a_replica_begins_anew_in_an_empty_log() {
     disk.adopt(next.clone().into()).await.unwrap();
     let log = open(&disk).await;
     let dedup = Dedup { window: 1_000_000, outcomes: 100, outcome_bytes: 1 << 20 };
-    let settings =
-        Settings { engine: engine(), cluster: "c".into(), version: None, dedup, classes: [].into() };
+    let settings = Settings {
+        engine: engine(),
+        cluster: "c".into(),
+        version: None,
+        level: None,
+        totals: None,
+        dedup,
+        classes: [].into(),
+    };
     let settings = NewEntry::Control(Control::Settings(settings));
     timeout(LIMIT, async { while log.append(&settings).await.is_err() {} }).await.unwrap();
     let again = append(&log, "a").await;

@@ -40,6 +40,8 @@ pub(crate) fn settings() -> Settings {
         engine: engine(),
         cluster: "cluster".into(),
         version: None,
+        level: None,
+        totals: None,
         dedup: Dedup { window: 1000, outcomes: 100, outcome_bytes: 1 << 20 },
         classes: [("opa".to_owned(), class)].into(),
     }

@@ -349,6 +349,8 @@ pub(crate) fn settings() -> Settings {
         engine: EngineName { namespace, name: engine },
         cluster,
         version: None,
+        level: None,
+        totals: None,
         dedup: Dedup::default(),
         classes: [("a".to_owned(), ClassSettings::default())].into(),
     }
@@ -388,5 +390,6 @@ fn document(port: u16) -> Document {
         }],
         heartbeat_ms: 500,
         skips: Default::default(),
+        features: Default::default(),
     }
 }

@@ -109,6 +109,8 @@ fn settings(name: &str) -> Settings {
         engine: EngineName { namespace: "suite".into(), name: name.into() },
         cluster: "cluster".into(),
         version: None,
+        level: None,
+        totals: None,
         dedup: Dedup::default(),
         classes: BTreeMap::new(),
     }

@@ -64,6 +64,7 @@ pub fn step(
                 position: i64::try_from(position).unwrap_or(i64::MAX),
                 hash,
                 version,
+                level: wanted.level.map(i64::from),
             })
         }
         Some(_) | None => Step::Append,
@@ -147,7 +148,8 @@ mod tests {
     #[test]
     fn another_build_that_hashes_otherwise_appends_nothing() {
         let wanted = settings(3);
-        let before = SettingsStatus { position: 9, hash: "of another build".into(), version: None };
+        let before =
+            SettingsStatus { position: 9, hash: "of another build".into(), version: None, level: None };
         assert_eq!(step(&wanted, (0, &settings(8)), Some(&before), None), Step::Read(9));
         let found = read(Some((9, 3)), 12, true);
         assert_eq!(remembered(step(&wanted, (0, &settings(8)), Some(&before), Some(&found))).position, 9);

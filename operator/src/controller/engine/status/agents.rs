@@ -73,6 +73,8 @@ pub(super) fn agents(
             .chain(trimmed(&views, on_kafka))
             .chain(not_deterministic(&views))
             .chain(refused(&views))
+            .chain(conflict_free(&views, reason::REDIS_UNAVAILABLE))
+            .chain(conflict_free(&views, reason::TOTALS_STALLED))
             .chain(diverged)
             .chain(volumes::volume_warnings(view))
             .collect(),
@@ -181,6 +183,17 @@ fn refused(views: &[&AgentView]) -> Option<Alert> {
     })
 }
 
+/// Warns about live agents that keep reporting a problem with the counters and sets in Redis.
+fn conflict_free(views: &[&AgentView], reason: &'static str) -> Option<Alert> {
+    let live = views.iter().filter(|agent| agent.liveness == Liveness::Live);
+    let reports: Vec<_> = live
+        .filter_map(|agent| Some((agent.pod.as_str(), agent.lasting.iter().find(|t| t.reason == reason)?)))
+        .collect();
+    let (_, first) = reports.first()?;
+    let pods = pods::named(reports.iter().map(|(pod, _)| *pod));
+    Some(Alert { reason, message: format!("{} Reported by {pods}.", first.message) })
+}
+
 fn diverged(class: &str, agreement: &Agreement) -> Option<Alert> {
     let Agreement::Diverged { position, groups } = agreement else { return None };
     let group = |(hash, pods): &(String, Vec<String>)| {
@@ -241,6 +254,7 @@ mod tests {
 
     fn agent(uid: &str, liveness: Liveness, position: u64, lag_ms: u64) -> (String, AgentView) {
         let heartbeat = Heartbeat {
+            isolated: false,
             level: 1,
             pod: format!("opa-{uid}"),
             uid: uid.into(),

@@ -211,8 +211,15 @@ mod tests {
     impl Written {
         fn settings(mut self, by: &Genesis, at: u64) -> Self {
             let (engine, classes) = (name(), [].into());
-            let settings =
-                Settings { engine, cluster: "c".into(), version: None, dedup: Dedup::default(), classes };
+            let settings = Settings {
+                engine,
+                cluster: "c".into(),
+                version: None,
+                level: None,
+                totals: None,
+                dedup: Dedup::default(),
+                classes,
+            };
             let record = encode_control(&Control::Settings(settings)).unwrap();
             let settings = crate::backend::raft::leader::CommittedEntry { record, ..entry(at, None) };
             self.0.take(&read(record::record(&by.clone().into(), &settings))).unwrap();

@@ -1,0 +1,19 @@
+//! TLS settings for the sidecar's connections to Redis, upstreams and the trace collector.
+
+use kube::KubeSchema;
+use serde::{Deserialize, Serialize};
+
+use super::kafka::{SecretKey, SecretName};
+
+/// Certificates for a TLS connection. The server's host name is always verified.
+#[derive(KubeSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ClientTls {
+    /// Secret key that holds the PEM CA bundle for verifying the server. Default: the sidecar image's CA
+    /// bundle.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ca_secret: Option<SecretKey>,
+    /// Secret of type `kubernetes.io/tls` with the client certificate for mutual TLS. Default: none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub client_secret: Option<SecretName>,
+}

@@ -1,0 +1,66 @@
+//! `spec.upstreams`: services that the application calls through a circuit breaker.
+
+use std::time;
+
+use kube::KubeSchema;
+use kube::core::Duration;
+use serde::{Deserialize, Serialize};
+
+use super::tls::ClientTls;
+
+/// A service that the application calls at `http://127.0.0.1:7070/v1/upstreams/{name}`.
+#[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Upstream {
+    /// A DNS label that names the upstream in paths and metrics.
+    #[schemars(length(min = 1, max = 63), pattern(r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"))]
+    pub name: String,
+    /// The base URL, `http://` or `https://`, with an optional path.
+    #[schemars(length(max = 512))]
+    #[x_kube(validation = Rule::new("self.matches('^https?://[^/@?# ]+(/[^?# ]*)?$')")
+        .message("upstreams[].url must be http://HOST[:PORT][/PATH] or https://..., without credentials or a query"))]
+    pub url: String,
+    /// Time limit for the response headers, and for each pause in the response body. Exceeding it counts as a
+    /// failure. Range: 1ms to 1h. Default: 30s.
+    #[serde(default = "default_timeout")]
+    #[schemars(length(max = 16))]
+    #[x_kube(validation = Rule::new("self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('1ms') && duration(self) <= duration('1h')")
+        .message("upstreams[].timeout must be a duration from 1ms to 1h, for example 2s"))]
+    pub timeout: Duration,
+    /// Circuit breaker settings. Each agent has its own breaker.
+    #[serde(default)]
+    pub breaker: Breaker,
+    /// Certificates for an `https://` URL.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tls: Option<ClientTls>,
+}
+
+fn default_timeout() -> Duration {
+    time::Duration::from_secs(30).into()
+}
+
+/// Circuit breaker settings. A connection error, a timeout or a 5xx response is a failure.
+#[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Breaker {
+    /// The number of consecutive failures that opens the breaker. Range: 1 to 10000. Default: 6.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 10000))]
+    pub consecutive_failures: Option<i32>,
+    /// The number of calls that a half-open breaker admits. That many successes close it, and one failure
+    /// opens it again. Range: 1 to 10000. Default: 5.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 10000))]
+    pub max_requests: Option<i32>,
+    /// Interval at which a closed breaker clears its counts. 0s never clears them. At most 24h. Default: 60s.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 16))]
+    #[x_kube(validation = Rule::new("self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) <= duration('24h')")
+        .message("upstreams[].breaker.interval must be a duration of at most 24h, for example 60s"))]
+    pub interval: Option<Duration>,
+    /// How long the breaker stays open before it becomes half-open. Range: 1ms to 24h. Default: 10s.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 16))]
+    #[x_kube(validation = Rule::new("self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('1ms') && duration(self) <= duration('24h')")
+        .message("upstreams[].breaker.timeout must be a duration from 1ms to 24h, for example 10s"))]
+    pub timeout: Option<Duration>,
+}

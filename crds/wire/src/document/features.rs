@@ -1,0 +1,335 @@
+//! The optional features in the sidecar configuration. A sidecar that predates one ignores it.
+
+use std::collections::BTreeSet;
+
+use http::Uri;
+use serde::{Deserialize, Serialize};
+
+use super::tls::Tls;
+use crate::crdt;
+
+/// The optional features. Each is off unless it is set.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Features {
+    /// Counters and sets in Redis.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub conflict_free: Option<ConflictFree>,
+    /// Services that the application calls through a circuit breaker.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub upstreams: Vec<Upstream>,
+    /// Trace export.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub telemetry: Option<Telemetry>,
+    /// Rate limits for each agent's proposals.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub quota: Option<Quota>,
+}
+
+/// Counters and sets in Redis.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ConflictFree {
+    /// The Redis server.
+    pub redis: Redis,
+    /// Interval between aggregations, in milliseconds.
+    pub aggregate_every_ms: u64,
+    /// Counters that exist before their first increment.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub counters: Vec<Counter>,
+}
+
+/// How to reach Redis.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Redis {
+    /// `redis://HOST[:PORT][/DATABASE]`, or `rediss://` for TLS. With `sentinel`, the host is a Sentinel.
+    pub url: String,
+    /// Name of the file with the [`Login`].
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub login: Option<String>,
+    /// Certificates for a `rediss` URL.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub tls: Option<Tls>,
+    /// Set to find the primary through Sentinel.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub sentinel: Option<Sentinel>,
+}
+
+/// Discovery of the Redis primary through Sentinel.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Sentinel {
+    /// The name under which the Sentinels monitor the primary.
+    pub master_name: String,
+    /// More Sentinels, as `host:port`.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub addresses: Vec<String>,
+    /// Name of the file with the Sentinels' [`Login`].
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub login: Option<String>,
+}
+
+/// The JSON content of a Redis login file.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Login {
+    /// The ACL user. Defaults to `default`.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub username: Option<String>,
+    /// The password.
+    pub password: String,
+}
+
+impl std::fmt::Debug for Login {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Login").field("username", &self.username).finish_non_exhaustive()
+    }
+}
+
+/// A declared counter.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Counter {
+    /// The counter's name.
+    pub name: String,
+    /// An existing Redis hash to use instead of the default key.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub key: Option<String>,
+}
+
+/// A service behind a circuit breaker.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Upstream {
+    /// The name in `/v1/upstreams/{name}`.
+    pub name: String,
+    /// The base URL, with an optional path.
+    pub url: String,
+    /// Time limit for the response headers and for each pause in the body, in milliseconds.
+    pub timeout_ms: u64,
+    /// Circuit breaker settings.
+    #[serde(default)]
+    pub breaker: Breaker,
+    /// Certificates for an `https` URL.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub tls: Option<Tls>,
+}
+
+/// Circuit breaker settings.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Breaker {
+    /// The number of consecutive failures that opens the breaker.
+    pub consecutive_failures: u32,
+    /// The number of calls admitted while half-open. That many successes close the breaker.
+    pub max_requests: u32,
+    /// Interval at which a closed breaker clears its counts, in milliseconds. 0 never clears them.
+    pub interval_ms: u64,
+    /// How long the breaker stays open, in milliseconds.
+    pub timeout_ms: u64,
+}
+
+impl Default for Breaker {
+    fn default() -> Self {
+        Self { consecutive_failures: 6, max_requests: 5, interval_ms: 60_000, timeout_ms: 10_000 }
+    }
+}
+
+/// Trace export. What is not set here comes from the `OTEL_*` environment variables.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Telemetry {
+    /// The OTLP receiver.
+    pub otlp: Otlp,
+    /// The share of new traces to sample. A trace that the client started keeps the client's decision.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub sample_ratio: Option<Ratio>,
+}
+
+/// A number from 0 to 1.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Ratio(pub f64);
+
+// JSON cannot represent NaN, so equality is reflexive.
+impl Eq for Ratio {}
+
+/// An OTLP receiver.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Otlp {
+    /// The receiver's base URL.
+    pub endpoint: String,
+    /// The transport.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub protocol: Option<OtlpProtocol>,
+    /// Name of the file with extra request headers, as a JSON object.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub headers: Option<String>,
+    /// Certificates for an `https` endpoint.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub tls: Option<Tls>,
+}
+
+/// An OTLP transport.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum OtlpProtocol {
+    /// OTLP over gRPC.
+    #[serde(rename = "grpc")]
+    Grpc,
+    /// OTLP over HTTP, encoded as Protocol Buffers.
+    #[serde(rename = "http/protobuf")]
+    Http,
+}
+
+/// Rate limits for one agent's proposals.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Quota {
+    /// Commands per second.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub commands_per_second: Option<u64>,
+    /// Bytes of payload and headers per second.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bytes_per_second: Option<u64>,
+}
+
+impl Features {
+    /// Returns the names of all files that the features reference.
+    pub fn files(&self) -> impl Iterator<Item = &String> {
+        let redis = self.conflict_free.as_ref().map(|settings| &settings.redis);
+        let otlp = self.telemetry.as_ref().map(|telemetry| &telemetry.otlp);
+        let single = [
+            redis.and_then(|redis| redis.login.as_ref()),
+            redis.and_then(|redis| redis.sentinel.as_ref()?.login.as_ref()),
+            otlp.and_then(|otlp| otlp.headers.as_ref()),
+        ];
+        let tls = self.upstreams.iter().map(|upstream| &upstream.tls);
+        let tls = tls.chain(redis.map(|redis| &redis.tls)).chain(otlp.map(|otlp| &otlp.tls));
+        single.into_iter().flatten().chain(tls.flatten().flat_map(Tls::files))
+    }
+
+    /// Returns a message for each validation error. Each starts with the field's path in the engine's spec.
+    #[must_use]
+    pub fn faults(&self) -> Vec<String> {
+        let mut faults = Faults(Vec::new());
+        self.conflict_free.iter().for_each(|settings| faults.conflict_free(settings));
+        self.upstreams.iter().for_each(|upstream| faults.upstream(upstream));
+        faults.unique("upstreams[].name", self.upstreams.iter().map(|upstream| &upstream.name));
+        if let Some(Telemetry { otlp, sample_ratio }) = &self.telemetry {
+            faults.url("telemetry.otlp.endpoint", &otlp.endpoint, "http", otlp.tls.as_ref());
+            let in_range = sample_ratio.is_none_or(|Ratio(ratio)| (0.0..=1.0).contains(&ratio));
+            faults.unless(in_range, "telemetry.sampleRatio", "must be between 0 and 1");
+        }
+        if let Some(Quota { commands_per_second, bytes_per_second }) = self.quota {
+            faults.unless(commands_per_second != Some(0), "quota.commandsPerSecond", "must be at least 1");
+            let enough = bytes_per_second.is_none_or(|bytes| bytes >= 1024);
+            faults.unless(enough, "quota.bytesPerSecond", "must be a quantity of at least 1Ki, such as 5Mi");
+        }
+        faults.0
+    }
+}
+
+struct Faults(Vec<String>);
+
+impl Faults {
+    fn unless(&mut self, fine: bool, field: &str, requirement: &str) {
+        if !fine {
+            self.0.push(format!("{field} {requirement}"));
+        }
+    }
+
+    fn unique<'a>(&mut self, field: &str, mut names: impl Iterator<Item = &'a String>) {
+        let mut seen = BTreeSet::new();
+        self.unless(names.all(|name| seen.insert(name)), field, "must be unique");
+    }
+
+    /// Checks a URL whose scheme is `plain`, or `plain` followed by `s`. Returns it if it parses.
+    fn url(&mut self, field: &str, url: &str, plain: &str, tls: Option<&Tls>) -> Option<Uri> {
+        let secure = format!("{plain}s");
+        let parsed = url.parse::<Uri>().ok().filter(|uri| {
+            let has_address = uri.authority().is_some_and(|authority| {
+                let only_host = authority.as_str() == authority.host();
+                !authority.host().is_empty() && (only_host || authority.port_u16().is_some())
+            });
+            has_address && uri.scheme_str().is_some_and(|scheme| scheme == plain || scheme == secure)
+        });
+        let well_formed = parsed.is_some() && !url.contains(['?', '#']);
+        let shape = format!("must be {plain}://HOST[:PORT] or {secure}://HOST[:PORT], without a query");
+        self.unless(well_formed, field, &shape);
+        let uri = parsed?;
+        let has_login = uri.authority().is_some_and(|authority| authority.as_str().contains('@'));
+        self.unless(!has_login, field, "must not contain credentials");
+        let consistent = tls.is_none() || uri.scheme_str() == Some(&secure);
+        self.unless(consistent, field, &format!("must start with {secure}:// because tls is set"));
+        Some(uri)
+    }
+
+    fn conflict_free(&mut self, ConflictFree { redis, aggregate_every_ms, counters }: &ConflictFree) {
+        let field = "conflictFree.redis.url";
+        if let Some(uri) = self.url(field, &redis.url, "redis", redis.tls.as_ref()) {
+            let database = uri.path().trim_start_matches('/');
+            let numbered = database.is_empty() || database.parse::<u16>().is_ok();
+            self.unless(numbered, field, "may only have a database number as its path");
+        }
+        for address in redis.sentinel.iter().flat_map(|sentinel| &sentinel.addresses) {
+            let valid = address.parse::<http::uri::Authority>().is_ok_and(|at| at.port_u16().is_some());
+            self.unless(valid, "conflictFree.redis.sentinel.addresses[]", "must be host:port");
+        }
+        self.unless(*aggregate_every_ms >= 100, "conflictFree.aggregateEvery", "must be at least 100ms");
+        let named = counters.iter().all(|counter| crdt::is_valid_name(&counter.name));
+        self.unless(named, "conflictFree.counters[].name", "must be 1 to 128 letters, digits or ._:-");
+        self.unique("conflictFree.counters[].name", counters.iter().map(|counter| &counter.name));
+        self.unique(
+            "conflictFree.counters[].key",
+            counters.iter().filter_map(|counter| counter.key.as_ref()),
+        );
+    }
+
+    fn upstream(&mut self, Upstream { name, url, timeout_ms, breaker, tls }: &Upstream) {
+        let field = |rest: &str| format!("upstreams[{name}].{rest}");
+        let allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
+        self.unless(!name.is_empty() && name.bytes().all(allowed), &field("name"), "must be a DNS label");
+        self.url(&field("url"), url, "http", tls.as_ref());
+        for (rest, value) in [
+            ("timeout", *timeout_ms),
+            ("breaker.timeout", breaker.timeout_ms),
+            ("breaker.maxRequests", breaker.max_requests.into()),
+            ("breaker.consecutiveFailures", breaker.consecutive_failures.into()),
+        ] {
+            self.unless(value > 0, &field(rest), "must be positive");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn faults(features: Value) -> String {
+        serde_json::from_value::<Features>(features).unwrap().faults().join("; ")
+    }
+
+    #[test]
+    fn urls_are_checked() {
+        let upstream = |url: &str| faults(json!({"upstreams": [{"name": "a", "url": url, "timeoutMs": 1}]}));
+        for url in ["http://ml.shop:8080", "https://ml/v2/", "http://[::1]:80", "http://[::1]"] {
+            assert_eq!(upstream(url), "", "{url}");
+        }
+        for url in ["ml:8080", "ftp://ml", "http://", "http://ml?x=1", "http://ml:99999", "http://ml/#x", ""]
+        {
+            assert!(upstream(url).starts_with("upstreams[a].url must be http://"), "{url}");
+        }
+        let redis = |redis: Value| faults(json!({"conflictFree": {"redis": redis, "aggregateEveryMs": 100}}));
+        assert_eq!(redis(json!({"url": "rediss://redis:6380/2", "tls": {}})), "");
+        assert!(redis(json!({"url": "redis://redis/two"})).contains("database number"));
+        assert!(redis(json!({"url": "redis://redis", "tls": {}})).contains("must start with rediss://"));
+        let with_password = redis(json!({"url": "redis://:hunter2@redis:6379"}));
+        assert_eq!(with_password, "conflictFree.redis.url must not contain credentials");
+    }
+
+    #[test]
+    fn nothing_is_written_for_unset_features() {
+        assert_eq!(serde_json::to_string(&Features::default()).unwrap(), "{}");
+    }
+}

@@ -1,0 +1,195 @@
+//! Converts the optional features of a spec to their form in the sidecar configuration and the log's settings.
+
+use decree_crds::engine::telemetry::Protocol;
+use decree_crds::engine::{DecisionEngineSpec, conflict_free, quota, telemetry, upstreams};
+use decree_wire::document::features::{
+    Breaker, ConflictFree, Counter, Features, Otlp, OtlpProtocol, Quota, Ratio, Redis, Sentinel, Telemetry,
+    Upstream,
+};
+use decree_wire::settings::{Deliver, TotalsSettings};
+use kube::core::Duration;
+
+use crate::admission::inject::quantity;
+use crate::model::conditions::ValidationErrors;
+use crate::resources::feature_files::{self, Server};
+
+/// Converts the features. A negative or unparsable number becomes 0, which validation rejects.
+pub(super) fn features(spec: &DecisionEngineSpec, faults: &mut ValidationErrors) -> Features {
+    let features = Features {
+        conflict_free: spec.conflict_free.as_ref().map(conflict_free),
+        upstreams: spec.upstreams.iter().map(upstream).collect(),
+        telemetry: spec.telemetry.as_ref().map(telemetry),
+        quota: spec.quota.as_ref().map(quota),
+    };
+    for fault in features.faults() {
+        faults.unless(false, format!("spec.{fault}"));
+    }
+    features
+}
+
+/// The part of `spec.conflictFree` that every replica must apply from the same position.
+pub(super) fn totals(spec: &DecisionEngineSpec, faults: &mut ValidationErrors) -> Option<TotalsSettings> {
+    let deliver = spec.conflict_free.as_ref()?.deliver.as_ref();
+    let deliver =
+        deliver.map(|deliver| Deliver { method: deliver.method.clone(), path: deliver.path.clone() });
+    faults.unless(
+        deliver.as_ref().is_none_or(Deliver::is_valid),
+        "spec.conflictFree.deliver must have the method PUT, POST or PATCH and a valid path",
+    );
+    Some(TotalsSettings { deliver })
+}
+
+fn conflict_free(spec: &conflict_free::ConflictFree) -> ConflictFree {
+    let conflict_free::Redis { url, secret, tls, sentinel } = &spec.redis;
+    let sentinel = sentinel.as_ref().map(|sentinel| Sentinel {
+        master_name: sentinel.master_name.clone(),
+        addresses: sentinel.addresses.clone(),
+        login: sentinel.secret.as_ref().map(|_| feature_files::SENTINEL_LOGIN.into()),
+    });
+    let counter = |spec: &conflict_free::Counter| Counter { name: spec.name.clone(), key: spec.key.clone() };
+    ConflictFree {
+        redis: Redis {
+            url: url.clone(),
+            login: secret.as_ref().map(|_| feature_files::REDIS_LOGIN.into()),
+            tls: tls.as_ref().map(|tls| Server::Redis.tls_files(tls)),
+            sentinel,
+        },
+        aggregate_every_ms: milliseconds(spec.aggregate_every),
+        counters: spec.counters.iter().map(counter).collect(),
+    }
+}
+
+fn upstream(spec: &upstreams::Upstream) -> Upstream {
+    let upstreams::Breaker { consecutive_failures, max_requests, interval, timeout } = spec.breaker;
+    let default = Breaker::default();
+    Upstream {
+        name: spec.name.clone(),
+        url: spec.url.clone(),
+        timeout_ms: milliseconds(spec.timeout),
+        breaker: Breaker {
+            consecutive_failures: consecutive_failures.map_or(default.consecutive_failures, count),
+            max_requests: max_requests.map_or(default.max_requests, count),
+            interval_ms: interval.map_or(default.interval_ms, milliseconds),
+            timeout_ms: timeout.map_or(default.timeout_ms, milliseconds),
+        },
+        tls: spec.tls.as_ref().map(|tls| Server::Upstream(&spec.name).tls_files(tls)),
+    }
+}
+
+fn telemetry(spec: &telemetry::Telemetry) -> Telemetry {
+    let telemetry::Otlp { endpoint, protocol, headers, tls } = &spec.otlp;
+    let otlp = Otlp {
+        endpoint: endpoint.clone(),
+        protocol: protocol.map(|protocol| match protocol {
+            Protocol::Grpc => OtlpProtocol::Grpc,
+            Protocol::Http => OtlpProtocol::Http,
+        }),
+        headers: headers.as_ref().map(|_| feature_files::OTLP_HEADERS.into()),
+        tls: tls.as_ref().map(|tls| Server::Otlp.tls_files(tls)),
+    };
+    Telemetry { otlp, sample_ratio: spec.sample_ratio.map(Ratio) }
+}
+
+fn quota(spec: &quota::Quota) -> Quota {
+    Quota {
+        commands_per_second: spec.commands_per_second.map(|commands| count(commands).into()),
+        bytes_per_second: spec.bytes_per_second.as_ref().map(|bytes| quantity::bytes(bytes).unwrap_or(0)),
+    }
+}
+
+fn count(number: i32) -> u32 {
+    u32::try_from(number).unwrap_or(0)
+}
+
+fn milliseconds(duration: Duration) -> u64 {
+    if duration.is_negative() {
+        return 0;
+    }
+    u64::try_from(std::time::Duration::from(duration).as_millis()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+    use crate::backend::kafka::credentials::{self, Data, Secrets};
+
+    fn spec(features: &str) -> DecisionEngineSpec {
+        let base = "consensusGroup: {name: g}\nagents: [{class: a, app: {port: 80}, apply: {path: /}}]";
+        serde_yaml::from_str(&format!("{base}\n{features}")).unwrap()
+    }
+
+    fn converted(features_yaml: &str) -> Result<Features, String> {
+        let mut faults = ValidationErrors::default();
+        let features = features(&spec(features_yaml), &mut faults);
+        faults.all().map_or(Ok(features), Err)
+    }
+
+    const WITH_SECRETS: &str = "
+conflictFree:
+  redis:
+    url: rediss://sentinel:26379
+    secret: {name: redis, passwordKey: redis-password}
+    tls: {caSecret: {name: tls}, clientSecret: {name: tls}}
+    sentinel: {masterName: main, secret: {name: sentinel}}
+upstreams: [{name: ml, url: 'https://ml', tls: {caSecret: {name: tls}}}]
+telemetry: {otlp: {endpoint: 'https://otel', headers: {secret: {name: otel}}, tls: {clientSecret: {name: tls}}}}";
+
+    #[test]
+    fn defaults_and_units_are_applied() {
+        let features = converted(
+            "conflictFree: {redis: {url: 'redis://r'}}
+upstreams: [{name: ml, url: 'http://ml', breaker: {timeout: 1m}}]
+quota: {commandsPerSecond: 500, bytesPerSecond: 5Mi}",
+        )
+        .unwrap();
+        assert_eq!(features.conflict_free.unwrap().aggregate_every_ms, 5000);
+        let breaker =
+            Breaker { consecutive_failures: 6, max_requests: 5, interval_ms: 60_000, timeout_ms: 60_000 };
+        assert_eq!((features.upstreams[0].timeout_ms, features.upstreams[0].breaker), (30_000, breaker));
+        assert_eq!(
+            features.quota,
+            Some(Quota { commands_per_second: Some(500), bytes_per_second: Some(5 << 20) })
+        );
+        assert_eq!(converted("").unwrap(), Features::default());
+    }
+
+    #[test]
+    fn a_bad_quantity_is_refused() {
+        for bytes in ["5MB", "5m", "-1", "0"] {
+            let error = converted(&format!("quota: {{bytesPerSecond: {bytes}}}")).unwrap_err();
+            assert!(error.starts_with("spec.quota.bytesPerSecond must be"), "{bytes}: {error}");
+        }
+    }
+
+    #[test]
+    fn every_referenced_file_is_built_from_its_secret() {
+        let data = |pairs: &[(&str, &str)]| -> Option<Data> {
+            Some(pairs.iter().map(|(key, value)| ((*key).to_owned(), value.as_bytes().to_vec())).collect())
+        };
+        let pem = "-----BEGIN X-----";
+        let mut secrets = Secrets::from([
+            ("redis".into(), data(&[("redis-password", "p\"w"), ("username", "app")])),
+            ("sentinel".into(), data(&[("password", "s")])),
+            ("tls".into(), data(&[("ca.crt", pem), ("tls.crt", pem), ("tls.key", pem)])),
+            ("otel".into(), data(&[("x-api-key", "k")])),
+        ]);
+        let spec = spec(WITH_SECRETS);
+        let resolved = |secrets: &Secrets| {
+            let mut found = credentials::resolve(&spec, secrets);
+            feature_files::resolve(&spec, secrets, &mut found);
+            found
+        };
+        assert_eq!(feature_files::secret_names(&spec), secrets.keys().cloned().collect());
+        let found = resolved(&secrets);
+        let features = converted(WITH_SECRETS).unwrap();
+        assert_eq!(found.files.keys().collect::<BTreeSet<_>>(), features.files().collect());
+        assert_eq!(found.files[feature_files::REDIS_LOGIN], br#"{"username":"app","password":"p\"w"}"#);
+
+        secrets.insert("sentinel".into(), None);
+        let problems = resolved(&secrets).problems;
+        assert_eq!((problems.len(), problems[0].reason), (1, "SecretMissing"));
+        assert!(problems[0].message.contains("spec.conflictFree.redis.sentinel.secret"), "{problems:?}");
+    }
+}

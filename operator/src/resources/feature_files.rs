@@ -1,0 +1,141 @@
+//! Copies the Secrets of Redis, upstreams and the trace collector into files next to the sidecar configuration.
+//! No I/O.
+
+use std::collections::BTreeSet;
+
+use decree_crds::engine::DecisionEngineSpec;
+use decree_crds::engine::conflict_free::LoginSecret;
+use decree_crds::engine::tls::ClientTls;
+use decree_wire::document::features::Login;
+use decree_wire::document::{ClientCertificate, Tls};
+
+use crate::backend::kafka::credentials::{self, Credentials, Secrets};
+use crate::model::conditions::Problem;
+
+pub(crate) const REDIS_LOGIN: &str = "redis-login.json";
+pub(crate) const SENTINEL_LOGIN: &str = "sentinel-login.json";
+pub(crate) const OTLP_HEADERS: &str = "otlp-headers.json";
+
+/// A server that the sidecar can reach over TLS.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Server<'a> {
+    Redis,
+    Otlp,
+    Upstream(&'a str),
+}
+
+impl Server<'_> {
+    /// The names of the files for this server's certificates.
+    pub(crate) fn tls_files(self, tls: &ClientTls) -> Tls {
+        let prefix = match self {
+            Self::Redis => "redis".to_owned(),
+            Self::Otlp => "otlp".to_owned(),
+            Self::Upstream(name) => format!("upstream-{name}"),
+        };
+        let client = tls.client_secret.as_ref().map(|_| ClientCertificate {
+            certificate: format!("{prefix}-client.crt"),
+            key: format!("{prefix}-client.key"),
+        });
+        Tls { ca: tls.ca_secret.as_ref().map(|_| format!("{prefix}-ca.crt")), client }
+    }
+
+    fn field(self) -> String {
+        match self {
+            Self::Redis => "spec.conflictFree.redis".to_owned(),
+            Self::Otlp => "spec.telemetry.otlp".to_owned(),
+            Self::Upstream(name) => format!("spec.upstreams[{name}]"),
+        }
+    }
+}
+
+/// A file, and where in the spec and in a Secret its content comes from.
+struct Source<'a> {
+    file: String,
+    field: String,
+    secret: &'a str,
+    content: Content<'a>,
+}
+
+enum Content<'a> {
+    Pem { key: &'a str },
+    Login { password_key: &'a str },
+    Headers,
+}
+
+/// The names of the Secrets that the optional features reference.
+pub(crate) fn secret_names(spec: &DecisionEngineSpec) -> BTreeSet<String> {
+    sources(spec).into_iter().map(|source| source.secret.to_owned()).collect()
+}
+
+/// Adds each file to `credentials`, or the reason why it cannot be built.
+pub(crate) fn resolve(spec: &DecisionEngineSpec, secrets: &Secrets, credentials: &mut Credentials) {
+    for source in sources(spec) {
+        match read(&source, secrets) {
+            Ok(bytes) => _ = credentials.files.insert(source.file, bytes),
+            Err(problem) => credentials.problems.push(problem),
+        }
+    }
+}
+
+fn sources(spec: &DecisionEngineSpec) -> Vec<Source<'_>> {
+    let mut sources = Vec::new();
+    if let Some(redis) = spec.conflict_free.as_ref().map(|settings| &settings.redis) {
+        let sentinel = redis.sentinel.as_ref().and_then(|sentinel| sentinel.secret.as_ref());
+        sources.extend(redis.secret.as_ref().map(|secret| login(REDIS_LOGIN, "secret", secret)));
+        sources.extend(sentinel.map(|secret| login(SENTINEL_LOGIN, "sentinel.secret", secret)));
+        add_tls(&mut sources, Server::Redis, redis.tls.as_ref());
+    }
+    for upstream in &spec.upstreams {
+        add_tls(&mut sources, Server::Upstream(&upstream.name), upstream.tls.as_ref());
+    }
+    if let Some(otlp) = spec.telemetry.as_ref().map(|telemetry| &telemetry.otlp) {
+        sources.extend(otlp.headers.as_ref().map(|headers| Source {
+            file: OTLP_HEADERS.into(),
+            field: format!("{}.headers.secret", Server::Otlp.field()),
+            secret: &headers.secret.name,
+            content: Content::Headers,
+        }));
+        add_tls(&mut sources, Server::Otlp, otlp.tls.as_ref());
+    }
+    sources
+}
+
+fn login<'a>(file: &str, field: &str, secret: &'a LoginSecret) -> Source<'a> {
+    Source {
+        file: file.into(),
+        field: format!("{}.{field}", Server::Redis.field()),
+        secret: &secret.name,
+        content: Content::Login { password_key: &secret.password_key },
+    }
+}
+
+fn add_tls<'a>(sources: &mut Vec<Source<'a>>, server: Server<'_>, tls: Option<&'a ClientTls>) {
+    let Some(tls) = tls else { return };
+    let Tls { ca, client } = server.tls_files(tls);
+    let mut add = |file: String, field: &str, secret: &'a str, key: &'a str| {
+        let field = format!("{}.tls.{field}", server.field());
+        sources.push(Source { file, field, secret, content: Content::Pem { key } });
+    };
+    if let Some((file, secret)) = ca.zip(tls.ca_secret.as_ref()) {
+        add(file, "caSecret", &secret.name, &secret.key);
+    }
+    if let Some((files, secret)) = client.zip(tls.client_secret.as_ref()) {
+        add(files.certificate, "clientSecret", &secret.name, "tls.crt");
+        add(files.key, "clientSecret", &secret.name, "tls.key");
+    }
+}
+
+fn read(Source { field, secret, content, .. }: &Source<'_>, secrets: &Secrets) -> Result<Vec<u8>, Problem> {
+    let text = |key: &str| credentials::text(secret, key, field, secrets);
+    let line = |key: &str| credentials::line(secret, key, text(key)?);
+    match content {
+        Content::Pem { key } => Ok(credentials::pem(secret, key, text(key)?)?.into_bytes()),
+        Content::Headers => credentials::headers(secret, field, secrets),
+        Content::Login { password_key } => {
+            let username = text("username").is_ok().then(|| line("username")).transpose()?;
+            let login = Login { username, password: line(password_key)? };
+            // Serializing strings cannot fail.
+            Ok(serde_json::to_vec(&login).unwrap_or_default())
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! The optional features of an agent, and how the sidecar configuration turns them on.
+
+use decree_wire::document::Document;
+
+use crate::config::Pod;
+use crate::config::credentials::FeatureCredentials;
+use crate::crdt::{self, Crdts};
+use crate::proposal::RateLimit;
+use crate::telemetry::trace::{self, Environment, Tracing};
+use crate::upstream::Upstreams;
+
+/// Each feature is off, and has no thread, connection or file, until it is configured.
+#[derive(Debug, Default)]
+pub(crate) struct Features {
+    pub(crate) crdts: Crdts,
+    pub(crate) upstreams: Upstreams,
+    pub(crate) tracing: Tracing,
+    pub(crate) quota: RateLimit,
+}
+
+impl Features {
+    /// Applies a configuration. A feature whose settings are unchanged keeps its state.
+    pub(crate) async fn configure(&self, pod: &Pod, document: &Document, credentials: &FeatureCredentials) {
+        let features = &document.features;
+        self.quota.configure(features.quota.unwrap_or_default());
+        self.upstreams.configure(&features.upstreams, &credentials.upstream_tls);
+        self.crdts.configure(features.conflict_free.clone().map(|configured| crdt::Settings {
+            engine: document.engine.clone(),
+            configured,
+            login: credentials.redis_login.clone(),
+            sentinel_login: credentials.sentinel_login.clone(),
+            tls: credentials.redis_tls.clone(),
+        }));
+        let mut tracing = trace::Settings::resolve(features.telemetry.as_ref(), &Environment::read());
+        if let Some(settings) = &mut tracing {
+            settings.headers = credentials.otlp_headers.clone();
+            settings.tls = credentials.otlp_tls.clone();
+            settings.resource = resource(pod, document);
+        }
+        self.tracing.configure(tracing).await;
+    }
+}
+
+/// The OpenTelemetry resource attributes that identify this agent.
+fn resource(pod: &Pod, document: &Document) -> Vec<(&'static str, String)> {
+    let class = document.class(pod.class.as_deref()).map(|class| class.name.clone());
+    vec![
+        ("service.name", format!("{}-decree", document.engine.name)),
+        ("service.version", env!("CARGO_PKG_VERSION").to_owned()),
+        ("service.instance.id", pod.name.clone()),
+        ("k8s.namespace.name", document.engine.namespace.clone()),
+        ("k8s.pod.name", pod.name.clone()),
+        ("decree.engine", document.engine.name.clone()),
+        ("decree.class", class.unwrap_or_default()),
+    ]
+}

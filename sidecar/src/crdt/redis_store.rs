@@ -1,0 +1,122 @@
+//! Reads and writes the hashes in Redis. Every write is "set if greater", so repeating one is harmless.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use decree_wire::crdt::{Fields, ObjectId, Shards};
+use redis::aio::MultiplexedConnection;
+use redis::{RedisResult, Value};
+
+use super::connect::connect;
+use super::settings::Settings;
+
+/// Keys: the hash and the index. Arguments: the object's ID, then pairs of field and value.
+const RAISE: &str = "
+for i = 2, #ARGV, 2 do
+  if (tonumber(redis.call('HGET', KEYS[1], ARGV[i])) or -1) < tonumber(ARGV[i + 1]) then
+    redis.call('HSET', KEYS[1], ARGV[i], ARGV[i + 1])
+  end
+end
+return redis.call('SADD', KEYS[2], ARGV[1])";
+
+/// Key: the lease. Arguments: the holder and the duration in milliseconds.
+const LEASE: &str = "
+local holder = redis.call('GET', KEYS[1])
+if holder and holder ~= ARGV[1] then return 0 end
+redis.call('SET', KEYS[1], ARGV[1], 'PX', ARGV[2])
+return 1";
+
+/// Fields per script call. A script blocks every other Redis client while it runs.
+const FIELDS_PER_CALL: usize = 1000;
+
+/// One connection. After an error, drop it and connect again, because the primary may have changed.
+#[derive(Debug)]
+pub(super) struct RedisStore {
+    connection: MultiplexedConnection,
+    settings: Arc<Settings>,
+}
+
+impl RedisStore {
+    pub(super) async fn open(settings: Arc<Settings>) -> Result<Self, String> {
+        Ok(Self { connection: connect(&settings).await?, settings })
+    }
+
+    /// Writes `changes`, then reads the objects in `read`, in one round trip. A missing object has no fields.
+    pub(super) async fn exchange(
+        &mut self,
+        changes: &Shards,
+        read: &BTreeSet<ObjectId>,
+    ) -> Result<Shards, String> {
+        let mut pipeline = redis::pipe();
+        let mut keys = Vec::new();
+        for (id, fields) in &changes.0 {
+            let key = self.settings.object_key(id);
+            let mut rest = fields.0.iter().peekable();
+            // At least one call, which adds even an empty object to the index.
+            loop {
+                pipeline
+                    .cmd("EVAL")
+                    .arg(RAISE)
+                    .arg(2)
+                    .arg(&key)
+                    .arg(self.settings.index_key())
+                    .arg(id.to_string());
+                rest.by_ref()
+                    .take(FIELDS_PER_CALL)
+                    .for_each(|(field, value)| _ = pipeline.arg(field).arg(value));
+                keys.push(key.clone());
+                if rest.peek().is_none() {
+                    break;
+                }
+            }
+        }
+        let writes = keys.len();
+        for id in read {
+            let key = self.settings.object_key(id);
+            pipeline.cmd("HGETALL").arg(&key);
+            keys.push(key);
+        }
+        if keys.is_empty() {
+            return Ok(Shards::default());
+        }
+        let replies: Vec<RedisResult<Value>> =
+            pipeline.ignore_errors().query_async(&mut self.connection).await.map_err(|e| e.to_string())?;
+        let replies =
+            replies.into_iter().zip(keys).map(|(reply, key)| reply.map_err(|e| format!("key {key}: {e}")));
+        let replies: Vec<Value> = replies.collect::<Result<_, _>>()?;
+        let objects = read.iter().zip(replies.into_iter().skip(writes));
+        objects.map(|(id, reply)| Ok((id.clone(), fields(reply)?))).collect::<Result<_, _>>().map(Shards)
+    }
+
+    /// Reads every object in the index.
+    pub(super) async fn read_all(&mut self) -> Result<Shards, String> {
+        let mut members = redis::cmd("SMEMBERS");
+        let ids = members.arg(self.settings.index_key()).query_async(&mut self.connection).await;
+        let ids: Vec<String> = ids.map_err(|error| error.to_string())?;
+        let ids = ids.into_iter().filter_map(|id| ObjectId::try_from(id).ok()).collect();
+        self.exchange(&Shards::default(), &ids).await
+    }
+
+    /// Takes or renews the aggregator's lease. Returns whether `holder` has it.
+    pub(super) async fn lease(&mut self, holder: &str, duration: Duration) -> Result<bool, String> {
+        let mut script = redis::cmd("EVAL");
+        script
+            .arg(LEASE)
+            .arg(1)
+            .arg(self.settings.lease_key())
+            .arg(holder)
+            .arg(duration.as_millis().to_string());
+        script.query_async(&mut self.connection).await.map_err(|error| error.to_string())
+    }
+}
+
+/// Parses a hash. Ignores fields that are not UTF-8 or whose value is not a non-negative integer, because other
+/// clients may keep anything in an adopted hash.
+fn fields(reply: Value) -> Result<Fields, String> {
+    let pairs: Vec<(Vec<u8>, Vec<u8>)> = redis::from_redis_value(reply).map_err(|error| error.to_string())?;
+    let parse = |(field, value): (Vec<u8>, Vec<u8>)| {
+        Some((String::from_utf8(field).ok()?, str::from_utf8(&value).ok()?.parse().ok()?))
+    };
+    Ok(Fields(pairs.into_iter().filter_map(parse).collect()))
+}

@@ -1,0 +1,190 @@
+//! Everything that this agent knows about the counters and sets, and the limits on updates to them. No I/O.
+
+use decree_wire::crdt::{Fields, Kind, MAX_COUNT, ObjectId, Shards};
+
+use super::error::Error;
+
+/// Maximum number of counters and sets together.
+const MAX_OBJECTS: usize = 1000;
+/// Maximum JSON size of all sets' members. Every totals record contains them.
+const MAX_MEMBER_BYTES: usize = 256 << 10;
+/// Maximum number of fields in all sets. A removed member keeps its fields.
+const MAX_SET_FIELDS: usize = 50_000;
+
+/// A change to one object.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Update {
+    Increment(u64),
+    Insert(String),
+    Remove(String),
+}
+
+/// The merge of this agent's disk, Redis and the log.
+#[derive(Debug, Default)]
+pub(super) struct View {
+    shards: Shards,
+    /// An upper bound on the sets' size. `None` after a merge, until it is needed.
+    usage: Option<Usage>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Usage {
+    member_bytes: usize,
+    fields: usize,
+}
+
+impl View {
+    pub(super) fn shards(&self) -> &Shards {
+        &self.shards
+    }
+
+    pub(super) fn merge(&mut self, other: &Shards) {
+        other.0.iter().for_each(|(id, fields)| self.merge_object(id, fields));
+    }
+
+    pub(super) fn merge_object(&mut self, id: &ObjectId, fields: &Fields) {
+        self.shards.merge_object(id, fields);
+        if id.kind == Kind::Set {
+            self.usage = None;
+        }
+    }
+
+    /// Adds the effect of `update` to `batch`. The view changes only once the caller has stored the batch and
+    /// merges it.
+    pub(super) fn stage(
+        &mut self,
+        batch: &mut Shards,
+        shard: &str,
+        id: &ObjectId,
+        update: &Update,
+    ) -> Result<(), Error> {
+        let empty = Fields::default();
+        let stored = self.shards.0.get(id).unwrap_or(&empty);
+        let staged = batch.0.get(id).map(|changes| {
+            let mut fields = stored.clone();
+            fields.merge(changes);
+            fields
+        });
+        let fields = staged.as_ref().unwrap_or(stored);
+        let change = match update {
+            Update::Increment(amount) if fields.total().saturating_add(*amount) > MAX_COUNT => {
+                return Err(Error::Limit(format!("a counter cannot exceed {MAX_COUNT}")));
+            }
+            Update::Increment(amount) => fields.increment(shard, *amount),
+            Update::Insert(member) => fields.insert(shard, member),
+            Update::Remove(member) => fields.remove(member),
+        };
+        if change.0.is_empty() {
+            return Ok(());
+        }
+        if staged.is_none() && !self.shards.0.contains_key(id) {
+            let created = batch.0.keys().filter(|id| !self.shards.0.contains_key(id)).count();
+            if self.shards.0.len() + created >= MAX_OBJECTS {
+                let message =
+                    format!("an engine can have at most {MAX_OBJECTS} counters and sets; reuse a name");
+                return Err(Error::Limit(message));
+            }
+        }
+        if let Update::Insert(member) = update {
+            let added = Usage {
+                member_bytes: if fields.contains(member) { 0 } else { json_size(member) },
+                fields: change.0.keys().filter(|field| !fields.0.contains_key(*field)).count(),
+            };
+            self.reserve(added)?;
+        }
+        batch.merge_object(id, &change);
+        Ok(())
+    }
+
+    fn reserve(&mut self, added: Usage) -> Result<(), Error> {
+        let usage = self.usage.get_or_insert_with(|| measure(&self.shards));
+        if added.member_bytes > 0 && usage.member_bytes + added.member_bytes > MAX_MEMBER_BYTES {
+            return Err(Error::Limit(format!(
+                "the members of all sets are limited to {MAX_MEMBER_BYTES} bytes; remove some first"
+            )));
+        }
+        if added.fields > 0 && usage.fields + added.fields > MAX_SET_FIELDS {
+            return Err(Error::Limit(format!(
+                "the sets have reached their limit of {MAX_SET_FIELDS} fields, which includes removed members"
+            )));
+        }
+        usage.member_bytes += added.member_bytes;
+        usage.fields += added.fields;
+        Ok(())
+    }
+}
+
+fn measure(shards: &Shards) -> Usage {
+    let sets = || shards.0.iter().filter(|(id, _)| id.kind == Kind::Set).map(|(_, fields)| fields);
+    Usage {
+        member_bytes: sets().flat_map(Fields::members).map(json_size).sum(),
+        fields: sets().map(|fields| fields.0.len()).sum(),
+    }
+}
+
+/// The size of `text` as an element of a JSON array.
+pub(super) fn json_size(text: &str) -> usize {
+    serde_json::to_string(text).map_or(0, |json| json.len()) + 1
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn id(text: &str) -> ObjectId {
+        text.to_owned().try_into().unwrap()
+    }
+
+    fn apply(view: &mut View, object: &str, updates: &[Update]) -> Result<(), Error> {
+        let mut batch = Shards::default();
+        updates.iter().try_for_each(|update| view.stage(&mut batch, "p", &id(object), update))?;
+        view.merge(&batch);
+        Ok(())
+    }
+
+    fn is_limit(result: Result<(), Error>, text: &str) -> bool {
+        matches!(result, Err(Error::Limit(message)) if message.contains(text))
+    }
+
+    #[test]
+    fn updates_in_one_batch_see_each_other() {
+        let mut view = View::default();
+        apply(&mut view, "counter:n", &[Update::Increment(1), Update::Increment(2)]).unwrap();
+        let (a, b) = (|| "a".to_owned(), || "b".to_owned());
+        let updates = [Update::Insert(a()), Update::Remove(a()), Update::Remove(b()), Update::Insert(b())];
+        apply(&mut view, "set:s", &updates).unwrap();
+        apply(&mut view, "set:never", &[Update::Remove(a())]).unwrap();
+        let totals = serde_json::to_string(&view.shards().totals()).unwrap();
+        assert_eq!(totals, r#"{"counters":{"n":3},"sets":{"s":["b"]}}"#);
+    }
+
+    #[test]
+    fn counters_and_names_are_limited() {
+        let mut view = View::default();
+        for number in 0..MAX_OBJECTS {
+            apply(&mut view, &format!("counter:{number}"), &[Update::Increment(MAX_COUNT - 1)]).unwrap();
+        }
+        assert!(is_limit(apply(&mut view, "counter:more", &[Update::Increment(1)]), "at most 1000"));
+        apply(&mut view, "counter:0", &[Update::Increment(1)]).unwrap();
+        assert!(is_limit(apply(&mut view, "counter:0", &[Update::Increment(1)]), "cannot exceed"));
+    }
+
+    #[test]
+    fn members_are_limited_until_some_are_removed() {
+        let member = |number: usize| format!("{number:0253}");
+        let full = (0..MAX_MEMBER_BYTES / 256).map(|number| (format!("+q:{}", member(number)), 1));
+        let mut view = View::default();
+        view.merge_object(&id("set:s"), &Fields(full.collect()));
+        assert!(is_limit(apply(&mut view, "set:t", &[Update::Insert("x".into())]), "remove some first"));
+        apply(&mut view, "set:s", &[Update::Insert(member(1)), Update::Remove(member(0))]).unwrap();
+        apply(&mut view, "set:t", &[Update::Insert("x".into())]).unwrap();
+
+        let removed = (0..MAX_SET_FIELDS).map(|number| (format!("-q:{number}"), 1));
+        view.merge_object(&id("set:u"), &Fields(removed.collect()));
+        assert!(is_limit(
+            apply(&mut view, "set:t", &[Update::Insert("y".into())]),
+            "includes removed members"
+        ));
+        apply(&mut view, "set:t", &[Update::Insert("x".into()), Update::Remove("x".into())]).unwrap();
+    }
+}

@@ -1,0 +1,22 @@
+//! Keeps the optional features in line with the sidecar configuration.
+
+use tokio_util::sync::CancellationToken;
+
+use crate::agent::Agent;
+
+/// Applies the current configuration, if one is loaded.
+pub(super) async fn configure(agent: &Agent) {
+    let state = agent.documents().borrow().clone();
+    if let Some(document) = &state.current {
+        agent.features().configure(agent.pod(), document, &state.credentials.features).await;
+    }
+}
+
+/// Applies each configuration change until `stop` is canceled, then exports the remaining spans.
+pub(super) async fn run(agent: Agent, stop: CancellationToken) {
+    let mut documents = agent.documents();
+    while let Some(Ok(())) = stop.run_until_cancelled(documents.changed()).await {
+        configure(&agent).await;
+    }
+    agent.features().tracing.configure(None).await;
+}

@@ -1,0 +1,79 @@
+//! Calls from the application to named upstreams, each behind a circuit breaker.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, PoisonError, RwLock};
+
+use axum::body::Body;
+use decree_kafka::Tls;
+use decree_wire::document::features::Upstream as Settings;
+use http::{Request, Response};
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+
+mod breaker;
+mod client;
+mod error;
+mod guard;
+
+use breaker::State;
+use client::Upstream;
+pub(crate) use error::Error;
+pub(crate) use guard::UpstreamStatus;
+
+/// The configured upstreams, by name.
+#[derive(Debug, Default)]
+pub(crate) struct Upstreams(RwLock<BTreeMap<String, Arc<Upstream>>>);
+
+impl Upstreams {
+    /// Replaces the set of upstreams. An unchanged upstream keeps its breaker and its connections.
+    pub(crate) fn configure(&self, wanted: &[Settings], certificates: &BTreeMap<String, Tls>) {
+        let mut current = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let next = wanted.iter().map(|settings| {
+            let tls = certificates.get(&settings.name).cloned().unwrap_or_default();
+            let kept = current.get(&settings.name).filter(|old| old.settings == *settings && old.tls == tls);
+            let upstream = kept.cloned().unwrap_or_else(|| Arc::new(Upstream::new(settings.clone(), tls)));
+            (settings.name.clone(), upstream)
+        });
+        *current = next.collect();
+    }
+
+    /// Sends `request` to upstream `name`. `target` is empty or starts with `/` or `?`.
+    pub(crate) async fn send(
+        &self,
+        name: &str,
+        target: &str,
+        request: Request<Body>,
+    ) -> Result<Response<Body>, Error> {
+        let upstream = self.0.read().unwrap_or_else(PoisonError::into_inner).get(name).cloned();
+        upstream.ok_or(Error::Unknown)?.send(target, request).await
+    }
+
+    pub(crate) fn status(&self) -> Vec<UpstreamStatus> {
+        let all = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        all.values().map(|upstream| upstream.guard.status()).collect()
+    }
+
+    pub(crate) fn register_metrics(&self, registry: &mut Registry) {
+        let all = self.status();
+        if all.is_empty() {
+            return;
+        }
+        let states = Family::<[(&str, String); 2], Gauge>::default();
+        let calls = Family::<[(&str, String); 2], Counter>::default();
+        for UpstreamStatus { name, state, successes, failures, rejections, .. } in all {
+            let labels = |key, value: &str| [("upstream", name.clone()), (key, value.to_owned())];
+            for (each, label) in
+                [(State::Closed, "closed"), (State::Open, "open"), (State::HalfOpen, "half-open")]
+            {
+                states.get_or_create(&labels("state", label)).set(i64::from(each == state));
+            }
+            for (count, label) in [(successes, "success"), (failures, "failure"), (rejections, "rejected")] {
+                calls.get_or_create(&labels("result", label)).inc_by(count);
+            }
+        }
+        registry.register("decree_breaker_state", "Circuit breaker state (1 for the current state)", states);
+        registry.register("decree_upstream_calls", "Calls to upstreams by result", calls);
+    }
+}

@@ -1,0 +1,161 @@
+//! Forwards a request to one upstream, streams both bodies, and reports the result to the breaker.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use axum::BoxError;
+use axum::body::Body;
+use bytes::Bytes;
+use decree_kafka::Tls;
+use decree_wire::document::features::Upstream as Settings;
+use http::{Request, Response, Uri, Version, header};
+use http_body_util::BodyExt;
+use hyper::body::{Body as HttpBody, Frame, Incoming, SizeHint};
+use percent_encoding::percent_decode_str;
+use tokio::time::{Sleep, sleep, timeout};
+
+use super::error::Error;
+use super::guard::{Call, Guard};
+use crate::util::https::{self, HttpsClient};
+
+/// One configured upstream.
+#[derive(Debug)]
+pub(super) struct Upstream {
+    pub(super) settings: Settings,
+    pub(super) tls: Tls,
+    pub(super) guard: Guard,
+    /// The error if the certificates are unusable.
+    client: Result<HttpsClient, String>,
+}
+
+impl Upstream {
+    pub(super) fn new(settings: Settings, tls: Tls) -> Self {
+        let url = settings.url.parse::<Uri>().map_err(|error| error.to_string());
+        let client = url.and_then(|url| https::client(&url, &tls));
+        Self { guard: Guard::new(settings.name.clone(), settings.breaker), client, settings, tls }
+    }
+
+    /// Sends `request` to `target`, a path and query relative to the upstream's URL.
+    pub(super) async fn send(
+        &self,
+        target: &str,
+        mut request: Request<Body>,
+    ) -> Result<Response<Body>, Error> {
+        *request.uri_mut() = resolve(&self.settings.url, target)?;
+        *request.version_mut() = Version::HTTP_11;
+        // The client sets `Host` from the URL, and the listener has already handled `Expect`.
+        request.headers_mut().remove(header::HOST);
+        request.headers_mut().remove(header::EXPECT);
+        let client = self.client.clone().map_err(Error::Failed)?;
+        let limit = Duration::from_millis(self.settings.timeout_ms);
+        // The call outlives a caller that gives up. Otherwise a caller with a shorter timeout than the
+        // upstream's would keep the breaker from ever seeing a failure.
+        let call = tokio::spawn(exchange(client, request, limit, self.guard.admit()?));
+        call.await.map_err(|error| Error::Failed(error.to_string()))?
+    }
+}
+
+/// Appends `target` to the base URL. Refuses `..`, with which a caller could leave the base path.
+fn resolve(base: &str, target: &str) -> Result<Uri, Error> {
+    let path = target.split('?').next().unwrap_or_default();
+    let decoded = percent_decode_str(path).decode_utf8_lossy();
+    if decoded.split(['/', '\\', ';']).any(|segment| segment == "..") {
+        return Err(Error::BadRequest("the path must not have a .. segment"));
+    }
+    let base = if path.is_empty() { base } else { base.trim_end_matches('/') };
+    format!("{base}{target}").parse().map_err(|_| Error::BadRequest("the path is invalid"))
+}
+
+async fn exchange(
+    client: HttpsClient,
+    request: Request<Body>,
+    limit: Duration,
+    mut call: Call,
+) -> Result<Response<Body>, Error> {
+    let caller_failed = Arc::new(AtomicBool::new(false));
+    let flag = Arc::clone(&caller_failed);
+    let request = request.map(|body| {
+        Body::new(body.map_err(move |error| {
+            flag.store(true, Ordering::Relaxed);
+            error
+        }))
+    });
+    let error = match timeout(limit, client.request(request)).await {
+        Ok(Ok(response)) => {
+            call.success = Some(!response.status().is_server_error());
+            return Ok(response.map(|body| Body::new(ResponseBody { body, limit, pause: None, call })));
+        }
+        _ if caller_failed.load(Ordering::Relaxed) => {
+            return Err(Error::BadRequest("the request body is incomplete"));
+        }
+        Ok(Err(error)) => Error::Failed(https::describe(&error)),
+        Err(_) => Error::Timeout(limit),
+    };
+    call.success = Some(false);
+    Err(error)
+}
+
+/// A response body that fails the call if it breaks off or pauses for longer than `limit`.
+struct ResponseBody {
+    body: Incoming,
+    limit: Duration,
+    pause: Option<Pin<Box<Sleep>>>,
+    call: Call,
+}
+
+impl HttpBody for ResponseBody {
+    type Data = Bytes;
+    type Error = BoxError;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+        let Self { body, limit, pause, call } = self.get_mut();
+        let frame = match Pin::new(body).poll_frame(cx) {
+            Poll::Ready(frame) => frame.map(|frame| frame.map_err(BoxError::from)),
+            Poll::Pending => {
+                ready!(pause.get_or_insert_with(|| Box::pin(sleep(*limit))).as_mut().poll(cx));
+                Some(Err(Error::Timeout(*limit).into()))
+            }
+        };
+        *pause = None;
+        if matches!(frame, Some(Err(_))) {
+            call.success = Some(false);
+        }
+        Poll::Ready(frame)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_target_stays_under_the_base_url() {
+        for (base, target, expected) in [
+            ("http://ml:8080", "", "http://ml:8080/"),
+            ("http://ml:8080", "?a=1", "http://ml:8080/?a=1"),
+            ("http://ml/v2/", "/a%2Fb/?q=../x", "http://ml/v2/a%2Fb/?q=../x"),
+            ("http://ml/v2/", "", "http://ml/v2/"),
+            ("http://ml", "//other/x", "http://ml//other/x"),
+            ("http://ml", "/@other/a..b", "http://ml/@other/a..b"),
+        ] {
+            assert_eq!(resolve(base, target).unwrap().to_string(), expected);
+        }
+        for target in ["/..", "/a/../b", "/%2e%2E/b", "/..%2fb", "/..;/b", "/..%5cb"] {
+            assert!(matches!(resolve("http://ml/v2", target), Err(Error::BadRequest(_))), "{target}");
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! Admission to one upstream: its circuit breaker, its concurrency limit and its call counts.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use decree_wire::document::features::Breaker as Settings;
+use serde::Serialize;
+use tokio::time::Instant;
+
+use super::breaker::{Breaker, Generation, State};
+use super::error::Error;
+
+/// Maximum number of concurrent calls to one upstream. Half of the local API's connection limit, so that a
+/// hanging upstream cannot block proposals.
+const MAX_IN_FLIGHT: usize = 128;
+
+/// An upstream's entry in `/status`, and the source of its metrics.
+#[derive(Clone, Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct UpstreamStatus {
+    pub(crate) name: String,
+    pub(crate) state: State,
+    pub(crate) in_flight: usize,
+    pub(crate) successes: u64,
+    pub(crate) failures: u64,
+    /// Calls that were refused without contacting the upstream.
+    pub(crate) rejections: u64,
+}
+
+/// Cheap to clone.
+#[derive(Clone, Debug)]
+pub(super) struct Guard(Arc<Mutex<(Breaker, UpstreamStatus)>>);
+
+/// An admitted call. Reports its result when dropped.
+#[derive(Debug)]
+pub(super) struct Call {
+    guard: Guard,
+    generation: Generation,
+    /// `None` while the call says nothing about the upstream's health.
+    pub(super) success: Option<bool>,
+}
+
+impl Guard {
+    pub(super) fn new(name: String, settings: Settings) -> Self {
+        let state = State::Closed;
+        let status = UpstreamStatus { name, state, in_flight: 0, successes: 0, failures: 0, rejections: 0 };
+        Self(Arc::new(Mutex::new((Breaker::new(settings, Instant::now()), status))))
+    }
+
+    pub(super) fn admit(&self) -> Result<Call, Error> {
+        let (breaker, status) = &mut *self.lock();
+        let admitted = match status.in_flight < MAX_IN_FLIGHT {
+            true => breaker.admit(Instant::now()).map_err(|retry_after| Error::Open { retry_after }),
+            false => Err(Error::Busy(MAX_IN_FLIGHT)),
+        };
+        let generation = admitted.inspect_err(|_| status.rejections += 1)?;
+        status.in_flight += 1;
+        Ok(Call { guard: self.clone(), generation, success: None })
+    }
+
+    pub(super) fn status(&self) -> UpstreamStatus {
+        let (breaker, status) = &mut *self.lock();
+        UpstreamStatus { state: breaker.state(Instant::now()), ..status.clone() }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, (Breaker, UpstreamStatus)> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for Call {
+    fn drop(&mut self) {
+        let (breaker, status) = &mut *self.guard.lock();
+        status.in_flight -= 1;
+        status.successes += u64::from(self.success == Some(true));
+        status.failures += u64::from(self.success == Some(false));
+        let now = Instant::now();
+        let before = breaker.state(now);
+        breaker.record(self.generation, self.success, now);
+        let state = breaker.state(now);
+        if state != before {
+            tracing::warn!(upstream = status.name, ?state, "the circuit breaker changed state");
+        }
+    }
+}
