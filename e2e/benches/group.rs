@@ -4,6 +4,7 @@
 //! `cargo bench -p decree-e2e --bench group` builds etcd if it is not cached and a release sidecar. It prints
 //! latency, throughput, memory and CPU at 1, 64 and 256 clients. Pass `-- --seconds 3` for shorter
 //! measurements, `-- --clients 64` for one client count, or `-- --sidecar PATH` for another binary.
+//! `-- --optional-features` measures counters, tracing and idle memory instead, and needs `redis-server`.
 
 #[path = "group/baseline.rs"]
 mod baseline;
@@ -11,6 +12,8 @@ mod baseline;
 mod ca;
 #[path = "group/etcd.rs"]
 mod etcd;
+#[path = "group/features.rs"]
+mod features;
 #[path = "order/http.rs"]
 mod http;
 #[path = "order/numbers.rs"]
@@ -53,6 +56,9 @@ struct Arguments {
     /// Use this sidecar binary instead of building one
     #[arg(long)]
     sidecar: Option<PathBuf>,
+    /// Measure counters, tracing and idle memory instead of comparing with etcd
+    #[arg(long)]
+    optional_features: bool,
     /// Passed by Cargo to every benchmark
     #[arg(long, hide = true)]
     bench: bool,
@@ -63,7 +69,6 @@ fn main() -> Result<()> {
     ensure_on_disk(&std::env::temp_dir())?;
     let progress = Progress::new();
     let cluster = TestCluster::named(CLUSTER_NAME)?;
-    cluster.parts().ensure_etcd(&progress)?;
     let sidecar = match arguments.sidecar {
         Some(sidecar) => sidecar,
         None => install::build_for_users(&cluster, &["decree-sidecar"], &progress)?.join("decree-sidecar"),
@@ -73,12 +78,12 @@ fn main() -> Result<()> {
         .enable_all()
         .build()
         .context("runtime")?;
-    runtime.block_on(run(
-        cluster.parts(),
-        &sidecar,
-        Duration::from_secs(arguments.seconds),
-        &arguments.clients,
-    ))
+    let seconds = Duration::from_secs(arguments.seconds);
+    if arguments.optional_features {
+        return runtime.block_on(features::run(&sidecar, seconds, &arguments.clients));
+    }
+    cluster.parts().ensure_etcd(&progress)?;
+    runtime.block_on(run(cluster.parts(), &sidecar, seconds, &arguments.clients))
 }
 
 /// Rejects a tmpfs data directory, where fdatasync is free and the results would be meaningless.
@@ -141,7 +146,7 @@ impl Side {
 
 async fn run(parts: &Parts, sidecar: &Path, seconds: Duration, clients: &[usize]) -> Result<()> {
     let etcd = etcd::Cluster::start(&parts.etcd.join("etcd")).await?;
-    let group = sidecars::Group::start(sidecar).await?;
+    let group = sidecars::Group::start(sidecar, &serde_json::Value::Null).await?;
     let least = baseline::Least::start().await?;
     let http_only = receiver::start(Busy::default()).await?.0;
     let turn = seconds / ROUNDS;

@@ -2,7 +2,9 @@
 
 pub mod agents;
 pub mod groups;
+pub mod guides;
 pub mod manifests;
 pub mod namespace;
 pub mod port_forward;
+pub mod servers;
 pub mod tunnel;

@@ -132,12 +132,16 @@ pub fn webhook_bundle(cluster: &TestCluster) -> Result<String> {
 
 /// Helm values that select this cluster's images.
 pub fn values(cluster: &TestCluster) -> Vec<String> {
+    image_values(cluster, "operator", "sidecar")
+}
+
+fn image_values(cluster: &TestCluster, operator: &str, sidecar: &str) -> Vec<String> {
     let image = |key: &str, name: &str| {
         let image = cluster.image(name);
         let (repository, tag) = image.rsplit_once(':').unwrap_or((&image, "latest"));
         [format!("{key}.repository={repository}"), format!("{key}.tag={tag}")]
     };
-    [image("image", "operator"), image("sidecar.image", "sidecar")].concat()
+    [image("image", operator), image("sidecar.image", sidecar)].concat()
 }
 
 /// Installs or upgrades both charts and waits until the operator is ready.
@@ -154,21 +158,36 @@ pub fn operator_for_users(cluster: &TestCluster, progress: &Progress) -> Result<
     helm_of(cluster, RELEASE_PROFILE, progress)
 }
 
+/// Replaces the installation with the last release, which [`crate::parts::Parts::ensure_release`] builds.
+pub fn last_release(cluster: &TestCluster, progress: &Progress) -> Result<()> {
+    let release = &cluster.parts.release;
+    progress.step("installing the last release with Helm", None, || {
+        for (image, program) in
+            [("released-operator", "decree-operator"), ("released-sidecar", "decree-sidecar")]
+        {
+            images::load(cluster, &Image::of_binary(&cluster.image(image), &release.join(program))?)?;
+        }
+        let values = image_values(cluster, "released-operator", "released-sidecar");
+        install_charts(cluster, &release.join("charts"), &values)
+    })
+}
+
 fn helm_of(cluster: &TestCluster, profile: &str, progress: &Progress) -> Result<()> {
-    let charts = workspace().join("charts");
-    let chart = |name: &str| charts.join(name).display().to_string();
     progress.step("installing Decree with Helm", None, || {
-        let place = ["--namespace", NAMESPACE, "--create-namespace", "--wait", "--timeout", "180s"];
-        let (crds, decree) = (chart("decree-crds"), chart("decree"));
-        cluster.helm(&[&["upgrade", "--install", "decree-crds", &crds][..], &place].concat())?;
         let mut values = values(cluster);
         if cluster.as_foreign().is_none() {
             // The tag is reused across builds, so annotate the pods with the digest to trigger a rollout.
             let image = operator_image(cluster, profile)?.digest();
             values.push(format!("podAnnotations.image=sha256-{image}"));
         }
-        let set: Vec<&str> = values.iter().flat_map(|value| ["--set", value.as_str()]).collect();
-        cluster.helm(&[&["upgrade", "--install", RELEASE, &decree][..], &place, &set].concat())?;
-        Ok(())
+        install_charts(cluster, &workspace().join("charts"), &values)
     })
+}
+
+fn install_charts(cluster: &TestCluster, charts: &Path, values: &[String]) -> Result<()> {
+    let [crds, decree] = ["decree-crds", "decree"].map(|name| charts.join(name).display().to_string());
+    let place = ["--namespace", NAMESPACE, "--create-namespace", "--wait", "--timeout", "180s"];
+    cluster.helm(&[&["upgrade", "--install", "decree-crds", &crds][..], &place].concat())?;
+    let set: Vec<&str> = values.iter().flat_map(|value| ["--set", value.as_str()]).collect();
+    cluster.helm(&[&["upgrade", "--install", RELEASE, &decree][..], &place, &set].concat()).map(drop)
 }

@@ -9,6 +9,7 @@ mod kafka;
 mod pause;
 pub mod progress;
 mod python;
+mod release;
 
 use std::path::{Path, PathBuf};
 
@@ -72,6 +73,9 @@ pub struct Parts {
     pub kafka: PathBuf,
     pub pause: PathBuf,
     pub kafka_python: PathBuf,
+    pub jaeger: PathBuf,
+    /// The last release's programs and charts.
+    pub release: PathBuf,
 }
 
 impl Parts {
@@ -94,6 +98,8 @@ impl Parts {
             kafka: at(&kafka::recipe()),
             pause: at(&pause::recipe()),
             kafka_python: at(&python::recipe()),
+            jaeger: at(&go::JAEGER.recipe()),
+            release: at(&release::recipe()),
             sources,
             cache,
         }
@@ -117,6 +123,16 @@ impl Parts {
     /// Only the Python Kafka client.
     pub fn ensure_kafka_python(&self, progress: &Progress) -> Result<()> {
         cache::ensure(&self.cache, &python::recipe(), progress, python::build)
+    }
+
+    /// Only Jaeger. It is not part of [`Self::ensure`], because few tests need it.
+    pub fn ensure_jaeger(&self, progress: &Progress) -> Result<()> {
+        Source::Go(&go::JAEGER).ensure(&self.cache, progress)
+    }
+
+    /// Only the last release of Decree. `compiled` is Cargo's target directory.
+    pub fn ensure_release(&self, compiled: &Path, progress: &Progress) -> Result<()> {
+        cache::ensure(&self.cache, &release::recipe(), progress, |context| release::build(context, compiled))
     }
 
     /// Only etcd, the baseline of the Raft benchmark.

@@ -303,6 +303,189 @@ spec:
                 x-kubernetes-list-map-keys:
                 - class
                 x-kubernetes-list-type: map
+              conflictFree:
+                description: |-
+                  Counters and sets in Redis. Agents update them without waiting for the log, and receive the merged
+                  values through it.
+                nullable: true
+                properties:
+                  aggregateEvery:
+                    default: 5s
+                    description: |-
+                      Interval at which the merged values are appended to the log, if they changed. Range: 100ms to 1h.
+                      Default: 5s.
+                    maxLength: 16
+                    type: string
+                    x-kubernetes-validations:
+                    - message: conflictFree.aggregateEvery must be a duration from 100ms to 1h, for example 5s
+                      rule: self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('100ms') && duration(self) <= duration('1h')
+                  counters:
+                    description: |-
+                      Counters that start at zero or adopt an existing Redis hash, at most 256. Other counters are created by
+                      their first increment.
+                    items:
+                      description: A declared counter.
+                      properties:
+                        key:
+                          description: |-
+                            The Redis hash that holds the counter, with one field per writer. Default:
+                            `decree:NAMESPACE:ENGINE:counter:NAME`.
+                          maxLength: 512
+                          minLength: 1
+                          nullable: true
+                          type: string
+                        name:
+                          description: The name in `/v1/counters/{name}`.
+                          maxLength: 128
+                          minLength: 1
+                          pattern: ^[-._:a-zA-Z0-9]+$
+                          type: string
+                      required:
+                      - name
+                      type: object
+                    maxItems: 256
+                    type: array
+                    x-kubernetes-list-map-keys:
+                    - name
+                    x-kubernetes-list-type: map
+                  deliver:
+                    description: |-
+                      The request with which `replicate` classes receive the totals. Default: they receive none. `apply`
+                      classes always receive the totals as a command.
+                    nullable: true
+                    properties:
+                      method:
+                        default: PUT
+                        description: 'PUT, POST or PATCH. Default: PUT.'
+                        maxLength: 8
+                        pattern: ^(PUT|POST|PATCH)$
+                        type: string
+                      path:
+                        description: Path and optional query. Must begin with `/`.
+                        maxLength: 1024
+                        minLength: 1
+                        pattern: ^/[!-~]*$
+                        type: string
+                    required:
+                    - path
+                    type: object
+                  redis:
+                    description: The Redis server that the agents share.
+                    properties:
+                      secret:
+                        description: 'The Secret with the password. Default: no authentication.'
+                        nullable: true
+                        properties:
+                          name:
+                            description: Name of a Secret in the engine's namespace.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                            type: string
+                          passwordKey:
+                            default: password
+                            description: 'The key that holds the password. Default: `password`.'
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[-._a-zA-Z0-9]+$
+                            type: string
+                        required:
+                        - name
+                        type: object
+                      sentinel:
+                        description: Finds the primary through Redis Sentinel.
+                        nullable: true
+                        properties:
+                          addresses:
+                            description: Sentinels to try after the one in `url`, as `host:port`. At most 8.
+                            items:
+                              maxLength: 262
+                              type: string
+                            maxItems: 8
+                            type: array
+                          masterName:
+                            description: The name under which the Sentinels monitor the primary.
+                            maxLength: 253
+                            minLength: 1
+                            type: string
+                          secret:
+                            description: 'The Secret with the Sentinels'' password. Default: no authentication.'
+                            nullable: true
+                            properties:
+                              name:
+                                description: Name of a Secret in the engine's namespace.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                                type: string
+                              passwordKey:
+                                default: password
+                                description: 'The key that holds the password. Default: `password`.'
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[-._a-zA-Z0-9]+$
+                                type: string
+                            required:
+                            - name
+                            type: object
+                        required:
+                        - masterName
+                        type: object
+                      tls:
+                        description: Certificates for a `rediss://` URL.
+                        nullable: true
+                        properties:
+                          caSecret:
+                            description: |-
+                              Secret key that holds the PEM CA bundle for verifying the server. Default: the sidecar image's CA
+                              bundle.
+                            nullable: true
+                            properties:
+                              key:
+                                default: ca.crt
+                                description: 'Key in the Secret. Default: `ca.crt`.'
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[-._a-zA-Z0-9]+$
+                                type: string
+                              name:
+                                description: Name of a Secret in the engine's namespace.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                                type: string
+                            required:
+                            - name
+                            type: object
+                          clientSecret:
+                            description: 'Secret of type `kubernetes.io/tls` with the client certificate for mutual TLS. Default: none.'
+                            nullable: true
+                            properties:
+                              name:
+                                description: Name of a Secret in the engine's namespace.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                                type: string
+                            required:
+                            - name
+                            type: object
+                        type: object
+                      url:
+                        description: |-
+                          `redis://HOST:PORT/DATABASE`, or `rediss://` for TLS. The port and the database are optional. With
+                          `sentinel`, the address is that of a Sentinel.
+                        maxLength: 512
+                        type: string
+                        x-kubernetes-validations:
+                        - message: conflictFree.redis.url must be redis://HOST[:PORT][/DATABASE] or rediss://..., without credentials. Put the password in conflictFree.redis.secret.
+                          rule: self.matches('^rediss?://[^/@?# ]+(/[0-9]*)?$')
+                    required:
+                    - url
+                    type: object
+                required:
+                - redis
+                type: object
               consensusGroup:
                 description: |-
                   Selects the Raft backend: the agents' sidecars order the commands, using this ConsensusGroup. The
@@ -600,10 +783,50 @@ spec:
                   rule: '!has(self.admin) || !has(self.admin.sasl) || self.admin.sasl.mechanism != ''PLAIN'' || has(self.admin.tls)'
                 - message: kafka.deletionPolicy Delete cannot be combined with topic.adopt, because Decree never deletes a topic that it did not create. Use Retain.
                   rule: '!(has(self.topic) && has(self.topic.adopt) && self.topic.adopt && has(self.deletionPolicy) && self.deletionPolicy == ''Delete'')'
+              quota:
+                description: Rate limits for each agent's proposals.
+                nullable: true
+                properties:
+                  bytesPerSecond:
+                    description: |-
+                      Bytes of payload and headers per second, for example `5Mi`. With the Kafka backend, the operator also
+                      sets this as each agent's producer quota on the brokers. Minimum: 1Ki. Default: no limit.
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                  commandsPerSecond:
+                    description: 'Commands per second. Minimum: 1. Default: no limit.'
+                    format: int32
+                    minimum: 1.0
+                    nullable: true
+                    type: integer
+                type: object
               sidecar:
                 default: {}
                 description: Overrides for the injected sidecar container. Changes apply only to new pods.
                 properties:
+                  env:
+                    description: OpenTelemetry environment variables for the sidecar, at most 32. `spec.telemetry` overrides them.
+                    items:
+                      description: An environment variable of the sidecar.
+                      properties:
+                        name:
+                          description: A name that starts with `OTEL_`.
+                          maxLength: 128
+                          pattern: ^OTEL_[A-Z0-9_]+$
+                          type: string
+                        value:
+                          description: The value. It is visible in the pod's spec, so do not use it for credentials.
+                          maxLength: 2048
+                          type: string
+                      required:
+                      - name
+                      - value
+                      type: object
+                    maxItems: 32
+                    type: array
+                    x-kubernetes-list-map-keys:
+                    - name
+                    x-kubernetes-list-type: map
                   image:
                     description: Sidecar image. If unset or empty, the operator's default is used (Helm value `sidecar.image`).
                     maxLength: 512
@@ -663,6 +886,212 @@ spec:
                     - name
                     type: object
                 type: object
+              telemetry:
+                description: Exports a trace of each command with OpenTelemetry.
+                nullable: true
+                properties:
+                  otlp:
+                    description: The collector or trace backend that receives the spans.
+                    properties:
+                      endpoint:
+                        description: The receiver's base URL, for example `http://otel:4317`.
+                        maxLength: 512
+                        type: string
+                        x-kubernetes-validations:
+                        - message: telemetry.otlp.endpoint must be http://HOST[:PORT] or https://HOST[:PORT], for example http://otel:4317
+                          rule: self.matches('^https?://[^/@?# ]+(/[^?# ]*)?$')
+                      headers:
+                        description: Headers to send with each export, such as an API key.
+                        nullable: true
+                        properties:
+                          secret:
+                            description: Secret in the engine's namespace. Each key is a header name, and its value is the header value.
+                            properties:
+                              name:
+                                description: Name of a Secret in the engine's namespace.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                                type: string
+                            required:
+                            - name
+                            type: object
+                        required:
+                        - secret
+                        type: object
+                      protocol:
+                        description: An OTLP transport.
+                        enum:
+                        - grpc
+                        - http/protobuf
+                        nullable: true
+                        type: string
+                      tls:
+                        description: Certificates for an `https://` endpoint.
+                        nullable: true
+                        properties:
+                          caSecret:
+                            description: |-
+                              Secret key that holds the PEM CA bundle for verifying the server. Default: the sidecar image's CA
+                              bundle.
+                            nullable: true
+                            properties:
+                              key:
+                                default: ca.crt
+                                description: 'Key in the Secret. Default: `ca.crt`.'
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[-._a-zA-Z0-9]+$
+                                type: string
+                              name:
+                                description: Name of a Secret in the engine's namespace.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                                type: string
+                            required:
+                            - name
+                            type: object
+                          clientSecret:
+                            description: 'Secret of type `kubernetes.io/tls` with the client certificate for mutual TLS. Default: none.'
+                            nullable: true
+                            properties:
+                              name:
+                                description: Name of a Secret in the engine's namespace.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                                type: string
+                            required:
+                            - name
+                            type: object
+                        type: object
+                    required:
+                    - endpoint
+                    type: object
+                  sampleRatio:
+                    description: |-
+                      The share of new traces to sample, from 0 to 1. A trace that the client started keeps the client's
+                      decision. Default: as `OTEL_TRACES_SAMPLER` specifies, or else 1.
+                    format: double
+                    maximum: 1.0
+                    minimum: 0.0
+                    nullable: true
+                    type: number
+                required:
+                - otlp
+                type: object
+              upstreams:
+                description: Services that the application calls through the sidecar's circuit breakers, at most 32.
+                items:
+                  description: A service that the application calls at `http://127.0.0.1:7070/v1/upstreams/{name}`.
+                  properties:
+                    breaker:
+                      description: Circuit breaker settings. Each agent has its own breaker.
+                      properties:
+                        consecutiveFailures:
+                          description: 'The number of consecutive failures that opens the breaker. Range: 1 to 10000. Default: 6.'
+                          format: int32
+                          maximum: 10000.0
+                          minimum: 1.0
+                          nullable: true
+                          type: integer
+                        interval:
+                          description: 'Interval at which a closed breaker clears its counts. 0s never clears them. At most 24h. Default: 60s.'
+                          maxLength: 16
+                          nullable: true
+                          type: string
+                          x-kubernetes-validations:
+                          - message: upstreams[].breaker.interval must be a duration of at most 24h, for example 60s
+                            rule: self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) <= duration('24h')
+                        maxRequests:
+                          description: |-
+                            The number of calls that a half-open breaker admits. That many successes close it, and one failure
+                            opens it again. Range: 1 to 10000. Default: 5.
+                          format: int32
+                          maximum: 10000.0
+                          minimum: 1.0
+                          nullable: true
+                          type: integer
+                        timeout:
+                          description: 'How long the breaker stays open before it becomes half-open. Range: 1ms to 24h. Default: 10s.'
+                          maxLength: 16
+                          nullable: true
+                          type: string
+                          x-kubernetes-validations:
+                          - message: upstreams[].breaker.timeout must be a duration from 1ms to 24h, for example 10s
+                            rule: self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('1ms') && duration(self) <= duration('24h')
+                      type: object
+                    name:
+                      description: A DNS label that names the upstream in paths and metrics.
+                      maxLength: 63
+                      minLength: 1
+                      pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                      type: string
+                    timeout:
+                      description: |-
+                        Time limit for the response headers, and for each pause in the response body. Exceeding it counts as a
+                        failure. Range: 1ms to 1h. Default: 30s.
+                      maxLength: 16
+                      type: string
+                      x-kubernetes-validations:
+                      - message: upstreams[].timeout must be a duration from 1ms to 1h, for example 2s
+                        rule: self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('1ms') && duration(self) <= duration('1h')
+                    tls:
+                      description: Certificates for an `https://` URL.
+                      nullable: true
+                      properties:
+                        caSecret:
+                          description: |-
+                            Secret key that holds the PEM CA bundle for verifying the server. Default: the sidecar image's CA
+                            bundle.
+                          nullable: true
+                          properties:
+                            key:
+                              description: 'Key in the Secret. Default: `ca.crt`.'
+                              maxLength: 253
+                              minLength: 1
+                              pattern: ^[-._a-zA-Z0-9]+$
+                              type: string
+                            name:
+                              description: Name of a Secret in the engine's namespace.
+                              maxLength: 253
+                              minLength: 1
+                              pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                              type: string
+                          required:
+                          - name
+                          type: object
+                        clientSecret:
+                          description: 'Secret of type `kubernetes.io/tls` with the client certificate for mutual TLS. Default: none.'
+                          nullable: true
+                          properties:
+                            name:
+                              description: Name of a Secret in the engine's namespace.
+                              maxLength: 253
+                              minLength: 1
+                              pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                              type: string
+                          required:
+                          - name
+                          type: object
+                      type: object
+                    url:
+                      description: The base URL, `http://` or `https://`, with an optional path.
+                      maxLength: 512
+                      type: string
+                      x-kubernetes-validations:
+                      - message: upstreams[].url must be http://HOST[:PORT][/PATH] or https://..., without credentials or a query
+                        rule: self.matches('^https?://[^/@?# ]+(/[^?# ]*)?$')
+                  required:
+                  - name
+                  - url
+                  type: object
+                maxItems: 32
+                type: array
+                x-kubernetes-list-map-keys:
+                - name
+                x-kubernetes-list-type: map
               version:
                 description: |-
                   Command version that agents may propose. An increase takes effect once enough agents of each class
@@ -836,6 +1265,11 @@ spec:
                         default: ''
                         description: Hash of the settings. Empty while it is unknown whether a newer settings entry follows.
                         type: string
+                      level:
+                        description: Protocol level in effect from this entry on. Absent until a feature needs a level above 2.
+                        format: int64
+                        nullable: true
+                        type: integer
                       position:
                         default: 0
                         description: Position of the entry.
@@ -919,6 +1353,11 @@ spec:
                         default: ''
                         description: Hash of the settings. Empty while it is unknown whether a newer settings entry follows.
                         type: string
+                      level:
+                        description: Protocol level in effect from this entry on. Absent until a feature needs a level above 2.
+                        format: int64
+                        nullable: true
+                        type: integer
                       position:
                         default: 0
                         description: Position of the entry.

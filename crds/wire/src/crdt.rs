@@ -208,8 +208,8 @@ pub struct Totals {
 /// The payload of a record of type [`crate::attributes::TYPE_TOTALS`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TotalsRecord {
-    /// The aggregator's view, for readers of the log. Replicas compute their own totals from the shards, so a
-    /// stale aggregator cannot lower them.
+    /// Every counter and each changed set as the aggregator sees them, for readers of the log. Replicas compute
+    /// their own totals from the shards, so a stale aggregator cannot lower them.
     pub totals: Totals,
     /// The fields that changed since the last record that the aggregator had applied.
     pub shards: Shards,

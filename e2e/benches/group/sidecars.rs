@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
+use decree_e2e::util::usage;
 use decree_wire::identity::Peer;
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
@@ -48,7 +49,8 @@ impl Drop for Group {
 }
 
 impl Group {
-    pub(crate) async fn start(sidecar: &Path) -> Result<Self> {
+    /// `features` has the optional features of the sidecar configuration, or is null.
+    pub(crate) async fn start(sidecar: &Path, features: &Value) -> Result<Self> {
         let (folder, authority) = (tempfile::tempdir()?, Authority::new()?);
         let endpoint =
             |_| Ok(Endpoints { api: free()?, health: free()?, replicate: free()?, peers: free()? });
@@ -66,7 +68,7 @@ impl Group {
                 std::fs::create_dir_all(at.join(name))?;
             }
             let (certificate, key) = authority.sign(&peer(n))?;
-            let document = document(&members, application);
+            let document = with_features(document(&members, application), features);
             for (file, text) in [
                 ("ca.crt", &authority.certificate),
                 ("own.crt", &certificate),
@@ -143,6 +145,40 @@ impl Group {
         Ok(Turn { settled: self.settle().await?, ..turn })
     }
 
+    /// Posts an increment to `path` and waits for status 200. As a command, it is an ordinary payload.
+    pub(crate) async fn turn_posting(
+        &self,
+        path: &'static str,
+        clients: usize,
+        turn: Duration,
+    ) -> Result<Turn> {
+        let mut running = Vec::new();
+        for own in self.endpoints.iter().cycle().take(clients) {
+            let caller = Arc::new(Mutex::new(Caller::connect(own.api).await?));
+            running.push(again(turn, move || {
+                let caller = caller.clone();
+                async move {
+                    let request =
+                        hyper::Request::post(path).header("host", "bench").body(r#"{"add":1}"#.into())?;
+                    let status = caller.lock().await.send(request).await?;
+                    ensure!(status == 200, "{path} returned status {status}");
+                    Ok(())
+                }
+            }));
+        }
+        let turn = side_by_side(&[], turn, running).await?;
+        Ok(Turn { settled: self.settle().await?, ..turn })
+    }
+
+    /// The resident memory of the largest sidecar.
+    pub(crate) fn resident_mb(&self) -> Result<f64> {
+        let largest = self
+            .children
+            .iter()
+            .try_fold(0, |most, child| usage::resident_kib(child.id()).map(|kib| kib.max(most)));
+        largest.map(usage::mb)
+    }
+
     async fn ordered(&self, clients: usize, turn: Duration) -> Result<Turn> {
         let endpoints: Vec<_> = self.endpoints.iter().map(|own| own.api).collect();
         let pids: Vec<_> = self.children.iter().map(Child::id).collect();
@@ -206,6 +242,17 @@ fn pod(n: usize) -> String {
 fn peer(n: usize) -> Peer {
     let [cluster, namespace, engine] = ["bench"; 3].map(str::to_owned);
     Peer { cluster, namespace, engine, pod: pod(n), uid: n.to_string() }
+}
+
+fn with_features(mut document: Value, features: &Value) -> Value {
+    for (name, settings) in features.as_object().into_iter().flatten() {
+        document[name] = settings.clone();
+    }
+    if features.get("conflictFree").is_some() {
+        let settings = &mut document["group"]["fixed"]["settings"];
+        (settings["level"], settings["totals"]) = (json!(3), json!({}));
+    }
+    document
 }
 
 fn document(members: &[Value], application: SocketAddr) -> Value {

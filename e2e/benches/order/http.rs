@@ -43,7 +43,7 @@ impl Caller {
         self.send(request).await
     }
 
-    async fn send(&mut self, request: hyper::Request<Full<Bytes>>) -> Result<u16> {
+    pub(crate) async fn send(&mut self, request: hyper::Request<Full<Bytes>>) -> Result<u16> {
         let answer = async {
             self.connection.ready().await?;
             let response = self.connection.send_request(request).await?;

@@ -23,6 +23,7 @@ pub(super) const BUILD: &[&str] = &[
     "libfaketime",
     "util-linux",
     "mount",
+    "redis-server",
 ];
 /// Needed for the network namespaces of any test cluster.
 pub(super) const NETWORK: &[&str] = &["iproute2", "iptables", "kmod", "ca-certificates"];

@@ -88,6 +88,16 @@ pub(super) const OPA: GoPart = GoPart {
     variables: &[],
 };
 
+pub(super) const JAEGER: GoPart = GoPart {
+    name: "jaeger",
+    version: "1.75.0",
+    module: include_str!("../../parts/jaeger/go.mod"),
+    sums: include_str!("../../parts/jaeger/go.sum"),
+    packages: &["github.com/jaegertracing/jaeger/cmd/all-in-one"],
+    binary: "jaeger",
+    variables: &[],
+};
+
 impl GoPart {
     pub(super) fn recipe(&self) -> Recipe {
         let mut flags = self.flags();

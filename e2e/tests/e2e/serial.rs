@@ -13,5 +13,6 @@ mod group_faults;
 mod group_outage;
 mod group_restore;
 mod group_rollouts;
+mod upgrade;
 mod webhook_outage;
 mod webhook_trust;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use decree_wire::attributes::TYPE_TOTALS;
 use decree_wire::command::{Command, engine_source};
-use decree_wire::crdt::{Fields, Shards, TotalsRecord};
+use decree_wire::crdt::{Fields, Kind, ObjectId, Shards, TotalsRecord};
 use decree_wire::heartbeat::State;
 use decree_wire::position::EngineName;
 use tokio::time::{sleep, timeout};
@@ -81,8 +81,13 @@ fn next_record(known: &Shards, logged: &LogTotals) -> Option<TotalsRecord> {
     let missing = known.missing_from(&logged.applied.shards);
     // With a new `deliver`, the application needs the totals even if they are unchanged.
     let is_redirected = logged.applied.settings.is_some() && logged.applied.settings != logged.enabled;
-    (!missing.0.is_empty() || is_redirected)
-        .then(|| TotalsRecord { totals: known.totals(), shards: truncated(missing) })
+    if missing.0.is_empty() && !is_redirected {
+        return None;
+    }
+    let (mut totals, shards) = (known.totals(), truncated(missing));
+    // Repeating large, unchanged sets in every record would fill the log.
+    totals.sets.retain(|name, _| shards.0.contains_key(&ObjectId { kind: Kind::Set, name: name.clone() }));
+    Some(TotalsRecord { totals, shards })
 }
 
 fn truncated(changes: Shards) -> Shards {
@@ -146,8 +151,10 @@ mod tests {
     #[test]
     fn a_record_is_needed_only_after_a_change() {
         let shards = |text: &str| serde_json::from_str::<Shards>(text).unwrap();
-        let (before, after) =
-            (shards(r#"{"counter:n":{"p":1,"q":2}}"#), shards(r#"{"counter:n":{"p":1,"q":5}}"#));
+        let (before, after) = (
+            shards(r#"{"counter:n":{"p":1,"q":2},"set:s":{"+p:a":1}}"#),
+            shards(r#"{"counter:n":{"p":1,"q":5},"set:s":{"+p:a":1}}"#),
+        );
         let unchanged = logged(&before, TotalsSettings::default());
         assert_eq!(next_record(&before, &unchanged), None);
         let record = serde_json::to_string(&next_record(&after, &unchanged).unwrap()).unwrap();

@@ -6,7 +6,7 @@ use super::error::Error;
 
 /// Maximum number of counters and sets together.
 const MAX_OBJECTS: usize = 1000;
-/// Maximum JSON size of all sets' members. Every totals record contains them.
+/// Maximum JSON size of all sets' members. Every delivery of the totals contains them.
 const MAX_MEMBER_BYTES: usize = 256 << 10;
 /// Maximum number of fields in all sets. A removed member keeps its fields.
 const MAX_SET_FIELDS: usize = 50_000;
@@ -25,6 +25,14 @@ pub(super) struct View {
     shards: Shards,
     /// An upper bound on the sets' size. `None` after a merge, until it is needed.
     usage: Option<Usage>,
+}
+
+/// Updates that are not stored yet.
+#[derive(Debug, Default)]
+pub(super) struct Batch {
+    pub(super) changes: Shards,
+    /// Each changed object as it will be afterward.
+    objects: Shards,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -53,19 +61,14 @@ impl View {
     /// merges it.
     pub(super) fn stage(
         &mut self,
-        batch: &mut Shards,
+        batch: &mut Batch,
         shard: &str,
         id: &ObjectId,
         update: &Update,
     ) -> Result<(), Error> {
         let empty = Fields::default();
-        let stored = self.shards.0.get(id).unwrap_or(&empty);
-        let staged = batch.0.get(id).map(|changes| {
-            let mut fields = stored.clone();
-            fields.merge(changes);
-            fields
-        });
-        let fields = staged.as_ref().unwrap_or(stored);
+        let known = batch.objects.0.get(id).or_else(|| self.shards.0.get(id));
+        let fields = known.unwrap_or(&empty);
         let change = match update {
             Update::Increment(amount) if fields.total().saturating_add(*amount) > MAX_COUNT => {
                 return Err(Error::Limit(format!("a counter cannot exceed {MAX_COUNT}")));
@@ -77,8 +80,8 @@ impl View {
         if change.0.is_empty() {
             return Ok(());
         }
-        if staged.is_none() && !self.shards.0.contains_key(id) {
-            let created = batch.0.keys().filter(|id| !self.shards.0.contains_key(id)).count();
+        if known.is_none() {
+            let created = batch.objects.0.keys().filter(|id| !self.shards.0.contains_key(id)).count();
             if self.shards.0.len() + created >= MAX_OBJECTS {
                 let message =
                     format!("an engine can have at most {MAX_OBJECTS} counters and sets; reuse a name");
@@ -92,7 +95,9 @@ impl View {
             };
             self.reserve(added)?;
         }
-        batch.merge_object(id, &change);
+        let stored = || self.shards.0.get(id).cloned().unwrap_or_default();
+        batch.objects.0.entry(id.clone()).or_insert_with(stored).merge(&change);
+        batch.changes.merge_object(id, &change);
         Ok(())
     }
 
@@ -136,9 +141,9 @@ mod tests {
     }
 
     fn apply(view: &mut View, object: &str, updates: &[Update]) -> Result<(), Error> {
-        let mut batch = Shards::default();
+        let mut batch = Batch::default();
         updates.iter().try_for_each(|update| view.stage(&mut batch, "p", &id(object), update))?;
-        view.merge(&batch);
+        view.merge(&batch.changes);
         Ok(())
     }
 

@@ -20,7 +20,7 @@ use super::redis_store::RedisStore;
 use super::settings::Settings;
 use super::shard_file::ShardFile;
 use super::shared::{MAX_PENDING, Operation, Reply, Shared, Value};
-use super::view::{Update, View};
+use super::view::{Batch, Update, View};
 use crate::replica::AppliedTotals;
 
 /// Delay before reconnecting to Redis or reopening the disk.
@@ -149,16 +149,14 @@ impl Worker {
         let removes = batch.iter().filter(|operation| matches!(operation.update, Some(Update::Remove(_))));
         self.exchange(&Shards::default(), removes.map(|operation| operation.id.clone()).collect()).await;
 
-        let mut changes = Shards::default();
+        let mut pending = Batch::default();
         let mut stage = |Operation { id, update, .. }: &Operation| match update {
-            Some(update) => self.view.stage(&mut changes, &self.shard, id, update),
+            Some(update) => self.view.stage(&mut pending, &self.shard, id, update),
             None => Ok(()),
         };
         let staged: Vec<_> = batch.iter().map(&mut stage).collect();
-        let stored = self.store(&changes).await;
-        if stored.is_err() {
-            changes = Shards::default();
-        }
+        let stored = self.store(&pending.changes).await;
+        let changes = if stored.is_ok() { pending.changes } else { Shards::default() };
         let read = batch.iter().filter(|operation| returns_value(operation));
         self.exchange(&changes, read.map(|operation| operation.id.clone()).collect()).await;
 

@@ -329,6 +329,47 @@ fn part(bytes: &mut Bytes) -> Option<Bytes> {
 mod tests {
     use super::*;
 
+    /// Pins the encoding of release 0.1.0. postcard has no field names, so adding or moving a field
+    /// makes stored data unreadable. If this fails, add a format version and a migration.
+    #[test]
+    fn the_checkpoint_and_the_intent_keep_their_released_encoding() {
+        let life = instance::InstanceId { boot: "b".into(), listeners: [7, 300].into() };
+        let checkpoint = Checkpoint {
+            incarnation: Incarnation("i".into()),
+            last: Some(LastEntry {
+                position: Position(9),
+                mark: EntryFingerprint { hash: [b'm'; 32], leader_epoch: Some(2) },
+            }),
+            log_time: 3,
+            chain: Chain {
+                hash: [b'h'; 32],
+                compared: Some(heartbeat::Digest { position: Position(8), hash: "d".into() }),
+            },
+            floor: Position(5),
+            swept: Position(4),
+            kept: Retained { from: Position(10), count: 11, bytes: 12 },
+            life: Some(life.clone()),
+            reached: true,
+            rebuilding: false,
+            ended: 13,
+        };
+        let stored = [
+            &b"\x01\x01i\x01\x09"[..],
+            &[b'm'; 32],
+            b"\x01\x04\x06",
+            &[b'h'; 32],
+            b"\x01\x08\x01d\x05\x04\x0a\x0b\x0c\x01\x01b\x02\x07\xac\x02\x01\x00\x0d",
+        ]
+        .concat();
+        assert_eq!(checkpoint.encode().unwrap(), stored);
+        assert_eq!(Checkpoint::decode(&stored), Some(checkpoint));
+
+        let intent = DeliveryIntent { position: Position(9), attempt: 2, life, idempotent: true };
+        let stored = b"\x09\x02\x01b\x02\x07\xac\x02\x01";
+        assert_eq!(postcard::to_stdvec(&intent).unwrap(), stored);
+        assert_eq!(postcard::from_bytes(stored), Ok(intent));
+    }
+
     #[test]
     fn a_bookmark_comes_back_and_is_small() {
         let life = instance::InstanceId {

@@ -9,6 +9,7 @@
 mod support;
 
 mod app_http;
+mod crdts;
 mod full_disk;
 mod group;
 mod group_faulty_members;
@@ -20,8 +21,11 @@ mod log_memory;
 mod malformed_records;
 mod peers;
 mod process;
+mod quota;
 mod raft;
 mod released_paths;
 mod replica;
 mod sigkill;
 mod sigkill_both;
+mod traces;
+mod upstreams;

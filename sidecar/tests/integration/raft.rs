@@ -15,3 +15,4 @@ mod recover;
 mod slow_disk;
 mod store;
 mod trim;
+mod wire_format;

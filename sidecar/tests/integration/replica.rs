@@ -6,6 +6,7 @@ mod rebuild;
 mod refusals;
 mod settings;
 mod skip;
+mod totals;
 mod version;
 
 use std::time::Duration;

@@ -9,3 +9,5 @@ pub(crate) mod insecure_client;
 pub(crate) mod issuer;
 pub(crate) mod member;
 pub(crate) mod operator;
+pub(crate) mod redis;
+pub(crate) mod web;

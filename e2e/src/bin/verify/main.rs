@@ -117,6 +117,13 @@ fn fetch_parts(runner: &Runner<'_>) -> Result<()> {
         return cluster.parts().ensure_brokers(progress);
     }
     install::prepare(cluster, progress)?;
+    let selected = |module: &str| tests(runner.binaries).iter().any(|test| test.name.starts_with(module));
+    if selected("guarantees::traces::") {
+        cluster.parts().ensure_jaeger(progress)?;
+    }
+    if selected("serial::upgrade::") {
+        cluster.parts().ensure_release(&install::target_directory(cluster)?, progress)?;
+    }
     // Tests cannot fetch it themselves: no package registry is reachable from inside the cluster.
     cluster.parts().ensure_kafka_python(progress)
 }

@@ -21,6 +21,8 @@ const DEFAULT_TIER: &[&str] = &[
     "guarantees::group::three_pods_become_three_voters",
     "guarantees::group_kafka::a_python_client_proposes_and_reads",
     "serial::failover::",
+    // Counters and sets. Circuit breakers, tracing and quotas have local tests with real processes.
+    "guarantees::conflict_free::policies_decide_on_totals_with_raft",
 ];
 
 /// Guarantees that cannot be tested on a user's cluster (`--kubeconfig`), with the reason.
@@ -28,6 +30,7 @@ const DEFAULT_TIER: &[&str] = &[
 /// A test that injects faults and is missing here fails on such a cluster.
 const NEED_A_TEST_CLUSTER: &[(&str, &str)] = &[
     ("guarantees::acls::", "changes the ACLs of a Kafka user"),
+    ("guarantees::conflict_free::", "loads an image onto the nodes"),
     ("guarantees::credentials::", "needs TLS and SASL listeners, and changes Kafka users"),
     ("guarantees::exactly_once::", "kills container processes"),
     ("guarantees::group_disk::", "freezes a node's disk"),
@@ -39,6 +42,7 @@ const NEED_A_TEST_CLUSTER: &[(&str, &str)] = &[
     ("guarantees::remediation::what_outlives_its_container", "kills container processes"),
     ("guarantees::sidecar_crash::", "kills container processes"),
     ("guarantees::suspect::", "stops container processes"),
+    ("guarantees::traces::", "loads an image onto the nodes"),
 ];
 
 /// The binary of the end-to-end tests, `e2e/tests/e2e`.

@@ -369,3 +369,26 @@ async fn it_says_how_far_a_rebuild_is() {
     assert_eq!(trouble.reason, "Rebuilding");
     assert!(trouble.message.contains("position 51 of 101, about "), "{}", trouble.message);
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_intent_that_cannot_be_decoded_is_in_doubt() {
+    let (world, state) = (World::new().await, tempfile::tempdir().unwrap());
+    let agent = world.start_as(false, state.path());
+    agent.at(world.command("a", "x").await).await;
+    agent.stop().await;
+
+    // An intact slot for the next delivery, with content in an unknown format.
+    let slot = [&1_u32.to_be_bytes()[..], &2_u64.to_be_bytes(), b"\xff"].concat();
+    let slot = [&xxhash_rust::xxh3::xxh3_64(&slot).to_be_bytes()[..], &slot].concat();
+    let mut files = std::fs::read_dir(state.path()).unwrap().map(|entry| entry.unwrap().path().join("begun"));
+    let file = std::fs::File::options().write(true).open(files.find(|file| file.exists()).unwrap()).unwrap();
+    std::os::unix::fs::FileExt::write_all_at(&file, &slot, 0).unwrap();
+
+    let next = world.command("b", "y").await;
+    let agent = world.start_as(false, state.path());
+    let progress = agent.until(|progress| progress.calls_for == Some(CallsFor::ContainerRestart)).await;
+    assert_eq!((progress.in_doubt, world.app.positions()), (Some(next), vec![1]));
+    world.restart_application(2);
+    agent.at(next).await;
+    assert_eq!(world.app.alive(), [1, 2]);
+}

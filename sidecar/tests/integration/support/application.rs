@@ -15,6 +15,7 @@ pub(crate) struct Application {
 #[derive(Default)]
 struct Shared {
     taken: Mutex<Vec<String>>,
+    traceparents: Mutex<Vec<String>>,
     open: Mutex<Vec<TcpStream>>,
     hangs: AtomicBool,
     stopped: AtomicBool,
@@ -61,6 +62,11 @@ impl Application {
         self.shared.taken.lock().unwrap().clone()
     }
 
+    /// Every `traceparent` header received so far.
+    pub(crate) fn traceparents(&self) -> Vec<String> {
+        self.shared.traceparents.lock().unwrap().clone()
+    }
+
     /// Makes the application record further requests without responding.
     pub(crate) fn hang(&self) {
         self.shared.hangs.store(true, Ordering::SeqCst);
@@ -85,6 +91,9 @@ fn serve(mut stream: TcpStream, shared: &Shared) -> Option<()> {
             let lower = line.to_ascii_lowercase();
             if let Some(value) = lower.strip_prefix("content-length:") {
                 length = value.trim().parse().ok()?;
+            }
+            if let Some(value) = lower.strip_prefix("traceparent:") {
+                shared.traceparents.lock().unwrap().push(value.trim().to_owned());
             }
             line.clear();
         }

@@ -66,6 +66,26 @@ impl Members {
         members
     }
 
+    /// Creates static members with optional features, given as in the sidecar configuration. The log accepts
+    /// totals records if `conflictFree` is among them.
+    pub(crate) fn with_features(count: usize, features: &serde_json::Value) -> Self {
+        Self::fixed(count, Durability::Quorum, |document| {
+            document.features = serde_json::from_value(features.clone()).unwrap();
+            if document.features.conflict_free.is_some() {
+                let settings = &mut document.group.as_mut().unwrap().fixed.as_mut().unwrap().settings;
+                (settings.level, settings.totals) = (Some(3), Some(Default::default()));
+            }
+        })
+    }
+
+    /// Starts all members and waits until they are ready voters.
+    pub(crate) fn running(mut self) -> Self {
+        self.start();
+        self.until_ready();
+        until("all members vote", || self.voters() == self.all.len());
+        self
+    }
+
     /// Creates members that wait for the operator to form their group.
     pub(crate) fn unformed(count: usize) -> Self {
         let all: Vec<_> = (0..count).map(|n| Member::new(format!("a-{n}"))).collect();
@@ -168,9 +188,14 @@ impl Member {
 
     /// Edits the group section of the current sidecar configuration.
     pub(crate) fn amend(&self, group: impl FnOnce(&mut Group)) {
+        self.reconfigure(|document| group(document.group.as_mut().unwrap()));
+    }
+
+    /// Edits the current sidecar configuration.
+    pub(crate) fn reconfigure(&self, change: impl FnOnce(&mut Document)) {
         let text = std::fs::read_to_string(self.path("document").join("document.json")).unwrap();
         let mut document: Document = serde_json::from_str(&text).unwrap();
-        group(document.group.as_mut().unwrap());
+        change(&mut document);
         self.put("document.json", &serde_json::to_string(&document).unwrap());
     }
 
@@ -310,6 +335,11 @@ impl Member {
             ordered.is_some()
         });
         ordered.unwrap()
+    }
+
+    /// Sends a request to the local API.
+    pub(crate) fn call(&self, method: &str, path: &str, body: &str) -> Answer {
+        request(self.api(), method, path, &[], body)
     }
 
     /// Proposes a command once and waits for it to be committed, not applied.

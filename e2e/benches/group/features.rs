@@ -1,0 +1,77 @@
+//! The cost of the optional features: counter increments against proposals, tracing, and idle memory.
+
+use std::net::SocketAddr;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use serde_json::{Value, json};
+
+use crate::numbers::{median, ms, percentile};
+use crate::receiver::{self, Busy};
+use crate::sidecars::Group;
+use crate::{MEMBERS, Turn, free};
+
+/// More rounds than the other tables, because the cost of tracing is close to the noise.
+const ROUNDS: u32 = 9;
+/// Covers an aggregation, so that every feature has been active before memory is read.
+const IDLE: Duration = Duration::from_secs(12);
+
+/// A Redis server without persistence, killed on drop.
+struct Redis(Child);
+
+impl Drop for Redis {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+fn start_redis(at: SocketAddr) -> Result<Redis> {
+    let mut server = Command::new("redis-server");
+    server.args(["--bind", "127.0.0.1", "--port", &at.port().to_string(), "--save", ""]);
+    Ok(Redis(server.stdout(Stdio::null()).spawn().context("start redis-server")?))
+}
+
+pub(crate) async fn run(sidecar: &Path, seconds: Duration, clients: &[usize]) -> Result<()> {
+    let redis = free()?;
+    let _server = start_redis(redis)?;
+    let (sink, _) = receiver::start(Busy::default()).await?;
+    let telemetry = json!({"otlp": {"endpoint": format!("http://{sink}/v1/traces")}, "sampleRatio": 0.01});
+    let all = json!({
+        "conflictFree": {"redis": {"url": format!("redis://{redis}")}, "aggregateEveryMs": 5000},
+        "upstreams": [{"name": "sink", "url": format!("http://{sink}"), "timeoutMs": 2000}],
+        "telemetry": telemetry,
+        "quota": {"commandsPerSecond": 1_000_000},
+    });
+    let plain = Group::start(sidecar, &Value::Null).await?;
+    let traced = Group::start(sidecar, &json!({"telemetry": telemetry})).await?;
+    let full = Group::start(sidecar, &all).await?;
+    tokio::time::sleep(IDLE).await;
+    println!("\nidle memory of the largest of {MEMBERS} sidecars");
+    println!("no features: {:.1} MB; all four: {:.1} MB", plain.resident_mb()?, full.resident_mb()?);
+
+    println!("\nmedians of {ROUNDS} alternating rounds; a proposal's response waits until it is applied");
+    println!("clients | {:<24} |     p50  per second  × proposals", "work");
+    let turn = seconds / crate::ROUNDS;
+    for &clients in clients {
+        let mut rows =
+            ["proposals", "proposals, 1% traced", "counter increments"].map(|name| (name, Vec::new()));
+        for _ in 0..ROUNDS {
+            rows[0].1.push(plain.turn_posting("/v1/commands", clients, turn).await?);
+            rows[1].1.push(traced.turn_posting("/v1/commands", clients, turn).await?);
+            rows[2].1.push(full.turn_posting("/v1/counters/n", clients, turn).await?);
+        }
+        let rate =
+            |turns: &[Turn]| median(turns.iter().map(|t| t.latencies.len() as f64 / t.seconds).collect());
+        let base = rate(&rows[0].1);
+        for (name, turns) in &mut rows {
+            let p50 =
+                median(turns.iter_mut().map(|t| percentile(&mut t.latencies, 0.5).as_secs_f64()).collect());
+            let (p50, rate) = (ms(Duration::from_secs_f64(p50)), rate(turns));
+            println!("{clients:>7} | {name:<24} | {p50:>5}ms {rate:>11.0} {:>12.2}", rate / base);
+        }
+    }
+    Ok(())
+}

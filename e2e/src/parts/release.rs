@@ -1,0 +1,47 @@
+//! The released operator, sidecar and charts, built from Git history for the upgrade test.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Context, Result};
+
+use super::cache::{BuildContext, Recipe};
+
+/// The commit of release 0.1.0.
+const COMMIT: &str = "768797b";
+const PROGRAMS: [&str; 2] = ["decree-operator", "decree-sidecar"];
+
+/// Gives the release's crates other artifact names than this checkout's, and compiles them quickly.
+const PROFILE: [&str; 2] = ["profile.dev.debug=false", "profile.dev.package.decree-sidecar.opt-level=0"];
+
+pub(super) fn recipe() -> Recipe {
+    Recipe { name: "decree", version: COMMIT, files: Vec::new(), flags: PROFILE.map(str::to_owned).into() }
+}
+
+/// Builds the commit from the repository in the working directory. Reuses the dependencies in `compiled`.
+pub(super) fn build(context: &BuildContext<'_>, compiled: &Path) -> Result<()> {
+    let archive = context.source.join("release.tar");
+    let export = r#"git -C "$(git rev-parse --show-toplevel)" archive --output "$0" "$1""#;
+    context.run(Command::new("sh").args(["-c", export]).arg(&archive).arg(COMMIT)).with_context(|| {
+        format!("export commit {COMMIT}; in a shallow clone, run `git fetch --unshallow`")
+    })?;
+    tar::Archive::new(fs::File::open(&archive)?).unpack(context.source)?;
+
+    let target = context.source.join("target");
+    let mut cargo = Command::new("cargo");
+    // With the test harness selected too, Cargo resolves the same features as for this checkout.
+    cargo.args(["build", "--locked", "--package", "decree-e2e"]).current_dir(context.source);
+    PROGRAMS.iter().for_each(|program| _ = cargo.args(["--package", program, "--bin", program]));
+    PROFILE.iter().for_each(|setting| _ = cargo.args(["--config", setting]));
+    cargo
+        .env("CARGO_TARGET_DIR", &target)
+        .env("CARGO_BUILD_BUILD_DIR", compiled)
+        .env("CARGO_INCREMENTAL", "0");
+    context.run(&mut cargo)?;
+
+    for program in PROGRAMS {
+        fs::copy(target.join("debug").join(program), context.output.join(program))?;
+    }
+    Ok(fs::rename(context.source.join("charts"), context.output.join("charts"))?)
+}

@@ -1,0 +1,180 @@
+//! Upgrades a running installation of the last release under load, with one engine on each backend.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use decree_e2e::client::{Client, Request};
+use decree_e2e::fixtures::agents::{Agent, ensure_once_and_alike, status_of};
+use decree_e2e::fixtures::manifests;
+use decree_e2e::parts::progress::Progress;
+use decree_e2e::workload::posting::{Posted, Posting, Tally};
+use decree_e2e::{Namespace, install};
+use decree_wire::PROTOCOL_LEVEL;
+use decree_wire::pod::{CONTAINER, port};
+use serde_json::{Value, json};
+
+use super::repair;
+
+/// Each engine is named after its backend.
+const ENGINES: [&str; 2] = ["kafka", "raft"];
+const RELEASED_LEVEL: u32 = 2;
+const TIMEOUT: Duration = Duration::from_secs(300);
+
+#[test]
+#[ignore = "needs a cluster: cargo verify"]
+fn an_upgrade_under_load_loses_nothing_on_either_backend() -> Result<()> {
+    repair::in_namespace("upgrade", |namespace| {
+        let result = upgrade_under_load(namespace);
+        // The remaining tests need this checkout's operator, however far the upgrade got.
+        result.and(install::helm(namespace.cluster(), &Progress::new()))
+    })
+}
+
+fn upgrade_under_load(namespace: &Namespace) -> Result<()> {
+    let cluster = namespace.cluster();
+    install::last_release(cluster, &Progress::new())?;
+    namespace.start_redis()?;
+    namespace.apply(&manifests::replicated_recorder_engine(cluster, "kafka").to_string())?;
+    namespace.apply(&manifests::group("raft", 3).to_string())?;
+    namespace
+        .apply(&manifests::grouped(manifests::replicated_recorder_engine(cluster, "raft")).to_string())?;
+    for engine in ENGINES {
+        namespace.apply(&manifests::recorders(engine, 3, &[]).to_string())?;
+    }
+    namespace.wait_group("raft", 3, 3, TIMEOUT)?;
+    for engine in ENGINES {
+        wait_levels(namespace, engine, [RELEASED_LEVEL; 3])?;
+    }
+
+    let service = |engine| anyhow::Ok(Client::new(format!("http://{}", namespace.service_address(engine)?)));
+    let (kafka, raft) = (service("kafka")?, service("raft")?);
+    let (((), on_raft), on_kafka) = load(&kafka)
+        .during(|on_kafka| load(&raft).during(|on_raft| upgrade(namespace, [on_kafka, on_raft])))?;
+    check_nothing_lost(namespace, "kafka", &on_kafka)?;
+    check_nothing_lost(namespace, "raft", &on_raft)
+}
+
+fn load(service: &Client) -> Posting<'_> {
+    let pace = Duration::from_millis(100);
+    Posting { service, path: "/decisions", name: "load", clients: 2, pace, patience: TIMEOUT }
+}
+
+fn upgrade(namespace: &Namespace, tallies: [&Tally; 2]) -> Result<()> {
+    let more_commands = || tallies.iter().try_for_each(|tally| tally.wait_more(50, TIMEOUT));
+    more_commands()?;
+    install::helm(namespace.cluster(), &Progress::new())?;
+    let conflict_free = json!({
+        "redis": {"url": "redis://redis", "secret": {"name": "redis"}},
+        "aggregateEvery": "1s",
+        "deliver": {"method": "POST", "path": "/decisions"},
+    });
+    let patch = json!({"spec": {"conflictFree": conflict_free}}).to_string();
+    for engine in ENGINES {
+        namespace.kubectl(&["patch", "decisionengine", engine, "--type=merge", "--patch", &patch])?;
+    }
+    for engine in ENGINES {
+        run_mixed_versions(namespace, engine)?;
+    }
+    more_commands()?;
+    for engine in ENGINES {
+        let agents = wait_levels(namespace, engine, [RELEASED_LEVEL, RELEASED_LEVEL, PROTOCOL_LEVEL])?;
+        ensure!(log_level(namespace, engine)?.is_null(), "the level was raised too early");
+        for agent in agents {
+            ensure!(totals(&agent)?.is_empty(), "{} received totals too early", agent.pod);
+        }
+        namespace.kubectl(&["rollout", "restart", &format!("deployment/{engine}")])?;
+    }
+    for engine in ENGINES {
+        namespace.kubectl(&["rollout", "status", &format!("deployment/{engine}"), "--timeout=300s"])?;
+        let agents = wait_levels(namespace, engine, [PROTOCOL_LEVEL; 3])?;
+        namespace.wait("the totals in every application", TIMEOUT, || {
+            ensure!(log_level(namespace, engine)? == 3, "the level is not raised");
+            ensure!(
+                status_of(&namespace.get_json("decisionengine", engine)?, "ProtocolLevelPending").is_none()
+            );
+            for agent in &agents {
+                ensure!(
+                    totals(agent)?.last().is_some_and(|last| last["counters"]["n"] == 7),
+                    "{}",
+                    agent.pod
+                );
+            }
+            Ok(Some(()))
+        })?;
+    }
+    more_commands()
+}
+
+/// Upgrades one sidecar in place, so that it opens the journal and the Raft store that the release wrote. Its
+/// counters work at once, but the log's level waits for the other two pods.
+fn run_mixed_versions(namespace: &Namespace, engine: &str) -> Result<()> {
+    let agents = namespace.wait_agents(engine, 3, TIMEOUT)?;
+    let (upgraded, member) = (&agents[0], agents[0].status()?["group"]["member"].take());
+    let image = format!("{CONTAINER}={}", namespace.cluster().image("sidecar"));
+    namespace.kubectl(&["set", "image", &format!("pod/{}", upgraded.pod), &image])?;
+    let status = namespace.wait("the new sidecar", TIMEOUT, || {
+        let status = upgraded.status()?;
+        ensure!(status["ready"] == true && status["conflictFree"]["connected"] == true, "{status}");
+        Ok(Some(status))
+    })?;
+    ensure!(status["group"]["member"] == member && status["replica"]["tally"]["rebuilds"] == 0, "{status}");
+
+    let request = Request {
+        method: "POST",
+        path: "/v1/counters/n".into(),
+        body: r#"{"add":7}"#.into(),
+        ..Request::default()
+    };
+    namespace.forward(&upgraded.pod, port::API)?.client().send(&request)?.json()?;
+    namespace.wait("a condition that names the old pods", TIMEOUT, || {
+        let condition = namespace.wait_engine_reason(engine, "ProtocolLevelPending", TIMEOUT)?;
+        let named = agents.iter().map(|agent| condition["message"].to_string().contains(&agent.pod));
+        ensure!(named.eq([false, true, true]), "{condition}");
+        Ok(Some(()))
+    })
+}
+
+/// Waits for three ready agents whose sidecars have these protocol levels, in ascending order.
+fn wait_levels(namespace: &Namespace, engine: &str, expected: [u32; 3]) -> Result<Vec<Agent>> {
+    namespace.wait(&format!("levels {expected:?} in engine {engine}"), TIMEOUT, || {
+        let agents = namespace.wait_agents(engine, 3, TIMEOUT)?;
+        let level = |agent: &Agent| Ok(serde_json::from_value(agent.status()?["level"].take())?);
+        let mut levels: Vec<u32> = agents.iter().map(level).collect::<Result<_>>()?;
+        levels.sort_unstable();
+        ensure!(levels == expected, "{levels:?}");
+        Ok(Some(agents))
+    })
+}
+
+fn log_level(namespace: &Namespace, engine: &str) -> Result<Value> {
+    let status = namespace.get_json("decisionengine", engine)?["status"].take();
+    let settings = &status[if engine == "raft" { "log" } else { "topic" }]["settings"];
+    ensure!(settings.is_object(), "{status}");
+    Ok(settings["level"].clone())
+}
+
+/// The totals that the agent's application has received.
+fn totals(agent: &Agent) -> Result<Vec<Value>> {
+    let recorded = agent.recorded()?;
+    let bodies =
+        recorded.iter().filter_map(|command| serde_json::from_str::<Value>(command["body"].as_str()?).ok());
+    Ok(bodies.filter(|body| body["counters"].is_object()).collect())
+}
+
+fn check_nothing_lost(namespace: &Namespace, engine: &str, posted: &Posted) -> Result<()> {
+    posted.ensure_all_acknowledged()?;
+    let agents = namespace.wait_agents(engine, 3, TIMEOUT)?;
+    let digest = namespace.wait_equal_digests(&agents, TIMEOUT)?;
+    let recorded = ensure_once_and_alike(&agents)?;
+    let ids = recorded.iter().map(|command| command["id"].as_str().context("find a command's ID"));
+    let ids: BTreeSet<&str> = ids.collect::<Result<_>>()?;
+    let lost: Vec<_> = posted.acknowledged.iter().filter(|id| !ids.contains(id.as_str())).collect();
+    ensure!(lost.is_empty(), "engine {engine} lost {lost:?}");
+    println!(
+        "{engine}: {} acknowledged, slowest {:?}, digest {digest}",
+        posted.acknowledged.len(),
+        posted.slowest
+    );
+    Ok(())
+}

@@ -1,0 +1,112 @@
+//! Three agents take 50,000 increments, with and without faults.
+
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use super::fixture::{agents, until_connected, until_delivered, value};
+use crate::support::client::until;
+use crate::support::member::Members;
+use crate::support::redis::Redis;
+
+const INCREMENTS: u64 = 50_000;
+const CLIENTS: usize = 96;
+
+#[derive(Default)]
+struct Counts {
+    attempted: AtomicU64,
+    acknowledged: AtomicU64,
+    /// Acknowledged with 202.
+    deferred: AtomicU64,
+}
+
+/// Sends one increment over a persistent connection and returns the status.
+fn increment(connection: &mut BufReader<TcpStream>) -> Option<u16> {
+    let request = "POST /v1/counters/n HTTP/1.1\r\nhost: test\r\ncontent-length: 9\r\n\r\n{\"add\":1}";
+    connection.get_mut().write_all(request.as_bytes()).ok()?;
+    let head: Vec<String> =
+        connection.lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
+    let length = head.iter().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok())?;
+    connection.read_exact(&mut vec![0; length]).ok()?;
+    head[0].get(9..12)?.parse().ok()
+}
+
+fn client(api: SocketAddr, counts: &Counts) {
+    while counts.attempted.load(SeqCst) < INCREMENTS {
+        let Ok(stream) = TcpStream::connect(api) else {
+            std::thread::sleep(Duration::from_millis(50));
+            continue;
+        };
+        stream.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+        let mut connection = BufReader::new(stream);
+        while counts.attempted.fetch_update(SeqCst, SeqCst, |n| (n < INCREMENTS).then_some(n + 1)).is_ok() {
+            let Some(status @ (200 | 202)) = increment(&mut connection) else { break };
+            counts.acknowledged.fetch_add(1, SeqCst);
+            counts.deferred.fetch_add(u64::from(status == 202), SeqCst);
+        }
+    }
+}
+
+/// Sends all increments while `faults` runs. It can wait for a number of attempts.
+fn load(group: &mut Members, faults: impl FnOnce(&mut Members, &dyn Fn(u64))) -> Counts {
+    let counts = Counts::default();
+    let apis: Vec<_> = group.all.iter().map(|member| member.api()).collect();
+    std::thread::scope(|scope| {
+        let counts = &counts;
+        apis.iter().cycle().take(CLIENTS).for_each(|api| _ = scope.spawn(move || client(*api, counts)));
+        // In steps, so that a slow disk does not exhaust the timeout.
+        let reach = |attempts| until("the load advances", || counts.attempted.load(SeqCst) >= attempts);
+        faults(group, &|attempts| (0..=attempts).step_by(500).for_each(reach));
+    });
+    counts
+}
+
+/// Checks that every application ends at `total`, and saw the same totals in an order that never decreases.
+fn check_deliveries(group: &mut Members, total: u64) {
+    until_delivered(group, &json!({"counters": {"n": total}, "sets": {}}));
+    let first = group.all[0].application.taken();
+    let count =
+        |body: &String| serde_json::from_str::<Value>(body).unwrap()["counters"]["n"].as_u64().unwrap();
+    assert!(first.iter().map(count).is_sorted(), "{first:?}");
+    until("all applications have the same totals", || {
+        group.all.iter().all(|member| member.application.taken() == group.all[0].application.taken())
+    });
+}
+
+#[test]
+fn without_faults_the_total_is_exact() {
+    let redis = Redis::start();
+    let mut group = agents(3, &redis);
+    let counts = load(&mut group, |_, _| {});
+    assert_eq!(counts.acknowledged.into_inner(), INCREMENTS);
+    check_deliveries(&mut group, INCREMENTS);
+    assert_eq!(redis.cli(&["HLEN", "gcounter"]), "3");
+}
+
+#[test]
+fn killing_redis_and_a_sidecar_loses_no_acknowledged_increment_and_doubles_none() {
+    let mut redis = Redis::start();
+    let mut group = agents(3, &redis);
+    let counts = load(&mut group, |group, after| {
+        after(5_000);
+        group.all[0].kill();
+        group.all[0].start();
+        after(15_000);
+        redis.kill();
+        after(20_000);
+        group.all[1].kill();
+        group.all[1].start();
+        after(25_000);
+        redis.restart();
+    });
+    until_connected(&group);
+    let (total, acknowledged) = (value(&group.all[2]).unwrap(), counts.acknowledged.into_inner());
+    println!("{acknowledged} acknowledged, {total} counted");
+    assert!((acknowledged..=INCREMENTS).contains(&total), "{total} of {acknowledged} acknowledged");
+    assert!(acknowledged > INCREMENTS - 1_000 && counts.deferred.into_inner() > 1_000);
+    check_deliveries(&mut group, total);
+    assert_eq!(redis.cli(&["HLEN", "gcounter"]), "3", "a restarted sidecar keeps its shard");
+}

@@ -1,0 +1,83 @@
+//! Totals records take effect only at their protocol level, merge by maximum, and survive restarts and rebuilds.
+
+use decree_sidecar::log::{Log, NewEntry};
+use decree_sidecar::replica::Resolution;
+use decree_wire::attributes::TYPE_TOTALS;
+use decree_wire::command::Command;
+use decree_wire::control::Control;
+use decree_wire::heartbeat::State;
+use decree_wire::position::Position;
+use decree_wire::settings::{Deliver, Settings, TotalsSettings};
+
+use crate::support::agent::{World, settings};
+
+async fn enable(world: &World, deliver: Option<Deliver>) {
+    let totals = Some(TotalsSettings { deliver });
+    world.control(Control::Settings(Settings { level: Some(3), totals, ..settings() })).await;
+}
+
+/// Appends a record in which `shard` of counter `n` has `value`.
+async fn record(world: &World, shard: &str, value: u64) -> Position {
+    let payload = format!(
+        r#"{{"totals":{{"counters":{{"n":{value}}},"sets":{{}}}},"shards":{{"counter:n":{{"{shard}":{value}}}}}}}"#
+    );
+    let command = Command { kind: Some(TYPE_TOTALS.into()), payload: payload.into(), ..Command::default() };
+    world.log.append(&NewEntry::Command(command)).await.unwrap()
+}
+
+/// The value of counter `n` in each delivery.
+fn delivered(world: &World) -> Vec<u64> {
+    let total =
+        |body: &[u8]| serde_json::from_slice::<serde_json::Value>(body).unwrap()["counters"]["n"].as_u64();
+    world.app.delivered().iter().map(|(_, body)| total(body).unwrap()).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_record_is_void_until_the_settings_raise_the_level() {
+    let world = World::new().await;
+    let agent = world.start();
+    let early = record(&world, "p", 100).await;
+    let as_released = Resolution::Void("ce_type \"dev.decree.totals\" is reserved".into());
+    assert_eq!(agent.handle.resolved(early).await.unwrap(), as_released);
+    enable(&world, None).await;
+    let invalid = Command { kind: Some(TYPE_TOTALS.into()), payload: "[".into(), ..Command::default() };
+    world.log.append(&NewEntry::Command(invalid)).await.unwrap();
+    record(&world, "p", 1).await;
+    // Settings without a level do not lower it.
+    world
+        .control(Control::Settings(Settings { totals: Some(TotalsSettings::default()), ..settings() }))
+        .await;
+    record(&world, "p", 2).await;
+    world.control(Control::Settings(settings())).await;
+    let progress = agent.at(record(&world, "p", 3).await).await;
+    assert_eq!((delivered(&world), progress.counts.void), (vec![1, 2], 3));
+}
+
+#[tokio::test(start_paused = true)]
+async fn totals_never_decrease_and_a_replay_repeats_them() {
+    let world = World::new().await;
+    enable(&world, None).await;
+    let agent = world.start();
+    record(&world, "p", 10).await;
+    agent.at(record(&world, "p", 7).await).await;
+    agent.kill().await;
+    let agent = world.start();
+    let before = agent.at(record(&world, "q", 1).await).await;
+    assert_eq!(delivered(&world), [10, 10, 11]);
+
+    world.restart_application(2);
+    let after = agent.until(|p| p.tally.rebuilds == 1 && p.state == State::Running && p.caught_up()).await;
+    assert_eq!(delivered(&world), [10, 10, 11, 10, 10, 11]);
+    assert_eq!((after.digest, after.suspicion), (before.digest, None));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replicate_class_receives_totals_only_through_deliver() {
+    let (world, state) = (World::new().await, tempfile::tempdir().unwrap());
+    let agent = world.start_as(true, state.path());
+    enable(&world, None).await;
+    record(&world, "p", 5).await;
+    enable(&world, Some(Deliver { method: "PUT".into(), path: "/totals".into() })).await;
+    let progress = agent.at(record(&world, "q", 1).await).await;
+    assert_eq!((delivered(&world), progress.counts.void), (vec![6], 0));
+}
