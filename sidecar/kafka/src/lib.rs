@@ -7,6 +7,7 @@
 //! | [`Mirror`] | Publishes records in order, optionally in transactions |
 //! | [`Reader`] | Reads one topic in order and detects truncation or recreation |
 //! | [`MultiReader`] | Tails many topics on a best-effort basis |
+//! | [`ProducerQuotas`] | Manages producer quotas, without librdkafka, which has no API for them |
 //!
 //! The crate does not depend on Kubernetes or Decree's entry format, and it uses only partition 0. Every call
 //! has a timeout and every queue is bounded. Clients own threads and buffers, so share [`Admin`],
@@ -23,10 +24,12 @@ mod topic;
 mod client;
 mod connection_failure;
 mod native;
+mod protocol;
 
 mod admin;
 mod offsets;
 mod propagation;
+mod quotas;
 mod topics;
 
 mod allocator;
@@ -45,6 +48,7 @@ pub use offsets::Watermarks;
 pub use producer::{Delivery, Producer};
 pub use propagation::Everywhere;
 pub use publisher::{Guarantee, Mirror};
+pub use quotas::ProducerQuotas;
 pub use reader::{Fetched, Reader, ReaderSettings, read_one};
 pub use record::{Header, MAX_HEADERS, MAX_VALUE, NewRecord, Record, Sent};
 pub use topic::{ConfigEntry, NewTopic, Right, Topic};

@@ -3,6 +3,7 @@
 // Clippy does not treat test helpers as tests.
 #![allow(clippy::panic)]
 
+mod acl;
 mod cluster;
 
 mod close;
@@ -12,6 +13,8 @@ mod incarnation;
 mod mirror;
 mod multi;
 mod produce;
+mod quota_failures;
+mod quotas;
 mod range;
 mod read;
 mod security;

@@ -10,36 +10,36 @@ use decree_kafka::{
 
 use crate::cluster::{Bed, LIMIT, numbered, read_all, unique, values};
 
-const TLS: u16 = 9093;
-const MUTUAL: u16 = 9094;
-const SASL: u16 = 9095;
-const SASL_TLS: u16 = 9096;
+pub(crate) const TLS: u16 = 9093;
+pub(crate) const MUTUAL: u16 = 9094;
+pub(crate) const SASL: u16 = 9095;
+pub(crate) const SASL_TLS: u16 = 9096;
 const SHORT: Duration = Duration::from_secs(5);
 
-fn pem(file: &str) -> String {
+pub(crate) fn pem(file: &str) -> String {
     let folder =
         std::env::var("DECREE_KAFKA_CERTIFICATES").expect("DECREE_KAFKA_CERTIFICATES names a folder");
     std::fs::read_to_string(PathBuf::from(folder).join(file)).expect("read a certificate")
 }
 
 /// Connects to the test cluster's brokers on another port.
-fn at(port: u16, tls: Option<Tls>, sasl: Option<Sasl>) -> Connection {
+pub(crate) fn at(port: u16, tls: Option<Tls>, sasl: Option<Sasl>) -> Connection {
     let servers = std::env::var("DECREE_KAFKA").expect("DECREE_KAFKA names the bootstrap servers");
     let hosts = servers.split(',').filter_map(|server| server.split_once(':'));
     let servers: Vec<_> = hosts.map(|(host, _)| format!("{host}:{port}")).collect();
     Connection::plain(servers, "decree-kafka-test").secured(tls, sasl)
 }
 
-fn trusting() -> Tls {
+pub(crate) fn trusting() -> Tls {
     Tls { ca: Some(pem("ca.crt")), client: None }
 }
 
-fn certified() -> Tls {
+pub(crate) fn certified() -> Tls {
     let client = ClientCertificate { certificate: pem("client.crt"), key: pem("client.key") };
     Tls { client: Some(client), ..trusting() }
 }
 
-fn password(mechanism: Mechanism, password: &str) -> Sasl {
+pub(crate) fn password(mechanism: Mechanism, password: &str) -> Sasl {
     Sasl { mechanism, username: "admin".into(), password: password.into() }
 }
 

@@ -1,0 +1,65 @@
+//! SASL authentication with PLAIN or SCRAM.
+
+use kafka_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
+use rsasl::prelude::{Mechname, SASLClient, SASLConfig};
+
+use super::channel::Channel;
+use super::failure::Failure;
+use crate::connection::Sasl;
+
+/// Maximum SCRAM iteration count, four times Kafka's. The broker chooses it, and hashing blocks the thread.
+const MAX_ITERATIONS: u32 = 65_536;
+
+/// Authenticates the channel. With SCRAM, this also verifies that the broker knows the password.
+pub(crate) async fn authenticate(channel: &mut Channel, sasl: &Sasl) -> Result<(), Failure> {
+    let name = sasl.mechanism.name();
+    let handshake = SaslHandshakeRequest::default().with_mechanism(name.into());
+    let code = channel.call(&handshake).await?.i16()?;
+    Failure::check(code, Some(&format!("the listener does not accept SASL {name}")))?;
+
+    let config =
+        SASLConfig::with_credentials(None, sasl.username.clone(), sasl.password.clone()).map_err(failed)?;
+    let mechanism = Mechname::parse(name.as_bytes()).map_err(failed)?;
+    let mut session = SASLClient::new(config).start_suggested(&[mechanism]).map_err(failed)?;
+    let mut challenge = None;
+    loop {
+        let mut message = Vec::new();
+        let state = session.step(challenge.as_deref(), &mut message).map_err(failed)?;
+        if state.has_sent_message() {
+            let request = SaslAuthenticateRequest::default().with_auth_bytes(message.into());
+            let mut response = channel.call(&request).await?;
+            response.status()?;
+            let received = response.bytes()?;
+            check_iterations(&received)?;
+            challenge = Some(received);
+        }
+        if state.is_finished() {
+            return Ok(());
+        }
+    }
+}
+
+fn check_iterations(challenge: &[u8]) -> Result<(), Failure> {
+    let challenge = String::from_utf8_lossy(challenge);
+    let mut counts = challenge.split(',').filter_map(|attribute| attribute.strip_prefix("i="));
+    if counts.all(|count| count.parse::<u32>().is_ok_and(|count| count <= MAX_ITERATIONS)) {
+        return Ok(());
+    }
+    Err(failed(format!("the broker requires more than {MAX_ITERATIONS} SCRAM iterations")))
+}
+
+fn failed(error: impl ToString) -> Failure {
+    Failure::Unauthenticated(error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_iteration_count_is_bounded() {
+        assert_eq!(check_iterations(b"r=nonce,s=c2FsdA==,i=16384"), Ok(()));
+        assert_eq!(check_iterations(b""), Ok(()));
+        assert!(check_iterations(b"r=nonce,s=c2FsdA==,i=4000000000").is_err());
+    }
+}
