@@ -31,6 +31,7 @@ use crate::backend::raft::name::GroupName;
 use crate::controller::cache::acls::AclChecker;
 use crate::controller::cache::engines::EngineCache;
 use crate::controller::cache::groups;
+use crate::controller::cache::quotas::QuotaScheduler;
 use crate::controller::cache::secrets::Secrets;
 use crate::controller::cache::sidecar_configs::SidecarConfigCache;
 use crate::controller::context::{Context, Stores};
@@ -178,6 +179,7 @@ pub async fn run(config: Config, stop: CancellationToken) -> Result<(), Error> {
         documents: SidecarConfigCache::default(),
         notes: EngineCache::default(),
         rights,
+        quotas: QuotaScheduler::new(engines_due.clone()),
         leads: leads.clone(),
         certs: webhook_config.certs.clone(),
         calls,

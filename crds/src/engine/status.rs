@@ -53,6 +53,10 @@ pub struct DecisionEngineStatus {
     /// skipped automatically.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub passed: Option<PlaceStatus>,
+    /// Pods whose producer quota on the Kafka brokers the operator manages. A pod is listed before its quota
+    /// is set and until it is removed, so that cleanup survives an operator restart.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub broker_quota_pods: Vec<String>,
 }
 
 /// A position in a specific log epoch.

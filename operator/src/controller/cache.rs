@@ -3,5 +3,6 @@
 pub mod acls;
 pub mod engines;
 pub mod groups;
+pub(crate) mod quotas;
 pub mod secrets;
 pub mod sidecar_configs;

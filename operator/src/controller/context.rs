@@ -15,6 +15,7 @@ use tokio::sync::{OnceCell, mpsc};
 
 use super::cache::acls::AclChecker;
 use super::cache::engines::EngineCache;
+use super::cache::quotas::QuotaScheduler;
 use super::cache::secrets::Secrets;
 use super::cache::sidecar_configs::SidecarConfigCache;
 use crate::admission::inject::sidecar::Sidecar;
@@ -59,6 +60,8 @@ pub struct Context {
     pub notes: EngineCache,
     /// Checks the agents' Kafka credentials and ACLs.
     pub rights: AclChecker,
+    /// Updates the agents' producer quotas on the Kafka brokers.
+    pub(crate) quotas: QuotaScheduler,
     /// Location of the operator's certificates, and the Service through which sidecars reach it.
     pub certs: webhook::Config,
     /// Client for requests to sidecars.
@@ -132,10 +135,11 @@ impl Context {
         }
     }
 
-    /// Drops all cached state of a deleted engine. Its topics are not affected.
+    /// Drops all cached state of a deleted engine and removes its broker quotas. Its topics are not affected.
     pub fn forget(&self, name: &EngineName) {
         self.notes.forget(name);
         self.rights.forget(name);
+        self.quotas.release(name);
         self.documents.forget(name);
         self.heartbeats.forget(name);
     }

@@ -2,6 +2,7 @@
 
 pub mod apply;
 pub mod bound_group;
+mod broker_quotas;
 pub mod ca_bundle;
 pub mod events;
 pub mod evict;
@@ -25,6 +26,7 @@ use kube::{Resource, ResourceExt};
 
 use self::fetch::Fetched;
 use self::plan::Plan;
+use crate::controller::cache::quotas::QuotaReport;
 use crate::controller::context::Context;
 use crate::model::conditions::Problem;
 use crate::telemetry::metrics::ResultLabel;
@@ -165,12 +167,14 @@ async fn round(name: &EngineName, context: &Context) -> Result<Next, Error> {
     let held = lifecycle::sync_finalizer(name, &fetched.object, context).await;
     held.map_err(|error| Error::Status(name.clone(), Box::new(error)))?;
     let mut tended = remediate::RemediationResult::default();
+    let mut quotas = QuotaReport::default();
     let (mut plan, applied) = match validate::validate(&fetched.object) {
         Ok(engine) => {
             let plan = plan::plan(&engine, &fetched);
             let mut applied = apply::apply(&engine, &plan, &fetched, context).await;
             tended = remediate::remediate(&engine, &fetched, context).await;
             applied.problems.append(&mut tended.problems);
+            quotas = broker_quotas::reconcile(&engine, &fetched, context);
             (plan, applied)
         }
         Err(problem) => {
@@ -181,10 +185,11 @@ async fn round(name: &EngineName, context: &Context) -> Result<Next, Error> {
         }
     };
     plan.alerts.append(&mut tended.alerts);
+    plan.alerts.extend(quotas.alert.take());
     let problems = [plan.problems.as_slice(), &applied.problems].concat();
     let waiting = applied.look_again.then_some("Provisioning the log.");
     let waiting = waiting.or(applied.waiting).or(plan.waiting);
-    let outcome = Outcome { plan, applied, tended, problems, waiting };
+    let outcome = Outcome { plan, applied, tended, quotas, problems, waiting };
     write(name, &fetched, &outcome, context).await?;
     Ok(outcome.next(&fetched, name, context))
 }
@@ -193,6 +198,7 @@ struct Outcome {
     plan: Plan,
     applied: apply::Applied,
     tended: remediate::RemediationResult,
+    quotas: QuotaReport,
     problems: Vec<Problem>,
     waiting: Option<&'static str>,
 }
@@ -209,7 +215,7 @@ impl Outcome {
         }
         let problem = self.problems.first().map(|problem| problem.reason);
         let agents = plan::agents(&fetched.pods).next().is_some();
-        let again = [self.applied.again, self.tended.again].into_iter().flatten().min();
+        let again = [self.applied.again, self.tended.again, self.quotas.requeue].into_iter().flatten().min();
         Next::Done { problem, agents, again }
     }
 }
@@ -246,6 +252,7 @@ async fn write(
         attempts: outcome.tended.attempts.as_deref(),
         skipped: outcome.plan.skipped.as_deref(),
         passed: outcome.plan.passed.as_ref(),
+        broker_quota_pods: outcome.quotas.pods.as_deref(),
         numbers,
         now,
     });
@@ -279,6 +286,7 @@ fn is_transient(
             && previous.topic == status.topic
             && previous.log == status.log
             && previous.skipped == status.skipped
+            && previous.broker_quota_pods == status.broker_quota_pods
     });
     let work = outcome.waiting.is_some();
     let unheard = plan::agents(&fetched.pods).next().is_some()

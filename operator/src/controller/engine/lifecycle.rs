@@ -357,8 +357,13 @@ pub async fn finalize_or_pause(
         context.forget(name);
         return Ok(None);
     };
+    if is_paused(&object) {
+        // The operator changes nothing on the brokers for a paused engine, even when it is deleted.
+        context.quotas.forget(name);
+    }
     if object.metadata.deletion_timestamp.is_some() {
         context.heartbeats.forget(name);
+        context.quotas.release(name);
         return finalize(name, &object, context).await;
     }
     // The cached Kafka response and Secret will be stale by the time the pause ends.

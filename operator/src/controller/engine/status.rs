@@ -55,6 +55,8 @@ pub struct StatusInputs<'a> {
     pub skipped: Option<&'a [PlaceStatus]>,
     /// The highest position that any agent has ever reported. `None` keeps the previous value.
     pub passed: Option<&'a PlaceStatus>,
+    /// The pods whose broker quota the operator manages. `None` keeps the previous value.
+    pub broker_quota_pods: Option<&'a [String]>,
     /// Whether fast-changing numbers may be updated, which happens at most every 30 s.
     pub numbers: bool,
     /// The time for `lastTransitionTime`.
@@ -95,6 +97,7 @@ pub fn status(facts: &StatusInputs<'_>) -> DecisionEngineStatus {
         skipped: facts.skipped.unwrap_or(&previous.skipped).to_vec(),
         // Write the first value immediately: until one is recorded, the whole log counts as passed.
         passed: facts.passed.filter(|_| facts.numbers || before.is_none()).or(before).cloned(),
+        broker_quota_pods: facts.broker_quota_pods.unwrap_or(&previous.broker_quota_pods).to_vec(),
     }
 }
 
@@ -216,6 +219,7 @@ mod tests {
             attempts: None,
             skipped: None,
             passed: None,
+            broker_quota_pods: None,
             numbers: true,
             now: Timestamp::from_second(1000).unwrap(),
         }

@@ -109,6 +109,8 @@ pub struct Summary {
     halted: BTreeMap<String, Option<Trouble>>,
     calls_for: BTreeMap<String, CallsFor>,
     withheld: BTreeMap<String, Withheld>,
+    /// Agents whose heartbeats have their own producer, so that they can be given a broker quota.
+    isolated: BTreeSet<String>,
     lasting: BTreeSet<(String, String)>,
     agreement: BTreeMap<String, Agreement>,
 }
@@ -318,6 +320,9 @@ impl View {
             }
             if let Some(withheld) = agent.heartbeat.as_ref().and_then(|heartbeat| heartbeat.withheld) {
                 summary.withheld.insert(uid.clone(), withheld);
+            }
+            if agent.heartbeat.as_ref().is_some_and(|heartbeat| heartbeat.isolated) {
+                summary.isolated.insert(uid.clone());
             }
             let lasting = agent.lasting.iter().map(|trouble| (uid.clone(), trouble.reason.clone()));
             summary.lasting.extend(lasting);
