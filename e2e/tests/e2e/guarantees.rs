@@ -24,6 +24,7 @@ mod kafka_clients;
 mod lost_logs;
 mod poison;
 mod probes;
+mod quota;
 mod readiness;
 mod remediation;
 mod replicate;
