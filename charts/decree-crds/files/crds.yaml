@@ -1193,6 +1193,13 @@ spec:
                       type: integer
                   type: object
                 type: array
+              brokerQuotaPods:
+                description: |-
+                  Pods whose producer quota on the Kafka brokers the operator manages. A pod is listed before its quota
+                  is set and until it is removed, so that cleanup survives an operator restart.
+                items:
+                  type: string
+                type: array
               conditions:
                 default: []
                 description: The kstatus conditions `Ready`, `Reconciling` and `Stalled`, plus conditions specific to Decree.

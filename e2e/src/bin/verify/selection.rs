@@ -39,6 +39,7 @@ const NEED_A_TEST_CLUSTER: &[(&str, &str)] = &[
     ("guarantees::group_odd_members::", "fills a disk, reads keys and loads an image onto the nodes"),
     ("guarantees::group_remediation::a_leader", "kills container processes"),
     ("guarantees::lost_logs::a_log_trimmed", "stops container processes"),
+    ("guarantees::quota::", "changes Kafka quotas, users and ACLs"),
     ("guarantees::remediation::what_outlives_its_container", "kills container processes"),
     ("guarantees::sidecar_crash::", "kills container processes"),
     ("guarantees::suspect::", "stops container processes"),
