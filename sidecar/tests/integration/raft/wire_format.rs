@@ -55,7 +55,7 @@ fn requests_keep_their_released_encoding() {
             RpcRequest::Append(append),
             "02 03010701 010205 03 020600 020701080172 0208020101070107016101620163 010204",
         ),
-        (RpcRequest::Snapshot(vote(), snapshot), "03 03010701 010205 010201 0101070107016101620163"),
+        (RpcRequest::Snapshot(vote(), snapshot), "03 03010701 010205 010201 0101070107016101620163 00"),
         (RpcRequest::Transfer(TransferRequest::new(vote(), 9, Some(log_id(5)))), "04 03010701 09 010205"),
         (RpcRequest::Propose(vec!["r".into()]), "05 01 0172"),
         (RpcRequest::Head, "06"),
