@@ -26,7 +26,7 @@ pub struct Secrets {
 }
 
 impl Secrets {
-    /// Returns the named Secrets of a namespace. Set `anew` to bypass the cache.
+    /// Returns the named Secrets of a namespace. Set `refresh` to bypass the cache.
     ///
     /// # Errors
     /// Fails if a Secret cannot be read. A missing Secret is not an error.
@@ -35,12 +35,12 @@ impl Secrets {
         client: &Client,
         namespace: &str,
         names: BTreeSet<String>,
-        anew: bool,
+        refresh: bool,
     ) -> Result<credentials::Secrets, kube::Error> {
         let mut secrets = credentials::Secrets::new();
         for name in names {
             let key = (namespace.to_owned(), name.clone());
-            let data = match self.remembered(&key).filter(|_| !anew) {
+            let data = match self.remembered(&key).filter(|_| !refresh) {
                 Some(data) => data,
                 None => {
                     let secret = Api::<Secret>::namespaced(client.clone(), namespace).get_opt(&name).await?;

@@ -118,10 +118,10 @@ pub async fn fetch(name: &EngineName, context: &Context) -> Result<Option<Fetche
     };
     let refusal = context.rights.refusal(name);
     let refused = context.notes.refused(name) || refusal.as_ref().is_some_and(topics::Error::refuses);
-    let anew = first || refused;
+    let refresh = first || refused;
     let mut referenced = credentials::names(&object.spec);
     referenced.extend(feature_files::secret_names(&object.spec));
-    let secrets = context.secrets.of(&context.client, &name.namespace, referenced, anew);
+    let secrets = context.secrets.of(&context.client, &name.namespace, referenced, refresh);
     let secrets = secrets.await.map_err(|error| api("a referenced Secret", error))?;
     let mut credentials = credentials::resolve(&object.spec, &secrets);
     feature_files::resolve(&object.spec, &secrets, &mut credentials);
