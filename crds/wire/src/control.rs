@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::PROTOCOL_LEVEL;
 use crate::settings::Settings;
 use crate::shown::shown;
+use crate::snapshot::SnapshotEntry;
 
 /// A control entry. A replica halts at an unknown kind, because ignoring it could make the replica diverge.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -14,6 +15,8 @@ pub enum Control {
     /// A read barrier. The agent that appended it serves a linearizable read once its replica reaches this
     /// position.
     Barrier(Barrier),
+    /// A step in taking a snapshot. Needs [`crate::settings::SNAPSHOT_LEVEL`].
+    Snapshot(SnapshotEntry),
     /// A kind from a newer version, or an unparsable value. The agent halts here.
     Unknown {
         /// The part of the type after `dev.decree.control.`.
@@ -36,6 +39,7 @@ const MAX_VALUE: usize = 256 << 10;
 
 const SETTINGS: &str = "settings";
 const BARRIER: &str = "barrier";
+const SNAPSHOT: &str = "snapshot";
 
 impl Control {
     /// Returns the kind as it appears in the record's type.
@@ -44,6 +48,7 @@ impl Control {
         match self {
             Self::Settings(_) => SETTINGS,
             Self::Barrier(_) => BARRIER,
+            Self::Snapshot(_) => SNAPSHOT,
             Self::Unknown { kind, .. } => kind,
         }
     }
@@ -56,6 +61,7 @@ impl Control {
         match self {
             Self::Settings(settings) => serde_json::to_vec(settings),
             Self::Barrier(barrier) => serde_json::to_vec(barrier),
+            Self::Snapshot(entry) => serde_json::to_vec(entry),
             Self::Unknown { kind, .. } => {
                 Err(serde::ser::Error::custom(format!("control entry of unknown kind {kind:?}")))
             }
@@ -74,6 +80,7 @@ impl Control {
         let read = match kind {
             SETTINGS => serde_json::from_slice(value).map(Self::Settings),
             BARRIER => serde_json::from_slice(value).map(Self::Barrier),
+            SNAPSHOT => serde_json::from_slice(value).map(Self::Snapshot),
             _ => return Self::unknown(kind, "this version of Decree does not support it".into()),
         };
         match read {

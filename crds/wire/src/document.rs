@@ -3,11 +3,12 @@
 use serde::{Deserialize, Serialize};
 
 use crate::position::EngineName;
-use crate::settings::Settings;
+use crate::settings::{SNAPSHOT_LEVEL, Settings};
 
 pub mod features;
 pub mod group;
 pub mod skips;
+pub mod snapshots;
 mod tls;
 
 use features::Features;
@@ -279,6 +280,16 @@ impl Document {
         let mirrored =
             self.group.as_ref().is_some_and(|group| group.ingest.is_some() || group.publish.is_some());
         check(self.kafka.is_some() || !mirrored, "group.ingest and group.publish require kafka");
+        let snapshots = self.features.snapshots.as_ref();
+        check(
+            self.group.is_some() || snapshots.is_none_or(|snapshots| snapshots.s3.is_some()),
+            "snapshots.s3 is required with the Kafka backend",
+        );
+        let fixed = self.group.as_ref().and_then(|group| group.fixed.as_ref());
+        check(
+            snapshots.is_none() || fixed.is_none_or(|fixed| fixed.settings.level() >= SNAPSHOT_LEVEL),
+            "snapshots requires group.fixed.settings.level 4",
+        );
         check(!self.classes.is_empty(), "classes is empty");
         check(self.heartbeat_ms > 0, "heartbeatMs is 0");
         check(self.classes.iter().all(|c| c.port != 0), "a class has port 0");

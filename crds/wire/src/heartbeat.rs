@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::position::{Incarnation, Position};
+use crate::snapshot::SnapshotReport;
 
 /// An agent's status report. On the heartbeats topic, it is the JSON value of a record.
 ///
@@ -64,6 +65,15 @@ pub struct Heartbeat {
     /// agent's client ID, because throttling would otherwise delay them.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub isolated: bool,
+    /// The stored snapshots of the agent's class in this log, if it knows of any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub snapshot: Option<SnapshotReport>,
+    /// Whether the agent is taking a snapshot, which can pause its replica.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub snapshotting: bool,
+    /// How long the agent has been delivering its current command, including retries, in milliseconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub delivery_ms: Option<u64>,
 }
 
 /// A heartbeat as received by a group's leader.
@@ -203,6 +213,14 @@ pub mod reason {
     pub const REDIS_UNAVAILABLE: &str = "RedisUnavailable";
     /// The merged counters and sets cannot be appended to the log.
     pub const TOTALS_STALLED: &str = "TotalsStalled";
+    /// The snapshot store is unreachable or rejects requests.
+    pub const SNAPSHOT_STORE_UNAVAILABLE: &str = "SnapshotStoreUnavailable";
+    /// The agent's last attempt to take or restore a snapshot failed.
+    pub const SNAPSHOT_FAILED: &str = "SnapshotFailed";
+    /// A stored snapshot is damaged and is not used.
+    pub const SNAPSHOT_DAMAGED: &str = "SnapshotDamaged";
+    /// The group cannot copy its log to S3, or cannot consume its seal.
+    pub const ARCHIVE_STALLED: &str = "ArchiveStalled";
     /// The group cannot ingest proposals from Kafka.
     pub const INGEST_STALLED: &str = "IngestStalled";
     /// The group cannot publish decisions to Kafka.
@@ -247,6 +265,9 @@ mod tests {
             rebuild: None,
             build: String::new(),
             isolated: false,
+            snapshot: None,
+            snapshotting: false,
+            delivery_ms: None,
         }
     }
 

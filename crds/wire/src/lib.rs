@@ -4,7 +4,7 @@
 //! | Path | Modules |
 //! | --- | --- |
 //! | Client to sidecar (HTTP) | [`proposal`], [`command`], [`attributes`], [`path`] |
-//! | Log contents | [`entry`], [`record`], [`control`], [`settings`], [`position`], [`crdt`] |
+//! | Log contents | [`entry`], [`record`], [`control`], [`settings`], [`position`], [`crdt`], [`snapshot`] |
 //! | Sidecar to application (HTTP) | [`delivery`] |
 //! | Operator to sidecar (Secret, pod spec) | [`document`], [`pod`], [`probe`] |
 //! | Sidecar to operator | [`heartbeat`], [`issuance`] |
@@ -31,8 +31,9 @@ pub mod proposal;
 pub mod record;
 pub mod settings;
 pub mod shown;
+pub mod snapshot;
 
 /// The newest format of configurations, records and heartbeats that this build reads and writes.
 ///
 /// Sidecars report their level in heartbeats. Nothing is written above the lowest level of any live agent.
-pub const PROTOCOL_LEVEL: u32 = 3;
+pub const PROTOCOL_LEVEL: u32 = 4;

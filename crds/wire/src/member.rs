@@ -32,9 +32,12 @@ pub mod path {
     /// `POST` [`super::Find`] to a sidecar that is not in a group yet. Returns [`super::Found`], or 503 while
     /// in progress. Idempotent.
     pub const FIND: &str = "/v1/group/find";
-    /// `POST` [`super::Recover`] to the member that bootstraps the next epoch from the decisions topic. The
-    /// restore runs in the background, and [`super::Member::restores`] is set until it finishes. Idempotent.
+    /// `POST` [`super::Recover`] to the member that bootstraps the next epoch from S3 or the decisions topic.
+    /// The restore runs in the background, and [`super::Member::restores`] is set until it finishes. Idempotent.
     pub const RESTORE: &str = "/v1/group/restore";
+    /// `GET` from any sidecar. Returns the [`crate::snapshot::Archived`] log in S3, `null` if there is none,
+    /// or 503 if S3 cannot be read.
+    pub const ARCHIVE: &str = "/v1/group/archive";
     /// `POST` with no body to a terminating voter whose pod will be recreated with the same volume. The
     /// member keeps its vote and exits without waiting for a replacement. Idempotent.
     pub const LET_GO: &str = "/v1/group/let-go";

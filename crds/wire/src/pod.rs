@@ -9,6 +9,12 @@ pub const PRE_STOP: &str = "pre-stop";
 /// Subcommand for the container's startup probe. Checks that the running sidecar responds.
 pub const ALIVE: &str = "alive";
 
+/// Subcommand that exits once the running sidecar has prepared the snapshot volume.
+pub const WAIT_VOLUME: &str = "wait-volume";
+
+/// Name of the init container that runs [`WAIT_VOLUME`], so that the application starts on restored files.
+pub const RESTORE_CONTAINER: &str = "decree-restore";
+
 /// The sidecar's ports.
 pub mod port {
     use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
@@ -45,6 +51,8 @@ pub mod path {
     /// Directory for a member's key and certificate. It is private to the sidecar and deleted with the pod.
     /// Pods injected by older versions do not have it.
     pub const IDENTITY: &str = "/var/lib/decree-identity";
+    /// Mount point of the application's snapshot volume.
+    pub const VOLUME: &str = "/var/lib/decree-volume";
     /// Directory of the Unix socket, also mounted in the application's containers.
     pub const RUN: &str = "/run/decree";
     /// The sidecar binary.
@@ -81,6 +89,8 @@ pub mod env {
     /// Size limit of the state volume in bytes, above which the kubelet evicts the pod. Defaults to the
     /// disk's capacity.
     pub const STATE_LIMIT: &str = "DECREE_STATE_LIMIT";
+    /// The directory with the application's files, if its class takes snapshots of a volume.
+    pub const VOLUME: &str = "DECREE_VOLUME";
     /// How the application's state is reset. See [`crate::probe::Restart`].
     pub const RESTART: &str = "DECREE_RESTART";
     /// The application's original liveness probe, as a JSON [`crate::probe::Liveness`]. Unset if there is

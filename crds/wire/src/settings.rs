@@ -13,6 +13,8 @@ pub const VERSION_LEVEL: u32 = 2;
 pub const BASE_LEVEL: u32 = 2;
 /// The protocol level that adds [`Settings::level`], [`Settings::totals`] and totals records.
 pub const TOTALS_LEVEL: u32 = 3;
+/// The protocol level that adds snapshot entries, purged logs and seals.
+pub const SNAPSHOT_LEVEL: u32 = 4;
 
 /// The value of a `settings` control entry.
 ///

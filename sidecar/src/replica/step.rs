@@ -75,7 +75,7 @@ pub(super) fn step(
         Body::Control(Control::Settings(settings)) => {
             Action::HaltAll(diagnosis::foreign(settings, context.engine))
         }
-        Body::Control(Control::Barrier(_)) => Action::Pass,
+        Body::Control(Control::Barrier(_) | Control::Snapshot(_)) => Action::Pass,
         Body::Control(Control::Unknown { kind, reason }) => {
             Action::Halt(diagnosis::unknown_control(entry.position, kind, reason))
         }

@@ -48,6 +48,9 @@ pub fn heartbeat(agent: &Agent, sequence: u64) -> Heartbeat {
         rebuild: known.and_then(|progress| progress.rebuild),
         build: env!("CARGO_PKG_VERSION").to_owned(),
         isolated: false,
+        snapshot: None,
+        snapshotting: false,
+        delivery_ms: None,
     }
 }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use http::Uri;
 use serde::{Deserialize, Serialize};
 
+use super::snapshots::{S3, Snapshots, Source};
 use super::tls::Tls;
 use crate::crdt;
 
@@ -24,6 +25,9 @@ pub struct Features {
     /// Rate limits for each agent's proposals.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub quota: Option<Quota>,
+    /// Snapshots and log compaction.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub snapshots: Option<Snapshots>,
 }
 
 /// Counters and sets in Redis.
@@ -197,13 +201,16 @@ impl Features {
     pub fn files(&self) -> impl Iterator<Item = &String> {
         let redis = self.conflict_free.as_ref().map(|settings| &settings.redis);
         let otlp = self.telemetry.as_ref().map(|telemetry| &telemetry.otlp);
+        let s3 = self.snapshots.as_ref().and_then(|snapshots| snapshots.s3.as_ref());
         let single = [
+            s3.and_then(|s3| s3.access_key.as_ref()),
             redis.and_then(|redis| redis.login.as_ref()),
             redis.and_then(|redis| redis.sentinel.as_ref()?.login.as_ref()),
             otlp.and_then(|otlp| otlp.headers.as_ref()),
         ];
         let tls = self.upstreams.iter().map(|upstream| &upstream.tls);
         let tls = tls.chain(redis.map(|redis| &redis.tls)).chain(otlp.map(|otlp| &otlp.tls));
+        let tls = tls.chain(s3.map(|s3| &s3.tls));
         single.into_iter().flatten().chain(tls.flatten().flat_map(Tls::files))
     }
 
@@ -224,6 +231,7 @@ impl Features {
             let enough = bytes_per_second.is_none_or(|bytes| bytes >= 1024);
             faults.unless(enough, "quota.bytesPerSecond", "must be a quantity of at least 1Ki, such as 5Mi");
         }
+        self.snapshots.iter().for_each(|settings| faults.snapshots(settings));
         faults.0
     }
 }
@@ -282,6 +290,34 @@ impl Faults {
             "conflictFree.counters[].key",
             counters.iter().filter_map(|counter| counter.key.as_ref()),
         );
+    }
+
+    fn snapshots(&mut self, Snapshots { every_commands, every_ms, keep, s3, sources }: &Snapshots) {
+        self.unless(*every_commands > 0, "snapshots.everyCommands", "must be at least 1");
+        self.unless(*every_ms >= 1000, "snapshots.every", "must be at least 1s");
+        self.unless((1..=100).contains(keep), "snapshots.keep", "must be from 1 to 100");
+        for (class, source) in sources {
+            let Source::Http { save, load } = source else { continue };
+            for (name, path) in [("save", save), ("load", load)] {
+                let valid = path.starts_with('/') && path.parse::<http::uri::PathAndQuery>().is_ok();
+                let field = format!("agents[{class}].snapshot.http.{name}");
+                self.unless(valid, &field, "must be a path that begins with /");
+            }
+        }
+        let Some(S3 { endpoint, region, bucket, prefix, tls, .. }) = s3 else { return };
+        if let Some(endpoint) = endpoint {
+            self.url("snapshots.s3.endpoint", endpoint, "http", tls.as_ref());
+        }
+        let is_name = |name: &str| {
+            let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+            name.starts_with(|first: char| first.is_ascii_alphanumeric()) && name.bytes().all(allowed)
+        };
+        self.unless(is_name(bucket), "snapshots.s3.bucket", "must be a bucket name, without s3:// or a path");
+        let named = region.as_deref().is_none_or(is_name);
+        self.unless(named, "snapshots.s3.region", "must be a region name, such as eu-west-1");
+        let plain =
+            !prefix.contains(char::is_control) && prefix.split('/').all(|part| !matches!(part, "." | ".."));
+        self.unless(plain, "snapshots.s3.prefix", "must not contain control characters or dot segments");
     }
 
     fn upstream(&mut self, Upstream { name, url, timeout_ms, breaker, tls }: &Upstream) {

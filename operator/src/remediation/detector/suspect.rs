@@ -336,6 +336,9 @@ impl View {
 pub(crate) fn example(uid: &str) -> Heartbeat {
     Heartbeat {
         isolated: false,
+        snapshot: None,
+        snapshotting: false,
+        delivery_ms: None,
         level: 1,
         pod: format!("pod-{uid}"),
         uid: uid.into(),

@@ -255,6 +255,9 @@ mod tests {
     fn agent(uid: &str, liveness: Liveness, position: u64, lag_ms: u64) -> (String, AgentView) {
         let heartbeat = Heartbeat {
             isolated: false,
+            snapshot: None,
+            snapshotting: false,
+            delivery_ms: None,
             level: 1,
             pod: format!("opa-{uid}"),
             uid: uid.into(),

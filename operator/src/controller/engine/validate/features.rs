@@ -20,6 +20,7 @@ pub(super) fn features(spec: &DecisionEngineSpec, faults: &mut ValidationErrors)
         upstreams: spec.upstreams.iter().map(upstream).collect(),
         telemetry: spec.telemetry.as_ref().map(telemetry),
         quota: spec.quota.as_ref().map(quota),
+        snapshots: None,
     };
     for fault in features.faults() {
         faults.unless(false, format!("spec.{fault}"));

@@ -137,7 +137,7 @@ impl EpochHistory {
             Some(Control::Unknown { reason, .. }) => {
                 other(format!("a log whose settings this version of Decree cannot read ({reason})"))
             }
-            Some(Control::Barrier(_)) | None => {
+            Some(Control::Barrier(_) | Control::Snapshot(_)) | None => {
                 other("a log without a settings entry that identifies its engine".into())
             }
         }

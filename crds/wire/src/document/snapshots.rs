@@ -1,0 +1,110 @@
+//! The snapshot section of the sidecar configuration.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::tls::Tls;
+
+/// When snapshots are taken and where they are stored.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Snapshots {
+    /// A snapshot is due after this many commands.
+    pub every_commands: u64,
+    /// A snapshot is also due after this many milliseconds, if there are new commands.
+    pub every_ms: u64,
+    /// The number of snapshots kept for each class.
+    pub keep: u32,
+    /// The bucket. Without it, the members of a Raft group keep snapshots on their own volumes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub s3: Option<S3>,
+    /// How each class's state is captured, by class name. The default is [`Source::Commands`] without rules.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub sources: BTreeMap<String, Source>,
+}
+
+impl Default for Snapshots {
+    fn default() -> Self {
+        Self { every_commands: 10_000, every_ms: 3_600_000, keep: 3, s3: None, sources: BTreeMap::new() }
+    }
+}
+
+/// An S3 bucket.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct S3 {
+    /// The URL of an S3-compatible server. Defaults to AWS.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub endpoint: Option<String>,
+    /// The region. Defaults to `AWS_REGION`, or else `us-east-1`.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub region: Option<String>,
+    /// The bucket's name.
+    pub bucket: String,
+    /// Objects are stored under `PREFIX/NAMESPACE/ENGINE/`.
+    #[serde(skip_serializing_if = "String::is_empty", default)]
+    pub prefix: String,
+    /// Name of the file with the [`AccessKey`]. Without it, the pod's workload identity is used.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub access_key: Option<String>,
+    /// Certificates for an `https` endpoint.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub tls: Option<Tls>,
+}
+
+/// The JSON content of an S3 access key file.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct AccessKey {
+    /// The access key ID.
+    pub id: String,
+    /// The secret access key.
+    pub secret: String,
+    /// The session token of temporary credentials.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub session_token: Option<String>,
+}
+
+impl std::fmt::Debug for AccessKey {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("AccessKey").field("id", &self.id).finish_non_exhaustive()
+    }
+}
+
+/// How an application's state is captured.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Source {
+    /// Through the application's own endpoints.
+    Http {
+        /// The path whose response to a GET is the state.
+        save: String,
+        /// The path to which the state is POSTed.
+        load: String,
+    },
+    /// By copying the volume in [`crate::pod::env::VOLUME`].
+    Volume {},
+    /// By storing the commands themselves.
+    Commands {
+        /// The class's rules that match PUT, in order. The first match wins.
+        #[serde(skip_serializing_if = "Vec::is_empty", default)]
+        rules: Vec<CompactRule>,
+    },
+}
+
+impl Default for Source {
+    fn default() -> Self {
+        Self::Commands { rules: Vec::new() }
+    }
+}
+
+/// Whether a PUT under a path replaces its resource.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct CompactRule {
+    /// Path prefix, matched at a segment boundary.
+    pub path_prefix: String,
+    /// Whether an overwritten PUT may be dropped.
+    pub compact: bool,
+}
