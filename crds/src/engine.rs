@@ -7,6 +7,7 @@ pub mod failure_detection;
 pub mod kafka;
 pub mod quota;
 pub mod sidecar;
+pub mod snapshots;
 pub mod status;
 pub mod telemetry;
 pub mod tls;
@@ -22,6 +23,7 @@ use failure_detection::FailureDetection;
 use kafka::Kafka;
 use quota::Quota;
 use sidecar::Sidecar;
+use snapshots::Snapshots;
 use status::DecisionEngineStatus;
 use telemetry::Telemetry;
 use upstreams::Upstream;
@@ -48,6 +50,7 @@ use upstreams::Upstream;
     printcolumn(name = "Lag", type_ = "string", json_path = ".status.lag", description = "Lag of the slowest agent"),
     printcolumn(name = "Version", type_ = "integer", json_path = ".status.version", description = "Command version of the log"),
     printcolumn(name = "Digests", type_ = "string", json_path = ".status.digests"),
+    printcolumn(name = "Snapshot", type_ = "date", priority = 1, json_path = ".status.snapshots[0].time", description = "Age of the first class's newest snapshot"),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp")
 )]
 #[serde(rename_all = "camelCase")]
@@ -61,7 +64,13 @@ use upstreams::Upstream;
     validation = Rule::new("self.agents.all(a, oldSelf.agents.exists(b, b.class == a.class)) && oldSelf.agents.all(b, self.agents.exists(a, a.class == b.class))")
         .message("agent classes cannot be added, removed or renamed, because each class's state is tied to this log. Create a new DecisionEngine with the classes you need."),
     validation = Rule::new("self.agents.all(a, !has(a.replicate) || !has(a.replicate.service) || self.agents.filter(b, has(b.replicate) && has(b.replicate.service) && b.replicate.service.name == a.replicate.service.name).size() == 1)")
-        .message("replicate.service.name must be unique across classes. Give each class its own Service name.")
+        .message("replicate.service.name must be unique across classes. Give each class its own Service name."),
+    validation = Rule::new("!has(self.snapshots) || has(self.consensusGroup) || has(self.snapshots.s3)")
+        .message("snapshots.s3 is required with the Kafka backend, because its agents have no other shared storage. Set snapshots.s3.bucket."),
+    validation = Rule::new("!has(self.snapshots) || !has(self.consensusGroup) || !has(self.snapshots.trimLog) || !self.snapshots.trimLog")
+        .message("snapshots.trimLog cannot be combined with consensusGroup, because a Raft log is always purged and its topics are never trimmed. Remove trimLog."),
+    validation = Rule::new("has(self.snapshots) || self.agents.all(a, !has(a.snapshot))")
+        .message("agents[].snapshot requires spec.snapshots. Set spec.snapshots, or remove agents[].snapshot.")
 )]
 pub struct DecisionEngineSpec {
     /// Command version that agents may propose. An increase takes effect once enough agents of each class
@@ -108,4 +117,8 @@ pub struct DecisionEngineSpec {
     /// Rate limits for each agent's proposals.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub quota: Option<Quota>,
+    /// Takes snapshots, so that recovery time and disk use follow the size of the state instead of the length
+    /// of the log. Default: no snapshots.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub snapshots: Option<Snapshots>,
 }

@@ -42,6 +42,11 @@ spec:
     - jsonPath: .status.digests
       name: Digests
       type: string
+    - description: Age of the first class's newest snapshot
+      jsonPath: .status.snapshots[0].time
+      name: Snapshot
+      priority: 1
+      type: date
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
@@ -149,8 +154,8 @@ spec:
                           description: |-
                             Names of up to 32 pod volumes that hold only disposable data, such as caches or `/tmp`. A restarted
                             application may find old content in them. Every other writable volume counts as application state. If
-                            such a volume outlives the pod, the pod is rejected at admission. If it outlives only the container
-                            (emptyDir), a rebuild evicts the pod instead of restarting the container.
+                            such a volume outlives the pod and is not `snapshot.volume`, the pod is rejected at admission. If it
+                            outlives only the container (emptyDir), a rebuild evicts the pod instead of restarting the container.
                           items:
                             maxLength: 63
                             minLength: 1
@@ -233,6 +238,12 @@ spec:
                           items:
                             description: Selects requests that become commands, by method and path.
                             properties:
+                              compact:
+                                description: |-
+                                  Declares that a successful PUT replaces its resource and that unrelated paths are independent.
+                                  Snapshots then drop a PUT that a later one has overwritten. Has no effect without `spec.snapshots`.
+                                  Default: false.
+                                type: boolean
                               idempotent:
                                 description: |-
                                   Declares that matching requests are safe to deliver twice, even if the first delivery takes effect
@@ -265,6 +276,9 @@ spec:
                             - methods
                             - pathPrefix
                             type: object
+                            x-kubernetes-validations:
+                            - message: compact applies only to PUT requests. Add PUT to the rule's methods, or remove compact.
+                              rule: '!has(self.compact) || !self.compact || ''PUT'' in self.methods'
                           maxItems: 32
                           minItems: 1
                           type: array
@@ -290,6 +304,53 @@ spec:
                       required:
                       - rules
                       type: object
+                    snapshot:
+                      description: |-
+                        How the application's state is captured for `spec.snapshots`. Default: the commands themselves are
+                        stored and replayed; see `replicate.rules[].compact`.
+                      nullable: true
+                      properties:
+                        http:
+                          description: The application's own export and import endpoints, called between two commands.
+                          nullable: true
+                          properties:
+                            load:
+                              description: Path that receives a saved state as a POST. Must begin with `/`.
+                              maxLength: 1024
+                              minLength: 1
+                              pattern: ^/[!-~]*$
+                              type: string
+                            save:
+                              description: Path whose response to a GET is the application's whole state. Must begin with `/`.
+                              maxLength: 1024
+                              minLength: 1
+                              pattern: ^/[!-~]*$
+                              type: string
+                          required:
+                          - load
+                          - save
+                          type: object
+                        volume:
+                          description: |-
+                            A volume whose files are copied between two commands and restored before the application starts. The
+                            application must write each command to its files before it responds. Changes apply only to new pods.
+                          nullable: true
+                          properties:
+                            name:
+                              description: |-
+                                Name of an emptyDir, PersistentVolumeClaim or ephemeral volume that the application mounts writable.
+                                The pod or the application's container must set `runAsUser`.
+                              maxLength: 63
+                              minLength: 1
+                              pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                              type: string
+                          required:
+                          - name
+                          type: object
+                      type: object
+                      x-kubernetes-validations:
+                      - message: exactly one of snapshot.http and snapshot.volume must be set. For an application that supports neither, remove snapshot.
+                        rule: has(self.http) != has(self.volume)
                   required:
                   - app
                   - class
@@ -297,6 +358,8 @@ spec:
                   x-kubernetes-validations:
                   - message: exactly one of replicate and apply must be set. Use replicate for an unmodified application, or apply for one with a dedicated command endpoint.
                     rule: has(self.replicate) != has(self.apply)
+                  - message: compact cannot be combined with snapshot, because such a class stores its state instead of its commands. Remove one of them.
+                    rule: '!has(self.snapshot) || !has(self.replicate) || self.replicate.rules.all(r, !has(r.compact) || !r.compact)'
                 maxItems: 16
                 minItems: 1
                 type: array
@@ -520,6 +583,16 @@ spec:
                     x-kubernetes-validations:
                     - message: failureDetection.heartbeat must be a duration from 100ms to 1m, for example 1s
                       rule: self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('100ms') && duration(self) <= duration('1m')
+                  maxLag:
+                    description: |-
+                      The operator evicts an agent whose lag stays above this value and is not shrinking. Range: 1s to 24h,
+                      or 0s to turn this off. Default: 5s with `spec.snapshots`, otherwise off.
+                    maxLength: 16
+                    nullable: true
+                    type: string
+                    x-kubernetes-validations:
+                    - message: failureDetection.maxLag must be a duration from 1s to 24h, or 0s to turn off restarts for lag
+                      rule: self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && (duration(self) == duration('0s') || (duration(self) >= duration('1s') && duration(self) <= duration('24h')))
                   restart:
                     default:
                       maxUnavailable: 1
@@ -805,14 +878,16 @@ spec:
                 description: Overrides for the injected sidecar container. Changes apply only to new pods.
                 properties:
                   env:
-                    description: OpenTelemetry environment variables for the sidecar, at most 32. `spec.telemetry` overrides them.
+                    description: |-
+                      OpenTelemetry and AWS environment variables for the sidecar, at most 32. `spec.telemetry` and
+                      `spec.snapshots.s3` override them.
                     items:
                       description: An environment variable of the sidecar.
                       properties:
                         name:
-                          description: A name that starts with `OTEL_`.
+                          description: A name that starts with `OTEL_` or `AWS_`.
                           maxLength: 128
-                          pattern: ^OTEL_[A-Z0-9_]+$
+                          pattern: ^(OTEL|AWS)_[A-Z0-9_]+$
                           type: string
                         value:
                           description: The value. It is visible in the pod's spec, so do not use it for credentials.
@@ -885,6 +960,130 @@ spec:
                     required:
                     - name
                     type: object
+                type: object
+              snapshots:
+                description: |-
+                  Takes snapshots, so that recovery time and disk use follow the size of the state instead of the length
+                  of the log. Default: no snapshots.
+                nullable: true
+                properties:
+                  every:
+                    default: 3600s
+                    description: 'A snapshot is also taken after this much time, if there are new commands. Minimum: 1s. Default: 1h.'
+                    maxLength: 16
+                    type: string
+                    x-kubernetes-validations:
+                    - message: snapshots.every must be a duration of at least 1s, for example 1h
+                      rule: self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('1s')
+                  everyCommands:
+                    default: 10000
+                    description: 'A snapshot is taken after this many commands. Minimum: 1. Default: 10000.'
+                    format: int64
+                    minimum: 1.0
+                    type: integer
+                  keep:
+                    default: 3
+                    description: 'Number of snapshots kept for each class. Range: 1 to 100. Default: 3.'
+                    format: int32
+                    maximum: 100.0
+                    minimum: 1.0
+                    type: integer
+                  s3:
+                    description: |-
+                      The bucket that stores the snapshots. Required with the Kafka backend. Without it, the members of a
+                      group keep snapshots on their own volumes.
+                    nullable: true
+                    properties:
+                      bucket:
+                        description: Name of an existing bucket, without `s3://` or a path.
+                        maxLength: 255
+                        minLength: 1
+                        pattern: ^[a-zA-Z0-9][-._a-zA-Z0-9]*$
+                        type: string
+                      endpoint:
+                        description: 'URL of an S3-compatible server, for example `http://minio:9000`. Default: Amazon S3.'
+                        maxLength: 512
+                        nullable: true
+                        type: string
+                        x-kubernetes-validations:
+                        - message: snapshots.s3.endpoint must be http://HOST[:PORT] or https://HOST[:PORT], without credentials. Put the access key in snapshots.s3.secret.
+                          rule: self.matches('^https?://[^/@?# ]+(/[^?# ]*)?$')
+                      prefix:
+                        description: 'Objects are stored under `PREFIX/NAMESPACE/ENGINE/`. Default: no prefix.'
+                        maxLength: 512
+                        nullable: true
+                        type: string
+                      region:
+                        description: 'The bucket''s region. Default: the sidecar''s `AWS_REGION`, or else `us-east-1`.'
+                        maxLength: 64
+                        minLength: 1
+                        nullable: true
+                        pattern: ^[a-zA-Z0-9][-._a-zA-Z0-9]*$
+                        type: string
+                      secret:
+                        description: |-
+                          Secret with the keys `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY` and optionally `AWS_SESSION_TOKEN`.
+                          Default: the pod's workload identity.
+                        nullable: true
+                        properties:
+                          name:
+                            description: Name of a Secret in the engine's namespace.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                            type: string
+                        required:
+                        - name
+                        type: object
+                      tls:
+                        description: Certificates for an `https://` endpoint.
+                        nullable: true
+                        properties:
+                          caSecret:
+                            description: |-
+                              Secret key that holds the PEM CA bundle for verifying the server. Default: the sidecar image's CA
+                              bundle.
+                            nullable: true
+                            properties:
+                              key:
+                                default: ca.crt
+                                description: 'Key in the Secret. Default: `ca.crt`.'
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[-._a-zA-Z0-9]+$
+                                type: string
+                              name:
+                                description: Name of a Secret in the engine's namespace.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                                type: string
+                            required:
+                            - name
+                            type: object
+                          clientSecret:
+                            description: 'Secret of type `kubernetes.io/tls` with the client certificate for mutual TLS. Default: none.'
+                            nullable: true
+                            properties:
+                              name:
+                                description: Name of a Secret in the engine's namespace.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                                type: string
+                            required:
+                            - name
+                            type: object
+                        type: object
+                    required:
+                    - bucket
+                    type: object
+                  trimLog:
+                    default: false
+                    description: |-
+                      Deletes the log topic's records behind the oldest kept snapshot of every class. Only for the Kafka
+                      backend, because a Raft log is always purged. Default: false.
+                    type: boolean
                 type: object
               telemetry:
                 description: Exports a trace of each command with OpenTelemetry.
@@ -1117,6 +1316,12 @@ spec:
               rule: self.agents.all(a, oldSelf.agents.exists(b, b.class == a.class)) && oldSelf.agents.all(b, self.agents.exists(a, a.class == b.class))
             - message: replicate.service.name must be unique across classes. Give each class its own Service name.
               rule: self.agents.all(a, !has(a.replicate) || !has(a.replicate.service) || self.agents.filter(b, has(b.replicate) && has(b.replicate.service) && b.replicate.service.name == a.replicate.service.name).size() == 1)
+            - message: snapshots.s3 is required with the Kafka backend, because its agents have no other shared storage. Set snapshots.s3.bucket.
+              rule: '!has(self.snapshots) || has(self.consensusGroup) || has(self.snapshots.s3)'
+            - message: snapshots.trimLog cannot be combined with consensusGroup, because a Raft log is always purged and its topics are never trimmed. Remove trimLog.
+              rule: '!has(self.snapshots) || !has(self.consensusGroup) || !has(self.snapshots.trimLog) || !self.snapshots.trimLog'
+            - message: agents[].snapshot requires spec.snapshots. Set spec.snapshots, or remove agents[].snapshot.
+              rule: has(self.snapshots) || self.agents.all(a, !has(a.snapshot))
           status:
             description: Observed state of an engine.
             nullable: true
@@ -1330,6 +1535,36 @@ spec:
                       type: integer
                   type: object
                 type: array
+              snapshots:
+                description: The newest snapshot of each class that has one, as last reported by the agents.
+                items:
+                  description: The newest snapshot of a class.
+                  properties:
+                    bytes:
+                      default: 0
+                      description: Compressed size in bytes.
+                      format: int64
+                      type: integer
+                    class:
+                      default: ''
+                      description: Name of the class.
+                      type: string
+                    log:
+                      default: ''
+                      description: Incarnation (epoch ID) of the log for which the snapshot was reported.
+                      type: string
+                    position:
+                      default: 0
+                      description: Position at which the snapshot was taken.
+                      format: int64
+                      type: integer
+                    time:
+                      description: When the snapshot was taken.
+                      format: date-time
+                      nullable: true
+                      type: string
+                  type: object
+                type: array
               topic:
                 description: The log topic, with the Kafka backend.
                 nullable: true
@@ -1376,6 +1611,13 @@ spec:
                         nullable: true
                         type: integer
                     type: object
+                  trimmed:
+                    description: |-
+                      Snapshots replace the records before this position, so the topic may start anywhere up to it. Recorded
+                      before the operator deletes records.
+                    format: int64
+                    nullable: true
+                    type: integer
                 type: object
               version:
                 description: |-

@@ -8,12 +8,15 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::kafka::SecretName;
+use super::snapshots::SnapshotSource;
 
 /// A class of agents that run the same application.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new("has(self.replicate) != has(self.apply)")
-    .message("exactly one of replicate and apply must be set. Use replicate for an unmodified application, or apply for one with a dedicated command endpoint."))]
+    .message("exactly one of replicate and apply must be set. Use replicate for an unmodified application, or apply for one with a dedicated command endpoint."),
+    validation = Rule::new("!has(self.snapshot) || !has(self.replicate) || self.replicate.rules.all(r, !has(r.compact) || !r.compact)")
+    .message("compact cannot be combined with snapshot, because such a class stores its state instead of its commands. Remove one of them."))]
 pub struct Agent {
     /// Name of the class: a DNS label of at most 40 characters. Pods select it with the label
     /// `decree.dev/class`, which is optional if the engine has only one class.
@@ -34,6 +37,10 @@ pub struct Agent {
     /// log and apply from that position. Default: Outcome.
     #[serde(default)]
     pub digest: Digest,
+    /// How the application's state is captured for `spec.snapshots`. Default: the commands themselves are
+    /// stored and replayed; see `replicate.rules[].compact`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub snapshot: Option<SnapshotSource>,
 }
 
 /// The application in an agent's pod.
@@ -79,8 +86,8 @@ pub struct App {
     pub deliver_headers: Option<DeliverHeaders>,
     /// Names of up to 32 pod volumes that hold only disposable data, such as caches or `/tmp`. A restarted
     /// application may find old content in them. Every other writable volume counts as application state. If
-    /// such a volume outlives the pod, the pod is rejected at admission. If it outlives only the container
-    /// (emptyDir), a rebuild evicts the pod instead of restarting the container.
+    /// such a volume outlives the pod and is not `snapshot.volume`, the pod is rejected at admission. If it
+    /// outlives only the container (emptyDir), a rebuild evicts the pod instead of restarting the container.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(
         length(max = 32),
@@ -151,6 +158,8 @@ pub struct Replicate {
 /// Selects requests that become commands, by method and path.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
+#[x_kube(validation = Rule::new("!has(self.compact) || !self.compact || 'PUT' in self.methods")
+    .message("compact applies only to PUT requests. Add PUT to the rule's methods, or remove compact."))]
 pub struct Rule {
     /// HTTP methods to match, in upper case, for example PUT. 1 to 8 entries.
     #[schemars(length(min = 1, max = 8), inner(length(min = 1, max = 20), pattern(r"^[A-Z][A-Z-]*$")))]
@@ -168,6 +177,11 @@ pub struct Rule {
     /// position. Default: false.
     #[serde(default)]
     pub idempotent: bool,
+    /// Declares that a successful PUT replaces its resource and that unrelated paths are independent.
+    /// Snapshots then drop a PUT that a later one has overwritten. Has no effect without `spec.snapshots`.
+    /// Default: false.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub compact: bool,
 }
 
 /// Read consistency level.

@@ -25,6 +25,13 @@ pub struct FailureDetection {
     /// Limits evictions of agents that need a new pod.
     #[serde(default)]
     pub restart: Restart,
+    /// The operator evicts an agent whose lag stays above this value and is not shrinking. Range: 1s to 24h,
+    /// or 0s to turn this off. Default: 5s with `spec.snapshots`, otherwise off.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 16))]
+    #[x_kube(validation = Rule::new("self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && (duration(self) == duration('0s') || (duration(self) >= duration('1s') && duration(self) <= duration('24h')))")
+        .message("failureDetection.maxLag must be a duration from 1s to 24h, or 0s to turn off restarts for lag"))]
+    pub max_lag: Option<Duration>,
 }
 
 /// The disruption budget for evicting agents that need a new pod.
@@ -62,6 +69,7 @@ impl Default for FailureDetection {
             heartbeat: default_heartbeat(),
             suspect_after: default_suspect_after(),
             restart: Restart::default(),
+            max_lag: None,
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The `status` of a `DecisionEngine`.
 
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -57,6 +57,26 @@ pub struct DecisionEngineStatus {
     /// is set and until it is removed, so that cleanup survives an operator restart.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub broker_quota_pods: Vec<String>,
+    /// The newest snapshot of each class that has one, as last reported by the agents.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub snapshots: Vec<SnapshotStatus>,
+}
+
+/// The newest snapshot of a class.
+#[derive(JsonSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct SnapshotStatus {
+    /// Name of the class.
+    pub class: String,
+    /// Incarnation (epoch ID) of the log for which the snapshot was reported.
+    pub log: String,
+    /// Position at which the snapshot was taken.
+    pub position: i64,
+    /// Compressed size in bytes.
+    pub bytes: i64,
+    /// When the snapshot was taken.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub time: Option<Time>,
 }
 
 /// A position in a specific log epoch.
@@ -100,6 +120,10 @@ pub struct TopicStatus {
     /// Latest settings entry in the log.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub settings: Option<SettingsStatus>,
+    /// Snapshots replace the records before this position, so the topic may start anywhere up to it. Recorded
+    /// before the operator deletes records.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub trimmed: Option<i64>,
 }
 
 /// Observed state of a group's log.

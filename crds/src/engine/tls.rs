@@ -1,4 +1,4 @@
-//! TLS settings for the sidecar's connections to Redis, upstreams and the trace collector.
+//! TLS settings for the sidecar's connections to Redis, S3, upstreams and the trace collector.
 
 use kube::KubeSchema;
 use serde::{Deserialize, Serialize};

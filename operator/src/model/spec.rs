@@ -33,6 +33,10 @@ pub struct Engine {
     pub features: Features,
     /// How replicas apply the totals of `spec.conflictFree`, if it is set.
     pub totals: Option<TotalsSettings>,
+    /// Whether the operator deletes the log topic's records behind the snapshots.
+    pub trim_log: bool,
+    /// The lag above which an agent is restarted. `None` turns this off.
+    pub max_lag: Option<Duration>,
 }
 
 /// The backend that orders an engine's commands.
@@ -202,5 +206,7 @@ pub(crate) fn example() -> Engine {
         max_unavailable: 1,
         features: Features::default(),
         totals: None,
+        trim_log: false,
+        max_lag: None,
     }
 }

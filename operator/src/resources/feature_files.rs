@@ -1,5 +1,5 @@
-//! Copies the Secrets of Redis, upstreams and the trace collector into files next to the sidecar configuration.
-//! No I/O.
+//! Copies the Secrets of Redis, S3, upstreams and the trace collector into files next to the sidecar
+//! configuration. No I/O.
 
 use std::collections::BTreeSet;
 
@@ -7,6 +7,7 @@ use decree_crds::engine::DecisionEngineSpec;
 use decree_crds::engine::conflict_free::LoginSecret;
 use decree_crds::engine::tls::ClientTls;
 use decree_wire::document::features::Login;
+use decree_wire::document::snapshots::AccessKey;
 use decree_wire::document::{ClientCertificate, Tls};
 
 use crate::backend::kafka::credentials::{self, Credentials, Secrets};
@@ -15,12 +16,14 @@ use crate::model::conditions::Problem;
 pub(crate) const REDIS_LOGIN: &str = "redis-login.json";
 pub(crate) const SENTINEL_LOGIN: &str = "sentinel-login.json";
 pub(crate) const OTLP_HEADERS: &str = "otlp-headers.json";
+pub(crate) const S3_ACCESS_KEY: &str = "s3-access-key.json";
 
 /// A server that the sidecar can reach over TLS.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Server<'a> {
     Redis,
     Otlp,
+    S3,
     Upstream(&'a str),
 }
 
@@ -30,6 +33,7 @@ impl Server<'_> {
         let prefix = match self {
             Self::Redis => "redis".to_owned(),
             Self::Otlp => "otlp".to_owned(),
+            Self::S3 => "s3".to_owned(),
             Self::Upstream(name) => format!("upstream-{name}"),
         };
         let client = tls.client_secret.as_ref().map(|_| ClientCertificate {
@@ -43,6 +47,7 @@ impl Server<'_> {
         match self {
             Self::Redis => "spec.conflictFree.redis".to_owned(),
             Self::Otlp => "spec.telemetry.otlp".to_owned(),
+            Self::S3 => "spec.snapshots.s3".to_owned(),
             Self::Upstream(name) => format!("spec.upstreams[{name}]"),
         }
     }
@@ -60,6 +65,7 @@ enum Content<'a> {
     Pem { key: &'a str },
     Login { password_key: &'a str },
     Headers,
+    AccessKey,
 }
 
 /// The names of the Secrets that the optional features reference.
@@ -96,6 +102,15 @@ fn sources(spec: &DecisionEngineSpec) -> Vec<Source<'_>> {
             content: Content::Headers,
         }));
         add_tls(&mut sources, Server::Otlp, otlp.tls.as_ref());
+    }
+    if let Some(s3) = spec.snapshots.as_ref().and_then(|snapshots| snapshots.s3.as_ref()) {
+        sources.extend(s3.secret.as_ref().map(|secret| Source {
+            file: S3_ACCESS_KEY.into(),
+            field: format!("{}.secret", Server::S3.field()),
+            secret: &secret.name,
+            content: Content::AccessKey,
+        }));
+        add_tls(&mut sources, Server::S3, s3.tls.as_ref());
     }
     sources
 }
@@ -136,6 +151,19 @@ fn read(Source { field, secret, content, .. }: &Source<'_>, secrets: &Secrets) -
             let login = Login { username, password: line(password_key)? };
             // Serializing strings cannot fail.
             Ok(serde_json::to_vec(&login).unwrap_or_default())
+        }
+        Content::AccessKey => {
+            // Unlike a password, an access key never ends in a line break, so dropping one is safe.
+            let trimmed =
+                |key: &str| credentials::line(secret, key, text(key)?.trim_end_matches(['\r', '\n']).into());
+            let token =
+                text("AWS_SESSION_TOKEN").is_ok().then(|| trimmed("AWS_SESSION_TOKEN")).transpose()?;
+            let key = AccessKey {
+                id: trimmed("AWS_ACCESS_KEY_ID")?,
+                secret: trimmed("AWS_SECRET_ACCESS_KEY")?,
+                session_token: token.filter(|token| !token.is_empty()),
+            };
+            Ok(serde_json::to_vec(&key).unwrap_or_default())
         }
     }
 }

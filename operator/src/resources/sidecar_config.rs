@@ -32,6 +32,8 @@ pub fn render(engine: &Engine, cluster: &str, log: Log) -> Document {
         max_unavailable: _,
         features,
         totals: _,
+        trim_log: _,
+        max_lag: _,
     } = engine;
     let (topic_id, group) = match log {
         Log::Topic(id) => (id, None),

@@ -98,6 +98,7 @@ pub fn status(facts: &StatusInputs<'_>) -> DecisionEngineStatus {
         // Write the first value immediately: until one is recorded, the whole log counts as passed.
         passed: facts.passed.filter(|_| facts.numbers || before.is_none()).or(before).cloned(),
         broker_quota_pods: facts.broker_quota_pods.unwrap_or(&previous.broker_quota_pods).to_vec(),
+        snapshots: previous.snapshots.clone(),
     }
 }
 

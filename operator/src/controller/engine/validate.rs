@@ -18,6 +18,7 @@ use crate::model::conditions::{Problem, ValidationErrors};
 use crate::model::spec::{Backend, Class, Engine, Kafka, Service};
 
 mod features;
+mod snapshots;
 
 /// Kafka's maximum topic name length.
 const MAX_TOPIC_NAME_LENGTH: usize = 249;
@@ -58,7 +59,10 @@ pub fn validate(object: &DecisionEngine) -> Result<Engine, Problem> {
         max_unavailable: usize::try_from(spec.failure_detection.restart.max_unavailable).unwrap_or(1).max(1),
         features: features::features(spec, &mut faults),
         totals: features::totals(spec, &mut faults),
+        trim_log: spec.snapshots.as_ref().is_some_and(|snapshots| snapshots.trim_log),
+        max_lag: snapshots::max_lag(spec, &mut faults),
     };
+    snapshots::check(spec, &mut faults);
     faults.all().map_or(Ok(engine), |faults| Err(Problem::person("InvalidSpec", faults)))
 }
 

@@ -1,11 +1,14 @@
 //! Converts the optional features of a spec to their form in the sidecar configuration and the log's settings.
 
+use decree_crds::engine::agents::Agent;
+use decree_crds::engine::snapshots::SnapshotSource;
 use decree_crds::engine::telemetry::Protocol;
-use decree_crds::engine::{DecisionEngineSpec, conflict_free, quota, telemetry, upstreams};
+use decree_crds::engine::{DecisionEngineSpec, conflict_free, quota, snapshots, telemetry, upstreams};
 use decree_wire::document::features::{
     Breaker, ConflictFree, Counter, Features, Otlp, OtlpProtocol, Quota, Ratio, Redis, Sentinel, Telemetry,
     Upstream,
 };
+use decree_wire::document::snapshots::{CompactRule, S3, Snapshots, Source};
 use decree_wire::settings::{Deliver, TotalsSettings};
 use kube::core::Duration;
 
@@ -20,7 +23,7 @@ pub(super) fn features(spec: &DecisionEngineSpec, faults: &mut ValidationErrors)
         upstreams: spec.upstreams.iter().map(upstream).collect(),
         telemetry: spec.telemetry.as_ref().map(telemetry),
         quota: spec.quota.as_ref().map(quota),
-        snapshots: None,
+        snapshots: spec.snapshots.as_ref().map(|settings| snapshots(settings, &spec.agents)),
     };
     for fault in features.faults() {
         faults.unless(false, format!("spec.{fault}"));
@@ -98,6 +101,42 @@ fn quota(spec: &quota::Quota) -> Quota {
     }
 }
 
+fn snapshots(spec: &snapshots::Snapshots, agents: &[Agent]) -> Snapshots {
+    let s3 = spec.s3.as_ref().map(|s3| S3 {
+        endpoint: s3.endpoint.clone(),
+        region: s3.region.clone(),
+        bucket: s3.bucket.clone(),
+        prefix: s3.prefix.clone().unwrap_or_default(),
+        access_key: s3.secret.as_ref().map(|_| feature_files::S3_ACCESS_KEY.into()),
+        tls: s3.tls.as_ref().map(|tls| Server::S3.tls_files(tls)),
+    });
+    Snapshots {
+        every_commands: u64::try_from(spec.every_commands).unwrap_or(0),
+        every_ms: milliseconds(spec.every),
+        keep: count(spec.keep),
+        s3,
+        sources: agents.iter().map(|agent| (agent.class.clone(), snapshot_source(agent))).collect(),
+    }
+}
+
+fn snapshot_source(agent: &Agent) -> Source {
+    match &agent.snapshot {
+        Some(SnapshotSource { http: Some(http), .. }) => {
+            Source::Http { save: http.save.clone(), load: http.load.clone() }
+        }
+        Some(SnapshotSource { volume: Some(_), .. }) => Source::Volume {},
+        Some(_) | None => {
+            // Rules without `compact` are listed too, because the first match wins.
+            let rules = agent.replicate.iter().flat_map(|replicate| &replicate.rules);
+            let rules: Vec<_> = rules
+                .filter(|rule| rule.methods.iter().any(|method| method == "PUT"))
+                .map(|rule| CompactRule { path_prefix: rule.path_prefix.clone(), compact: rule.compact })
+                .collect();
+            if rules.iter().any(|rule| rule.compact) { Source::Commands { rules } } else { Source::default() }
+        }
+    }
+}
+
 fn count(number: i32) -> u32 {
     u32::try_from(number).unwrap_or(0)
 }
@@ -135,6 +174,7 @@ conflictFree:
     tls: {caSecret: {name: tls}, clientSecret: {name: tls}}
     sentinel: {masterName: main, secret: {name: sentinel}}
 upstreams: [{name: ml, url: 'https://ml', tls: {caSecret: {name: tls}}}]
+snapshots: {s3: {endpoint: 'https://s3', bucket: b, secret: {name: s3}, tls: {caSecret: {name: tls}}}}
 telemetry: {otlp: {endpoint: 'https://otel', headers: {secret: {name: otel}}, tls: {clientSecret: {name: tls}}}}";
 
     #[test]
@@ -175,6 +215,7 @@ quota: {commandsPerSecond: 500, bytesPerSecond: 5Mi}",
             ("sentinel".into(), data(&[("password", "s")])),
             ("tls".into(), data(&[("ca.crt", pem), ("tls.crt", pem), ("tls.key", pem)])),
             ("otel".into(), data(&[("x-api-key", "k")])),
+            ("s3".into(), data(&[("AWS_ACCESS_KEY_ID", "id\n"), ("AWS_SECRET_ACCESS_KEY", "key\r\n")])),
         ]);
         let spec = spec(WITH_SECRETS);
         let resolved = |secrets: &Secrets| {
@@ -187,10 +228,41 @@ quota: {commandsPerSecond: 500, bytesPerSecond: 5Mi}",
         let features = converted(WITH_SECRETS).unwrap();
         assert_eq!(found.files.keys().collect::<BTreeSet<_>>(), features.files().collect());
         assert_eq!(found.files[feature_files::REDIS_LOGIN], br#"{"username":"app","password":"p\"w"}"#);
+        assert_eq!(found.files[feature_files::S3_ACCESS_KEY], br#"{"id":"id","secret":"key"}"#);
 
         secrets.insert("sentinel".into(), None);
         let problems = resolved(&secrets).problems;
         assert_eq!((problems.len(), problems[0].reason), (1, "SecretMissing"));
         assert!(problems[0].message.contains("spec.conflictFree.redis.sentinel.secret"), "{problems:?}");
+    }
+
+    #[test]
+    fn every_class_has_a_snapshot_source() {
+        let spec: DecisionEngineSpec = serde_yaml::from_str(
+            "
+consensusGroup: {name: g}
+snapshots: {}
+agents:
+- {class: http, app: {port: 80}, apply: {path: /}, snapshot: {http: {save: /s, load: /l}}}
+- {class: volume, app: {port: 80}, apply: {path: /}, snapshot: {volume: {name: data}}}
+- {class: plain, app: {port: 80}, replicate: {rules: [{methods: [PUT], pathPrefix: /}]}}
+- class: compact
+  app: {port: 80}
+  replicate:
+    rules:
+    - {methods: [PUT], pathPrefix: /v1/log}
+    - {methods: [POST], pathPrefix: /v1/query}
+    - {methods: [PATCH, PUT], pathPrefix: /v1/, compact: true}",
+        )
+        .unwrap();
+        let rule = |prefix: &str, compact| CompactRule { path_prefix: prefix.into(), compact };
+        let sources = [
+            ("http".into(), Source::Http { save: "/s".into(), load: "/l".into() }),
+            ("volume".into(), Source::Volume {}),
+            ("plain".into(), Source::default()),
+            ("compact".into(), Source::Commands { rules: vec![rule("/v1/log", false), rule("/v1/", true)] }),
+        ];
+        let snapshots = features(&spec, &mut ValidationErrors::default()).snapshots;
+        assert_eq!(snapshots, Some(Snapshots { sources: sources.into(), ..Snapshots::default() }));
     }
 }

@@ -1,0 +1,113 @@
+//! `spec.snapshots` and `spec.agents[].snapshot`: when snapshots are taken, how, and where they are stored.
+
+use std::time;
+
+use kube::KubeSchema;
+use kube::core::Duration;
+use serde::{Deserialize, Serialize};
+
+use super::kafka::SecretName;
+use super::tls::ClientTls;
+
+/// Snapshots of each class's state. New and rebuilt agents start from the newest one.
+#[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Snapshots {
+    /// A snapshot is taken after this many commands. Minimum: 1. Default: 10000.
+    #[serde(default = "default_every_commands")]
+    #[schemars(range(min = 1))]
+    pub every_commands: i64,
+    /// A snapshot is also taken after this much time, if there are new commands. Minimum: 1s. Default: 1h.
+    #[serde(default = "default_every")]
+    #[schemars(length(max = 16))]
+    #[x_kube(validation = Rule::new("self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('1s')")
+        .message("snapshots.every must be a duration of at least 1s, for example 1h"))]
+    pub every: Duration,
+    /// Number of snapshots kept for each class. Range: 1 to 100. Default: 3.
+    #[serde(default = "default_keep")]
+    #[schemars(range(min = 1, max = 100))]
+    pub keep: i32,
+    /// Deletes the log topic's records behind the oldest kept snapshot of every class. Only for the Kafka
+    /// backend, because a Raft log is always purged. Default: false.
+    #[serde(default)]
+    pub trim_log: bool,
+    /// The bucket that stores the snapshots. Required with the Kafka backend. Without it, the members of a
+    /// group keep snapshots on their own volumes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub s3: Option<S3>,
+}
+
+fn default_every_commands() -> i64 {
+    10_000
+}
+
+fn default_every() -> Duration {
+    time::Duration::from_secs(3600).into()
+}
+
+fn default_keep() -> i32 {
+    3
+}
+
+/// A bucket in Amazon S3 or on a compatible server.
+#[derive(KubeSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct S3 {
+    /// URL of an S3-compatible server, for example `http://minio:9000`. Default: Amazon S3.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 512))]
+    #[x_kube(validation = Rule::new("self.matches('^https?://[^/@?# ]+(/[^?# ]*)?$')")
+        .message("snapshots.s3.endpoint must be http://HOST[:PORT] or https://HOST[:PORT], without credentials. Put the access key in snapshots.s3.secret."))]
+    pub endpoint: Option<String>,
+    /// The bucket's region. Default: the sidecar's `AWS_REGION`, or else `us-east-1`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 64), pattern(r"^[a-zA-Z0-9][-._a-zA-Z0-9]*$"))]
+    pub region: Option<String>,
+    /// Name of an existing bucket, without `s3://` or a path.
+    #[schemars(length(min = 1, max = 255), pattern(r"^[a-zA-Z0-9][-._a-zA-Z0-9]*$"))]
+    pub bucket: String,
+    /// Objects are stored under `PREFIX/NAMESPACE/ENGINE/`. Default: no prefix.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 512))]
+    pub prefix: Option<String>,
+    /// Secret with the keys `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY` and optionally `AWS_SESSION_TOKEN`.
+    /// Default: the pod's workload identity.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub secret: Option<SecretName>,
+    /// Certificates for an `https://` endpoint.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tls: Option<ClientTls>,
+}
+
+/// How a class's state is captured and restored.
+#[derive(KubeSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[x_kube(validation = Rule::new("has(self.http) != has(self.volume)")
+    .message("exactly one of snapshot.http and snapshot.volume must be set. For an application that supports neither, remove snapshot."))]
+pub struct SnapshotSource {
+    /// The application's own export and import endpoints, called between two commands.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub http: Option<HttpSource>,
+    /// A volume whose files are copied between two commands and restored before the application starts. The
+    /// application must write each command to its files before it responds. Changes apply only to new pods.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub volume: Option<VolumeSource>,
+}
+
+/// The application's export and import endpoints.
+#[derive(KubeSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HttpSource {
+    /// Path whose response to a GET is the application's whole state. Must begin with `/`.
+    #[schemars(length(min = 1, max = 1024), pattern(r"^/[!-~]*$"))]
+    pub save: String,
+    /// Path that receives a saved state as a POST. Must begin with `/`.
+    #[schemars(length(min = 1, max = 1024), pattern(r"^/[!-~]*$"))]
+    pub load: String,
+}
+
+/// The pod volume that holds the application's state.
+#[derive(KubeSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VolumeSource {
+    /// Name of an emptyDir, PersistentVolumeClaim or ephemeral volume that the application mounts writable.
+    /// The pod or the application's container must set `runAsUser`.
+    #[schemars(length(min = 1, max = 63), pattern(r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"))]
+    pub name: String,
+}
