@@ -1,7 +1,7 @@
 //! Decides the protocol level in the log's settings, and reports the pods that block an increase. No I/O.
 
 use decree_crds::engine::status::SettingsStatus;
-use decree_wire::settings::{BASE_LEVEL, TOTALS_LEVEL};
+use decree_wire::settings::{BASE_LEVEL, SNAPSHOT_LEVEL, TOTALS_LEVEL};
 
 use crate::controller::cache::engines::SettingsScan;
 use crate::controller::engine::fetch::Fetched;
@@ -22,29 +22,43 @@ pub(super) fn known(remembered: Option<&SettingsStatus>, read: Option<&SettingsS
 /// The level never decreases. It increases only when a feature needs it and every agent supports it, because
 /// an older sidecar halts at the settings entry that raises it.
 pub(super) fn next(engine: &Engine, fetched: &Fetched, known: Option<u32>) -> (Option<u32>, Option<Alert>) {
-    let needed = if engine.totals.is_some() { TOTALS_LEVEL } else { BASE_LEVEL };
-    if known.unwrap_or(BASE_LEVEL) >= needed {
-        return (known, None);
+    let features = [
+        (engine.totals.is_some(), TOTALS_LEVEL, "Totals from spec.conflictFree are not appended to the log"),
+        (engine.features.snapshots.is_some(), SNAPSHOT_LEVEL, "Snapshots from spec.snapshots are not taken"),
+    ];
+    let supported = outdated::level(&fetched.view, &fetched.pods);
+    let (mut level, mut messages) = (known, Vec::new());
+    for (enabled, needed, blocked) in features {
+        if !enabled || level.unwrap_or(BASE_LEVEL) >= needed {
+            continue;
+        }
+        if supported >= needed {
+            level = Some(needed);
+            continue;
+        }
+        let behind = outdated::below_level(&fetched.view, &fetched.pods, needed);
+        if !behind.is_empty() {
+            let behind = pods::named(behind);
+            messages.push(format!(
+                "{blocked} until every sidecar reports protocol level {needed}. Waiting for {behind}."
+            ));
+        }
     }
-    if outdated::level(&fetched.view, &fetched.pods) >= needed {
-        return (Some(needed), None);
-    }
-    let behind = outdated::below_level(&fetched.view, &fetched.pods, needed);
-    let alert = (!behind.is_empty()).then(|| Alert {
+    let alert = (!messages.is_empty()).then(|| Alert {
         reason: "ProtocolLevelPending",
         message: format!(
-            "Totals from spec.conflictFree are not appended to the log until every sidecar reports protocol \
-             level {needed}. Waiting for {}. Restart any of these pods that predate the operator's upgrade.",
-            pods::named(behind)
+            "{} Restart any of these pods that predate the operator's upgrade.",
+            messages.join(" ")
         ),
     });
-    (known, alert)
+    (level, alert)
 }
 
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
 
+    use decree_wire::document::snapshots::Snapshots;
     use decree_wire::heartbeat::Heartbeat;
     use decree_wire::settings::TotalsSettings;
 
@@ -84,5 +98,20 @@ mod tests {
         assert_eq!((level, alert.reason), (None, "ProtocolLevelPending"));
         assert!(alert.message.contains("Waiting for opa-1, opa-3."), "{}", alert.message);
         assert_eq!(next(&with_totals(), &agents(&[]), None), (None, None), "no agent has reported yet");
+    }
+
+    #[test]
+    fn totals_do_not_wait_for_the_level_that_snapshots_need() {
+        let mut engine = with_totals();
+        engine.features.snapshots = Some(Snapshots::default());
+        let (level, alert) = next(&engine, &agents(&[4, 3]), None);
+        let message = alert.unwrap().message;
+        assert_eq!(level, Some(3));
+        assert!(
+            message.starts_with("Snapshots") && message.contains("level 4. Waiting for opa-1."),
+            "{message}"
+        );
+        assert_eq!(next(&engine, &agents(&[4, 4]), None), (Some(4), None));
+        assert_eq!(next(&with_totals(), &agents(&[4, 4]), None), (Some(3), None));
     }
 }
