@@ -20,6 +20,7 @@ pub(crate) mod quantity;
 pub mod rejection;
 pub mod select;
 pub mod sidecar;
+pub mod snapshot_volume;
 pub mod volumes;
 
 use std::borrow::Borrow;

@@ -45,3 +45,15 @@ spec:
     app: {port: 8181}
     replicate: {rules: [{methods: [PUT], pathPrefix: /v1/}]}
   sidecar: {volume: {name: state}}
+---
+apiVersion: decree.dev/v1alpha1
+kind: DecisionEngine
+metadata: {name: stored, namespace: shop}
+spec:
+  kafka: {bootstrapServers: ["kafka-0.kafka:9092"]}
+  snapshots: {s3: {bucket: snapshots}}
+  agents:
+  - class: opa
+    app: {port: 8181}
+    replicate: {rules: [{methods: [PUT], pathPrefix: /v1/}]}
+    snapshot: {volume: {name: data}}

@@ -74,6 +74,20 @@ fn a_pod_where_the_cluster_gives_users() {
     assert_eq!(context["runAsUser"], 65_532, "the sidecar would be root, and may not");
 }
 
+#[test]
+fn a_pod_with_a_snapshot_volume() {
+    golden("snapshot-volume");
+
+    let mut root: Value = serde_yaml::from_str(&read(&file("snapshot-volume", "yaml"))).unwrap();
+    root["spec"]["securityContext"]["runAsUser"] = 0.into();
+    root["spec"].as_object_mut().unwrap().remove("initContainers");
+    let after = injected(&root, &installed());
+    for index in [0, 1] {
+        let context = &after["spec"]["initContainers"][index]["securityContext"];
+        assert_eq!((&context["runAsUser"], &context["runAsNonRoot"]), (&0.into(), &false.into()));
+    }
+}
+
 fn golden(name: &str) {
     golden_of(name, &installed());
 }

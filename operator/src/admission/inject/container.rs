@@ -1,14 +1,17 @@
-//! Builds the sidecar container and chooses its position among the init containers.
+//! Builds the injected containers and chooses their position among the init containers.
 
 use decree_wire::pod::{self, env, path, port};
 use k8s_openapi::api::core::v1::{
     Capabilities, Container, ContainerPort, EnvVar, EnvVarSource, ExecAction, HTTPGetAction, Lifecycle,
-    LifecycleHandler, ObjectFieldSelector, Pod, Probe, SeccompProfile, SecurityContext,
+    LifecycleHandler, ObjectFieldSelector, Pod, Probe, ResourceRequirements, SeccompProfile, SecurityContext,
+    VolumeMount,
 };
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use super::injection::Injection;
 use super::liveness::LivenessMode;
+use super::sidecar::restore_resources;
+use super::snapshot_volume::SnapshotVolume;
 use super::volumes;
 
 /// Service mesh proxies. If one runs as a native sidecar, the pod's traffic is refused until it has started.
@@ -21,9 +24,12 @@ pub fn place(pod: &Pod) -> usize {
     init.iter().rposition(|container| MESH.contains(&container.name.as_str())).map_or(0, |mesh| mesh + 1)
 }
 
-/// Builds a native sidecar container that meets the `restricted` Pod Security Standard.
+/// Builds a native sidecar container. It meets the `restricted` Pod Security Standard, unless it shares a
+/// snapshot volume with an application that runs as root.
 #[must_use]
 pub fn container(injection: &Injection) -> Container {
+    let mut mounts = volumes::of_sidecar(injection.member, injection.sidecar.volume.as_deref());
+    mounts.extend(injection.snapshot_volume.as_ref().map(SnapshotVolume::mount));
     Container {
         name: pod::CONTAINER.to_owned(),
         image: Some(injection.sidecar.image.clone()),
@@ -39,9 +45,38 @@ pub fn container(injection: &Injection) -> Container {
         liveness_probe: Some(Probe { failure_threshold: Some(6), ..probe("/livez", 10) }),
         readiness_probe: Some(Probe { failure_threshold: Some(2), ..probe("/readyz", 1) }),
         lifecycle: Some(Lifecycle { pre_stop: Some(pre_stop()), ..Lifecycle::default() }),
-        security_context: Some(restricted(injection.sidecar.user)),
-        volume_mounts: Some(volumes::of_sidecar(injection.member, injection.sidecar.volume.as_deref())),
+        security_context: Some(security_context(injection)),
+        volume_mounts: Some(mounts),
         ..Container::default()
+    }
+}
+
+/// Builds the init container that delays the rest of the pod until the sidecar has restored the snapshot
+/// volume. Returns `None` if the class has no such volume.
+pub(super) fn restore_container(injection: &Injection) -> Option<Container> {
+    let volume = injection.snapshot_volume.as_ref()?;
+    // The sidecar has no resources if pod-level ones cover it, and those cover this container too.
+    let sized = injection.sidecar.resources != ResourceRequirements::default();
+    Some(Container {
+        name: pod::RESTORE_CONTAINER.to_owned(),
+        image: Some(injection.sidecar.image.clone()),
+        image_pull_policy: Some(injection.sidecar.pull_policy.clone()),
+        args: Some(vec![pod::WAIT_VOLUME.to_owned()]),
+        env: Some(vec![literal(env::VOLUME, path::VOLUME), from_field(env::UID, "metadata.uid")]),
+        resources: sized.then(restore_resources),
+        security_context: Some(security_context(injection)),
+        volume_mounts: Some(vec![VolumeMount { read_only: Some(true), ..volume.mount() }]),
+        ..Container::default()
+    })
+}
+
+/// With a snapshot volume, the containers run as the application's user, to read and recreate its files.
+fn security_context(injection: &Injection) -> SecurityContext {
+    let Some(volume) = &injection.snapshot_volume else { return restricted(injection.sidecar.user) };
+    SecurityContext {
+        run_as_non_root: Some(volume.user != 0),
+        run_as_group: volume.group,
+        ..restricted(Some(volume.user))
     }
 }
 
@@ -67,6 +102,9 @@ fn environment(injection: &Injection) -> Vec<EnvVar> {
     }
     if let Some(bytes) = injection.state_limit.filter(|_| injection.member) {
         variables.push(literal(env::STATE_LIMIT, &bytes.to_string()));
+    }
+    if injection.snapshot_volume.is_some() {
+        variables.push(literal(env::VOLUME, path::VOLUME));
     }
     if let Some(seconds) = injection.grace {
         variables.push(literal(env::GRACE, &seconds.to_string()));

@@ -3,6 +3,7 @@
 use super::liveness::LivenessMode;
 use super::pinned::Pinned;
 use super::sidecar::Sidecar;
+use super::snapshot_volume::SnapshotVolume;
 
 /// The inputs needed to build a pod's patch.
 #[derive(Clone, Debug, PartialEq)]
@@ -33,4 +34,6 @@ pub struct Injection {
     pub state_limit: Option<u64>,
     /// The sidecar container's settings.
     pub sidecar: Sidecar,
+    /// The application's volume that the sidecar copies and restores, if any.
+    pub snapshot_volume: Option<SnapshotVolume>,
 }

@@ -61,6 +61,7 @@ impl Status {
             claim,
             state_limit: _,
             sidecar,
+            snapshot_volume: _,
         } = injection;
         Self {
             operator: env!("CARGO_PKG_VERSION").to_owned(),

@@ -12,7 +12,7 @@ use kube::ResourceExt;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::container::{container, place};
+use super::container::{container, place, restore_container};
 use super::injection::Injection;
 use super::liveness::LivenessMode;
 use super::metadata::Status;
@@ -47,11 +47,13 @@ pub fn patch(pod: &Pod, injection: &Injection) -> Patch {
         edit.append(&["spec", "readinessGates"], has_gates, vec![gate]);
     }
 
+    let injected = std::iter::once(container(injection)).chain(restore_container(injection));
     if spec.is_some_and(|spec| spec.init_containers.is_some()) {
-        let index = place(pod).to_string();
-        edit.add(&["spec", "initContainers", &index], container(injection));
+        for (index, container) in (place(pod)..).zip(injected) {
+            edit.add(&["spec", "initContainers", &index.to_string()], container);
+        }
     } else {
-        edit.add(&["spec", "initContainers"], [container(injection)]);
+        edit.add(&["spec", "initContainers"], injected.collect::<Vec<_>>());
     }
 
     let containers = spec.map(|spec| spec.containers.as_slice()).unwrap_or_default();

@@ -7,6 +7,7 @@ use k8s_openapi::api::core::v1::ResourceRequirements;
 use serde::{Deserialize, Serialize};
 
 use super::sidecar::Sidecar;
+use super::snapshot_volume;
 
 /// Spec values at the time the pod was created. Stored in the `decree.dev/status` annotation.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -32,6 +33,9 @@ pub struct Pinned {
     /// `sidecar.env`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub env: Vec<Variable>,
+    /// `snapshot.volume.name`.
+    #[serde(default, rename = "snapshotVolume", skip_serializing_if = "Option::is_none")]
+    pub snapshot_volume: Option<String>,
 }
 
 impl Pinned {
@@ -50,6 +54,7 @@ impl Pinned {
             resources: sidecar.resources.clone(),
             volume: sidecar.volume.clone(),
             env: sidecar.env.clone(),
+            snapshot_volume: snapshot_volume::name(agent).cloned(),
         }
     }
 
@@ -67,6 +72,7 @@ impl Pinned {
             ("sidecar.resources", self.resources != other.resources),
             ("sidecar.volume", self.volume != other.volume),
             ("sidecar.env", self.env != other.env),
+            ("snapshot.volume", self.snapshot_volume != other.snapshot_volume),
         ];
         fields.into_iter().filter(|(_, differs)| *differs).map(|(field, _)| field).collect()
     }

@@ -102,8 +102,8 @@ pub enum Refusal {
     #[error(
         "Container {container:?} can write to storage that outlives the pod ({}), so a new pod could start \
          with unknown state. Mount it with readOnly: true, or keep the state in memory or an emptyDir, where \
-         the log rebuilds it. If its content does not matter, list the volume in agents[].app.scratch of \
-         DecisionEngine {engine:?}.",
+         the log rebuilds it. To keep it on a claim, name that volume in agents[].snapshot.volume. If its \
+         content does not matter, list the volume in agents[].app.scratch of DecisionEngine {engine:?}.",
         listed(.volumes)
     )]
     OutlivingVolume {
@@ -168,6 +168,33 @@ pub enum Refusal {
         /// The container that mounts it.
         container: String,
     },
+    /// The sidecar could not copy or restore the volume that the class names for its snapshots.
+    #[error("DecisionEngine {engine:?} takes snapshots of volume {volume:?}, but {problem}.")]
+    SnapshotVolumeUnusable {
+        /// The engine's name.
+        engine: String,
+        /// The volume's name.
+        volume: String,
+        /// What is wrong, and the remedy.
+        problem: String,
+    },
+    /// The pod does not say which user owns the files in the snapshot volume.
+    #[error(
+        "The sidecar must run as the user of container {container:?} to copy and restore volume {volume:?}. \
+         Set securityContext.runAsUser on that container or on the pod."
+    )]
+    SnapshotUserUnknown {
+        /// The application's container.
+        container: String,
+        /// The volume's name.
+        volume: String,
+    },
+    /// Another container has the name of the init container that waits for the snapshot volume.
+    #[error(
+        "The pod already has a container named {:?}, which is reserved for restoring snapshots. Rename it.",
+        pod::RESTORE_CONTAINER
+    )]
+    RestoreContainerTaken,
     /// The application has a mount at the directory of the sidecar's socket.
     #[error(
         "Container {container:?} mounts a volume at {}, which is reserved for the sidecar's socket. Mount \
@@ -209,6 +236,9 @@ impl Refusal {
             Self::VolumeTaken { .. } => "VolumeTaken",
             Self::SidecarVolumeMissing { .. } => "SidecarVolumeMissing",
             Self::SidecarVolumeShared { .. } => "SidecarVolumeShared",
+            Self::SnapshotVolumeUnusable { .. } => "SnapshotVolumeUnusable",
+            Self::SnapshotUserUnknown { .. } => "SnapshotUserUnknown",
+            Self::RestoreContainerTaken => "RestoreContainerTaken",
             Self::MountTaken { .. } => "MountTaken",
             Self::InvalidVersion { .. } => "InvalidVersion",
         }

@@ -18,6 +18,7 @@ use super::pinned::Pinned;
 use super::pre_stop::linger;
 use super::rejection::Refusal;
 use super::sidecar::{Sidecar, USER, disk_for_state, limits_disk, with_disk};
+use super::snapshot_volume::{self, SnapshotVolume};
 use super::volumes;
 
 /// The action to take for a pod.
@@ -86,6 +87,11 @@ fn of_engine(pod: &Pod, engine: &DecisionEngine, installed: &Sidecar) -> Result<
     let mut sidecar = installed.overlaid(&engine.spec.sidecar);
     let pinned = Pinned::new(agent, &application.name, &sidecar);
     check_state_volume(&spec, engine, sidecar.volume.as_deref())?;
+    let snapshot_volume = snapshot_volume::find(&spec, application, &engine.name_any(), agent)?;
+    if snapshot_volume.is_some() && all_containers(&spec).any(|other| other.name == pod::RESTORE_CONTAINER) {
+        return Err(Refusal::RestoreContainerTaken);
+    }
+    let surviving = surviving_volumes(&spec, application, engine, agent, snapshot_volume.as_ref())?;
     if spec.resources.is_some() && engine.spec.sidecar.resources.is_none() {
         // Pod-level resources cover the sidecar too. Adding container-level ones could make the pod invalid.
         sidecar.resources = ResourceRequirements::default();
@@ -106,11 +112,12 @@ fn of_engine(pod: &Pod, engine: &DecisionEngine, installed: &Sidecar) -> Result<
         // Kubernetes treats a negative value as one second.
         grace: spec.termination_grace_period_seconds.map(|seconds| u64::try_from(seconds).unwrap_or(1)),
         linger: linger(application),
-        guard: guard(&spec, application, &surviving_volumes(&spec, application, engine, agent)?),
+        guard: guard(&spec, application, &surviving),
         pinned,
         claim: sidecar.volume.as_ref().and_then(|volume| volumes::claim(&spec, volume)),
         state_limit,
         sidecar,
+        snapshot_volume,
     })))
 }
 
@@ -154,7 +161,9 @@ fn recheck_injected(
 ) -> Result<Decision, Refusal> {
     let application = spec.containers.iter().find(|container| container.name == status.application);
     let Some(application) = application else { return Ok(Decision::Skip(Skip::AlreadyInjected)) };
-    Ok(match guard(spec, application, &surviving_volumes(spec, application, engine, agent)?) {
+    let snapshot_volume = snapshot_volume::find(spec, application, &engine.name_any(), agent)?;
+    let surviving = surviving_volumes(spec, application, engine, agent, snapshot_volume.as_ref())?;
+    Ok(match guard(spec, application, &surviving) {
         LivenessMode::User { because } if status.restart == Restart::Container => {
             Decision::Amend(Box::new(Status {
                 restart: Restart::Pod,
@@ -172,8 +181,14 @@ fn surviving_volumes(
     application: &Container,
     engine: &DecisionEngine,
     agent: &Agent,
+    snapshot_volume: Option<&SnapshotVolume>,
 ) -> Result<SurvivingVolumes, Refusal> {
-    let outliving = outliving(spec, application, &agent.app.scratch);
+    let mut outliving = outliving(spec, application, &agent.app.scratch);
+    if let Some(volume) = snapshot_volume {
+        // The sidecar empties this volume for each new pod, so its content survives only a container restart.
+        outliving.pod.remove(&volume.name);
+        outliving.container.insert(volume.name.clone(), volume.kind);
+    }
     if outliving.pod.is_empty() {
         return Ok(outliving);
     }

@@ -105,6 +105,13 @@ fn default_resources() -> ResourceRequirements {
     }
 }
 
+/// The resources of the init container that waits for the snapshot volume. Requests equal limits, so that a
+/// Guaranteed pod keeps its QoS class.
+pub(super) fn restore_resources() -> ResourceRequirements {
+    let both = Some(quantities(&[("cpu", "100m"), ("memory", "40Mi")]));
+    ResourceRequirements { requests: both.clone(), limits: both, ..ResourceRequirements::default() }
+}
+
 fn quantities(of: &[(&str, &str)]) -> BTreeMap<String, Quantity> {
     of.iter().map(|(name, value)| ((*name).to_owned(), Quantity((*value).to_owned()))).collect()
 }
