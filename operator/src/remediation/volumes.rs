@@ -1,5 +1,5 @@
-//! Warnings for log volumes that are full or nearly full. The log is never truncated, so it grows with every
-//! command.
+//! Warnings for log volumes that are full or nearly full. Without `spec.snapshots` the log is never purged,
+//! so it grows with every command.
 
 use decree_wire::heartbeat::{Trouble, reason};
 

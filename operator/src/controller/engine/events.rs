@@ -16,6 +16,10 @@ use crate::remediation::detector::suspect::{AgentView, View};
 
 /// How long an agent may take to send its first heartbeat.
 const FIRST_HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(30);
+/// The trouble that an agent reports while it restores a snapshot.
+const RESTORING: &str = "Restoring";
+/// Troubles that are normal during a restore. An application with a snapshot volume starts only afterward.
+const EXPECTED_WHILE_RESTORING: [&str; 2] = [RESTORING, "ApplicationUnreachable"];
 const STANDARD_CONDITIONS: [&str; 3] = ["Ready", "Reconciling", "Stalled"];
 
 /// Events for conditions that became true and for newly skipped commands.
@@ -114,6 +118,11 @@ fn pod_troubles(
     }
     let heartbeat = agent.and_then(|agent| agent.heartbeat.as_ref());
     match (agent, heartbeat) {
+        (Some(agent), Some(heartbeat)) if heartbeat.troubles.iter().any(|t| t.reason == RESTORING) => {
+            let unexpected =
+                |trouble: &&Trouble| !EXPECTED_WHILE_RESTORING.contains(&trouble.reason.as_str());
+            agent.lasting.iter().filter(unexpected).cloned().collect()
+        }
         // Report these for ready agents too: an agent stays ready while its application is overdue.
         (Some(agent), Some(_)) => agent.lasting.clone(),
         _ if unheard.is_some_and(|time| *time > FIRST_HEARTBEAT_TIMEOUT) => trouble(
@@ -147,6 +156,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::remediation::detector::suspect;
 
     fn status(types: &[(&str, &str)]) -> DecisionEngineStatus {
         let condition = |(type_, status): &(&str, &str)| Condition {
@@ -248,5 +258,21 @@ mod tests {
         assert!(silent.ends_with("kubectl -n shop logs opa-1 -c decree"), "{silent}");
         let uninjected = warning(&engine(), &json!([]));
         assert!(uninjected.ends_with("kubectl -n shop delete pod opa-1"), "{uninjected}");
+    }
+
+    #[test]
+    fn a_restoring_agent_warns_only_about_failures() {
+        let warnings = |reasons: &[&str]| {
+            let mut heartbeat = suspect::example("uid-a");
+            let trouble = |reason: &&str| Trouble { reason: (*reason).into(), message: String::new() };
+            heartbeat.troubles = reasons.iter().map(trouble).collect();
+            let all = [Arc::new(crate::kubernetes::pods::example("a", false))];
+            pods(&all, &suspect::example_view([heartbeat]))
+                .into_iter()
+                .map(|note| note.reason)
+                .collect::<Vec<_>>()
+        };
+        assert_eq!(warnings(&["Restoring", "ApplicationUnreachable", "SnapshotFailed"]), ["SnapshotFailed"]);
+        assert_eq!(warnings(&["ApplicationUnreachable"]), ["ApplicationUnreachable"]);
     }
 }

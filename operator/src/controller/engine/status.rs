@@ -2,6 +2,7 @@
 //! current time is an input.
 
 mod agents;
+mod snapshots;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -82,6 +83,8 @@ pub fn status(facts: &StatusInputs<'_>) -> DecisionEngineStatus {
     }
     let settings = facts.topic.as_ref().and_then(|topic| topic.settings.as_ref());
     let settings = settings.or(facts.log.as_ref().and_then(|log| log.settings.as_ref()));
+    let log = facts.topic.as_ref().map(|topic| topic.id.as_str());
+    let log = log.or(facts.log.as_ref().map(|log| log.incarnation.as_str()));
     DecisionEngineStatus {
         observed_generation: facts.generation,
         conditions: conditions(facts, previous, &heard.alerts),
@@ -98,7 +101,7 @@ pub fn status(facts: &StatusInputs<'_>) -> DecisionEngineStatus {
         // Write the first value immediately: until one is recorded, the whole log counts as passed.
         passed: facts.passed.filter(|_| facts.numbers || before.is_none()).or(before).cloned(),
         broker_quota_pods: facts.broker_quota_pods.unwrap_or(&previous.broker_quota_pods).to_vec(),
-        snapshots: previous.snapshots.clone(),
+        snapshots: snapshots::newest(&previous.snapshots, facts.view, log, facts.numbers),
     }
 }
 

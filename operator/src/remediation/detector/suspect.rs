@@ -111,6 +111,8 @@ pub struct Summary {
     withheld: BTreeMap<String, Withheld>,
     /// Agents whose heartbeats have their own producer, so that they can be given a broker quota.
     isolated: BTreeSet<String>,
+    /// Classes that have a snapshot.
+    snapshots: BTreeSet<String>,
     lasting: BTreeSet<(String, String)>,
     agreement: BTreeMap<String, Agreement>,
 }
@@ -304,6 +306,16 @@ impl Detector {
 }
 
 impl View {
+    /// The live agents that follow the log with the incarnation `log`, each with its last heartbeat.
+    pub(crate) fn live_in<'a>(
+        &'a self,
+        log: &'a str,
+    ) -> impl Iterator<Item = (&'a AgentView, &'a Heartbeat)> {
+        let live = self.agents.values().filter(|agent| agent.liveness == Liveness::Live);
+        live.filter_map(|agent| Some((agent, agent.heartbeat.as_ref()?)))
+            .filter(move |(_, heartbeat)| heartbeat.incarnation.as_ref().is_some_and(|of| of.0 == log))
+    }
+
     /// The part of the view whose changes trigger an immediate status update.
     #[must_use]
     pub fn summary(&self) -> Summary {
@@ -323,6 +335,9 @@ impl View {
             }
             if agent.heartbeat.as_ref().is_some_and(|heartbeat| heartbeat.isolated) {
                 summary.isolated.insert(uid.clone());
+            }
+            if agent.heartbeat.as_ref().is_some_and(|heartbeat| heartbeat.snapshot.is_some()) {
+                summary.snapshots.insert(agent.class.clone());
             }
             let lasting = agent.lasting.iter().map(|trouble| (uid.clone(), trouble.reason.clone()));
             summary.lasting.extend(lasting);
@@ -361,6 +376,17 @@ pub(crate) fn example(uid: &str) -> Heartbeat {
         rebuild: None,
         build: String::new(),
     }
+}
+
+/// A view of live agents with these heartbeats, for tests.
+#[cfg(test)]
+pub(crate) fn example_view(heartbeats: impl IntoIterator<Item = Heartbeat>) -> View {
+    let agent = |heartbeat: Heartbeat| {
+        let (uid, pod, class) = (heartbeat.uid.clone(), heartbeat.pod.clone(), heartbeat.class.clone());
+        let lasting = heartbeat.troubles.clone();
+        (uid, AgentView { pod, class, liveness: Liveness::Live, heartbeat: Some(heartbeat), lasting })
+    };
+    View { agents: heartbeats.into_iter().map(agent).collect(), ..View::default() }
 }
 
 #[cfg(test)]

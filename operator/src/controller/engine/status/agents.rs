@@ -15,6 +15,16 @@ use crate::remediation::detector::digests::Agreement;
 use crate::remediation::detector::suspect::{AgentView, Liveness, View};
 use crate::remediation::volumes;
 
+/// Problems of optional features that agents report. Each becomes a warning of the same name.
+const FEATURE_TROUBLES: [&str; 6] = [
+    reason::REDIS_UNAVAILABLE,
+    reason::TOTALS_STALLED,
+    reason::SNAPSHOT_STORE_UNAVAILABLE,
+    reason::SNAPSHOT_FAILED,
+    reason::SNAPSHOT_DAMAGED,
+    reason::ARCHIVE_STALLED,
+];
+
 /// The status fields and warnings derived from an engine's agents.
 pub(super) struct AgentSummary {
     pub(super) agents: AgentsStatus,
@@ -73,8 +83,7 @@ pub(super) fn agents(
             .chain(trimmed(&views, on_kafka))
             .chain(not_deterministic(&views))
             .chain(refused(&views))
-            .chain(conflict_free(&views, reason::REDIS_UNAVAILABLE))
-            .chain(conflict_free(&views, reason::TOTALS_STALLED))
+            .chain(FEATURE_TROUBLES.into_iter().filter_map(|reason| feature_warning(&views, reason)))
             .chain(diverged)
             .chain(volumes::volume_warnings(view))
             .collect(),
@@ -133,13 +142,13 @@ fn trimmed(views: &[&AgentView], on_kafka: bool) -> Option<Alert> {
         Some(format!("{} ({})", agent.pod, why.message))
     };
     let trimmed: Vec<String> = views.iter().filter_map(trimmed).collect();
-    let kafka_advice = " To prevent trimming, keep retention.ms and retention.bytes at -1 and do not run \
-                        kafka-delete-records.";
+    let kafka_advice = " To prevent unintended trimming, keep retention.ms and retention.bytes at -1 and \
+                        do not run kafka-delete-records.";
     (!trimmed.is_empty()).then(|| Alert {
         reason: "LogTrimmed",
         message: format!(
             "The log no longer has the entries that these agents need: {}. Agents that are caught up keep \
-             running, but new pods need a new engine.{}",
+             running. New pods need a snapshot that covers the missing entries, or else a new engine.{}",
             pods::named(trimmed.iter().map(String::as_str)),
             if on_kafka { kafka_advice } else { "" }
         ),
@@ -183,8 +192,8 @@ fn refused(views: &[&AgentView]) -> Option<Alert> {
     })
 }
 
-/// Warns about live agents that keep reporting a problem with the counters and sets in Redis.
-fn conflict_free(views: &[&AgentView], reason: &'static str) -> Option<Alert> {
+/// Warns about live agents that keep reporting one of the [`FEATURE_TROUBLES`].
+fn feature_warning(views: &[&AgentView], reason: &'static str) -> Option<Alert> {
     let live = views.iter().filter(|agent| agent.liveness == Liveness::Live);
     let reports: Vec<_> = live
         .filter_map(|agent| Some((agent.pod.as_str(), agent.lasting.iter().find(|t| t.reason == reason)?)))
@@ -242,6 +251,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::remediation::detector::suspect;
 
     fn pod(uid: &str, ready: bool) -> Arc<Pod> {
         let pod = json!({
@@ -412,5 +422,18 @@ mod tests {
         assert!(heard.alerts[0].message.contains("class two"));
         assert!(heard.alerts[0].message.contains("x has aaaaaaaa, y has b"));
         assert!(heard.alerts[0].message.contains("create a new engine with agents[].digest"));
+    }
+
+    #[test]
+    fn snapshot_troubles_become_warnings_but_restoring_does_not() {
+        let warnings = |reason: &str| {
+            let troubles = vec![Trouble { reason: reason.into(), message: "Details.".into() }];
+            let view = suspect::example_view([Heartbeat { troubles, ..suspect::example("a") }]);
+            agents(&[pod("a", true)], &view, &BTreeMap::new(), true).alerts
+        };
+        for reason in ["SnapshotStoreUnavailable", "SnapshotFailed", "SnapshotDamaged", "ArchiveStalled"] {
+            assert_eq!(warnings(reason), [Alert { reason, message: "Details. Reported by pod-a.".into() }]);
+        }
+        assert_eq!(warnings("Restoring"), []);
     }
 }

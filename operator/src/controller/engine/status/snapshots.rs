@@ -1,0 +1,90 @@
+//! The snapshots' part of the status: the newest snapshot of each class, from the heartbeats.
+
+use std::collections::BTreeMap;
+
+use decree_crds::engine::status::SnapshotStatus;
+use decree_wire::snapshot::SnapshotReport;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use k8s_openapi::jiff::Timestamp;
+
+use crate::remediation::detector::suspect::View;
+
+/// The newest snapshot of each class in the log with the incarnation `log`, sorted by class.
+///
+/// A class keeps its `previous` value while no agent reports one, and while `numbers` is false. Its first
+/// snapshot is shown immediately.
+pub(super) fn newest(
+    previous: &[SnapshotStatus],
+    view: &View,
+    log: Option<&str>,
+    numbers: bool,
+) -> Vec<SnapshotStatus> {
+    let Some(log) = log else { return previous.to_vec() };
+    let mut reports: Vec<_> = view
+        .live_in(log)
+        .filter_map(|(agent, heartbeat)| Some((agent.class.as_str(), heartbeat.snapshot?)))
+        .collect();
+    reports.sort_by_key(|(_, report)| report.position);
+    let mut classes: BTreeMap<&str, SnapshotStatus> =
+        reports.into_iter().map(|(class, report)| (class, status(class, log, report))).collect();
+    for known in previous.iter().filter(|known| known.log == log) {
+        if !numbers || !classes.contains_key(known.class.as_str()) {
+            classes.insert(&known.class, known.clone());
+        }
+    }
+    classes.into_values().collect()
+}
+
+fn status(class: &str, log: &str, report: SnapshotReport) -> SnapshotStatus {
+    // The API server stores whole seconds. A fraction would make every status differ from the stored one.
+    let time = Timestamp::from_second(report.time.max(0) / 1000).ok();
+    SnapshotStatus {
+        class: class.to_owned(),
+        log: log.to_owned(),
+        position: i64::try_from(report.position.0).unwrap_or(i64::MAX),
+        bytes: i64::try_from(report.bytes).unwrap_or(i64::MAX),
+        time: time.map(Time),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use decree_wire::heartbeat::Heartbeat;
+    use decree_wire::position::{Incarnation, Position};
+
+    use super::*;
+    use crate::remediation::detector::suspect;
+
+    /// Agents of the log `one` that report snapshots at these positions.
+    fn reporting(positions: &[u64]) -> View {
+        suspect::example_view(positions.iter().map(|at| Heartbeat {
+            incarnation: Some(Incarnation("one".into())),
+            snapshot: Some(SnapshotReport {
+                position: Position(*at),
+                bytes: 9,
+                time: 1500,
+                trim_before: None,
+            }),
+            ..suspect::example(&at.to_string())
+        }))
+    }
+
+    #[test]
+    fn the_first_snapshot_is_shown_at_once_and_later_ones_with_the_numbers() {
+        let first = newest(&[], &reporting(&[10, 7]), Some("one"), false);
+        let time = Some(Time(Timestamp::from_second(1).unwrap()));
+        assert_eq!(
+            first,
+            [SnapshotStatus { class: "opa".into(), log: "one".into(), position: 10, bytes: 9, time }]
+        );
+        assert_eq!(newest(&first, &reporting(&[20]), Some("one"), false), first);
+        assert_eq!(newest(&first, &reporting(&[20]), Some("one"), true)[0].position, 20);
+    }
+
+    #[test]
+    fn the_last_value_is_kept_until_the_log_is_replaced() {
+        let known = newest(&[], &reporting(&[10]), Some("one"), true);
+        assert_eq!(newest(&known, &View::default(), Some("one"), true), known);
+        assert_eq!(newest(&known, &reporting(&[10]), Some("two"), true), []);
+    }
+}
