@@ -16,7 +16,7 @@ const DECISION_BYTES: &str = "1114112";
 /// of gzip could otherwise expand to a gigabyte in every agent.
 const UNCOMPRESSED: (&str, &str) = ("compression.type", "uncompressed");
 
-/// The log topic. Its records must never be deleted, lost or reordered.
+/// The log topic. The brokers must never expire, lose or reorder its records.
 #[must_use]
 pub fn log(kafka: &Kafka) -> NewTopic {
     let mut config = entries([(IN_SYNC, in_sync(kafka.replication)), UNCOMPRESSED]);

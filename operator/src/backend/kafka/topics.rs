@@ -12,6 +12,9 @@ use async_trait::async_trait;
 use decree_kafka::{Connection, Right};
 use decree_wire::settings::Settings;
 
+/// The error text of the default [`Topics::trim`].
+const TRIM_UNSUPPORTED: &str = "this Kafka client cannot delete records";
+
 /// Provides Kafka clients by connection. There is one per process.
 pub trait Clusters: Send + Sync + fmt::Debug {
     /// The client for `connection`. Must return immediately, even if the brokers are unavailable. Callers
@@ -50,6 +53,14 @@ pub trait Topics: Send + Sync + fmt::Debug {
 
     /// The topic's first retained position. It is 0 if no records were deleted.
     async fn start(&self, name: &str) -> Result<u64, Error>;
+
+    /// Deletes the records before the position `before`. Must fail with [`Error::Replaced`] and delete nothing
+    /// if the topic's ID is not `id`. Records that are already deleted are not an error.
+    ///
+    /// The default implementation fails with [`Error::Invalid`].
+    async fn trim(&self, _name: &str, _id: &str, _before: u64) -> Result<(), Error> {
+        Err(Error::Invalid(TRIM_UNSUPPORTED.into()))
+    }
 
     /// Deletes a topic. If `id` is given and differs from the topic's, this must fail with
     /// [`Error::Replaced`] and keep the topic. A missing topic is not an error.

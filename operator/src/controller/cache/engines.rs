@@ -90,6 +90,17 @@ impl SettingsScan {
     }
 }
 
+/// The operator's recent attempts to trim the log topic.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TrimAttempts {
+    /// The time since it last tried to delete records.
+    pub(crate) since_deletion: Option<Duration>,
+    /// Why that failed, if it did.
+    pub(crate) failure: Option<topics::Error>,
+    /// The time since it last tried to append the effective settings again.
+    pub(crate) since_renewal: Option<Duration>,
+}
+
 /// A request to create the log topic. The brokers may have created it even if no response arrived.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CreateRequest {
@@ -176,6 +187,10 @@ struct CacheEntry {
     /// The last request to create the log topic. If this is lost, the topic counts as preexisting and is not
     /// deleted with the engine.
     asked: Option<CreateRequest>,
+    /// When records were last to be deleted from the log topic, and the error if that failed.
+    trimmed: Option<(Instant, Option<topics::Error>)>,
+    /// When the effective settings were last to be appended again.
+    renewed: Option<Instant>,
 }
 
 impl EngineCache {
@@ -255,8 +270,8 @@ impl EngineCache {
         engine.answer.clone().filter(|_| fresh)
     }
 
-    /// The cached scan for the first settings entry of this topic ID. That entry never changes within an
-    /// epoch.
+    /// The cached scan for the first settings entry of this topic ID. Trimming may delete that entry, but it
+    /// still identifies the log's owner.
     pub fn scanned(&self, name: &EngineName, id: &str) -> Option<Scan> {
         match self.engines().get(name)?.answer.as_ref()? {
             Ok(ObservedTopics { log: Some((topic, scan)), .. }) if topic.id == id => Some(scan.clone()),
@@ -340,6 +355,37 @@ impl EngineCache {
             read.end = false;
         }
         engine.first = engine.first.take().filter(|(_, first)| matches!(first, Scan::Settings { .. }));
+    }
+
+    /// The recent attempts to trim the log topic.
+    pub(crate) fn trims(&self, name: &EngineName, now: Instant) -> TrimAttempts {
+        let engines = self.engines();
+        let Some(engine) = engines.get(name) else { return TrimAttempts::default() };
+        let (deleted, failure) = engine.trimmed.clone().unzip();
+        let since = |at: Instant| now.saturating_duration_since(at);
+        TrimAttempts {
+            since_deletion: deleted.map(since),
+            failure: failure.flatten(),
+            since_renewal: engine.renewed.map(since),
+        }
+    }
+
+    /// Records an attempt to append the effective settings again.
+    pub(crate) fn record_renewal(&self, name: &EngineName, now: Instant) {
+        if let Some(engine) = self.engines().get_mut(name) {
+            engine.renewed = Some(now);
+        }
+    }
+
+    /// Records an attempt to delete records. A success holds the topic's new start, which is cached so that
+    /// the deletion is not repeated before the next query.
+    pub(crate) fn record_trim(&self, name: &EngineName, result: Result<u64, topics::Error>, now: Instant) {
+        let mut engines = self.engines();
+        let Some(engine) = engines.get_mut(name) else { return };
+        if let (Ok(start), Some(Ok(found))) = (&result, &mut engine.answer) {
+            found.start = found.start.max(*start);
+        }
+        engine.trimmed = Some((now, result.err()));
     }
 
     /// Records that the log topic is about to be created.

@@ -37,6 +37,8 @@ use crate::remediation::detector::suspect::{ExpectedPod, View};
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// Requeue delay while a group's new leader is not known yet.
 const LEADER_CHANGE_DELAY: Duration = Duration::from_secs(1);
+/// Requeue delay after recording a trim or deleting records, so that the next plan acts on the result.
+const TRIM_DELAY: Duration = Duration::from_secs(1);
 
 /// The result of executing a plan.
 #[derive(Debug, Default)]
@@ -53,6 +55,12 @@ pub struct Applied {
     pub waiting: Option<&'static str>,
     /// A requeue delay, if one shorter than the default is needed.
     pub again: Option<Duration>,
+}
+
+impl Applied {
+    fn requeue_within(&mut self, delay: Duration) {
+        self.again = Some(self.again.map_or(delay, |again| again.min(delay)));
+    }
 }
 
 /// Executes the plan. A failed action blocks only later actions that depend on the same service.
@@ -74,6 +82,13 @@ pub async fn apply(engine: &Engine, plan: &Plan, fetched: &Fetched, context: &Co
         }
         None if fetched.credentials.agents.is_none() => context.rights.forget(&engine.name),
         None => {}
+    }
+    let stored = fetched.object.status.as_ref().and_then(|status| status.topic.as_ref()?.trimmed);
+    if plan.topic.as_ref().is_some_and(|topic| topic.trimmed > stored) {
+        applied.requeue_within(TRIM_DELAY);
+    }
+    if plan.renews_settings {
+        context.notes.record_renewal(&engine.name, Instant::now());
     }
     let (mut kafka, mut leader) = (Ok(()), Ok(()));
     let doubts = mark_settings_in_doubt(engine, plan, fetched, context).await;
@@ -187,8 +202,8 @@ async fn topic(
     let cluster = context.clusters.at(connection)?;
     let log = &kafka.topic;
     // A reverted setting is not checked until the next resync. Otherwise a broker that normalizes the value
-    // would cause an endless loop.
-    applied.look_again |= !matches!(action, Action::SetConfig(..));
+    // would cause an endless loop. A trim updates the cache itself.
+    applied.look_again |= !matches!(action, Action::SetConfig(..) | Action::TrimLog { .. });
     match action {
         Action::CreateLog(new) => {
             let asked = CreateRequest::new(connection, plan.topic.as_ref());
@@ -215,6 +230,16 @@ async fn topic(
             cluster.append_settings(log, settings).await?;
             context.notes.has_appended(&engine.name, Instant::now());
             applied.told.push(("SettingsAppended", format!("Appended a settings entry to topic {log}.")));
+        }
+        Action::TrimLog { id, before } => {
+            // A failure becomes a warning in the next plan. It does not affect readiness.
+            let result = cluster.trim(log, id, *before).await;
+            if result.is_ok() {
+                let message = format!("Deleted the records of topic {log} before position {before}.");
+                applied.told.push(("TopicTrimmed", message));
+            }
+            context.notes.record_trim(&engine.name, result.map(|()| *before), Instant::now());
+            applied.requeue_within(TRIM_DELAY);
         }
         Action::ReadSettings { id, from } => {
             let found = cluster.scan(log, id, Some(*from)).await?;

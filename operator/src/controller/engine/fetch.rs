@@ -19,7 +19,7 @@ use crate::backend::kafka::credentials::{self, Credentials};
 use crate::backend::kafka::topic_config;
 use crate::backend::kafka::topics::{self, Clusters, Scan, Topics};
 use crate::controller::cache::engines::{
-    CreateRequest, EngineCache, ObservedTopics, QueryPermit, SettingsScan, TopicsResult,
+    CreateRequest, EngineCache, ObservedTopics, QueryPermit, SettingsScan, TopicsResult, TrimAttempts,
 };
 use crate::controller::cache::sidecar_configs;
 use crate::controller::context::Context;
@@ -64,6 +64,8 @@ pub struct Fetched {
     pub deaf: Option<String>,
     /// Progress of the log scan for settings entries.
     pub read: Option<SettingsScan>,
+    /// Recent attempts to trim the log topic.
+    pub trims: TrimAttempts,
     /// When this state was observed.
     pub now: Timestamp,
 }
@@ -176,6 +178,7 @@ pub async fn fetch(name: &EngineName, context: &Context) -> Result<Option<Fetche
         view,
         deaf,
         read,
+        trims: context.notes.trims(name, Instant::now()),
         now: Timestamp::now(),
     }))
 }

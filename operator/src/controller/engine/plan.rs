@@ -7,6 +7,7 @@ pub mod log;
 pub mod mirror;
 pub mod settings;
 pub mod skip;
+mod trim;
 pub mod version;
 
 use std::collections::BTreeMap;
@@ -68,6 +69,13 @@ pub enum Action {
     SetConfig(String, BTreeMap<String, String>),
     /// Append a settings entry, which initializes the log or changes its settings from that position on.
     AppendSettings(Box<Settings>),
+    /// Delete the records at the start of the log topic.
+    TrimLog {
+        /// The topic ID.
+        id: String,
+        /// The first position to keep.
+        before: u64,
+    },
     /// Scan the log for later settings entries.
     ReadSettings {
         /// The log epoch.
@@ -111,6 +119,8 @@ pub struct Plan {
     pub rights: Option<AclCheck>,
     /// A progress message, set while more information is needed from Kafka.
     pub waiting: Option<&'static str>,
+    /// Whether the settings entry to append only repeats the effective one, so that the log can be trimmed.
+    pub renews_settings: bool,
 }
 
 /// Plans one round for an engine.
@@ -181,7 +191,7 @@ fn plan_raft(engine: &Engine, name: &str, fetched: &Fetched, plan: &mut Plan, ac
     let settings = plan.log.take().filter(|log| log.incarnation == id).and_then(|log| log.settings);
     let settings = match verdict {
         group::Verdict::Settled(position, first) => {
-            plan_settings(engine, fetched, (position, &first), (&id, settings), plan, actions)
+            plan_settings(engine, fetched, (position, &first), (&id, settings), plan, actions).0
         }
         group::Verdict::Unsettled => {
             actions.push(Action::AppendSettings(Box::new(engine.settings(&fetched.cluster))));
@@ -231,6 +241,8 @@ fn topics(
         start: found.start,
         accepted: fetched.object.annotations().get(labels::ACCEPT_NEW_LOG).map(String::as_str),
         asked: fetched.asked,
+        snapshots: engine.features.snapshots.is_some(),
+        covered: found.log.as_ref().and_then(|(log, _)| trim::covered(engine, &fetched.view, &log.id)),
     };
     let verdict = log::classify(&engine.name, of, &fetched.cluster, &known);
     let missing = matches!(verdict, log::Verdict::Absent) || found.heartbeats.is_none();
@@ -278,6 +290,10 @@ fn topics(
             plan.problems.push(problem);
         }
         log::Verdict::Ours { topic, settings } => {
+            // If the topic was trimmed past its settings entries, the recorded one takes their place.
+            let cluster = topic.cluster.as_ref().unwrap_or(&fetched.cluster);
+            let deleted = || (found.start > 0).then(|| (found.start, Box::new(engine.settings(cluster))));
+            let settings = settings.or_else(deleted);
             plan.topic = Some(topic);
             if let Some((log, _)) = &found.log {
                 revert_drift(of, &of.topic, &wanted, log, kafka);
@@ -288,15 +304,49 @@ fn topics(
                 Some((position, first)) => {
                     let Some(TopicStatus { id, settings, .. }) = plan.topic.clone() else { return };
                     let known = (id.as_str(), settings);
-                    let settings = plan_settings(engine, fetched, (position, &first), known, plan, kafka);
+                    let (settings, settled) =
+                        plan_settings(engine, fetched, (position, &first), known, plan, kafka);
                     plan.topic.iter_mut().for_each(|topic| topic.settings.clone_from(&settings));
+                    plan_trim(engine, fetched, found.start, settled, plan, kafka);
                 }
             }
         }
     }
 }
 
-/// Reconciles the log's effective settings with the spec, and returns what to record in the status.
+/// Plans the next step in trimming the log. `settled` holds the effective settings if they equal the spec.
+fn plan_trim(
+    engine: &Engine,
+    fetched: &Fetched,
+    start: u64,
+    settled: Option<Settings>,
+    plan: &mut Plan,
+    actions: &mut Vec<Action>,
+) {
+    let Some(topic) = &mut plan.topic else { return };
+    let position = |position: i64| u64::try_from(position).unwrap_or(0);
+    let stored = fetched.object.status.as_ref().and_then(|status| status.topic.as_ref());
+    let recorded = stored.filter(|stored| stored.id == topic.id).and_then(|stored| stored.trimmed);
+    let recorded = recorded.map_or(0, position);
+    let failure = fetched.trims.failure.as_ref().filter(|_| engine.trim_log && recorded > start);
+    plan.alerts.extend(failure.map(|error| trim::warning(&topic.name, error)));
+    let (Some(settled), Some(entry)) = (settled, &topic.settings) else { return };
+    let bound = trim::bound(engine, &fetched.view, &topic.id);
+    let positions = trim::Positions { start, recorded, settings: position(entry.position), bound };
+    match trim::step(positions, &fetched.trims) {
+        None => {}
+        Some(trim::Step::RenewSettings) => {
+            actions.push(Action::AppendSettings(Box::new(settled)));
+            topic.settings = topic.settings.take().map(SettingsStatus::doubted);
+            plan.renews_settings = true;
+        }
+        Some(trim::Step::Record(before)) => topic.trimmed = topic.trimmed.max(i64::try_from(before).ok()),
+        Some(trim::Step::Delete(before)) => actions.push(Action::TrimLog { id: topic.id.clone(), before }),
+    }
+}
+
+/// Reconciles the log's effective settings with the spec. Returns what to record in the status, and the
+/// effective settings if they are known to equal the spec.
 fn plan_settings(
     engine: &Engine,
     fetched: &Fetched,
@@ -304,13 +354,15 @@ fn plan_settings(
     (id, remembered): (&str, Option<SettingsStatus>),
     plan: &mut Plan,
     actions: &mut Vec<Action>,
-) -> Option<SettingsStatus> {
+) -> (Option<SettingsStatus>, Option<Settings>) {
     let read = fetched.read.as_ref();
-    let known = version::known(remembered.as_ref(), read);
+    // In a trimmed log, the first entry can be the only one that has the version and the level.
+    let known = version::known(remembered.as_ref(), read).max(first.1.version);
     // If the log already has a version, every agent that follows it supports versions.
     let supported = outdated::level(&fetched.view, &fetched.pods).max(known.map_or(0, |_| VERSION_LEVEL));
     let (version, version_alert) = version::next(engine, fetched, supported, known);
-    let (level, level_alert) = level::next(engine, fetched, level::known(remembered.as_ref(), read));
+    let known_level = level::known(remembered.as_ref(), read).max(first.1.level);
+    let (level, level_alert) = level::next(engine, fetched, known_level);
     let totals = engine.totals.clone().filter(|_| level >= Some(TOTALS_LEVEL));
     let wanted = Settings { version, level, totals, ..engine.settings(&first.1.cluster) };
     let step = settings::step(&wanted, first, remembered.as_ref(), read);
@@ -319,16 +371,16 @@ fn plan_settings(
         plan.alerts.extend(version_alert.into_iter().chain(level_alert));
     }
     match step {
-        Step::Settled => {}
-        Step::Remember(status) => return Some(status),
+        Step::Settled => return (remembered, Some(wanted)),
+        Step::Remember(status) => return (Some(status), Some(wanted)),
         Step::Read(from) => actions.push(Action::ReadSettings { id: id.to_owned(), from }),
         Step::Append => {
             actions.push(Action::AppendSettings(Box::new(wanted)));
-            return remembered.map(SettingsStatus::doubted);
+            return (remembered.map(SettingsStatus::doubted), None);
         }
         Step::Refused(problem) => plan.problems.push(problem),
     }
-    remembered
+    (remembered, None)
 }
 
 fn revert_drift(of: &Kafka, name: &str, wanted: &NewTopic, topic: &Topic, kafka: &mut Vec<Action>) {
@@ -504,7 +556,7 @@ mod tests {
     use super::*;
     use crate::backend::kafka::topic_config;
     use crate::backend::kafka::topics::{Error, Scan};
-    use crate::controller::cache::engines::SettingsScan;
+    use crate::controller::cache::engines::{SettingsScan, TrimAttempts};
     use crate::kubernetes::pods;
     use crate::model::spec::{example, example_kafka};
     use crate::remediation::detector::suspect::{self, AgentView, Liveness, View};
@@ -535,6 +587,7 @@ mod tests {
             view,
             deaf,
             read,
+            trims: TrimAttempts::default(),
             now,
         }
     }
@@ -570,6 +623,7 @@ mod tests {
             Action::CreateTopic(..) => "topic",
             Action::SetConfig(..) => "config",
             Action::AppendSettings(_) => "settings",
+            Action::TrimLog { .. } => "trim",
             Action::ReadSettings { .. } => "read",
             Action::FindSettings { .. } => "find",
         };

@@ -205,6 +205,17 @@ impl Topics for KafkaTopics {
         Ok(u64::try_from(marks.low).unwrap_or(0))
     }
 
+    async fn trim(&self, name: &str, id: &str, before: u64) -> Result<(), Error> {
+        let before =
+            i64::try_from(before).map_err(|_| Error::Invalid(format!("{before} is not a Kafka offset")))?;
+        // The request carries no topic ID, so verify it first.
+        match self.ask(self.admin.topic(name)).await? {
+            Some(topic) if topic.id == id => self.ask(self.admin.trim(name, before)).await.map(drop),
+            Some(_) => Err(Error::Replaced(name.to_owned())),
+            None => Err(Error::Missing(name.to_owned())),
+        }
+    }
+
     async fn delete(&self, name: &str, id: Option<&str>) -> Result<(), Error> {
         match self.ask(self.admin.topic(name)).await? {
             // One broker's metadata may be stale. Confirm with the controller.

@@ -7,7 +7,7 @@ use decree_kafka::Right;
 use decree_wire::position::EngineName;
 use decree_wire::settings::{Dedup, Settings};
 
-use super::{Error, NewTopic, Scan, Topic, Topics};
+use super::{Error, NewTopic, Scan, TRIM_UNSUPPORTED, Topic, Topics};
 
 /// The topics that [`all`] creates. They must not exist beforehand.
 #[must_use]
@@ -81,6 +81,7 @@ async fn the_first_settings_entry_is_found(topics: &dyn Topics, name: &str) {
     assert_eq!(topics.start(name).await, Ok(0), "nothing was dropped");
     let other = topics.scan(name, "bm90IHRoaXMgb25lIQ", None).await;
     assert_eq!(other, Err(Error::Replaced(name.to_owned())), "another incarnation is not read");
+    trimming_deletes_only_earlier_records(topics, name, &made.id).await;
     let other = topics.delete(name, Some("bm90IHRoaXMgb25lIQ")).await;
     assert_eq!(other, Err(Error::Replaced(name.to_owned())), "nor deleted");
     topics.delete(name, Some(&made.id)).await.unwrap();
@@ -90,6 +91,23 @@ async fn the_first_settings_entry_is_found(topics: &dyn Topics, name: &str) {
         tokio::time::sleep(std::time::Duration::from_millis(100)).await;
     }
     assert_eq!(topics.delete(name, Some(&made.id)).await, Ok(()), "what is gone is gone");
+}
+
+/// Expects a topic with the settings entries `first` and `second`. Passes if trimming is not implemented.
+async fn trimming_deletes_only_earlier_records(topics: &dyn Topics, name: &str, id: &str) {
+    let other = topics.trim(name, "bm90IHRoaXMgb25lIQ", 2).await;
+    if other == Err(Error::Invalid(TRIM_UNSUPPORTED.into())) {
+        return;
+    }
+    assert_eq!(other, Err(Error::Replaced(name.to_owned())), "another incarnation is not trimmed");
+    topics.trim(name, id, 1).await.unwrap();
+    assert_eq!(topics.trim(name, id, 0).await, Ok(()), "deleted records are no error");
+    assert!(topics.trim(name, id, 3).await.is_err(), "the position is past the end");
+    assert_converges(async || topics.start(name).await, &Ok(1)).await;
+    for from in [None, Some(0)] {
+        let second = Scan::Settings { position: 1, settings: Box::new(settings("second")) };
+        assert_eq!(topics.scan(name, id, from).await, Ok(second), "a scan skips deleted records");
+    }
 }
 
 async fn made(topics: &dyn Topics, name: &str) -> Topic {

@@ -21,6 +21,8 @@ struct State {
     away: bool,
     mute: bool,
     topics: BTreeMap<String, (Topic, Vec<Option<Settings>>)>,
+    /// The first retained position of each trimmed topic, by topic ID.
+    starts: BTreeMap<String, u64>,
     /// Denied operations, by topic.
     forbidden: BTreeSet<(String, Right)>,
     /// For each consumer group, the topic it committed an offset in and whether it has members.
@@ -118,7 +120,22 @@ impl Topics for MemoryTopics {
     }
 
     async fn start(&self, name: &str) -> Result<u64, Error> {
-        found(&mut *self.answering()?, name).map(|_| 0)
+        let mut state = self.answering()?;
+        let id = found(&mut state, name)?.0.id.clone();
+        Ok(state.starts.get(&id).copied().unwrap_or(0))
+    }
+
+    async fn trim(&self, name: &str, id: &str, before: u64) -> Result<(), Error> {
+        let mut state = self.answering()?;
+        let (topic, records) = found(&mut state, name)?;
+        if topic.id != id {
+            return Err(Error::Replaced(name.to_owned()));
+        }
+        let deleted = usize::try_from(before).ok().and_then(|before| records.get_mut(..before));
+        deleted.ok_or_else(|| Error::Failed(format!("{before} is past the end of topic {name}")))?.fill(None);
+        let start = state.starts.entry(id.to_owned()).or_default();
+        *start = before.max(*start);
+        Ok(())
     }
 
     async fn delete(&self, name: &str, id: Option<&str>) -> Result<(), Error> {

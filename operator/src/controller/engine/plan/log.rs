@@ -3,7 +3,7 @@
 use decree_crds::engine::status::TopicStatus;
 use decree_crds::labels;
 use decree_wire::position::EngineName;
-use decree_wire::settings::Settings;
+use decree_wire::settings::{SNAPSHOT_LEVEL, Settings};
 
 use crate::backend::kafka::topics::{Scan, Topic};
 use crate::model::conditions::Problem;
@@ -40,6 +40,10 @@ pub struct Evidence<'a> {
     pub accepted: Option<&'a str>,
     /// Whether this engine requested the topic's creation.
     pub asked: bool,
+    /// Whether the engine has `spec.snapshots`.
+    pub snapshots: bool,
+    /// The position before which the snapshots of every class replace the log, if there is one.
+    pub covered: Option<u64>,
 }
 
 /// Classifies the topic by its ID or, if the status records none, by its contents.
@@ -82,16 +86,16 @@ pub fn classify(engine: &EngineName, kafka: &Kafka, cluster: &str, known: &Evide
         of == cluster || given_up || remembered.is_some_and(|topic| topic.cluster.as_deref() == Some(of))
     };
     let ours = |settings: Option<(u64, Box<Settings>)>, created| {
-        if known.start > 0 {
-            let own = remembered.is_some() || settings.is_some();
-            let problem =
-                if own { trimmed(name, known.start) } else { trimmed_before_adoption(name, known.start) };
-            return Verdict::Refused(problem);
-        }
+        let first = settings.as_ref().map(|(_, first)| first.as_ref());
+        let trimmed = match check_start(name, remembered, first, known) {
+            Ok(trimmed) => trimmed,
+            Err(problem) => return Verdict::Refused(problem),
+        };
         let (name, id) = (name.clone(), topic.id.clone());
         let of_found = || TopicStatus { name, id, created, ..TopicStatus::default() };
-        let other = settings.as_ref().map(|(_, first)| first.cluster.clone()).filter(|of| of != cluster);
-        let topic = TopicStatus { cluster: other, ..remembered.cloned().unwrap_or_else(of_found) };
+        let began = first.map(|first| &first.cluster).or(remembered.and_then(|topic| topic.cluster.as_ref()));
+        let other = began.filter(|of| *of != cluster).cloned();
+        let topic = TopicStatus { cluster: other, trimmed, ..remembered.cloned().unwrap_or_else(of_found) };
         Verdict::Ours { topic, settings }
     };
     match scan {
@@ -128,6 +132,34 @@ pub fn classify(engine: &EngineName, kafka: &Kafka, cluster: &str, known: &Evide
              spec.kafka.topic.adopt: true. Otherwise recreate the engine with a different \
              spec.kafka.topic.name, or delete the topic if it is not needed."
         )),
+    }
+}
+
+/// Checks that snapshots replace whatever is missing from the start of the topic, and returns the value for
+/// `status.topic.trimmed`. `first` is the engine's own first settings entry that the scan found.
+fn check_start(
+    name: &str,
+    remembered: Option<&TopicStatus>,
+    first: Option<&Settings>,
+    known: &Evidence<'_>,
+) -> Result<Option<i64>, Problem> {
+    let recorded = remembered.and_then(|topic| topic.trimmed);
+    if known.start == 0 {
+        return Ok(recorded);
+    }
+    let start = Some(i64::try_from(known.start).unwrap_or(i64::MAX));
+    let replaced = match remembered {
+        // Without a settings entry in either place, the log's version and level would be lost.
+        Some(topic) if first.is_none() && topic.settings.is_none() => false,
+        Some(_) => start <= recorded || Some(known.start) <= known.covered,
+        // The record of earlier trims was lost with the status, and no agent runs before the topic is accepted.
+        None => first.is_some_and(|first| first.level() >= SNAPSHOT_LEVEL),
+    };
+    match replaced {
+        true if known.snapshots => Ok(recorded.max(start)),
+        true => Err(trimmed_without_snapshots(name, known.start)),
+        false if remembered.is_some() || first.is_some() => Err(trimmed(name, known.start)),
+        false => Err(trimmed_before_adoption(name, known.start)),
     }
 }
 
@@ -179,6 +211,17 @@ fn trimmed(name: &str, start: u64) -> Problem {
     )
 }
 
+/// The problem for a topic that was trimmed behind snapshots, which the spec no longer configures.
+fn trimmed_without_snapshots(name: &str, start: u64) -> Problem {
+    Problem::person(
+        "LogTrimmed",
+        format!(
+            "Topic {name} starts at position {start}, so new agents need a snapshot of the earlier commands. \
+             Set spec.snapshots again, with the same bucket and prefix."
+        ),
+    )
+}
+
 /// The problem for a trimmed topic that is not the engine's log yet.
 fn trimmed_before_adoption(name: &str, start: u64) -> Problem {
     Problem::person(
@@ -198,6 +241,17 @@ mod tests {
     use super::*;
     use crate::model::spec::{example, example_kafka};
 
+    /// An engine without snapshots that has found nothing.
+    const PLAIN: Evidence<'static> = Evidence {
+        remembered: None,
+        found: None,
+        start: 0,
+        accepted: None,
+        asked: false,
+        snapshots: false,
+        covered: None,
+    };
+
     fn topic(id: &str, partitions: i32) -> Topic {
         Topic { id: id.into(), partitions, replication: 3, config: Arc::default() }
     }
@@ -216,7 +270,7 @@ mod tests {
     }
 
     fn verdict(remembered: Option<&TopicStatus>, found: Option<(Topic, Scan)>) -> Verdict {
-        let known = Evidence { remembered, found: found.as_ref(), start: 0, accepted: None, asked: false };
+        let known = Evidence { remembered, found: found.as_ref(), ..PLAIN };
         classify(&example().name, &example_kafka(), "cluster", &known)
     }
 
@@ -263,7 +317,7 @@ mod tests {
     fn a_log_that_this_engine_asked_for_is_its_own_work() {
         let judged = |asked, scan| {
             let found = (topic("one", 1), scan);
-            let known = Evidence { remembered: None, found: Some(&found), start: 0, accepted: None, asked };
+            let known = Evidence { remembered: None, found: Some(&found), accepted: None, asked, ..PLAIN };
             classify(&example().name, &example_kafka(), "cluster", &known)
         };
         for asked in [true, false] {
@@ -301,7 +355,7 @@ mod tests {
     fn a_persons_word_puts_a_new_log_in_the_place_of_the_old_one() {
         let old = remembered();
         let judged = |accepted, found: Option<&(Topic, Scan)>| {
-            let known = Evidence { remembered: Some(&old), found, start: 0, accepted, asked: false };
+            let known = Evidence { remembered: Some(&old), found, accepted, ..PLAIN };
             classify(&example().name, &example_kafka(), "cluster", &known)
         };
         assert_eq!(judged(Some("one"), None), Verdict::Absent);
@@ -329,8 +383,7 @@ mod tests {
     fn somebodys_topic_is_adopted_where_the_spec_says_so() {
         let (engine, mut kafka) = (example().name, example_kafka());
         let found = (topic("one", 1), Scan::None { next: 7 });
-        let known =
-            Evidence { remembered: None, found: Some(&found), start: 0, accepted: None, asked: false };
+        let known = Evidence { remembered: None, found: Some(&found), ..PLAIN };
         assert_eq!(reason(classify(&engine, &kafka, "cluster", &known)), "TopicConflict");
         kafka.adopt = true;
         let adopted = classify(&engine, &kafka, "cluster", &known);
@@ -347,8 +400,7 @@ mod tests {
     fn the_log_of_a_lost_cluster_is_taken_where_the_spec_says_so_and_then_kept() {
         let (engine, mut kafka) = (example().name, example_kafka());
         let found = (topic("one", 1), of(example().settings("lost")));
-        let known =
-            Evidence { remembered: None, found: Some(&found), start: 0, accepted: None, asked: false };
+        let known = Evidence { remembered: None, found: Some(&found), ..PLAIN };
         let Verdict::Refused(refused) = classify(&engine, &kafka, "cluster", &known) else {
             panic!("that cluster may be there");
         };
@@ -387,8 +439,7 @@ mod tests {
         let mut other = example().settings("lost");
         other.engine.name = "other".into();
         let found = (topic("one", 1), of(other));
-        let known =
-            Evidence { remembered: None, found: Some(&found), start: 0, accepted: None, asked: false };
+        let known = Evidence { remembered: None, found: Some(&found), ..PLAIN };
         assert_eq!(reason(classify(&engine, &kafka, "cluster", &known)), "TopicConflict", "another engine's");
     }
 
@@ -402,8 +453,42 @@ mod tests {
                 start: 5,
                 accepted: None,
                 asked: false,
+                ..PLAIN
             };
             assert_eq!(reason(classify(&example().name, &example_kafka(), "cluster", &known)), "LogTrimmed");
         }
+    }
+
+    /// Classifies a topic that starts at position 50. Returns the recorded trim, or the problem's message.
+    fn trimmed_topic(scan: Scan, known: Evidence<'_>) -> Result<Option<i64>, String> {
+        let found = (topic("one", 1), scan);
+        let known = Evidence { found: Some(&found), start: 50, ..known };
+        match classify(&example().name, &example_kafka(), "cluster", &known) {
+            Verdict::Ours { topic, .. } => Ok(topic.trimmed),
+            Verdict::Refused(problem) if problem.reason == "LogTrimmed" => Err(problem.message),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn a_trim_is_accepted_if_it_is_recorded_or_covered_by_snapshots() {
+        let judged = |trimmed, covered, snapshots| {
+            let remembered = TopicStatus { trimmed, ..remembered() };
+            trimmed_topic(own(), Evidence { remembered: Some(&remembered), snapshots, covered, ..PLAIN })
+        };
+        assert_eq!(judged(Some(60), None, true), Ok(Some(60)));
+        assert_eq!(judged(Some(40), Some(50), true), Ok(Some(50)));
+        assert!(judged(Some(40), Some(49), true).unwrap_err().contains("Find what trimmed it"));
+        assert!(judged(None, None, true).unwrap_err().contains("Find what trimmed it"));
+        assert!(judged(Some(50), None, false).unwrap_err().contains("Set spec.snapshots again"));
+    }
+
+    #[test]
+    fn a_recreated_engine_accepts_its_trimmed_log_only_with_snapshots() {
+        let at_level = |level| of(Settings { level: Some(level), ..example().settings("cluster") });
+        let with_snapshots = Evidence { snapshots: true, ..PLAIN };
+        assert_eq!(trimmed_topic(at_level(4), with_snapshots), Ok(Some(50)));
+        assert!(trimmed_topic(at_level(3), with_snapshots).is_err());
+        assert!(trimmed_topic(at_level(4), PLAIN).unwrap_err().contains("Set spec.snapshots again"));
     }
 }

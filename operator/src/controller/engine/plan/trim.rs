@@ -1,0 +1,305 @@
+//! Decides how far the log topic may be trimmed, and the next step toward that. No I/O.
+//!
+//! A trim takes up to three steps, each in its own round, so the operator may exit between any two:
+//!
+//! 1. Append the effective settings again if they would be deleted. Ownership and settings scans need them.
+//! 2. Record the new start in `status.topic.trimmed`, which tells the operator's own trim from damage.
+//! 3. Delete the records before the recorded position.
+
+use std::time::Duration;
+
+use decree_wire::heartbeat::State;
+
+use crate::backend::kafka::topics;
+use crate::controller::cache::engines::TrimAttempts;
+use crate::model::conditions::Alert;
+use crate::model::spec::{Class, Engine};
+use crate::remediation::detector::suspect::View;
+
+/// Minimum interval between two deletions, and between two renewals of the settings entry.
+const TRIM_INTERVAL: Duration = Duration::from_secs(30);
+
+/// The positions that a trim depends on.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Positions {
+    /// The topic's first retained position.
+    pub(super) start: u64,
+    /// `status.topic.trimmed` as stored by the API server, or 0.
+    pub(super) recorded: u64,
+    /// The position of the effective settings entry.
+    pub(super) settings: u64,
+    /// The result of [`bound`].
+    pub(super) bound: Option<u64>,
+}
+
+/// One step of a trim.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Step {
+    /// Append the effective settings again.
+    RenewSettings,
+    /// Record this position in the status.
+    Record(u64),
+    /// Delete the records before this position.
+    Delete(u64),
+}
+
+/// The position before which the snapshots of every class replace the log with the incarnation `log`. Returns
+/// `None` if any class still needs the log's start, or has no live agent that reports a snapshot.
+pub(super) fn covered(engine: &Engine, view: &View, log: &str) -> Option<u64> {
+    engine.features.snapshots.as_ref()?;
+    let of_class = |class: &Class| {
+        let agents = view.live_in(log).filter(|(_, heartbeat)| heartbeat.class == class.name);
+        let reports = agents.filter_map(|(_, heartbeat)| heartbeat.snapshot);
+        // `None` sorts first, so it wins here and across the classes.
+        reports.map(|report| report.trim_before.min(Some(report.position))).min()?
+    };
+    engine.classes.iter().map(of_class).min()?.map(|position| position.0)
+}
+
+/// The position before which records may be deleted now, or `None` if none may.
+///
+/// It spares agents that are applying the log from restoring a snapshot. Their last processed entry is kept,
+/// because a replica reads it again when it resumes.
+pub(super) fn bound(engine: &Engine, view: &View, log: &str) -> Option<u64> {
+    let covered = covered(engine, view, log).filter(|_| engine.trim_log)?;
+    let applying = view
+        .live_in(log)
+        .filter(|(_, heartbeat)| matches!(heartbeat.state, State::Running | State::CatchingUp));
+    Some(applying.filter_map(|(_, heartbeat)| heartbeat.position).fold(covered, |bound, at| bound.min(at.0)))
+}
+
+/// The next step, if one is due. Call it only while the effective settings are known and equal the spec.
+pub(super) fn step(positions: Positions, attempts: &TrimAttempts) -> Option<Step> {
+    let Positions { start, recorded, settings, bound } = positions;
+    let due = |since: Option<Duration>| since.is_none_or(|since| since >= TRIM_INTERVAL);
+    let may_renew = due(attempts.since_renewal);
+    if settings < start {
+        // Someone else deleted the entry, along with records that the snapshots cover.
+        return may_renew.then_some(Step::RenewSettings);
+    }
+    let bound = bound.filter(|_| due(attempts.since_deletion))?;
+    // Under load the bound can pass the entry that was just appended. Trimming up to it still makes progress.
+    let target = bound.min(settings);
+    if recorded.min(target) > start {
+        Some(Step::Delete(recorded.min(target)))
+    } else if settings < bound && may_renew {
+        Some(Step::RenewSettings)
+    } else {
+        (target > start).then_some(Step::Record(target))
+    }
+}
+
+/// The warning for a failed deletion. The log only keeps growing, so the engine stays ready.
+pub(super) fn warning(topic: &str, error: &topics::Error) -> Alert {
+    let message = match error {
+        topics::Error::Unauthorized(_) => format!(
+            "The operator may not delete records from topic {topic}. Grant its principal the DELETE ACL on the \
+             topic, or set spec.snapshots.trimLog to false."
+        ),
+        error => format!("Failed to delete records from topic {topic}: {error}. The operator will retry."),
+    };
+    Alert { reason: "LogTrimFailed", message }
+}
+
+#[cfg(test)]
+mod tests {
+    use decree_crds::engine::status::{SettingsStatus, TopicStatus};
+    use decree_wire::document::snapshots::Snapshots;
+    use decree_wire::heartbeat::Heartbeat;
+    use decree_wire::position::{Incarnation, Position};
+    use decree_wire::settings::Settings;
+    use decree_wire::snapshot::SnapshotReport;
+
+    use super::super::tests::{deeds, fetched, provisioned};
+    use super::super::{Action, plan};
+    use super::*;
+    use crate::backend::kafka::topics::memory::MemoryTopics;
+    use crate::backend::kafka::topics::{NewTopic, Topics};
+    use crate::controller::cache::engines::EngineCache;
+    use crate::controller::engine::fetch::Fetched;
+    use crate::model::spec::example;
+    use crate::remediation::detector::suspect::{self, Liveness, example_view};
+
+    fn trimming() -> Engine {
+        let mut engine = Engine { trim_log: true, ..example() };
+        engine.features.snapshots = Some(Snapshots::default());
+        engine
+    }
+
+    fn agent(uid: &str, trim_before: Option<u64>) -> Heartbeat {
+        let trim_before = trim_before.map(Position);
+        Heartbeat {
+            level: 4,
+            incarnation: Some(Incarnation("id-1".into())),
+            position: Some(Position(100)),
+            snapshot: Some(SnapshotReport { position: Position(90), bytes: 1, time: 0, trim_before }),
+            ..suspect::example(uid)
+        }
+    }
+
+    #[test]
+    fn every_class_must_have_a_snapshot_behind_the_bound() {
+        let mut engine = trimming();
+        engine.classes.push(Class { name: "other".into(), ..engine.classes[0].clone() });
+        let other = Heartbeat { class: "other".into(), ..agent("c", Some(60)) };
+        let with = |second: Heartbeat| {
+            bound(&engine, &example_view([agent("a", Some(70)), second, other.clone()]), "id-1")
+        };
+        assert_eq!(with(agent("b", Some(80))), Some(60));
+        assert_eq!(with(agent("b", Some(50))), Some(50));
+        assert_eq!(with(agent("b", None)), None);
+        assert_eq!(with(Heartbeat { snapshot: None, ..agent("b", None) }), Some(60));
+        assert_eq!(
+            with(Heartbeat { incarnation: Some(Incarnation("old".into())), ..agent("b", None) }),
+            Some(60)
+        );
+        let mut view = example_view([agent("a", Some(70)), other.clone()]);
+        view.agents.get_mut("c").unwrap().liveness = Liveness::Suspect;
+        assert_eq!(bound(&engine, &view, "id-1"), None);
+    }
+
+    #[test]
+    fn agents_that_apply_the_log_keep_their_position() {
+        let view =
+            |state| example_view([Heartbeat { state, position: Some(Position(5)), ..agent("a", Some(70)) }]);
+        let bounds = [State::Running, State::CatchingUp, State::Halted]
+            .map(|state| bound(&trimming(), &view(state), "id-1"));
+        assert_eq!(bounds, [Some(5), Some(5), Some(70)]);
+        let keeping = Engine { trim_log: false, ..trimming() };
+        let view = view(State::Running);
+        assert_eq!((bound(&keeping, &view, "id-1"), covered(&keeping, &view, "id-1")), (None, Some(70)));
+    }
+
+    #[test]
+    fn records_are_deleted_only_behind_the_settings_and_the_recorded_position() {
+        let (idle, recently) = (TrimAttempts::default(), Some(Duration::from_secs(1)));
+        let at = |start, recorded, settings| Positions { start, recorded, settings, bound: Some(50) };
+        assert_eq!(step(at(0, 0, 10), &idle), Some(Step::RenewSettings));
+        assert_eq!(step(at(0, 0, 60), &idle), Some(Step::Record(50)));
+        assert_eq!(step(at(0, 40, 45), &idle), Some(Step::Delete(40)), "an unfinished trim comes first");
+        assert_eq!(step(at(0, 55, 60), &idle), Some(Step::Delete(50)), "the bound has decreased");
+        assert_eq!(step(at(50, 50, 60), &idle), None);
+        assert_eq!(step(Positions { bound: None, ..at(0, 50, 60) }, &idle), None);
+        assert_eq!(step(Positions { bound: None, ..at(20, 20, 10) }, &idle), Some(Step::RenewSettings));
+        assert_eq!(step(at(0, 50, 60), &TrimAttempts { since_deletion: recently, ..idle.clone() }), None);
+        assert_eq!(
+            step(at(0, 0, 10), &TrimAttempts { since_renewal: recently, ..idle }),
+            Some(Step::Record(10))
+        );
+    }
+
+    /// Plans and executes rounds against an in-memory topic. The operator loses its cache before the round
+    /// `restart`. Returns the positions of the settings entries that remain, and the topic's start.
+    async fn trim_with_restart(restart: usize) -> (Vec<u64>, u64) {
+        let (engine, kafka, now) = (trimming(), MemoryTopics::default(), std::time::Instant::now());
+        let id = kafka.create("log", &NewTopic { replication: 3, config: [].into() }).await.unwrap().id;
+        kafka
+            .append_settings("log", &Settings { level: Some(4), ..engine.settings("cluster") })
+            .await
+            .unwrap();
+        (0..100).for_each(|_| kafka.append_command("log"));
+        let (cache, mut status) = (EngineCache::default(), None);
+        for round in 0..16 {
+            if round == restart {
+                cache.forget(&engine.name);
+            }
+            cache.first_sight(&engine.name, &("uid".into(), 1));
+            let mut found = provisioned();
+            let (topic, scan) = found.log.as_mut().unwrap();
+            (topic.id, *scan) = (id.clone(), kafka.scan("log", &id, None).await.unwrap());
+            found.start = kafka.start("log").await.unwrap();
+            let mut fetched = fetched(Some(Ok(found)));
+            fetched.object.status.get_or_insert_default().topic.clone_from(&status);
+            fetched.view = example_view([agent("a", Some(70))]);
+            (fetched.read, fetched.trims) = (cache.read(&engine.name, &id), cache.trims(&engine.name, now));
+            let plan = plan(&engine, &fetched);
+            assert_eq!(plan.problems, []);
+            for action in &plan.actions {
+                match action {
+                    Action::AppendSettings(settings) => {
+                        cache.appended(&engine.name);
+                        kafka.append_settings("log", settings).await.unwrap();
+                    }
+                    Action::ReadSettings { from, .. } => {
+                        cache.has_read(&engine.name, &id, kafka.scan("log", &id, Some(*from)).await.unwrap());
+                    }
+                    Action::TrimLog { id, before } => {
+                        assert_eq!(
+                            status.as_ref().unwrap().trimmed,
+                            Some(70),
+                            "recorded before the deletion"
+                        );
+                        kafka.trim("log", id, *before).await.unwrap();
+                    }
+                    _ => {}
+                }
+            }
+            status = plan.topic;
+        }
+        let mut entries: Vec<u64> = Vec::new();
+        while let Ok(topics::Scan::Settings { position, .. }) =
+            kafka.scan("log", &id, entries.last().map(|last| last + 1)).await
+        {
+            entries.push(position);
+        }
+        (entries, kafka.start("log").await.unwrap())
+    }
+
+    #[tokio::test]
+    async fn a_trim_appends_the_settings_once_wherever_the_operator_restarts() {
+        for restart in 0..10 {
+            assert_eq!(trim_with_restart(restart).await, (vec![101], 70), "restart before round {restart}");
+        }
+    }
+
+    /// A topic without agents that starts at position 70, and whose first scan has this result.
+    fn trimmed(first: topics::Scan) -> Fetched {
+        let mut found = provisioned();
+        (found.start, found.log.as_mut().unwrap().1) = (70, first);
+        fetched(Some(Ok(found)))
+    }
+
+    fn latest_settings() -> Box<Settings> {
+        Box::new(Settings { level: Some(4), version: Some(2), ..example().settings("cluster") })
+    }
+
+    #[test]
+    fn a_recreated_engine_keeps_the_level_and_version_of_its_trimmed_log() {
+        let plan = plan(
+            &trimming(),
+            &trimmed(topics::Scan::Settings { position: 101, settings: latest_settings() }),
+        );
+        assert_eq!(deeds(&plan), ["secret", "service"]);
+        let topic = plan.topic.unwrap();
+        let settings = topic.settings.unwrap();
+        assert_eq!((topic.trimmed, settings.level, settings.version), (Some(70), Some(4), Some(2)));
+    }
+
+    #[test]
+    fn settings_that_were_deleted_are_appended_with_their_recorded_level_and_version() {
+        let mut fetched = trimmed(topics::Scan::None { next: 100 });
+        let settings =
+            Some(SettingsStatus { position: 1, hash: String::new(), version: Some(2), level: Some(4) });
+        let topic = TopicStatus { id: "one".into(), trimmed: Some(70), settings, ..TopicStatus::default() };
+        fetched.object.status.get_or_insert_default().topic = Some(topic);
+        assert_eq!(
+            plan(&trimming(), &fetched).actions.last(),
+            Some(&Action::AppendSettings(latest_settings()))
+        );
+    }
+
+    #[test]
+    fn a_denied_deletion_is_only_a_warning() {
+        let mut fetched = trimmed(topics::Scan::Settings { position: 101, settings: latest_settings() });
+        let topic = TopicStatus { id: "one".into(), trimmed: Some(80), ..TopicStatus::default() };
+        fetched.object.status.get_or_insert_default().topic = Some(topic);
+        fetched.trims.failure = Some(topics::Error::Unauthorized("denied".into()));
+        let plan = plan(&trimming(), &fetched);
+        assert_eq!(plan.problems, []);
+        assert!(
+            plan.alerts
+                .iter()
+                .any(|alert| alert.reason == "LogTrimFailed" && alert.message.contains("DELETE"))
+        );
+    }
+}
