@@ -4,6 +4,7 @@
 //! | --- | --- | --- |
 //! | pods, heartbeats | [`evict`], [`backoff`] | The next pod to evict, and what blocks the others |
 //! | heartbeats | [`poison`] | Commands that crash the application in successive pods |
+//! | heartbeats | `lag` | Agents to restart because they do not keep up with the log |
 //! | pods | [`uninjected`] | Labeled pods without a sidecar |
 //! | budgets, policies | [`protection`] | PodDisruptionBudgets and NetworkPolicies to apply or delete |
 //! | the group | [`crate::backend::raft::disruption`] | How many agents may be unavailable at once |
@@ -20,6 +21,7 @@ pub mod bypass;
 pub mod detector;
 pub mod evict;
 pub mod history;
+pub(crate) mod lag;
 pub mod mirror_stalls;
 pub mod outdated;
 pub mod poison;

@@ -2,5 +2,6 @@
 
 pub mod digests;
 pub mod heartbeats;
+pub mod lag_window;
 pub mod leader_poll;
 pub mod suspect;

@@ -25,6 +25,8 @@ pub struct Cause {
     pub bare: bool,
     /// The in-doubt delivery that caused this, if any.
     pub doubt: Option<InDoubtDelivery>,
+    /// The agent's lag, if that is the cause.
+    pub lag: Option<Duration>,
 }
 
 /// A pod that may be evicted now.
@@ -91,7 +93,9 @@ pub fn on_replaced_log(view: &View, log: Option<&str>) -> BTreeMap<String, Cause
     };
     let halted = halted.filter(|(_, heartbeat)| elsewhere(heartbeat));
     let why = "the agent's log was replaced, so it must be rebuilt from the new log";
-    halted.map(|(uid, _)| (uid.clone(), Cause { why: why.to_owned(), bare: false, doubt: None })).collect()
+    halted
+        .map(|(uid, _)| (uid.clone(), Cause { why: why.to_owned(), bare: false, doubt: None, lag: None }))
+        .collect()
 }
 
 fn cause(agent: &AgentView) -> Option<Cause> {
@@ -104,7 +108,7 @@ fn cause(agent: &AgentView) -> Option<Cause> {
                 || "the application's state is unknown".to_owned(),
                 |trouble| format!("{}: {}", trouble.reason, trouble.message),
             );
-            Some(Cause { why, bare: false, doubt: InDoubtDelivery::of(agent) })
+            Some(Cause { why, bare: false, doubt: InDoubtDelivery::of(agent), lag: None })
         }
     }
 }
@@ -163,8 +167,9 @@ fn decide_class(
         (missed.len() + gone.len() >= engine.max_unavailable).then(|| full(engine, class, &missed, &gone));
     let mut calling: Vec<&Pod> =
         all.iter().copied().filter(|pod| calls(pod).is_some() && !going(pod)).collect();
-    // Evict agents first: uninjected pods do not hold up the log.
-    calling.sort_by_key(|pod| (calls(pod).is_some_and(|cause| cause.bare), pod.name_any()));
+    // Evict agents first, because uninjected pods do not hold up the log. Lagging agents may still be
+    // serving, so they come after the others.
+    calling.sort_by_key(|pod| (calls(pod).map(|cause| (cause.bare, cause.lag.is_some())), pod.name_any()));
     for pod in calling {
         let Some(cause) = calls(pod).cloned() else { continue };
         let (uid, name) = (uid(pod), pod.name_any());
@@ -252,7 +257,7 @@ mod tests {
     use crate::model::spec::example as engine;
 
     fn causes(names: &[&str]) -> BTreeMap<String, Cause> {
-        let cause = Cause { why: "InDoubt: x".into(), bare: false, doubt: None };
+        let cause = Cause { why: "InDoubt: x".into(), bare: false, doubt: None, lag: None };
         names.iter().map(|name| (format!("uid-{name}"), cause.clone())).collect()
     }
 

@@ -63,6 +63,13 @@ impl EvictionHistory {
         self.refused.remove(pod);
     }
 
+    /// Records an accepted eviction for lag. The owner's backoff always grows, because a replacement that is
+    /// too slow becomes ready before it falls behind.
+    pub(crate) fn evicted_for_lag(&mut self, pod: &str, owner: &str, now: Instant) {
+        self.ready.remove(pod);
+        self.evicted(pod, owner, now);
+    }
+
     /// Records the eviction of an uninjected pod of `owner`. `there` holds the UIDs of the existing pods.
     pub fn tried(&mut self, owner: &str, there: BTreeSet<String>) {
         self.bare.insert(owner.to_owned(), there);
@@ -223,5 +230,16 @@ mod tests {
         let (mut memory, now) = (EvictionHistory::default(), Instant::now());
         assert!(memory.groups_due(now) && !memory.groups_due(now));
         assert!(memory.groups_due(now + GROUP_LIST_INTERVAL));
+    }
+
+    #[test]
+    fn repeated_evictions_for_lag_back_off_although_the_pods_were_ready() {
+        let (mut memory, now) = (EvictionHistory::default(), Instant::now());
+        let waits = ["a", "b", "c"].map(|name| {
+            memory.look(&[Arc::new(pods::example(name, true))], now);
+            memory.evicted_for_lag(&format!("uid-{name}"), "owner", now);
+            memory.left("owner", now).unwrap().as_secs()
+        });
+        assert_eq!(waits, [10, 20, 40]);
     }
 }

@@ -149,7 +149,7 @@ pub fn plan(engine: &Engine, fetched: &Fetched) -> Plan {
             // The operator polls the leader, so heartbeats cannot arrive faster than the poll interval.
             Source::Leader(_) => engine.heartbeat.max(leader_poll::POLL_INTERVAL),
         };
-        HeartbeatSettings { source, interval, misses: engine.suspect_after }
+        HeartbeatSettings { source, interval, misses: engine.suspect_after, max_lag: engine.max_lag }
     });
     plan
 }

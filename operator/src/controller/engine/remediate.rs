@@ -34,7 +34,7 @@ use crate::remediation::evict::{
     Cause, Decision, Eviction, PendingEviction, decide, eviction_requests, on_replaced_log, present,
 };
 use crate::remediation::history::AwaitedReplacement;
-use crate::remediation::{bypass, outdated, protection, uninjected};
+use crate::remediation::{bypass, lag, outdated, protection, uninjected};
 use crate::resources;
 
 /// Requeue delay when the pod list read just before an eviction disagrees with the watch cache.
@@ -172,7 +172,8 @@ async fn replace(
             }
         }
     }
-    tended.again = [tended.again, decision.again].into_iter().flatten().min();
+    let lagging = (!fetched.view.lagging.is_empty()).then_some(lag::RECHECK_INTERVAL);
+    tended.again = [tended.again, decision.again, lagging].into_iter().flatten().min();
     let about = |uid: &str| fetched.pods.iter().find(|pod| pod.uid().as_deref() == Some(uid));
     for out in decision.outstanding.iter().filter(|out| out.hindrance.is_some() && !out.cause.bare) {
         let Some(pod) = about(&out.uid) else { continue };
@@ -210,7 +211,8 @@ fn decide_eviction(
         let status = fetched.object.status.as_ref();
         let counted = status.map(|status| status.attempts.as_slice()).unwrap_or_default();
         memory.attempts.resume(counted, all.iter().filter_map(|pod| pod.uid()), now);
-        let mut causes = eviction_requests(&fetched.view);
+        let mut causes = lag::evictions(engine, &fetched.view, is_backend_up(fetched));
+        causes.extend(eviction_requests(&fetched.view));
         let mut poisoned = memory.attempts.poisoned(engine, &fetched.view, now);
         // A skipped command cannot crash the replacement pod.
         poisoned.retain(|uid, _| !skip::in_doubt_is_skipped(fetched, uid));
@@ -219,11 +221,25 @@ fn decide_eviction(
         let log = topic.or(status.and_then(|status| Some(status.log.as_ref()?.incarnation.as_str())));
         causes.extend(on_replaced_log(&fetched.view, log));
         for pod in uninjected::replaceable(all, memory) {
-            let cause = Cause { why: "it has no sidecar".to_owned(), bare: true, doubt: None };
+            let cause = Cause { why: "it has no sidecar".to_owned(), bare: true, doubt: None, lag: None };
             causes.insert(pod.uid().unwrap_or_default(), cause);
         }
         Decision { poisoned, ..decide(engine, &present, &causes, memory, now) }
     })
+}
+
+/// Whether the backend is known to work. While it does not, lag says nothing about an agent.
+fn is_backend_up(fetched: &Fetched) -> bool {
+    let ordering = match &fetched.group {
+        None => matches!(fetched.topics, Some(Ok(_))),
+        Some(group) => {
+            group.leader.is_some()
+                && group_warnings(fetched).iter().all(|warning| warning.reason != "QuorumLost")
+                // With `Published` durability, agents also wait for Kafka.
+                && !matches!(fetched.topics, Some(Err(_)))
+        }
+    };
+    ordering && fetched.deaf.is_none()
 }
 
 /// Evicts the pod if a fresh pod list from the API server confirms the decision. Returns `None` if it does
@@ -254,7 +270,10 @@ async fn evict(
     tracing::info!(engine = %engine.name, pod = next.pod, why = next.cause.why, "evicted pod");
     let there: BTreeSet<String> = all.iter().filter_map(|pod| pod.uid()).collect();
     context.notes.care(&engine.name, |memory| {
-        memory.evicted(&next.uid, &next.owner, Instant::now());
+        match next.cause.lag {
+            Some(_) => memory.evicted_for_lag(&next.uid, &next.owner, Instant::now()),
+            None => memory.evicted(&next.uid, &next.owner, Instant::now()),
+        }
         if let Some(doubt) = &next.cause.doubt {
             memory.attempts.evicted(doubt, &next.uid, &there, Instant::now());
         }
@@ -266,12 +285,16 @@ async fn evict(
         }
     });
     let first = yielded.map_or_else(String::new, |to| format!(" after a leadership transfer to member {to}"));
+    let (reason, detail) = match next.cause.lag {
+        Some(lag) => ("RestartedForLag", format!(". It was {:.1}s behind the log.", lag.as_secs_f64())),
+        None => ("Evicted", String::new()),
+    };
     Ok(Some(PendingEvent {
         about: pod.object_ref(&()),
         warning: true,
-        reason: "Evicted".into(),
+        reason: reason.into(),
         message: format!(
-            "Pod evicted by Decree{first}, so that its controller recreates it. Cause: {}",
+            "Pod evicted by Decree{first}, so that its controller recreates it. Cause: {}{detail}",
             next.cause.why
         ),
     }))

@@ -43,6 +43,8 @@ pub struct HeartbeatSettings {
     pub interval: Duration,
     /// Consecutive missed heartbeats after which an agent is suspect.
     pub misses: u32,
+    /// The lag above which agents are watched for a sustained lag. `None` turns this off.
+    pub max_lag: Option<Duration>,
 }
 
 /// Where an engine's heartbeats are read from.
@@ -114,6 +116,7 @@ impl Heartbeats {
                 read_error: None,
             })
         });
+        engine.detector.set_max_lag(followed.max_lag);
         if engine.followed != followed {
             engine.detector.configure(followed.interval, followed.misses);
             if engine.followed.source != followed.source {
@@ -397,7 +400,7 @@ mod tests {
         let (heartbeats, mut changed) = Heartbeats::new();
         let interval = Duration::from_millis(200);
         let source = Source::Topic { connection: connection.clone(), topic: topic.clone() };
-        let followed = HeartbeatSettings { source, interval, misses: 3 };
+        let followed = HeartbeatSettings { source, interval, misses: 3, max_lag: None };
         heartbeats.follow(&name(), followed, vec![expected("a"), expected("b")], Instant::now());
         let stop = CancellationToken::new();
         let running = tokio::spawn({

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use decree_wire::heartbeat::{CallsFor, Heartbeat, State, Trouble, Withheld};
 
 use super::digests::{Agreement, History, compare};
+use super::lag_window::{LagWindow, SustainedLag};
 
 /// A trouble is reported only after it has lasted this long. Every pod has transient ones at startup.
 const MIN_TROUBLE_DURATION: Duration = Duration::from_secs(5);
@@ -30,6 +31,8 @@ pub struct ExpectedPod {
 #[derive(Clone, Debug)]
 pub struct Detector {
     limit: Duration,
+    /// The lag above which agents are watched for a sustained lag, if they are.
+    max_lag: Option<Duration>,
     /// Start of the current period in which heartbeats from any agent arrived without a gap.
     audible_since: Option<Instant>,
     last_any: Option<Instant>,
@@ -51,6 +54,7 @@ struct Agent {
     troubled: BTreeMap<String, Instant>,
     /// When the heartbeat source changed, if the agent was suspect then and has sent nothing since.
     suspected: Option<Instant>,
+    lag: LagWindow,
 }
 
 /// The detector's assessment of an agent.
@@ -100,6 +104,8 @@ pub struct View {
     /// The last heartbeat of the removed agent that had the highest position. Covers only this process's
     /// lifetime.
     pub departed: Option<Heartbeat>,
+    /// Live agents whose lag stays above `maxLag` and is not shrinking, by pod UID.
+    pub lagging: BTreeMap<String, SustainedLag>,
 }
 
 /// The part of a [`View`] whose changes trigger an immediate status update.
@@ -111,6 +117,7 @@ pub struct Summary {
     withheld: BTreeMap<String, Withheld>,
     /// Agents whose heartbeats have their own producer, so that they can be given a broker quota.
     isolated: BTreeSet<String>,
+    lagging: BTreeSet<String>,
     /// Classes that have a snapshot.
     snapshots: BTreeSet<String>,
     lasting: BTreeSet<(String, String)>,
@@ -125,12 +132,27 @@ struct Divergence {
     found: Agreement,
 }
 
+impl Agent {
+    /// Adds a heartbeat to the lag window. A gap longer than `limit` or a sidecar restart empties it first.
+    fn observe_lag(&mut self, heartbeat: &Heartbeat, max_lag: Duration, limit: Duration, now: Instant) {
+        if let Some((at, last)) = &self.last {
+            if now.saturating_duration_since(*at) > limit || heartbeat.sequence < last.sequence {
+                self.lag = LagWindow::default();
+            } else if heartbeat.sequence == last.sequence {
+                return; // A leader relays the same heartbeat until a newer one arrives.
+            }
+        }
+        self.lag.observe(heartbeat, max_lag, now);
+    }
+}
+
 impl Detector {
     /// Creates a detector with no agents.
     #[must_use]
     pub fn new(interval: Duration, misses: u32) -> Self {
         let mut new = Self {
             limit: Duration::ZERO,
+            max_lag: None,
             audible_since: None,
             last_any: None,
             agents: BTreeMap::new(),
@@ -146,6 +168,13 @@ impl Detector {
         self.limit = interval * misses + interval / 2;
     }
 
+    /// Sets the lag above which agents are watched. A change restarts their observation windows.
+    pub(crate) fn set_max_lag(&mut self, max_lag: Option<Duration>) {
+        if std::mem::replace(&mut self.max_lag, max_lag) != max_lag {
+            self.agents.values_mut().for_each(|agent| agent.lag = LagWindow::default());
+        }
+    }
+
     /// Records a change of heartbeat source. The gap does not count against any agent, and suspect agents
     /// stay suspect.
     pub fn interrupt(&mut self, now: Instant) {
@@ -154,6 +183,7 @@ impl Detector {
                 agent.suspected = Some(now);
             }
         }
+        self.agents.values_mut().for_each(|agent| agent.lag = LagWindow::default());
         self.last_any = None;
     }
 
@@ -179,6 +209,7 @@ impl Detector {
                     digests: History::default(),
                     troubled: BTreeMap::new(),
                     suspected: None,
+                    lag: LagWindow::default(),
                 },
             };
             self.agents.insert(expected.uid, agent);
@@ -207,6 +238,9 @@ impl Detector {
             self.audible_since = Some(now);
         }
         self.last_any = self.last_any.max(Some(now));
+        if let Some(max_lag) = self.max_lag {
+            agent.observe_lag(&heartbeat, max_lag, self.limit, now);
+        }
         agent.digests.note(heartbeat.incarnation.as_ref(), heartbeat.digest.as_ref());
         agent.troubled.retain(|reason, _| heartbeat.troubles.iter().any(|t| t.reason == *reason));
         for trouble in &heartbeat.troubles {
@@ -245,7 +279,10 @@ impl Detector {
         let since = |agent: &Agent| agent.runs_since.filter(|_| agent.last.is_none());
         let unheard = self.agents.iter().filter_map(|(uid, agent)| Some((uid, since(agent)?)));
         let unheard = unheard.map(|(uid, since)| (uid.clone(), now.saturating_duration_since(since)));
+        let live =
+            self.agents.iter().filter(|(_, agent)| agent.last.as_ref().is_some_and(|(at, _)| heard(*at)));
         View {
+            lagging: live.filter_map(|(uid, agent)| Some((uid.clone(), agent.lag.sustained()?))).collect(),
             agents,
             agreement: self.agreement(),
             unheard: unheard.collect(),
@@ -319,7 +356,8 @@ impl View {
     /// The part of the view whose changes trigger an immediate status update.
     #[must_use]
     pub fn summary(&self) -> Summary {
-        let mut summary = Summary { agreement: self.agreement.clone(), ..Summary::default() };
+        let lagging = self.lagging.keys().cloned().collect();
+        let mut summary = Summary { agreement: self.agreement.clone(), lagging, ..Summary::default() };
         for (uid, agent) in &self.agents {
             if agent.liveness == Liveness::Suspect {
                 summary.suspect.insert(uid.clone());
@@ -579,5 +617,23 @@ mod tests {
         assert_ne!(view.summary(), before, "and it is a change to be written at once");
         detector.hear(heartbeat("a"), start + SECOND * 6);
         assert!(detector.view(start + SECOND * 6).agents["a"].lasting.is_empty());
+    }
+
+    #[test]
+    fn a_sustained_lag_needs_new_heartbeats_without_a_gap() {
+        let start = Instant::now();
+        let lagging = |seconds: &[u32], sequence: fn(u32) -> u64| {
+            let mut detector = detector(&["a"], start);
+            detector.set_max_lag(Some(SECOND * 5));
+            for second in seconds {
+                let lagging = Heartbeat { sequence: sequence(*second), lag_ms: Some(9000), ..heartbeat("a") };
+                detector.hear(lagging, start + SECOND * *second);
+            }
+            [15, 20].map(|second| !detector.view(start + SECOND * second).summary().lagging.is_empty())
+        };
+        assert_eq!(lagging(&[0, 3, 6, 9, 12, 15], u64::from), [true, false], "until it falls silent");
+        assert_eq!(lagging(&[0, 3, 9, 12, 15], u64::from), [false, false]);
+        assert_eq!(lagging(&[0, 3, 6, 9, 12, 15], |_| 1), [false, false], "one heartbeat, relayed again");
+        assert_eq!(lagging(&[0, 3, 6, 9, 12, 15], |second| (second % 9).into()), [false, false], "a restart");
     }
 }

@@ -1,0 +1,135 @@
+//! Detects from one agent's heartbeats that its lag stays above `maxLag` and is not shrinking. No I/O: the
+//! caller passes the time.
+
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
+
+use decree_wire::heartbeat::{Heartbeat, State};
+
+/// The lag is observed for this long, or for `maxLag` if that is longer.
+const MIN_WINDOW: Duration = Duration::from_secs(15);
+/// The number of samples kept per window, which bounds the memory for a long one.
+const SAMPLES: u32 = 30;
+
+/// A lag that was above `maxLag` for a whole window, and no lower at its end than at its start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SustainedLag {
+    /// The latest lag.
+    pub(crate) lag: Duration,
+    /// Whether a single slow delivery explained the lag at any time in the window.
+    pub(crate) slow_delivery: bool,
+}
+
+/// An unbroken run of heartbeats whose lag is above `maxLag`.
+#[derive(Clone, Debug, Default)]
+pub(super) struct LagWindow {
+    /// The time and lag of heartbeats, oldest first. Only the first can be older than the window.
+    samples: VecDeque<(Instant, Duration)>,
+    /// The last time at which the current delivery explained the lag.
+    slow_delivery: Option<Instant>,
+    /// The result as of the last heartbeat.
+    sustained: Option<SustainedLag>,
+}
+
+impl LagWindow {
+    /// Adds a new heartbeat. One that shows no lag, or a good reason for it, restarts the window.
+    pub(super) fn observe(&mut self, heartbeat: &Heartbeat, max_lag: Duration, now: Instant) {
+        // An agent waits at a withheld command until the operator decides whether to skip it.
+        let held = heartbeat.withheld.is_some_and(|withheld| !withheld.applied);
+        let applying = heartbeat.state == State::Running && !heartbeat.snapshotting && !held;
+        let lag = heartbeat.lag_ms.map(Duration::from_millis).filter(|lag| applying && *lag > max_lag);
+        let Some(lag) = lag else {
+            *self = Self::default();
+            return;
+        };
+        if lag.saturating_sub(Duration::from_millis(heartbeat.delivery_ms.unwrap_or(0))) <= max_lag {
+            self.slow_delivery = Some(now);
+        }
+        let window = MIN_WINDOW.max(max_lag);
+        let age = |at: &Instant| now.saturating_duration_since(*at);
+        if self.samples.back().is_none_or(|(at, _)| age(at) >= window / SAMPLES) {
+            self.samples.push_back((now, lag));
+        }
+        while self.samples.get(1).is_some_and(|(at, _)| age(at) >= window) {
+            self.samples.pop_front();
+        }
+        let start = self.samples.front().filter(|(at, first)| age(at) >= window && lag >= *first);
+        self.sustained =
+            start.map(|(at, _)| SustainedLag { lag, slow_delivery: self.slow_delivery >= Some(*at) });
+    }
+
+    /// The agent's lag, if it is sustained.
+    pub(super) fn sustained(&self) -> Option<SustainedLag> {
+        self.sustained
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use decree_wire::heartbeat::Withheld;
+    use decree_wire::position::Position;
+    use serde_json::json;
+
+    use super::*;
+
+    fn lagging(seconds: u64) -> Heartbeat {
+        let heartbeat = json!({
+            "level": 4, "pod": "a", "uid": "a", "class": "opa", "sequence": 0, "version": 1, "state": "Running",
+            "ready": true, "lagMs": seconds * 1000,
+        });
+        serde_json::from_value(heartbeat).unwrap()
+    }
+
+    /// The result after one heartbeat per second, from second 0 to `seconds`.
+    fn after(max_lag: u64, seconds: u64, heartbeat: impl Fn(u64) -> Heartbeat) -> Option<SustainedLag> {
+        let (start, mut window) = (Instant::now(), LagWindow::default());
+        for second in 0..=seconds {
+            window.observe(
+                &heartbeat(second),
+                Duration::from_secs(max_lag),
+                start + Duration::from_secs(second),
+            );
+            assert!(window.samples.len() <= 32);
+        }
+        window.sustained()
+    }
+
+    #[test]
+    fn the_lag_must_last_for_the_window_and_not_shrink() {
+        assert_eq!(after(5, 14, |_| lagging(6)), None);
+        assert_eq!(
+            after(5, 15, |_| lagging(6)),
+            Some(SustainedLag { lag: Duration::from_secs(6), slow_delivery: false })
+        );
+        assert_eq!(after(5, 60, |_| lagging(5)), None);
+        assert_eq!(after(5, 60, |second| lagging(100 - second)), None);
+        assert_eq!(after(5, 60, |second| lagging(50 - second.abs_diff(40))), None, "it has begun to shrink");
+        assert!(after(600, 599, |_| lagging(700)).is_none() && after(600, 600, |_| lagging(700)).is_some());
+    }
+
+    #[test]
+    fn one_excused_heartbeat_restarts_the_window() {
+        let withheld = Some(Withheld { position: Position(1), asked: 0, applied: false });
+        for excused in [
+            lagging(0),
+            Heartbeat { lag_ms: None, ..lagging(9) },
+            Heartbeat { snapshotting: true, ..lagging(9) },
+            Heartbeat { withheld, ..lagging(9) },
+            Heartbeat { state: State::CatchingUp, ..lagging(9) },
+            Heartbeat { state: State::Halted, ..lagging(9) },
+        ] {
+            let heartbeat = |second| if second == 10 { excused.clone() } else { lagging(9) };
+            assert!(after(5, 25, heartbeat).is_none() && after(5, 26, heartbeat).is_some(), "{excused:?}");
+        }
+    }
+
+    #[test]
+    fn a_slow_delivery_is_remembered_for_one_window() {
+        let heartbeat = |second| Heartbeat {
+            delivery_ms: (second <= 20).then_some(second * 1000 + 6000),
+            ..lagging(second + 6)
+        };
+        assert!(after(5, 35, heartbeat).unwrap().slow_delivery);
+        assert!(!after(5, 36, heartbeat).unwrap().slow_delivery);
+    }
+}
