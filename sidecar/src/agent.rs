@@ -259,6 +259,7 @@ impl Agent {
         troubles.extend(self.0.refusals.troubles());
         troubles.extend(self.seat().and_then(LocalMember::log).and_then(RaftLog::fills_up));
         troubles.extend(self.0.features.crdts.troubles());
+        troubles.extend(self.0.features.snapshots.troubles());
         troubles
     }
 

@@ -102,6 +102,10 @@ pub struct Locations {
     /// Size limit of the state directory in bytes. Defaults to the capacity of its disk.
     #[arg(long, env = env::STATE_LIMIT)]
     pub state_limit: Option<u64>,
+    /// The directory with the application's files, for snapshots of a volume. It is emptied whenever the pod UID
+    /// changes.
+    #[arg(long, env = env::VOLUME)]
+    pub volume: Option<PathBuf>,
     /// Directory for the Unix socket.
     #[arg(long, env = "DECREE_RUN", default_value = path::RUN)]
     pub run: PathBuf,

@@ -12,6 +12,7 @@
 //! | --- | --- |
 //! | [`log`] | The log trait and its conformance suite |
 //! | [`app`] | The application's HTTP client, instance detection and probes |
+//! | `snapshot` | The snapshot format and stores, and when snapshots are taken |
 //! | [`backend`] | The Kafka and Raft implementations of the log |
 //! | [`replica`] | The apply loop, delivery, journal and deduplication |
 //! | [`telemetry`] | Metrics and tracing |
@@ -36,6 +37,7 @@ pub mod proposal;
 pub mod replica;
 pub mod runtime;
 pub mod server;
+mod snapshot;
 pub mod telemetry;
 mod upstream;
 mod util;

@@ -36,6 +36,15 @@ enum Command {
         #[arg(long, env = env::LINGER, default_value_t = 0)]
         linger_seconds: u64,
     },
+    /// Wait until the running sidecar has restored the application's volume. Used by an init container.
+    WaitVolume {
+        /// The directory with the application's files.
+        #[arg(long, env = env::VOLUME)]
+        volume: std::path::PathBuf,
+        /// The pod's UID.
+        #[arg(long, env = env::UID, default_value = "")]
+        pod_uid: String,
+    },
     /// Wait briefly for the running sidecar to respond. Used by the startup probe.
     Alive {
         /// Address of the running sidecar's health endpoint.
@@ -66,7 +75,8 @@ fn main() -> ExitCode {
 fn arguments() -> Command {
     let mut arguments: Vec<_> = std::env::args_os().collect();
     let named = |argument: &std::ffi::OsString| {
-        let known = ["run", pod::PRE_STOP, pod::ALIVE, "help", "--help", "-h", "--version", "-V"];
+        let known =
+            ["run", pod::PRE_STOP, pod::ALIVE, pod::WAIT_VOLUME, "help", "--help", "-h", "--version", "-V"];
         argument.to_str().is_some_and(|argument| known.contains(&argument))
     };
     if !arguments.get(1).is_some_and(named) {
@@ -84,6 +94,13 @@ fn start(command: Command) -> anyhow::Result<()> {
                 api::ask_to_drain(&socket, Duration::from_secs(linger_seconds)),
                 "cannot drain the sidecar",
             )
+        }
+        Command::WaitVolume { volume, pod_uid } => {
+            tracing::info!(
+                "waiting for the sidecar to prepare the volume; its log and the pod's Events explain a delay"
+            );
+            runtime::wait_for_volume(&volume, &pod_uid);
+            Ok(())
         }
         Command::Alive { health } => admin::wait_alive(health).context("the startup probe failed"),
     }

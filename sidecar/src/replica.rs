@@ -25,6 +25,7 @@ mod config;
 mod delivery;
 mod diagnosis;
 mod digest;
+mod export;
 mod halt;
 mod handle;
 mod idempotent;
@@ -35,6 +36,7 @@ mod replay_rate;
 mod resolution;
 mod resume;
 mod schema;
+mod snapshot;
 mod state;
 mod step;
 mod totals;
@@ -51,6 +53,7 @@ pub use handle::Handle;
 pub use journal::Error;
 pub use progress::{ApplicationHealth, Counts, Progress, Tally};
 pub use resolution::{KnownCommand, Resolution};
+pub(crate) use snapshot::SnapshotAccess;
 pub(crate) use totals::{AppliedTotals, LogTotals};
 
 #[doc(hidden)]
@@ -86,13 +89,14 @@ impl Replica {
             differs,
             rebooted,
             totals,
+            restoring,
         } = left;
         let begun = begun.or_else(|| unreadable_intent.then(|| assumed_intent(bookmark.as_ref(), &*life)));
         let standing = RecordedState {
-            life: bookmark.as_ref().and_then(|bookmark| bookmark.life.clone()),
+            lost: restoring.as_ref().map(|_| diagnosis::PARTLY_RESTORED.into()),
+            life: restoring.or_else(|| bookmark.as_ref()?.life.clone()),
             begun: begun.as_ref().map(DeliveryIntent::standing),
             haunted: rebooted && config.restart == Restart::Pod,
-            lost: None,
         };
         let stands = bookmark.zip(settings);
         let position = stands.as_ref().and_then(|(bookmark, _)| bookmark.position());
@@ -125,11 +129,21 @@ impl Replica {
                     stands,
                     remembered,
                     ancestors: Vec::new(),
+                    snapshots: None,
+                    volume: None,
+                    rejected: Vec::new(),
+                    trimmed: false,
                 },
                 app,
             },
             handle,
         ))
+    }
+
+    /// Lets the replica take and restore snapshots.
+    pub(crate) fn with_snapshots(mut self, access: SnapshotAccess) -> Self {
+        self.follower.snapshots = Some(access);
+        self
     }
 
     /// Applies the log until `stop` is canceled. A halted replica keeps serving its [`Handle`] until then.

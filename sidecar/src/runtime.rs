@@ -127,6 +127,11 @@ pub async fn run(config: Config) -> Result<(), Error> {
     ended
 }
 
+/// Blocks until the sidecar of the pod with this UID has prepared the application's volume.
+pub fn wait_for_volume(volume: &Path, pod_uid: &str) {
+    crate::snapshot::volume::wait_until_released(volume, pod_uid);
+}
+
 async fn start_listeners(
     tasks: &mut Tasks,
     agent: &Agent,

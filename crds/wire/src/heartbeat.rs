@@ -213,6 +213,8 @@ pub mod reason {
     pub const REDIS_UNAVAILABLE: &str = "RedisUnavailable";
     /// The merged counters and sets cannot be appended to the log.
     pub const TOTALS_STALLED: &str = "TotalsStalled";
+    /// The agent is restoring a snapshot or its group's log.
+    pub const RESTORING: &str = "Restoring";
     /// The snapshot store is unreachable or rejects requests.
     pub const SNAPSHOT_STORE_UNAVAILABLE: &str = "SnapshotStoreUnavailable";
     /// The agent's last attempt to take or restore a snapshot failed.

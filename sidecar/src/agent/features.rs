@@ -6,6 +6,7 @@ use crate::config::Pod;
 use crate::config::credentials::FeatureCredentials;
 use crate::crdt::{self, Crdts};
 use crate::proposal::RateLimit;
+use crate::snapshot::{self, Snapshots};
 use crate::telemetry::trace::{self, Environment, Tracing};
 use crate::upstream::Upstreams;
 
@@ -16,6 +17,7 @@ pub(crate) struct Features {
     pub(crate) upstreams: Upstreams,
     pub(crate) tracing: Tracing,
     pub(crate) quota: RateLimit,
+    pub(crate) snapshots: Snapshots,
 }
 
 impl Features {
@@ -23,6 +25,7 @@ impl Features {
     pub(crate) async fn configure(&self, pod: &Pod, document: &Document, credentials: &FeatureCredentials) {
         let features = &document.features;
         self.quota.configure(features.quota.unwrap_or_default());
+        self.configure_snapshots(pod, document, credentials);
         self.upstreams.configure(&features.upstreams, &credentials.upstream_tls);
         self.crdts.configure(features.conflict_free.clone().map(|configured| crdt::Settings {
             engine: document.engine.clone(),
@@ -38,6 +41,25 @@ impl Features {
             settings.resource = resource(pod, document);
         }
         self.tracing.configure(tracing).await;
+    }
+
+    pub(crate) fn configure_snapshots(
+        &self,
+        pod: &Pod,
+        document: &Document,
+        credentials: &FeatureCredentials,
+    ) {
+        let configured = document.features.snapshots.clone().zip(document.class(pod.class.as_deref()));
+        self.snapshots.configure(configured.map(|(configured, class)| snapshot::settings::Settings {
+            engine: document.engine.clone(),
+            agent: pod.name.clone(),
+            class: class.name.clone(),
+            classes: document.classes.iter().map(|class| class.name.clone()).collect(),
+            stores_log: document.group.is_some(),
+            configured,
+            access_key: credentials.s3_key.clone(),
+            tls: credentials.s3_tls.clone(),
+        }));
     }
 }
 

@@ -13,6 +13,7 @@ use crate::backend::raft::view::{MemberProgress, View};
 use crate::crdt::CrdtStatus;
 use crate::proposal::MAX_PENDING;
 use crate::replica::{ApplicationHealth, Counts, Progress, Tally};
+use crate::snapshot::status::SnapshotStatus;
 use crate::telemetry::trace::TracingStatus;
 use crate::upstream::UpstreamStatus;
 
@@ -44,6 +45,8 @@ pub struct Status {
     tracing: Option<TracingStatus>,
     #[serde(skip_serializing_if = "Option::is_none")]
     quota: Option<Quota>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    snapshots: Option<SnapshotStatus>,
 }
 
 #[derive(Clone, Debug, Serialize)]
@@ -64,6 +67,8 @@ struct Group {
     role: Role,
     leader: Option<u64>,
     term: u64,
+    /// The index of the first entry that has not been purged.
+    first: u64,
     /// The index after the last entry known to be committed.
     committed: u64,
     members: Vec<Member>,
@@ -161,17 +166,20 @@ pub fn status(agent: &Agent) -> Status {
         upstreams: agent.features().upstreams.status(),
         tracing: agent.features().tracing.status(),
         quota: documents.current.as_ref().and_then(|document| document.features.quota),
+        snapshots: agent.features().snapshots.status(),
     }
 }
 
 fn group(seat: &LocalMember) -> Group {
     let (member, incarnation) = (seat.disk().id(), seat.genesis().map(|genesis| genesis.incarnation.clone()));
+    let first = seat.disk().store().first();
     let Some(view) = seat.log().map(|log| log.view()) else {
         let (role, members) = (Role::Outside, Vec::new());
         let (published, ingested) = (None, None);
         return Group {
             member,
             incarnation,
+            first,
             role,
             leader: None,
             term: 0,
@@ -191,7 +199,7 @@ fn group(seat: &LocalMember) -> Group {
         seen_ms: seen.seen.and_then(|seen| u64::try_from(seen.as_millis()).ok()),
     };
     let members = members.into_iter().map(seen).collect();
-    Group { member, incarnation, role, leader, term, committed, members, published, ingested }
+    Group { member, incarnation, first, role, leader, term, committed, members, published, ingested }
 }
 
 fn replica(progress: Progress) -> Replica {

@@ -17,9 +17,11 @@ mod health;
 mod request;
 mod response;
 mod settings;
+pub(crate) mod state;
 
 use connection::{Connection, Failure, IDLE_TIMEOUT};
 pub use settings::{Settings, Target};
+use state::StateConnection;
 
 /// A connection that is unused for this long counts as idle.
 const IDLE_THRESHOLD: Duration = Duration::from_millis(20);
@@ -62,6 +64,11 @@ impl HttpApp {
             self.swapped.store(false, Ordering::Relaxed);
         }
         *now = Arc::new(settings);
+    }
+
+    /// Opens a connection for exporting or importing the application's state.
+    pub(crate) async fn connect_for_state(&self) -> Result<StateConnection, String> {
+        StateConnection::open((*self.settings()).clone()).await
     }
 
     fn settings(&self) -> Arc<Settings> {

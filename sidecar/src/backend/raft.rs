@@ -1,4 +1,4 @@
-//! The Raft backend: the sidecars form a Raft group, and every member stores the whole log.
+//! The Raft backend: the sidecars form a Raft group, and every member stores the log.
 //!
 //! ```text
 //!   append ─▶ batch ─▶ leader: sequence ─▶ openraft ─▶ storage, network ─▶ state machine: applied index
@@ -25,7 +25,9 @@ use tokio_util::task::TaskTracker;
 use crate::log::{Error, Log, NewEntry, Reader};
 
 pub mod append;
+pub(crate) mod archive;
 pub mod codec;
+pub(crate) mod compaction;
 pub mod config;
 pub mod heartbeat;
 pub mod leader;
@@ -48,6 +50,7 @@ pub mod view;
 
 use leader::Leadership;
 use membership::Change;
+use membership::holders::SnapshotHolders;
 use membership::leave;
 use mirror::status::MirrorStatus;
 use node::RaftNode;
@@ -59,6 +62,7 @@ use storage::state_machine::{Raft, SnapshotBound, StateMachine};
 use transport::addresses::{AddressBook, ResolvingTransport};
 use transport::handler::RpcHandler;
 use transport::network::Network;
+use transport::prefix::PrefixTransport;
 use transport::rpc;
 use transport::rpc::{RaftTransport, RpcEnvelope, RpcResponse};
 use types::{LogId, Member, MemberId};
@@ -122,7 +126,7 @@ impl RaftLog {
         let network = Network {
             incarnation: genesis.incarnation.0.clone(),
             from: disk.id(),
-            ask: ask.clone(),
+            ask: Arc::new(PrefixTransport { inner: ask.clone(), store: store.clone() }),
             patience: 2 * election_timeout.max(Duration::from_secs(1)),
         };
         let machine = StateMachine::new(store.clone(), upto.clone());
@@ -140,6 +144,7 @@ impl RaftLog {
             places,
             hold,
             mirrored: MirrorStatus::default(),
+            holders: SnapshotHolders::default(),
         };
         let this = Self::run(local, settings);
         let (counting, stopped) = (disk.measures().clone().count(this.local.raft.clone()), this.stop.clone());

@@ -32,7 +32,7 @@ pub struct Credentials {
     pub issuer: Option<Issuer>,
     /// Headers added to every delivery to this pod's application.
     pub deliver_headers: HeaderMap,
-    /// Credentials for Redis, upstreams and the trace collector.
+    /// Credentials for Redis, upstreams, the trace collector and S3.
     pub features: FeatureCredentials,
 }
 
@@ -140,6 +140,14 @@ fn load_features(features: &Features, text: ReadText<'_>) -> Result<FeatureCrede
             loaded.otlp_headers = headers(name, &text(name)?)?;
         }
         loaded.otlp_tls = tls(&otlp.tls)?;
+    }
+    if let Some(s3) = features.snapshots.as_ref().and_then(|snapshots| snapshots.s3.as_ref()) {
+        if let Some(name) = &s3.access_key {
+            let invalid =
+                |_| Error::Invalid(name.clone(), "expected a JSON object with id and secret".into());
+            loaded.s3_key = Some(serde_json::from_str(&text(name)?).map_err(invalid)?);
+        }
+        loaded.s3_tls = tls(&s3.tls)?;
     }
     Ok(loaded)
 }

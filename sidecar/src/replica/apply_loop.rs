@@ -18,12 +18,18 @@ use super::halt::{Backoff, Halt, sleep_or_stop};
 use super::journal::Error;
 use super::resume::{self, ResumePoint, VerifiedLog};
 use super::schema::{Checkpoint, ReplayTarget};
+use super::snapshot::SnapshotAccess;
 use super::state::ReplicaState;
 use super::step::Context;
 use crate::log::{Batch, Log, Reader};
+use crate::snapshot::manifest::Lineage;
+use crate::snapshot::volume::Volume;
 
+mod capture;
 mod entry;
+mod install;
 mod rebuild;
+mod restore;
 mod skip;
 
 /// Interval between checks of the application instance, and the timeout of one log read.
@@ -48,6 +54,13 @@ pub(super) struct ApplyLoop {
     pub(super) remembered: Option<ReplayTarget>,
     /// The log's earlier epochs.
     pub(super) ancestors: Vec<Ancestor>,
+    pub(super) snapshots: Option<SnapshotAccess>,
+    /// The application's snapshot volume, once it is claimed.
+    pub(super) volume: Option<Arc<Volume>>,
+    /// The positions of snapshots that could not be loaded.
+    pub(super) rejected: Vec<Position>,
+    /// Whether the replica is halted because the log was trimmed.
+    pub(super) trimmed: bool,
 }
 
 impl ApplyLoop {
@@ -100,6 +113,11 @@ impl ApplyLoop {
             },
             Halt::Poisoned(trouble) | Halt::Withheld(trouble) => {
                 if self.wait_at_command(trouble, stop).await? {
+                    return Ok(());
+                }
+            }
+            Halt::Trimmed(trouble) => {
+                if !Box::pin(self.handle_trimmed(trouble, stop)).await? && self.check_instance().is_ok() {
                     return Ok(());
                 }
             }
@@ -159,9 +177,14 @@ impl ApplyLoop {
     }
 
     async fn follow(&mut self, stop: &CancellationToken) -> Result<Infallible, Halt> {
+        self.claim_volume()?;
         self.check_instance()?;
+        if self.stands.is_none() {
+            Box::pin(self.restore(stop)).await?;
+        }
         let mut origin = self.open(stop).await?;
-        self.advance_epoch(&origin)?;
+        self.end_trimmed_halt();
+        self.advance_epoch(&origin.incarnation, &origin.ancestors)?;
         self.check_past_skips()?;
         if self.stands.is_none() {
             self.find_settings(&mut origin, stop).await?;
@@ -216,8 +239,18 @@ impl ApplyLoop {
 
     async fn open(&self, stop: &CancellationToken) -> Result<VerifiedLog, Halt> {
         let expected = self.config.expected.borrow().clone();
+        let opened = resume::open(&*self.log, expected, self.resume_point());
+        stop.run_until_cancelled(opened).await.ok_or(Halt::Stopped)?
+    }
+
+    async fn verify_log(&self) -> Result<Lineage, Halt> {
+        let expected = self.config.expected.borrow().clone();
+        resume::verify(&*self.log, expected, self.resume_point()).await
+    }
+
+    fn resume_point(&self) -> Option<(&Incarnation, ResumePoint<'_>)> {
         let bookmark = self.stands.as_ref().map(|(bookmark, _)| bookmark);
-        let stood = match (bookmark, &self.remembered) {
+        match (bookmark, &self.remembered) {
             (Some(Checkpoint { incarnation, last: Some(last), .. }), _) => {
                 Some((incarnation, ResumePoint::After(last)))
             }
@@ -226,20 +259,15 @@ impl ApplyLoop {
                 Some((incarnation, ResumePoint::Before))
             }
             (None, None) => None,
-        };
-        tokio::select! {
-            biased;
-            () = stop.cancelled() => Err(Halt::Stopped),
-            origin = resume::open(&*self.log, expected, stood) => origin,
         }
     }
 
     /// Moves the checkpoint to the log's current epoch, if the log has entered a new one that contains every
     /// applied entry.
-    fn advance_epoch(&mut self, origin: &VerifiedLog) -> Result<(), Halt> {
-        self.ancestors.clone_from(&origin.ancestors);
+    fn advance_epoch(&mut self, incarnation: &Incarnation, ancestors: &[Ancestor]) -> Result<(), Halt> {
+        self.ancestors = ancestors.to_vec();
         let followed = self.followed();
-        let before = origin.ancestors.iter().find(|life| followed == Some(&life.incarnation));
+        let before = ancestors.iter().find(|life| followed == Some(&life.incarnation));
         if let Some(life) = before {
             // The application may have processed a command that the log has since lost.
             let lost = self.board.standing().begun.filter(|begun| life.fork < Some(begun.position));
@@ -250,11 +278,11 @@ impl ApplyLoop {
             self.courier.forget_after(life.fork);
             self.board.store.note_attempts(&self.courier.attempts)?;
         }
-        if let Some(remembered) = self.remembered.as_mut().filter(|r| r.incarnation != origin.incarnation) {
-            let life = origin.ancestors.iter().find(|life| life.incarnation == remembered.incarnation);
+        if let Some(remembered) = self.remembered.as_mut().filter(|r| r.incarnation != *incarnation) {
+            let life = ancestors.iter().find(|life| life.incarnation == remembered.incarnation);
             let fork = life.and_then(|life| life.fork);
             if fork.is_some_and(|fork| remembered.last.position <= fork) {
-                remembered.incarnation = origin.incarnation.clone();
+                remembered.incarnation = incarnation.clone();
             } else {
                 self.board.store.forget_after(fork)?;
                 self.remembered = None;
@@ -262,10 +290,10 @@ impl ApplyLoop {
             self.board.store.remember(self.remembered.as_ref())?;
         }
         if let Some((bookmark, _)) =
-            self.stands.as_mut().filter(|(bookmark, _)| bookmark.incarnation != origin.incarnation)
+            self.stands.as_mut().filter(|(bookmark, _)| bookmark.incarnation != *incarnation)
         {
-            tracing::warn!(before = %bookmark.incarnation, now = %origin.incarnation, "the log continues in a new epoch");
-            bookmark.incarnation = origin.incarnation.clone();
+            tracing::warn!(before = %bookmark.incarnation, now = %incarnation, "the log continues in a new epoch");
+            bookmark.incarnation = incarnation.clone();
             self.board.store.note(bookmark)?;
             self.board.stands(bookmark, bookmark.next(), false);
         }
@@ -280,7 +308,9 @@ impl ApplyLoop {
     ) -> Result<(), Halt> {
         let mut stored = std::mem::take(&mut origin.ahead);
         loop {
-            let found = resume::settings(&stored, &self.config.engine, &self.config.cluster.borrow())?;
+            let cluster =
+                ancestor::last(&origin.ancestors).is_none().then(|| self.config.cluster.borrow().clone());
+            let found = resume::settings(&stored, &self.config.engine, cluster.as_deref())?;
             if let Some(settings) = found {
                 let incarnation = origin.incarnation.clone();
                 let rebuilding = self.remembered.is_some();

@@ -109,6 +109,30 @@ impl Dispatcher {
         }
     }
 
+    /// Clears failed attempts at positions that a snapshot has passed, and any halt that they caused.
+    pub(super) fn forget_up_to(&mut self, last: Position) {
+        if self.attempts.forget_up_to(last) {
+            self.once_more = false;
+            self.board.clear_halt();
+        }
+    }
+
+    /// Waits until a healthy instance accepts connections, and returns it.
+    pub(super) async fn wait_for_instance(
+        &mut self,
+        stop: &CancellationToken,
+    ) -> Result<instance::InstanceId, Halt> {
+        let mut backoff = Backoff::default();
+        loop {
+            self.connect(stop).await?;
+            if let Some(instance) = self.connected.clone() {
+                self.board.delivery(None);
+                return Ok(instance);
+            }
+            backoff.absent(stop).await?;
+        }
+    }
+
     /// Marks the command at `position` as poison and describes why.
     fn poisoned(&self, position: Position) -> Trouble {
         self.board.poisons(position);

@@ -12,7 +12,7 @@ use decree_wire::settings::Settings;
 use decree_wire::shown::shown;
 
 use crate::app::HealthError;
-use crate::log;
+use crate::{log, snapshot};
 
 /// The reason reported while the application's state is unknown.
 pub(super) const APPLICATION_STATE_UNKNOWN: &str = "ApplicationStateUnknown";
@@ -148,11 +148,48 @@ pub(super) fn lost_entries(applied: Position, life: &Ancestor) -> String {
 
 pub(super) fn trimmed(needed: Position, earliest: Position) -> Trouble {
     let message = format!(
-        "This agent needs position {needed}, but the log was trimmed and now begins at {earliest}. An \
-         agent cannot be built without the missing entries, so create a new engine. See \
-         docs/troubleshooting.md for how to prevent trimming."
+        "This agent needs position {needed}, but the log was trimmed and now begins at {earliest}, and its \
+         class has no usable snapshot. If the engine had snapshots, restore its earlier spec.snapshots and \
+         agents[].snapshot. Otherwise create a new engine."
     );
     trouble("LogTrimmed", message)
+}
+
+/// Why an application that received part of a snapshot must be rebuilt.
+pub(super) const PARTLY_RESTORED: &str = "restoring a snapshot was interrupted";
+
+/// The snapshot at `position` is being restored. `None` means that it is still being located.
+pub(super) fn restoring(position: Option<Position>) -> Trouble {
+    let message = match position {
+        Some(position) => format!("Restoring the snapshot at position {position}."),
+        None => "Fetching the newest snapshot from the other members.".to_owned(),
+    };
+    trouble(reason::RESTORING, message)
+}
+
+pub(super) fn restore_failed(position: Position, why: &str) -> Trouble {
+    let message = format!(
+        "Cannot restore the snapshot at position {position}: {}. The agent tries an older snapshot next. Check \
+         the application's log.",
+        why.trim_end_matches('.')
+    );
+    trouble(reason::SNAPSHOT_FAILED, message)
+}
+
+/// The log was trimmed, and the snapshot that replaces its start cannot be read.
+pub(super) fn restore_blocked(error: &snapshot::error::Error) -> Trouble {
+    let reason = match error {
+        snapshot::error::Error::Unavailable(_) => reason::SNAPSHOT_STORE_UNAVAILABLE,
+        _ => reason::SNAPSHOT_FAILED,
+    };
+    let message =
+        format!("This agent needs a snapshot to start but cannot read one: {error}. It keeps retrying.");
+    trouble(reason, message)
+}
+
+pub(super) fn volume_unusable(why: &dyn std::fmt::Display) -> Trouble {
+    let message = format!("The application cannot start on the volume in agents[].snapshot.volume: {why}.");
+    trouble("VolumeUnusable", message)
 }
 
 pub(super) fn unreachable(error: &log::Error) -> Trouble {

@@ -20,6 +20,8 @@ pub(super) enum Halt {
     /// The log ends before the last applied entry. It is checked again, because a lagging broker looks the
     /// same.
     Short(Trouble),
+    /// The log no longer has the next entry. Only a snapshot can take the replica further.
+    Trimmed(Trouble),
     /// A problem with the log itself. Every agent halts until an administrator fixes it.
     ForAll(Trouble),
     /// A command has used up its attempts. The application stays at the state before it.

@@ -4,15 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use decree_wire::command::Identity;
-use decree_wire::heartbeat::Trouble;
+use decree_wire::heartbeat::{State, Trouble};
 use decree_wire::position::Position;
+use decree_wire::settings::SNAPSHOT_LEVEL;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
 use super::diagnosis;
 use super::journal::{Error, IdentityKey};
-use super::progress::Progress;
+use super::progress::{ApplicationHealth, Progress};
 use super::resolution::{KnownCommand, Resolution};
 use super::schema::ApplyResult;
 use super::state::ReplicaState;
@@ -103,6 +104,25 @@ impl Handle {
     /// The counters and sets in the log, up to the replica's position.
     pub(crate) fn totals(&self) -> LogTotals {
         self.board.totals().clone()
+    }
+
+    /// Whether the log's protocol level, as far as the replica has read, allows snapshots and seals.
+    pub(crate) fn supports_snapshots(&self) -> bool {
+        self.board.level() >= SNAPSHOT_LEVEL
+    }
+
+    /// The replica's position, if it is fit to provide a snapshot.
+    pub(crate) fn snapshot_position(&self) -> Option<Position> {
+        let supported = self.supports_snapshots();
+        let progress = self.board.progress();
+        let progress = progress.borrow();
+        let is_well = progress.application == ApplicationHealth::Healthy && progress.suspicion.is_none();
+        progress.position.filter(|_| supported && is_well && progress.state == State::Running)
+    }
+
+    /// How long the current command has been in delivery, including retries.
+    pub(crate) fn delivering_for(&self) -> Option<Duration> {
+        self.board.delivering_for()
     }
 
     /// Tracks a pass-through request until the guard is dropped, so that a busy application is not reported

@@ -4,8 +4,7 @@ use decree_wire::command::{Command, Request};
 use decree_wire::path::{is_under, may_be_under};
 use decree_wire::settings::{ClassSettings, IdempotentRule};
 
-/// Headers with which some servers let a request override its method.
-const METHOD_OVERRIDES: [&str; 3] = ["x-http-method-override", "x-http-method", "x-method-override"];
+use crate::util::METHOD_OVERRIDES;
 
 /// Whether `command` may be delivered twice.
 pub(super) fn idempotent(command: &Command, class: &ClassSettings) -> bool {

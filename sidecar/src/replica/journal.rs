@@ -7,6 +7,7 @@
 use std::fmt;
 use std::fs::{self, File};
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use decree_wire::command::{Fingerprint, Identity};
@@ -20,6 +21,7 @@ use sha2::{Digest, Sha256};
 
 use super::schema::{ApplyResult, Attempts, Checkpoint, DeliveryIntent, DigestMismatch, ReplayTarget};
 use super::totals::AppliedTotals;
+use crate::app::instance::InstanceId;
 use crate::util::memtable;
 
 mod backfill;
@@ -30,6 +32,7 @@ mod owner;
 mod prune;
 #[cfg(test)]
 mod tests;
+pub(super) mod transfer;
 mod truncate;
 
 use bloom_filter::IdentityFilter;
@@ -60,6 +63,8 @@ const DIFFERS: &str = "differs";
 const REBOOTED: &str = "rebooted";
 /// Written only once the log is at protocol level 3, at which older sidecars halt.
 const TOTALS: &str = "totals";
+/// The instance that is receiving a snapshot.
+const RESTORING: &str = "restoring";
 
 /// The replica's store, backed by fjall.
 pub(super) struct Store {
@@ -68,7 +73,8 @@ pub(super) struct Store {
     state: Keyspace,
     /// SHA-256 of an identity → position and fingerprint.
     identities: Keyspace,
-    /// Position → SHA-256 of the identity, for expiring identities in order.
+    /// Position → SHA-256 of the identity, for expiring identities in order. If snapshots consist of commands,
+    /// one more byte says whether the command succeeded.
     positions: Keyspace,
     /// Position → result of the command.
     fates: Keyspace,
@@ -77,6 +83,8 @@ pub(super) struct Store {
     deliveries: IntentFile,
     /// Exclusive lock on the state directory.
     lock: Option<File>,
+    /// This process created the journal and has recorded no entry in it.
+    pristine: AtomicBool,
 }
 
 /// The lookup key of an identity: its SHA-256.
@@ -115,6 +123,8 @@ pub(super) struct Recovered {
     /// A journal from another boot was discarded when this one was created.
     pub(super) rebooted: bool,
     pub(super) totals: AppliedTotals,
+    /// The instance that received part of a snapshot, if a restore was interrupted.
+    pub(super) restoring: Option<InstanceId>,
 }
 
 /// The changes from processing one entry, written atomically.
@@ -135,6 +145,8 @@ pub(super) struct ProcessedEntry<'a> {
     pub(super) differs: Option<DigestMismatch>,
     /// The current limits for the window and the retained outcomes.
     pub(super) bounds: decree_wire::settings::Dedup,
+    /// The position from which the next snapshot needs to know what was delivered, even beyond the window.
+    pub(super) history_from: Option<Position>,
 }
 
 impl Store {
@@ -149,7 +161,8 @@ impl Store {
             fs::remove_dir_all(&new).map_err(io)?;
         }
         let others = stale_journals(folder, &path).map_err(io)?;
-        if !path.exists() {
+        let is_new = !path.exists();
+        if is_new {
             // Create under a temporary name and rename, so that a half-created store is never opened. Record
             // the reboot before deleting the journals that show it.
             let (store, _) = Self::at(&new)?;
@@ -166,7 +179,7 @@ impl Store {
             fs::remove_dir_all(other).map_err(io)?;
         }
         let (mut store, begun) = Self::at(&path)?;
-        store.lock = Some(lock);
+        (store.lock, store.pristine) = (Some(lock), is_new.into());
         let bookmark = store.bookmark()?;
         let ended =
             bookmark.as_ref().map_or(0, |bookmark| bookmark.ended).max(store.row(ENDED)?.unwrap_or(0));
@@ -184,6 +197,7 @@ impl Store {
             differs: store.row(DIFFERS)?,
             rebooted: store.row(REBOOTED)?.unwrap_or_default(),
             totals: store.row(TOTALS)?.unwrap_or_default(),
+            restoring: store.row(RESTORING)?,
         };
         Ok((store, left))
     }
@@ -224,6 +238,7 @@ impl Store {
             seen: IdentityFilter::default(),
             deliveries,
             lock: None,
+            pristine: AtomicBool::new(false),
             db,
         };
         Ok((store, begun))
@@ -253,7 +268,7 @@ impl Store {
     /// only those before its position, and rewrites each one.
     pub(super) fn forget(&self, remembered: Option<&ReplayTarget>, attempts: &Attempts) -> Result<(), Error> {
         let mut batch = self.batch();
-        for row in [CHECKPOINT, SETTINGS, TOTALS] {
+        for row in [CHECKPOINT, SETTINGS, TOTALS, RESTORING] {
             batch.remove(&self.state, row);
         }
         self.put(&mut batch, ENDED, &self.deliveries.number())?;
@@ -299,6 +314,7 @@ impl Store {
     pub(super) fn record(&self, dealt: &ProcessedEntry<'_>, bookmark: &mut Checkpoint) -> Result<(), Error> {
         let mut batch = self.batch();
         let key = dealt.position.0.to_be_bytes();
+        self.pristine.store(false, Ordering::Relaxed);
         if let Some(fate) = dealt.fate {
             let bytes = fate.encode();
             bookmark.kept.count += 1;
@@ -312,7 +328,8 @@ impl Store {
         if let Some((IdentityKey(hash), fingerprint)) = dealt.identity {
             self.seen.note(&hash, dealt.position);
             batch.insert(&self.identities, hash, [&key[..], &fingerprint.0].concat());
-            batch.insert(&self.positions, key, hash);
+            let succeeded = dealt.history_from.and(dealt.fate).map(|fate| u8::from(fate.succeeded()));
+            batch.insert(&self.positions, key, [&hash[..], succeeded.as_slice()].concat());
         }
         if let Some(settings) = dealt.settings {
             self.put(&mut batch, SETTINGS, settings)?;
@@ -413,6 +430,11 @@ fn commit(batch: WriteBatch) -> Result<(), Error> {
 
 fn corrupt(what: &str) -> Error {
     Error { attempt: "read", detail: format!("{what} cannot be decoded") }
+}
+
+/// The identity's hash in a row of `positions`.
+fn identity_hash(row: &[u8]) -> Result<&[u8; 32], Error> {
+    row.first_chunk().ok_or_else(|| corrupt("an identity"))
 }
 
 fn position(key: &[u8]) -> Result<Position, Error> {

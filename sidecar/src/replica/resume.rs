@@ -14,6 +14,7 @@ use super::diagnosis;
 use super::halt::{Halt, LostEntries};
 use super::schema::LastEntry;
 use crate::log::{EntryFingerprint, Error, Log, Reader, StoredEntry};
+use crate::snapshot::manifest::Lineage;
 
 /// How long to wait for the last applied entry. A new leader's log end may briefly lag behind earlier reads.
 const RESUME_TIMEOUT: Duration = Duration::from_secs(15);
@@ -47,6 +48,20 @@ pub(super) async fn open(
     expected: Option<Incarnation>,
     stood: Option<(&Incarnation, ResumePoint<'_>)>,
 ) -> Result<VerifiedLog, Halt> {
+    let Lineage { incarnation, ancestors } = verify(log, expected, stood).await?;
+    let (reader, ahead) = match stood.map(|(_, stood)| stood) {
+        None | Some(ResumePoint::Before | ResumePoint::Once(_)) => read(log, Position(0)).await?,
+        Some(ResumePoint::After(last)) => resume(log, last).await?,
+    };
+    Ok(VerifiedLog { incarnation, ancestors, reader, ahead })
+}
+
+/// Verifies that the log is the expected one and continues from the replica's previous position.
+pub(super) async fn verify(
+    log: &dyn Log,
+    expected: Option<Incarnation>,
+    stood: Option<(&Incarnation, ResumePoint<'_>)>,
+) -> Result<Lineage, Halt> {
     let Some(expected) = expected else { return Err(Halt::Wait(diagnosis::waiting_for_topic())) };
     let found = log.incarnation().await.map_err(|error| classify_error(&error))?;
     let ancestors = log.ancestors().await.map_err(|error| classify_error(&error))?;
@@ -56,16 +71,19 @@ pub(super) async fn open(
     if found != expected {
         return Err(Halt::Wait(diagnosis::other_topic(&found, &expected)));
     }
-    let (reader, ahead) = match stood.map(|(_, stood)| stood) {
-        None | Some(ResumePoint::Before) => read(log, Position(0)).await?,
-        Some(ResumePoint::After(last)) => resume(log, last).await?,
-        Some(ResumePoint::Once(last)) => {
-            // Verify that the log still has the applied entries before replaying any of it.
-            drop(resume(log, last).await?);
-            read(log, Position(0)).await?
+    if let Some((_, ResumePoint::Once(last))) = stood {
+        // Verify that the log has not lost the applied entries before replaying any of it.
+        match resume(log, last).await {
+            Ok(_) | Err(Halt::Trimmed(_)) => {}
+            Err(halt) => return Err(halt),
         }
-    };
-    Ok(VerifiedLog { incarnation: found, ancestors, reader, ahead })
+    }
+    Ok(Lineage { incarnation: found, ancestors })
+}
+
+/// Checks that the log can be read from `from`.
+pub(super) async fn check_readable(log: &dyn Log, from: Position) -> Result<(), Halt> {
+    read(log, from).await.map(drop)
 }
 
 /// Checks that the log's current epoch continues from the replica's position in an earlier one.
@@ -165,7 +183,7 @@ async fn read(log: &dyn Log, from: Position) -> Result<(Box<dyn Reader>, Vec<Sto
 /// single error never halts the replica.
 fn classify_error(error: &Error) -> Halt {
     match error {
-        Error::Trimmed { asked, earliest } => Halt::For(diagnosis::trimmed(*asked, *earliest)),
+        Error::Trimmed { asked, earliest } => Halt::Trimmed(diagnosis::trimmed(*asked, *earliest)),
         Error::LostEnd { .. } => Halt::Short(diagnosis::replaced(&error.to_string())),
         Error::Unreachable(_)
         | Error::Unknown(_)
@@ -178,15 +196,18 @@ fn classify_error(error: &Error) -> Halt {
 }
 
 /// Finds the first settings entry in `stored`. It applies from the start of the log.
+///
+/// `cluster` is `None` for a log that a recovery has carried over, possibly from another cluster.
 pub(super) fn settings(
     stored: &[StoredEntry],
     engine: &EngineName,
-    cluster: &str,
+    cluster: Option<&str>,
 ) -> Result<Option<Settings>, Halt> {
     for StoredEntry { entry, .. } in stored {
         match &entry.body {
             Body::Control(Control::Settings(settings)) => {
-                let own = settings.engine == *engine && settings.cluster == cluster;
+                let own =
+                    settings.engine == *engine && cluster.is_none_or(|cluster| settings.cluster == cluster);
                 return match own {
                     true => Ok(Some(settings.clone())),
                     // Nothing is applied yet, so wait: the log may still be adopted, which updates the

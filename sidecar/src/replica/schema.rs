@@ -200,6 +200,13 @@ impl Attempts {
         self.failed.remove(&position).is_some()
     }
 
+    /// Clears the attempts at positions up to `last`. Returns whether the poison command was among them.
+    pub(super) fn forget_up_to(&mut self, last: Position) -> bool {
+        self.failed.retain(|position, _| *position > last);
+        self.refused.retain(|position, _| *position > last);
+        self.poisoned.take_if(|position| *position <= last).is_some()
+    }
+
     /// Clears the attempts at positions that the log lost (after `fork`, or all). Returns whether the poison
     /// command was among them.
     pub(super) fn forget_after(&mut self, fork: Option<Position>) -> bool {
@@ -263,6 +270,11 @@ impl ApplyResult {
             Self::Skipped => out.put_u8(SKIPPED),
         }
         out
+    }
+
+    /// Whether the application responded with a 2xx status.
+    pub(super) fn succeeded(&self) -> bool {
+        matches!(self, Self::Applied(Outcome { status: 200..300, .. }))
     }
 
     /// Whether this encoded result is retained forever. Skips are: they are rare, and must never be reported

@@ -2,7 +2,6 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use decree_wire::document::skips::Skips;
 use decree_wire::heartbeat::{CallsFor, State, Trouble};
@@ -21,6 +20,7 @@ use super::totals::{AppliedTotals, LogTotals};
 use super::waiters::{Waiters, Watermarks};
 use crate::app::instance::verdict::RecordedState;
 use crate::app::instance::{InstanceDetector, InstanceId};
+use crate::util::now_ms;
 
 mod skips;
 
@@ -75,6 +75,10 @@ struct Inner {
     log_time: Option<i64>,
     /// When the log's end was last reported.
     heard: Option<Instant>,
+    /// When the first attempt at the current command began.
+    delivering: Option<Instant>,
+    /// The highest protocol level seen in the log's settings.
+    level: u32,
 }
 
 impl ReplicaState {
@@ -151,6 +155,21 @@ impl ReplicaState {
     pub(super) fn holds(&self, settings: &Settings) {
         self.progress.send_modify(|progress| progress.version = settings.version);
         self.totals().enabled = settings.enabled_totals().cloned();
+        let mut seen = self.seen();
+        seen.level = seen.level.max(settings.level());
+    }
+
+    pub(super) fn level(&self) -> u32 {
+        self.seen().level
+    }
+
+    /// Records when the delivery of a command began, or that it is over.
+    pub(super) fn set_delivering(&self, since: Option<Instant>) {
+        self.seen().delivering = since;
+    }
+
+    pub(super) fn delivering_for(&self) -> Option<Duration> {
+        self.seen().delivering.map(|since| since.elapsed())
     }
 
     pub(super) fn totals(&self) -> MutexGuard<'_, LogTotals> {
@@ -520,12 +539,6 @@ fn application(seen: &Inner) -> ApplicationHealth {
         (None, Some(Ok(()))) => ApplicationHealth::Healthy,
         (None, None) => ApplicationHealth::Unknown,
     }
-}
-
-/// Wall-clock time in milliseconds, for comparison with log time.
-fn now_ms() -> i64 {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    i64::try_from(now.as_millis()).unwrap_or(i64::MAX)
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use decree_wire::control::Control;
 use decree_wire::entry::{Body, Entry};
 use decree_wire::heartbeat::Trouble;
 use decree_wire::position::{EngineName, Incarnation, Position};
-use decree_wire::settings::Settings;
+use decree_wire::settings::{SNAPSHOT_LEVEL, Settings};
 
 use super::diagnosis;
 
@@ -74,6 +74,14 @@ pub(super) fn step(
         }
         Body::Control(Control::Settings(settings)) => {
             Action::HaltAll(diagnosis::foreign(settings, context.engine))
+        }
+        Body::Control(Control::Snapshot(_)) if context.settings.level() < SNAPSHOT_LEVEL => {
+            // Older sidecars halt here too.
+            Action::Halt(diagnosis::unknown_control(
+                entry.position,
+                "snapshot",
+                "the log's level does not allow it",
+            ))
         }
         Body::Control(Control::Barrier(_) | Control::Snapshot(_)) => Action::Pass,
         Body::Control(Control::Unknown { kind, reason }) => {

@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::{AbortOnDropHandle, LocalPoolHandle};
 
+use super::features;
 use crate::agent::{Agent, Engine};
 use crate::app::App;
 use crate::app::http::{HttpApp, Settings, Target};
@@ -26,7 +27,7 @@ use crate::crdt::LogAccess;
 use crate::log::Log;
 use crate::proposal::Proposer;
 use crate::proposal::barrier::Barriers;
-use crate::replica::{self, Replica};
+use crate::replica::{self, Replica, SnapshotAccess};
 use crate::telemetry::metrics::timed::TimedApp;
 use crate::telemetry::traced_app::TracedApp;
 
@@ -70,6 +71,7 @@ pub async fn run(
     let class = agent.pod().keeps(class);
     tracing::info!(engine = %document.engine, class = class.name, order = ?document.order().map(|order| order.name()), "starting the engine");
 
+    features::open_snapshots(&agent, &places);
     let opened = match document.order() {
         Some(Order::Kafka(_)) | None => kafka::open(&agent, publisher, stop.clone()).await,
         Some(Order::Group(_)) => raft::open(&agent, &places, publisher, stop.clone()).await?,
@@ -79,6 +81,8 @@ pub async fn run(
     // delivered.
     let document = agent.document().unwrap_or(document);
     let app = Arc::new(HttpApp::new(app_settings(&agent, &class)));
+    let snapshots = agent.features().snapshots.clone();
+    snapshots.attach(log.clone());
     let ports = Dependencies { log, app: app.clone(), life: Arc::new(KernelDetector::new(class.port)) };
     let told = LiveConfig {
         cluster: watch::Sender::new(document.cluster.clone()),
@@ -86,6 +90,11 @@ pub async fn run(
         skips: watch::Sender::new(document.skips.clone()),
     };
     let (replica, barriers) = open(&agent, &places, (&document, &class), ports, &told)?;
+    let replica = replica.with_snapshots(SnapshotAccess {
+        snapshots: snapshots.clone(),
+        app: app.clone(),
+        volume: places.volume.clone(),
+    });
 
     // These tasks stop together, since no read barrier can complete without the replica. If the replica or
     // the Raft member fails, the process exits at once, so that a stalled agent does not look healthy.
@@ -106,7 +115,8 @@ pub async fn run(
     let live = apply_config_updates(agent.documents(), &agent, opened, &told, stop.clone());
     let order = async { order.await.map_err(Error::from) };
     let beside = async {
-        tokio::join!(barriers.run(stop.clone()), live);
+        let snapshotting = Box::pin(snapshots.run(|| agent.engine()?.replica.snapshot_position()));
+        tokio::join!(barriers.run(stop.clone()), live, stop.run_until_cancelled(snapshotting));
         Ok(())
     };
     tokio::try_join!(replica, order, beside)?;

@@ -3,12 +3,22 @@
 use tokio_util::sync::CancellationToken;
 
 use crate::agent::Agent;
+use crate::config::Locations;
 
 /// Applies the current configuration, if one is loaded.
 pub(super) async fn configure(agent: &Agent) {
     let state = agent.documents().borrow().clone();
     if let Some(document) = &state.current {
         agent.features().configure(agent.pod(), document, &state.credentials.features).await;
+    }
+}
+
+/// Prepares snapshots before the backend opens. The replica must not start without knowing that they are on.
+pub(super) fn open_snapshots(agent: &Agent, places: &Locations) {
+    let state = agent.documents().borrow().clone();
+    agent.features().snapshots.locate(&places.state, places.state_limit);
+    if let Some(document) = &state.current {
+        agent.features().configure_snapshots(agent.pod(), document, &state.credentials.features);
     }
 }
 

@@ -25,6 +25,7 @@ pub fn heartbeat(agent: &Agent, sequence: u64) -> Heartbeat {
         (Phase::Running, None) => State::Waiting,
         (Phase::Draining | Phase::Flushed | Phase::HandedOver | Phase::Stopped, _) => State::Draining,
     };
+    let delivering = agent.engine().and_then(|engine| engine.replica.delivering_for());
     Heartbeat {
         level: decree_wire::PROTOCOL_LEVEL,
         pod: agent.pod().name.clone(),
@@ -48,9 +49,9 @@ pub fn heartbeat(agent: &Agent, sequence: u64) -> Heartbeat {
         rebuild: known.and_then(|progress| progress.rebuild),
         build: env!("CARGO_PKG_VERSION").to_owned(),
         isolated: false,
-        snapshot: None,
-        snapshotting: false,
-        delivery_ms: None,
+        snapshot: agent.features().snapshots.newest(),
+        snapshotting: agent.features().snapshots.is_busy(),
+        delivery_ms: delivering.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
     }
 }
 

@@ -8,6 +8,7 @@ use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
 use decree_wire::command::Command;
+use decree_wire::document::snapshots::Source;
 use decree_wire::document::{Mode, Reads, Rule};
 use decree_wire::heartbeat::Trouble;
 use decree_wire::record::MAX_TARGET;
@@ -106,7 +107,25 @@ impl Proxy {
             }
         };
         supported(&request)?;
-        if replicated(&rules, &request) { self.order(request).await } else { self.pass(request, reads).await }
+        if replicated(&rules, &request) {
+            return self.order(request).await;
+        }
+        if !request.method().is_safe() && self.loads_state(&class.name, &request) {
+            return Err(Problem::new(
+                StatusCode::FORBIDDEN,
+                "reserved-path",
+                "this path is reserved",
+                "it is the class's snapshot.http.load endpoint, and the request would change only one replica",
+            ));
+        }
+        self.pass(request, reads).await
+    }
+
+    fn loads_state(&self, class: &str, request: &Request) -> bool {
+        let document = self.agent.document();
+        let source =
+            document.as_ref().and_then(|document| document.features.snapshots.as_ref()?.sources.get(class));
+        matches!(source, Some(Source::Http { load, .. }) if rules::may_reach(load, request.uri()))
     }
 
     async fn order(&self, request: Request) -> Result<Response, Problem> {

@@ -1,6 +1,6 @@
 //! Integration tests of the sidecar, in one binary to save link time.
 //!
-//! An ignored test either needs Kafka (`DECREE_KAFKA` names the bootstrap servers) or, if its name starts with
+//! An ignored test is slow, needs Kafka (`DECREE_KAFKA` names the bootstrap servers) or, if its name starts with
 //! `child_`, is the body of a child process. Its parent test runs this binary again with the child's full name, so
 //! update that name when you move one.
 
@@ -27,5 +27,6 @@ mod released_paths;
 mod replica;
 mod sigkill;
 mod sigkill_both;
+mod snapshots;
 mod traces;
 mod upstreams;

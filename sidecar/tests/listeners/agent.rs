@@ -194,6 +194,7 @@ impl Running {
         let class = self.agent.class().unwrap();
         let nowhere = ([127, 0, 0, 1], 0).into();
         let places = Locations {
+            volume: None,
             state_limit: None,
             document: self.folder.path().into(),
             state: self.folder.path().join("state"),

@@ -174,7 +174,7 @@ async fn drive<F: Future>(driver: &mut Option<Driver>, what: F) -> F::Output {
     .await
 }
 
-async fn connect(port: u16) -> io::Result<TcpStream> {
+pub(super) async fn connect(port: u16) -> io::Result<TcpStream> {
     let stream = match timeout(CONNECT_TIMEOUT, dial(port)).await {
         Ok(stream) => stream?,
         Err(_) => {

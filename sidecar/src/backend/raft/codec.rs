@@ -7,6 +7,7 @@
 //!   1 · record                                    record = value · header count · (name · value)…
 //!   2 · index u64                                 text   = length · bytes
 //!   3 · number u64 · offset u64 · topic · record  value  = length + 1 · bytes, or 0 if absent
+//!   4 (seal), 5 (unseal)
 //! ```
 //!
 //! Integers are big-endian, and `u32` unless marked otherwise.
@@ -18,6 +19,8 @@ use xxhash_rust::xxh3::xxh3_64;
 const RECORD: u8 = 1;
 const PUBLISHED: u8 = 2;
 const INGESTED: u8 = 3;
+const SEAL: u8 = 4;
+const UNSEAL: u8 = 5;
 
 /// A decoded entry payload.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,6 +31,8 @@ pub enum DecodedPayload {
     Ingested(Ingested, Record),
     /// A marker that all entries before this Raft index are on the decisions topic.
     Published(u64),
+    /// From here on, records are dropped (`true`) or accepted again (`false`).
+    Sealed(bool),
 }
 
 /// The origin of a record ingested from the proposals topic.
@@ -50,6 +55,8 @@ pub enum Kind {
     Ingested(Ingested, u64),
     /// See [`DecodedPayload::Published`].
     Published(u64),
+    /// See [`DecodedPayload::Sealed`].
+    Sealed(bool),
 }
 
 /// The payload is malformed or uses a format that this version does not support.
@@ -88,6 +95,19 @@ pub fn encode_published(index: u64) -> Bytes {
     out.freeze()
 }
 
+pub(crate) fn encode_seal() -> Bytes {
+    Bytes::from_static(&[SEAL])
+}
+
+pub(crate) fn encode_unseal() -> Bytes {
+    Bytes::from_static(&[UNSEAL])
+}
+
+/// Whether the payload is a record that a member proposed.
+pub(crate) fn is_record(bytes: &Bytes) -> bool {
+    bytes.first() == Some(&RECORD)
+}
+
 /// Returns a record's XXH3 checksum, used to recognize it later.
 #[must_use]
 pub fn sum(record: &Record) -> u64 {
@@ -105,6 +125,7 @@ pub fn open(mut bytes: Bytes) -> Result<DecodedPayload, Error> {
         Kind::Record => DecodedPayload::Record(take_record(&mut bytes)?),
         Kind::Ingested(of, _) => DecodedPayload::Ingested(of, take_record(&mut bytes)?),
         Kind::Published(index) => DecodedPayload::Published(index),
+        Kind::Sealed(sealed) => DecodedPayload::Sealed(sealed),
     };
     if bytes.is_empty() { Ok(sealed) } else { Err(Error("unexpected trailing bytes".into())) }
 }
@@ -121,6 +142,8 @@ fn take_kind(bytes: &mut Bytes) -> Result<Kind, Error> {
     match bytes.try_get_u8().map_err(|_| Error("the payload is empty".into()))? {
         RECORD => Ok(Kind::Record),
         PUBLISHED => Ok(Kind::Published(take_u64(bytes)?)),
+        SEAL => Ok(Kind::Sealed(true)),
+        UNSEAL => Ok(Kind::Sealed(false)),
         INGESTED => {
             let (number, offset) = (take_u64(bytes)?, take_u64(bytes)?);
             let of = Ingested { number, topic: take_text(bytes)?, offset };

@@ -3,8 +3,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use decree_wire::control::Control;
 use decree_wire::position::{Incarnation, Position};
-use decree_wire::record::Record;
+use decree_wire::record::{self, Record};
+use decree_wire::snapshot::{SnapshotEntry, Step};
 use openraft::EntryPayload;
 use openraft::async_runtime::WatchReceiver;
 use tokio::sync::watch;
@@ -163,13 +165,28 @@ impl Leadership {
         Ok((entries.collect::<Result<_, _>>().map_err(|error| damaged(&error))?, next))
     }
 
+    /// If the entry at `next` was purged, returns an entry that marks the gap, and the index after it.
+    pub(crate) fn purged_gap(&self, next: u64) -> Option<(CommittedEntry, u64)> {
+        let store = &self.local.store;
+        let last = store.snapshot()?.last_log_id.filter(|_| next < store.first())?;
+        let marker = SnapshotEntry { class: String::new(), agent: String::new(), step: Step::Purged };
+        let entry = CommittedEntry {
+            position: self.local.position(last.index()),
+            log_time: store.log_time(),
+            term: last.committed_leader_id().term,
+            record: record::encode_control(&Control::Snapshot(marker)).ok()?,
+            proposal: None,
+        };
+        Some((entry, last.index() + 1))
+    }
+
     /// Decodes an entry. Returns `None` if readers see it as a gap.
     fn entry(&self, entry: Entry) -> Result<Option<CommittedEntry>, codec::Error> {
         let (index, term) = (entry.log_id.index(), entry.log_id.committed_leader_id().term);
         let EntryPayload::Normal(proposal) = entry.payload else { return Ok(None) };
         let (record, proposal_of) = match codec::open(proposal.record)? {
-            DecodedPayload::Published(_) => return Ok(None),
-            DecodedPayload::Ingested(..) if self.local.store.is_dropped(index) => return Ok(None),
+            DecodedPayload::Published(_) | DecodedPayload::Sealed(_) => return Ok(None),
+            _ if self.local.store.is_dropped(index) => return Ok(None),
             DecodedPayload::Ingested(of, record) => (record, Some((of.topic, of.offset))),
             DecodedPayload::Record(record) => (record, None),
         };

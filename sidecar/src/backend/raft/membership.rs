@@ -11,6 +11,7 @@ use super::types::{LogId, Member, MemberId, Members, TypeConfig};
 use super::view::{MemberProgress, View, view};
 
 pub(crate) mod discovery;
+pub mod holders;
 pub mod leave;
 pub(crate) mod static_group;
 mod static_plan;
@@ -54,6 +55,9 @@ pub enum Error {
     /// The change is invalid or premature, and had no effect.
     #[error("the group rejected the change: {0}")]
     Refused(String),
+    /// The member to promote has not copied the group's snapshots yet. The change had no effect.
+    #[error("member {0:016x} must copy the group's snapshots before it can vote")]
+    LacksSnapshots(MemberId),
     /// The change may have taken effect.
     #[error("the change may or may not have taken effect: {0}")]
     Unknown(String),
@@ -92,6 +96,13 @@ pub async fn change(local: &RaftNode, seen: Option<LogId>, change: Change) -> Re
     }
     if seen.is_some() && seen != known.at {
         return Err(Error::Refused("the membership has changed since it was read".into()));
+    }
+    if let Change::Promote { id, .. } = change
+        && local.store.first() > 0
+        && !known.voters.iter().any(|voters| voters.contains(&id))
+        && !local.holders.admits(id)
+    {
+        return Err(Error::LacksSnapshots(id));
     }
     let Some((change, keep)) = plan_change(change, &known).map_err(Error::Refused)? else { return Ok(()) };
     let still = Precondition::LastMembershipLogId { last_membership_log_id: known.at };

@@ -8,6 +8,7 @@ use decree_wire::position::Position;
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
 
+use super::membership::holders::SnapshotHolders;
 use super::mirror::status::MirrorStatus;
 use super::recovery::freeze::Freeze;
 use super::storage::genesis::Genesis;
@@ -42,6 +43,8 @@ pub struct RaftNode {
     pub hold: Freeze,
     /// The ingest and publish status.
     pub mirrored: MirrorStatus,
+    /// The members that hold the group's snapshots.
+    pub holders: SnapshotHolders,
 }
 
 /// The current leader, as far as this member knows.

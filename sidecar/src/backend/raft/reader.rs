@@ -147,9 +147,9 @@ fn damaged(error: log_store::Error) -> Error {
 fn is_visible(local: &RaftNode, entry: &Entry) -> bool {
     let EntryPayload::Normal(proposal) = &entry.payload else { return false };
     match codec::kind(&proposal.record) {
-        Ok(Kind::Published(_)) => false,
-        Ok(Kind::Ingested(..)) => !local.store.is_dropped(entry.log_id.index()),
-        Ok(Kind::Record) | Err(_) => true,
+        Ok(Kind::Published(_) | Kind::Sealed(_)) => false,
+        Ok(Kind::Record | Kind::Ingested(..)) => !local.store.is_dropped(entry.log_id.index()),
+        Err(_) => true,
     }
 }
 
@@ -168,7 +168,7 @@ fn stored(local: &RaftNode, entry: Entry) -> Option<Result<StoredEntry, Error>> 
             let body = proposed(&from, record::decode(&record));
             (record, body)
         }
-        Ok(DecodedPayload::Published(_)) => return None,
+        Ok(DecodedPayload::Published(_) | DecodedPayload::Sealed(_)) => return None,
         Err(error) => return Some(Err(Error::Invalid(format!("at position {position}: {error}")))),
     };
     let term = i32::try_from(entry.log_id.committed_leader_id().term).ok();

@@ -89,7 +89,7 @@ pub fn run_pending(folder: &Path, new: impl FnOnce() -> MemberId) -> Result<bool
             log_store::renew(folder, &genesis, new)?;
         }
         RecoveryStep::Restored => {
-            tracing::warn!("starting a new group epoch from the log restored from the decisions topic");
+            tracing::warn!("starting a new group epoch from the restored log");
             log_store::restore(folder)?;
         }
     }

@@ -2,17 +2,22 @@
 //! result.
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use bytes::Bytes;
+use decree_wire::control::Control;
+use decree_wire::entry::Body;
+use decree_wire::record;
 use futures::StreamExt;
 use openraft::errors::ClientWriteError;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
+use super::codec::{self, DecodedPayload};
 use super::node::RaftNode;
 use super::transport::rpc::ProposeResult;
 use super::types::{Fatal, Proposal, TypeConfig};
+use crate::util::now_ms;
 
 /// Timeout for replicating a batch to a quorum's disks.
 pub const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -23,6 +28,8 @@ const MAX_BACKLOG_BYTES: usize = 16 << 20;
 
 /// Maximum number of unpublished entries under `Published` durability.
 const MAX_UNPUBLISHED: usize = 8192;
+
+const SEALED: &str = "the group is sealed because all its members were shutting down";
 
 /// Timestamps and appends entries while this member is the leader.
 #[derive(Debug)]
@@ -42,16 +49,43 @@ impl Sequencer {
 
     /// Appends proposals, subject to the disk and backlog limits. Returns one result per record, in order.
     pub async fn all(&self, records: Vec<Bytes>) -> Vec<ProposeResult> {
-        if let Err(why) = self.local.room.for_proposals() {
-            return vec![ProposeResult::NoRoom(why); records.len()];
+        if self.local.store.sealed().is_some() {
+            return vec![ProposeResult::NoRoom(SEALED.into()); records.len()];
         }
+        match self.local.room.for_proposals() {
+            Ok(()) => self.admit(records).await,
+            Err(why) => Box::pin(self.admit_only_compaction(records, why)).await,
+        }
+    }
+
+    /// Appends only the entries that a group with a full disk needs to take a snapshot.
+    async fn admit_only_compaction(&self, records: Vec<Bytes>, why: String) -> Vec<ProposeResult> {
+        let mut results = Vec::with_capacity(records.len());
+        for record in records {
+            match self.local.room.for_entries().is_ok() && enables_compaction(&record) {
+                true => results.extend(self.admit(vec![record]).await),
+                false => results.push(ProposeResult::NoRoom(why.clone())),
+            }
+        }
+        results
+    }
+
+    async fn admit(&self, records: Vec<Bytes>) -> Vec<ProposeResult> {
         if let Err(why) = self.may_be_published() {
             return vec![ProposeResult::NoRoom(why); records.len()];
         }
         if self.local.store.backlog() > MAX_BACKLOG_BYTES {
             return vec![ProposeResult::Full; records.len()];
         }
-        self.own(records).await
+        // Ingested proposals are checked by their sequence numbers instead.
+        let are_records = records.iter().all(codec::is_record);
+        let mut results = self.own(records).await;
+        for result in results.iter_mut().filter(|_| are_records) {
+            if matches!(result, ProposeResult::Ordered(index) if self.local.store.is_dropped(*index)) {
+                *result = ProposeResult::NoRoom(SEALED.into());
+            }
+        }
+        results
     }
 
     /// Appends records without checking the limits. The leader's own entries need this, because they drain
@@ -90,7 +124,7 @@ impl Sequencer {
                 return Ok(vec![ProposeResult::NotLeader; records.len()]);
             };
             let mut newest = self.newest.lock().await;
-            let log_time = next_log_time(now(), *newest, self.local.store.log_time());
+            let log_time = next_log_time(now_ms(), *newest, self.local.store.log_time());
             *newest = log_time;
             let proposals = records.into_iter().map(|record| Proposal { log_time, record });
             self.local.raft.client_write_many(proposals).await?
@@ -104,6 +138,11 @@ impl Sequencer {
         }
         Ok(answers)
     }
+}
+
+fn enables_compaction(record: &Bytes) -> bool {
+    let Ok(DecodedPayload::Record(record)) = codec::open(record.clone()) else { return false };
+    matches!(record::decode(&record), Body::Control(Control::Settings(_) | Control::Snapshot(_)))
 }
 
 fn refused(error: ClientWriteError<TypeConfig>) -> ProposeResult {
@@ -121,11 +160,6 @@ fn refused(error: ClientWriteError<TypeConfig>) -> ProposeResult {
 /// Returns the next entry's log time: the local clock, but never earlier than a time already assigned.
 fn next_log_time(now: i64, given: i64, in_log: i64) -> i64 {
     now.max(given).max(in_log)
-}
-
-fn now() -> i64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 }
 
 #[cfg(test)]

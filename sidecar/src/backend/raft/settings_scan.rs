@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use super::codec::{self, DecodedPayload};
 use super::node::{Leader, RaftNode};
 use super::read_index;
+use super::storage::prefix::SETTINGS;
 use super::types::Proposal;
 use crate::log::Error;
 
@@ -38,6 +39,13 @@ pub async fn scan(local: &RaftNode, from: Option<Position>) -> Result<Scanned, E
             .ok_or_else(|| Error::Unreachable("this member could not confirm its leadership".into()))?,
         Leader::Other(..) | Leader::Unknown => *local.store.certain().borrow(),
     };
+    // The last purged settings entry stands in for all earlier ones.
+    let purged = local.store.purged_prefix().and_then(|(_, prefix)| prefix.settings);
+    if let Some((index, value)) = purged.filter(|(index, _)| from <= Some(local.position(*index)))
+        && let Some(found) = found(Control::decode(SETTINGS, value.as_bytes()), local.position(index))
+    {
+        return Ok(found);
+    }
     let first = local.store.first();
     let mut next = from.map_or(first, |from| local.index(from)).max(first);
     let (until, last) = (Instant::now() + MAX_DURATION, next.saturating_add(MAX_ENTRIES));
@@ -60,18 +68,25 @@ pub async fn scan(local: &RaftNode, from: Option<Position>) -> Result<Scanned, E
             let DecodedPayload::Record(record) = codec::open(record).map_err(|error| damaged(&error))? else {
                 continue;
             };
-            match record::decode(&record) {
-                Body::Control(Control::Settings(settings)) => {
-                    return Ok(Scanned::Settings { position, settings: Box::new(settings) });
-                }
-                Body::Control(Control::Unknown { kind, reason }) if kind == "settings" => {
-                    return Ok(Scanned::Unreadable { why: format!("at position {position}: {reason}") });
-                }
-                Body::Control(_) | Body::Command(_) | Body::Void(_) => {}
+            if let Body::Control(control) = record::decode(&record)
+                && let Some(found) = found(control, position).filter(|_| !local.store.is_dropped(index))
+            {
+                return Ok(found);
             }
         }
         tokio::task::yield_now().await;
     }
     let (next, end) = (local.position(next), local.position(end));
     Ok(if next < end { Scanned::Unfinished { next, end } } else { Scanned::Nothing { next } })
+}
+
+/// The scan's result, if `control` is a settings entry.
+fn found(control: Control, position: Position) -> Option<Scanned> {
+    match control {
+        Control::Settings(settings) => Some(Scanned::Settings { position, settings: Box::new(settings) }),
+        Control::Unknown { kind, reason } if kind == SETTINGS => {
+            Some(Scanned::Unreadable { why: format!("at position {position}: {reason}") })
+        }
+        Control::Barrier(_) | Control::Snapshot(_) | Control::Unknown { .. } => None,
+    }
 }

@@ -3,5 +3,6 @@
 pub mod disk;
 pub mod genesis;
 pub mod log_store;
+pub(crate) mod prefix;
 pub mod state_machine;
 pub mod watermark;

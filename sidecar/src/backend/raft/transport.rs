@@ -5,4 +5,5 @@ pub mod handler;
 pub mod http;
 pub mod network;
 pub mod piggyback;
+pub(crate) mod prefix;
 pub mod rpc;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use decree_kafka::Tls;
 use decree_wire::document::features::Login;
+use decree_wire::document::snapshots::AccessKey;
 use http::HeaderMap;
 
 /// The content of the files that [`decree_wire::document::features::Features`] references.
@@ -21,4 +22,8 @@ pub struct FeatureCredentials {
     pub otlp_headers: HeaderMap,
     /// Certificates for the trace collector.
     pub otlp_tls: Tls,
+    /// The access key for the snapshot bucket.
+    pub s3_key: Option<AccessKey>,
+    /// Certificates for the S3 server.
+    pub s3_tls: Tls,
 }

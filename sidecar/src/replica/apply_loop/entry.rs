@@ -6,6 +6,7 @@ use decree_wire::entry::Body;
 use decree_wire::position::Position;
 use decree_wire::settings::{DigestOf, Settings};
 use decree_wire::{ancestor, record};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{Instrument, Span};
 
@@ -79,9 +80,12 @@ impl ApplyLoop {
                 let class = self.config.class_in(settings);
                 let idempotent = idempotent(command, &class);
                 let terms = RetryPolicy { max_attempts: class.max_attempts, idempotent };
+                self.board.set_delivering(Some(Instant::now()));
                 let delivered =
                     Box::pin(self.courier.deliver(&delivery, terms, stop).instrument(log_span(command)))
-                        .await?;
+                        .await;
+                self.board.set_delivering(None);
+                let delivered = delivered?;
                 forgotten = delivered.forgotten;
                 match idempotent {
                     true => bookmark.chain.unheard(position, class.digest),
@@ -119,6 +123,7 @@ impl ApplyLoop {
             attempts: forgotten.then_some(&self.courier.attempts),
             differs,
             bounds: settings.dedup,
+            history_from: self.snapshots.as_ref().and_then(|access| access.snapshots.history_needed_from()),
         };
         self.board.store.record(&dealt, bookmark)?;
         if let Some(DigestMismatch { position }) = differs {
@@ -136,6 +141,7 @@ impl ApplyLoop {
         if forgotten && self.courier.attempts.poisoned.is_none() {
             self.board.clear_halt();
         }
+        self.note_for_snapshots(&entry.body, (bookmark, settings), stop).await;
         Ok(())
     }
 

@@ -1,8 +1,9 @@
-//! Pauses the apply loop while the application's state is unknown, and rebuilds a new instance from the start
-//! of the log.
+//! Pauses the apply loop while the application's state is unknown, and rebuilds a new instance from a snapshot
+//! or the start of the log.
 
 use std::time::Duration;
 
+use decree_wire::heartbeat::CallsFor;
 use tokio_util::sync::CancellationToken;
 
 use super::ApplyLoop;
@@ -86,7 +87,7 @@ impl ApplyLoop {
         };
         let applied = bookmark.life.is_some() || self.board.in_doubt();
         self.board.invalidate_state(why.clone());
-        if applied {
+        if applied || self.volume.is_some() {
             return Ok(false);
         }
         self.start_rebuild(&why).await?;
@@ -94,8 +95,17 @@ impl ApplyLoop {
     }
 
     fn course(&self) -> Recovery {
-        let seen = Observation::of(self.board.life.current());
-        plan_recovery(verdict(&self.board.standing(), &seen), self.config.restart)
+        let (standing, seen) = (self.board.standing(), Observation::of(self.board.life.current()));
+        let has_files = self.volume.as_ref().is_some_and(|volume| volume.is_released());
+        match (plan_recovery(verdict(&standing, &seen), self.config.restart), standing.lost) {
+            // The volume is reset only before the application starts.
+            (Recovery::GoOn, Some(why)) | (Recovery::Rebuild(why), _) if has_files => {
+                Recovery::Call(CallsFor::Eviction, why)
+            }
+            // No instance has received a command, so only the replica starts over.
+            (Recovery::GoOn, Some(why)) => Recovery::Rebuild(why),
+            (recovery, _) => recovery,
+        }
     }
 
     /// Fails if the listening instance is not the one that holds the applied commands.

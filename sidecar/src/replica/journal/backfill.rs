@@ -2,7 +2,7 @@
 
 use decree_wire::position::Position;
 
-use super::{Error, Store, corrupt, failed, position};
+use super::{Error, Store, failed, identity_hash, position};
 
 /// Identities added per step. Adding all at once would take seconds.
 const BATCH_SIZE: usize = 64;
@@ -29,7 +29,7 @@ impl Store {
                 left = Some(position..missing.end);
                 break;
             }
-            self.seen.note(hash[..].try_into().map_err(|_| corrupt("an identity"))?, position);
+            self.seen.note(identity_hash(&hash)?, position);
         }
         self.seen.misses(left);
         Ok(())

@@ -2,7 +2,7 @@
 
 use fjall::OwnedWriteBatch as WriteBatch;
 
-use super::{Error, IdentityKey, ProcessedEntry, Store, failed, position};
+use super::{Error, IdentityKey, ProcessedEntry, Store, failed, identity_hash, position};
 use crate::replica::schema::{ApplyResult, Checkpoint, Retained};
 
 /// Maximum number of identities deleted per recorded entry.
@@ -20,22 +20,22 @@ impl Store {
         bookmark: &mut Checkpoint,
         dealt: &ProcessedEntry<'_>,
     ) -> Result<(), Error> {
+        let mut swept = dealt.history_from.map_or(bookmark.floor, |needed| needed.min(bookmark.floor));
         // Delete in batches, because seeking to the first row is most of the cost.
-        if bookmark.floor.0.saturating_sub(bookmark.swept.0) <= slack(dealt.bounds.window) {
+        if swept.0.saturating_sub(bookmark.swept.0) <= slack(dealt.bounds.window) {
             return Ok(());
         }
         let own = dealt.identity.map(|(IdentityKey(hash), _)| hash);
-        let mut swept = bookmark.floor;
-        let (from, to) = (bookmark.swept.0.to_be_bytes(), bookmark.floor.0.to_be_bytes());
+        let (from, to) = (bookmark.swept.0.to_be_bytes(), swept.0.to_be_bytes());
         for (n, row) in self.positions.range(from..to).enumerate() {
-            let (key, hash) = row.into_inner().map_err(failed("read"))?;
-            let position = position(&key)?;
+            let (key, row) = row.into_inner().map_err(failed("read"))?;
+            let (position, hash) = (position(&key)?, *identity_hash(&row)?);
             if n == SWEEP {
                 swept = position;
                 break;
             }
             // If the identity has recurred, possibly in this entry, its row belongs to the newer command.
-            let again = own.as_ref().is_some_and(|own| own[..] == hash[..]);
+            let again = own == Some(hash);
             if !again && self.place(&hash)?.is_some_and(|(of, _)| of == position) {
                 batch.remove(&self.identities, hash);
             }
@@ -100,6 +100,7 @@ mod tests {
         let position = Position(n);
         let dealt = ProcessedEntry {
             totals: None,
+            history_from: None,
             position,
             fate: Some(fate),
             identity: Some((IdentityKey::of(&identity), Fingerprint([0; 32]))),

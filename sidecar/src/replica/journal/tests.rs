@@ -28,6 +28,7 @@ fn that_a_replay_differs_is_known_as_soon_as_it_has_passed() {
     let differs = Some(DigestMismatch { position });
     let nothing = ProcessedEntry {
         totals: None,
+        history_from: None,
         position,
         fate: None,
         identity: None,
@@ -57,6 +58,7 @@ fn dealt_with(store: &Store, bookmark: &mut Checkpoint, position: Position, fate
         Some(LastEntry { position, mark: EntryFingerprint { hash: [0; 32], leader_epoch: None } });
     let dealt = ProcessedEntry {
         totals: None,
+        history_from: None,
         position,
         fate: Some(fate),
         identity: None,
@@ -219,6 +221,7 @@ fn what_another_process_wrote_is_found_while_it_is_noted_bit_by_bit() {
             Some(LastEntry { position, mark: EntryFingerprint { hash: [0; 32], leader_epoch: None } });
         let dealt = ProcessedEntry {
             totals: None,
+            history_from: None,
             position,
             fate: Some(&ApplyResult::Void("x".into())),
             identity: Some((name(n), Fingerprint([0; 32]))),

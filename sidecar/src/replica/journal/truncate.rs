@@ -2,7 +2,7 @@
 
 use decree_wire::position::Position;
 
-use super::{Error, Store, commit, failed, position};
+use super::{Error, Store, commit, failed, identity_hash, position};
 
 /// Rows deleted per keyspace in one batch.
 const BATCH_SIZE: usize = 4096;
@@ -16,8 +16,8 @@ impl Store {
             let mut batch = self.batch();
             let mut count = 0;
             for row in self.positions.range(from..).take(BATCH_SIZE) {
-                let (key, hash) = row.into_inner().map_err(failed("read"))?;
-                let at = position(&key)?;
+                let (key, row) = row.into_inner().map_err(failed("read"))?;
+                let (at, hash) = (position(&key)?, *identity_hash(&row)?);
                 if self.place(&hash)?.is_some_and(|(of, _)| of == at) {
                     batch.remove(&self.identities, hash);
                 }

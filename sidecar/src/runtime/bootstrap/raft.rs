@@ -35,12 +35,13 @@ use crate::backend::raft::storage::watermark::VolumeLimit;
 use crate::backend::raft::transport::http::{PeerTransport, RpcService, router};
 use crate::backend::raft::transport::rpc::{self, RpcEnvelope, RpcResponse};
 use crate::backend::raft::types::Member;
-use crate::backend::raft::{RaftLog, Settings};
+use crate::backend::raft::{self, RaftLog, Settings, archive};
 use crate::config::Locations;
 use certificates::Certificates;
 use genesis::wait_for_group;
 
 mod certificates;
+mod compaction;
 mod genesis;
 mod mirror;
 mod restore;
@@ -73,7 +74,12 @@ pub(super) async fn open(
 
     let (own, heard) = (Arc::new(MemberAdapter(seat.clone())), HeartbeatStore::default());
     let of_peers = router(own).merge(inbox::router(heard.clone())).merge(discovery::router(seat.clone()));
-    let routes = caller::routes(of_peers, routes::router(seat.clone(), heard.clone()), &refusals);
+    let snapshots = &agent.features().snapshots;
+    let of_peers = of_peers.merge(raft::compaction::peers::router(seat.clone(), snapshots.clone()));
+    let cluster = agent.document().map(|document| document.cluster.clone()).unwrap_or_default();
+    let of_operator = routes::router(seat.clone(), heard.clone());
+    let of_operator = of_operator.merge(archive::restore::router(snapshots.clone(), cluster));
+    let routes = caller::routes(of_peers, of_operator, &refusals);
     // Keep serving after `stop`. Peers and in-flight proposals need this member until it has been replaced.
     let ended = CancellationToken::new();
     let serving = server::serve(listener, routes, identities, refusals, ended.clone());
@@ -112,8 +118,10 @@ pub(super) async fn open(
     publisher.send_replace(Some(Arc::new(LeaderPublisher::new(
         MemberAdapter(seat.clone()),
         peers.clone(),
-        heard,
+        heard.clone(),
     ))));
+    let compacting: BoxFuture<'static, ()> =
+        Box::pin(compaction::run(agent.clone(), log.clone(), (peers.clone(), heard), stop.clone()));
     let own = (agent.clone(), seat.clone());
     let (mirroring, over) = (log.clone(), ended.clone());
     let forming = group.fixed.map(|fixed| GroupFormation {
@@ -139,6 +147,7 @@ pub(super) async fn open(
                 biased;
                 () = over.cancelled() => {}
                 () = mirror::run_mirror(agent, &mirroring, genesis) => {}
+                () = compacting => {}
             }
         });
         // A failed member exits at once. A graceful stop would wait for responses that may never come.

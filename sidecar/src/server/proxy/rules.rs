@@ -12,8 +12,8 @@ use decree_wire::document::Rule;
 use decree_wire::path::may_be_under;
 use http::{HeaderMap, Method, Uri, header};
 
-/// Headers that frameworks accept as an override of the request method.
-const METHOD_OVERRIDES: [&str; 3] = ["x-http-method-override", "x-http-method", "x-method-override"];
+use crate::util::METHOD_OVERRIDES;
+
 /// Maximum rounds of percent-decoding. A path that still changes after that is treated as a match.
 const MAX_DECODINGS: usize = 6;
 
@@ -54,6 +54,13 @@ pub(super) fn matches(rules: &[Rule], method: &Method, uri: &Uri, headers: &Head
             }
         })
     }
+}
+
+/// Whether a server might route the request to the path of `target`.
+pub(super) fn may_reach(target: &str, uri: &Uri) -> bool {
+    let path = target.split('?').next().unwrap_or_default().to_ascii_lowercase();
+    let is_it = |reading: &String| reading.trim_end_matches('/') == path.trim_end_matches('/');
+    normalizations(uri.path()).is_none_or(|readings| readings.iter().any(is_it))
 }
 
 /// Returns the decoded method overrides in a query string.

@@ -222,7 +222,9 @@ impl Group {
             match leader.change(None, change).await {
                 Ok(()) if added => return,
                 Ok(()) => added = true,
-                Err(Error::NotLeader(_) | Error::Refused(_) | Error::Unknown(_)) => {}
+                Err(
+                    Error::NotLeader(_) | Error::Refused(_) | Error::LacksSnapshots(_) | Error::Unknown(_),
+                ) => {}
             }
             assert!(Instant::now() < until, "the group does not take the member");
             sleep(Duration::from_millis(10)).await;

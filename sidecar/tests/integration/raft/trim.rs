@@ -1,12 +1,19 @@
-//! Trimming removes old entries and keeps the positions of the rest, which new members receive.
+//! Trimming removes old entries and keeps the positions of the rest, which new members receive. A seal
+//! closes the log.
 
 use std::time::Duration;
 
+use bytes::Bytes;
+use decree_sidecar::backend::raft::codec::{Ingested, encode_ingested, encode_record};
 use decree_sidecar::backend::raft::membership::Change;
-use decree_sidecar::log::{Error, Log};
+use decree_sidecar::backend::raft::transport::rpc::ProposeResult;
+use decree_sidecar::log::{Error, Log, NewEntry};
+use decree_wire::control::Control;
+use decree_wire::member::Scanned;
 use decree_wire::position::Position;
 
-use super::group::{Group, append, eventually, id, read};
+use super::group::{Group, append, command, eventually, id, read};
+use crate::support::member::settings;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_member_gets_what_the_others_have_kept() {
@@ -64,5 +71,58 @@ async fn a_member_leaves_and_the_others_go_on() {
     assert_eq!(view.members.iter().filter(|seen| seen.voter).count(), 2);
     assert!(view.members.iter().all(|seen| seen.id != group.at(leaver).id()), "{view:?}");
     append(group.at(leader), "after").await;
+    group.close().await;
+}
+
+fn ingested(number: u64) -> Bytes {
+    let record = command(format!("ingested-{number}")).record().unwrap();
+    encode_ingested(&Ingested { number, topic: "t".into(), offset: number }, &record)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_member_learns_the_ingest_progress_and_settings_of_the_purged_entries() {
+    let mut group = Group::of(1).await;
+    let position = group.at(0).append(&NewEntry::Control(Control::Settings(settings()))).await.unwrap();
+    group.at(0).lead().await.order(vec![ingested(0), ingested(1)]).await;
+    let first = append(group.at(0), "first").await;
+    group.at(0).trim(first).await.unwrap();
+    group.grow().await;
+    group.kill(1);
+    group.revive(1).await;
+    group.at(group.leader().await).lead().await.order(vec![ingested(1), ingested(2)]).await;
+    let last = append(group.at(0), "last").await;
+    for member in group.all() {
+        let seen = read(member, first, last).await;
+        assert_eq!(seen.iter().map(id).collect::<Vec<_>>(), ["first", "ingested-2"]);
+        assert_eq!(
+            member.scan(None).await.unwrap(),
+            Scanned::Settings { position, settings: Box::new(settings()) }
+        );
+    }
+    group.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nothing_is_acknowledged_or_read_between_a_seal_and_an_unseal() {
+    let (seal, unseal) = (Bytes::from_static(&[4]), Bytes::from_static(&[5]));
+    let mut group = Group::of(1).await;
+    let first = append(group.at(0), "first").await;
+    let record = |id: &str| encode_record(&command(id).record().unwrap());
+    let lead = group.at(0).lead().await;
+    // The proposal passes the leader's check before the seal is committed.
+    let (_, raced) = tokio::join!(lead.say(seal), lead.order(vec![record("raced")]));
+    assert!(matches!(raced[..], [ProposeResult::NoRoom(_)]), "{raced:?}");
+    drop(lead);
+    group.grow().await;
+    group.kill(0);
+    group.revive(0).await;
+    let refused = group.at(group.leader().await).append(&command("refused")).await;
+    assert!(matches!(refused, Err(Error::Unreachable(_))), "{refused:?}");
+    group.at(group.leader().await).lead().await.say(unseal).await;
+    append(group.at(0), "second").await;
+    let last = append(group.at(0), "last").await;
+    for member in group.all() {
+        assert_eq!(read(member, first, last).await.iter().map(id).collect::<Vec<_>>(), ["first", "second"]);
+    }
     group.close().await;
 }

@@ -217,6 +217,11 @@ impl Member {
         self.address(1)
     }
 
+    /// The address of the replicating proxy.
+    pub(crate) fn proxy(&self) -> SocketAddr {
+        self.address(2)
+    }
+
     /// The address of the peer listener.
     pub(crate) fn peers(&self) -> SocketAddr {
         self.address(3)
@@ -302,6 +307,16 @@ impl Member {
     /// Changes the peer port that the next start uses.
     pub(crate) fn moves(&mut self) {
         self.ports[3] = free_port();
+    }
+
+    pub(crate) fn state(&self) -> PathBuf {
+        self.path("state")
+    }
+
+    /// The bytes that the state directory takes on disk.
+    pub(crate) fn disk_usage(&self) -> usize {
+        let output = Command::new("du").arg("-sk").arg(self.state()).output().unwrap().stdout;
+        String::from_utf8(output).unwrap().split_whitespace().next().unwrap().parse::<usize>().unwrap() << 10
     }
 
     /// The directory of the Raft log.

@@ -41,6 +41,7 @@ impl From<membership::Error> for Refused {
         match error {
             membership::Error::NotLeader(leader) => Self::not_leader(leader),
             membership::Error::Refused(why) => Self::conflict(why),
+            membership::Error::LacksSnapshots(_) => Self::unavailable(error.to_string()),
             membership::Error::Unknown(_) => Self(StatusCode::GATEWAY_TIMEOUT, error.to_string()),
         }
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use decree_wire::control::Control;
 use decree_wire::document::group::{Fixed, FixedMember};
-use decree_wire::entry::Body;
+use decree_wire::member::Scanned;
 use decree_wire::settings::Settings;
 use futures::future::join_all;
 use tokio::time::sleep;
@@ -23,8 +23,6 @@ use crate::log::{self, Log, NewEntry};
 
 /// Poll intervals while the group is forming and once it is complete.
 const POLL_INTERVALS: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(5));
-/// How long one read waits for a batch from the log.
-const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Runs the local member's part of group formation.
 pub(crate) struct GroupFormation {
@@ -128,21 +126,20 @@ fn raft_member(FixedMember { pod, address }: &FixedMember) -> types::Member {
     types::Member { agent: pod.clone(), address: address.clone(), zone: String::new() }
 }
 
-/// Appends the settings unless the log already has some. If it does, they are near its start.
+/// Appends the settings if the log has none, or only ones with a lower protocol level.
 async fn ensure_settings(log: &RaftLog, settings: &Settings) -> Result<(), log::Error> {
-    let head = log.head().await?;
-    let mut reader = log.read(log.earliest().await?).await?;
-    let mut next = log.earliest().await?;
-    while next < head {
-        let batch = reader.next(READ_TIMEOUT).await?;
-        let is_settings =
-            |stored: &log::StoredEntry| matches!(stored.entry.body, Body::Control(Control::Settings(_)));
-        if batch.entries.iter().any(is_settings) {
-            return Ok(());
-        }
-        next = batch.next;
+    let mut from = None;
+    loop {
+        from = match log.scan(from).await? {
+            Scanned::Settings { position, settings: found } if found.level() < settings.level() => {
+                Some(position.next())
+            }
+            Scanned::Settings { .. } | Scanned::Unreadable { .. } => return Ok(()),
+            Scanned::Unfinished { next, .. } => Some(next),
+            Scanned::Nothing { .. } => break,
+        };
     }
     let position = log.append(&NewEntry::Control(Control::Settings(settings.clone()))).await?;
-    tracing::info!(%position, "appended the initial settings to the log");
+    tracing::info!(%position, "appended the settings to the log");
     Ok(())
 }

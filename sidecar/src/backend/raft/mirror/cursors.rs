@@ -37,14 +37,25 @@ pub struct TopicProgress {
     before: Vec<TopicCursor>,
     /// All entries before this index are on the decisions topic.
     pub published: u64,
-    /// The indexes of proposals that were dropped as out of sequence.
+    /// The indexes of proposals that were dropped as out of sequence or after a seal.
     dropped: BTreeSet<u64>,
+    /// The index of the seal, while the log is sealed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) sealed: Option<u64>,
 }
 
 impl TopicProgress {
     /// Processes the next applied entry. Returns whether it is visible to readers.
     pub fn take(&mut self, index: u64, kind: Kind) -> bool {
         match kind {
+            Kind::Sealed(sealed) => {
+                self.sealed = sealed.then_some(index);
+                false
+            }
+            Kind::Record | Kind::Ingested(..) if self.sealed.is_some() => {
+                self.dropped.insert(index);
+                false
+            }
             Kind::Record => true,
             Kind::Published(published) => {
                 // A marker can only cover entries before itself.
@@ -61,6 +72,11 @@ impl TopicProgress {
                 true
             }
         }
+    }
+
+    /// Forgets the dropped proposals, once they are purged.
+    pub(crate) fn forget_dropped(&mut self) {
+        self.dropped.clear();
     }
 
     fn go_on(&mut self, next: TopicCursor) {
@@ -89,7 +105,7 @@ impl TopicProgress {
         self.before.iter().chain(&self.next).find(|next| next.topic == topic)
     }
 
-    /// Whether the applied entry at `index` is a proposal that was dropped as out of sequence.
+    /// Whether the applied entry at `index` is a proposal that was dropped.
     #[must_use]
     pub fn is_dropped(&self, index: u64) -> bool {
         self.dropped.contains(&index)

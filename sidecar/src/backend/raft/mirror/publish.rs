@@ -103,6 +103,11 @@ async fn write(
     next: u64,
     certain: &mut watch::Receiver<u64>,
 ) -> Result<(u64, bool), Error> {
+    // A topic that was added or replaced after the log was purged starts with what is left.
+    if let Some((gap, behind)) = lead.purged_gap(next) {
+        writer.write(&[gap]).await?;
+        return Ok((behind, true));
+    }
     // A timeout is not an error. The sender cannot be dropped, because `lead` keeps the store alive.
     let _ = timeout(POLL_TIMEOUT, certain.wait_for(|certain| *certain > next)).await;
     let read = lead.read(next, ENTRIES, BYTES).await;

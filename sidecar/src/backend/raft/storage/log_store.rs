@@ -27,13 +27,14 @@ use super::genesis::Genesis;
 use crate::backend::raft::codec::Kind;
 use crate::backend::raft::mirror::cursors::TopicProgress;
 use crate::backend::raft::types::{
-    Entry, Flushed, LogId, LogState, MemberId, SnapshotMeta, StoredMembership, TypeConfig, Vote,
+    Entry, Flushed, LogId, LogState, MemberId, StoredMembership, TypeConfig, Vote,
 };
 
 mod cache;
 mod create;
 mod error;
 mod journal_check;
+mod purged;
 mod schema;
 mod seed;
 mod shared;
@@ -44,6 +45,7 @@ mod writer;
 use create::Meta;
 pub use error::Error;
 use schema::{Rows, row};
+pub(crate) use schema::{decode as decode_entry, encode as encode_entry};
 pub use seed::{OfflineStore, RESTORED, clear_restored, renew, restore};
 use shared::Shared;
 use write_counter::WriteCounter;
@@ -116,7 +118,7 @@ impl Store {
             writes,
             membership_changes: 0,
             topic_changes: 0,
-            swept: (0, first),
+            undeleted: Some(first).filter(|first| *first > 0),
             synced,
             queue: queued,
         };
@@ -270,10 +272,15 @@ impl Store {
         self.shared.state().topics.clone()
     }
 
-    /// Whether the applied entry at `index` is an ingested proposal that was dropped as out of sequence.
+    /// Whether the applied entry at `index` is a proposal that was dropped as out of sequence or after a seal.
     #[must_use]
     pub fn is_dropped(&self, index: u64) -> bool {
         self.shared.state().topics.is_dropped(index)
+    }
+
+    /// Returns the index of the seal, if the applied entries end sealed.
+    pub(crate) fn sealed(&self) -> Option<u64> {
+        self.shared.state().topics.sealed
     }
 
     /// Returns the membership in effect at an applied entry. Searches the log unless it is the latest one.
@@ -301,21 +308,6 @@ impl Store {
     #[must_use]
     pub fn writing_for(&self) -> Option<Duration> {
         self.shared.state().writing.map(|since| since.elapsed())
-    }
-
-    /// Returns the snapshot metadata, if there is a snapshot.
-    #[must_use]
-    pub fn snapshot(&self) -> Option<SnapshotMeta> {
-        self.shared.state().snapshot.clone()
-    }
-
-    /// Persists snapshot metadata.
-    ///
-    /// # Errors
-    /// Fails if the write fails.
-    pub async fn set_snapshot(&self, meta: SnapshotMeta) -> Result<(), Error> {
-        self.shared.state().snapshot = Some(meta.clone());
-        self.write(|done| Write::Snapshot(meta, done)).await
     }
 
     /// Waits until all earlier writes are durable.

@@ -10,12 +10,15 @@ use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 
 use super::log_store::Store;
+use super::prefix::Prefix;
 use crate::backend::raft::codec::{self, Kind};
 use crate::backend::raft::types::{Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
 
 /// Maximum number of entries recorded as applied in one step. After a restore, the whole log is applied in
 /// one call.
 const APPLY_BATCH: usize = 1024;
+/// Bytes per read while a snapshot is built.
+const FOLD_BYTES: usize = 256 << 10;
 
 /// The openraft node type for this state machine.
 pub type Raft = openraft::Raft<TypeConfig, StateMachine>;
@@ -70,8 +73,8 @@ struct AppliedBatch {
 }
 
 impl AppliedBatch {
-    /// Adds an entry. With `all`, plain records are tracked in addition to mirror entries.
-    fn take(&mut self, entry: Entry, all: bool) {
+    /// Adds an entry. With `all`, plain records are tracked in addition to mirror entries. A seal sets it.
+    fn take(&mut self, entry: Entry, all: &mut bool) {
         self.count += 1;
         self.last = Some(entry.log_id);
         match entry.payload {
@@ -79,8 +82,11 @@ impl AppliedBatch {
                 self.membership = Some(StoredMembership::new(self.last, membership));
             }
             EntryPayload::Normal(proposal) => match codec::kind(&proposal.record) {
-                Ok(Kind::Record) if !all => {}
-                Ok(kind) => self.sealed.push((entry.log_id.index(), kind)),
+                Ok(Kind::Record) if !*all => {}
+                Ok(kind) => {
+                    *all |= kind == Kind::Sealed(true);
+                    self.sealed.push((entry.log_id.index(), kind));
+                }
                 // Treat it as a gap here. Readers get the decoding error.
                 Err(_) => {}
             },
@@ -101,9 +107,10 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     where
         S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
     {
-        let (mut passed, all) = (AppliedBatch::default(), self.store.waits());
+        let (mut passed, mut all) =
+            (AppliedBatch::default(), self.store.waits() || self.store.sealed().is_some());
         while let Some((entry, responder)) = entries.try_next().await? {
-            passed.take(entry, all);
+            passed.take(entry, &mut all);
             passed.responders.extend(responder);
             if passed.count >= APPLY_BATCH {
                 self.note(std::mem::take(&mut passed));
@@ -118,8 +125,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, (): ()) -> io::Result<()> {
-        self.store.set_snapshot(meta.clone()).await?;
-        self.store.set_applied(meta.last_log_id, Some(meta.last_membership.clone()), Vec::new());
+        let prefix = self.store.prefix_at(meta.last_log_id).unwrap_or_default();
+        self.store.save_snapshot(meta.clone(), prefix.clone()).await?;
+        self.store.skip_to(meta, prefix);
         Ok(())
     }
 
@@ -128,7 +136,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 }
 
-/// Builds a metadata-only snapshot, which just marks where the retained log starts.
+/// Builds a snapshot, which marks where the retained log starts. It holds no application state.
 #[derive(Debug)]
 pub struct Builder {
     store: Store,
@@ -144,10 +152,23 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
             None => (applied, Some(newest)),
             Some(upto) => (Some(upto), self.store.membership_at(upto).await?),
         };
-        let last_membership =
-            membership.ok_or_else(|| io::Error::other("the membership at the snapshot index is unknown"))?;
-        let meta = SnapshotMeta { last_log_id: last, last_membership };
-        self.store.set_snapshot(meta.clone()).await?;
+        // A log that was restored from Kafka has no membership before its new epoch.
+        let meta = SnapshotMeta { last_log_id: last, last_membership: membership.unwrap_or_default() };
+        let (mut next, mut prefix) = self
+            .store
+            .purged_prefix()
+            .map_or((0, Prefix::default()), |(last, prefix)| (last.index() + 1, prefix));
+        let end = last.map_or(0, |last| last.index() + 1);
+        while let entries = self.store.read(next..end, FOLD_BYTES).await?
+            && let Some(read) = entries.last()
+        {
+            entries.iter().for_each(|entry| prefix.absorb(entry));
+            next = read.log_id.index() + 1;
+        }
+        // The leader's snapshot may have been installed in the meantime.
+        if self.store.snapshot().is_none_or(|installed| installed.last_log_id <= last) {
+            self.store.save_snapshot(meta.clone(), prefix).await?;
+        }
         Ok(Snapshot { meta, snapshot: () })
     }
 }

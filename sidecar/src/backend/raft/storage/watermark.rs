@@ -1,8 +1,6 @@
 //! Disk watermarks. A full disk would crash the member, so it first warns and then rejects proposals while
 //! some space is still free.
 
-mod space;
-
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -11,7 +9,7 @@ use std::time::Duration;
 
 use decree_wire::heartbeat::{Trouble, reason};
 
-pub use space::{Space, VolumeLimit};
+pub use crate::util::space::{Space, VolumeLimit};
 
 /// The space to keep free: `RESERVE` bytes, or the fraction given by the divisor below if that is less.
 const RESERVE: u64 = 128 << 20;
@@ -124,10 +122,12 @@ impl DiskMonitor {
         let (what, remedy) = match &self.allowance {
             Some(allowance) if size == allowance.bytes => (
                 "volume",
-                "The log is never compacted, so replace this pod with one that has a larger volume or \
-                 ephemeral storage limit",
+                "Set spec.snapshots to compact the log, or replace this pod with one that has a larger volume \
+                 or ephemeral storage limit",
             ),
-            Some(_) | None => ("disk", "The log is never compacted, so enlarge the volume or free up space"),
+            Some(_) | None => {
+                ("disk", "Set spec.snapshots to compact the log, enlarge the volume or free up space")
+            }
         };
         let (folder, step) = (self.folder.display(), (size / STEPS).clamp(MIN_STEP, MAX_STEP));
         let (free, size) = ((free - free % step) >> 20, size >> 20);

@@ -8,7 +8,7 @@ use crate::backend::raft::membership::leave;
 use crate::backend::raft::node::RaftNode;
 use crate::backend::raft::read_index;
 use crate::backend::raft::sequencer::Sequencer;
-use crate::backend::raft::types::Snapshot;
+use crate::backend::raft::types::{Snapshot, SnapshotMeta, Vote};
 
 /// Maximum number of records per forwarded batch. Each one stays in memory until it is committed.
 const MAX_RECORDS: usize = 4096;
@@ -58,9 +58,12 @@ impl RpcHandler {
                 }
                 RpcResponse::Append(raft.append_entries(request).await.map_err(ended)?)
             }
-            RpcRequest::Snapshot(vote, meta) => {
-                let snapshot = Snapshot { meta, snapshot: () };
-                RpcResponse::Snapshot(raft.install_full_snapshot(vote, snapshot).await.map_err(ended)?)
+            RpcRequest::Snapshot(vote, meta) => self.install(vote, meta).await?,
+            RpcRequest::SnapshotWithPrefix(vote, meta, prefix) => {
+                let prefix =
+                    serde_json::from_str(&prefix).map_err(|error| Error::Refused(error.to_string()))?;
+                self.local.store.offer_prefix(meta.last_log_id, prefix);
+                self.install(vote, meta).await?
             }
             RpcRequest::Transfer(request) => {
                 RpcResponse::Transfer(raft.handle_transfer_leader(request).await.map_err(ended)?)
@@ -74,6 +77,11 @@ impl RpcHandler {
             }
             RpcRequest::Needed => RpcResponse::Needed(leave::needed(&self.local, from).await),
         })
+    }
+
+    async fn install(&self, vote: Vote, meta: SnapshotMeta) -> Result<RpcResponse, Error> {
+        let installed = self.local.raft.install_full_snapshot(vote, Snapshot { meta, snapshot: () }).await;
+        installed.map(RpcResponse::Snapshot).map_err(ended)
     }
 }
 

@@ -55,6 +55,8 @@ pub enum RpcRequest {
     Head,
     /// Asks the leader whether the sender is still a voter.
     Needed,
+    /// Like [`RpcRequest::Snapshot`], with the effect of the purged entries as JSON. Needs protocol level 4.
+    SnapshotWithPrefix(Vote, SnapshotMeta, String),
 }
 
 impl RpcRequest {
@@ -65,7 +67,7 @@ impl RpcRequest {
             Self::Vote(_) => "vote",
             Self::PreVote(_) => "pre-vote",
             Self::Append(_) => "append",
-            Self::Snapshot(..) => "snapshot",
+            Self::Snapshot(..) | Self::SnapshotWithPrefix(..) => "snapshot",
             Self::Transfer(_) => "transfer",
             Self::Propose(_) => "propose",
             Self::Head => "head",

@@ -1,5 +1,5 @@
-//! Serves the operator's recovery requests after a quorum loss: inspects the decisions topic and restores the
-//! next epoch's log from it.
+//! Serves the operator's recovery requests after a quorum loss: inspects the decisions topic, and restores the
+//! next epoch's log from S3 or that topic.
 //!
 //! ```text
 //!   request ─▶ restore into a staging store ─▶ mark complete ─▶ exit; the next start opens the restored log
@@ -15,12 +15,16 @@ use tokio::time::sleep;
 
 use super::mirror;
 use crate::agent::Agent;
+use crate::backend::raft::archive;
 use crate::backend::raft::member::LocalMember;
 use crate::backend::raft::mirror::kafka::decisions::KafkaDecisions;
 use crate::backend::raft::mirror::kafka::{Topic, epochs, restore};
 use crate::backend::raft::recovery::restore::RestoreRequest;
 use crate::backend::raft::storage::genesis::Genesis;
 use crate::backend::raft::types::Member;
+use crate::snapshot::Snapshots;
+use crate::snapshot::catalog::{self, Catalog};
+use crate::snapshot::manifest::Lineage;
 
 /// Delay between restore attempts.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
@@ -97,14 +101,46 @@ async fn restore(
     genesis: &Genesis,
     member: &Member,
 ) -> Result<(), String> {
-    let topic = decisions_topic(agent, genesis)?;
+    let (disk, snapshots) = (seat.disk(), &agent.features().snapshots);
+    let archived =
+        Box::pin(archive::restore::restore(snapshots, (disk.aside(), disk.id()), genesis, member.clone()))
+            .await;
+    match (archived, decisions_topic(agent, genesis)) {
+        (Ok(true), _) => {}
+        (_, Ok(topic)) => restore_from_topic(agent, seat, &topic, genesis, member).await?,
+        (Err(error), Err(_)) => return Err(format!("Cannot restore the group's log from S3: {error}.")),
+        (Ok(false), Err(_)) if snapshots.s3().is_some() => {
+            return Err("The log in S3 lacks entries that the new incarnation starts with.".into());
+        }
+        (Ok(false), Err(why)) => return Err(why),
+    }
+    seat.restored().await.map_err(|error| error.to_string())
+}
+
+/// The position before which the snapshots in S3 replace the log that `genesis` inherits.
+async fn covered_by_snapshots(snapshots: &Snapshots, genesis: &Genesis) -> Option<Position> {
+    let lineage = Lineage { incarnation: genesis.incarnation.clone(), ancestors: genesis.ancestors.clone() };
+    let catalog = Catalog::load(&*snapshots.s3()?.ok()?, lineage).await.ok()?;
+    let settings = snapshots.settings()?;
+    catalog::trim_bound(&settings.classes, catalog.snapshots.iter(), settings.copies())
+}
+
+async fn restore_from_topic(
+    agent: &Agent,
+    seat: &LocalMember,
+    topic: &KafkaDecisions,
+    genesis: &Genesis,
+    member: &Member,
+) -> Result<(), String> {
+    let start =
+        Box::pin(covered_by_snapshots(&agent.features().snapshots, genesis)).await.unwrap_or_default();
     let far = |at: Option<Position>, last: Position| {
         let at = at.map_or_else(|| "nothing read yet".to_owned(), |at| format!("at position {at}"));
         let message = format!("Restoring the group's log from Kafka up to position {last}: {at}.");
         seat.wait(Some(Trouble { reason: "Restoring".into(), message }));
     };
     let disk = seat.disk();
-    let fetched = restore::restore(&topic, (disk.aside(), disk.id()), genesis, member.clone(), far).await;
-    fetched.map_err(|error| error.to_string())?;
-    seat.restored().await.map_err(|error| error.to_string())
+    let fetched =
+        restore::restore_from(start, topic, (disk.aside(), disk.id()), genesis, member.clone(), far).await;
+    fetched.map_err(|error| error.to_string())
 }

@@ -9,8 +9,12 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use decree_wire::control::Control;
+use decree_wire::entry::Body;
 use decree_wire::group::Durability;
 use decree_wire::position::Position;
+use decree_wire::record;
+use decree_wire::snapshot::{SnapshotEntry, Step};
 use openraft::EntryPayload;
 use tokio::task::spawn_blocking;
 
@@ -42,9 +46,22 @@ pub async fn restore(
     member: Member,
     far: impl Fn(Option<Position>, Position),
 ) -> Result<(), Error> {
+    restore_from(Position(0), topic, (folder, id), genesis, member, far).await
+}
+
+/// Like [`restore`], but leaves out the entries before `start`, which snapshots cover.
+pub(crate) async fn restore_from(
+    start: Position,
+    topic: &KafkaDecisions,
+    (folder, id): (PathBuf, MemberId),
+    genesis: &Genesis,
+    member: Member,
+    far: impl Fn(Option<Position>, Position),
+) -> Result<(), Error> {
     let last = genesis.ancestors.iter().filter_map(|ancestor| ancestor.fork).max();
     let last = last.ok_or_else(|| Error::Odd("the new incarnation inherits no entries to restore".into()))?;
     let mut seed = blocking(move || OfflineStore::anew(&folder, id)).await?;
+    seed.omit_before(genesis.index(start));
     let mut found = topic.entries().await?;
     let (mut taken, mut at, mut time, mut looks) = (0, None, 0, 0);
     while at < Some(last) {
@@ -58,6 +75,12 @@ pub async fn restore(
             Error::Odd(format!("the topic ends at position {end}, before position {last}"))
         })?;
         let entries: Vec<_> = entries.into_iter().filter(|entry| entry.position <= last).collect();
+        if let Some(gap) = entries.iter().find(|entry| entry.position >= start && marks_gap(entry)) {
+            return Err(Error::Odd(format!(
+                "the topic lacks the entries up to position {}, which were purged before it was created",
+                gap.position
+            )));
+        }
         at = entries.last().map(|entry| entry.position).max(at);
         time = entries.last().map_or(time, |entry| entry.log_time);
         let entries = to_raft_entries(genesis, seed.last(), entries, &mut taken);
@@ -68,6 +91,12 @@ pub async fn restore(
     tracing::info!(%last, incarnation = %genesis.incarnation, "restored the log from the decisions topic");
     let genesis = genesis.clone();
     blocking(move || seed.begin(&genesis, member)).await
+}
+
+fn marks_gap(entry: &CommittedEntry) -> bool {
+    let is_gap =
+        |body| matches!(body, Body::Control(Control::Snapshot(SnapshotEntry { step: Step::Purged, .. })));
+    entry.proposal.is_none() && is_gap(record::decode(&entry.record))
 }
 
 /// Returns `None` if the read should be retried.

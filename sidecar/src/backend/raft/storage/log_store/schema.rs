@@ -5,7 +5,9 @@ use std::path::Path;
 
 use bytes::Bytes;
 use fjall::config::{CompressionPolicy, FilterPolicy, PartitioningPolicy};
-use fjall::{CompressionType, Database, Keyspace, KeyspaceCreateOptions, OwnedWriteBatch, PersistMode};
+use fjall::{
+    AbstractTree, CompressionType, Database, Keyspace, KeyspaceCreateOptions, OwnedWriteBatch, PersistMode,
+};
 use openraft::EntryPayload;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -40,6 +42,8 @@ pub(super) mod row {
     /// The ingest and publish progress recorded by the applied entries.
     pub(in super::super) const TOPICS: &str = "topics";
     pub(in super::super) const SNAPSHOT: &str = "snapshot";
+    /// The effect of the entries up to the snapshot.
+    pub(in super::super) const PREFIX: &str = "prefix";
     /// The newest log time at the last purge.
     pub(in super::super) const LOG_TIME: &str = "log-time";
     /// The number of batches written, which is checked against the write counter file.
@@ -106,10 +110,10 @@ impl Rows {
         Ok(first.map(|first| (first, last)))
     }
 
-    /// Returns up to `count` stored indexes in `from..to`.
-    pub(super) fn indexes(&self, from: u64, to: u64, count: usize) -> Result<Vec<u64>, Error> {
-        let keys = self.entries.range(from.to_be_bytes()..to.to_be_bytes()).take(count);
-        keys.map(|key| index(&key.key().map_err(failed("read"))?)).collect()
+    /// Deletes the tables that hold only entries before `index`. Tombstones would instead make fjall rewrite the
+    /// retained entries, and free the space much later.
+    pub(super) fn drop_before(&self, index: u64) -> Result<(), Error> {
+        self.entries.tree.drop_range(..index.to_be_bytes()).map_err(|error| failed("purge")(error.into()))
     }
 
     /// Reads the entries in `from..to` until `admits` returns `false`.
@@ -177,7 +181,7 @@ impl Batch<'_> {
 }
 
 /// Encodes an entry as a row value.
-pub(super) fn encode(entry: &Entry) -> Result<Vec<u8>, Error> {
+pub(crate) fn encode(entry: &Entry) -> Result<Vec<u8>, Error> {
     let size = match &entry.payload {
         EntryPayload::Normal(proposal) => proposal.record.len(),
         EntryPayload::Blank | EntryPayload::Membership(_) => 0,
@@ -214,7 +218,8 @@ fn index(key: &[u8]) -> Result<u64, Error> {
     key.try_into().map(u64::from_be_bytes).map_err(|_| corrupt("an entry's index"))
 }
 
-fn decode(index: u64, value: &[u8]) -> Option<Entry> {
+/// Decodes a row value.
+pub(crate) fn decode(index: u64, value: &[u8]) -> Option<Entry> {
     let (head, rest) = value.split_first_chunk::<10>()?;
     let (&[format, kind], term) = head.split_first_chunk::<2>()?;
     let term = u64::from_be_bytes(term.try_into().ok()?);

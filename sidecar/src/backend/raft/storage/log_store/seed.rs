@@ -23,8 +23,9 @@ use super::write_counter::WriteCounter;
 use crate::backend::raft::codec;
 use crate::backend::raft::mirror::cursors::TopicProgress;
 use crate::backend::raft::storage::genesis::Genesis;
+use crate::backend::raft::storage::prefix::Prefix;
 use crate::backend::raft::types::{
-    CommittedLeaderId, Entry, LogId, Member, MemberId, Members, Payload, Vote,
+    CommittedLeaderId, Entry, LogId, Member, MemberId, Members, Payload, SnapshotMeta, StoredMembership, Vote,
 };
 
 /// The directory in which a restored store is staged until [`restore`] installs it.
@@ -41,6 +42,9 @@ pub struct OfflineStore {
     vote: Option<Vote>,
     /// The ingest and publish progress of the whole log, or `None` if part of the log was never applied.
     topics: Option<TopicProgress>,
+    /// Appended entries before this index only extend `prefix`.
+    first: u64,
+    prefix: Prefix,
 }
 
 impl fmt::Debug for OfflineStore {
@@ -72,7 +76,17 @@ impl OfflineStore {
         }
         let state = startup::left(&rows, None)?;
         let topics = (state.applied == state.last).then_some(state.topics);
-        Ok(Self { rows, mark, id, writes, last: state.last, vote: state.vote, topics })
+        Ok(Self {
+            rows,
+            mark,
+            id,
+            writes,
+            last: state.last,
+            vote: state.vote,
+            topics,
+            first: 0,
+            prefix: state.prefix,
+        })
     }
 
     /// Creates an empty store for member `id`, replacing anything in `folder`.
@@ -104,12 +118,38 @@ impl OfflineStore {
         self.rows.row(row::GENESIS)
     }
 
+    /// Makes an empty store treat the entries before index `first` as purged when they are appended.
+    pub(crate) fn omit_before(&mut self, first: u64) {
+        self.first = first;
+    }
+
+    /// Makes an empty store continue after the purged entry `last`.
+    pub(crate) fn start_after(&mut self, last: LogId, prefix: Prefix) -> Result<(), Error> {
+        let mut batch = self.rows.batch(PersistMode::SyncData);
+        let meta = SnapshotMeta { last_log_id: Some(last), last_membership: StoredMembership::default() };
+        batch.put(row::PURGED, &last)?;
+        batch.put(row::SNAPSHOT, &meta)?;
+        batch.put(row::PREFIX, &prefix)?;
+        self.writes = count_write(&mut batch, self.writes)?;
+        batch.commit()?;
+        (self.last, self.topics, self.prefix) = (Some(last), Some(prefix.topics.clone()), prefix);
+        self.mark.set(self.writes).map_err(Error::io("write"))
+    }
+
     /// Appends restored entries in order. Gaps, such as those left by openraft's internal entries, are filled
     /// with blank entries.
     ///
     /// # Errors
     /// Fails if the entries are out of order or cannot be written.
     pub fn append(&mut self, entries: impl IntoIterator<Item = Entry>) -> Result<(), Error> {
+        let (mut entries, mut omitted) = (entries.into_iter().peekable(), None);
+        while let Some(entry) = entries.next_if(|entry| entry.log_id.index() < self.first) {
+            self.prefix.absorb(&entry);
+            omitted = Some(entry.log_id);
+        }
+        if let Some(last) = omitted {
+            self.start_after(last, self.prefix.clone())?;
+        }
         let mut batch = self.rows.batch(PersistMode::SyncData);
         let (mut last, mut topics) = (self.last, self.topics.clone());
         for entry in entries {

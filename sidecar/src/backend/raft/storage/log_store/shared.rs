@@ -1,7 +1,7 @@
 //! State shared by the store's handles and its writer thread: the log bounds, the newest entries, and the
 //! metadata that openraft reads while writes are pending.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Instant;
@@ -15,6 +15,7 @@ use super::schema::Rows;
 use crate::backend::raft::codec::Kind;
 use crate::backend::raft::mirror::cursors::TopicProgress;
 use crate::backend::raft::storage::genesis::Genesis;
+use crate::backend::raft::storage::prefix::Prefix;
 use crate::backend::raft::types::{Entry, LogId, SnapshotMeta, StoredMembership, Vote};
 
 /// The store's in-memory state.
@@ -27,6 +28,10 @@ pub(super) struct State {
     /// The index of the first entry appended to an empty log, which need not be 0.
     pub(super) begin: u64,
     pub(super) snapshot: Option<SnapshotMeta>,
+    /// The content of `snapshot`.
+    pub(super) prefix: Prefix,
+    /// The contents of snapshots received from the leader, by their last entry.
+    pub(super) offers: BTreeMap<Option<LogId>, Prefix>,
     /// The last applied entry.
     pub(super) applied: Option<LogId>,
     /// The index after the last applied entry that is persisted or queued to be.
@@ -108,7 +113,7 @@ impl State {
 
     /// Updates the ingest and publish progress for a newly applied entry.
     pub(super) fn take(&mut self, index: u64, kind: Kind) {
-        if kind != Kind::Record {
+        if kind != Kind::Record || self.topics.sealed.is_some() {
             self.topic_changes += 1;
         }
         let entry = self.topics.take(index, kind);

@@ -28,6 +28,7 @@ pub(super) fn left(rows: &Rows, genesis: Option<&Genesis>) -> Result<State, Erro
         purged,
         last: purged,
         snapshot: rows.row(row::SNAPSHOT)?,
+        prefix: rows.row(row::PREFIX)?.unwrap_or_default(),
         applied,
         noted: applied.map_or(0, |last| last.index() + 1),
         membership: memberships.pop().unwrap_or_default(),
@@ -83,7 +84,7 @@ fn unpublished(rows: &Rows, state: &State) -> Result<VecDeque<u64>, Error> {
                 Ok(Kind::Ingested(..)) if state.topics.is_dropped(index) => {}
                 Ok(Kind::Record | Kind::Ingested(..)) => found.push_back(index),
                 // Readers get the error for an undecodable entry.
-                Ok(Kind::Published(_)) | Err(_) => {}
+                Ok(Kind::Published(_) | Kind::Sealed(_)) | Err(_) => {}
             }
         }
     }

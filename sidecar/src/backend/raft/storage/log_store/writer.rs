@@ -14,13 +14,12 @@ use super::schema::{Batch, row};
 use super::shared::Shared;
 use super::write_counter::WriteCounter;
 use crate::backend::raft::storage::genesis::Genesis;
+use crate::backend::raft::storage::prefix::Prefix;
 use crate::backend::raft::types::{Flushed, LogId, SnapshotMeta, Vote};
 
 /// Limits on one group commit, in writes and in bytes.
 const GROUP_WRITES: usize = 256;
 const GROUP_BYTES: usize = 4 << 20;
-/// Maximum number of purged entries deleted per batch, so that a large trim does not delay votes.
-const SWEEP_ENTRIES: usize = 4096;
 
 /// Notified when a write is durable or has failed.
 pub(super) type Done = oneshot::Sender<Result<(), Error>>;
@@ -36,7 +35,7 @@ pub(super) enum Write {
     Cut(u64, u64, Done),
     /// Purges all entries up to and including this one.
     Purge(LogId, Done),
-    Snapshot(SnapshotMeta, Done),
+    Snapshot(Box<(SnapshotMeta, Prefix)>, Done),
     /// Completes when all earlier writes are durable.
     Flush(Done),
 }
@@ -52,8 +51,8 @@ pub(super) struct Writer {
     pub(super) membership_changes: u64,
     /// The number of ingest and publish progress changes persisted.
     pub(super) topic_changes: u64,
-    /// The half-open range of purged indexes that are still to be deleted.
-    pub(super) swept: (u64, u64),
+    /// The first retained index, if purged entries before it are still to be deleted.
+    pub(super) undeleted: Option<u64>,
     /// Disk sync latency.
     pub(super) synced: Histogram,
     pub(super) queue: mpsc::Receiver<Write>,
@@ -68,7 +67,7 @@ struct WriteGroup {
     vote: Option<Vote>,
     genesis: Option<Genesis>,
     purge: Option<LogId>,
-    snapshot: Option<SnapshotMeta>,
+    snapshot: Option<Box<(SnapshotMeta, Prefix)>>,
     cuts: usize,
     /// The index after the last entry once this group is written, if the group appends or truncates.
     next: Option<u64>,
@@ -169,19 +168,11 @@ impl Writer {
         }
     }
 
-    /// Returns the next write. Purged entries are deleted in batches between writes and while idle.
+    /// Returns the next write, after deleting any purged entries.
     fn next(&mut self) -> Option<Write> {
-        while self.swept.0 < self.swept.1 && self.shared.failed.borrow().is_none() {
-            if let Err(error) = self.sweep() {
-                // No data is lost, and the next start resumes the deletion.
-                tracing::warn!(%error, "cannot delete trimmed entries from the Raft log");
-                self.swept.1 = self.swept.0;
-            }
-            match self.queue.try_recv() {
-                Ok(write) => return Some(write),
-                Err(mpsc::error::TryRecvError::Disconnected) => return None,
-                Err(mpsc::error::TryRecvError::Empty) => {}
-            }
+        if let Some(Err(error)) = self.undeleted.take().map(|first| self.shared.rows.drop_before(first)) {
+            // No data is lost, and the next purge or start deletes them.
+            tracing::warn!(%error, "cannot delete purged entries from the Raft log");
         }
         self.queue.blocking_recv()
     }
@@ -204,8 +195,9 @@ impl Writer {
             // Save the log time, because the purge may remove the entry that carries it.
             batch.put(row::LOG_TIME, &self.shared.state().log_time)?;
         }
-        if let Some(meta) = &group.snapshot {
+        if let Some((meta, prefix)) = group.snapshot.as_deref() {
             batch.put(row::SNAPSHOT, meta)?;
+            batch.put(row::PREFIX, prefix)?;
         }
         let (next, memberships, topics) = self.beside(&group, &mut batch)?;
         for (index, value) in group.entries {
@@ -229,7 +221,7 @@ impl Writer {
             }
         });
         if let Some(upto) = group.purge {
-            self.swept.1 = self.swept.1.max(upto.index() + 1);
+            self.undeleted = Some(upto.index() + 1);
         }
         Ok(())
     }
@@ -258,15 +250,5 @@ impl Writer {
             batch.put(row::TOPICS, &state.topics)?;
         }
         Ok((next, state.membership_changes, state.topic_changes))
-    }
-
-    /// Deletes one batch of purged entries. If interrupted, the next start resumes the deletion.
-    fn sweep(&mut self) -> Result<(), Error> {
-        let (from, to) = self.swept;
-        let gone = self.shared.rows.indexes(from, to, SWEEP_ENTRIES)?;
-        self.swept.0 = gone.last().map_or(to, |last| last + 1);
-        let mut batch = self.shared.rows.batch(PersistMode::SyncData);
-        gone.into_iter().for_each(|index| batch.entry(index, None));
-        batch.commit()
     }
 }

@@ -1,0 +1,161 @@
+//! Copies the group's log to S3, so that the group can continue from its snapshots after losing every member.
+//!
+//! ```text
+//!   running ─ all members stop ─▶ commit seal ─▶ upload ─▶ head says sealed     nothing acknowledged is missing
+//!   running ◀─ commit unseal ◀─ conditional PUT consumes the seal ◀─ a running member is heard
+//! ```
+//!
+//! Every member drops the records that are committed between a seal and an unseal, so none is acknowledged.
+
+use std::time::Duration;
+
+use decree_wire::group::Genesis;
+use decree_wire::heartbeat::{State, reason};
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
+
+use super::RaftLog;
+use super::codec;
+use super::heartbeat::inbox::HeartbeatStore;
+use super::leader::Leadership;
+use super::transport::rpc::ProposeResult;
+use crate::snapshot::Snapshots;
+use crate::snapshot::error::Error;
+
+mod head;
+pub(crate) mod restore;
+mod upload;
+
+use upload::Uploader;
+
+/// Interval between uploads, and so about the most that an unclean loss of all members costs.
+const UPLOAD_INTERVAL: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// A member that has not responded to the leader for this long is ignored when deciding to seal.
+const SILENCE: Duration = Duration::from_secs(2);
+
+#[derive(Debug)]
+pub(crate) struct Archiver {
+    pub(crate) log: RaftLog,
+    pub(crate) snapshots: Snapshots,
+    pub(crate) genesis: Genesis,
+    pub(crate) cluster: String,
+    pub(crate) heartbeats: HeartbeatStore,
+    /// Canceled once this agent has drained.
+    pub(crate) stopping: CancellationToken,
+}
+
+/// What one leader has uploaded.
+#[derive(Debug, Default)]
+struct Uploaded {
+    /// When the last upload succeeded, and the index after its last entry.
+    last: Option<(Instant, u64)>,
+    seal: Option<u64>,
+}
+
+impl Archiver {
+    /// Archives whenever this member is the leader. `may_seal` tells whether the log's level allows seals.
+    pub(crate) async fn run(&self, may_seal: impl Fn() -> bool) {
+        loop {
+            let lead = self.log.lead().await;
+            tokio::select! {
+                biased;
+                () = lead.lost() => {}
+                () = Box::pin(self.lead(&lead, &may_seal)) => {}
+            }
+            self.snapshots.report(reason::ARCHIVE_STALLED, None);
+        }
+    }
+
+    async fn lead(&self, lead: &Leadership, may_seal: impl Fn() -> bool) {
+        let (mut uploaded, mut saved) = (Uploaded::default(), self.snapshots.saved());
+        loop {
+            let is_sealed = self.log.local.store.sealed().is_some();
+            if !is_sealed {
+                self.snapshots.enabled().await;
+            }
+            // Older snapshots are not pruned until the archive has reached a newer one.
+            if saved.has_changed().unwrap_or_default() {
+                saved.mark_unchanged();
+                uploaded.last = None;
+            }
+            let result = self.step(lead, may_seal(), &mut uploaded).await;
+            let effect = match is_sealed {
+                true => {
+                    "The group was shut down, and accepts no writes until it has recorded in S3 that it runs again"
+                }
+                false => "Until it can, losing all members loses the commands since the last upload",
+            };
+            let trouble =
+                result.as_ref().err().map(|error| format!("Cannot update the log in S3: {error}. {effect}."));
+            self.snapshots.report(reason::ARCHIVE_STALLED, trouble);
+            sleep(if result.is_ok() { POLL_INTERVAL } else { RETRY_DELAY }).await;
+        }
+    }
+
+    async fn step(&self, lead: &Leadership, may_seal: bool, uploaded: &mut Uploaded) -> Result<(), Error> {
+        let (log, closing) = (&self.log.local.store, self.is_closing());
+        let Some(s3) = self.snapshots.s3().transpose()? else {
+            return if log.sealed().is_some() { commit(lead, codec::encode_unseal()).await } else { Ok(()) };
+        };
+        let staging = self.snapshots.staging()?;
+        let archive = Uploader { s3: &s3, log, staging, genesis: &self.genesis, cluster: &self.cluster };
+        match (log.sealed(), closing) {
+            (Some(seal), Some(false)) => {
+                archive.consume(seal).await?;
+                tracing::info!(seal, "consumed the seal; the group accepts writes again");
+                commit(lead, codec::encode_unseal()).await
+            }
+            (Some(seal), _) if uploaded.seal != Some(seal) => {
+                archive.upload(Some(seal)).await?;
+                uploaded.seal = Some(seal);
+                tracing::info!(seal, "uploaded the sealed log");
+                Ok(())
+            }
+            (Some(_), _) => Ok(()),
+            // A log with `Published` durability is recovered from Kafka, which does not carry seals.
+            (None, Some(true)) if may_seal && !lead.waits() => {
+                // Do not seal while S3 is unavailable, because replacement pods could not consume the seal.
+                archive.upload(None).await?;
+                commit(lead, codec::encode_seal()).await
+            }
+            (None, _) => {
+                let end = *log.certain().borrow();
+                if uploaded.last.is_none_or(|(at, before)| at.elapsed() >= UPLOAD_INTERVAL && end > before) {
+                    archive.upload(None).await?;
+                    uploaded.last = Some((Instant::now(), end));
+                }
+                Ok(())
+            }
+        }
+    }
+
+    /// Whether every responding member is shutting down. `None` if some have not sent a heartbeat yet.
+    fn is_closing(&self) -> Option<bool> {
+        if !self.stopping.is_cancelled() {
+            return Some(false);
+        }
+        let (view, heartbeats) = (self.log.view(), self.heartbeats.all());
+        let responding = view
+            .members
+            .iter()
+            .filter(|other| other.id != view.id && other.seen.is_some_and(|seen| seen < SILENCE));
+        let draining: Vec<Option<bool>> = responding
+            .map(|other| heartbeats.iter().find(|told| told.heartbeat.pod == other.member.agent))
+            .map(|told| told.map(|told| told.heartbeat.state == State::Draining))
+            .collect();
+        if draining.contains(&Some(false)) {
+            Some(false)
+        } else {
+            (!draining.contains(&None)).then_some(true)
+        }
+    }
+}
+
+async fn commit(lead: &Leadership, entry: bytes::Bytes) -> Result<(), Error> {
+    match lead.say(entry).await {
+        Some(ProposeResult::Ordered(_)) => Ok(()),
+        _ => Err(Error::failed("the group has no quorum")),
+    }
+}

@@ -1,0 +1,156 @@
+//! The leader's writes to the archive: uploading entries, announcing a seal and consuming one.
+
+use std::ops::Range;
+
+use decree_wire::group::Genesis;
+use decree_wire::member::LogId;
+
+use super::head::{BACKUP, HEAD, Head, LogSegment};
+use crate::backend::raft::storage::log_store::{self, Store as LogStore};
+use crate::backend::raft::types;
+use crate::snapshot::checked_json;
+use crate::snapshot::error::{Error, blocking};
+use crate::snapshot::manifest::{ARCHIVE_FOLDER, archive_part_name, take_mergeable};
+use crate::snapshot::part::PartWriter;
+use crate::snapshot::s3::{S3Store, Version};
+use crate::snapshot::staging::StagingArea;
+use crate::snapshot::store::Store;
+use crate::util::now_ms;
+
+const READ_BYTES: usize = 1 << 20;
+/// A segment ends after this many uncompressed bytes.
+const SEGMENT_BYTES: usize = 16 << 20;
+/// Only segments below these sizes are merged into the next one.
+const MERGE_BYTES: u64 = 1 << 20;
+const MERGE_ENTRIES: u64 = 1 << 16;
+
+/// One epoch's access to the archive.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Uploader<'a> {
+    pub(super) s3: &'a S3Store,
+    pub(super) log: &'a LogStore,
+    pub(super) staging: &'a StagingArea,
+    pub(super) genesis: &'a Genesis,
+    pub(super) cluster: &'a str,
+}
+
+impl Uploader<'_> {
+    /// Uploads the committed entries. With `seal`, the index of the log's open seal, also announces that.
+    pub(super) async fn upload(&self, seal: Option<u64>) -> Result<(), Error> {
+        let (mut head, version) = self.claim().await?;
+        let end = *self.log.certain().borrow();
+        if head.next() > end || seal.is_some() && seal <= head.consumed {
+            return Err(Error::failed("another leader has written to the archive"));
+        }
+        if let Some((last, prefix)) = self.log.purged_prefix()
+            && head.start.as_ref().is_none_or(|(start, _)| start.index < last.index())
+        {
+            head.segments.retain(|segment| segment.last.index > last.index());
+            head.start = Some((log_id(last), prefix));
+        }
+        let weight = |segment: &LogSegment| match segment.part.bytes < MERGE_BYTES {
+            true => segment.last.index + 1 - segment.first,
+            false => u64::MAX,
+        };
+        let new = end.saturating_sub(head.next());
+        take_mergeable(&mut head.segments, weight, new, MERGE_ENTRIES);
+        while head.next() < end {
+            head.segments.push(self.upload_segment(head.next()..end).await?);
+        }
+        head.sealed = seal.is_some();
+        let content = checked_json::encode(&head)?;
+        self.s3.write_if(HEAD, content.clone(), version).await?;
+        if head.sealed {
+            self.s3.write(BACKUP, content).await?;
+        }
+        self.delete_unreferenced(&head).await
+    }
+
+    /// Withdraws the seal at `index` from the archive. Only then may the group accept writes again.
+    pub(super) async fn consume(&self, index: u64) -> Result<(), Error> {
+        let (head, version) = self.claim().await?;
+        let head = Head { sealed: false, consumed: head.consumed.max(Some(index)), ..head };
+        self.s3.write_if(HEAD, checked_json::encode(&head)?, version).await?;
+        self.s3.delete(BACKUP).await
+    }
+
+    /// Reads the head and takes it over for this epoch. Fails if it belongs to a later epoch or another log.
+    async fn claim(&self) -> Result<(Head, Option<Version>), Error> {
+        let empty = Head {
+            genesis: self.genesis.clone(),
+            cluster: self.cluster.to_owned(),
+            time: now_ms(),
+            start: None,
+            segments: Vec::new(),
+            sealed: false,
+            consumed: None,
+        };
+        let Some((content, version)) = self.s3.read_versioned(HEAD).await? else { return Ok((empty, None)) };
+        let found = match checked_json::decode::<Head>(HEAD, &content) {
+            Err(Error::Damaged(_)) => return Ok((empty, Some(version))),
+            found => found?,
+        };
+        let writer = &found.genesis.incarnation;
+        if *writer != self.genesis.incarnation && !self.genesis.descends_from(writer) {
+            return Err(Error::Failed(format!(
+                "{} holds the log of incarnation {writer}, which this group does not continue; use another prefix, \
+                 or delete its {ARCHIVE_FOLDER} folder if that log is no longer needed",
+                self.s3.url()
+            )));
+        }
+        // After a recovery that lost entries, the archive starts over.
+        let continues = found.last().is_none_or(|last| found.agrees_with(self.genesis, last.index));
+        let head = match continues {
+            true => Head { start: found.start, segments: found.segments, consumed: found.consumed, ..empty },
+            false => empty,
+        };
+        Ok((head, Some(version)))
+    }
+
+    /// Uploads entries from the start of `range`, as many as fit in one segment.
+    async fn upload_segment(&self, range: Range<u64>) -> Result<LogSegment, Error> {
+        let staging = self.staging.create()?;
+        let created = staging.clone();
+        let mut out = blocking(move || Ok(PartWriter::create(&created, "segment".into())?)).await?;
+        let (mut next, mut bytes, mut last) = (range.start, 0, None);
+        while next < range.end && bytes < SEGMENT_BYTES {
+            let entries = self.log.read(next..range.end, READ_BYTES).await.map_err(Error::failed)?;
+            if entries.first().is_none_or(|first| first.log_id.index() != next) {
+                return Err(Error::failed("the log was purged during the upload"));
+            }
+            (next, last) = (next + entries.len() as u64, entries.last().map(|entry| log_id(entry.log_id)));
+            (out, bytes) = blocking(move || {
+                for entry in entries {
+                    let encoded = log_store::encode_entry(&entry).map_err(Error::failed)?;
+                    out.record(&[&entry.log_id.index().to_be_bytes(), &encoded])?;
+                    bytes += encoded.len();
+                }
+                Ok((out, bytes))
+            })
+            .await?;
+        }
+        let last = last.ok_or_else(|| Error::failed("there is no entry to upload"))?;
+        let mut part = blocking(move || Ok(out.finish()?)).await?;
+        let (staged, position) = (staging.path(&part.name), self.genesis.position(last.index));
+        let epoch = decree_wire::ancestor::life(&self.genesis.incarnation, &self.genesis.ancestors, position);
+        part.name = archive_part_name(epoch, position);
+        self.s3.upload(&part.name, &staged).await?;
+        Ok(LogSegment { part, first: range.start, last })
+    }
+
+    /// Deletes replaced segments. Those after the head's last entry may belong to a newer leader.
+    async fn delete_unreferenced(&self, head: &Head) -> Result<(), Error> {
+        let Some(last) = head.last() else { return Ok(()) };
+        let newest = format!("{ARCHIVE_FOLDER}/{:020}", self.genesis.position(last.index).0);
+        for (name, _) in self.s3.list().await?.range(format!("{ARCHIVE_FOLDER}/")..newest) {
+            if head.segments.iter().all(|segment| segment.part.name != *name) {
+                self.s3.delete(name).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn log_id(id: types::LogId) -> LogId {
+    LogId { term: id.committed_leader_id().term, index: id.index() }
+}

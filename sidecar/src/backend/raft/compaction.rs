@@ -1,0 +1,195 @@
+//! Purges the local member's log behind the snapshots. Without S3, it also copies them from the other members.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use decree_wire::heartbeat::reason;
+use decree_wire::position::Position;
+use futures::future::join_all;
+use openraft::async_runtime::WatchReceiver;
+use tokio::time::sleep;
+
+use super::RaftLog;
+use super::peers::Target;
+use super::peers::client::PeerClient;
+use super::types::MemberId;
+use super::view::View;
+use crate::log::Log;
+use crate::snapshot::Snapshots;
+use crate::snapshot::catalog::trim_bound;
+use crate::snapshot::error::Error;
+use crate::snapshot::manifest::Manifest;
+use crate::snapshot::settings::Settings;
+
+pub(crate) mod peers;
+
+use peers::{Inventory, Peer};
+
+/// Interval between rounds while nothing changes.
+const IDLE_INTERVAL: Duration = Duration::from_secs(10);
+/// First interval between rounds while waiting for a peer or the replica. It doubles up to the idle interval.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
+/// What else still needs the log.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Consumers {
+    /// The local replica's next position.
+    pub(crate) replica: Position,
+    /// Whether the group publishes to a decisions topic.
+    pub(crate) publishes: bool,
+}
+
+#[derive(Debug)]
+pub(crate) struct Compaction {
+    pub(crate) log: RaftLog,
+    pub(crate) snapshots: Snapshots,
+    pub(crate) client: PeerClient,
+}
+
+type Inventories = BTreeMap<MemberId, (Peer, Inventory)>;
+
+impl Compaction {
+    /// Runs until dropped.
+    pub(crate) async fn run(&self, consumers: impl Fn() -> Consumers) {
+        let (mut saved, mut membership) = (self.snapshots.saved(), self.log.local.raft.server_metrics());
+        let mut retry = RETRY_INTERVAL;
+        loop {
+            self.snapshots.enabled().await;
+            let settled = Box::pin(self.round(consumers())).await;
+            sleep(RETRY_INTERVAL).await;
+            tokio::select! {
+                () = sleep(if settled { IDLE_INTERVAL } else { retry }) => retry = (retry * 2).min(IDLE_INTERVAL),
+                _ = saved.changed() => retry = RETRY_INTERVAL,
+                _ = membership.changed() => retry = RETRY_INTERVAL,
+                () = self.log.local.holders.asked() => retry = RETRY_INTERVAL,
+            }
+        }
+    }
+
+    /// Returns whether there is nothing left to wait for.
+    async fn round(&self, consumers: Consumers) -> bool {
+        let (Some(settings), view) = (self.snapshots.settings(), self.log.view()) else { return true };
+        let is_local = settings.configured.s3.is_none();
+        let inventories = self.inventories(&view, is_local, consumers.publishes).await;
+        let leader = view.leader.and_then(|leader| inventories.get(&leader));
+        let mut settled =
+            view.leader == Some(view.id) || leader.is_some() || !(is_local || consumers.publishes);
+        if is_local {
+            settled &= self.import(&settings, &inventories, settled).await;
+        }
+        let Some(catalog) = self.snapshots.catalog() else { return false };
+        let is_durable = |manifest: &&Manifest| {
+            let holds = |id: &&MemberId| {
+                **id == view.id
+                    || inventories.get(id).is_some_and(|(_, theirs)| theirs.snapshots.contains(manifest))
+            };
+            !is_local
+                || view.voters.iter().all(|voters| voters.iter().filter(holds).count() * 2 > voters.len())
+        };
+        let durable = catalog.snapshots.iter().filter(is_durable);
+        settled &= durable.clone().count() == catalog.snapshots.len();
+        // With S3, the catalog is refreshed in the background after each announcement.
+        settled &=
+            *self.snapshots.saved().borrow() <= catalog.snapshots.last().map(|newest| newest.id.position);
+        self.log
+            .local
+            .holders
+            .set(is_local.then(|| self.holders(&catalog.snapshots, &inventories)).flatten());
+
+        // A full disk outweighs a fallback for the first snapshot, and a rebuild of the local application.
+        let urgent = self.log.fills_up().is_some();
+        let Some(wanted) = trim_bound(&settings.classes, durable, if urgent { 1 } else { settings.copies() })
+        else {
+            return settled;
+        };
+        let mut bound = if urgent { wanted } else { wanted.min(consumers.replica) };
+        if consumers.publishes {
+            let published = leader.map_or(view.mirrored.published, |(_, leader)| leader.published);
+            bound = bound.min(self.log.local.position(published.unwrap_or(0)));
+        }
+        let purged = self.log.trim(bound).await;
+        purged.inspect_err(|error| tracing::debug!(%error, "cannot purge the log yet")).is_ok()
+            && settled
+            && bound == wanted
+    }
+
+    /// Asks the voters, or only the leader with S3. The leader also asks the learners that it may promote.
+    async fn inventories(&self, view: &View, is_local: bool, publishes: bool) -> Inventories {
+        let is_relevant = |id: MemberId| match is_local {
+            true => view.leader == Some(view.id) || view.voters.iter().any(|voters| voters.contains(&id)),
+            false => publishes && view.leader == Some(id),
+        };
+        let others = view.members.iter().filter(|other| other.id != view.id && is_relevant(other.id));
+        let asked = others.map(|other| async {
+            let member = self.log.places().now(other.id, &other.member);
+            let peer = Peer {
+                client: self.client.clone(),
+                target: Target { pod: member.agent, address: member.address },
+            };
+            let inventory = peer.inventory().await?;
+            Some((other.id, (peer, inventory)))
+        });
+        join_all(asked).await.into_iter().flatten().collect()
+    }
+
+    /// Copies the group's newest snapshots to the local store, starting with the one that the replica needs.
+    /// Returns whether it now has them all.
+    async fn import(&self, settings: &Settings, inventories: &Inventories, includes_leader: bool) -> bool {
+        let Ok(catalog) = self.snapshots.refresh().await else { return false };
+        let offered = inventories.values().flat_map(|(_, inventory)| &inventory.snapshots);
+        let mut known: Vec<&Manifest> =
+            offered.filter(|manifest| catalog.lineage.includes(&manifest.id)).collect();
+        known.extend(&catalog.snapshots);
+        known.sort_by_key(|manifest| {
+            (manifest.id.class != settings.class, std::cmp::Reverse(manifest.id.position))
+        });
+        known.dedup();
+        let (mut copies, mut complete) = (BTreeMap::<&str, u32>::new(), true);
+        for manifest in known {
+            let copies = copies.entry(&manifest.id.class).or_default();
+            if *copies == settings.configured.keep {
+                continue;
+            }
+            if catalog.snapshots.contains(manifest) || self.copy(manifest, inventories).await {
+                *copies += 1;
+                self.snapshots.note_synced(includes_leader);
+            } else {
+                complete = false;
+            }
+        }
+        self.snapshots.note_synced(includes_leader && complete);
+        complete
+    }
+
+    /// Copies a snapshot from the first peer that has an intact one.
+    async fn copy(&self, manifest: &Manifest, inventories: &Inventories) -> bool {
+        for (peer, _) in inventories.values().filter(|(_, theirs)| theirs.snapshots.contains(manifest)) {
+            let (pod, position) = (&peer.target.pod, manifest.id.position);
+            match self.snapshots.import(manifest, peer).await {
+                Ok(()) => return true,
+                // The peer may have pruned it in the meantime.
+                Err(error @ Error::Unavailable(_)) => tracing::info!(%error, pod, "cannot copy a snapshot"),
+                Err(error) => {
+                    let message =
+                        format!("Cannot copy the snapshot at position {position} from pod {pod}: {error}.");
+                    self.snapshots.report(reason::SNAPSHOT_FAILED, Some(message));
+                }
+            }
+        }
+        false
+    }
+
+    /// The members that could replace this one as the holder of every class's state. `None` if the log suffices.
+    fn holders(&self, own: &[Manifest], inventories: &Inventories) -> Option<BTreeSet<MemberId>> {
+        let first = self.log.local.position(self.log.local.store.first());
+        let covers = |theirs: &Inventory, class: &str| {
+            theirs
+                .snapshots
+                .iter()
+                .any(|manifest| manifest.id.class == class && manifest.id.position >= first)
+        };
+        let complete =
+            inventories.iter().filter(|(_, (_, theirs))| own.iter().all(|own| covers(theirs, &own.id.class)));
+        (!own.is_empty()).then(|| complete.map(|(id, _)| *id).collect())
+    }
+}

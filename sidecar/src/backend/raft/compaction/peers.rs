@@ -1,0 +1,115 @@
+//! The peer endpoints through which members list and download each other's snapshots.
+
+use std::path::Path;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use axum::extract::State;
+use axum::routing::post;
+use axum::{Json, Router};
+use bytes::Bytes;
+use http::StatusCode;
+use serde::{Deserialize, Serialize};
+use tokio::fs::File;
+use tokio::io::AsyncWriteExt;
+
+use crate::backend::raft::member::LocalMember;
+use crate::backend::raft::peers::client::PeerClient;
+use crate::backend::raft::peers::{self, Target};
+use crate::snapshot::Snapshots;
+use crate::snapshot::error::Error;
+use crate::snapshot::manifest::Manifest;
+use crate::snapshot::part::Part;
+use crate::snapshot::store::Files;
+
+const INVENTORY_PATH: &str = "/v1/snapshots/inventory";
+const CHUNK_PATH: &str = "/v1/snapshots/chunk";
+/// Small enough not to delay Raft's messages on the same connection.
+const CHUNK_BYTES: usize = 512 << 10;
+const INVENTORY_TIMEOUT: Duration = Duration::from_secs(1);
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// What a member knows that bounds the purging of other members' logs.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Inventory {
+    /// The snapshots on the member's volume.
+    pub(super) snapshots: Vec<Manifest>,
+    /// Leader only: all entries before this index are on the decisions topic.
+    pub(super) published: Option<u64>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct ChunkRequest {
+    name: String,
+    offset: u64,
+}
+
+pub(crate) fn router(member: LocalMember, snapshots: Snapshots) -> Router {
+    Router::new()
+        .route(INVENTORY_PATH, post(inventory))
+        .route(CHUNK_PATH, post(chunk))
+        .with_state((member, snapshots))
+}
+
+async fn inventory(
+    State((member, snapshots)): State<(LocalMember, Snapshots)>,
+) -> Result<Json<Inventory>, StatusCode> {
+    let published = member.log().and_then(|log| log.view().mirrored.published);
+    let snapshots = match snapshots.settings() {
+        Some(settings) if settings.configured.s3.is_none() => {
+            snapshots.catalog().ok_or(StatusCode::SERVICE_UNAVAILABLE)?.snapshots.clone()
+        }
+        Some(_) | None => Vec::new(),
+    };
+    Ok(Json(Inventory { snapshots, published }))
+}
+
+async fn chunk(
+    State((_, snapshots)): State<(LocalMember, Snapshots)>,
+    body: Bytes,
+) -> Result<Bytes, (StatusCode, String)> {
+    let ChunkRequest { name, offset } =
+        serde_json::from_slice(&body).map_err(|error| (StatusCode::BAD_REQUEST, error.to_string()))?;
+    snapshots
+        .serve(&name, offset, CHUNK_BYTES)
+        .await
+        .map_err(|error| (StatusCode::CONFLICT, error.to_string()))
+}
+
+/// Another member.
+#[derive(Clone, Debug)]
+pub(super) struct Peer {
+    pub(super) client: PeerClient,
+    pub(super) target: Target,
+}
+
+impl Peer {
+    /// Returns `None` if the member does not respond.
+    pub(super) async fn inventory(&self) -> Option<Inventory> {
+        match self.client.call(&self.target, INVENTORY_PATH, Bytes::new(), INVENTORY_TIMEOUT).await {
+            Ok(body) => serde_json::from_slice(&body).ok(),
+            // A sidecar that predates snapshots.
+            Err(peers::Error::Refused { status: 404, .. }) => Some(Inventory::default()),
+            Err(_) => None,
+        }
+    }
+}
+
+#[async_trait]
+impl Files for Peer {
+    async fn download(&self, part: &Part, to: &Path) -> Result<(), Error> {
+        let (mut file, mut offset) = (File::create(to).await?, 0);
+        while offset < part.bytes {
+            let request = serde_json::to_vec(&ChunkRequest { name: part.name.clone(), offset })
+                .map_err(Error::failed)?;
+            let chunk = self.client.call(&self.target, CHUNK_PATH, request.into(), CHUNK_TIMEOUT).await;
+            let chunk = chunk.map_err(|error| Error::Unavailable(error.to_string()))?;
+            if chunk.is_empty() {
+                return Err(Error::Damaged(part.name.clone()));
+            }
+            file.write_all(&chunk).await?;
+            offset += chunk.len() as u64;
+        }
+        Ok(file.flush().await?)
+    }
+}

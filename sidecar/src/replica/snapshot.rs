@@ -1,0 +1,52 @@
+//! The replica's side of snapshots: what it needs to take and restore them, and the values that it stores in one.
+
+use std::io::Read;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use decree_wire::position::Position;
+use decree_wire::settings::Settings;
+use serde::{Deserialize, Serialize};
+
+use super::schema::{Chain, LastEntry, Retained};
+use super::totals::AppliedTotals;
+use crate::app::http::HttpApp;
+use crate::snapshot::Snapshots;
+use crate::snapshot::error::Error;
+
+/// What a replica needs to take and restore snapshots.
+#[derive(Clone, Debug)]
+pub(crate) struct SnapshotAccess {
+    pub(crate) snapshots: Snapshots,
+    /// The client for the application's `save` and `load` endpoints.
+    pub(crate) app: Arc<HttpApp>,
+    /// The application's volume, if this pod was created for snapshots of one.
+    pub(crate) volume: Option<PathBuf>,
+}
+
+/// The replicated part of a replica's checkpoint. Stored as JSON.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Values {
+    pub(super) last: LastEntry,
+    pub(super) log_time: i64,
+    pub(super) chain: Chain,
+    pub(super) floor: Position,
+    pub(super) kept: Retained,
+    pub(super) settings: Settings,
+    pub(super) totals: AppliedTotals,
+}
+
+impl Values {
+    pub(super) fn read(from: impl Read) -> Result<Self, Error> {
+        let values: Self = serde_json::from_reader(from).map_err(|error| {
+            Error::Failed(format!("cannot parse its values ({error}); upgrade this sidecar"))
+        })?;
+        match values.settings.level() {
+            level if level > decree_wire::PROTOCOL_LEVEL => {
+                Err(Error::Failed(format!("it needs protocol level {level}; upgrade this sidecar")))
+            }
+            _ => Ok(values),
+        }
+    }
+}

@@ -1,0 +1,222 @@
+//! Snapshots: one agent of each class periodically stores its state, so that new and rebuilt agents start from
+//! there and the log before it can be deleted.
+//!
+//! ```text
+//!   schedule ─ Start entry ─▶ replica captures ─▶ digests agree ─▶ build parts ─▶ upload ─▶ manifest ─▶ prune
+//!   restore ◀─ verify ◀─ stage ◀─ catalog ◀────────────── store: S3, or the member's volume ◀────────────┘
+//! ```
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+
+use decree_wire::heartbeat::reason;
+use decree_wire::position::Position;
+use tokio::runtime::Handle;
+use tokio::sync::{Notify, oneshot, watch};
+
+use crate::log::Log;
+
+mod build;
+pub(crate) mod capture;
+pub(crate) mod catalog;
+pub(crate) mod checked_json;
+pub(crate) mod command;
+mod compaction;
+pub(crate) mod error;
+mod local;
+pub(crate) mod manifest;
+mod observe;
+pub(crate) mod part;
+mod rounds;
+pub(crate) mod s3;
+mod save;
+pub(crate) mod settings;
+pub(crate) mod staging;
+pub(crate) mod status;
+pub(crate) mod store;
+mod transfer;
+pub(crate) mod volume;
+
+use capture::Capture;
+use catalog::Catalog;
+use error::Error;
+use local::LocalStore;
+use manifest::Lineage;
+use rounds::Rounds;
+use s3::S3Store;
+use settings::Settings;
+use staging::StagingArea;
+use store::Store;
+
+/// The agent's snapshot state. Cheap to clone. It is off until it is configured.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Snapshots(Arc<Inner>);
+
+#[derive(Debug, Default)]
+struct Inner {
+    active: watch::Sender<Option<Arc<Active>>>,
+    location: OnceLock<Location>,
+    log: OnceLock<Arc<dyn Log>>,
+    catalog: watch::Sender<Option<Arc<Catalog>>>,
+    /// Serializes listings, so that an older one never replaces a newer one.
+    listing: tokio::sync::Mutex<()>,
+    /// Notified when the catalog is likely to be out of date.
+    stale: Notify,
+    /// The last round that stored a snapshot, of any class.
+    saved: watch::Sender<Option<Position>>,
+    /// Whether the local store has the group's newest snapshot of this class, as far as the peers can tell.
+    synced: AtomicBool,
+    rounds: Mutex<Rounds>,
+    /// The round and digest to append next.
+    vote: watch::Sender<Option<(Position, String)>>,
+    /// Receives the round once this agent's request has won.
+    request: Mutex<Option<oneshot::Sender<Elected>>>,
+    busy: AtomicBool,
+    /// Messages by reason.
+    troubles: Mutex<BTreeMap<&'static str, String>>,
+    saves: AtomicU64,
+    failures: AtomicU64,
+    restored: Mutex<Option<Position>>,
+}
+
+/// A round that this agent has won, and the capture that its replica is working on.
+type Elected = (Position, oneshot::Receiver<Result<Capture, Error>>);
+
+#[derive(Debug)]
+struct Active {
+    settings: Settings,
+    s3: Option<Result<Arc<S3Store>, Error>>,
+}
+
+#[derive(Debug)]
+struct Location {
+    staging: StagingArea,
+    local: Arc<LocalStore>,
+    /// Runs all network I/O, so that no connection depends on the replica's thread.
+    runtime: Handle,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Snapshots {
+    /// Sets the state directory and its size limit. Must be called on the main runtime.
+    pub(crate) fn locate(&self, state: &Path, limit: Option<u64>) {
+        self.0.location.get_or_init(|| {
+            let staging = StagingArea::new(state, limit);
+            staging.clear();
+            let local = Arc::new(LocalStore::new(state, staging.clone()));
+            Location { staging, local, runtime: Handle::current() }
+        });
+    }
+
+    /// Sets the log whose snapshots are managed.
+    pub(crate) fn attach(&self, log: Arc<dyn Log>) {
+        self.0.log.get_or_init(|| log);
+    }
+
+    /// Applies a configuration. `None` turns snapshots off.
+    pub(crate) fn configure(&self, settings: Option<Settings>) {
+        let before = self.settings();
+        if before == settings {
+            return;
+        }
+        let bucket = |settings: &Option<Settings>| Some(settings.as_ref()?.configured.s3.clone());
+        if bucket(&before) != bucket(&settings) {
+            self.0.catalog.send_replace(None);
+        }
+        let active = settings.map(|settings| {
+            let Settings { engine, configured, access_key, tls, .. } = &settings;
+            let open = |s3| S3Store::new(s3, engine, access_key.as_ref(), tls).map(Arc::new);
+            Arc::new(Active { s3: configured.s3.as_ref().map(open), settings })
+        });
+        lock(&self.0.troubles).clear();
+        self.0.active.send_replace(active);
+        self.0.stale.notify_one();
+    }
+
+    /// The settings, or `None` if snapshots are off.
+    pub(crate) fn settings(&self) -> Option<Settings> {
+        self.active().map(|active| active.settings.clone())
+    }
+
+    /// Waits until snapshots are on.
+    pub(crate) async fn enabled(&self) {
+        // Cannot fail, because `self` owns the sender.
+        let _ = self.0.active.subscribe().wait_for(Option::is_some).await;
+    }
+
+    fn active(&self) -> Option<Arc<Active>> {
+        self.0.active.borrow().clone()
+    }
+
+    /// The S3 store, or `None` if no bucket is configured.
+    pub(crate) fn s3(&self) -> Option<Result<Arc<S3Store>, Error>> {
+        self.active()?.s3.clone()
+    }
+
+    fn location(&self) -> Result<&Location, Error> {
+        self.0.location.get().ok_or_else(|| Error::failed("the state directory is not open yet"))
+    }
+
+    fn log(&self) -> Result<&dyn Log, Error> {
+        self.0.log.get().map(Arc::as_ref).ok_or_else(|| Error::failed("the log is not open yet"))
+    }
+
+    pub(crate) fn staging(&self) -> Result<&StagingArea, Error> {
+        Ok(&self.location()?.staging)
+    }
+
+    fn store(&self) -> Result<Arc<dyn Store>, Error> {
+        match self.s3() {
+            Some(s3) => Ok(s3?),
+            None => Ok(self.location()?.local.clone()),
+        }
+    }
+
+    /// The most recently loaded catalog.
+    pub(crate) fn catalog(&self) -> Option<Arc<Catalog>> {
+        self.0.catalog.borrow().clone()
+    }
+
+    /// Lists the store again.
+    pub(crate) async fn refresh(&self) -> Result<Arc<Catalog>, Error> {
+        let _turn = self.0.listing.lock().await;
+        let (log, active) = (self.log()?, self.active());
+        let incarnation = log.incarnation().await.map_err(Error::failed)?;
+        let lineage = Lineage { incarnation, ancestors: log.ancestors().await.map_err(Error::failed)? };
+        let loaded = async { Catalog::load(&*self.store()?, lineage).await.map(Arc::new) }.await;
+        if active.as_ref().map(Arc::as_ptr) != self.active().as_ref().map(Arc::as_ptr) {
+            return Err(Error::failed("the snapshot settings changed"));
+        }
+        let trouble = loaded.as_ref().err().map(|error| {
+            format!(
+                "Cannot list the snapshots: {error}. No snapshot is taken or restored until the store is \
+                 available. Check spec.snapshots.s3 and its credentials."
+            )
+        });
+        self.report(reason::SNAPSHOT_STORE_UNAVAILABLE, trouble);
+        self.0.catalog.send_replace(Some(loaded.clone()?));
+        loaded
+    }
+
+    /// Sets or clears a problem.
+    pub(crate) fn report(&self, reason: &'static str, message: Option<String>) {
+        let mut troubles = lock(&self.0.troubles);
+        let Some(message) = message else {
+            troubles.remove(reason);
+            return;
+        };
+        if troubles.insert(reason, message.clone()).as_ref() != Some(&message) {
+            tracing::warn!(reason, "{message}");
+        }
+    }
+
+    /// Whether this agent is taking a snapshot.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.0.busy.load(Ordering::Relaxed)
+    }
+}

@@ -1,0 +1,254 @@
+//! Turns a capture into the files of a snapshot, reusing the segments of an earlier one.
+//!
+//! Consecutive snapshots share no file. Each builds on the one before the last, so one damaged file never takes
+//! both the newest snapshot and its fallback.
+
+use std::fs;
+use std::io::Read;
+use std::sync::Arc;
+
+use decree_wire::document::snapshots::CompactRule;
+use decree_wire::position::Position;
+
+use super::capture::{Capture, CapturedState, Visitor};
+use super::catalog::Catalog;
+use super::command::StoredCommand;
+use super::compaction::Compactor;
+use super::error::{Error, blocking};
+use super::manifest::{AppState, Manifest, Segment, take_mergeable};
+use super::part::{Part, PartReader, PartWriter};
+use super::store::{Store, fetch_or_mark};
+
+/// Maximum records in a window segment, which a restore sorts in memory.
+const WINDOW_SEGMENT_RECORDS: u64 = 1 << 17;
+/// Segments of commands are not merged beyond this, because compaction keeps a summary of each in memory.
+const COMMAND_SEGMENT_RECORDS: u64 = 1 << 19;
+
+/// The earlier snapshot to build on.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Base {
+    manifest: Manifest,
+    /// Whether its files may be referenced. Otherwise they are copied.
+    shared: bool,
+}
+
+impl Base {
+    /// Chooses among the `usable` snapshots of a class whose newest snapshot is `newest`.
+    fn choose<'a>(
+        usable: impl Iterator<Item = &'a Manifest> + Clone,
+        newest: &Manifest,
+        keep: u32,
+    ) -> Option<Self> {
+        let last = |manifest: &&Manifest| manifest.id.position;
+        let independent = usable.clone().filter(|manifest| keep == 1 || !manifest.shares_a_part_with(newest));
+        let shared =
+            independent.max_by_key(last).map(|manifest| Self { manifest: manifest.clone(), shared: true });
+        shared.or_else(|| Some(Self { manifest: usable.max_by_key(last)?.clone(), shared: false }))
+    }
+
+    pub(super) fn of(capture: &Capture, catalog: &Catalog, keep: u32) -> Option<Self> {
+        let usable = catalog.of(&capture.id.class).filter(|manifest| {
+            let has_commands = matches!(manifest.state, AppState::Commands { .. })
+                && manifest.id.position.next() >= capture.export.history_start();
+            manifest.respects(&capture.skips, &catalog.lineage)
+                && (has_commands || matches!(capture.state, CapturedState::Copied(_)))
+        });
+        Self::choose(usable, catalog.of(&capture.id.class).next_back()?, keep)
+    }
+}
+
+/// Writes the snapshot's new parts into the capture's staging directory, and returns its manifest.
+pub(super) async fn build(
+    capture: Arc<Capture>,
+    base: Option<Base>,
+    store: &dyn Store,
+    (agent, time): (String, i64),
+) -> Result<Manifest, Error> {
+    let state = match &capture.state {
+        CapturedState::Copied(state) => state.clone(),
+        CapturedState::Commands(rules) => {
+            AppState::Commands { segments: commands(&capture, rules.clone(), base.as_ref(), store).await? }
+        }
+    };
+    blocking(move || {
+        let Capture { id, staging, export, .. } = &*capture;
+        let mut values = PartWriter::create(staging, id.part_name("values"))?;
+        export.values(&mut values)?;
+        let values = values.finish()?;
+        let mut outcomes = PartWriter::create(staging, id.part_name("outcomes"))?;
+        export.outcomes(&mut outcomes)?;
+        let outcomes = outcomes.finish()?;
+        let window = window(&capture, base.filter(|base| base.shared).map(|base| base.manifest))?;
+        Ok(Manifest {
+            id: id.clone(),
+            time,
+            agent,
+            skips: capture.skips.clone(),
+            values,
+            outcomes,
+            window,
+            state,
+        })
+    })
+    .await
+}
+
+fn window(capture: &Capture, base: Option<Manifest>) -> Result<Vec<Segment>, Error> {
+    let floor = capture.export.floor();
+    let (mut segments, mut from) =
+        base.map_or((Vec::new(), floor), |base| (base.window, base.id.position.next()));
+    segments.retain(|segment| segment.last >= floor);
+    let new = capture.id.position.0.saturating_sub(from.0);
+    if let Some(first) =
+        take_mergeable(&mut segments, |segment| segment.records, new, WINDOW_SEGMENT_RECORDS).first()
+    {
+        from = first.first;
+    }
+    let mut out =
+        SegmentWriter { capture, kind: "window", limit: WINDOW_SEGMENT_RECORDS, segments, open: None };
+    capture.export.window(from.max(floor), &mut |position, record| out.push(position, record))?;
+    out.finish()
+}
+
+async fn commands(
+    capture: &Arc<Capture>,
+    rules: Vec<CompactRule>,
+    base: Option<&Base>,
+    store: &dyn Store,
+) -> Result<Vec<Segment>, Error> {
+    let (mut segments, mut merged, mut values) = (Vec::new(), Vec::new(), None);
+    if let Some(Base {
+        manifest: Manifest { id, values: part, state: AppState::Commands { segments: old }, .. },
+        shared,
+    }) = base
+    {
+        segments.clone_from(old);
+        let new = capture.id.position.0.saturating_sub(id.position.0);
+        merged = take_mergeable(&mut segments, |segment| segment.records, new, COMMAND_SEGMENT_RECORDS);
+        for segment in segments.iter_mut().filter(|_| !shared) {
+            segment.part = copy(capture, &segment.part, store).await?;
+        }
+        for part in merged.iter().map(|segment| &segment.part).chain([part]) {
+            fetch_or_mark(store, part, &capture.staging).await?;
+        }
+        values = Some(part.clone());
+    }
+    let capture = capture.clone();
+    blocking(move || {
+        let values = values.map(|part| read_all(&capture, &part)).transpose()?;
+        let each = |visit: Visitor<'_, StoredCommand>| {
+            for segment in &merged {
+                let mut reader = PartReader::open(&capture.staging, &segment.part)?;
+                while let Some(record) = reader.record()? {
+                    visit(StoredCommand::decode(&record)?)?;
+                }
+            }
+            capture.export.commands(values.as_deref(), visit)
+        };
+        let mut compactor = Compactor::new(&rules);
+        if rules.iter().any(|rule| rule.compact) {
+            each(&mut |stored| {
+                compactor.push(&stored.command, stored.succeeded);
+                Ok(())
+            })?;
+        }
+        let mut kept = compactor.finish().into_iter();
+        let limit = COMMAND_SEGMENT_RECORDS;
+        let mut out = SegmentWriter { capture: &capture, kind: "commands", limit, segments, open: None };
+        each(&mut |stored| match kept.next() {
+            Some(false) => Ok(()),
+            Some(true) | None => out.push(stored.position, &stored.encode()?),
+        })?;
+        out.finish()
+    })
+    .await
+}
+
+fn read_all(capture: &Capture, part: &Part) -> Result<Vec<u8>, Error> {
+    let mut content = Vec::new();
+    PartReader::open(&capture.staging, part)?.read_to_end(&mut content)?;
+    Ok(content)
+}
+
+/// Stages an independent copy of a stored part under a new name.
+async fn copy(capture: &Capture, part: &Part, store: &dyn Store) -> Result<Part, Error> {
+    let (staging, copy) =
+        (capture.staging.clone(), Part { name: capture.id.part_name("commands"), ..part.clone() });
+    fetch_or_mark(store, part, &staging).await?;
+    let (from, to, is_download) = (staging.path(&part.name), staging.path(&copy.name), store.is_remote());
+    blocking(move || {
+        if is_download {
+            fs::rename(from, to)?;
+        } else {
+            // The staged file is a link to the stored one.
+            staging.check_space(copy.bytes)?;
+            fs::copy(from, to)?;
+        }
+        Ok(copy)
+    })
+    .await
+}
+
+/// Appends records to `segments`, starting a new segment after every `limit`.
+struct SegmentWriter<'a> {
+    capture: &'a Capture,
+    kind: &'static str,
+    limit: u64,
+    segments: Vec<Segment>,
+    open: Option<OpenSegment>,
+}
+
+struct OpenSegment {
+    out: PartWriter,
+    first: Position,
+    last: Position,
+    records: u64,
+}
+
+impl SegmentWriter<'_> {
+    fn push(&mut self, position: Position, record: &[u8]) -> Result<(), Error> {
+        let open = match &mut self.open {
+            Some(open) => open,
+            None => {
+                let out = PartWriter::create(&self.capture.staging, self.capture.id.part_name(self.kind))?;
+                self.open.insert(OpenSegment { out, first: position, last: position, records: 0 })
+            }
+        };
+        open.out.record(&[record])?;
+        (open.last, open.records) = (position, open.records + 1);
+        if open.records == self.limit { self.close() } else { Ok(()) }
+    }
+
+    fn close(&mut self) -> Result<(), Error> {
+        if let Some(OpenSegment { out, first, last, records }) = self.open.take() {
+            self.segments.push(Segment { part: out.finish()?, first, last, records });
+        }
+        Ok(())
+    }
+
+    fn finish(mut self) -> Result<Vec<Segment>, Error> {
+        self.close()?;
+        Ok(self.segments)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::snapshot::manifest::tests::manifest;
+
+    #[test]
+    fn a_new_snapshot_shares_no_file_with_the_newest() {
+        let (first, second) = (manifest("a", 10), manifest("a", 20));
+        let third = Manifest { values: first.values.clone(), ..manifest("a", 30) };
+        let base = |kept: &[&Manifest], keep| {
+            let base = Base::choose(kept.iter().copied(), kept.last().unwrap(), keep).unwrap();
+            (base.manifest.id.position.0, base.shared)
+        };
+        assert_eq!(base(&[&first], 3), (10, false));
+        assert_eq!(base(&[&first, &second], 3), (10, true));
+        assert_eq!(base(&[&first, &second, &third], 3), (20, true));
+        assert_eq!(base(&[&first, &third], 3), (30, false), "the second was damaged");
+        assert_eq!(base(&[&first], 1), (10, true), "there is no fallback to protect");
+    }
+}

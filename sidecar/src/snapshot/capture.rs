@@ -1,0 +1,58 @@
+//! What a replica hands over when it has captured its state.
+
+use std::fmt;
+
+use decree_wire::document::skips::Skips;
+use decree_wire::document::snapshots::CompactRule;
+use decree_wire::position::Position;
+
+use super::command::StoredCommand;
+use super::error::Error;
+use super::manifest::{AppState, SnapshotId};
+use super::part::PartWriter;
+use super::staging::Staging;
+
+/// A replica's state at one position. The replica has already moved on.
+#[derive(Debug)]
+pub(crate) struct Capture {
+    pub(crate) id: SnapshotId,
+    /// The digest in hexadecimal.
+    pub(crate) digest: String,
+    pub(crate) skips: Skips,
+    /// Holds the application's state, if it was copied.
+    pub(crate) staging: Staging,
+    pub(crate) state: CapturedState,
+    pub(crate) export: Box<dyn Export>,
+}
+
+#[derive(Debug)]
+pub(crate) enum CapturedState {
+    Copied(AppState),
+    /// The commands are still to be read from the log.
+    Commands(Vec<CompactRule>),
+}
+
+/// Receives the items of an export in order.
+pub(crate) type Visitor<'a, T> = &'a mut dyn FnMut(T) -> Result<(), Error>;
+
+/// Receives encoded records and their positions, in order.
+pub(crate) type RecordVisitor<'a> = &'a mut dyn FnMut(Position, &[u8]) -> Result<(), Error>;
+
+/// A frozen view of a replica's journal. All methods block.
+pub(crate) trait Export: Send + Sync + fmt::Debug {
+    fn values(&self, out: &mut PartWriter) -> Result<(), Error>;
+
+    fn outcomes(&self, out: &mut PartWriter) -> Result<(), Error>;
+
+    /// The start of the deduplication window.
+    fn floor(&self) -> Position;
+
+    /// Visits the window's records from `from` on.
+    fn window(&self, from: Position, visit: RecordVisitor<'_>) -> Result<(), Error>;
+
+    /// The first position from which the journal knows which commands were delivered.
+    fn history_start(&self) -> Position;
+
+    /// Visits the commands that were delivered after the snapshot with the given values, or else all of them.
+    fn commands(&self, after: Option<&[u8]>, visit: Visitor<'_, StoredCommand>) -> Result<(), Error>;
+}

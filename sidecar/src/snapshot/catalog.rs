@@ -1,0 +1,166 @@
+//! The snapshots of one log in a store: which are usable, which to build on, and which files to delete.
+
+use std::collections::BTreeSet;
+
+use decree_wire::position::Position;
+
+use super::checked_json;
+use super::error::Error;
+use super::manifest::{ARCHIVE_FOLDER, DAMAGED_SUFFIX, Lineage, MANIFEST_SUFFIX, Manifest, class_folder};
+use super::store::{Listing, Store};
+
+/// The content of a store at one time.
+#[derive(Clone, Debug)]
+pub(crate) struct Catalog {
+    pub(crate) lineage: Lineage,
+    /// The complete snapshots of this log that are not known to be damaged, oldest first.
+    pub(crate) snapshots: Vec<Manifest>,
+    pub(super) files: Listing,
+    /// Why a manifest cannot be read by this build, if there is such a manifest.
+    pub(super) unsupported: Option<String>,
+}
+
+impl Catalog {
+    pub(crate) async fn load(store: &dyn Store, lineage: Lineage) -> Result<Self, Error> {
+        let mut catalog =
+            Self { lineage, snapshots: Vec::new(), files: store.list().await?, unsupported: None };
+        let is_manifest = |name: &&String| name.ends_with(MANIFEST_SUFFIX) && !catalog.is_damaged(name);
+        let names = catalog.files.keys().filter(is_manifest);
+        let names: Vec<String> =
+            names.filter(|name| catalog.lineage.position_of(name).is_some()).cloned().collect();
+        for name in names {
+            let content = match store.read(&name).await {
+                Err(Error::Missing(_)) => continue,
+                content => content?,
+            };
+            match checked_json::decode::<Manifest>(&name, &content) {
+                Ok(manifest) if manifest.name() == name && catalog.is_complete(&manifest) => {
+                    catalog.snapshots.push(manifest);
+                }
+                Ok(_) => {}
+                Err(Error::Damaged(_)) => {
+                    store.mark_damaged(&name).await;
+                    catalog.files.insert(format!("{name}{DAMAGED_SUFFIX}"), 0);
+                }
+                Err(error) => catalog.unsupported = Some(error.to_string()),
+            }
+        }
+        catalog.snapshots.sort_by_key(|manifest| manifest.id.position);
+        Ok(catalog)
+    }
+
+    fn is_complete(&self, manifest: &Manifest) -> bool {
+        manifest.parts().all(|part| self.has(&part.name))
+    }
+
+    /// Whether the file is in the store and not known to be damaged.
+    pub(super) fn has(&self, name: &str) -> bool {
+        self.files.contains_key(name) && !self.is_damaged(name)
+    }
+
+    pub(super) fn is_damaged(&self, name: &str) -> bool {
+        self.files.contains_key(&format!("{name}{DAMAGED_SUFFIX}"))
+    }
+
+    /// A class's snapshots, oldest first.
+    pub(crate) fn of<'a>(&'a self, class: &'a str) -> impl DoubleEndedIterator<Item = &'a Manifest> + Clone {
+        self.snapshots.iter().filter(move |manifest| manifest.id.class == class)
+    }
+
+    /// This log's files that are marked as damaged.
+    pub(super) fn damaged(&self) -> impl Iterator<Item = &str> {
+        let marked = self.files.keys().filter_map(|name| name.strip_suffix(DAMAGED_SUFFIX));
+        marked.filter(|name| self.lineage.position_of(name).is_some())
+    }
+
+    /// The files of a class that its newest `keep` snapshots do not need, manifests first.
+    ///
+    /// Files newer than the newest snapshot may belong to an upload in progress. A damaged file stays as evidence
+    /// until it is older than every kept snapshot. Files of other logs are included only with `foreign`.
+    pub(super) fn garbage(&self, class: &str, keep: usize, foreign: bool) -> Vec<String> {
+        // A group that recovers from the log archive cannot use snapshots beyond its end.
+        let archive = self.files.keys().filter(|name| name.starts_with(ARCHIVE_FOLDER));
+        let archived = archive.filter_map(|name| self.lineage.position_of(name)).max();
+        let beyond = self.of(class).filter(|manifest| archived.is_some_and(|end| manifest.id.position > end));
+        let kept: Vec<&Manifest> = self.of(class).rev().take(keep.max(beyond.count() + 1)).collect();
+        let (Some(newest), Some(oldest), None) = (kept.first(), kept.last(), &self.unsupported) else {
+            return Vec::new();
+        };
+        let parts = kept.iter().flat_map(|manifest| manifest.parts()).map(|part| part.name.clone());
+        let needed: BTreeSet<String> = parts.chain(kept.iter().map(|manifest| manifest.name())).collect();
+        let is_garbage = |name: &&String| match self.lineage.position_of(name) {
+            None => foreign,
+            Some(position) if self.is_damaged(name) || name.ends_with(DAMAGED_SUFFIX) => {
+                position < oldest.id.position
+            }
+            Some(position) => position < newest.id.position && !needed.contains(*name),
+        };
+        let folder = format!("{}/", class_folder(class));
+        let files = self.files.keys().filter(|name| name.starts_with(&folder));
+        let mut garbage: Vec<String> = files.filter(is_garbage).cloned().collect();
+        garbage.sort_by_key(|name| (!name.ends_with(MANIFEST_SUFFIX), name.ends_with(DAMAGED_SUFFIX)));
+        garbage
+    }
+}
+
+/// The position before which no class needs the log, or `None` if one needs all of it.
+///
+/// `copies` is the number of snapshots that each class must have. With two, the log's start remains the fallback
+/// for a class's first snapshot.
+pub(crate) fn trim_bound<'a>(
+    classes: impl IntoIterator<Item = &'a String>,
+    snapshots: impl Iterator<Item = &'a Manifest> + Clone,
+    copies: usize,
+) -> Option<Position> {
+    let oldest = |class: &String| {
+        let own = snapshots.clone().filter(|manifest| manifest.id.class == *class);
+        own.clone().map(|manifest| manifest.id.position).min().filter(|_| own.count() >= copies)
+    };
+    // `None` sorts first.
+    classes.into_iter().map(oldest).min().flatten()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::snapshot::manifest::archive_part_name;
+    use crate::snapshot::manifest::tests::{lineage, manifest};
+
+    fn catalog(snapshots: &[Manifest]) -> Catalog {
+        let parts = snapshots.iter().flat_map(Manifest::parts).map(|part| part.name.clone());
+        let files = parts.chain(snapshots.iter().map(Manifest::name)).map(|name| (name, 1)).collect();
+        Catalog { lineage: lineage(), snapshots: snapshots.to_vec(), files, unsupported: None }
+    }
+
+    #[test]
+    fn pruning_keeps_shared_parts_uploads_in_progress_and_other_logs() {
+        let old = manifest("a", 10);
+        let new = Manifest { values: old.values.clone(), ..manifest("a", 30) };
+        let mut catalog = catalog(&[old.clone(), manifest("b", 15), manifest("a", 20), new]);
+        let (abandoned, uploading) = (manifest("a", 25).values.name, manifest("a", 40).values.name);
+        let foreign = "a/00000000000000000011-0123456789abcdef.manifest".to_owned();
+        catalog.files.extend([abandoned.clone(), uploading, foreign.clone()].map(|name| (name, 1)));
+        assert_eq!(catalog.garbage("a", 2, false), [old.name(), old.outcomes.name.clone(), abandoned]);
+        assert!(catalog.garbage("a", 2, true).contains(&foreign));
+        let archived = archive_part_name(&old.id.log, Position(19));
+        catalog.files.insert(archived.clone(), 1);
+        assert!(!catalog.garbage("a", 2, false).contains(&old.name()), "the archive ends before the others");
+        catalog.files.remove(&archived);
+        catalog.unsupported = Some("a newer format".into());
+        assert_eq!(catalog.garbage("a", 2, true), Vec::<String>::new());
+    }
+
+    #[test]
+    fn the_log_is_trimmed_only_behind_the_oldest_snapshot_of_every_class() {
+        let snapshots = [manifest("a", 10), manifest("b", 15), manifest("a", 20)];
+        let bound = |classes: &[&str], copies| {
+            let classes: Vec<String> = classes.iter().map(|class| (*class).into()).collect();
+            trim_bound(&classes, snapshots.iter(), copies).map(|position| position.0)
+        };
+        assert_eq!(
+            [bound(&["a", "b"], 1), bound(&["b"], 1), bound(&["a"], 2)],
+            [Some(10), Some(15), Some(10)]
+        );
+        assert_eq!([bound(&["a", "b"], 2), bound(&["a", "c"], 1), bound(&[], 1)], [None; 3]);
+    }
+}

@@ -1,0 +1,130 @@
+//! A delivered command as it is stored in a snapshot, with everything needed to deliver it again unchanged.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use bytes::Bytes;
+use decree_wire::command::{Command, Identity, Request};
+use decree_wire::position::Position;
+use serde::{Deserialize, Serialize};
+
+/// A command that the application processed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct StoredCommand {
+    pub(crate) position: Position,
+    /// The monotonic log time that it was delivered with.
+    pub(crate) log_time: i64,
+    pub(crate) identity: Identity,
+    /// Whether the response is known to have had a 2xx status.
+    pub(crate) succeeded: bool,
+    pub(crate) command: Command,
+}
+
+/// The postcard layout. It is separate from [`Command`], so that a new field there cannot change the format.
+#[derive(Serialize, Deserialize)]
+struct Layout {
+    position: u64,
+    log_time: i64,
+    source: String,
+    id: String,
+    succeeded: bool,
+    kind: Option<String>,
+    time: Option<String>,
+    content_type: Option<String>,
+    version: Option<u32>,
+    traceparent: Option<String>,
+    tracestate: Option<String>,
+    extensions: BTreeMap<String, String>,
+    request: Option<RequestLayout>,
+    payload: Bytes,
+}
+
+/// Method, target and headers.
+type RequestLayout = (String, String, Vec<(String, Bytes)>);
+
+impl StoredCommand {
+    /// Encodes the command. Its own ID, source and head are left out, because deliveries do not use them.
+    pub(super) fn encode(self) -> io::Result<Vec<u8>> {
+        let Self { position, log_time, identity: Identity { source, id }, succeeded, command } = self;
+        let Command {
+            id: _,
+            source: _,
+            head: _,
+            kind,
+            time,
+            content_type,
+            version,
+            traceparent,
+            tracestate,
+            extensions,
+            request,
+            payload,
+        } = command;
+        let request = request.map(|Request { method, target, headers }| (method, target, headers));
+        let layout = Layout {
+            position: position.0,
+            log_time,
+            source,
+            id,
+            succeeded,
+            kind,
+            time,
+            content_type,
+            version,
+            traceparent,
+            tracestate,
+            extensions,
+            request,
+            payload,
+        };
+        postcard::to_stdvec(&layout).map_err(io::Error::other)
+    }
+
+    pub(crate) fn decode(record: &[u8]) -> io::Result<Self> {
+        let stored: Layout = postcard::from_bytes(record).map_err(io::Error::other)?;
+        Ok(Self {
+            position: Position(stored.position),
+            log_time: stored.log_time,
+            identity: Identity { source: stored.source, id: stored.id },
+            succeeded: stored.succeeded,
+            command: Command {
+                kind: stored.kind,
+                time: stored.time,
+                content_type: stored.content_type,
+                version: stored.version,
+                traceparent: stored.traceparent,
+                tracestate: stored.tracestate,
+                extensions: stored.extensions,
+                request: stored.request.map(|(method, target, headers)| Request { method, target, headers }),
+                payload: stored.payload,
+                ..Command::default()
+            },
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn format_1_is_stable() {
+        let request =
+            Request { method: "PUT".into(), target: "/a".into(), headers: vec![("h".into(), "v".into())] };
+        let stored = StoredCommand {
+            position: Position(7),
+            log_time: 1,
+            identity: Identity { source: "s".into(), id: "i".into() },
+            succeeded: true,
+            command: Command {
+                version: Some(2),
+                request: Some(request),
+                payload: "p".into(),
+                ..Command::default()
+            },
+        };
+        let bytes = b"\x07\x02\x01s\x01i\x01\0\0\0\x01\x02\0\0\0\x01\x03PUT\x02/a\x01\x01h\x01v\x01p";
+        assert_eq!(stored.clone().encode().unwrap(), bytes);
+        assert_eq!(StoredCommand::decode(bytes).unwrap(), stored);
+    }
+}

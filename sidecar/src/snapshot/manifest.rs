@@ -1,0 +1,244 @@
+//! A manifest describes one snapshot and lists its parts. It is stored last, which makes the snapshot visible.
+//!
+//! ```text
+//!   CLASS/POSITION-LOG.manifest
+//!   CLASS/POSITION-LOG.KIND-RANDOM.zst           a part, which later snapshots may reference too
+//!   CLASS/POSITION-LOG.KIND-RANDOM.zst.damaged   marks a file that failed verification
+//!   _log/POSITION-LOG.entries-RANDOM.zst         a Raft group's entries up to that position
+//! ```
+
+use decree_wire::ancestor::{self, Ancestor};
+use decree_wire::document::skips::Skips;
+use decree_wire::position::{Incarnation, Position};
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+
+use super::part::Part;
+
+pub(super) const MANIFEST_SUFFIX: &str = ".manifest";
+pub(crate) const DAMAGED_SUFFIX: &str = ".damaged";
+pub(crate) const ARCHIVE_FOLDER: &str = "_log";
+
+/// One snapshot.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Manifest {
+    #[serde(flatten)]
+    pub(crate) id: SnapshotId,
+    /// When it was taken, in milliseconds since the Unix epoch.
+    pub(crate) time: i64,
+    /// The pod that took it.
+    pub(crate) agent: String,
+    /// The configured skips at that time, none of which the application had received.
+    pub(crate) skips: Skips,
+    /// The replica's position, digest, log time, settings and totals.
+    pub(crate) values: Part,
+    /// The retained outcomes.
+    pub(crate) outcomes: Part,
+    /// The deduplication window, oldest first.
+    pub(crate) window: Vec<Segment>,
+    pub(crate) state: AppState,
+}
+
+/// Identifies a snapshot.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SnapshotId {
+    pub(crate) class: String,
+    /// The epoch in which the position was assigned.
+    pub(crate) log: Incarnation,
+    /// The last entry that the snapshot includes.
+    pub(crate) position: Position,
+}
+
+/// The application's state in a snapshot.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", rename_all_fields = "camelCase")]
+pub(crate) enum AppState {
+    /// The response of the `save` endpoint, and its uncompressed length.
+    Http { part: Part, content_type: Option<String>, length: u64 },
+    /// A tar archive of the volume.
+    Volume { part: Part },
+    /// The commands to replay, oldest first.
+    Commands { segments: Vec<Segment> },
+}
+
+/// A part whose records belong to a range of positions.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Segment {
+    pub(crate) part: Part,
+    pub(crate) first: Position,
+    pub(crate) last: Position,
+    pub(crate) records: u64,
+}
+
+impl Manifest {
+    pub(crate) fn name(&self) -> String {
+        format!("{}{MANIFEST_SUFFIX}", self.id.stem())
+    }
+
+    pub(crate) fn parts(&self) -> impl Iterator<Item = &Part> {
+        let (single, segments) = match &self.state {
+            AppState::Http { part, .. } | AppState::Volume { part } => (Some(part), &[][..]),
+            AppState::Commands { segments } => (None, &segments[..]),
+        };
+        let segments = self.window.iter().chain(segments).map(|segment| &segment.part);
+        [&self.values, &self.outcomes].into_iter().chain(segments).chain(single)
+    }
+
+    /// The compressed size of all parts.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.parts().map(|part| part.bytes).sum()
+    }
+
+    pub(super) fn shares_a_part_with(&self, other: &Self) -> bool {
+        self.parts().any(|part| other.parts().any(|theirs| theirs.name == part.name))
+    }
+
+    /// Whether no command in this snapshot has been skipped since.
+    pub(crate) fn respects(&self, skips: &Skips, lineage: &Lineage) -> bool {
+        let included = skips.skipped.iter().filter(|place| place.position <= self.id.position);
+        let mut included = included.filter(|place| *lineage.epoch_of(place.position) == place.log);
+        included.all(|place| self.skips.skipped.contains(place))
+    }
+}
+
+impl SnapshotId {
+    fn stem(&self) -> String {
+        stem(&class_folder(&self.class), &self.log, self.position)
+    }
+
+    /// A new, unique name for a part.
+    pub(crate) fn part_name(&self, kind: &str) -> String {
+        part_name(&self.stem(), kind)
+    }
+}
+
+/// A new, unique name for a part of the log archive that ends at `position`.
+pub(crate) fn archive_part_name(log: &Incarnation, position: Position) -> String {
+    part_name(&stem(ARCHIVE_FOLDER, log, position), "entries")
+}
+
+fn stem(folder: &str, log: &Incarnation, position: Position) -> String {
+    format!("{folder}/{:020}-{}", position.0, tag(&log.0))
+}
+
+fn part_name(stem: &str, kind: &str) -> String {
+    format!("{stem}.{kind}-{}.zst", uuid::Uuid::new_v4().simple())
+}
+
+/// A log's current epoch and the earlier ones that it continues.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Lineage {
+    pub(crate) incarnation: Incarnation,
+    pub(crate) ancestors: Vec<Ancestor>,
+}
+
+impl Lineage {
+    pub(crate) fn epoch_of(&self, position: Position) -> &Incarnation {
+        ancestor::life(&self.incarnation, &self.ancestors, position)
+    }
+
+    /// Whether the snapshot is of this log, and not of another one or of entries that were lost.
+    pub(crate) fn includes(&self, id: &SnapshotId) -> bool {
+        *self.epoch_of(id.position) == id.log
+    }
+
+    /// The position of the snapshot that created the file, or `None` if it is not from this log.
+    pub(super) fn position_of(&self, name: &str) -> Option<Position> {
+        let (position, rest) = name.split_once('/')?.1.split_once('-')?;
+        let position = Position(position.parse().ok()?);
+        (rest.split_once('.')?.0 == tag(&self.epoch_of(position).0)).then_some(position)
+    }
+}
+
+/// The folder of a class. A name that is not a DNS label, which only standalone sidecars can have, is hashed.
+pub(super) fn class_folder(class: &str) -> String {
+    let plain = !class.is_empty() && class.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
+    if plain { class.to_owned() } else { format!("class.{}", tag(class)) }
+}
+
+/// A short hash that is safe in file names.
+fn tag(text: &str) -> String {
+    format!("{:.16x}", Sha256::digest(text))
+}
+
+/// Removes the trailing segments that should be rewritten together with `new` records, and returns them.
+///
+/// A segment is rewritten unless it is more than twice as large as all later ones. The number of segments is
+/// therefore logarithmic until they reach `limit`, and so is the number of times that a record is rewritten.
+pub(crate) fn take_mergeable<S>(
+    segments: &mut Vec<S>,
+    weight: impl Fn(&S) -> u64,
+    new: u64,
+    limit: u64,
+) -> Vec<S> {
+    let (mut merged, mut kept) = (new, segments.len());
+    for size in segments.iter().rev().map(weight) {
+        if size > merged.saturating_mul(2) || merged.saturating_add(size) > limit {
+            break;
+        }
+        (merged, kept) = (merged + size, kept - 1);
+    }
+    segments.split_off(kept)
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use decree_wire::document::skips::Place;
+
+    use super::*;
+
+    pub(crate) fn lineage() -> Lineage {
+        let lost =
+            Ancestor { incarnation: Incarnation("old".into()), base: Position(0), fork: Some(Position(5)) };
+        Lineage { incarnation: Incarnation("log".into()), ancestors: vec![lost] }
+    }
+
+    pub(crate) fn manifest(class: &str, position: u64) -> Manifest {
+        let id =
+            SnapshotId { class: class.into(), log: Incarnation("log".into()), position: Position(position) };
+        let part = |kind| Part { name: id.part_name(kind), bytes: 1, sha256: String::new() };
+        Manifest {
+            time: 0,
+            agent: "a".into(),
+            skips: Skips::default(),
+            values: part("values"),
+            outcomes: part("outcomes"),
+            window: Vec::new(),
+            state: AppState::Commands { segments: Vec::new() },
+            id,
+        }
+    }
+
+    #[test]
+    fn a_file_belongs_to_the_log_only_up_to_the_fork_of_its_epoch() {
+        let name = |log: &str, position| {
+            SnapshotId { class: "../a".into(), log: Incarnation(log.into()), position: Position(position) }
+                .part_name("values")
+        };
+        let position = |log, position| lineage().position_of(&name(log, position)).map(|at| at.0);
+        assert_eq!([position("old", 5), position("old", 6)], [Some(5), None]);
+        assert_eq!([position("log", 70_000), position("other", 70_000)], [Some(70_000), None]);
+        assert!(name("../x", 1).starts_with("class.") && name("../x", 1).matches('/').count() == 1);
+    }
+
+    #[test]
+    fn a_later_skip_invalidates_only_snapshots_that_include_the_command() {
+        let place = Place { log: Incarnation("log".into()), position: Position(10) };
+        let skips = Skips { withheld: None, skipped: vec![place] };
+        assert!(manifest("a", 9).respects(&skips, &lineage()));
+        assert!(!manifest("a", 10).respects(&skips, &lineage()));
+        assert!(Manifest { skips: skips.clone(), ..manifest("a", 10) }.respects(&skips, &lineage()));
+    }
+
+    #[test]
+    fn merging_keeps_few_segments_within_the_limit() {
+        let mut segments = Vec::new();
+        for _ in 0..1000 {
+            let merged: u64 = take_mergeable(&mut segments, |size| *size, 10, 4000).into_iter().sum();
+            segments.push(merged + 10);
+            assert!(segments.len() <= 12 && segments.iter().all(|size| *size <= 4000), "{segments:?}");
+        }
+        assert_eq!(segments.iter().sum::<u64>(), 10_000);
+    }
+}

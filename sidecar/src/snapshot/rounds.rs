@@ -1,0 +1,193 @@
+//! Follows the snapshot entries of one class in the log, to elect the agent that takes a snapshot and to check its
+//! digest against the others. No I/O.
+//!
+//! ```text
+//!   Start (first one wins) ─▶ Digest from every live agent ─▶ Working … ─▶ End
+//! ```
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use decree_wire::position::Position;
+use decree_wire::snapshot::Step;
+use tokio::time::Instant;
+
+/// How long agents wait for a round whose agent has gone silent.
+pub(super) const LEASE: Duration = Duration::from_secs(15);
+/// How long to wait for the digests of agents that took part in earlier rounds.
+const VOTE_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long to wait for digests if no other agent is known.
+const DISCOVERY_TIME: Duration = Duration::from_secs(2);
+/// The number of rounds whose digests are kept.
+const KEPT_ROUNDS: usize = 3;
+
+/// Commands and their payload bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Usage {
+    pub(super) commands: u64,
+    pub(super) bytes: u64,
+}
+
+/// What this agent must do at an entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Duty {
+    Nothing,
+    /// Append its digest.
+    Vote,
+    /// Append its digest and capture its state.
+    Capture,
+    /// Abandon its request, because another agent asked first.
+    StandDown,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Rounds {
+    /// What the replica has processed since the last stored snapshot, or since it started.
+    pub(super) unsaved: Usage,
+    /// The snapshot from which `unsaved` counts, if this process has seen one.
+    pub(super) anchor: Option<Position>,
+    /// The token of this process's last request.
+    pub(super) token: Option<String>,
+    last_start: Option<Position>,
+    open: Option<Open>,
+    /// Digests by round and agent.
+    votes: BTreeMap<Position, BTreeMap<String, String>>,
+}
+
+#[derive(Debug)]
+struct Open {
+    round: Position,
+    heard: Instant,
+    unsaved: Usage,
+}
+
+impl Rounds {
+    pub(super) fn anchored_at(anchor: Option<Position>) -> Self {
+        Self { anchor, ..Self::default() }
+    }
+
+    pub(super) fn has_voted(&self, round: Position, agent: &str) -> bool {
+        self.votes.get(&round).is_some_and(|votes| votes.contains_key(agent))
+    }
+
+    /// Processes an entry of this agent's class.
+    pub(super) fn observe(&mut self, position: Position, agent: &str, step: &Step, now: Instant) -> Duty {
+        match step {
+            Step::Start { after, token } => {
+                let is_own = self.token.take_if(|own| own == token).is_some();
+                if self.last_start.replace(position) > Some(*after) {
+                    return if is_own { Duty::StandDown } else { Duty::Nothing };
+                }
+                self.open = Some(Open { round: position, heard: now, unsaved: self.unsaved });
+                return if is_own { Duty::Capture } else { Duty::Vote };
+            }
+            Step::Digest { round, hash } => {
+                self.votes.entry(*round).or_default().insert(agent.to_owned(), hash.clone());
+                if self.votes.len() > KEPT_ROUNDS {
+                    self.votes.pop_first();
+                }
+            }
+            Step::Working { round } => {
+                self.open.iter_mut().filter(|open| open.round == *round).for_each(|open| open.heard = now);
+            }
+            Step::End { round, saved } => {
+                if let Some(open) = self.open.take_if(|open| open.round == *round).filter(|_| *saved) {
+                    self.unsaved.commands -= open.unsaved.commands;
+                    self.unsaved.bytes -= open.unsaved.bytes;
+                    self.anchor = Some(*round);
+                }
+            }
+            Step::Purged => {}
+        }
+        Duty::Nothing
+    }
+
+    /// Whether an agent is working on a snapshot.
+    pub(super) fn is_open(&self, now: Instant) -> bool {
+        self.open.as_ref().is_some_and(|open| now < open.heard + LEASE)
+    }
+
+    /// Whether a majority of the class has `agent`'s digest at `round`. Returns `None` to keep waiting.
+    ///
+    /// The size of the class is estimated from earlier rounds. After the timeout, only the digests that arrived
+    /// count.
+    pub(super) fn confirms(
+        &self,
+        round: Position,
+        (agent, hash): (&str, &str),
+        waited: Duration,
+    ) -> Option<bool> {
+        let others = self.votes.get(&round).into_iter().flatten().filter(|(voter, _)| *voter != agent);
+        let (received, agreeing) =
+            (others.clone().count() + 1, others.filter(|(_, own)| *own == hash).count() + 1);
+        let expected = self.votes.range(..round).map(|(_, votes)| votes.len()).max().unwrap_or(0);
+        if expected <= 1 && waited < DISCOVERY_TIME {
+            return None;
+        }
+        if agreeing * 2 > expected.max(received) {
+            return Some(true);
+        }
+        (waited >= VOTE_TIMEOUT).then_some(agreeing * 2 > received).or_else(|| {
+            let outvoted = (received - agreeing) * 2 > expected.max(received);
+            outvoted.then_some(false)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn start(after: u64, token: &str) -> Step {
+        Step::Start { after: Position(after), token: token.into() }
+    }
+
+    #[test]
+    fn the_first_of_concurrent_requests_wins_and_a_silent_round_expires() {
+        let (now, mut rounds) = (Instant::now(), Rounds { token: Some("mine".into()), ..Rounds::default() });
+        assert_eq!(rounds.observe(Position(10), "b", &start(9, "theirs"), now), Duty::Vote);
+        assert_eq!(rounds.observe(Position(11), "a", &start(8, "mine"), now), Duty::StandDown);
+        rounds.token = Some("mine".into());
+        rounds.observe(Position(12), "b", &Step::Working { round: Position(10) }, now + LEASE / 2);
+        assert!(rounds.is_open(now + LEASE) && !rounds.is_open(now + LEASE * 2));
+        assert_eq!(rounds.observe(Position(13), "a", &start(12, "mine"), now), Duty::Capture);
+        assert_eq!(
+            rounds.observe(Position(14), "a", &start(13, "mine"), now),
+            Duty::Vote,
+            "a token works once"
+        );
+    }
+
+    #[test]
+    fn only_a_stored_snapshot_resets_the_count() {
+        let (now, mut rounds) = (Instant::now(), Rounds::default());
+        for (round, saved, left) in [(10, false, 7), (20, true, 2)] {
+            rounds.unsaved.commands += 5;
+            rounds.observe(Position(round), "b", &start(round - 1, "t"), now);
+            rounds.unsaved.commands += 2;
+            rounds.observe(Position(round + 3), "b", &Step::End { round: Position(round), saved }, now);
+            assert_eq!((rounds.unsaved.commands, rounds.is_open(now)), (left, false));
+        }
+    }
+
+    #[test]
+    fn a_snapshot_needs_a_majority_of_the_known_agents() {
+        let verdict = |earlier: &[&str], current: &[&str], seconds| {
+            let mut rounds = Rounds::default();
+            for (round, hashes) in [(1, earlier), (2, current)] {
+                for (n, hash) in hashes.iter().enumerate() {
+                    let step = Step::Digest { round: Position(round), hash: (*hash).into() };
+                    rounds.observe(Position(9), &n.to_string(), &step, Instant::now());
+                }
+            }
+            rounds.confirms(Position(2), ("0", "x"), Duration::from_secs(seconds))
+        };
+        let three = ["p"; 3];
+        assert_eq!(verdict(&three, &["x", "x"], 0), Some(true));
+        assert_eq!(verdict(&three, &["x", "y", "y"], 0), Some(false));
+        assert_eq!([verdict(&three, &["x", "y"], 14), verdict(&three, &["x", "y"], 15)], [None, Some(false)]);
+        assert_eq!([verdict(&three, &["x"], 14), verdict(&three, &["x"], 15)], [None, Some(true)]);
+        assert_eq!([verdict(&[], &["x"], 1), verdict(&[], &["x"], 2)], [None, Some(true)]);
+        assert_eq!(verdict(&[], &["x", "y", "y"], 2), Some(false));
+    }
+}

@@ -1,0 +1,236 @@
+//! A snapshot store in an S3 bucket.
+
+use std::path::Path;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use decree_kafka::Tls;
+use decree_wire::document::snapshots::{AccessKey, S3};
+use decree_wire::position::EngineName;
+use decree_wire::shown::shown;
+use futures::StreamExt;
+use object_store::aws::{AmazonS3, AmazonS3Builder};
+use object_store::path::Path as Key;
+use object_store::{MultipartUpload, ObjectStore, ObjectStoreExt, PutMode, RetryConfig, UpdateVersion};
+use tokio::fs::File;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::time::timeout;
+
+use super::error::Error;
+use super::part::Part;
+use super::store::{Files, Listing, Store};
+
+mod http;
+
+/// The size of one upload request. S3 allows 10,000 parts, so a file can have 80 GiB.
+const UPLOAD_BYTES: u64 = 8 << 20;
+/// Timeout for a small request with its retries, and for each pause in a download.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
+/// Timeout for one upload request with its retries.
+const UPLOAD_TIMEOUT: Duration = Duration::from_secs(180);
+
+/// The objects of one engine in a bucket.
+#[derive(Debug)]
+pub(crate) struct S3Store {
+    bucket: AmazonS3,
+    root: Key,
+    /// `s3://BUCKET/PREFIX/NAMESPACE/ENGINE`, for messages.
+    url: String,
+}
+
+/// The version of an object, for a conditional write.
+#[derive(Clone, Debug)]
+pub(crate) struct Version(UpdateVersion);
+
+impl S3Store {
+    /// Creates the client, which connects on first use.
+    pub(super) fn new(
+        s3: &S3,
+        engine: &EngineName,
+        key: Option<&AccessKey>,
+        tls: &Tls,
+    ) -> Result<Self, Error> {
+        let mut builder = AmazonS3Builder::from_env()
+            .with_bucket_name(&s3.bucket)
+            .with_disable_bulk_delete(true)
+            .with_retry(RetryConfig {
+                max_retries: 2,
+                retry_timeout: REQUEST_TIMEOUT,
+                ..RetryConfig::default()
+            });
+        if let Some(region) = &s3.region {
+            builder = builder.with_region(region);
+        }
+        if let Some(endpoint) = &s3.endpoint {
+            builder = builder.with_endpoint(endpoint.trim_end_matches('/'));
+        }
+        if let Some(AccessKey { id, secret, session_token }) = key {
+            builder = builder.with_access_key_id(id).with_secret_access_key(secret);
+            if let Some(token) = session_token {
+                builder = builder.with_token(token);
+            }
+        }
+        let endpoint = s3.endpoint.as_ref().and_then(|endpoint| endpoint.parse::<::http::Uri>().ok());
+        let host = endpoint.and_then(|endpoint| endpoint.host().map(str::to_owned));
+        let builder = builder.with_http_connector(http::Connector { host, tls: tls.clone() });
+        let folders = s3.prefix.split('/').chain([engine.namespace.as_str(), &engine.name]);
+        let root = folders.filter(|folder| !folder.is_empty()).collect::<Vec<_>>().join("/");
+        let url = format!("s3://{}/{root}", s3.bucket);
+        Ok(Self {
+            bucket: builder.build().map_err(Error::failed)?,
+            root: Key::parse(root).map_err(Error::failed)?,
+            url,
+        })
+    }
+
+    pub(crate) fn url(&self) -> &str {
+        &self.url
+    }
+
+    /// Reads a small object and its version. Returns `None` if it does not exist.
+    pub(crate) async fn read_versioned(&self, name: &str) -> Result<Option<(Bytes, Version)>, Error> {
+        let read = async {
+            let found = self.bucket.get(&self.key(name)).await?;
+            let version = UpdateVersion { e_tag: found.meta.e_tag.clone(), version: None };
+            Ok((found.bytes().await?, Version(version)))
+        };
+        match self.call(name, REQUEST_TIMEOUT, read).await {
+            Err(Error::Missing(_)) => Ok(None),
+            found => found.map(Some),
+        }
+    }
+
+    /// Writes a small object only if it still has `version`, or does not exist if that is `None`.
+    pub(crate) async fn write_if(
+        &self,
+        name: &str,
+        content: Bytes,
+        version: Option<Version>,
+    ) -> Result<(), Error> {
+        let mode = version.map_or(PutMode::Create, |Version(version)| PutMode::Update(version));
+        let key = self.key(name);
+        self.call(name, REQUEST_TIMEOUT, self.bucket.put_opts(&key, content.into(), mode.into()))
+            .await
+            .map(drop)
+    }
+
+    fn key(&self, name: &str) -> Key {
+        self.root.parts().chain(name.split('/').map(Into::into)).collect()
+    }
+
+    async fn call<T>(
+        &self,
+        name: &str,
+        limit: Duration,
+        request: impl Future<Output = object_store::Result<T>>,
+    ) -> Result<T, Error> {
+        let why = match timeout(limit, Box::pin(request)).await {
+            Ok(Ok(value)) => return Ok(value),
+            Ok(Err(error)) => match (&error, cause(&error)) {
+                (object_store::Error::NotFound { .. }, why) if why != "NoSuchBucket" => {
+                    return Err(Error::Missing(name.to_owned()));
+                }
+                (_, why) => why,
+            },
+            Err(_) => format!("no response within {limit:?}"),
+        };
+        Err(Error::Unavailable(format!("{}: {why}", self.url)))
+    }
+
+    async fn upload_parts(
+        &self,
+        name: &str,
+        mut chunk: Vec<u8>,
+        file: &mut File,
+        upload: &mut dyn MultipartUpload,
+    ) -> Result<(), Error> {
+        while !chunk.is_empty() {
+            self.call(name, UPLOAD_TIMEOUT, upload.put_part(chunk.into())).await?;
+            chunk = read_chunk(file).await?;
+        }
+        self.call(name, UPLOAD_TIMEOUT, upload.complete()).await.map(drop)
+    }
+}
+
+/// S3's error code, or else the root cause. The full message has timings and request IDs, and each change to it
+/// would cause a status write.
+fn cause(error: &object_store::Error) -> String {
+    let text = error.to_string();
+    if let Some((code, _)) = text.split_once("<Code>").and_then(|(_, rest)| rest.split_once("</Code>")) {
+        return shown(code).to_string();
+    }
+    let causes = std::iter::successors(Some(error as &dyn std::error::Error), |error| error.source());
+    causes.last().map(ToString::to_string).unwrap_or_default().chars().take(300).collect()
+}
+
+async fn read_chunk(file: &mut File) -> Result<Vec<u8>, Error> {
+    let mut chunk = Vec::with_capacity(file.metadata().await?.len().min(UPLOAD_BYTES) as usize);
+    file.take(UPLOAD_BYTES).read_to_end(&mut chunk).await?;
+    Ok(chunk)
+}
+
+#[async_trait]
+impl Files for S3Store {
+    async fn download(&self, Part { name, bytes, .. }: &Part, to: &Path) -> Result<(), Error> {
+        let found = self.call(name, REQUEST_TIMEOUT, self.bucket.get(&self.key(name))).await?;
+        if found.meta.size != *bytes {
+            return Err(Error::Damaged(name.clone()));
+        }
+        let (mut chunks, mut file) = (found.into_stream(), File::create(to).await?);
+        while let Some(chunk) =
+            self.call(name, REQUEST_TIMEOUT, async { chunks.next().await.transpose() }).await?
+        {
+            file.write_all(&chunk).await?;
+        }
+        Ok(file.flush().await?)
+    }
+}
+
+#[async_trait]
+impl Store for S3Store {
+    async fn list(&self) -> Result<Listing, Error> {
+        let (mut objects, mut listing) = (self.bucket.list(Some(&self.root)), Listing::new());
+        let root = format!("{}/", self.root);
+        while let Some(object) =
+            self.call(&self.url, REQUEST_TIMEOUT, async { objects.next().await.transpose() }).await?
+        {
+            let name = object.location.as_ref().strip_prefix(&root);
+            listing.extend(name.map(|name| (name.to_owned(), object.size)));
+        }
+        Ok(listing)
+    }
+
+    async fn read(&self, name: &str) -> Result<Bytes, Error> {
+        let found = self.read_versioned(name).await?;
+        found.map(|(content, _)| content).ok_or_else(|| Error::Missing(name.to_owned()))
+    }
+
+    async fn write(&self, name: &str, content: Bytes) -> Result<(), Error> {
+        self.call(name, UPLOAD_TIMEOUT, self.bucket.put(&self.key(name), content.into())).await.map(drop)
+    }
+
+    async fn upload(&self, name: &str, from: &Path) -> Result<(), Error> {
+        let mut file = File::open(from).await?;
+        let first = read_chunk(&mut file).await?;
+        if (first.len() as u64) < UPLOAD_BYTES {
+            self.write(name, first.into()).await?;
+        } else {
+            let mut upload =
+                self.call(name, REQUEST_TIMEOUT, self.bucket.put_multipart(&self.key(name))).await?;
+            if let Err(error) = self.upload_parts(name, first, &mut file, upload.as_mut()).await {
+                // If this fails too, only a lifecycle rule removes the uploaded parts.
+                let _ = self.call(name, REQUEST_TIMEOUT, upload.abort()).await;
+                return Err(error);
+            }
+        }
+        Ok(tokio::fs::remove_file(from).await?)
+    }
+
+    async fn delete(&self, name: &str) -> Result<(), Error> {
+        match self.call(name, REQUEST_TIMEOUT, self.bucket.delete(&self.key(name))).await {
+            Err(Error::Missing(_)) => Ok(()),
+            result => result,
+        }
+    }
+}

@@ -1,0 +1,210 @@
+//! The background work of an agent: keeps the catalog current, appends its digests, and takes due snapshots.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use decree_wire::control::Control;
+use decree_wire::heartbeat::reason;
+use decree_wire::position::Position;
+use decree_wire::snapshot::{SnapshotEntry, Step};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::build::{self, Base};
+use super::capture::Capture;
+use super::error::{Error, blocking};
+use super::manifest::Manifest;
+use super::rounds::{LEASE, Usage};
+use super::settings::Settings;
+use super::{Snapshots, checked_json, lock};
+use crate::log::NewEntry;
+use crate::util::now_ms;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Interval between listings, in case the replica is not reading the entries that announce new snapshots.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
+const REFRESH_RETRY_DELAY: Duration = Duration::from_secs(5);
+/// Backoff after a failed snapshot, which lets another agent try first.
+const MIN_BACKOFF: Duration = Duration::from_secs(5);
+const MAX_BACKOFF: Duration = Duration::from_secs(300);
+/// How long to wait for the replica to reach one of this agent's own entries.
+const REPLICA_TIMEOUT: Duration = Duration::from_secs(120);
+
+impl Snapshots {
+    /// Runs until dropped. `position` returns the replica's position while it is fit to provide a snapshot.
+    pub(crate) async fn run(&self, position: impl Fn() -> Option<Position>) {
+        self.enabled().await;
+        tokio::join!(
+            Box::pin(self.keep_catalog()),
+            self.append_digests(),
+            Box::pin(self.take_when_due(position))
+        );
+    }
+
+    async fn keep_catalog(&self) {
+        loop {
+            self.enabled().await;
+            let listed = self.refresh().await.is_ok();
+            if listed && let Err(error) = self.move_local_to_s3().await {
+                tracing::warn!(%error, "cannot move the snapshots from the volume to S3");
+            }
+            let pause = if listed { REFRESH_INTERVAL } else { REFRESH_RETRY_DELAY };
+            // A replay passes many announcements in quick succession.
+            let _ = tokio::join!(timeout(pause, self.0.stale.notified()), sleep(POLL_INTERVAL));
+        }
+    }
+
+    async fn append_digests(&self) {
+        let mut votes = self.0.vote.subscribe();
+        votes.mark_changed();
+        while votes.changed().await.is_ok() {
+            let Some((round, hash)) = votes.borrow_and_update().clone() else { continue };
+            if let Err(error) = self.append(Step::Digest { round, hash }).await {
+                tracing::warn!(%error, %round, "cannot append the digest for a snapshot");
+            }
+        }
+    }
+
+    async fn append(&self, step: Step) -> Result<Position, Error> {
+        let Settings { class, agent, .. } =
+            self.settings().ok_or_else(|| Error::failed("snapshots are off"))?;
+        let entry = NewEntry::Control(Control::Snapshot(SnapshotEntry { class, agent, step }));
+        self.log()?.append(&entry).await.map_err(Error::failed)
+    }
+
+    async fn take_when_due(&self, position: impl Fn() -> Option<Position>) {
+        let area = self.staging().cloned();
+        let volume_bytes = blocking(move || Ok(area?.space()?.size)).await.unwrap_or(u64::MAX);
+        let (started, mut backoff) = (now_ms(), MIN_BACKOFF);
+        let due = || position().filter(|position| self.is_due(*position, started, volume_bytes));
+        loop {
+            self.enabled().await;
+            sleep(POLL_INTERVAL).await;
+            if due().is_none() {
+                continue;
+            }
+            // Do not pause the application for a snapshot that cannot be stored or is no longer due.
+            if self.refresh().await.is_err() {
+                sleep(REFRESH_RETRY_DELAY).await;
+                continue;
+            }
+            let Some(after) = due() else { continue };
+            let result = Box::pin(self.take(after)).await;
+            self.0.busy.store(false, Ordering::Relaxed);
+            lock(&self.0.rounds).token = None;
+            if let Err(error) = result {
+                self.0.failures.fetch_add(1, Ordering::Relaxed);
+                let message =
+                    format!("Cannot take a snapshot: {error}. The log keeps growing until one succeeds.");
+                self.report(reason::SNAPSHOT_FAILED, Some(message));
+                sleep(backoff).await;
+                backoff = (backoff * 2).min(MAX_BACKOFF);
+            } else {
+                backoff = MIN_BACKOFF;
+            }
+        }
+    }
+
+    fn is_due(&self, position: Position, started: i64, volume_bytes: u64) -> bool {
+        let (Some(active), Some(catalog)) = (self.active(), self.catalog()) else { return false };
+        let newest = catalog.of(&active.settings.class).next_back();
+        let stored = newest.map(|newest| newest.id.position);
+        let rounds = lock(&self.0.rounds);
+        if rounds.is_open(Instant::now()) {
+            return false;
+        }
+        let unsaved = match rounds.anchor {
+            // The last snapshot is damaged or gone. Without S3, it may also still be on its way from a peer.
+            Some(anchor)
+                if stored < Some(anchor) && (active.s3.is_some() || catalog.damaged().next().is_some()) =>
+            {
+                return true;
+            }
+            Some(_) => rounds.unsaved,
+            None => {
+                Usage { commands: position.0.saturating_sub(stored.unwrap_or_default().0), ..rounds.unsaved }
+            }
+        };
+        let age = now_ms().saturating_sub(newest.map_or(started, |newest| newest.time));
+        active.settings.is_due(unsaved, Duration::from_millis(age.max(0).unsigned_abs()), volume_bytes)
+    }
+
+    /// Asks to take the next snapshot, and takes it unless another agent asked first.
+    async fn take(&self, after: Position) -> Result<(), Error> {
+        let (token, (request, elected)) = (uuid::Uuid::new_v4().simple().to_string(), oneshot::channel());
+        lock(&self.0.rounds).token = Some(token.clone());
+        *lock(&self.0.request) = Some(request);
+        if let Err(error) = self.append(Step::Start { after, token }).await {
+            // An unavailable log is reported elsewhere.
+            tracing::info!(%error, "cannot request a snapshot");
+            sleep(MIN_BACKOFF).await;
+            return Ok(());
+        }
+        let Ok(Ok((round, capture))) = timeout(REPLICA_TIMEOUT, elected).await else { return Ok(()) };
+        self.0.busy.store(true, Ordering::Relaxed);
+        let save = async {
+            let capture = capture.await.map_err(|_| Error::failed("the replica stopped"))??;
+            self.confirm_digest(&capture).await?;
+            self.publish(Arc::new(capture)).await
+        };
+        let renew_lease = async {
+            loop {
+                sleep(LEASE / 3).await;
+                // If this fails, another agent may take a second snapshot, which is harmless.
+                let _ = self.append(Step::Working { round }).await;
+            }
+        };
+        let saved = tokio::select! {
+            saved = Box::pin(save) => saved,
+            never = renew_lease => never,
+        };
+        if let Err(error) = self.append(Step::End { round, saved: saved.is_ok() }).await {
+            tracing::info!(%error, %round, "cannot announce the end of a snapshot");
+        }
+        saved
+    }
+
+    /// Waits for the digests of the other agents, and fails if this replica is not in the majority.
+    async fn confirm_digest(&self, Capture { id, digest, .. }: &Capture) -> Result<(), Error> {
+        let agent = self.settings().map(|settings| settings.agent).unwrap_or_default();
+        let (asked, mut voted) = (Instant::now(), None);
+        loop {
+            // Time counts from this agent's own digest, because a replica that is behind sees no others either.
+            if lock(&self.0.rounds).has_voted(id.position, &agent) {
+                let waited = voted.get_or_insert_with(Instant::now).elapsed();
+                match lock(&self.0.rounds).confirms(id.position, (&agent, digest), waited) {
+                    Some(true) => return Ok(()),
+                    Some(false) => {
+                        return Err(Error::failed(
+                            "this agent's digest is not that of a majority of its class; see the Diverged condition",
+                        ));
+                    }
+                    None => {}
+                }
+            } else if asked.elapsed() > REPLICA_TIMEOUT {
+                return Err(Error::failed("the replica did not reach the digests of the other agents"));
+            }
+            sleep(POLL_INTERVAL / 4).await;
+        }
+    }
+
+    async fn publish(&self, capture: Arc<Capture>) -> Result<(), Error> {
+        let Settings { agent, class, configured, .. } =
+            self.settings().ok_or_else(|| Error::failed("snapshots are off"))?;
+        let (store, before) = (self.store()?, self.refresh().await?);
+        let base = Base::of(&capture, &before, configured.keep);
+        let manifest = build::build(capture.clone(), base, &*store, (agent, now_ms())).await?;
+        for part in manifest.parts().filter(|part| !before.has(&part.name)) {
+            store.upload(&part.name, &capture.staging.path(&part.name)).await?;
+        }
+        drop(capture);
+        store.write(&manifest.name(), checked_json::encode(&manifest)?).await?;
+        self.0.saves.fetch_add(1, Ordering::Relaxed);
+        tracing::info!(position = %manifest.id.position, bytes = manifest.bytes(), "stored a snapshot");
+        let after = self.refresh().await?;
+        // An agent that stored a snapshot at the same time may be deleting files that this one references.
+        let is_known = |found: &Manifest| *found == manifest || before.snapshots.contains(found);
+        if after.of(&class).all(is_known) { self.prune(&after, &class).await } else { Ok(()) }
+    }
+}

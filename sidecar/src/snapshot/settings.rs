@@ -1,0 +1,72 @@
+//! This agent's snapshot settings, and when they make a snapshot due.
+
+use std::time::Duration;
+
+use decree_kafka::Tls;
+use decree_wire::document::snapshots::{AccessKey, Snapshots, Source};
+use decree_wire::position::EngineName;
+
+use super::rounds::Usage;
+
+/// The snapshot settings of one agent.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Settings {
+    pub(crate) engine: EngineName,
+    /// The pod's name.
+    pub(crate) agent: String,
+    pub(crate) class: String,
+    /// All of the engine's classes.
+    pub(crate) classes: Vec<String>,
+    /// Whether the log is on the sidecar's volume, as on the Raft backend.
+    pub(crate) stores_log: bool,
+    pub(crate) configured: Snapshots,
+    pub(crate) access_key: Option<AccessKey>,
+    pub(crate) tls: Tls,
+}
+
+impl Settings {
+    pub(crate) fn source(&self) -> Source {
+        self.configured.sources.get(&self.class).cloned().unwrap_or_default()
+    }
+
+    /// The number of snapshots that a class must have before the log's start is trimmed.
+    pub(crate) fn copies(&self) -> usize {
+        self.configured.keep.min(2) as usize
+    }
+
+    /// Whether a snapshot is due, `age` after the last one.
+    ///
+    /// A stored log reaches back to the oldest kept snapshot. Large commands therefore make a snapshot due early,
+    /// so that the log stays within about a quarter of the volume.
+    pub(super) fn is_due(&self, unsaved: Usage, age: Duration, volume_bytes: u64) -> bool {
+        let Snapshots { every_commands, every_ms, keep, .. } = self.configured;
+        let fills_volume = self.stores_log && unsaved.bytes >= volume_bytes / (4 * (u64::from(keep) + 1));
+        unsaved.commands > 0
+            && (unsaved.commands >= every_commands || age >= Duration::from_millis(every_ms) || fills_volume)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_snapshot_is_due_by_count_age_or_size_but_never_while_idle() {
+        let settings = |stores_log| Settings {
+            engine: EngineName { namespace: "n".into(), name: "e".into() },
+            agent: "a-0".into(),
+            class: "a".into(),
+            classes: vec!["a".into()],
+            stores_log,
+            configured: Snapshots::default(),
+            access_key: None,
+            tls: Tls::default(),
+        };
+        let due = |stores_log, commands, mebibytes: u64, minutes: u64| {
+            let unsaved = Usage { commands, bytes: mebibytes << 20 };
+            settings(stores_log).is_due(unsaved, Duration::from_secs(60 * minutes), 1 << 30)
+        };
+        assert!(!due(true, 9_999, 63, 59) && !due(true, 0, 0, 600) && !due(false, 1, 64, 0));
+        assert!(due(true, 10_000, 0, 0) && due(true, 1, 0, 60) && due(true, 1, 64, 0));
+    }
+}

@@ -1,0 +1,98 @@
+//! Snapshots in `/status`, heartbeats and metrics.
+
+use std::sync::atomic::Ordering;
+
+use decree_wire::heartbeat::{Trouble, reason};
+use decree_wire::position::Position;
+use decree_wire::snapshot::SnapshotReport;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::ConstGauge;
+use prometheus_client::registry::Registry;
+use serde::Serialize;
+
+use super::{Snapshots, catalog, lock};
+use crate::util::now_ms;
+
+/// The `snapshots` section of `/status`.
+#[derive(Clone, Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct SnapshotStatus {
+    newest: Option<SnapshotReport>,
+    /// The positions of the class's usable snapshots, oldest first.
+    kept: Vec<Position>,
+    /// The snapshot from which this process last restored the application.
+    restored: Option<Position>,
+    busy: bool,
+    saved: u64,
+    failed: u64,
+}
+
+impl Snapshots {
+    /// Describes the stored snapshots of this agent's class.
+    pub(crate) fn newest(&self) -> Option<SnapshotReport> {
+        let (active, catalog) = (self.active()?, self.catalog()?);
+        let settings = &active.settings;
+        let newest = catalog.of(&settings.class).next_back()?;
+        let trim_before = catalog::trim_bound([&settings.class], catalog.snapshots.iter(), settings.copies());
+        Some(SnapshotReport {
+            position: newest.id.position,
+            bytes: newest.bytes(),
+            time: newest.time,
+            trim_before,
+        })
+    }
+
+    /// Returns `None` if snapshots are off.
+    pub(crate) fn status(&self) -> Option<SnapshotStatus> {
+        let (active, catalog) = (self.active()?, self.catalog());
+        let kept = catalog.iter().flat_map(|catalog| catalog.of(&active.settings.class));
+        Some(SnapshotStatus {
+            newest: self.newest(),
+            kept: kept.map(|manifest| manifest.id.position).collect(),
+            restored: *lock(&self.0.restored),
+            busy: self.is_busy(),
+            saved: self.0.saves.load(Ordering::Relaxed),
+            failed: self.0.failures.load(Ordering::Relaxed),
+        })
+    }
+
+    /// Current problems. None of them affects readiness.
+    pub(crate) fn troubles(&self) -> Vec<Trouble> {
+        let mut messages = lock(&self.0.troubles).clone();
+        if let Some(catalog) = self.catalog() {
+            if let Some(name) = catalog.damaged().last() {
+                let message = format!(
+                    "Snapshot file {name} does not match its checksum. Agents use another snapshot, and a new one \
+                     replaces it. Check the storage for faults."
+                );
+                messages.insert(reason::SNAPSHOT_DAMAGED, message);
+            }
+            if let Some(why) = &catalog.unsupported {
+                messages.insert(reason::SNAPSHOT_FAILED, format!("Cannot use a snapshot: {why}."));
+            }
+        }
+        messages.into_iter().map(|(reason, message)| Trouble { reason: reason.into(), message }).collect()
+    }
+
+    pub(crate) fn register_metrics(&self, registry: &mut Registry) {
+        let Some(status) = self.status() else { return };
+        let attempts = Family::<[(&str, &str); 1], Counter>::default();
+        attempts.get_or_create(&[("result", "saved")]).inc_by(status.saved);
+        attempts.get_or_create(&[("result", "failed")]).inc_by(status.failed);
+        registry.register("decree_snapshots", "Snapshots that this agent has tried to take", attempts);
+        let Some(SnapshotReport { position, bytes, time, .. }) = status.newest else { return };
+        let signed = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
+        for (name, help, value) in [
+            ("decree_snapshot_position", "Position of the class's newest snapshot", signed(position.0)),
+            ("decree_snapshot_size_bytes", "Compressed size of the class's newest snapshot", signed(bytes)),
+            (
+                "decree_snapshot_age_seconds",
+                "Age of the class's newest snapshot",
+                (now_ms() - time).max(0) / 1000,
+            ),
+        ] {
+            registry.register(name, help, ConstGauge::new(value));
+        }
+    }
+}

@@ -1,0 +1,107 @@
+//! Moves snapshots between stores, peers and the staging area, and deletes old ones.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use decree_wire::position::Position;
+use tokio::sync::watch;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::catalog::Catalog;
+use super::error::Error;
+use super::manifest::{DAMAGED_SUFFIX, Manifest};
+use super::staging::Staging;
+use super::store::{self, Files, Store};
+use super::{Snapshots, checked_json};
+
+impl Snapshots {
+    /// Lists the store for a restore. May be called from any runtime.
+    pub(crate) async fn list(&self) -> Result<Arc<Catalog>, Error> {
+        let own = self.clone();
+        self.on_main_runtime(async move { own.refresh().await }).await
+    }
+
+    /// Downloads and verifies all parts of a snapshot. May be called from any runtime.
+    pub(crate) async fn stage(&self, manifest: &Manifest) -> Result<Staging, Error> {
+        let (store, staging, manifest) = (self.store()?, self.staging()?.create()?, manifest.clone());
+        let staged = self.on_main_runtime(async move {
+            for part in manifest.parts() {
+                store::fetch_or_mark(&*store, part, &staging).await?;
+            }
+            Ok(staging)
+        });
+        staged.await.inspect_err(|_| self.0.stale.notify_one())
+    }
+
+    async fn on_main_runtime<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = Result<T, Error>> + Send + 'static,
+    ) -> Result<T, Error> {
+        AbortOnDropHandle::new(self.location()?.runtime.spawn(work)).await.map_err(Error::failed)?
+    }
+
+    /// Copies a snapshot into the store, replacing any damaged files that it shares.
+    pub(crate) async fn import(&self, manifest: &Manifest, from: &dyn Files) -> Result<(), Error> {
+        let (store, catalog, staging) = (self.store()?, self.refresh().await?, self.staging()?.create()?);
+        let repaired = async |name: &str| match catalog.is_damaged(name) {
+            true => store.delete(&format!("{name}{DAMAGED_SUFFIX}")).await,
+            false => Ok(()),
+        };
+        for part in manifest.parts().filter(|part| !catalog.has(&part.name)) {
+            store::fetch(from, part, &staging).await?;
+            store.upload(&part.name, &staging.path(&part.name)).await?;
+            repaired(&part.name).await?;
+        }
+        store.write(&manifest.name(), checked_json::encode(manifest)?).await?;
+        repaired(&manifest.name()).await?;
+        self.prune(&*self.refresh().await?, &manifest.id.class).await
+    }
+
+    /// Deletes the files of a class that its kept snapshots do not need.
+    pub(super) async fn prune(&self, catalog: &Catalog, class: &str) -> Result<(), Error> {
+        let Some(settings) = self.settings() else { return Ok(()) };
+        // A bucket may hold the only copy of another log, so only a member's volume is cleared of those.
+        let garbage =
+            catalog.garbage(class, settings.configured.keep as usize, settings.configured.s3.is_none());
+        let store = self.store()?;
+        for name in &garbage {
+            store.delete(name).await?;
+        }
+        if garbage.is_empty() { Ok(()) } else { self.refresh().await.map(drop) }
+    }
+
+    /// Uploads the snapshots that this member kept before S3 was configured, then deletes them.
+    pub(super) async fn move_local_to_s3(&self) -> Result<(), Error> {
+        let (Some(_), Some(remote)) = (self.s3(), self.catalog()) else { return Ok(()) };
+        let local = &*self.location()?.local;
+        let catalog = Catalog::load(local, remote.lineage.clone()).await?;
+        for manifest in catalog.snapshots.iter().filter(|manifest| !remote.snapshots.contains(manifest)) {
+            self.import(manifest, local).await?;
+        }
+        for name in catalog.files.keys() {
+            local.delete(name).await?;
+        }
+        Ok(())
+    }
+
+    /// Reads part of a file in the local store, for a peer.
+    pub(crate) async fn serve(&self, name: &str, offset: u64, length: usize) -> Result<Bytes, Error> {
+        self.location()?.local.read_range(name, offset, length).await
+    }
+
+    /// Watches the last round that stored a snapshot, of any class.
+    pub(crate) fn saved(&self) -> watch::Receiver<Option<Position>> {
+        self.0.saved.subscribe()
+    }
+
+    /// Records whether the local store has caught up with the group. Once it has, that stays so.
+    pub(crate) fn note_synced(&self, synced: bool) {
+        self.0.synced.fetch_or(synced, Ordering::Relaxed);
+    }
+
+    /// Whether the store is worth consulting. A new member's store is empty until it has asked its peers.
+    pub(crate) fn is_synced(&self) -> bool {
+        self.s3().is_some() || self.0.synced.load(Ordering::Relaxed)
+    }
+}

@@ -1,0 +1,182 @@
+//! The application's volume, when its files are the snapshot.
+//!
+//! A marker file records which class owns the volume and which pod it was prepared for. Until it names this pod,
+//! an init container keeps the application from starting, so the sidecar can empty and restore the volume.
+
+use std::fs::{self, File, OpenOptions, Permissions, TryLockError};
+use std::io::{self, Read};
+use std::os::unix::fs::{FileExt, OpenOptionsExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use super::error::Error;
+use super::part::{Part, PartReader, PartWriter};
+use super::staging::Staging;
+
+mod archive;
+
+use archive::{IGNORED, MARKER};
+
+const COPY_ATTEMPTS: u32 = 5;
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// A claimed volume. The marker stays locked, so no other pod can claim it.
+#[derive(Debug)]
+pub(crate) struct Volume {
+    root: PathBuf,
+    marker: File,
+    /// The marker's first line.
+    owner: String,
+    pod_uid: String,
+    released: AtomicBool,
+}
+
+impl Volume {
+    /// Claims the volume for `owner`, the engine and class. Fails if it holds anyone else's files.
+    pub(crate) fn claim(root: &Path, owner: &str, pod_uid: &str) -> io::Result<Self> {
+        let (path, owner) = (root.join(MARKER), format!("{owner:?}\n"));
+        let is_empty = contents(root)?.is_empty();
+        let foreign = || {
+            io::Error::other(
+                "it is not empty, and Decree has not marked it as this class's volume. Every rebuild erases the \
+                 volume, so move its files elsewhere or use an empty one",
+            )
+        };
+        if !is_empty && !path.exists() {
+            return Err(foreign());
+        }
+        let mut options = OpenOptions::new();
+        options
+            .read(true)
+            .write(true)
+            .create(true)
+            .custom_flags(rustix::fs::OFlags::NOFOLLOW.bits().cast_signed());
+        let mut marker = options.open(&path)?;
+        marker.try_lock().map_err(|error| match error {
+            TryLockError::WouldBlock => {
+                io::Error::other("another pod is using it. Give each pod its own volume")
+            }
+            TryLockError::Error(error) => error,
+        })?;
+        let mut content = String::new();
+        marker.read_to_string(&mut content)?;
+        if !is_empty && !content.starts_with(&owner) {
+            return Err(foreign());
+        }
+        let released = content.strip_prefix(&owner) == Some(&released_line(pod_uid));
+        if !released {
+            marker.write_all_at(owner.as_bytes(), 0)?;
+            marker.set_len(owner.len() as u64)?;
+            marker.sync_all()?;
+            File::open(root)?.sync_all()?;
+        }
+        Ok(Self {
+            root: root.to_owned(),
+            marker,
+            owner,
+            pod_uid: pod_uid.to_owned(),
+            released: released.into(),
+        })
+    }
+
+    /// Whether the application may have started. From then on, only a new pod can reset the volume.
+    pub(crate) fn is_released(&self) -> bool {
+        self.released.load(Ordering::SeqCst)
+    }
+
+    /// Empties a volume that has not been released, then extracts `snapshot` into it if there is one.
+    pub(crate) fn reset(&self, snapshot: Option<PartReader>) -> io::Result<()> {
+        contents(&self.root)?.iter().try_for_each(|path| remove(path))?;
+        snapshot.map_or(Ok(()), |snapshot| archive::extract(snapshot, &self.root))
+    }
+
+    /// Lets the application start.
+    pub(crate) fn release(&self) -> io::Result<()> {
+        self.released.store(true, Ordering::SeqCst);
+        self.marker.write_all_at(released_line(&self.pod_uid).as_bytes(), self.owner.len() as u64)?;
+        self.marker.sync_all()
+    }
+
+    /// Copies the files into a new part, retrying while they change.
+    pub(crate) fn capture(&self, staging: &Staging, name: &str) -> Result<Part, Error> {
+        for _ in 0..COPY_ATTEMPTS {
+            let mut out = PartWriter::create(staging, name.to_owned())?;
+            if archive::write_if_stable(&self.root, &mut out)? {
+                return Ok(out.finish()?);
+            }
+            std::thread::sleep(RETRY_DELAY);
+        }
+        Err(Error::Failed(format!(
+            "the volume's files changed during each of {COPY_ATTEMPTS} copies; keep logs and other files that \
+             change between commands on another volume"
+        )))
+    }
+}
+
+/// Blocks until the sidecar of this pod has released the volume. The pod's conditions explain a long wait.
+pub(crate) fn wait_until_released(root: &Path, pod_uid: &str) {
+    let is_released =
+        |content: String| content.split_once('\n').is_some_and(|(_, rest)| rest == released_line(pod_uid));
+    while !fs::read_to_string(root.join(MARKER)).is_ok_and(is_released) {
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}
+
+fn released_line(pod_uid: &str) -> String {
+    format!("prepared for pod {pod_uid:?}\n")
+}
+
+fn contents(root: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut paths = fs::read_dir(root)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
+    paths.retain(|path| !IGNORED.iter().any(|name| path.ends_with(name)));
+    Ok(paths)
+}
+
+/// Deletes a file or a tree without following links. The application may have left read-only directories.
+fn remove(path: &Path) -> io::Result<()> {
+    let metadata = path.symlink_metadata()?;
+    if !metadata.is_dir() {
+        return fs::remove_file(path);
+    }
+    if metadata.permissions().mode() & 0o700 != 0o700 {
+        fs::set_permissions(path, Permissions::from_mode(0o700))?;
+    }
+    fs::read_dir(path)?.try_for_each(|entry| remove(&entry?.path()))?;
+    fs::remove_dir(path)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_empty_or_own_unused_volume_is_claimed() {
+        let root = tempfile::tempdir().unwrap();
+        let claim = |owner, pod| Volume::claim(root.path(), owner, pod).map_err(|error| error.to_string());
+        fs::create_dir(root.path().join("lost+found")).unwrap();
+        fs::write(root.path().join("data"), "someone's").unwrap();
+        assert!(claim("a", "1").unwrap_err().contains("not empty"));
+        assert!(!root.path().join(MARKER).exists());
+
+        fs::remove_file(root.path().join("data")).unwrap();
+        let first = claim("a", "1").unwrap();
+        first.release().unwrap();
+        wait_until_released(root.path(), "1");
+        fs::write(root.path().join("data"), "ours").unwrap();
+        assert!(claim("a", "2").unwrap_err().contains("another pod"));
+        drop(first);
+
+        assert!(claim("b", "2").unwrap_err().contains("not empty"));
+        assert!(claim("a", "1").unwrap().is_released(), "the sidecar restarted");
+        let next_pod = claim("a", "2").unwrap();
+        assert!(!next_pod.is_released());
+        let outside = tempfile::tempdir().unwrap();
+        fs::write(outside.path().join("kept"), "").unwrap();
+        std::os::unix::fs::symlink(outside.path(), root.path().join("link")).unwrap();
+        next_pod.reset(None).unwrap();
+        assert_eq!(contents(root.path()).unwrap(), Vec::<PathBuf>::new());
+        assert!(outside.path().join("kept").exists() && root.path().join("lost+found").exists());
+    }
+}

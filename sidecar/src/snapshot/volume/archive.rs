@@ -1,0 +1,171 @@
+//! Copies a volume's files into a tar stream and back. Sparse files stay sparse.
+
+use std::ffi::OsStr;
+use std::fs::File;
+use std::io::{self, ErrorKind, Read, Write};
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+
+use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, openat, readlinkat, statat};
+use tar::{Archive, Builder, EntryType, Header};
+use xxhash_rust::xxh3::Xxh3;
+
+/// Names in the volume's root that are not application state.
+pub(super) const MARKER: &str = ".decree";
+pub(super) const IGNORED: [&str; 2] = [MARKER, "lost+found"];
+/// Maximum directory depth, which bounds the recursion.
+const MAX_DEPTH: usize = 128;
+
+/// Writes the archive, then reads the files again. Returns `false` if they changed in the meantime.
+///
+/// The contents are compared, because a write through a memory map may not change the modification time.
+pub(super) fn write_if_stable(root: &Path, out: impl Write) -> io::Result<bool> {
+    let twice = || Ok::<_, io::Error>(write(root, out)? == write(root, io::sink())?);
+    match twice() {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
+        stable => stable,
+    }
+}
+
+/// Extracts an archive into an emptied volume. The `tar` crate refuses entries that would end up outside it.
+pub(super) fn extract(from: impl Read, root: &Path) -> io::Result<()> {
+    Archive::new(from).unpack(root)
+}
+
+/// Writes the archive and returns its hash.
+fn write(root: &Path, out: impl Write) -> io::Result<u128> {
+    let mut builder = Builder::new(Hashing(out, Box::default()));
+    append_folder(&mut builder, &File::open(root)?, Path::new(""))?;
+    Ok(builder.into_inner()?.1.digest128())
+}
+
+/// Opens everything relative to its directory and without following links, so that the application cannot
+/// redirect the copy to the sidecar's own files.
+fn append_folder(builder: &mut Builder<impl Write>, folder: &File, path: &Path) -> io::Result<()> {
+    if path.components().count() > MAX_DEPTH {
+        return Err(io::Error::other(format!("{} is nested too deeply", path.display())));
+    }
+    let names =
+        Dir::read_from(folder)?.map(|entry| Ok(OsStr::from_bytes(entry?.file_name().to_bytes()).to_owned()));
+    let mut names = names.collect::<io::Result<Vec<_>>>()?;
+    let is_root = path.as_os_str().is_empty();
+    names.retain(|name| name != "." && name != ".." && !(is_root && IGNORED.iter().any(|own| name == own)));
+    names.sort();
+    for name in names {
+        let path = path.join(&name);
+        let failed = |errno| {
+            let error = io::Error::from(errno);
+            io::Error::new(error.kind(), format!("{}: {error}", path.display()))
+        };
+        let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+        let open = || openat(folder, &name, flags, Mode::empty()).map(File::from).map_err(failed);
+        let mut header = Header::new_gnu();
+        match FileType::from_raw_mode(
+            statat(folder, &name, AtFlags::SYMLINK_NOFOLLOW).map_err(failed)?.st_mode,
+        ) {
+            FileType::RegularFile => builder.append_file(&path, &mut open()?)?,
+            FileType::Directory => {
+                let folder = open()?;
+                header.set_metadata(&folder.metadata()?);
+                header.set_size(0);
+                builder.append_data(&mut header, &path, io::empty())?;
+                append_folder(builder, &folder, &path)?;
+            }
+            FileType::Symlink => {
+                let target = readlinkat(folder, &name, Vec::new()).map_err(failed)?;
+                header.set_entry_type(EntryType::Symlink);
+                header.set_size(0);
+                builder.append_link(&mut header, &path, OsStr::from_bytes(target.as_bytes()))?;
+            }
+            // Sockets, pipes and devices hold no state.
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+struct Hashing<W>(W, Box<Xxh3>);
+
+impl<W: Write> Write for Hashing<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.write_all(bytes)?;
+        self.1.update(bytes);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt, symlink};
+
+    use super::*;
+
+    #[test]
+    fn holes_modes_and_links_survive_and_nothing_outside_is_read() {
+        let [from, to, outside] = [(); 3].map(|()| tempfile::tempdir().unwrap());
+        fs::write(outside.path().join("key"), "private").unwrap();
+        symlink(outside.path(), from.path().join("link")).unwrap();
+        fs::create_dir_all(from.path().join("a/empty")).unwrap();
+        fs::write(from.path().join(MARKER), "marker").unwrap();
+        let sparse = File::create(from.path().join("a/sparse")).unwrap();
+        sparse.set_len(2 << 30).unwrap();
+        sparse.write_all_at(b"data", 1 << 30).unwrap();
+        sparse.set_permissions(fs::Permissions::from_mode(0o640)).unwrap();
+
+        let mut archive = Vec::new();
+        assert!(write_if_stable(from.path(), &mut archive).unwrap());
+        assert!(archive.len() < 1 << 20 && !archive.windows(7).any(|bytes| bytes == b"private"));
+        extract(&archive[..], to.path()).unwrap();
+
+        let (restored, mut data) = (File::open(to.path().join("a/sparse")).unwrap(), [0; 4]);
+        restored.read_exact_at(&mut data, 1 << 30).unwrap();
+        let metadata = restored.metadata().unwrap();
+        assert_eq!((&data, metadata.len(), metadata.mode() & 0o777), (b"data", 2 << 30, 0o640));
+        assert!(metadata.blocks() * 512 < 1 << 20);
+        assert_eq!(fs::read_link(to.path().join("link")).unwrap(), outside.path());
+        assert!(to.path().join("a/empty").is_dir() && !to.path().join(MARKER).exists());
+    }
+
+    #[test]
+    fn a_change_during_the_copy_is_detected_without_a_new_size_or_time() {
+        /// Changes the file once its old content has been archived.
+        struct Changing(File);
+        impl Write for Changing {
+            fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+                if bytes.starts_with(b"old") {
+                    let modified = self.0.metadata()?.modified()?;
+                    self.0.write_all_at(b"new", 0)?;
+                    self.0.set_modified(modified)?;
+                }
+                Ok(bytes.len())
+            }
+            fn flush(&mut self) -> io::Result<()> {
+                Ok(())
+            }
+        }
+        let root = tempfile::tempdir().unwrap();
+        let mut file = File::create(root.path().join("file")).unwrap();
+        file.write_all(b"old").unwrap();
+        assert!(!write_if_stable(root.path(), Changing(file)).unwrap());
+        assert!(write_if_stable(root.path(), io::sink()).unwrap());
+    }
+
+    #[test]
+    fn an_archive_cannot_write_through_a_link() {
+        let [to, outside] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let (mut builder, mut header) = (Builder::new(Vec::new()), Header::new_gnu());
+        header.set_size(0);
+        header.set_mode(0o644);
+        let mut link = header.clone();
+        link.set_entry_type(EntryType::Symlink);
+        builder.append_link(&mut link, "link", outside.path()).unwrap();
+        builder.append_data(&mut header, "link/file", io::empty()).unwrap();
+        assert!(extract(&builder.into_inner().unwrap()[..], to.path()).is_err());
+        assert_eq!(fs::read_dir(outside.path()).unwrap().count(), 0);
+    }
+}

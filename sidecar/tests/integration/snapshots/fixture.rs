@@ -1,0 +1,148 @@
+//! A group of sidecar processes that replicate key-value applications and keep snapshots on their volumes.
+
+use decree_wire::document::{Document, Mode, Reads, Rule};
+use decree_wire::group::Durability;
+use serde_json::{Value, json};
+
+use super::store_app::{Data, StoreApp};
+use crate::support::client::{Answer, free_port, request, until};
+use crate::support::member::Members;
+
+pub(super) struct Stores {
+    pub(super) members: Members,
+    pub(super) ports: Vec<u16>,
+    pub(super) apps: Vec<Option<StoreApp>>,
+    /// What every application must hold.
+    pub(super) expected: Data,
+    written: usize,
+}
+
+pub(super) fn compacted() -> Value {
+    json!({"commands": {"rules": [{"pathPrefix": "/data/", "compact": true}]}})
+}
+
+pub(super) fn endpoints() -> Value {
+    json!({"http": {"save": "/snapshot", "load": "/restore"}})
+}
+
+pub(super) fn enable(document: &mut Document, every_commands: u64, source: &Value) {
+    let snapshots = json!({"everyCommands": every_commands, "sources": {"a": source}});
+    document.features.snapshots = Some(serde_json::from_value(snapshots).unwrap());
+    document.group.as_mut().unwrap().fixed.as_mut().unwrap().settings.level = Some(4);
+}
+
+impl Stores {
+    /// Prepares the members, without starting them or their applications.
+    pub(super) fn new(count: usize, configure: impl Fn(&mut Document)) -> Self {
+        let (members, ports) =
+            (Members::fixed(count, Durability::Quorum, configure), (0..count).map(|_| free_port()));
+        let ports: Vec<u16> = ports.collect();
+        for (member, port) in members.all.iter().zip(&ports) {
+            member.reconfigure(|document| {
+                let rules =
+                    vec![Rule { methods: vec!["PUT".into(), "POST".into()], path_prefix: "/data/".into() }];
+                (document.classes[0].port, document.classes[0].mode) =
+                    (*port, Mode::Replicate { rules, reads: Reads::Local });
+            });
+        }
+        Self { members, apps: ports.iter().map(|_| None).collect(), ports, expected: Data::new(), written: 0 }
+    }
+
+    /// Three running members that take a snapshot every 40 commands.
+    pub(super) fn of(source: &Value) -> Self {
+        Self::new(3, |document| enable(document, 40, source)).running()
+    }
+
+    pub(super) fn running(mut self) -> Self {
+        (0..self.apps.len()).for_each(|n| self.restart_app(n));
+        Self { members: self.members.running(), ..self }
+    }
+
+    pub(super) fn restart_app(&mut self, n: usize) {
+        self.apps[n] = None;
+        self.apps[n] = Some(StoreApp::start(self.ports[n], None));
+    }
+
+    pub(super) fn app(&self, n: usize) -> &StoreApp {
+        self.apps[n].as_ref().unwrap()
+    }
+
+    /// Replaces member `n` with one that has an empty disk and a new application.
+    pub(super) fn replace(&mut self, n: usize) {
+        self.members.all[n].kill();
+        self.members.all[n].lose_disk();
+        self.restart_app(n);
+        self.members.all[n].start();
+    }
+
+    /// Sends a command through member `n` until it has an outcome.
+    pub(super) fn send(&self, n: usize, method: &str, (id, key): (&str, &str), body: &str) -> Answer {
+        let mut last = None;
+        until("the command has an outcome", || {
+            let answer =
+                request(self.members.all[n].proxy(), method, &format!("/data/{key}"), &[("ce-id", id)], body);
+            assert!(matches!(answer.status, 0 | 200 | 503 | 504), "{answer:?}");
+            last.insert(answer).status == 200
+        });
+        last.unwrap()
+    }
+
+    /// Writes through member 0: nine overwrites of three keys for each append.
+    pub(super) fn write(&mut self, count: usize) {
+        for n in self.written..self.written + count {
+            let (key, body) = if n % 10 == 0 {
+                ("history".into(), format!("{n},"))
+            } else {
+                (format!("k{}", n % 3), n.to_string())
+            };
+            self.send(0, if n % 10 == 0 { "POST" } else { "PUT" }, (&format!("id-{n}"), &key), &body);
+            let value = self.expected.entry(key).or_default();
+            *value = if n % 10 == 0 { format!("{value}{body}") } else { body };
+        }
+        self.written += count;
+    }
+
+    pub(super) fn snapshots(&self, n: usize) -> Value {
+        self.members.all[n].status()["snapshots"].take()
+    }
+
+    pub(super) fn kept(&self, n: usize) -> Vec<u64> {
+        serde_json::from_value(self.snapshots(n)["kept"].take()).unwrap_or_default()
+    }
+
+    /// Writes enough for `count` more snapshots, and waits until member 0 has each.
+    pub(super) fn write_snapshots(&mut self, count: usize) {
+        for _ in 0..count {
+            let before = self.kept(0).pop();
+            self.write(40);
+            until("a new snapshot", || self.kept(0).pop() > before && self.snapshots(0)["busy"] == false);
+        }
+    }
+
+    /// Waits until member `n` has purged the start of its log.
+    pub(super) fn until_purged(&self, n: usize) {
+        until("the log is purged", || self.members.all[n].status()["group"]["first"].as_u64() > Some(0));
+    }
+
+    /// Waits until every application has the expected state and all digests are equal. Restarts the applications
+    /// whose sidecars ask for that.
+    pub(super) fn until_equal(&mut self) {
+        until("all replicas agree", || {
+            let replicas: Vec<Value> =
+                self.members.all.iter().map(|member| member.status()["replica"].take()).collect();
+            for (n, _) in
+                replicas.iter().enumerate().filter(|(_, replica)| replica["callsFor"] == "ContainerRestart")
+            {
+                self.restart_app(n);
+            }
+            let agrees =
+                |replica: &Value| replica["state"] == "Running" && replica["digest"] == replicas[0]["digest"];
+            replicas.iter().all(agrees) && (0..replicas.len()).all(|n| self.app(n).data() == self.expected)
+        });
+    }
+
+    pub(super) fn has_trouble(&self, n: usize, reason: &str) -> bool {
+        let troubles = self.members.all[n].status()["troubles"].take();
+        troubles.as_array().into_iter().flatten().any(|trouble| trouble["reason"] == reason)
+    }
+}

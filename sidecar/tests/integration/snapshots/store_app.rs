@@ -1,0 +1,94 @@
+//! A key-value application, in memory or in files, with endpoints that export and import its state.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
+use std::sync::{Arc, Mutex};
+
+use axum::extract::{DefaultBodyLimit, Path, State};
+use axum::routing::{get, post, put};
+use axum::{Json, Router};
+use tokio::runtime::Runtime;
+
+pub(super) type Data = BTreeMap<String, String>;
+
+/// One instance. Dropping it closes its port and connections, as a process exit would.
+pub(super) struct StoreApp {
+    pub(super) state: Arc<AppState>,
+    _runtime: Runtime,
+}
+
+#[derive(Default)]
+pub(super) struct AppState {
+    pub(super) data: Mutex<Data>,
+    folder: Option<PathBuf>,
+    pub(super) commands: AtomicUsize,
+    /// Exports and imports that have begun.
+    pub(super) transfers: AtomicUsize,
+    /// Makes exports, imports and appends take effect but never respond.
+    pub(super) hangs: AtomicBool,
+}
+
+impl StoreApp {
+    /// With `folder`, loads the state from there and writes each command to it.
+    pub(super) fn start(port: u16, folder: Option<PathBuf>) -> Self {
+        let files = folder.iter().flat_map(|folder| std::fs::read_dir(folder).unwrap()).map(Result::unwrap);
+        let data = files.filter(|file| file.file_name() != ".decree").map(|file| {
+            (file.file_name().into_string().unwrap(), std::fs::read_to_string(file.path()).unwrap())
+        });
+        let state = Arc::new(AppState { data: Mutex::new(data.collect()), folder, ..AppState::default() });
+        let router = Router::new()
+            .route("/data/{key}", put(replace).post(append))
+            .route("/snapshot", get(save))
+            .route("/restore", post(load))
+            .layer(DefaultBodyLimit::disable())
+            .with_state(state.clone());
+        let runtime =
+            tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+        let listener = runtime.block_on(tokio::net::TcpListener::bind(("127.0.0.1", port))).unwrap();
+        runtime.spawn(async move { axum::serve(listener, router).await });
+        Self { state, _runtime: runtime }
+    }
+
+    pub(super) fn data(&self) -> Data {
+        self.state.data.lock().unwrap().clone()
+    }
+}
+
+impl AppState {
+    fn update(&self, key: String, change: impl FnOnce(&mut String)) -> String {
+        self.commands.fetch_add(1, SeqCst);
+        let mut data = self.data.lock().unwrap();
+        let value = data.entry(key.clone()).or_default();
+        change(value);
+        self.folder.iter().for_each(|folder| std::fs::write(folder.join(&key), &value).unwrap());
+        value.len().to_string()
+    }
+
+    async fn respond<T>(&self, response: T) -> T {
+        if self.hangs.load(SeqCst) { std::future::pending().await } else { response }
+    }
+}
+
+async fn replace(State(app): State<Arc<AppState>>, Path(key): Path<String>, body: String) -> String {
+    app.update(key, |value| *value = body)
+}
+
+async fn append(State(app): State<Arc<AppState>>, Path(key): Path<String>, body: String) -> String {
+    app.respond(app.update(key, |value| value.push_str(&body))).await
+}
+
+async fn save(State(app): State<Arc<AppState>>) -> Json<Data> {
+    app.transfers.fetch_add(1, SeqCst);
+    let data = app.data.lock().unwrap().clone();
+    app.respond(Json(data)).await
+}
+
+/// Appends instead of replacing, so that a second import into the same instance is noticed.
+async fn load(State(app): State<Arc<AppState>>, Json(loaded): Json<Data>) {
+    for (key, value) in loaded {
+        app.data.lock().unwrap().entry(key).or_default().push_str(&value);
+    }
+    app.transfers.fetch_add(1, SeqCst);
+    app.respond(()).await;
+}
