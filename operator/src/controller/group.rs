@@ -10,6 +10,7 @@
 
 pub mod agent_warnings;
 pub mod apply;
+mod archive;
 pub mod binding;
 pub mod events;
 pub mod expected_pods;

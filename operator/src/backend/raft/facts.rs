@@ -6,6 +6,7 @@ use std::time::Duration;
 use decree_wire::group::{Durability, Genesis, MemberId};
 use decree_wire::member::{Found, Member, Place, Surveyed};
 use decree_wire::position::{Incarnation, Position};
+use decree_wire::snapshot::Archived;
 use k8s_openapi::jiff::Timestamp;
 
 use crate::backend::raft::name::GroupName;
@@ -58,6 +59,8 @@ pub struct Facts {
     pub unread: bool,
     /// The decisions topic of a group that starts now, or `None` if it does not publish.
     pub decisions: Option<DecisionsTopic>,
+    /// The copy of the log in S3.
+    pub archive: Archive,
     /// The engine's pods that are not in a terminal phase.
     pub pods: Vec<Pod>,
     /// An unused incarnation id for a new epoch, generated for this round.
@@ -118,6 +121,20 @@ pub struct DecisionsTopic {
     pub due: bool,
     /// Why the last lookup failed.
     pub why: Option<String>,
+}
+
+/// What is known about the copy of a group's log in S3.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Archive {
+    /// The engine has no bucket.
+    #[default]
+    NotConfigured,
+    /// No sidecar was asked, or it failed for this reason.
+    Unknown(Option<String>),
+    /// The bucket holds no log.
+    Empty,
+    /// The bucket holds this log.
+    Found(Archived),
 }
 
 /// The positions that were lost when a new epoch replaced the previous one.

@@ -1,6 +1,7 @@
 //! The membership planner: derives a group's next step, or what it is waiting for, from the facts. No I/O.
 
 pub mod addresses;
+mod archive;
 pub mod bootstrap;
 pub mod change;
 pub mod gates;

@@ -6,6 +6,7 @@ use std::time::Duration;
 use decree_crds::DecisionEngine;
 use decree_crds::engine::status::DecisionEngineStatus;
 use decree_wire::heartbeat::Trouble;
+use decree_wire::heartbeat::reason::RESTORING;
 use decree_wire::pod;
 use k8s_openapi::api::core::v1::Pod;
 use kube::{Resource, ResourceExt};
@@ -16,8 +17,6 @@ use crate::remediation::detector::suspect::{AgentView, View};
 
 /// How long an agent may take to send its first heartbeat.
 const FIRST_HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(30);
-/// The trouble that an agent reports while it restores a snapshot.
-const RESTORING: &str = "Restoring";
 /// Troubles that are normal during a restore. An application with a snapshot volume starts only afterward.
 const EXPECTED_WHILE_RESTORING: [&str; 2] = [RESTORING, "ApplicationUnreachable"];
 const STANDARD_CONDITIONS: [&str; 3] = ["Ready", "Reconciling", "Stalled"];

@@ -358,7 +358,7 @@ impl<B: Serialize + Sync> StartRequest<'_, B> {
             Ok(_) => {
                 applied.look_again = true;
                 let does = match *at == path::RESTORE {
-                    true => "is restoring the log from the decisions topic to start the group",
+                    true => "is restoring the log to start the group",
                     false => "started the group",
                 };
                 applied.told.push(("GroupBegun", format!("Member {} in pod {pod} {does}.", genesis.first)));

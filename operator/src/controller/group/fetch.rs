@@ -17,10 +17,10 @@ use kube::runtime::reflector::ObjectRef;
 use kube::{Api, ResourceExt};
 use tokio::time::timeout;
 
-use super::{binding, expected_pods};
+use super::{archive, binding, expected_pods};
 use crate::admission::inject::metadata::Status;
 use crate::backend::raft::client::{Agent, PeerClient};
-use crate::backend::raft::facts::DecisionsTopic;
+use crate::backend::raft::facts::{Archive, DecisionsTopic};
 use crate::backend::raft::name::GroupName;
 use crate::backend::raft::pod::{QueriedPod, agent, has_begun};
 use crate::backend::raft::topics;
@@ -61,6 +61,8 @@ pub struct Fetched {
     pub survey: Survey,
     /// The decisions topic and, before the group starts, what it holds.
     pub decisions: Option<DecisionsTopic>,
+    /// The copy of the log in S3. Only looked up while the group has no leader.
+    pub archive: Archive,
     /// An unused incarnation id for a new epoch.
     pub fresh: Incarnation,
 }
@@ -130,6 +132,12 @@ pub async fn fetch(name: &GroupName, context: &Context) -> Result<Option<Fetched
         let (topic, _) = topics::decisions(&engine, &object.spec, None)?;
         Some(context.group_notes.decisions(name, (&object.uid().unwrap_or_default(), topic), Instant::now()))
     });
+    let has_bucket =
+        |engine: &Arc<DecisionEngine>| engine.spec.snapshots.iter().any(|snapshots| snapshots.s3.is_some());
+    let archive = match naming.iter().find(is_it).is_some_and(has_bucket) {
+        true => archive::look_up(&pods, &context.calls).await,
+        false => Archive::NotConfigured,
+    };
     Ok(Some(Fetched {
         object,
         engine,
@@ -142,6 +150,7 @@ pub async fn fetch(name: &GroupName, context: &Context) -> Result<Option<Fetched
         dealt,
         survey,
         decisions,
+        archive,
         fresh,
     }))
 }

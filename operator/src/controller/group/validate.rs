@@ -51,6 +51,7 @@ pub fn validate(fetched: &Fetched) -> Result<Valid, Problem> {
         dealt,
         survey,
         decisions,
+        archive,
         fresh,
     } = fetched;
     let none = ConsensusGroupStatus::default();
@@ -100,6 +101,7 @@ pub fn validate(fetched: &Fetched) -> Result<Valid, Problem> {
         surveyed: survey.surveyed,
         unread: survey.unread,
         decisions: decisions.clone(),
+        archive: archive.clone(),
         pods: pods.iter().map(|asked| pod(asked, object, elders)).collect(),
         fresh: fresh.clone(),
     };
@@ -201,6 +203,7 @@ mod tests {
                 dealt: None,
                 survey: Survey::default(),
                 decisions: None,
+                archive: Default::default(),
                 fresh: Incarnation("fresh".into()),
             })
         };

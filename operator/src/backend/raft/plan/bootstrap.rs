@@ -9,7 +9,7 @@ use decree_wire::pod::port;
 use decree_wire::position::Position;
 
 use super::wait::none;
-use super::{published, recover, recreate};
+use super::{archive, published, recover, recreate};
 use crate::backend::raft::facts::{Facts, Pod};
 use crate::backend::raft::step::{Plan, Step};
 use crate::model::conditions::Problem;
@@ -54,7 +54,7 @@ pub(super) fn found(facts: &Facts) -> Plan {
         let nobody = || "None of the engine's pods has a responding sidecar yet.".to_owned();
         return none("NoMembers", silent.unwrap_or_else(nobody));
     };
-    if let Some(plan) = recreate::before(facts, first) {
+    if let Some(plan) = recreate::before(facts, first).or_else(|| archive::before_new_log(facts)) {
         return plan;
     }
     let genesis = Genesis {
@@ -115,7 +115,7 @@ pub(super) fn initialize(facts: &Facts, genesis: &Genesis) -> Plan {
     {
         let given_up = facts.recover.as_ref() == Some(&genesis.incarnation) && answer.restores.is_some();
         if given_up && genesis.parent().is_some() {
-            let message = format!("Member {} cannot restore the log from the decisions topic", genesis.first);
+            let message = format!("Member {} cannot restore the log", genesis.first);
             return recover::lost(facts, genesis, message);
         }
         return begin(facts, first, answer, genesis);
@@ -137,7 +137,7 @@ pub(super) fn initialize(facts: &Facts, genesis: &Genesis) -> Plan {
     recover::lost(facts, genesis, message)
 }
 
-/// Asks the first member to start the epoch from the decisions topic, from its own log, or with an empty log.
+/// Asks the first member to start the epoch from S3 or the decisions topic, from its own log, or with an empty log.
 fn begin(facts: &Facts, first: &Pod, answer: &Member, genesis: &Genesis) -> Plan {
     let before = answer.genesis.as_ref().filter(|known| *known != genesis && !answer.held);
     if let Some(before) = before {
@@ -146,7 +146,7 @@ fn begin(facts: &Facts, first: &Pod, answer: &Member, genesis: &Genesis) -> Plan
         return Plan { step: Some(Step::Hold { pods }), ..waiting("Stopping the previous incarnation.") };
     }
     if published::is_missing(answer, genesis) {
-        return published::restore(facts, first, answer, genesis);
+        return published::restore(facts, (first, answer), genesis, archive::is_source(facts, genesis));
     }
     let Some(place) = first.place.clone() else {
         return waiting("Waiting for the first member to get an address.");

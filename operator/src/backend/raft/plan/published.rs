@@ -165,8 +165,8 @@ fn has(survivor: &Survivor<'_>, genesis: &Genesis, entry: LogId) -> bool {
     survivor.genesis == genesis && ends_behind && (certain || survivor.last.term == entry.term)
 }
 
-/// The member that restores from the topic. Prefers one without a log over one that must discard its own.
-fn first(facts: &Facts, genesis: &Genesis, last: Option<LogId>) -> Option<MemberId> {
+/// The member that restores the log. Prefers one without a log over one that must discard its own.
+pub(super) fn first(facts: &Facts, genesis: &Genesis, last: Option<LogId>) -> Option<MemberId> {
     let blank = |answer: &Member| answer.genesis.is_none() && answer.last.is_none();
     // A log that ends at the same index, possibly with a different entry, would be mistaken for a complete
     // one.
@@ -186,7 +186,7 @@ fn is_fit(pod: &Pod) -> bool {
     !pod.ending && pod.place.is_some()
 }
 
-fn wait_for_pod() -> Plan {
+pub(super) fn wait_for_pod() -> Plan {
     let message = "No pod has a responding sidecar. Recovery continues as soon as one does.";
     Plan { waiting: Some("Waiting for a pod to start the group."), ..none("QuorumLost", message) }
 }
@@ -201,24 +201,37 @@ pub(super) fn is_missing(answer: &Member, genesis: &Genesis) -> bool {
     own != Some(genesis) && last != Some(end)
 }
 
-/// Asks the first member to restore the log from the topic and start the epoch, or waits for the restore to
+/// Asks the first member to restore the log from S3 or the topic and start the epoch, or waits for the restore to
 /// finish.
-pub(super) fn restore(facts: &Facts, first: &Pod, answer: &Member, genesis: &Genesis) -> Plan {
+pub(super) fn restore(
+    facts: &Facts,
+    (first, answer): (&Pod, &Member),
+    genesis: &Genesis,
+    from_s3: bool,
+) -> Plan {
+    let (source, starting, restoring) = match from_s3 {
+        true => ("S3", "Starting the group from S3.", "Restoring the log from S3."),
+        false => (
+            "the decisions topic",
+            "Starting the group from the decisions topic.",
+            "Restoring the log from Kafka.",
+        ),
+    };
     let loss = match facts.lost {
         None => "No acknowledged entry is lost.",
         Some(_) => "The loss was accepted by annotation.",
     };
     let message = format!(
         "The group lost its quorum and is recovering as incarnation {}. Member {} in pod {} is restoring \
-         the log from the decisions topic. {loss}",
+         the log from {source}. {loss}",
         genesis.incarnation, genesis.first, first.name
     );
     let (step, what) = match (&first.place, answer.restores.as_ref() == Some(&genesis.incarnation)) {
-        (_, true) => (None, "Restoring the log from Kafka."),
+        (_, true) => (None, restoring),
         (None, false) => (None, "Waiting for the first member to get an address."),
         (Some(place), false) => {
             let (pod, genesis, place) = (first.name.clone(), genesis.clone(), place.clone());
-            (Some(Step::Restore { pod, genesis, place }), "Starting the group from the decisions topic.")
+            (Some(Step::Restore { pod, genesis, place }), starting)
         }
     };
     Plan { step, problems: vec![Problem::time("QuorumLost", message)], ..waiting(what) }

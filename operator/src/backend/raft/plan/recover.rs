@@ -11,9 +11,9 @@ use decree_wire::group::{Genesis, MemberId};
 use decree_wire::member::Member;
 use decree_wire::position::Position;
 
-use super::published;
 use super::survivors::{Survivor, belongs, hold, most_up_to_date, survivors, unknown, waiting};
 use super::wait::none;
+use super::{archive, published};
 use crate::backend::raft::facts::{Facts, Lost, Pod};
 use crate::backend::raft::step::{Plan, Step};
 use crate::backend::raft::view::View;
@@ -36,6 +36,9 @@ pub(super) fn lost(facts: &Facts, genesis: &Genesis, message: String) -> Plan {
         known => format!(" (last known position: {known}{when})"),
     };
     let message = format!("{message}. {left}{known}.");
+    if let Some(plan) = archive::without_loss(facts, genesis, &message) {
+        return plan;
+    }
     // Replacing an epoch that was never started loses nothing beyond what was already accepted.
     let unbegun = facts.lost.is_some() && !facts.asked;
     let accepted = unbegun || facts.recover.as_ref() == Some(&genesis.incarnation);
@@ -56,8 +59,9 @@ pub(super) fn lost(facts: &Facts, genesis: &Genesis, message: String) -> Plan {
         return Plan { problems: vec![problem], ..plan };
     }
     let message = format!(
-        "{message}{} Restore the disks, or confirm that the lost pods have stopped and accept the loss to \
+        "{message}{}{} Restore the disks, or confirm that the lost pods have stopped and accept the loss to \
          {}: `{}`.",
+        archive::describe(facts, genesis),
         published::remedy(facts, genesis),
         acceptance_effect(facts, genesis),
         facts.name.recover_command(&genesis.incarnation)
@@ -71,13 +75,16 @@ fn acceptance_effect(facts: &Facts, genesis: &Genesis) -> &'static str {
     if published::next_epoch(facts, genesis, true).is_some() {
         return "continue from the decisions topic";
     }
+    if archive::best_copy(facts, genesis).is_some() {
+        return "continue from S3";
+    }
     match survivors(facts, genesis).next().is_none() && unknown(facts).is_none() {
         true => "restart with an empty log",
         false => "continue with the remaining log",
     }
 }
 
-/// The next step of an accepted recovery from the surviving logs.
+/// The next step of an accepted recovery from the surviving logs or S3.
 pub(super) fn next_epoch(facts: &Facts, genesis: &Genesis) -> Plan {
     if let Some(unknown) = unknown(facts) {
         let message = format!(
@@ -89,7 +96,7 @@ pub(super) fn next_epoch(facts: &Facts, genesis: &Genesis) -> Plan {
             ..none("QuorumLost", message)
         };
     }
-    if let Some(plan) = hold(facts, genesis) {
+    if let Some(plan) = hold(facts, genesis).or_else(|| archive::with_loss(facts, genesis)) {
         return plan;
     }
     let known = facts.known();

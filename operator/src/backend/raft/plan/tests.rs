@@ -1,5 +1,6 @@
 //! Planner unit tests and their shared fixtures.
 
+mod archive;
 mod published;
 mod recovery;
 mod recreate;
@@ -84,6 +85,7 @@ fn facts(pods: Vec<Pod>) -> Facts {
         recover: None,
         lost: None,
         published_once: false,
+        archive: Default::default(),
         surveyed: None,
         unread: false,
         decisions: None,

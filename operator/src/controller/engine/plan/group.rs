@@ -1,6 +1,7 @@
 //! Checks that an engine's group is bound to it and ready, and that the group's log belongs to it. No I/O.
 
 use decree_crds::ConsensusGroup;
+use decree_wire::ancestor;
 use decree_wire::settings::Settings;
 use kube::ResourceExt;
 
@@ -43,6 +44,8 @@ pub fn classify(engine: &Engine, cluster: &str, name: &str, ledger: &GroupView) 
     if ledger.begun.is_none() || ledger.leader.is_none() {
         return Verdict::Unled;
     }
+    // A recovery from S3 may have brought the log from another cluster.
+    let recovered = ledger.begun.iter().any(|genesis| ancestor::last(&genesis.ancestors).is_some());
     match &ledger.first {
         None => Verdict::Reading(None),
         Some(Scan::Unfinished { next, .. }) => Verdict::Reading(Some(*next)),
@@ -54,7 +57,7 @@ pub fn classify(engine: &Engine, cluster: &str, name: &str, ledger: &GroupView) 
             ),
         )),
         Some(Scan::Settings { position, settings })
-            if settings.engine == engine.name && settings.cluster == cluster =>
+            if settings.engine == engine.name && (recovered || settings.cluster == cluster) =>
         {
             Verdict::Settled(*position, settings.clone())
         }

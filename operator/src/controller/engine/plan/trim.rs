@@ -8,13 +8,13 @@
 
 use std::time::Duration;
 
-use decree_wire::heartbeat::State;
+use decree_wire::heartbeat::{State, reason};
 
 use crate::backend::kafka::topics;
 use crate::controller::cache::engines::TrimAttempts;
 use crate::model::conditions::Alert;
 use crate::model::spec::{Class, Engine};
-use crate::remediation::detector::suspect::View;
+use crate::remediation::detector::suspect::{Liveness, View};
 
 /// Minimum interval between two deletions, and between two renewals of the settings entry.
 const TRIM_INTERVAL: Duration = Duration::from_secs(30);
@@ -62,9 +62,18 @@ pub(super) fn covered(engine: &Engine, view: &View, log: &str) -> Option<u64> {
 /// because a replica reads it again when it resumes.
 pub(super) fn bound(engine: &Engine, view: &View, log: &str) -> Option<u64> {
     let covered = covered(engine, view, log).filter(|_| engine.trim_log)?;
-    let applying = view
-        .live_in(log)
-        .filter(|(_, heartbeat)| matches!(heartbeat.state, State::Running | State::CatchingUp));
+    // An agent that restores a snapshot needs the log after it, however long that takes.
+    let live = view.agents.values().filter(|agent| agent.liveness == Liveness::Live);
+    let mut troubles =
+        live.filter_map(|agent| agent.heartbeat.as_ref()).flat_map(|heartbeat| &heartbeat.troubles);
+    if troubles.any(|trouble| trouble.reason == reason::RESTORING) {
+        return None;
+    }
+    let applying = view.live_in(log).filter(|(_, heartbeat)| match heartbeat.state {
+        State::Running | State::CatchingUp => true,
+        State::Rebuilding => heartbeat.rebuild.is_some(),
+        State::Waiting | State::Halted | State::Draining => false,
+    });
     Some(applying.filter_map(|(_, heartbeat)| heartbeat.position).fold(covered, |bound, at| bound.min(at.0)))
 }
 
@@ -105,7 +114,7 @@ pub(super) fn warning(topic: &str, error: &topics::Error) -> Alert {
 mod tests {
     use decree_crds::engine::status::{SettingsStatus, TopicStatus};
     use decree_wire::document::snapshots::Snapshots;
-    use decree_wire::heartbeat::Heartbeat;
+    use decree_wire::heartbeat::{Heartbeat, Trouble};
     use decree_wire::position::{Incarnation, Position};
     use decree_wire::settings::Settings;
     use decree_wire::snapshot::SnapshotReport;
@@ -118,7 +127,7 @@ mod tests {
     use crate::controller::cache::engines::EngineCache;
     use crate::controller::engine::fetch::Fetched;
     use crate::model::spec::example;
-    use crate::remediation::detector::suspect::{self, Liveness, example_view};
+    use crate::remediation::detector::suspect::{self, example_view};
 
     fn trimming() -> Engine {
         let mut engine = Engine { trim_log: true, ..example() };
@@ -165,6 +174,9 @@ mod tests {
         let bounds = [State::Running, State::CatchingUp, State::Halted]
             .map(|state| bound(&trimming(), &view(state), "id-1"));
         assert_eq!(bounds, [Some(5), Some(5), Some(70)]);
+        let troubles = vec![Trouble { reason: reason::RESTORING.into(), message: String::new() }];
+        let restoring = Heartbeat { troubles, incarnation: None, ..agent("b", None) };
+        assert_eq!(bound(&trimming(), &example_view([agent("a", Some(70)), restoring]), "id-1"), None);
         let keeping = Engine { trim_log: false, ..trimming() };
         let view = view(State::Running);
         assert_eq!((bound(&keeping, &view, "id-1"), covered(&keeping, &view, "id-1")), (None, Some(70)));

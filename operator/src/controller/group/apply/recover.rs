@@ -64,7 +64,7 @@ pub(super) fn resumed(genesis: &Genesis, last: Option<Position>) -> String {
     match last {
         None => format!("Resumed incarnation {of}, as reported by the group's pods."),
         Some(last) => format!(
-            "Resumed incarnation {of}. No pod has its log, but the decisions topic has it up to \
+            "Resumed incarnation {of}. No pod has its log, but the decisions topic or S3 has it up to \
              position {last}."
         ),
     }
@@ -115,8 +115,8 @@ pub(super) fn genesis_message(new: &Genesis, lost: Option<Lost>, goes_on: bool) 
             parent.incarnation
         ),
         (Some(parent), None) => format!(
-            "Continuing as incarnation {of} with first member {first} and all published entries. No \
-             acknowledged entry of incarnation {} was lost.",
+            "Continuing as incarnation {of} with first member {first}. No acknowledged \
+             entry of incarnation {} was lost.",
             parent.incarnation
         ),
     }

@@ -257,6 +257,7 @@ impl World {
             recover: self.recover.clone(),
             lost: self.lost,
             published_once: self.published,
+            archive: Default::default(),
             surveyed: self.surveyed(),
             unread: false,
             decisions: self.published.then(|| self.decisions()),
