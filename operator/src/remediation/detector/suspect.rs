@@ -120,6 +120,8 @@ pub struct Summary {
     lagging: BTreeSet<String>,
     /// Classes that have a snapshot.
     snapshots: BTreeSet<String>,
+    /// The protocol levels that agents report, which decide when the log's level can be raised.
+    levels: BTreeSet<u32>,
     lasting: BTreeSet<(String, String)>,
     agreement: BTreeMap<String, Agreement>,
 }
@@ -377,6 +379,7 @@ impl View {
             if agent.heartbeat.as_ref().is_some_and(|heartbeat| heartbeat.snapshot.is_some()) {
                 summary.snapshots.insert(agent.class.clone());
             }
+            summary.levels.extend(agent.heartbeat.as_ref().map(|heartbeat| heartbeat.level));
             let lasting = agent.lasting.iter().map(|trouble| (uid.clone(), trouble.reason.clone()));
             summary.lasting.extend(lasting);
         }
@@ -606,17 +609,26 @@ mod tests {
         let mut detector = detector(&["a"], start);
         let trouble = Trouble { reason: "ApplicationUnreachable".into(), message: "nothing answers".into() };
         let troubled = Heartbeat { troubles: vec![trouble.clone()], ready: false, ..heartbeat("a") };
-        let before = detector.view(start).summary();
         for second in 0..=5 {
             detector.hear(troubled.clone(), start + SECOND * second);
         }
         let view = detector.view(start + SECOND * 4);
         assert!(view.agents["a"].lasting.is_empty());
+        let before = view.summary();
         let view = detector.view(start + SECOND * 5);
         assert_eq!(view.agents["a"].lasting, [trouble]);
         assert_ne!(view.summary(), before, "and it is a change to be written at once");
         detector.hear(heartbeat("a"), start + SECOND * 6);
         assert!(detector.view(start + SECOND * 6).agents["a"].lasting.is_empty());
+    }
+
+    #[test]
+    fn a_newly_reported_protocol_level_triggers_a_reconcile() {
+        let start = Instant::now();
+        let mut detector = detector(&["a"], start);
+        let before = detector.view(start).summary();
+        detector.hear(heartbeat("a"), start);
+        assert_ne!(detector.view(start).summary(), before);
     }
 
     #[test]
