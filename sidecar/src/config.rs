@@ -104,7 +104,7 @@ pub struct Locations {
     pub state_limit: Option<u64>,
     /// The directory with the application's files, for snapshots of a volume. It is emptied whenever the pod UID
     /// changes.
-    #[arg(long, env = env::VOLUME)]
+    #[arg(long, env = env::VOLUME, requires = "uid")]
     pub volume: Option<PathBuf>,
     /// Directory for the Unix socket.
     #[arg(long, env = "DECREE_RUN", default_value = path::RUN)]

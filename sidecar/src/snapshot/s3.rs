@@ -23,7 +23,7 @@ use super::store::{Files, Listing, Store};
 
 mod http;
 
-/// The size of one upload request. S3 allows 10,000 parts, so a file can have 80 GiB.
+/// The size of one upload request. S3 allows 10,000 parts, so a file can have 78 GiB.
 const UPLOAD_BYTES: u64 = 8 << 20;
 /// Timeout for a small request with its retries, and for each pause in a download.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
