@@ -182,6 +182,13 @@ impl ContainerProcess {
 #[derive(Debug)]
 pub struct Stopped(Pid);
 
+impl Stopped {
+    /// Whether the process has not been killed yet.
+    pub fn exists(&self) -> bool {
+        rustix::process::test_kill_process(self.0).is_ok()
+    }
+}
+
 impl Drop for Stopped {
     fn drop(&mut self) {
         // The process may have been killed in the meantime.

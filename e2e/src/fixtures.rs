@@ -6,5 +6,6 @@ pub mod guides;
 pub mod manifests;
 pub mod namespace;
 pub mod port_forward;
+pub mod s3;
 pub mod servers;
 pub mod tunnel;

@@ -28,17 +28,21 @@ enum Source {
 }
 
 impl Source {
-    /// Kubernetes, Helm and OPA: prebuilt if micromamba is available, otherwise built with Go.
+    /// Kubernetes, Helm, OPA and SeaweedFS: prebuilt if micromamba is available, otherwise built with Go.
     ///
     /// A prebuilt part that is already cached is used either way, so a shell with another `PATH` finds the programs
     /// that a running test cluster was started with.
-    fn choose(cache: &Path, micromamba: bool) -> [Self; 3] {
-        [(&conda::KUBERNETES, &go::KUBERNETES), (&conda::HELM, &go::HELM), (&conda::OPA, &go::OPA)].map(
-            |(prebuilt, source)| {
-                let cached = directory(cache, &prebuilt.recipe()).exists();
-                if micromamba || cached { Self::Prebuilt(prebuilt) } else { Self::Go(source) }
-            },
-        )
+    fn choose(cache: &Path, micromamba: bool) -> [Self; 4] {
+        [
+            (&conda::KUBERNETES, &go::KUBERNETES),
+            (&conda::HELM, &go::HELM),
+            (&conda::OPA, &go::OPA),
+            (&conda::SEAWEEDFS, &go::SEAWEEDFS),
+        ]
+        .map(|(prebuilt, source)| {
+            let cached = directory(cache, &prebuilt.recipe()).exists();
+            if micromamba || cached { Self::Prebuilt(prebuilt) } else { Self::Go(source) }
+        })
     }
 
     fn recipe(self) -> Recipe {
@@ -65,6 +69,7 @@ fn directory(cache: &Path, recipe: &Recipe) -> PathBuf {
 pub struct Parts {
     cache: PathBuf,
     sources: [Source; 3],
+    s3_server: Source,
     pub kubernetes: PathBuf,
     pub etcd: PathBuf,
     pub helm: PathBuf,
@@ -74,6 +79,7 @@ pub struct Parts {
     pub pause: PathBuf,
     pub kafka_python: PathBuf,
     pub jaeger: PathBuf,
+    pub seaweedfs: PathBuf,
     /// The last release's programs and charts.
     pub release: PathBuf,
 }
@@ -87,7 +93,7 @@ impl Parts {
 
     fn in_cache(cache: PathBuf, micromamba: bool) -> Self {
         let at = |recipe: &Recipe| directory(&cache, recipe);
-        let sources = Source::choose(&cache, micromamba);
+        let [sources @ .., s3_server] = Source::choose(&cache, micromamba);
         let [kubernetes, helm, opa] = sources.map(|source| at(&source.recipe()));
         Self {
             kubernetes,
@@ -100,7 +106,9 @@ impl Parts {
             kafka_python: at(&python::recipe()),
             jaeger: at(&go::JAEGER.recipe()),
             release: at(&release::recipe()),
+            seaweedfs: at(&s3_server.recipe()),
             sources,
+            s3_server,
             cache,
         }
     }
@@ -128,6 +136,17 @@ impl Parts {
     /// Only Jaeger. It is not part of [`Self::ensure`], because few tests need it.
     pub fn ensure_jaeger(&self, progress: &Progress) -> Result<()> {
         Source::Go(&go::JAEGER).ensure(&self.cache, progress)
+    }
+
+    /// Only the Open Policy Agent.
+    pub fn ensure_opa(&self, progress: &Progress) -> Result<()> {
+        let [_, _, opa] = self.sources;
+        opa.ensure(&self.cache, progress)
+    }
+
+    /// Only SeaweedFS, the S3 server. It is not part of [`Self::ensure`], because few tests need it.
+    pub fn ensure_seaweedfs(&self, progress: &Progress) -> Result<()> {
+        self.s3_server.ensure(&self.cache, progress)
     }
 
     /// Only the last release of Decree. `compiled` is Cargo's target directory.

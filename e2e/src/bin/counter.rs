@@ -2,6 +2,7 @@
 //!
 //! - `POST /increment` increments, stores the body as a token, and returns the count.
 //! - `GET /count` and `GET /tokens` return the state. `GET /health` is the health check.
+//! - `POST /restore` appends the tokens in a response of `GET /tokens`.
 //!
 //! Fault injection:
 //!
@@ -112,6 +113,10 @@ impl Counter {
                 return;
             }
             (Method::Post, "/increment" | "/garble") => self.increment(&mut request, query),
+            (Method::Post, "/restore") => match self.restore(&mut request) {
+                Ok(()) => (200, json!({})),
+                Err(error) => (400, json!({"error": error.to_string()})),
+            },
             (Method::Post, "/fail") => (500, json!({"error": "as you wish"})),
             (Method::Post, "/die") if self.mended => (200, json!({"lives": true})),
             (Method::Post, "/die") => std::process::exit(1),
@@ -145,6 +150,12 @@ impl Counter {
             Ok(count) => (200, json!({"count": count})),
             Err(error) => (500, json!({"error": format!("store the token: {error}")})),
         }
+    }
+
+    fn restore(&self, request: &mut Request) -> Result<()> {
+        let restored: Vec<String> = serde_json::from_reader(std::io::BufReader::new(request.as_reader()))?;
+        let mut tokens = self.tokens.lock().unwrap_or_else(PoisonError::into_inner);
+        Ok(restored.into_iter().try_for_each(|token| tokens.add(token).map(drop))?)
     }
 
     fn tokens(&self) -> Vec<String> {

@@ -41,6 +41,9 @@ pub(super) const HELM: CondaPart =
 pub(super) const OPA: CondaPart =
     CondaPart { name: "opa-conda", version: "1.17.0", packages: &["opa"], programs: &["opa"] };
 
+pub(super) const SEAWEEDFS: CondaPart =
+    CondaPart { name: "seaweedfs-conda", version: "4.18", packages: &["seaweedfs"], programs: &["weed"] };
+
 /// Whether `micromamba` is in one of the directories of `path`, a value of `PATH`.
 pub(super) fn is_available(path: &OsStr) -> bool {
     std::env::split_paths(path).any(|directory| {

@@ -98,6 +98,16 @@ pub(super) const JAEGER: GoPart = GoPart {
     variables: &[],
 };
 
+pub(super) const SEAWEEDFS: GoPart = GoPart {
+    name: "seaweedfs",
+    version: "4.53",
+    module: include_str!("../../parts/seaweedfs/go.mod"),
+    sums: include_str!("../../parts/seaweedfs/go.sum"),
+    packages: &["github.com/seaweedfs/seaweedfs/weed"],
+    binary: "weed",
+    variables: &[],
+};
+
 impl GoPart {
     pub(super) fn recipe(&self) -> Recipe {
         let mut flags = self.flags();

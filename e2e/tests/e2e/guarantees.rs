@@ -31,6 +31,7 @@ mod replicate;
 mod rollout;
 mod settings;
 mod sidecar_crash;
+mod snapshots;
 mod suspect;
 mod traces;
 mod upstreams;

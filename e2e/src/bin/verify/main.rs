@@ -121,6 +121,11 @@ fn fetch_parts(runner: &Runner<'_>) -> Result<()> {
     if selected("guarantees::traces::") {
         cluster.parts().ensure_jaeger(progress)?;
     }
+    let uses_s3 =
+        ["guarantees::snapshots::", "guarantees::exactly_once::", "serial::brokers::", "serial::upgrade::"];
+    if uses_s3.into_iter().any(selected) {
+        cluster.parts().ensure_seaweedfs(progress)?;
+    }
     if selected("serial::upgrade::") {
         cluster.parts().ensure_release(&install::target_directory(cluster)?, progress)?;
     }

@@ -21,7 +21,7 @@ const DEFAULT_TIER: &[&str] = &[
     "guarantees::group::three_pods_become_three_voters",
     "guarantees::group_kafka::a_python_client_proposes_and_reads",
     "serial::failover::",
-    // Counters and sets. Circuit breakers, tracing and quotas have local tests with real processes.
+    // Counters and sets. Circuit breakers, tracing, quotas and snapshots have local tests with real processes.
     "guarantees::conflict_free::policies_decide_on_totals_with_raft",
 ];
 
@@ -42,6 +42,7 @@ const NEED_A_TEST_CLUSTER: &[(&str, &str)] = &[
     ("guarantees::quota::", "changes Kafka quotas, users and ACLs"),
     ("guarantees::remediation::what_outlives_its_container", "kills container processes"),
     ("guarantees::sidecar_crash::", "kills container processes"),
+    ("guarantees::snapshots::", "loads an image onto the nodes"),
     ("guarantees::suspect::", "stops container processes"),
     ("guarantees::traces::", "loads an image onto the nodes"),
 ];

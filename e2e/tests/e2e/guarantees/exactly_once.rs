@@ -32,7 +32,7 @@ const RECOVERY: Duration = Duration::from_secs(300);
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn a_counter_in_memory() -> Result<()> {
-    let doubts = survives(Application::CounterInMemory)?;
+    let doubts = survives(Application::CounterInMemory, false)?;
     ensure!(!doubts.is_empty(), "no delivery was in doubt: nothing was shown");
     Ok(())
 }
@@ -40,24 +40,36 @@ fn a_counter_in_memory() -> Result<()> {
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn a_counter_with_files_in_an_empty_dir() -> Result<()> {
-    let doubts = survives(Application::CounterOnDisk)?;
+    let doubts = survives(Application::CounterOnDisk, false)?;
     ensure!(!doubts.is_empty(), "no delivery was in doubt: nothing was shown");
     Ok(())
 }
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn an_open_policy_agent() -> Result<()> {
-    survives(Application::Opa).map(drop)
+fn a_counter_with_snapshots_through_its_endpoints() -> Result<()> {
+    survives(Application::CounterInMemory, true).map(drop)
+}
+
+#[test]
+#[ignore = "needs a cluster: cargo verify"]
+fn a_counter_with_snapshots_of_its_volume() -> Result<()> {
+    survives(Application::CounterOnDisk, true).map(drop)
+}
+
+#[test]
+#[ignore = "needs a cluster: cargo verify"]
+fn an_open_policy_agent_with_snapshots_of_its_commands() -> Result<()> {
+    survives(Application::Opa, true).map(drop)
 }
 
 fn form() -> Form {
     if std::env::var_os("DECREE_LONG").is_some() { LONG } else { SHORT }
 }
 
-fn survives(application: Application) -> Result<Vec<Doubt>> {
+fn survives(application: Application, snapshots: bool) -> Result<Vec<Doubt>> {
     TestCluster::of_test()?.in_namespace("once", |namespace| {
-        let service = application.start(namespace, ENGINE)?;
+        let service = application.start(namespace, ENGINE, snapshots)?;
         let (seed, form, start) = (seed(), form(), Instant::now());
         println!("{application:?}: seed {seed}, {form:?}");
         let load = Load::new(application, &service, seed, POSTS);
@@ -82,6 +94,8 @@ fn survives(application: Application) -> Result<Vec<Doubt>> {
         let (faults, posted) = run?;
         let doubts = report(&faults, &posted, &watch, start)?;
         judged?;
+        let status = namespace.get_json("decisionengine", ENGINE)?["status"].take();
+        ensure!(status["snapshots"].is_array() == snapshots, "{status}");
         watch.ensure_never_diverged()?;
         Ok(doubts)
     })

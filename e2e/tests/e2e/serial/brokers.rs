@@ -13,7 +13,7 @@ use decree_e2e::checkers::fold::Fold;
 use decree_e2e::client::history::ClientResult;
 use decree_e2e::client::{Client, Request};
 use decree_e2e::cluster::BROKERS;
-use decree_e2e::fixtures::manifests;
+use decree_e2e::fixtures::{manifests, s3};
 use decree_e2e::workload::posting::{Posting, Tally};
 use decree_e2e::{Namespace, TestCluster};
 use decree_kafka::{Admin, Connection, Error};
@@ -44,7 +44,11 @@ const MOVED: [usize; BROKERS - 1] = [1, 2];
 #[ignore = "needs a cluster: cargo verify"]
 fn brokers_come_and_go_and_nothing_is_lost_or_twice() -> Result<()> {
     repair::in_namespace("brokers", |namespace| {
-        namespace.apply(&manifests::replicated_recorder_engine(namespace.cluster(), ENGINE).to_string())?;
+        // Snapshots also turn on restarts for lag, which the outages must not trigger.
+        namespace.start_s3()?;
+        let mut engine = manifests::replicated_recorder_engine(namespace.cluster(), ENGINE);
+        engine["spec"]["snapshots"] = s3::snapshots(100);
+        namespace.apply(&engine.to_string())?;
         namespace.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
         namespace.apply(&manifests::recorders(ENGINE, 3, &[]).to_string())?;
         let agents = namespace.wait_agents(ENGINE, 3, Duration::from_secs(120))?;

@@ -1,4 +1,5 @@
-//! Upgrades a running installation of the last release under load, with one engine on each backend.
+//! Upgrades a running installation of the last release under load, with one engine on each backend, and
+//! turns on totals and snapshots for the logs that it wrote.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -6,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use decree_e2e::client::{Client, Request};
 use decree_e2e::fixtures::agents::{Agent, ensure_once_and_alike, status_of};
-use decree_e2e::fixtures::manifests;
+use decree_e2e::fixtures::{manifests, s3};
 use decree_e2e::parts::progress::Progress;
 use decree_e2e::workload::posting::{Posted, Posting, Tally};
 use decree_e2e::{Namespace, install};
@@ -35,6 +36,7 @@ fn upgrade_under_load(namespace: &Namespace) -> Result<()> {
     let cluster = namespace.cluster();
     install::last_release(cluster, &Progress::new())?;
     namespace.start_redis()?;
+    namespace.start_s3()?;
     namespace.apply(&manifests::replicated_recorder_engine(cluster, "kafka").to_string())?;
     namespace.apply(&manifests::group("raft", 3).to_string())?;
     namespace
@@ -69,7 +71,7 @@ fn upgrade(namespace: &Namespace, tallies: [&Tally; 2]) -> Result<()> {
         "aggregateEvery": "1s",
         "deliver": {"method": "POST", "path": "/decisions"},
     });
-    let patch = json!({"spec": {"conflictFree": conflict_free}}).to_string();
+    let patch = json!({"spec": {"conflictFree": conflict_free, "snapshots": s3::snapshots(100)}}).to_string();
     for engine in ENGINES {
         namespace.kubectl(&["patch", "decisionengine", engine, "--type=merge", "--patch", &patch])?;
     }
@@ -89,7 +91,7 @@ fn upgrade(namespace: &Namespace, tallies: [&Tally; 2]) -> Result<()> {
         namespace.kubectl(&["rollout", "status", &format!("deployment/{engine}"), "--timeout=300s"])?;
         let agents = wait_levels(namespace, engine, [PROTOCOL_LEVEL; 3])?;
         namespace.wait("the totals in every application", TIMEOUT, || {
-            ensure!(log_level(namespace, engine)? == 3, "the level is not raised");
+            ensure!(log_level(namespace, engine)? == PROTOCOL_LEVEL, "the level is not raised");
             ensure!(
                 status_of(&namespace.get_json("decisionengine", engine)?, "ProtocolLevelPending").is_none()
             );
@@ -102,8 +104,20 @@ fn upgrade(namespace: &Namespace, tallies: [&Tally; 2]) -> Result<()> {
             }
             Ok(Some(()))
         })?;
+        restore_one(namespace, engine, &agents)?;
     }
     more_commands()
+}
+
+/// Replaces a pod with one that starts from a snapshot.
+fn restore_one(namespace: &Namespace, engine: &str, agents: &[Agent]) -> Result<()> {
+    let snapshots = |agent: &Agent| anyhow::Ok(agent.status()?["snapshots"].take());
+    namespace
+        .wait("a snapshot", TIMEOUT, || Ok(snapshots(&agents[0])?["newest"].is_object().then_some(())))?;
+    namespace.delete_pod(&agents[0].pod)?;
+    let all = namespace.wait_agents(engine, 3, TIMEOUT)?.iter().map(snapshots).collect::<Result<Vec<_>>>()?;
+    ensure!(all.iter().any(|snapshots| snapshots["restored"].is_number()), "{all:?}");
+    Ok(())
 }
 
 /// Upgrades one sidecar in place, so that it opens the journal and the Raft store that the release wrote. Its

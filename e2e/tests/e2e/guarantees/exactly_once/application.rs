@@ -8,7 +8,7 @@ use decree_e2e::checkers::fold::Folded;
 use decree_e2e::client::history::ClientResult;
 use decree_e2e::client::{Client, Request};
 use decree_e2e::fixtures::agents::Agent;
-use decree_e2e::fixtures::manifests;
+use decree_e2e::fixtures::{manifests, s3};
 use serde_json::{Value, json};
 
 pub(crate) const AGENTS: usize = 3;
@@ -26,9 +26,9 @@ pub(crate) enum Application {
 impl Application {
     /// Creates the engine and its agents, waits until they serve, and returns a client for the engine's
     /// Service.
-    pub(crate) fn start(self, namespace: &Namespace, engine: &str) -> Result<Client> {
+    pub(crate) fn start(self, namespace: &Namespace, engine: &str, snapshots: bool) -> Result<Client> {
         let cluster = namespace.cluster();
-        let (declared, pods) = match self {
+        let (mut declared, pods) = match self {
             Self::CounterInMemory => {
                 (manifests::counter_engine(cluster, engine), manifests::counters(engine, AGENTS))
             }
@@ -37,6 +37,15 @@ impl Application {
             }
             Self::Opa => (manifests::opa_engine(cluster, engine), manifests::opa(engine, AGENTS)),
         };
+        if snapshots {
+            namespace.start_s3()?;
+            declared["spec"]["snapshots"] = s3::snapshots(100);
+            declared["spec"]["agents"][0]["snapshot"] = match self {
+                Self::CounterInMemory => manifests::counter_endpoints(),
+                Self::CounterOnDisk => json!({"volume": {"name": "state"}}),
+                Self::Opa => Value::Null,
+            };
+        }
         namespace.apply(&declared.to_string())?;
         namespace.apply(&pods.to_string())?;
         namespace.wait_agents(engine, AGENTS, Duration::from_secs(180))?;

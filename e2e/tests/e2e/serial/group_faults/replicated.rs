@@ -68,6 +68,11 @@ impl Replicated {
             Self::Counter => (manifests::counter_engine(cluster, name), manifests::counters(name, AGENTS)),
         };
         let mut engine = manifests::grouped(engine);
+        // One group takes frequent snapshots, which only its members hold, and the other keeps its whole log.
+        if self == Self::Opa {
+            engine["spec"]["snapshots"] = json!({"everyCommands": 300});
+            engine["spec"]["agents"][0]["replicate"]["rules"][0]["compact"] = json!(true);
+        }
         // The disk-full fault uses a memory-backed disk, which counts toward the sidecar's limit.
         engine["spec"]["sidecar"] = json!({"resources": {"limits": {"memory": "512Mi"}}});
         for manifest in [manifests::group(name, AGENTS), engine, pods] {
