@@ -10,6 +10,8 @@
 mod baseline;
 #[path = "group/ca.rs"]
 mod ca;
+#[path = "group/document.rs"]
+mod document;
 #[path = "group/etcd.rs"]
 mod etcd;
 #[path = "group/features.rs"]

@@ -10,11 +10,11 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use decree_e2e::util::usage;
-use decree_wire::identity::Peer;
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
 
 use crate::ca::Authority;
+use crate::document::{document, install, peer, pod};
 use crate::http::Caller;
 use crate::receiver::{self, Busy};
 use crate::{MEMBERS, PAYLOAD, Turn, again, free, side_by_side};
@@ -64,19 +64,8 @@ impl Group {
         for (n, own) in endpoints.iter().enumerate() {
             let (application, _) = receiver::start(busy.clone()).await?;
             let at = folder.path().join(n.to_string());
-            for name in ["document", "state", "run"] {
-                std::fs::create_dir_all(at.join(name))?;
-            }
-            let (certificate, key) = authority.sign(&peer(n))?;
             let document = with_features(document(&members, application), features);
-            for (file, text) in [
-                ("ca.crt", &authority.certificate),
-                ("own.crt", &certificate),
-                ("own.key", &key),
-                (decree_wire::document::FILE, &document.to_string()),
-            ] {
-                std::fs::write(at.join("document").join(file), text)?;
-            }
+            install(&at, &document, &authority, &peer(n))?;
             let mut command = Command::new(sidecar);
             command
                 .env_clear()
@@ -235,15 +224,6 @@ fn status(url: &str) -> Result<Value> {
     Ok(ureq::get(url).call()?.body_mut().read_json()?)
 }
 
-fn pod(n: usize) -> String {
-    format!("bench-{n}")
-}
-
-fn peer(n: usize) -> Peer {
-    let [cluster, namespace, engine] = ["bench"; 3].map(str::to_owned);
-    Peer { cluster, namespace, engine, pod: pod(n), uid: n.to_string() }
-}
-
 fn with_features(mut document: Value, features: &Value) -> Value {
     for (name, settings) in features.as_object().into_iter().flatten() {
         document[name] = settings.clone();
@@ -253,36 +233,4 @@ fn with_features(mut document: Value, features: &Value) -> Value {
         (settings["level"], settings["totals"]) = (json!(3), json!({}));
     }
     document
-}
-
-fn document(members: &[Value], application: SocketAddr) -> Value {
-    let engine = json!({"namespace": "bench", "name": "bench"});
-    json!({
-        "level": 1,
-        "engine": engine,
-        "cluster": "bench",
-        "group": {
-            "name": "bench",
-            "electionTimeoutMs": 1000,
-            "heartbeatIntervalMs": 100,
-            "identity": {"authorities": "ca.crt", "certificate": "own.crt", "key": "own.key"},
-            "fixed": {
-                "incarnation": "bench",
-                "members": members,
-                "settings": {
-                    "engine": engine,
-                    "cluster": "bench",
-                    "dedup": {"window": 1_000_000, "outcomes": 10_000, "outcomeBytes": 64 << 20},
-                    "classes": {"bench": {"digest": "Outcome", "maxAttempts": 8}},
-                },
-            },
-        },
-        "classes": [{
-            "name": "bench",
-            "port": application.port(),
-            "overdueAfterMs": 30_000,
-            "mode": {"apply": {"path": "/"}},
-        }],
-        "heartbeatMs": 1000,
-    })
 }

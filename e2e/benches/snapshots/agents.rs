@@ -1,0 +1,164 @@
+//! A static group of sidecars on loopback, each with an Open Policy Agent.
+
+use std::net::{SocketAddr, TcpListener};
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result};
+use decree_e2e::client::Client;
+use decree_e2e::fixtures::s3::ACCESS_KEY;
+use decree_e2e::util::wait;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::ca::Authority;
+use crate::document::{document, install, peer, pod};
+
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(600);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+const LISTENERS: [&str; 4] = ["api", "health", "replicate", "peers"];
+
+pub(crate) struct Programs {
+    pub(crate) sidecar: PathBuf,
+    pub(crate) opa: PathBuf,
+}
+
+/// A child process that is killed on drop.
+pub(crate) struct Process(pub(crate) Child);
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+pub(crate) struct Agents<'a> {
+    programs: &'a Programs,
+    all: Vec<Agent>,
+    has_volume: bool,
+    folder: TempDir,
+    /// The number of pods started so far, which serves as the next pod's UID.
+    pods: usize,
+}
+
+struct Agent {
+    /// The sidecar and the application.
+    processes: Vec<Process>,
+    /// The ports of [`LISTENERS`], then the application's.
+    ports: Vec<u16>,
+}
+
+pub(crate) fn free_port() -> Result<u16> {
+    Ok(TcpListener::bind("127.0.0.1:0")?.local_addr()?.port())
+}
+
+impl<'a> Agents<'a> {
+    /// `snapshots` is that section of the sidecar configuration, or null.
+    pub(crate) fn start(programs: &'a Programs, count: usize, snapshots: Value) -> Result<Self> {
+        let agent = |_| {
+            Ok(Agent { processes: Vec::new(), ports: (0..5).map(|_| free_port()).collect::<Result<_>>()? })
+        };
+        let all = (0..count).map(agent).collect::<Result<Vec<_>>>()?;
+        let member = |(n, agent): (usize, &Agent)| json!({"pod": pod(n), "address": format!("127.0.0.1:{}", agent.ports[3])});
+        let members: Vec<Value> = all.iter().enumerate().map(member).collect();
+        let has_volume = snapshots["sources"]["bench"]["volume"].is_object();
+        let (mut agents, authority) =
+            (Self { programs, all, has_volume, folder: tempfile::tempdir()?, pods: 0 }, Authority::new()?);
+        for n in 0..count {
+            let mut document = document(&members, SocketAddr::from(([127, 0, 0, 1], agents.all[n].ports[4])));
+            let rule = json!({"methods": ["PUT"], "pathPrefix": "/v1/data/"});
+            document["classes"][0]["mode"] = json!({"replicate": {"rules": [rule], "reads": "Barrier"}});
+            (document["snapshots"], document["group"]["fixed"]["settings"]["level"]) =
+                (snapshots.clone(), json!(4));
+            install(&agents.folder(n), &document, &authority, &peer(n))?;
+            std::fs::create_dir(agents.volume(n))?;
+            agents.spawn(n)?;
+        }
+        (0..count).try_for_each(|n| agents.wait(n, "readiness", |status| status["ready"] == true))?;
+        agents.wait_for_voters().map(|()| agents)
+    }
+
+    fn spawn(&mut self, n: usize) -> Result<()> {
+        let (ports, mut sidecar) = (&self.all[n].ports, Command::new(&self.programs.sidecar));
+        sidecar
+            .env_clear()
+            .envs(ACCESS_KEY)
+            .env("DECREE_POD", pod(n))
+            .env("DECREE_POD_UID", self.pods.to_string());
+        for flag in ["document", "state", "run"].into_iter().chain(self.has_volume.then_some("volume")) {
+            sidecar.arg(format!("--{flag}")).arg(self.folder(n).join(flag));
+        }
+        sidecar.args(LISTENERS.iter().zip(ports).map(|(flag, port)| format!("--{flag}=127.0.0.1:{port}")));
+        let mut opa = Command::new(&self.programs.opa);
+        opa.args([
+            "run",
+            "--server",
+            "--skip-version-check",
+            "--log-level=error",
+            &format!("--addr=127.0.0.1:{}", ports[4]),
+        ]);
+        opa.stderr(Stdio::null());
+        self.all[n].processes = vec![Process(sidecar.stdout(Stdio::null()).spawn()?), Process(opa.spawn()?)];
+        self.pods += 1;
+        Ok(())
+    }
+
+    /// Starts a new pod in place of agent `n`, and returns the time until it is ready. Its disk is empty, unless it
+    /// has the only copy of the log.
+    pub(crate) fn replace(&mut self, n: usize) -> Result<Duration> {
+        self.all[n].processes.clear();
+        if self.count() > 1 {
+            std::fs::remove_dir_all(self.folder(n).join("state"))?;
+            std::fs::create_dir(self.folder(n).join("state"))?;
+        }
+        let started = Instant::now();
+        self.spawn(n)?;
+        self.wait(n, "readiness", |status| status["ready"] == true)?;
+        let took = started.elapsed();
+        self.wait_for_voters().map(|()| took)
+    }
+
+    fn wait_for_voters(&self) -> Result<()> {
+        let is_settled = |status: &Value| {
+            let members = status["group"]["members"].as_array().map(Vec::as_slice).unwrap_or_default();
+            members.len() == self.count() && members.iter().all(|member| member["voter"] == true)
+        };
+        (0..self.count()).try_for_each(|n| self.wait(n, "a complete group", is_settled))
+    }
+
+    /// Waits until the agent's `/status` satisfies `holds`.
+    pub(crate) fn wait(&self, n: usize, what: &str, holds: impl Fn(&Value) -> bool) -> Result<()> {
+        wait::until_every(POLL_INTERVAL, what, TIMEOUT, || Ok(holds(&self.status(n)?).then_some(())))
+    }
+
+    fn status(&self, n: usize) -> Result<Value> {
+        Client::new(format!("http://127.0.0.1:{}", self.all[n].ports[1])).get_json("/status")
+    }
+
+    pub(crate) fn follower(&self) -> Result<usize> {
+        let follows = |n: &usize| self.status(*n).is_ok_and(|status| status["group"]["role"] == "Follower");
+        (0..self.count()).rfind(follows).context("find a follower")
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.all.len()
+    }
+
+    pub(crate) fn proxy(&self, n: usize) -> String {
+        format!("http://127.0.0.1:{}", self.all[n].ports[2])
+    }
+
+    pub(crate) fn sidecar_pid(&self, n: usize) -> u32 {
+        self.all[n].processes[0].0.id()
+    }
+
+    fn folder(&self, n: usize) -> PathBuf {
+        self.folder.path().join(n.to_string())
+    }
+
+    pub(crate) fn volume(&self, n: usize) -> PathBuf {
+        self.folder(n).join("volume")
+    }
+}
