@@ -1,6 +1,7 @@
 //! What an engine's spec means: its validation, the credentials that it references and the sidecar
 //! configuration that it renders to. No I/O. The `decree` command uses this module too.
 
+pub(crate) mod batch;
 pub mod conditions;
 pub mod credentials;
 pub mod feature_files;

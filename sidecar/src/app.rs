@@ -40,6 +40,11 @@ pub trait App: Send + Sync + fmt::Debug {
     /// the delivery in doubt.
     async fn deliver(&self, delivery: &Delivery<'_>) -> Result<Outcome, DeliveryError>;
 
+    /// Sends several commands in one request, under the same rules as [`App::deliver`].
+    async fn deliver_batch(&self, _batch: &[Delivery<'_>]) -> Result<BatchResponse, DeliveryError> {
+        Err(DeliveryError::NotConnected("this client does not support batches".into()))
+    }
+
     /// Runs the application's health check, with a timeout.
     ///
     /// The application may serve only one connection at a time, so implementations MUST close an idle
@@ -107,6 +112,15 @@ impl Outcome {
     }
 }
 
+/// The application's response to a batch.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum BatchResponse {
+    /// The outcomes that it listed, in order. Their number has not been checked.
+    Outcomes(Vec<Outcome>),
+    /// A response other than 2xx to the batch as a whole. It is not the outcome of any command.
+    Rejected(Outcome),
+}
+
 /// Length and hash of a response body that was too large to store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Omitted {
@@ -116,7 +130,7 @@ pub struct Omitted {
     pub sha256: [u8; 32],
 }
 
-/// A delivery that ended without a response.
+/// A delivery that ended without a usable response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DeliveryError {
     /// No byte of the request was written, so nothing was delivered.
@@ -125,6 +139,9 @@ pub enum DeliveryError {
     /// The connection was lost after sending began. The application may have processed the request.
     #[error("the connection was lost while the request was in flight: {0}")]
     Lost(String),
+    /// The response to a batch does not show which commands were applied.
+    #[error("the response to a batch is invalid: {0}")]
+    Invalid(String),
 }
 
 /// Why the application cannot take deliveries.

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use decree_wire::document::batch::BatchLimits;
 use decree_wire::document::{Class, Mode, Reads};
 use decree_wire::pod::{env, path, port, state_share};
 use decree_wire::probe::{Liveness, Restart};
@@ -45,6 +46,9 @@ pub struct Pod {
     /// With `--app-port`, the path to which commands are POSTed. If unset, requests are replayed verbatim.
     #[arg(long, env = env::APPLY_PATH)]
     pub apply_path: Option<String>,
+    /// With `--apply-path`, delivers commands in CloudEvents batches with these limits.
+    #[arg(long, env = env::APPLY_BATCH, value_name = "MAX_COMMANDS,MAX_BYTES", requires = "apply_path")]
+    pub apply_batch: Option<BatchLimits>,
     /// The newest command version that this pod's application understands.
     #[arg(long = "command-version", env = env::VERSION, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     pub version: u32,
@@ -80,7 +84,7 @@ impl Pod {
             (None, Mode::Apply { .. }) => Mode::Replicate { rules: Vec::new(), reads: Reads::default() },
             (None, replicate @ Mode::Replicate { .. }) => replicate,
         };
-        Class { port, mode, ..class }
+        Class { port, mode, batch: self.apply_batch, ..class }
     }
 
     /// Whether the pod was created for HTTP replication.
@@ -201,6 +205,10 @@ mod tests {
             assert_eq!(made.keeps(now), class(80, apply("/a")));
         }
         assert_eq!(told(&["--app-port", "80"]).keeps(class(81, apply("/a"))), class(80, replicate));
+        let batching = Class { batch: "5,99".parse().ok(), ..class(80, apply("/a")) };
+        assert_eq!(made.keeps(batching.clone()), class(80, apply("/a")));
+        let made = told(&["--app-port", "80", "--apply-path", "/a", "--apply-batch", "5,99"]);
+        assert_eq!(made.keeps(class(80, apply("/a"))), batching);
         assert_eq!(told(&[]).keeps(class(81, apply("/b"))), class(81, apply("/b")));
     }
 

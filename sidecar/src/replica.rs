@@ -9,6 +9,7 @@
 
 use std::sync::Arc;
 
+use decree_wire::document::batch::BatchLimits;
 use decree_wire::position::Position;
 use decree_wire::probe::Restart;
 use decree_wire::settings::{ClassSettings, Settings};
@@ -21,6 +22,7 @@ use crate::app::instance::{InstanceDetector, InstanceId};
 use crate::log::Log;
 
 mod apply_loop;
+mod batch_size;
 mod config;
 mod delivery;
 mod diagnosis;
@@ -46,6 +48,7 @@ mod totals;
 mod waiters;
 
 use apply_loop::ApplyLoop;
+use batch_size::BatchSize;
 use delivery::Dispatcher;
 use journal::{Recovered, Store};
 use schema::{Checkpoint, DeliveryIntent};
@@ -149,6 +152,20 @@ impl Replica {
         ))
     }
 
+    /// Makes the replica deliver every command with [`App::deliver_batch`], if there are limits.
+    #[must_use]
+    pub fn with_batches(mut self, mut limits: Option<BatchLimits>) -> Self {
+        // The record of a failed batch would be lost with the pod, and a poison command could never be identified.
+        if let Some(limits) = limits.as_mut().filter(|_| self.follower.config.restart == Restart::Pod) {
+            tracing::warn!(
+                "batches are limited to one command, because the application's files outlive its container"
+            );
+            limits.max_commands = 1;
+        }
+        self.follower.courier.batch_size = limits.map(BatchSize::new);
+        self
+    }
+
     /// Lets the replica take and restore snapshots.
     pub(crate) fn with_snapshots(mut self, access: SnapshotAccess) -> Self {
         self.follower.snapshots = Some(access);
@@ -189,6 +206,7 @@ fn assumed_intent(checkpoint: Option<&Checkpoint>, detector: &dyn InstanceDetect
         attempt: 1,
         life: listening.unwrap_or_else(InstanceId::unseen),
         idempotent: false,
+        batch_end: None,
     }
 }
 

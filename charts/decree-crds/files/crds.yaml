@@ -207,6 +207,27 @@ spec:
                         and `apply`.
                       nullable: true
                       properties:
+                        batch:
+                          description: |-
+                            Delivers commands as CloudEvents batches. The endpoint then always receives a JSON array of events, and
+                            responds with an array that has one outcome for each. Changes apply to new pods. Default: one command for
+                            each request, in binary mode.
+                          nullable: true
+                          properties:
+                            maxBytes:
+                              description: |-
+                                Maximum total size of their payloads before encoding, for example `64Ki`. A larger command is delivered
+                                alone. At most 1Mi. Default: 256Ki.
+                              nullable: true
+                              x-kubernetes-int-or-string: true
+                            maxCommands:
+                              description: 'Maximum number of commands in one request. Default: 100.'
+                              format: int32
+                              maximum: 500.0
+                              minimum: 1.0
+                              nullable: true
+                              type: integer
+                          type: object
                         finalStatuses:
                           description: |-
                             Statuses that are ordinary results of a command, such as 429 for an exhausted quota. By default, 408, 429

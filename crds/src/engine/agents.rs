@@ -298,7 +298,29 @@ pub struct Apply {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16), inner(range(min = 400, max = 599)))]
     pub final_statuses: Vec<i32>,
+    /// Delivers commands as CloudEvents batches. The endpoint then always receives a JSON array of events, and
+    /// responds with an array that has one outcome for each. Changes apply to new pods. Default: one command for
+    /// each request, in binary mode.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub batch: Option<Batch>,
 }
+
+/// Limits on a batch. The sidecar never waits for one to fill.
+#[derive(JsonSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Batch {
+    /// Maximum number of commands in one request. Default: 100.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 500))]
+    pub max_commands: Option<i32>,
+    /// Maximum total size of their payloads before encoding, for example `64Ki`. A larger command is delivered
+    /// alone. At most 1Mi. Default: 256Ki.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_bytes: Option<Quantity>,
+}
+
+// `Quantity` is a string, but does not derive `Eq`.
+impl Eq for Batch {}
 
 /// The part of each outcome that the digest covers.
 #[derive(JsonSchema, Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

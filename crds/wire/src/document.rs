@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::position::EngineName;
 use crate::settings::{SNAPSHOT_LEVEL, Settings};
 
+pub mod batch;
 pub mod features;
 pub mod group;
 pub mod proxy;
@@ -12,6 +13,7 @@ pub mod skips;
 pub mod snapshots;
 mod tls;
 
+use batch::BatchLimits;
 use features::Features;
 use group::{Group, IdentityFiles};
 use proxy::Proxy;
@@ -163,6 +165,9 @@ pub struct Class {
     pub overdue_after_ms: u64,
     /// How commands are delivered.
     pub mode: Mode,
+    /// With [`Mode::Apply`], commands are delivered in CloudEvents batches.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub batch: Option<BatchLimits>,
     /// Name of the file with extra delivery headers, if any.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub deliver_headers: Option<String>,
@@ -337,9 +342,17 @@ impl Document {
             self.files().all(|file| !file.contains('/')),
             "referenced files must be in the same directory as the configuration",
         );
+        check(
+            self.classes
+                .iter()
+                .all(|class| class.batch.is_none() || matches!(class.mode, Mode::Apply { .. })),
+            "batch requires mode.apply",
+        );
         check(self.skips.skipped.len() <= skips::MOST, "skips.skipped has more than 64 entries");
         faults.extend(self.group.iter().flat_map(Group::faults));
         faults.extend(self.classes.iter().flat_map(|class| class.proxy.faults()));
+        let batches = self.classes.iter().filter_map(|class| class.batch?.validate().err());
+        faults.extend(batches.map(|fault| format!("batch.{fault}")));
         faults.extend(self.features.faults());
         faults
     }

@@ -88,6 +88,8 @@ pub mod env {
     pub const APP_PORT: &str = "DECREE_APP_PORT";
     /// The `apply` path at injection time. If unset while [`APP_PORT`] is set, the pod uses HTTP replication.
     pub const APPLY_PATH: &str = "DECREE_APPLY_PATH";
+    /// `apply.batch` at injection time. See [`crate::document::batch::BatchLimits`].
+    pub const APPLY_BATCH: &str = "DECREE_APPLY_BATCH";
     /// Highest command version that the application supports.
     pub const VERSION: &str = "DECREE_VERSION";
     /// The pod's IP address, which the kubelet would use to probe the application.

@@ -1,8 +1,11 @@
-//! Test application: a counter, kept in memory or on disk, with no knowledge of Decree.
+//! Test application: a counter, kept in memory or on disk.
 //!
 //! - `POST /increment` increments, stores the body as a token, and returns the count.
 //! - `GET /count` and `GET /tokens` return the state. `GET /health` is the health check.
 //! - `POST /restore` appends the tokens in a response of `GET /tokens`.
+//!
+//! For an engine with `apply.batch`, `POST /propose` passes a token to the sidecar, and `POST /batch` increments once
+//! for each event.
 //!
 //! Fault injection:
 //!
@@ -22,12 +25,15 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, anyhow};
 use clap::Parser;
+use decree_wire::pod::port;
+use serde::Deserialize;
 use serde_json::{Value, json};
 use tiny_http::{Header, Method, Request, Response, Server};
 
 /// Several workers, so that a delayed response does not block health checks.
 const WORKERS: usize = 8;
 const BODY_LIMIT: u64 = 1 << 20;
+const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// Counts POST requests.
 #[derive(Debug, Parser)]
@@ -47,9 +53,18 @@ struct Counter {
     tokens: Mutex<Tokens>,
     /// Increments that are applied but whose response is still delayed.
     holding: AtomicUsize,
+    largest_batch: AtomicUsize,
     /// Whether the malformed response has been sent.
     garbled: AtomicBool,
     mended: bool,
+}
+
+#[derive(Debug, Deserialize)]
+struct Event {
+    data: String,
+    /// The query string of the request to `/propose`.
+    #[serde(default)]
+    query: String,
 }
 
 /// One token per increment, in order.
@@ -68,12 +83,22 @@ fn main() -> Result<()> {
     let Arguments { port, state, mended } = Arguments::parse();
     let tokens = Tokens::open(state.as_deref())?;
     let (holding, garbled) = (AtomicUsize::new(0), AtomicBool::new(false));
-    let counter = Counter { tokens: Mutex::new(tokens), holding, garbled, mended };
+    let counter =
+        Counter { tokens: Mutex::new(tokens), holding, largest_batch: AtomicUsize::new(0), garbled, mended };
     let server = Server::http(SocketAddr::from(([0, 0, 0, 0], port)))
         .map_err(|error| anyhow!("listen on {port}: {error}"))?;
     std::thread::scope(|scope| {
         for _ in 0..WORKERS {
-            scope.spawn(|| server.incoming_requests().for_each(|request| counter.answer(request)));
+            scope.spawn(|| {
+                for request in server.incoming_requests() {
+                    if request.url().starts_with("/propose") {
+                        // It waits for a delivery, which needs a free worker.
+                        scope.spawn(|| counter.answer(request));
+                    } else {
+                        counter.answer(request);
+                    }
+                }
+            });
         }
     });
     Ok(())
@@ -113,6 +138,11 @@ impl Counter {
                 return;
             }
             (Method::Post, "/increment" | "/garble") => self.increment(&mut request, query),
+            (Method::Post, "/propose") => propose(&mut request, query)
+                .unwrap_or_else(|error| (503, json!({"error": error.to_string()}))),
+            (Method::Post, "/batch") => self
+                .apply_batch(&mut request)
+                .unwrap_or_else(|error| (500, json!({"error": error.to_string()}))),
             (Method::Post, "/restore") => match self.restore(&mut request) {
                 Ok(()) => (200, json!({})),
                 Err(error) => (400, json!({"error": error.to_string()})),
@@ -122,6 +152,7 @@ impl Counter {
             (Method::Post, "/die") if self.mended => (200, json!({"lives": true})),
             (Method::Post, "/die") => std::process::exit(1),
             (Method::Get, "/count") => (200, json!({"count": self.tokens().len()})),
+            (Method::Get, "/largest-batch") => (200, json!(self.largest_batch.load(Ordering::SeqCst))),
             (Method::Get, "/tokens") => (200, json!(self.tokens())),
             (Method::Get, "/health") => (200, json!({"holding": self.holding.load(Ordering::SeqCst)})),
             (method, path) => (404, json!({"error": format!("nothing here for {method} {path}")})),
@@ -144,13 +175,29 @@ impl Counter {
             return (400, json!({"error": "a token is one line"}));
         }
         let count = self.tokens.lock().unwrap_or_else(PoisonError::into_inner).add(token);
-        self.holding.fetch_add(1, Ordering::SeqCst);
-        std::thread::sleep(hold(query));
-        self.holding.fetch_sub(1, Ordering::SeqCst);
+        self.hold(query);
         match count {
             Ok(count) => (200, json!({"count": count})),
             Err(error) => (500, json!({"error": format!("store the token: {error}")})),
         }
+    }
+
+    fn apply_batch(&self, request: &mut Request) -> Result<(u16, Value)> {
+        let events: Vec<Event> = serde_json::from_reader(std::io::BufReader::new(request.as_reader()))?;
+        self.largest_batch.fetch_max(events.len(), Ordering::SeqCst);
+        let mut outcomes = Vec::new();
+        for Event { data, query } in events {
+            let count = self.tokens.lock().unwrap_or_else(PoisonError::into_inner).add(data)?;
+            self.hold(&query);
+            outcomes.push(json!({"status": 200, "data": {"count": count}}));
+        }
+        Ok((200, outcomes.into()))
+    }
+
+    fn hold(&self, query: &str) {
+        self.holding.fetch_add(1, Ordering::SeqCst);
+        std::thread::sleep(hold(query));
+        self.holding.fetch_sub(1, Ordering::SeqCst);
     }
 
     fn restore(&self, request: &mut Request) -> Result<()> {
@@ -162,6 +209,22 @@ impl Counter {
     fn tokens(&self) -> Vec<String> {
         self.tokens.lock().unwrap_or_else(PoisonError::into_inner).all.clone()
     }
+}
+
+/// Proposes the request's token under its idempotency key, and returns the sidecar's response.
+fn propose(request: &mut Request, query: &str) -> Result<(u16, Value)> {
+    let token = std::io::read_to_string(request.as_reader().take(BODY_LIMIT))?;
+    let id = request.headers().iter().find(|header| header.field.equiv("idempotency-key"));
+    let mut response = ureq::post(format!("http://127.0.0.1:{}/v1/commands", port::API))
+        .config()
+        .http_status_as_error(false)
+        .timeout_global(Some(PROPOSAL_TIMEOUT))
+        .build()
+        .header("ce-id", id.context("find the idempotency key")?.value.as_str())
+        .header("ce-query", query)
+        .content_type("text/plain")
+        .send(token)?;
+    Ok((response.status().as_u16(), response.body_mut().read_json()?))
 }
 
 /// Remaining response delay. Zero once the requested time has passed, so that replay is fast.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use decree_wire::document::batch::BatchLimits;
 use decree_wire::document::features::Features;
 use decree_wire::document::proxy::Proxy;
 use decree_wire::document::{Mechanism, Mode, StateCheck};
@@ -113,6 +114,8 @@ pub struct Class {
     pub overdue_after: Duration,
     /// How commands reach the application.
     pub mode: Mode,
+    /// `apply.batch`.
+    pub batch: Option<BatchLimits>,
     /// The Secret with extra headers to add to each delivery.
     pub deliver_headers: Option<String>,
     /// The Service in front of the class's sidecars.
@@ -224,6 +227,7 @@ pub(crate) fn example() -> Engine {
             isolate: false,
             skips: false,
             rebuilds_diverged: false,
+            batch: None,
             state_check: None,
             proxy: Proxy::default(),
             settings: ClassSettings { rules: vec![rule], ..ClassSettings::default() },

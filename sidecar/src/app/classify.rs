@@ -48,13 +48,56 @@ pub fn classify(way: DeliveryMode, end: Result<u16, &DeliveryError>, took: Durat
         (_, Ok(503)) => Disposition::Again(Counted::UnlessUnwell),
         (DeliveryMode::Apply, Ok(500..=599)) => Disposition::Again(Counted::Yes),
         (DeliveryMode::Apply | DeliveryMode::Replicate, Ok(_)) => Disposition::Outcome,
-        (_, Err(DeliveryError::Lost(_))) => Disposition::InDoubt,
+        (_, Err(DeliveryError::Lost(_) | DeliveryError::Invalid(_))) => Disposition::InDoubt,
+    }
+}
+
+/// Whether `status`, as the response to a whole batch, shows that none of its commands was applied. Any other
+/// error may have interrupted the application halfway through.
+pub(crate) fn precedes_batch(status: u16, took: Duration) -> bool {
+    matches!(status, 401 | 413 | 415 | 429) || matches!(status, 408 | 503) && took < SLOW_REJECTION
+}
+
+/// How many commands at the start of a batch of `size` were applied, given the dispositions of the outcomes.
+///
+/// # Errors
+/// Why the batch is in doubt.
+pub(crate) fn applied_prefix(size: usize, outcomes: &[Disposition]) -> Result<usize, String> {
+    let applied = outcomes.iter().take_while(|outcome| **outcome == Disposition::Outcome).count();
+    let rest = &outcomes[applied..];
+    if outcomes.len() > size || rest.is_empty() && applied < size {
+        Err(format!("it has {} outcomes for {size} commands", outcomes.len()))
+    } else if rest.contains(&Disposition::InDoubt) {
+        Err("a command timed out".into())
+    } else if rest.contains(&Disposition::Outcome) {
+        Err("the application continued after a command that must be retried".into())
+    } else {
+        Ok(applied)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_batch_may_end_early_only_at_a_command_that_is_retried() {
+        use Disposition::{InDoubt, Outcome};
+        let again = Disposition::Again(Counted::Yes);
+        for (outcomes, applied) in [
+            (&[Outcome, Outcome, Outcome][..], Some(3)),
+            (&[Outcome, again], Some(1)),
+            (&[Outcome, again, again], Some(1)),
+            (&[again], Some(0)),
+            (&[], None),
+            (&[Outcome, Outcome], None),
+            (&[Outcome, Outcome, Outcome, again], None),
+            (&[Outcome, again, Outcome], None),
+            (&[Outcome, InDoubt], None),
+        ] {
+            assert_eq!(applied_prefix(3, outcomes).ok(), applied, "{outcomes:?}");
+        }
+    }
 
     #[test]
     fn the_table() {

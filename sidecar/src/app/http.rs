@@ -6,14 +6,18 @@ use std::sync::{Arc, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
-use http::HeaderMap;
+use bytes::Bytes;
+use http::{HeaderMap, Request};
+use http_body_util::Full;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
-use super::{App, Connected, Delivery, DeliveryError, HealthError, Outcome};
+use super::{App, BatchResponse, Connected, Delivery, DeliveryError, HealthError, Outcome};
 
 mod connection;
+mod events;
 mod health;
+mod outcomes;
 mod request;
 mod response;
 mod settings;
@@ -90,6 +94,58 @@ impl HttpApp {
         }
     }
 
+    /// Sends the request that `build` returns over the open connection, and reads the response.
+    async fn exchange(
+        &self,
+        build: impl FnOnce(&Settings) -> Option<Request<Full<Bytes>>>,
+    ) -> Result<Outcome, DeliveryError> {
+        let mut kept = self.connection.lock().await;
+        // Take the connection, so that it is not reused if this future ends before the response does.
+        let Some(mut connection) = kept.take() else {
+            return Err(DeliveryError::NotConnected("no connection is open".into()));
+        };
+        if !connection.usable().await {
+            return Err(DeliveryError::NotConnected("the application closed it".into()));
+        }
+        let settings = self.settings();
+        let Some(request) = build(&settings) else {
+            return Err(DeliveryError::NotConnected(
+                "the command cannot be encoded as an HTTP request".into(),
+            ));
+        };
+        let sent = Instant::now();
+        let answer = match connection.send(request).await {
+            Ok(answer) => answer,
+            Err(Failure::Unsent(detail)) => return Err(DeliveryError::NotConnected(detail)),
+            Err(Failure::Sent(detail)) => {
+                self.tls.observe(None);
+                // Rule out a crash caused by the command: a crashed server stops listening, and a crashed
+                // worker takes longer to drop the connection.
+                let at_once = connection.has_answered() && sent.elapsed() < IMMEDIATE_CLOSE_WINDOW;
+                if at_once && Connection::open(settings.port).await.is_ok() {
+                    self.closes.store(true, Ordering::Relaxed);
+                }
+                return Err(DeliveryError::Lost(detail));
+            }
+        };
+        let (head, body) = answer.into_parts();
+        self.tls.observe(Some(head.status.as_u16()));
+        let body = connection.drive(response::body(body)).await;
+        let (body, omitted) = body.map_err(|e| DeliveryError::Lost(connection::describe(&e)))?;
+        connection.rest();
+        // A rejection proves nothing about the credentials: it may have preceded authentication.
+        if head.status.is_success() && !settings.deliver_headers.is_empty() {
+            self.accepted(&settings);
+        }
+        *kept = Some(connection).filter(|_| !self.closes.load(Ordering::Relaxed));
+        Ok(Outcome {
+            status: head.status.as_u16(),
+            headers: response::end_to_end(&head.headers),
+            body,
+            omitted,
+        })
+    }
+
     /// Closes the keep-alive connection if it has been idle for `rest`. Does not wait for a delivery in
     /// flight.
     fn close_rested(&self, rest: Duration) {
@@ -133,51 +189,17 @@ impl App for HttpApp {
     }
 
     async fn deliver(&self, delivery: &Delivery<'_>) -> Result<Outcome, DeliveryError> {
-        let mut kept = self.connection.lock().await;
-        // Take the connection, so that it is not reused if this future ends before the response does.
-        let Some(mut connection) = kept.take() else {
-            return Err(DeliveryError::NotConnected("no connection is open".into()));
-        };
-        if !connection.usable().await {
-            return Err(DeliveryError::NotConnected("the application closed it".into()));
-        }
-        let settings = self.settings();
-        let Some(request) = request::build(delivery, &settings) else {
-            return Err(DeliveryError::NotConnected(
-                "the command cannot be encoded as an HTTP request".into(),
-            ));
-        };
-        let sent = Instant::now();
-        let answer = match connection.send(request).await {
-            Ok(answer) => answer,
-            Err(Failure::Unsent(detail)) => return Err(DeliveryError::NotConnected(detail)),
-            Err(Failure::Sent(detail)) => {
-                self.tls.observe(None);
-                // Rule out a crash caused by the command: a crashed server stops listening, and a crashed
-                // worker takes longer to drop the connection.
-                let at_once = connection.has_answered() && sent.elapsed() < IMMEDIATE_CLOSE_WINDOW;
-                if at_once && Connection::open(settings.port).await.is_ok() {
-                    self.closes.store(true, Ordering::Relaxed);
-                }
-                return Err(DeliveryError::Lost(detail));
+        self.exchange(|settings| request::build(delivery, settings)).await
+    }
+
+    async fn deliver_batch(&self, batch: &[Delivery<'_>]) -> Result<BatchResponse, DeliveryError> {
+        let response = self.exchange(|settings| request::build_batch(batch, settings)).await?;
+        match response.status {
+            200..300 => {
+                outcomes::decode(&response).map(BatchResponse::Outcomes).map_err(DeliveryError::Invalid)
             }
-        };
-        let (head, body) = answer.into_parts();
-        self.tls.observe(Some(head.status.as_u16()));
-        let body = connection.drive(response::body(body)).await;
-        let (body, omitted) = body.map_err(|e| DeliveryError::Lost(connection::describe(&e)))?;
-        connection.rest();
-        // A rejection proves nothing about the credentials: it may have preceded authentication.
-        if head.status.is_success() && !settings.deliver_headers.is_empty() {
-            self.accepted(&settings);
+            _ => Ok(BatchResponse::Rejected(response)),
         }
-        *kept = Some(connection).filter(|_| !self.closes.load(Ordering::Relaxed));
-        Ok(Outcome {
-            status: head.status.as_u16(),
-            headers: response::end_to_end(&head.headers),
-            body,
-            omitted,
-        })
     }
 
     async fn healthy(&self) -> Result<(), HealthError> {

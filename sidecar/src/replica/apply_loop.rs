@@ -22,11 +22,13 @@ use super::snapshot::SnapshotAccess;
 use super::state::ReplicaState;
 use super::state_checker::StateChecker;
 use super::step::Context;
-use crate::log::{Batch, Log, Reader};
+use crate::log::{Batch, Log, Reader, StoredEntry};
 use crate::snapshot::manifest::Lineage;
 use crate::snapshot::volume::Volume;
 
+mod batch;
 mod capture;
+mod decision;
 mod entry;
 mod install;
 mod rebuild;
@@ -202,9 +204,7 @@ impl ApplyLoop {
         }
         self.board.waits(None);
         let VerifiedLog { mut reader, ahead, .. } = origin;
-        for stored in ahead {
-            self.deal(stored, stop).await?;
-        }
+        self.process(ahead, stop).await?;
         let mut committed = (Instant::now(), None);
         let mut looked = Instant::now();
         loop {
@@ -275,9 +275,10 @@ impl ApplyLoop {
         let before = ancestors.iter().find(|life| followed == Some(&life.incarnation));
         if let Some(life) = before {
             // The application may have processed a command that the log has since lost.
-            let lost = self.board.standing().begun.filter(|begun| life.fork < Some(begun.position));
-            if let Some(begun) = lost {
-                return Err(resume::lost_entries(begun.position, life));
+            let begun = self.board.standing().begun.map(|begun| begun.position);
+            let received = begun.max(self.courier.attempts.received().map(|batch| *batch.end()));
+            if let Some(lost) = received.filter(|received| life.fork < Some(*received)) {
+                return Err(resume::lost_entries(lost, life));
             }
             // Do this first: the fork is not detected again once the new epoch is recorded.
             self.courier.forget_after(life.fork);
@@ -347,9 +348,7 @@ impl ApplyLoop {
             Some(end) => self.board.end(end),
             None => self.board.at_least(next),
         }
-        for stored in entries {
-            self.deal(stored, stop).await?;
-        }
+        self.process(entries, stop).await?;
         let Some((bookmark, settings)) = &mut self.stands else { return Ok(()) };
         let chained = self.config.class_in(settings).has_digest();
         self.board.stands(bookmark, next, chained);
@@ -358,6 +357,46 @@ impl ApplyLoop {
             self.board.store.note(bookmark)?;
         }
         Ok(())
+    }
+
+    /// Processes entries in order.
+    async fn process(&mut self, entries: Vec<StoredEntry>, stop: &CancellationToken) -> Result<(), Halt> {
+        let mut pending = entries.into_iter();
+        while let Some(first) = pending.as_slice().first() {
+            if self.is_state_check_due(&first.entry) {
+                Box::pin(self.check_state(stop)).await;
+            }
+            // Moved out and back to avoid cloning for every entry.
+            let Some(mut stands) = self.stands.take() else { return Ok(()) };
+            let processed = self.process_next(&mut stands, pending.as_mut_slice(), stop).await;
+            self.stands = Some(stands);
+            pending.by_ref().take(processed?).for_each(drop);
+        }
+        Ok(())
+    }
+
+    /// Processes the first pending entry, or several if they form a batch. Returns how many.
+    async fn process_next(
+        &mut self,
+        stands: &mut (Checkpoint, Settings),
+        pending: &mut [StoredEntry],
+        stop: &CancellationToken,
+    ) -> Result<usize, Halt> {
+        let Some(StoredEntry { entry, mark }) = pending.first() else { return Ok(0) };
+        if entry.position < stands.0.next() {
+            return Ok(1); // already processed
+        }
+        if stop.is_cancelled() {
+            return Err(Halt::Stopped);
+        }
+        self.passes(entry.position, *mark)?;
+        self.board.begins(entry.log_time);
+        if self.courier.batch_size.is_some()
+            && let processed @ 1.. = Box::pin(self.process_batch(stands, pending, stop)).await?
+        {
+            return Ok(processed);
+        }
+        self.process_entry(stands, &mut pending[0], stop).await.map(|()| 1)
     }
 
     async fn commit(&self, reader: &mut dyn Reader, committed: &mut (Instant, Option<Position>)) {

@@ -1,6 +1,7 @@
 //! Delivers one command, retrying until it has an outcome. A delivery in doubt is repeated only if the
 //! command is idempotent.
 
+use std::slice;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,16 +10,19 @@ use decree_wire::position::Position;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use super::batch_size::BatchSize;
 use super::diagnosis;
 use super::halt::{self, Backoff, Halt};
 use super::journal;
 use super::progress::ApplicationHealth;
-use super::schema::{Attempts, DeliveryIntent};
+use super::schema::{Attempts, DeliveryIntent, FailedBatch};
 use super::state::ReplicaState;
 use crate::app::classify::{Counted, DeliveryMode, Disposition, classify};
 use crate::app::instance;
 use crate::app::instance::verdict::{Observation, RecordedState, Verdict, verdict};
-use crate::app::{App, Connected, Delivery, DeliveryError, HealthError, Outcome};
+use crate::app::{App, BatchResponse, Connected, Delivery, DeliveryError, HealthError, Outcome};
+
+mod batch;
 
 /// How long the first instance's listeners must stay unchanged. A starting application may open them one by
 /// one.
@@ -36,6 +40,8 @@ pub(super) struct Dispatcher {
     board: Arc<ReplicaState>,
     way: DeliveryMode,
     pub(super) attempts: Attempts,
+    /// Set if the application takes batches. A single command is then a batch of one.
+    pub(super) batch_size: Option<BatchSize>,
     /// Allows one more attempt at the poison command, beyond the attempt limit.
     once_more: bool,
     /// The instance behind the current connection, identified once, right after connecting.
@@ -55,6 +61,21 @@ pub(super) struct RetryPolicy<'a> {
     pub(super) final_statuses: &'a [u16],
 }
 
+impl RetryPolicy<'_> {
+    fn classify(
+        self,
+        mode: DeliveryMode,
+        status: Result<u16, &DeliveryError>,
+        took: Duration,
+    ) -> Disposition {
+        if status.is_ok_and(|status| self.final_statuses.contains(&status)) {
+            return Disposition::Outcome;
+        }
+        // An idempotent command is safe to retry even after a slow rejection.
+        classify(mode, status, if self.idempotent { Duration::ZERO } else { took })
+    }
+}
+
 /// A command that the application has processed.
 #[derive(Debug)]
 pub(super) struct Delivered {
@@ -70,7 +91,17 @@ impl Dispatcher {
         way: DeliveryMode,
         attempts: Attempts,
     ) -> Self {
-        Self { app, board, way, attempts, once_more: false, connected: None, first: None, silent: false }
+        Self {
+            app,
+            board,
+            way,
+            attempts,
+            batch_size: None,
+            once_more: false,
+            connected: None,
+            first: None,
+            silent: false,
+        }
     }
 
     /// Restores the previous sidecar process's attempts. An unfinished delivery counts as a failed attempt.
@@ -165,13 +196,13 @@ impl Dispatcher {
                 backoff.absent(stop).await?;
                 continue;
             };
-            if !self.board.may_deliver(delivery.place.incarnation, position) {
+            if !self.board.may_deliver(slice::from_ref(delivery)) {
                 return Err(Halt::Withheld(diagnosis::withheld(position)));
             }
             self.once_more &= !poison; // this uses up the extra attempt
             let attempt = self.attempts.at(position) + 1;
-            let begun =
-                DeliveryIntent { position, attempt, life: life.clone(), idempotent: terms.idempotent };
+            let idempotent = terms.idempotent;
+            let begun = DeliveryIntent { position, attempt, life: life.clone(), idempotent, batch_end: None };
             self.board.store.begin(&begun)?;
             if self.board.in_doubt() {
                 self.attempts.tally.redelivered += 1;
@@ -179,17 +210,20 @@ impl Dispatcher {
             }
             self.board.at_work(!std::mem::take(&mut self.silent));
             let sent = Instant::now();
-            let end = self.answer(delivery).await;
+            let (end, is_rejected_batch) = self.await_response(position, self.send(delivery)).await;
             let took = sent.elapsed();
             self.board.at_work(false);
             let status = end.as_ref().map(|outcome| outcome.status);
             let meant = if status == Ok(401) && self.is_credential_race(&life, since, &mut untried) {
                 Disposition::Again(Counted::No)
-            } else if status.is_ok_and(|status| terms.final_statuses.contains(&status)) {
-                Disposition::Outcome
+            } else if is_rejected_batch {
+                match (RetryPolicy { final_statuses: &[], ..terms }).classify(self.way, status, took) {
+                    // The status is not the command's own, so it cannot be its outcome.
+                    Disposition::Outcome => Disposition::Again(Counted::Yes),
+                    other => other,
+                }
             } else {
-                // An idempotent command is safe to retry even after a slow rejection.
-                classify(self.way, status, if terms.idempotent { Duration::ZERO } else { took })
+                terms.classify(self.way, status, took)
             };
             match (meant, end) {
                 (Disposition::Outcome, Ok(outcome)) => {
@@ -324,15 +358,32 @@ impl Dispatcher {
         }
     }
 
+    /// Sends one command. Also returns whether the response rejects the batch that contains it.
+    async fn send(&self, delivery: &Delivery<'_>) -> (Result<Outcome, DeliveryError>, bool) {
+        if self.batch_size.is_none() {
+            return (self.app.deliver(delivery).await, false);
+        }
+        match self.app.deliver_batch(slice::from_ref(delivery)).await {
+            Ok(BatchResponse::Outcomes(outcomes)) => match <[Outcome; 1]>::try_from(outcomes) {
+                Ok([outcome]) => (Ok(outcome), false),
+                Err(all) => (
+                    Err(DeliveryError::Invalid(format!("it has {} outcomes for 1 command", all.len()))),
+                    false,
+                ),
+            },
+            Ok(BatchResponse::Rejected(response)) => (Ok(response), true),
+            Err(error) => (Err(error), false),
+        }
+    }
+
     /// Waits for the response while the connection stays open, and reports the delivery once it is overdue.
-    async fn answer(&self, delivery: &Delivery<'_>) -> Result<Outcome, DeliveryError> {
+    async fn await_response<T>(&self, position: Position, answer: impl Future<Output = T>) -> T {
         let overdue_after = self.app.overdue_after();
-        let answer = self.app.deliver(delivery);
         tokio::pin!(answer);
         if let Ok(end) = tokio::time::timeout(overdue_after, &mut answer).await {
             return end;
         }
-        let overdue = diagnosis::overdue(delivery.place.position, overdue_after);
+        let overdue = diagnosis::overdue(position, overdue_after);
         self.board.delivery(Some(ApplicationHealth::Overdue(overdue)));
         answer.await
     }
@@ -430,17 +481,27 @@ impl Dispatcher {
         if begun.idempotent { Ok(()) } else { Err(Halt::Unknown) }
     }
 
-    /// Counts a delivery in doubt as a failed attempt, and halts at once if it was the last.
+    /// Counts a delivery in doubt as a failed attempt, and halts at once if it was the last. A batch is only
+    /// remembered.
     pub(super) fn doubted(
         &mut self,
         begun: &DeliveryIntent,
         max_attempts: u32,
     ) -> Result<(), journal::Error> {
-        if self.attempts.at(begun.position) >= begun.attempt {
-            return Ok(()); // already counted, when it ended or at an earlier start
+        let is_counted = match begun.batch_end {
+            Some(_) => self.attempts.is_suspect(begun.position),
+            None => self.attempts.at(begun.position) >= begun.attempt,
+        };
+        if is_counted {
+            return Ok(()); // when it ended, or at an earlier start
         }
         self.attempts.tally.doubts += 1;
-        let poison = self.attempts.fail(begun.position, begun.attempt, max_attempts);
+        if let Some(end) = begun.batch_end {
+            self.attempts.batch = Some(FailedBatch { positions: begun.position..=end, received: true });
+            self.batch_size.iter_mut().for_each(BatchSize::halve);
+        }
+        let poison =
+            begun.batch_end.is_none() && self.attempts.fail(begun.position, begun.attempt, max_attempts);
         self.board.store.note_attempts(&self.attempts)?;
         self.board.tally(self.attempts.tally);
         if poison {

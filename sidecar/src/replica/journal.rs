@@ -92,7 +92,7 @@ pub(super) struct Store {
 }
 
 /// The lookup key of an identity: its SHA-256.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct IdentityKey([u8; 32]);
 
 impl IdentityKey {
@@ -153,6 +153,9 @@ pub(super) struct ProcessedEntry<'a> {
     pub(super) bounds: decree_wire::settings::Dedup,
     /// The position from which the next snapshot needs to know what was delivered, even beyond the window.
     pub(super) history_from: Option<Position>,
+    /// The application has also applied later commands. Their delivery stays open until the last is recorded, so
+    /// this entry need not survive a crash.
+    pub(super) mid_batch: bool,
 }
 
 impl Store {
@@ -339,7 +342,7 @@ impl Store {
     /// Records a processed entry and expires rows beyond the limits. `bookmark` must already be past the
     /// entry, and is updated with what expired.
     pub(super) fn record(&self, dealt: &ProcessedEntry<'_>, bookmark: &mut Checkpoint) -> Result<(), Error> {
-        let mut batch = self.batch();
+        let mut batch = self.db.batch().durability((!dealt.mid_batch).then_some(PersistMode::Buffer));
         let key = dealt.position.0.to_be_bytes();
         self.pristine.store(false, Ordering::Relaxed);
         if let Some(fate) = dealt.fate {
@@ -347,7 +350,9 @@ impl Store {
             bookmark.kept.count += 1;
             bookmark.kept.bytes += bytes.len() as u64;
             batch.insert(&self.fates, key, bytes);
-            bookmark.ended = self.deliveries.number();
+            if !dealt.mid_batch {
+                bookmark.ended = self.deliveries.number();
+            }
         }
         if let Some(attempts) = dealt.attempts {
             self.put(&mut batch, ATTEMPTS, attempts)?;

@@ -1,6 +1,7 @@
 //! The records in the replica's store and their encodings.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use bytes::{Buf, BufMut, Bytes};
 use decree_wire::heartbeat;
@@ -119,6 +120,10 @@ pub(super) struct DeliveryIntent {
     pub(super) attempt: u32,
     pub(super) life: instance::InstanceId,
     pub(super) idempotent: bool,
+    /// The last command's position, if the delivery is a batch of several. It is stored after the other fields,
+    /// where older builds ignore it.
+    #[serde(skip)]
+    pub(super) batch_end: Option<Position>,
 }
 
 impl DeliveryIntent {
@@ -143,11 +148,34 @@ pub(super) struct Attempts {
     pub(super) poisoned: Option<Position>,
     /// Rebuild and in-doubt counts since the journal was created.
     pub(super) tally: Tally,
+    /// The latest batch that was in doubt.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) batch: Option<FailedBatch>,
+}
+
+/// A batch that was in doubt. It is unknown which command caused that, so none is charged an attempt. They are
+/// delivered one by one instead.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct FailedBatch {
+    pub(super) positions: RangeInclusive<Position>,
+    /// The application has not been rebuilt since, and may have applied any of the commands.
+    pub(super) received: bool,
 }
 
 impl Attempts {
     pub(super) fn at(&self, position: Position) -> u32 {
         self.failed.get(&position).copied().unwrap_or_default()
+    }
+
+    /// Whether the command at `position` has failed before, alone or in a batch.
+    pub(super) fn is_suspect(&self, position: Position) -> bool {
+        self.failed.contains_key(&position)
+            || self.batch.as_ref().is_some_and(|batch| batch.positions.contains(&position))
+    }
+
+    /// The positions of the failed batch, if the current instance received it.
+    pub(super) fn received(&self) -> Option<&RangeInclusive<Position>> {
+        self.batch.as_ref().filter(|batch| batch.received).map(|batch| &batch.positions)
     }
 
     /// Records that attempt number `attempt` failed. Idempotent. Returns whether the command is now poison.
@@ -376,7 +404,8 @@ mod tests {
         assert_eq!(checkpoint.encode().unwrap(), stored);
         assert_eq!(Checkpoint::decode(&stored), Some(checkpoint));
 
-        let intent = DeliveryIntent { position: Position(9), attempt: 2, life, idempotent: true };
+        let intent =
+            DeliveryIntent { position: Position(9), attempt: 2, life, idempotent: true, batch_end: None };
         let stored = b"\x09\x02\x01b\x02\x07\xac\x02\x01";
         assert_eq!(postcard::to_stdvec(&intent).unwrap(), stored);
         assert_eq!(postcard::from_bytes(stored), Ok(intent));

@@ -1,5 +1,6 @@
 //! The replica's shared state, from which it derives the progress that the rest of the sidecar observes.
 
+use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -64,8 +65,8 @@ struct Inner {
     delivery: Option<ApplicationHealth>,
     /// The command being delivered, once it has been refused for longer than `overdueAfter`.
     refused: Option<Refused>,
-    /// The position of a command that the application may have received but that is not recorded yet.
-    delivers: Option<Position>,
+    /// The commands that the application may have received but that are not all recorded yet.
+    delivers: Option<RangeInclusive<Position>>,
     /// The position reached before the application was rebuilt.
     came_to: Option<Position>,
     /// The application is processing a delivery.
@@ -226,7 +227,7 @@ impl ReplicaState {
         let reach = Watermarks { next, kept: bookmark.kept.from, floor: bookmark.floor };
         self.ledger.reached(reach, resolved);
         let mut seen = self.seen();
-        seen.delivers = None;
+        seen.delivers.take_if(|positions| next > *positions.end());
         self.progress.send_modify(|progress| {
             if progress.incarnation.as_ref() != Some(&bookmark.incarnation) {
                 progress.incarnation = Some(bookmark.incarnation.clone());

@@ -190,7 +190,7 @@ pub fn open(
         replica: handle,
         barriers: barrier,
     });
-    Ok((replica, barriers))
+    Ok((replica.with_batches(class.batch), barriers))
 }
 
 /// Waits for a configuration that contains this pod's class. Returns `None` if the watcher has stopped.

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use decree_sidecar::app::http::{HttpApp, Settings, Target};
-use decree_sidecar::app::{App, Connected, Delivery, DeliveryError, HealthError, Outcome};
+use decree_sidecar::app::{App, BatchResponse, Connected, Delivery, DeliveryError, HealthError, Outcome};
 use decree_wire::command::{Command, Identity, Request};
 use decree_wire::delivery::Place;
 use decree_wire::position::{Incarnation, Position};
@@ -115,6 +115,40 @@ async fn deliver(app: &HttpApp, command: &Command) -> Result<Outcome, DeliveryEr
 
 fn command() -> Command {
     Command { payload: Bytes::from_static(b"hello"), ..Command::default() }
+}
+
+#[tokio::test]
+async fn a_batch_is_posted_as_cloudevents_and_needs_a_list_of_outcomes() {
+    let (incarnation, command) = (Incarnation("t".into()), command());
+    let identity = Identity { source: "s".into(), id: "1".into() };
+    let place = Place { incarnation: &incarnation, position: Position(7), log_time: 0 };
+    let batch = [Delivery { command: &command, identity: &identity, place }; 2];
+    let mut responses = Vec::new();
+    for response in [
+        "HTTP/1.1 200 OK\r\ncontent-length: 31\r\n\r\n[{\"status\":204},{\"status\":409}]",
+        "HTTP/1.1 413 Too Large\r\ncontent-length: 0\r\n\r\n",
+        OK,
+    ] {
+        let mut server = Server::start(response, false).await;
+        let app = server.apply();
+        app.connect().await.unwrap();
+        responses.push(app.deliver_batch(&batch).await);
+        let request = server.requests.recv().await.unwrap();
+        let (head, body) = request.split_once("\r\n\r\n").unwrap();
+        assert!(head.starts_with("POST /decisions ") && !head.contains("ce-id"), "{head}");
+        assert!(head.contains("content-type: application/cloudevents-batch+json"), "{head}");
+        let events: [serde_json::Value; 2] = serde_json::from_str(body).unwrap();
+        assert_eq!(events[1]["data_base64"], "aGVsbG8=");
+    }
+    let [
+        Ok(BatchResponse::Outcomes(outcomes)),
+        Ok(BatchResponse::Rejected(rejected)),
+        Err(DeliveryError::Invalid(_)),
+    ] = &responses[..]
+    else {
+        panic!("{responses:?}");
+    };
+    assert_eq!([outcomes[0].status, outcomes[1].status, rejected.status], [204, 409, 413]);
 }
 
 #[tokio::test]

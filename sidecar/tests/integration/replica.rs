@@ -1,5 +1,6 @@
 //! A replica applies the log once and in order, survives restarts, and halts when it cannot continue safely.
 
+mod batches;
 mod boot_id;
 mod counter;
 mod kills;

@@ -3,6 +3,7 @@
 pub(crate) mod agent;
 pub(crate) mod application;
 pub(crate) mod authority;
+pub(crate) mod batching;
 pub(crate) mod client;
 pub(crate) mod corpus;
 pub(crate) mod insecure_client;

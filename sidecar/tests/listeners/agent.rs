@@ -71,6 +71,7 @@ fn document(mode: Mode, port: u16) -> Document {
         overdue_after_ms: 30_000,
         mode,
         deliver_headers: None,
+        batch: None,
         state_check: None,
         proxy: Default::default(),
     };
@@ -149,6 +150,7 @@ async fn doors_within(
         namespace: "shop".into(),
         class: Some("a".into()),
         app_port: made_for.as_ref().map(|(port, _)| *port),
+        apply_batch: None,
         apply_path: match made_for {
             Some((_, Mode::Apply { path })) => Some(path),
             Some((_, Mode::Replicate { .. })) | None => None,

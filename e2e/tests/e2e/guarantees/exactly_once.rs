@@ -1,4 +1,4 @@
-//! An unmodified application ends up with each acknowledged command exactly once, while its containers,
+//! An application ends up with each acknowledged command exactly once, while its containers,
 //! sidecars and pods are killed.
 //!
 //! `DECREE_LONG=1` raises the number of faults to 50 containers, 50 sidecars and 10 pods.
@@ -17,7 +17,7 @@ use decree_e2e::client::history::ClientResult;
 use decree_e2e::util::random::{SeededRng, seed};
 use decree_e2e::{Namespace, TestCluster};
 
-use application::{AGENTS, Application};
+use application::{AGENTS, Application, Backend};
 use clients::{Load, Posted};
 use faults::{Fault, Form, Injector};
 use watch::{Doubt, Resolution, Watch};
@@ -63,14 +63,32 @@ fn an_open_policy_agent_with_snapshots_of_its_commands() -> Result<()> {
     survives(Application::Opa, true).map(drop)
 }
 
-fn form() -> Form {
-    if std::env::var_os("DECREE_LONG").is_some() { LONG } else { SHORT }
+#[test]
+#[ignore = "needs a cluster: cargo verify"]
+fn a_counter_with_batches_from_kafka() -> Result<()> {
+    let doubts = survives(Application::BatchingCounter(Backend::Kafka), false)?;
+    ensure!(!doubts.is_empty(), "no delivery was in doubt: nothing was shown");
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs a cluster: cargo verify"]
+fn a_counter_with_batches_from_raft() -> Result<()> {
+    let doubts = survives(Application::BatchingCounter(Backend::Raft), false)?;
+    ensure!(!doubts.is_empty(), "no delivery was in doubt: nothing was shown");
+    Ok(())
+}
+
+fn form(application: Application) -> Form {
+    let form = if std::env::var_os("DECREE_LONG").is_some() { LONG } else { SHORT };
+    // Two pods in quick succession would take the group's majority with them.
+    if application.uses_raft() { Form { pods: 1, ..form } } else { form }
 }
 
 fn survives(application: Application, snapshots: bool) -> Result<Vec<Doubt>> {
     TestCluster::of_test()?.in_namespace("once", |namespace| {
         let service = application.start(namespace, ENGINE, snapshots)?;
-        let (seed, form, start) = (seed(), form(), Instant::now());
+        let (seed, form, start) = (seed(), form(application), Instant::now());
         println!("{application:?}: seed {seed}, {form:?}");
         let load = Load::new(application, &service, seed, POSTS);
         let watch = Watch::new(namespace, ENGINE);
@@ -105,11 +123,26 @@ fn survives(application: Application, snapshots: bool) -> Result<Vec<Doubt>> {
 fn judge(namespace: &Namespace, application: Application, posted: &[Posted]) -> Result<()> {
     let agents = namespace.wait_agents(ENGINE, AGENTS, RECOVERY)?;
     let digest = namespace.wait_equal_digests(&agents, Duration::from_secs(60))?;
-    let topic = format!("decree.{}.{ENGINE}", namespace.name());
-    let fold = Fold::of_topic(namespace.cluster(), &topic)?;
-    let expected: Vec<String> =
-        fold.commands.iter().filter_map(|command| application.token(command)).collect();
-    println!("the log has {} commands and {} repeats; digest {digest}", fold.commands.len(), fold.repeats);
+    let expected: Vec<String> = if application.uses_raft() {
+        // No independent tool reads that log, so one agent's order is the reference.
+        application.tokens(&agents[0])?
+    } else {
+        let fold = Fold::of_topic(namespace.cluster(), &format!("decree.{}.{ENGINE}", namespace.name()))?;
+        println!(
+            "the log has {} commands and {} repeats; digest {digest}",
+            fold.commands.len(),
+            fold.repeats
+        );
+        fold.commands.iter().filter_map(|command| application.token(command)).collect()
+    };
+    if let Application::BatchingCounter(_) = application {
+        let sizes =
+            agents.iter().map(|agent| application.largest_batch(agent)).collect::<Result<Vec<_>>>()?;
+        ensure!(
+            sizes.iter().any(|size| *size > 1) && sizes.iter().all(|size| *size <= 50),
+            "batches: {sizes:?}"
+        );
+    }
 
     once(&expected, posted)?;
     for agent in &agents {

@@ -38,6 +38,7 @@ pub(super) struct Configuration {
 #[derive(Debug)]
 pub(super) struct Launch {
     pub(super) apply_path: Option<String>,
+    pub(super) apply_batch: Option<String>,
     /// Whether the application's files are its snapshot.
     pub(super) has_volume: bool,
     pub(super) version: u32,
@@ -62,6 +63,7 @@ impl Configuration {
         let variables = object.spec.sidecar.env.into_iter();
         let launch = Launch {
             apply_path: spec.class.apply.as_ref().map(|apply| apply.path.clone()),
+            apply_batch: engine.classes.first().and_then(|class| Some(class.batch?.to_string())),
             has_volume: spec.class.snapshot.as_ref().is_some_and(|source| source.volume.is_some()),
             version: engine.version.unwrap_or(1),
             environment: variables.map(|variable| (variable.name, variable.value)).collect(),

@@ -190,13 +190,14 @@ impl<'a> Supervisor<'a> {
         let filter = if self.options.verbose { "info,openraft=error" } else { FATAL_ERRORS };
         command.env("DECREE_LOG", std::env::var_os("DECREE_LOG").unwrap_or(filter.into()));
         command.envs(launch.environment.iter().cloned()).arg("--");
-        let flags: [(&str, Option<OsString>); 14] = [
+        let flags: [(&str, Option<OsString>); 15] = [
             ("--pod", Some(agent.name.clone().into())),
             ("--pod-uid", Some(uid.into())),
             ("--restart", Some(if launch.has_volume { "Pod" } else { "Container" }.into())),
             ("--volume", launch.has_volume.then(|| agent.files_dir().into())),
             ("--app-port", Some(agent.application.port().to_string().into())),
             ("--apply-path", launch.apply_path.clone().map(Into::into)),
+            ("--apply-batch", launch.apply_batch.clone().map(Into::into)),
             ("--command-version", Some(launch.version.to_string().into())),
             ("--document", Some(agent.config_dir().into())),
             ("--state", Some(agent.log_dir().into())),

@@ -3,11 +3,13 @@
 
 use decree_crds::engine::agents::Agent;
 use decree_crds::engine::sidecar::Variable;
+use decree_wire::document::batch::BatchLimits;
 use k8s_openapi::api::core::v1::ResourceRequirements;
 use serde::{Deserialize, Serialize};
 
 use super::sidecar::Sidecar;
 use super::snapshot_volume;
+use crate::model::batch;
 
 /// Spec values at the time the pod was created. Stored in the `decree.dev/status` annotation.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -21,6 +23,9 @@ pub struct Pinned {
     /// `apply.path`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub path: Option<String>,
+    /// `apply.batch`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub batch: Option<BatchLimits>,
     /// `app.scratch`, sorted.
     pub scratch: Vec<String>,
     /// The sidecar's image.
@@ -49,6 +54,7 @@ impl Pinned {
             container: container.to_owned(),
             mode: if agent.replicate.is_some() { "replicate" } else { "apply" }.to_owned(),
             path: agent.apply.as_ref().map(|apply| apply.path.clone()),
+            batch: batch::limits(agent),
             scratch,
             image: sidecar.image.clone(),
             resources: sidecar.resources.clone(),
@@ -67,6 +73,7 @@ impl Pinned {
             ("replicate or apply", self.mode != other.mode),
             // Pods injected before the path was recorded have none.
             ("apply.path", self.mode == other.mode && self.path.is_some() && self.path != other.path),
+            ("apply.batch", self.mode == other.mode && self.batch != other.batch),
             ("app.scratch", self.scratch != other.scratch),
             ("sidecar.image", self.image != other.image),
             ("sidecar.resources", self.resources != other.resources),
@@ -99,6 +106,8 @@ mod tests {
         assert_eq!(read.differs(&after), ["app.port", "sidecar.image"]);
         after.path = Some("/other".into());
         assert_eq!(read.differs(&after), ["app.port", "apply.path", "sidecar.image"]);
+        let batching = Pinned { batch: Some(BatchLimits::default()), ..before.clone() };
+        assert_eq!(read.differs(&batching), ["apply.batch"]);
         (after.mode, after.path) = ("replicate".into(), None);
         assert_eq!(read.differs(&after), ["app.port", "replicate or apply", "sidecar.image"]);
     }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use decree_crds::engine::agents::{self, Agent, Digest, OnDivergence, OnPoison, Reads, Replicate};
+use decree_wire::document::batch::BatchLimits;
 use decree_wire::document::proxy::{Authorize, Proxy};
 use decree_wire::document::{Mode, Reads as WireReads, Rule, StateCheck};
 use decree_wire::pattern::{literal_head, plain_prefix};
@@ -11,8 +12,8 @@ use decree_wire::settings::{ClassSettings, DigestOf, IdempotentRule, OutcomeRule
 
 use crate::model::conditions::ValidationErrors;
 use crate::model::feature_files::Server;
-use crate::model::quantity;
 use crate::model::spec::{Class, Service};
+use crate::model::{batch, quantity};
 
 pub(super) fn class(agent: &Agent, digest_generation: u64, faults: &mut ValidationErrors) -> Option<Class> {
     let name = &agent.class;
@@ -65,12 +66,17 @@ pub(super) fn class(agent: &Agent, digest_generation: u64, faults: &mut Validati
     for fault in proxy.faults() {
         faults.unless(false, format!("spec.agents[{name}].replicate.{fault}"));
     }
+    let batch = batch::limits(agent);
+    if let Some(Err(fault)) = batch.map(BatchLimits::validate) {
+        faults.unless(false, format!("spec.agents[{name}].apply.batch.{fault}"));
+    }
     Some(Class {
         name: name.clone(),
         port: number,
         health_path: app.health.as_ref().map(|health| health.path.clone()),
         overdue_after: app.overdue_after.into(),
         mode,
+        batch,
         deliver_headers: app.deliver_headers.as_ref().map(|headers| headers.secret.name.clone()),
         service,
         isolate: agent.replicate.as_ref().is_some_and(|replicate| replicate.isolate),
@@ -164,6 +170,23 @@ mod tests {
         let mut faults = ValidationErrors::default();
         let class = class(&serde_yaml::from_str(&yaml).unwrap(), 0, &mut faults);
         faults.all().map_or_else(|| Ok(class.unwrap()), Err)
+    }
+
+    #[test]
+    fn batch_limits_have_defaults_and_a_range() {
+        let limits = |batch: &str| {
+            let yaml = format!("{{class: a, app: {{port: 80}}, apply: {{path: /, batch: {batch}}}}}");
+            let mut faults = ValidationErrors::default();
+            let class = class(&serde_yaml::from_str(&yaml).unwrap(), 0, &mut faults);
+            faults.all().map_or_else(|| Ok(class.unwrap().batch.unwrap().to_string()), Err)
+        };
+        assert_eq!(limits("{}").unwrap(), "100,262144");
+        assert_eq!(limits("{maxCommands: 5, maxBytes: 64Ki}").unwrap(), "5,65536");
+        assert_eq!(limits("{maxBytes: 1000}").unwrap(), "100,1000");
+        for size in ["2Mi", "0", "large"] {
+            let fault = limits(&format!("{{maxBytes: {size}}}")).unwrap_err();
+            assert!(fault.contains("spec.agents[a].apply.batch.maxBytes"), "{fault}");
+        }
     }
 
     #[test]

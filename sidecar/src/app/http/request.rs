@@ -2,11 +2,12 @@
 
 use bytes::Bytes;
 use decree_wire::delivery::{apply_headers, replicate_headers};
-use http::header::{CONTENT_LENGTH, EXPECT, HOST, HeaderValue};
+use http::header::{CONTENT_LENGTH, CONTENT_TYPE, EXPECT, HOST, HeaderValue};
 use http::uri::PathAndQuery;
-use http::{Method, Request, Uri};
+use http::{HeaderMap, Method, Request, Uri};
 use http_body_util::Full;
 
+use super::events;
 use super::response::HOP_BY_HOP;
 use super::settings::{Settings, Target};
 use crate::app::Delivery;
@@ -23,24 +24,39 @@ pub(super) fn build(delivery: &Delivery<'_>, settings: &Settings) -> Option<Requ
             (method, request.target.as_str(), replicate_headers(command, identity, place))
         }
     };
-    let authority = format!("127.0.0.1:{}", settings.port);
-    if !headers.contains_key(HOST) {
-        headers.insert(HOST, HeaderValue::from_str(&authority).ok()?);
-    }
     if command.request.is_some() {
         for header in HOP_BY_HOP {
             headers.remove(header); // a client that writes to the log directly can set any header
         }
         headers.remove(EXPECT); // the body is sent immediately
     }
+    assemble((method, target), headers, command.payload.clone(), settings)
+}
+
+/// Returns `None` if the class has no `apply` endpoint.
+pub(super) fn build_batch(batch: &[Delivery<'_>], settings: &Settings) -> Option<Request<Full<Bytes>>> {
+    let Target::Apply { path } = &settings.target else { return None };
+    let headers = HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static(events::MEDIA_TYPE))]);
+    assemble((Method::POST, path), headers, events::encode(batch).ok()?.into(), settings)
+}
+
+fn assemble(
+    (method, target): (Method, &str),
+    mut headers: HeaderMap,
+    body: Bytes,
+    settings: &Settings,
+) -> Option<Request<Full<Bytes>>> {
+    if !headers.contains_key(HOST) {
+        headers.insert(HOST, HeaderValue::try_from(format!("127.0.0.1:{}", settings.port)).ok()?);
+    }
     for (name, value) in &settings.deliver_headers {
         headers.insert(name, value.clone()); // overrides a header of the same name in the command
     }
     // Send the length of an empty body too (RFC 9110, section 8.6). Many handlers fail without it.
-    if command.payload.is_empty() && !method.is_safe() {
+    if body.is_empty() && !method.is_safe() {
         headers.insert(CONTENT_LENGTH, HeaderValue::from_static("0"));
     }
-    let mut request = Request::new(Full::new(command.payload.clone()));
+    let mut request = Request::new(Full::new(body));
     *request.method_mut() = method;
     *request.uri_mut() = Uri::from(target.parse::<PathAndQuery>().ok()?);
     *request.headers_mut() = headers;

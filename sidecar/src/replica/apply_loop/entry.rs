@@ -1,97 +1,94 @@
-//! Processes one entry: decides what to do, delivers it if needed, and records the result atomically.
+//! Processes one entry: delivers it if needed, and records the result atomically.
 
+use decree_wire::ancestor::{self, Ancestor};
 use decree_wire::command::Command;
 use decree_wire::delivery::Place;
 use decree_wire::entry::Body;
 use decree_wire::position::Position;
 use decree_wire::settings::Settings;
 use decree_wire::treatment::Treatment;
-use decree_wire::{ancestor, record};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{Instrument, Span};
 
 use super::ApplyLoop;
-use crate::app::Delivery;
+use super::decision::{Decision, Lookahead};
+use crate::app::{Delivery, Outcome};
 use crate::log::{EntryFingerprint, StoredEntry};
-use crate::replica::delivery::RetryPolicy;
+use crate::replica::delivery::{Delivered, RetryPolicy};
 use crate::replica::halt::Halt;
 use crate::replica::handle::resolution;
 use crate::replica::idempotent::idempotent;
-use crate::replica::journal::{IdentityKey, ProcessedEntry};
+use crate::replica::journal::ProcessedEntry;
 use crate::replica::progress::Counts;
 use crate::replica::schema::{ApplyResult, Chain, Checkpoint, DigestMismatch, LastEntry, ReplayTarget};
-use crate::replica::step::{self, Action};
+use crate::replica::step::Action;
 use crate::replica::totals::{self, AppliedTotals};
 use crate::replica::{diagnosis, resume};
 
-impl ApplyLoop {
-    /// Processes one entry and records the result atomically.
-    pub(super) async fn deal(&mut self, stored: StoredEntry, stop: &CancellationToken) -> Result<(), Halt> {
-        if self.is_state_check_due(&stored.entry) {
-            Box::pin(self.check_state(stop)).await;
-        }
-        // Moved out and back to avoid cloning for every entry.
-        let Some(mut stands) = self.stands.take() else { return Ok(()) };
-        let dealt = self.process_entry(&mut stands, stored, stop).await;
-        self.stands = Some(stands);
-        dealt
-    }
+/// An entry's part of a batch that the application has already processed.
+#[derive(Debug)]
+pub(super) struct FromBatch {
+    /// `None` for an entry between two commands.
+    pub(super) outcome: Option<Outcome>,
+    /// No later command was applied.
+    pub(super) is_last: bool,
+}
 
-    /// Leaves the checkpoint unchanged if the entry is not processed.
-    async fn process_entry(
+impl ApplyLoop {
+    /// Processes one entry on its own.
+    pub(super) async fn process_entry(
         &mut self,
-        (bookmark, settings): &mut (Checkpoint, Settings),
-        stored: StoredEntry,
+        stands: &mut (Checkpoint, Settings),
+        stored: &mut StoredEntry,
         stop: &CancellationToken,
     ) -> Result<(), Halt> {
-        let StoredEntry { mut entry, mark } = stored;
-        let position = entry.position;
-        if position < bookmark.next() {
-            return Ok(()); // already processed
-        }
-        if stop.is_cancelled() {
-            return Err(Halt::Stopped);
-        }
-        self.passes(position, mark)?;
-        self.board.begins(entry.log_time);
-        record::restrict_to_level(&mut entry.body, settings.level());
-        step::cap_version(&mut entry, settings);
-        let identity = step::identity(&entry, self.context(bookmark, settings, position));
-        let name = identity.as_ref().map(|(identity, _)| IdentityKey::of(identity));
-        let found = match &name {
-            Some(name) => self.board.store.identity(name)?,
-            None => None,
-        };
-        // Ignore rows below the floor, and rows that a replay has not reached yet.
-        let found = found.filter(|(at, _)| *at >= bookmark.floor && *at < position);
-        let fingerprint = identity.as_ref().map(|(_, fingerprint)| *fingerprint);
-        let action = step::step(&entry, fingerprint, found, self.context(bookmark, settings, position));
-        let log_time = bookmark.log_time.max(entry.log_time);
+        let decision = self.decide(stands, &Lookahead::default(), &mut stored.entry)?;
+        self.execute(stands, stored, decision, None, stop).await
+    }
+
+    /// Carries out a decision and records the result atomically. Leaves the checkpoint unchanged if the entry is
+    /// not processed.
+    pub(super) async fn execute(
+        &mut self,
+        (bookmark, settings): &mut (Checkpoint, Settings),
+        StoredEntry { entry, mark }: &mut StoredEntry,
+        Decision { action, identity, log_time }: Decision,
+        from_batch: Option<FromBatch>,
+        stop: &CancellationToken,
+    ) -> Result<(), Halt> {
+        let (position, mark) = (entry.position, *mark);
         let (action, totals) = self.merge_totals(action, &mut entry.body, settings, log_time);
+        let mid_batch = from_batch.as_ref().is_some_and(|from_batch| !from_batch.is_last);
+        let applied = from_batch.and_then(|from_batch| from_batch.outcome);
         let mut holds = None;
         let mut forgotten = false;
         let fate = match (action, &entry.body, &identity) {
-            (Action::Deliver, Body::Command(_), _) if self.is_skipped(bookmark, position) => {
+            (Action::Deliver, Body::Command(_), _)
+                if applied.is_none() && self.is_skipped(bookmark, position) =>
+            {
                 forgotten = self.skip(position)?;
                 Some(ApplyResult::Skipped)
             }
-            (Action::Deliver, Body::Command(command), Some((identity, _))) => {
+            (Action::Deliver, Body::Command(command), Some((identity, ..))) => {
                 self.expect_state_change();
-                // Use the epoch in which the command was ordered, so that a replay gets the original seed.
-                let incarnation = ancestor::life(&bookmark.incarnation, &self.ancestors, position);
-                let place = Place { incarnation, position, log_time };
-                let delivery = Delivery { command, identity, place };
                 let class = self.config.class_in(settings);
                 let idempotent = idempotent(command, &class);
                 let Treatment { digest, final_statuses } = class.treatment(command);
-                let terms = RetryPolicy { max_attempts: class.max_attempts, idempotent, final_statuses };
-                self.board.set_delivering(Some(Instant::now()));
-                let delivered =
-                    Box::pin(self.courier.deliver(&delivery, terms, stop).instrument(log_span(command)))
-                        .await;
-                self.board.set_delivering(None);
-                let delivered = delivered?;
+                let delivered = match applied {
+                    Some(outcome) => Delivered { outcome, forgotten: false },
+                    None => {
+                        let place = place(bookmark, &self.ancestors, position, log_time);
+                        let delivery = Delivery { command, identity, place };
+                        let terms =
+                            RetryPolicy { max_attempts: class.max_attempts, idempotent, final_statuses };
+                        self.board.set_delivering(Some(Instant::now()));
+                        let delivering = self.courier.deliver(&delivery, terms, stop);
+                        let delivered = Box::pin(delivering.instrument(log_span(command))).await;
+                        self.board.set_delivering(None);
+                        delivered?
+                    }
+                };
                 forgotten = delivered.forgotten;
                 if idempotent {
                     bookmark.chain.unheard(position, digest);
@@ -129,13 +126,14 @@ impl ApplyLoop {
         let dealt = ProcessedEntry {
             position,
             fate: fate.as_ref(),
-            identity: name.zip(fingerprint).filter(|_| known),
+            identity: identity.filter(|_| known).map(|(_, key, fingerprint)| (key, fingerprint)),
             settings: holds.as_ref(),
             totals: totals.as_ref(),
             attempts: forgotten.then_some(&self.courier.attempts),
             differs,
             bounds: settings.dedup,
             history_from: self.snapshots.as_ref().and_then(|access| access.snapshots.history_needed_from()),
+            mid_batch,
         };
         self.board.store.record(&dealt, bookmark)?;
         if let Some(DigestMismatch { position }) = differs {
@@ -194,7 +192,7 @@ impl ApplyLoop {
     }
 
     /// Checks that a replay encounters the last entry processed before the rebuild.
-    fn passes(&self, position: Position, mark: EntryFingerprint) -> Result<(), Halt> {
+    pub(super) fn passes(&self, position: Position, mark: EntryFingerprint) -> Result<(), Halt> {
         let Some(ReplayTarget { last, .. }) = &self.remembered else { return Ok(()) };
         let other = position > last.position || position == last.position && !resume::same(mark, last.mark);
         if !other {
@@ -245,6 +243,16 @@ impl ApplyLoop {
         self.board.dealt(bookmark, bookmark.next(), resolved, chained, counts);
         Ok(())
     }
+}
+
+/// Uses the epoch in which the command was ordered, so that a replay gets the original seed.
+pub(super) fn place<'a>(
+    checkpoint: &'a Checkpoint,
+    ancestors: &'a [Ancestor],
+    position: Position,
+    log_time: i64,
+) -> Place<'a> {
+    Place { incarnation: ancestor::life(&checkpoint.incarnation, ancestors, position), position, log_time }
 }
 
 /// Adds the ID of a sampled trace to everything that is logged during the command's delivery.

@@ -59,6 +59,7 @@ impl ApplyLoop {
             self.courier.try_once_more();
         }
         self.courier.attempts.tally.rebuilds += 1;
+        self.courier.attempts.batch.iter_mut().for_each(|batch| batch.received = false);
         self.board.store.forget(self.remembered.as_ref(), &self.courier.attempts)?;
         tracing::warn!(why, remembered = ?self.remembered.as_ref().map(|r| r.last.position), "rebuilding the application");
         self.stands = None;

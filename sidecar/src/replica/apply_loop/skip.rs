@@ -23,7 +23,9 @@ impl ApplyLoop {
 
     /// Skips the command at `position`. Returns whether that cleared any failed attempts.
     pub(super) fn skip(&mut self, position: Position) -> Result<bool, Halt> {
-        if self.board.in_doubt() {
+        if self.board.in_doubt()
+            || self.courier.attempts.received().is_some_and(|batch| batch.contains(&position))
+        {
             return Err(self.has(position));
         }
         if self.remembered.is_some() && self.board.store.fate(position)? != Some(ApplyResult::Skipped) {

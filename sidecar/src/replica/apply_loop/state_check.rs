@@ -18,14 +18,21 @@ use crate::app::instance::InstanceId;
 use crate::app::instance::verdict::Observation;
 use crate::replica::handle::Handle;
 use crate::replica::progress::ApplicationHealth;
+use crate::replica::schema::Checkpoint;
 use crate::replica::state_checker::StateChecker;
 use crate::replica::{diagnosis, server_header};
 
 impl ApplyLoop {
     /// Whether `entry` is the first one in a new interval of log time.
     pub(super) fn is_state_check_due(&self, entry: &Entry) -> bool {
-        let interval = self.state_checker.as_ref().and_then(StateChecker::interval_ms);
-        let (Some(interval), Some((checkpoint, _))) = (interval, &self.stands) else { return false };
+        self.stands.as_ref().is_some_and(|(checkpoint, _)| self.is_state_check_due_after(checkpoint, entry))
+    }
+
+    /// Whether `entry` is in a later interval of log time than `checkpoint`.
+    pub(super) fn is_state_check_due_after(&self, checkpoint: &Checkpoint, entry: &Entry) -> bool {
+        let Some(interval) = self.state_checker.as_ref().and_then(StateChecker::interval_ms) else {
+            return false;
+        };
         let index = |log_time: i64| u64::try_from(log_time).ok()?.checked_div(interval);
         index(entry.log_time) > index(checkpoint.log_time) && self.board.reached()
     }

@@ -73,7 +73,8 @@ impl IntentFile {
         let mut bytes = std::mem::take(&mut written.buffer);
         bytes.clear();
         bytes.resize(HEADER_BYTES, 0);
-        let mut bytes = postcard::to_extend(begun, bytes).map_err(|error| failed(error.to_string()))?;
+        let encoded = postcard::to_extend(&(begun, begun.batch_end), bytes);
+        let mut bytes = encoded.map_err(|error| failed(error.to_string()))?;
         let length = bytes.len() - HEADER_BYTES;
         if bytes.len() > SLOT_BYTES {
             return Err(failed(format!(
@@ -111,7 +112,12 @@ fn decode(place: &[u8]) -> Option<Slot> {
         return None;
     }
     let (number, begun) = checked.get(4..)?.split_first_chunk::<8>()?;
-    Some((u64::from_be_bytes(*number), postcard::from_bytes(begun).ok()))
+    let intent = postcard::take_from_bytes(begun).ok().map(|(intent, rest)| DeliveryIntent {
+        // Older builds wrote nothing here.
+        batch_end: postcard::from_bytes(rest).ok().flatten(),
+        ..intent
+    });
+    Some((u64::from_be_bytes(*number), intent))
 }
 
 #[cfg(test)]
@@ -123,7 +129,22 @@ mod tests {
 
     fn begun(position: u64) -> DeliveryIntent {
         let life = InstanceId { boot: "boot".into(), listeners: [7].into() };
-        DeliveryIntent { position: Position(position), attempt: 1, life, idempotent: false }
+        DeliveryIntent { position: Position(position), attempt: 1, life, idempotent: false, batch_end: None }
+    }
+
+    #[test]
+    fn a_batchs_end_is_stored_compatibly_with_the_released_encoding() {
+        let folder = tempfile::tempdir().unwrap();
+        let (file, _) = IntentFile::open(folder.path()).unwrap();
+        let batch = DeliveryIntent { batch_end: Some(Position(9)), ..begun(3) };
+        file.begin(&batch).unwrap();
+        assert_eq!(IntentFile::open(folder.path()).unwrap().1, Some((1, Some(batch))));
+        assert_eq!(postcard::from_bytes(&file.written().buffer[HEADER_BYTES..]), Ok(begun(3)));
+
+        let released = postcard::to_stdvec(&begun(3)).unwrap();
+        let checked = [&(released.len() as u32).to_be_bytes()[..], &4_u64.to_be_bytes(), &released].concat();
+        let slot = [&xxh3_64(&checked).to_be_bytes()[..], &checked].concat();
+        assert_eq!(decode(&slot), Some((4, Some(begun(3)))));
     }
 
     #[test]

@@ -101,6 +101,7 @@ mod tests {
         let dealt = ProcessedEntry {
             totals: None,
             history_from: None,
+            mid_batch: false,
             position,
             fate: Some(fate),
             identity: Some((IdentityKey::of(&identity), Fingerprint([0; 32]))),

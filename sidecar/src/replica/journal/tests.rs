@@ -29,6 +29,7 @@ fn that_a_replay_differs_is_known_as_soon_as_it_has_passed() {
     let nothing = ProcessedEntry {
         totals: None,
         history_from: None,
+        mid_batch: false,
         position,
         fate: None,
         identity: None,
@@ -46,7 +47,7 @@ fn that_a_replay_differs_is_known_as_soon_as_it_has_passed() {
 
 fn begun(position: u64, attempt: u32) -> DeliveryIntent {
     let life = crate::app::instance::InstanceId { boot: "boot".into(), listeners: [7].into() };
-    DeliveryIntent { position: Position(position), attempt, life, idempotent: false }
+    DeliveryIntent { position: Position(position), attempt, life, idempotent: false, batch_end: None }
 }
 
 fn applied(store: &Store, bookmark: &mut Checkpoint, position: u64) {
@@ -59,6 +60,7 @@ fn dealt_with(store: &Store, bookmark: &mut Checkpoint, position: Position, fate
     let dealt = ProcessedEntry {
         totals: None,
         history_from: None,
+        mid_batch: false,
         position,
         fate: Some(fate),
         identity: None,
@@ -222,6 +224,7 @@ fn what_another_process_wrote_is_found_while_it_is_noted_bit_by_bit() {
         let dealt = ProcessedEntry {
             totals: None,
             history_from: None,
+            mid_batch: false,
             position,
             fate: Some(&ApplyResult::Void("x".into())),
             identity: Some((name(n), Fingerprint([0; 32]))),

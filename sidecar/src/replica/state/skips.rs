@@ -1,19 +1,23 @@
 //! Reports whether a held command has been applied, and blocks its delivery so that the report stays true.
 
 use decree_wire::heartbeat::Withheld;
-use decree_wire::position::{Incarnation, Position};
+use decree_wire::position::Position;
 
 use super::{ReplicaState, set};
+use crate::app::Delivery;
 use crate::replica::journal::Error;
 use crate::replica::schema::ApplyResult;
 
 impl ReplicaState {
-    /// Whether the command at `position` may be delivered now. If so, it counts as in flight until it is
-    /// recorded or known not to have been applied.
-    pub(in super::super) fn may_deliver(&self, log: &Incarnation, position: Position) -> bool {
-        let mut seen = self.seen();
-        let may = !self.skips.borrow().holds_back(log, position);
-        seen.delivers = may.then_some(position);
+    /// Whether all these commands may be delivered now. If so, they count as in flight until they are recorded or
+    /// known not to have been applied.
+    pub(in super::super) fn may_deliver(&self, deliveries: &[Delivery<'_>]) -> bool {
+        let (mut seen, skips) = (self.seen(), self.skips.borrow());
+        let may = !deliveries
+            .iter()
+            .any(|Delivery { place, .. }| skips.holds_back(place.incarnation, place.position));
+        let ends = deliveries.first().zip(deliveries.last()).filter(|_| may);
+        seen.delivers = ends.map(|(first, last)| first.place.position..=last.place.position);
         may
     }
 
@@ -50,7 +54,8 @@ impl ReplicaState {
         // started or finished since the journal was read, report it on the next call.
         let next = self.next();
         let holds = |answer: &Withheld| {
-            seen.delivers != Some(answer.position) && (before > answer.position) == (next > answer.position)
+            !seen.delivers.as_ref().is_some_and(|positions| positions.contains(&answer.position))
+                && (before > answer.position) == (next > answer.position)
         };
         let answer = answer.filter(holds);
         self.progress.send_if_modified(|progress| set(&mut progress.withheld, answer));

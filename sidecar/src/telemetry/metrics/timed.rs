@@ -6,7 +6,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use async_trait::async_trait;
 
 use super::Metrics;
-use crate::app::{App, Connected, Delivery, DeliveryError, HealthError, Outcome};
+use crate::app::{App, BatchResponse, Connected, Delivery, DeliveryError, HealthError, Outcome};
 
 /// Delegates to the wrapped application and times each delivery that gets a response.
 #[derive(Debug)]
@@ -38,6 +38,16 @@ impl App for TimedApp {
         let outcome = self.app.deliver(delivery).await?;
         self.metrics.applied(begun.elapsed(), since(delivery.place.log_time));
         Ok(outcome)
+    }
+
+    async fn deliver_batch(&self, batch: &[Delivery<'_>]) -> Result<BatchResponse, DeliveryError> {
+        let begun = Instant::now();
+        let response = self.app.deliver_batch(batch).await?;
+        let took = begun.elapsed();
+        for delivery in batch {
+            self.metrics.applied(took, since(delivery.place.log_time));
+        }
+        Ok(response)
     }
 
     fn has_credentials(&self) -> bool {

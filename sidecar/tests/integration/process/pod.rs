@@ -279,6 +279,7 @@ fn document(brokers: &str, topic: &str, topic_id: String, port: u16) -> Document
             overdue_after_ms: 30_000,
             mode: Mode::Apply { path: "/".into() },
             deliver_headers: None,
+            batch: None,
             state_check: None,
             proxy: Default::default(),
         }],

@@ -7,6 +7,7 @@ use std::time::Duration;
 use decree_sidecar::log::memory::MemoryLog;
 use decree_sidecar::log::{Log, NewEntry};
 use decree_wire::control::{Barrier, Control};
+use decree_wire::document::batch::BatchLimits;
 use decree_wire::heartbeat::{CallsFor, Digest, State};
 use decree_wire::position::Position;
 use decree_wire::settings::{ClassSettings, Settings};
@@ -62,13 +63,23 @@ async fn undisturbed(world: &World, last: Position) -> Digest {
 
 #[tokio::test(start_paused = true)]
 async fn each_lives_count_is_what_a_fold_over_the_log_gives() {
+    survives_kills(None).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn batches_give_the_same_count_and_digest_as_single_deliveries() {
+    survives_kills(Some(BatchLimits { max_commands: 40, ..BatchLimits::default() })).await;
+}
+
+async fn survives_kills(batch: Option<BatchLimits>) {
     let mut sum = [0; 3];
     for seed in 0..SEEDS {
         let mut dice = Dice::new(seed);
         let (log, counted) = log(&mut dice).await;
         let last = Position(log.head().await.unwrap().0 - 1);
-        let world = World::with(log);
+        let mut world = World::with(log);
         let expected = undisturbed(&world, last).await;
+        world.batch = batch;
 
         let counter = Arc::new(Counter::new(seed));
         counter.trouble(seed % 4);
@@ -108,6 +119,8 @@ async fn each_lives_count_is_what_a_fold_over_the_log_gives() {
             *sum += more;
         }
         agent.stop().await;
+        let has_batches = world.batches.lock().unwrap().received.iter().any(|batch| batch.len() > 1);
+        assert_eq!(has_batches, batch.is_some(), "seed {seed}");
     }
     let [doubts, rebuilds, seeds] = sum;
     println!("{doubts} deliveries in doubt and {rebuilds} rebuilds in {seeds} seeds");

@@ -1,7 +1,7 @@
 //! An in-process agent: an in-memory log, a scripted application and a replica between them.
 
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,6 +14,7 @@ use decree_sidecar::log::{Log, NewEntry};
 use decree_sidecar::replica::{Config, Handle, Progress, Replica};
 use decree_wire::command::{Command, Identity, engine_source};
 use decree_wire::control::Control;
+use decree_wire::document::batch::BatchLimits;
 use decree_wire::document::skips::Skips;
 use decree_wire::heartbeat::{State, Trouble};
 use decree_wire::position::{EngineName, Incarnation, Position};
@@ -23,6 +24,8 @@ use tempfile::TempDir;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
+
+use super::batching::{Batches, Batching};
 
 /// Timeout in paused time, long enough for every backoff.
 const LIMIT: Duration = Duration::from_secs(600);
@@ -64,6 +67,9 @@ pub(crate) struct World {
     pub(crate) cluster: watch::Sender<String>,
     pub(crate) expected: watch::Sender<Option<Incarnation>>,
     pub(crate) skips: watch::Sender<Skips>,
+    /// If set, agents deliver in batches.
+    pub(crate) batch: Option<BatchLimits>,
+    pub(crate) batches: Arc<Mutex<Batches>>,
     folder: TempDir,
 }
 
@@ -82,6 +88,8 @@ impl World {
             cluster: watch::Sender::new("cluster".into()),
             expected: watch::Sender::new(Some(Incarnation("memory-1".into()))),
             skips: watch::Sender::default(),
+            batch: None,
+            batches: Arc::default(),
             folder: tempfile::tempdir().unwrap(),
         }
     }
@@ -158,9 +166,13 @@ impl World {
             expected: self.expected.subscribe(),
             skips: self.skips.subscribe(),
         };
+        let app = match self.batch {
+            Some(_) => Arc::new(Batching { app, batches: self.batches.clone() }),
+            None => app,
+        };
         let (replica, handle) = Replica::open(config, Arc::new(self.log.clone()), app, life).unwrap();
         let stop = CancellationToken::new();
-        let task = tokio::spawn(replica.run(stop.clone()));
+        let task = tokio::spawn(replica.with_batches(self.batch).run(stop.clone()));
         Agent { handle, stop, task }
     }
 }

@@ -439,6 +439,7 @@ fn document(port: u16) -> Document {
             overdue_after_ms: 30_000,
             mode: Mode::Apply { path: "/".into() },
             deliver_headers: None,
+            batch: None,
             state_check: None,
             proxy: Default::default(),
         }],

@@ -1,4 +1,4 @@
-//! The unmodified applications under test, and how to write and read their state.
+//! The applications under test, and how to write and read their state.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -20,7 +20,15 @@ pub(crate) enum Application {
     CounterInMemory,
     /// Keeps its files in an emptyDir, which outlives the container.
     CounterOnDisk,
+    /// Proposes through the local API, and receives batches.
+    BatchingCounter(Backend),
     Opa,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Backend {
+    Kafka,
+    Raft,
 }
 
 impl Application {
@@ -35,13 +43,21 @@ impl Application {
             Self::CounterOnDisk => {
                 (manifests::counter_engine(cluster, engine), manifests::counters_on_disk(engine, AGENTS))
             }
+            Self::BatchingCounter(_) => {
+                namespace.apply(&manifests::counter_service(engine).to_string())?;
+                (manifests::batching_counter_engine(cluster, engine), manifests::counters(engine, AGENTS))
+            }
             Self::Opa => (manifests::opa_engine(cluster, engine), manifests::opa(engine, AGENTS)),
         };
+        if self.uses_raft() {
+            namespace.apply(&manifests::group(engine, AGENTS).to_string())?;
+            declared = manifests::grouped(declared);
+        }
         if snapshots {
             namespace.start_s3()?;
             declared["spec"]["snapshots"] = s3::snapshots(100);
             declared["spec"]["agents"][0]["snapshot"] = match self {
-                Self::CounterInMemory => manifests::counter_endpoints(),
+                Self::CounterInMemory | Self::BatchingCounter(_) => manifests::counter_endpoints(),
                 Self::CounterOnDisk => json!({"volume": {"name": "state"}}),
                 Self::Opa => Value::Null,
             };
@@ -49,6 +65,9 @@ impl Application {
         namespace.apply(&declared.to_string())?;
         namespace.apply(&pods.to_string())?;
         namespace.wait_agents(engine, AGENTS, Duration::from_secs(180))?;
+        if self.uses_raft() {
+            namespace.wait_group(engine, AGENTS, AGENTS, LIMIT)?;
+        }
         if snapshots {
             // The level rises only while every agent reports, so faults could keep snapshots off for the whole run.
             namespace.wait("the protocol level for snapshots", LIMIT, || {
@@ -72,6 +91,10 @@ impl Application {
         Ok(service)
     }
 
+    pub(crate) fn uses_raft(self) -> bool {
+        self == Self::BatchingCounter(Backend::Raft)
+    }
+
     pub(crate) fn container(self) -> &'static str {
         if self == Self::Opa { "opa" } else { "counter" }
     }
@@ -91,8 +114,8 @@ impl Application {
         }
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let until = (now + hold).as_millis();
-        let path =
-            if hold.is_zero() { "/increment".to_owned() } else { format!("/increment?hold-until={until}") };
+        let path = if matches!(self, Self::BatchingCounter(_)) { "/propose" } else { "/increment" };
+        let path = if hold.is_zero() { path.to_owned() } else { format!("{path}?hold-until={until}") };
         Request { method: "POST", path, id, body: token.to_owned(), ..Request::default() }
     }
 
@@ -116,7 +139,7 @@ impl Application {
         let own = self.own_port(&agent.address);
         let tokens = match self {
             Self::Opa => own.get_json("/v1/data/tokens")?["result"].take(),
-            Self::CounterInMemory | Self::CounterOnDisk => {
+            Self::CounterInMemory | Self::CounterOnDisk | Self::BatchingCounter(_) => {
                 let tokens = own.get_json("/tokens")?;
                 let count = own.get_json("/count")?["count"].as_u64();
                 let listed = tokens.as_array().map(|all| all.len() as u64);
@@ -125,6 +148,11 @@ impl Application {
             }
         };
         serde_json::from_value(tokens).with_context(|| format!("read the tokens of {}", agent.pod))
+    }
+
+    /// The most commands that the agent's current instance has received in one request.
+    pub(crate) fn largest_batch(self, agent: &Agent) -> Result<u64> {
+        self.own_port(&agent.address).get_json("/largest-batch")?.as_u64().context("read the largest batch")
     }
 
     fn own_port(self, address: &str) -> Client {

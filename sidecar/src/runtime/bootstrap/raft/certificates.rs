@@ -203,6 +203,7 @@ mod tests {
             class: None,
             app_port: None,
             apply_path: None,
+            apply_batch: None,
             version: 1,
             restart: Restart::Container,
             liveness: None,

@@ -1,0 +1,80 @@
+//! Makes one attempt at delivering several commands in a request. Retries are left to single deliveries, where a
+//! failure can be attributed to a command.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use super::{Dispatcher, RetryPolicy};
+use crate::app::classify::{applied_prefix, precedes_batch};
+use crate::app::{BatchResponse, Delivery, DeliveryError, Outcome};
+use crate::replica::batch_size::BatchSize;
+use crate::replica::halt::Halt;
+use crate::replica::schema::DeliveryIntent;
+
+impl Dispatcher {
+    /// Returns the outcomes of the leading commands that were applied. The caller must record them, which ends the
+    /// delivery. If there are none, it must deliver the first command alone.
+    pub(in super::super) async fn deliver_batch(
+        &mut self,
+        batch: &[Delivery<'_>],
+        policy: RetryPolicy<'_>,
+        stop: &CancellationToken,
+    ) -> Result<Vec<Outcome>, Halt> {
+        let [first, .., last] = batch else { return Ok(Vec::new()) };
+        self.connect(stop).await?;
+        let Some(life) = self.connected.clone().filter(|_| self.board.may_deliver(batch)) else {
+            return Ok(Vec::new());
+        };
+        let (position, batch_end) = (first.place.position, Some(last.place.position));
+        let intent = DeliveryIntent { position, attempt: 1, life, idempotent: policy.idempotent, batch_end };
+        self.board.store.begin(&intent)?;
+        self.board.at_work(!std::mem::take(&mut self.silent));
+        let sent = Instant::now();
+        let response = self.await_response(position, self.app.deliver_batch(batch)).await;
+        let took = sent.elapsed();
+        self.board.at_work(false);
+        if let Ok(BatchResponse::Rejected(Outcome { status: 413, .. })) = response {
+            self.batch_size.iter_mut().for_each(BatchSize::halve);
+        }
+        match self.applied(batch.len(), response, policy, took) {
+            Ok(outcomes) if outcomes.is_empty() => {
+                self.board.not_applied();
+                self.board.store.not_processed(&self.attempts)?;
+                self.board.retries();
+                Ok(outcomes)
+            }
+            Ok(outcomes) => {
+                self.board.delivery(None);
+                Ok(outcomes)
+            }
+            Err(error) => self.in_doubt(&intent, policy, &Err(error), took).map(|()| Vec::new()),
+        }
+    }
+
+    /// The outcomes of the commands that were applied, or why that is in doubt.
+    fn applied(
+        &self,
+        size: usize,
+        response: Result<BatchResponse, DeliveryError>,
+        policy: RetryPolicy<'_>,
+        took: Duration,
+    ) -> Result<Vec<Outcome>, DeliveryError> {
+        match response {
+            Ok(BatchResponse::Outcomes(mut outcomes)) => {
+                let dispositions: Vec<_> = outcomes
+                    .iter()
+                    .map(|outcome| policy.classify(self.way, Ok(outcome.status), took))
+                    .collect();
+                outcomes.truncate(applied_prefix(size, &dispositions).map_err(DeliveryError::Invalid)?);
+                Ok(outcomes)
+            }
+            Ok(BatchResponse::Rejected(Outcome { status, .. })) if !precedes_batch(status, took) => {
+                Err(DeliveryError::Invalid(format!("it has status {status} instead of a list of outcomes")))
+            }
+            Ok(BatchResponse::Rejected(_)) | Err(DeliveryError::NotConnected(_)) => Ok(Vec::new()),
+            Err(error) => Err(error),
+        }
+    }
+}
