@@ -80,7 +80,11 @@ impl GroupFormation {
     async fn facts(&self) -> Facts {
         let view = self.log.view();
         let own = discovery::local_status(&self.seat);
-        let others = self.fixed.members.iter().filter(|member| member.pod != self.own);
+        let leads = view.leader == Some(view.id);
+        // Only these two act on the answers. If every member asked, the traffic would grow quadratically.
+        let asks =
+            leads || !own.begun && self.fixed.members.first().is_some_and(|first| first.pod == self.own);
+        let others = self.fixed.members.iter().filter(|member| asks && member.pod != self.own);
         let asked = others.map(|FixedMember { pod, address }| async move {
             let target = Target { pod: pod.clone(), address: address.clone() };
             Some((pod.clone(), discovery::query(&self.peers, &target).await?))
@@ -90,7 +94,7 @@ impl GroupFormation {
         let (members, committed) = (view.members.into_iter(), view.committed);
         Facts {
             begun: own.begun,
-            leads: view.leader == Some(view.id),
+            leads,
             members: members
                 .map(|seen| {
                     let fit = seen.matched.is_some_and(|matched| matched + MAX_PROMOTION_LAG >= committed);
