@@ -132,6 +132,10 @@ pub struct Locations {
     /// Listen address of the HTTP replication proxy. Defaults to all of the pod's addresses.
     #[arg(long, env = "DECREE_REPLICATE", default_value_t = port::anywhere(port::REPLICATE))]
     pub replicate: SocketAddr,
+    /// Threads for the proxy alone. With 0, it shares the main thread. Defaults to the CPU limit minus two cores,
+    /// and to at most 4.
+    #[arg(long, env = "DECREE_PROXY_THREADS")]
+    pub proxy_threads: Option<u8>,
     /// Listen address for peer traffic on the Raft backend. Defaults to all of the pod's addresses.
     #[arg(long, env = "DECREE_PEERS", default_value_t = port::anywhere(port::PEERS))]
     pub peers: SocketAddr,

@@ -17,6 +17,7 @@ use std::time::Duration;
 use axum::serve::{Listener, ListenerExt};
 use rustix::net::sockopt;
 use tokio::net::{TcpListener, UnixListener};
+use tokio::runtime::Handle;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -38,6 +39,9 @@ pub mod fd_limit;
 mod features;
 pub mod heartbeat;
 pub mod process;
+mod proxy_threads;
+
+use proxy_threads::ProxyThreads;
 
 /// Interval between steps of the shutdown state machine once shutdown has begun.
 const SHUTDOWN_POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -73,6 +77,9 @@ pub enum Error {
     /// Installing the signal handlers failed.
     #[error("cannot install signal handlers: {0}")]
     Signals(#[source] std::io::Error),
+    /// Starting the proxy's threads failed.
+    #[error("cannot start the proxy's threads: {0}")]
+    Threads(#[source] std::io::Error),
     /// The engine failed to start or stopped with an error.
     #[error(transparent)]
     Engine(#[from] bootstrap::Error),
@@ -100,6 +107,7 @@ pub async fn run(config: Config) -> Result<(), Error> {
     let (watch, documents) = Watch::new(places.document.clone(), pod.class.clone());
     let agent = Agent::new(pod, documents, Metrics::default());
     let (flushed, stopped) = (CancellationToken::new(), CancellationToken::new());
+    let proxy_threads = ProxyThreads::start(places.proxy_threads).map_err(Error::Threads)?;
     let mut tasks = Tasks::default();
 
     tasks.add("document", watch.run(stopped.clone()));
@@ -107,7 +115,7 @@ pub async fn run(config: Config) -> Result<(), Error> {
     features::configure(&agent).await;
     tasks.add("features", features::run(agent.clone(), stopped.clone()));
     tasks.add("crdts", agent.features().crdts.clone().run(places.state.join(CRDT_DIR), stopped.clone()));
-    start_listeners(&mut tasks, &agent, &places, &stopped).await?;
+    start_listeners(&mut tasks, &agent, &places, &proxy_threads.handle(), &stopped).await?;
     let probing = agent.clone();
     let probe_stop = stopped.clone();
     tasks.add("probe", async move { probing.probe().run(probe_stop).await });
@@ -145,6 +153,7 @@ async fn start_listeners(
     tasks: &mut Tasks,
     agent: &Agent,
     places: &Locations,
+    proxy_runtime: &Handle,
     stop: &CancellationToken,
 ) -> Result<(), Error> {
     let intake = BodyBudget::default();
@@ -157,7 +166,11 @@ async fn start_listeners(
     tasks.add("api", serve(api_at, local, Limits::of(api::CONNECTIONS), stop.clone()));
     tasks.add("socket", serve(socket_at, socket, Limits::of(api::CONNECTIONS), stop.clone()));
     tasks.add("health", serve(health_at, health, Limits::of(admin::CONNECTIONS), stop.clone()));
-    tasks.add("replicate", serve(replicate_at, replicate, Limits::of(proxy::CONNECTIONS), stop.clone()));
+    tasks.add_on(
+        proxy_runtime,
+        "replicate",
+        serve(replicate_at, replicate, Limits::of(proxy::CONNECTIONS), stop.clone()),
+    );
     Ok(())
 }
 
@@ -233,6 +246,16 @@ impl Tasks {
             task.await;
             Ok(())
         });
+    }
+
+    fn add_on(
+        &mut self,
+        runtime: &Handle,
+        name: &'static str,
+        task: impl Future<Output = ()> + Send + 'static,
+    ) {
+        let _current = runtime.enter();
+        self.add(name, task);
     }
 
     fn add_fallible(

@@ -236,6 +236,7 @@ impl Running {
             volume: None,
             state_limit: None,
             disk_limit: None,
+            proxy_threads: None,
             document: self.folder.path().into(),
             state: self.folder.path().join("state"),
             run: self.folder.path().into(),
