@@ -8,7 +8,7 @@ use decree_wire::command::{Command, Fingerprint, Identity, engine_source};
 use decree_wire::heartbeat::{State, Trouble};
 use decree_wire::position::{EngineName, Position};
 use tokio::sync::{Semaphore, watch};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use crate::app::Outcome;
@@ -19,11 +19,13 @@ use crate::telemetry::trace::{Span, Tracing};
 
 pub mod barrier;
 mod error;
+mod linger;
 mod pending;
 mod rate_limit;
 mod spans;
 
 pub use error::Error;
+use linger::Linger;
 use pending::PendingCommands;
 pub(crate) use rate_limit::RateLimit;
 
@@ -97,6 +99,7 @@ pub struct Proposer {
     /// Canceled when no more outcomes can arrive: the agent is shutting down and the application has stopped.
     given_up: CancellationToken,
     ordered: PendingCommands,
+    linger: Linger,
     quota: RateLimit,
     tracing: Tracing,
 }
@@ -123,6 +126,7 @@ impl Proposer {
             slots: Semaphore::new(MAX_PENDING),
             given_up,
             ordered: PendingCommands::default(),
+            linger: Linger::default(),
             quota: RateLimit::default(),
             tracing: Tracing::default(),
         }
@@ -177,6 +181,11 @@ impl Proposer {
     ) -> Result<ProposalResponse, Error> {
         let _slot =
             self.slots.try_acquire().map_err(|_| Error::Busy { what: "too many commands are pending" })?;
+        if let Wait::Applied(_) = wait
+            && let Some(release) = self.linger.release_time(self.outstanding())
+        {
+            sleep_until(release.min(deadline)).await;
+        }
         // A generated id cannot be a duplicate.
         let named = command.id.is_some();
         let identity = self.complete(&mut command);
@@ -209,7 +218,9 @@ impl Proposer {
         match wait {
             Wait::Ordered(_) => Ok(ProposalResponse { id: identity.id, position, outcome: None, duplicate }),
             Wait::Applied(_) => {
+                let committed = Instant::now();
                 let answer = self.applied(identity.id, position, deadline).await?;
+                self.linger.observe(committed.elapsed());
                 // A client that sent the command once must not see `duplicate` because of an internal retry.
                 // Retries made here are tracked. The log's client retries silently, which can be inferred
                 // only for a generated id, since no other client can use that id.
