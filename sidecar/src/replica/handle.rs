@@ -90,7 +90,7 @@ impl Handle {
     pub async fn resolved(&self, position: Position) -> Result<Resolution, Error> {
         match self.board.ledger.wait(position) {
             Wait::Over(reach) => self.read(move |own| own.remembered(position, reach)).await,
-            Wait::No(resolution) => Ok(resolution),
+            Wait::Now(resolution) => Ok(resolution),
             Wait::For(receiver) => {
                 Ok(receiver.await.unwrap_or_else(|_| Resolution::Halted(diagnosis::ended())))
             }
@@ -101,6 +101,18 @@ impl Handle {
     #[must_use]
     pub fn progress(&self) -> watch::Receiver<Progress> {
         self.board.progress()
+    }
+
+    /// Reads the progress without subscribing to it.
+    pub(crate) fn with_progress<T>(&self, read: impl FnOnce(&Progress) -> T) -> T {
+        self.board.with_progress(read)
+    }
+
+    /// Whether the replica has entries waiting, and is delivering them to an instance whose state is known.
+    pub(crate) fn is_working_off_backlog(&self) -> bool {
+        self.with_progress(|progress| progress.lag > Some(0))
+            && self.delivers()
+            && self.recorded_instance().is_some()
     }
 
     /// The counters and sets in the log, up to the replica's position.

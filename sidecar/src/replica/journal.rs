@@ -376,9 +376,13 @@ impl Store {
         bookmark.floor = bookmark.floor.max(floor);
         self.seen.forget_before(bookmark.floor);
         self.catch_up()?;
+        let before = (bookmark.swept, bookmark.kept);
         self.sweep_identities(&mut batch, bookmark, dealt)?;
         self.sweep_fates(&mut batch, bookmark, dealt)?;
-        self.put_bookmark(&mut batch, bookmark)?;
+        // Rows ahead of the checkpoint are harmless, as in a replay. Deleted ones are not.
+        if !dealt.mid_batch || before != (bookmark.swept, bookmark.kept) {
+            self.put_bookmark(&mut batch, bookmark)?;
+        }
         let all = [&self.state, &self.identities, &self.positions, &self.fates];
         all.into_iter().try_for_each(|rows| memtable::wait(&self.db, rows)).map_err(failed("write"))?;
         commit(batch)?;

@@ -114,6 +114,10 @@ impl ReplicaState {
         self.progress.subscribe()
     }
 
+    pub(super) fn with_progress<T>(&self, read: impl FnOnce(&Progress) -> T) -> T {
+        read(&self.progress.borrow())
+    }
+
     pub(super) fn standing(&self) -> RecordedState {
         self.seen().standing.clone()
     }

@@ -1,6 +1,7 @@
 //! The replicating HTTP proxy (port 7072). Requests that match a rule go through the log. All others are
 //! forwarded directly to the application.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use axum::Router;
@@ -80,12 +81,17 @@ fn supported(request: &Request) -> Result<(), Problem> {
 impl Proxy {
     async fn answer(&self, mut request: Request) -> Result<Response, Problem> {
         let waiting = |why| Trouble { reason: "WaitingForDocument".into(), message: why };
-        let class = self.agent.class().map_err(|why| Problem::troubled(&waiting(why)))?;
-        let (rules, reads) = match class.mode {
-            Mode::Replicate { rules, reads } => (rules, reads),
+        // Borrowed from the shared configuration, because a copy costs several allocations for each rule.
+        let (document, name) = (self.agent.document(), self.agent.pod().class.as_deref());
+        let class = match document.as_ref().and_then(|document| document.class(name)) {
+            Some(class) => Cow::Borrowed(class),
+            None => Cow::Owned(self.agent.class().map_err(|why| Problem::troubled(&waiting(why)))?),
+        };
+        let (rules, reads) = match &class.mode {
+            Mode::Replicate { rules, reads } => (&rules[..], *reads),
             // The class no longer has replication rules, so a forwarded write would change only this pod.
             Mode::Apply { .. } if self.agent.pod().replicates() => match request.method().is_safe() {
-                true => (Vec::new(), Reads::default()),
+                true => (&[][..], Reads::default()),
                 false => {
                     return Err(Problem::unavailable(
                         "the class was switched from replicate to apply after this pod was created; recreate the pod",
@@ -104,11 +110,12 @@ impl Proxy {
             authorize::remove_identity(endpoint, request.headers_mut());
         }
         let (method, uri, headers) = (request.method(), request.uri(), request.headers());
-        if rules::matches(&rules, method, uri, headers) {
-            return self.order(request, &class.proxy, Cause::Rule).await;
+        if rules::matches(rules, method, uri, headers) {
+            // Boxed, so that reads do not allocate and copy this large future.
+            return Box::pin(self.order(request, &class.proxy, Cause::Rule)).await;
         }
-        if class.proxy.order_forms != Some(false) && rules::matches_as_form(&rules, method, uri, headers) {
-            return self.order(request, &class.proxy, Cause::Precaution).await;
+        if class.proxy.order_forms != Some(false) && rules::matches_as_form(rules, method, uri, headers) {
+            return Box::pin(self.order(request, &class.proxy, Cause::Precaution)).await;
         }
         if !request.method().is_safe() && self.loads_state(&class.name, &request) {
             return Err(Problem::new(
@@ -118,7 +125,7 @@ impl Proxy {
                 "it is the class's snapshot.http.load endpoint, and the request would change only one replica",
             ));
         }
-        self.pass(request, reads, &rules).await
+        self.pass(request, reads, rules).await
     }
 
     fn loads_state(&self, class: &str, request: &Request) -> bool {
@@ -136,7 +143,7 @@ impl Proxy {
         require_serving(&engine)?;
         let mut to = destination(&engine)?;
         if reads == Reads::Barrier {
-            engine.barriers.pass(prefer::timeout(&parts.headers)).await?;
+            Box::pin(engine.barriers.pass(prefer::timeout(&parts.headers))).await?;
             // The application may have restarted during the wait.
             to = destination(&engine)?;
         }
@@ -168,7 +175,7 @@ impl Proxy {
             let engine = Arc::downgrade(&engine);
             let is_serving = move |engine: Arc<Engine>| {
                 rebuilds(&engine) == before
-                    && readiness::serving_blocker(&engine.replica.progress().borrow()).is_none()
+                    && engine.replica.with_progress(readiness::serving_blocker).is_none()
             };
             tunnel.open(&mut response, move || engine.upgrade().is_some_and(is_serving));
         }
@@ -179,13 +186,16 @@ impl Proxy {
     fn serving(&self) -> Result<Arc<Engine>, Problem> {
         let engine = self.agent.engine_now()?;
         require_serving(&engine)?;
-        require_known_instance(&engine)?;
+        // A replica that is delivering notices a restart by itself.
+        if !engine.replica.is_working_off_backlog() {
+            require_known_instance(&engine)?;
+        }
         Ok(engine)
     }
 }
 
 fn require_serving(engine: &Engine) -> Result<(), Problem> {
-    let blocker = readiness::serving_blocker(&engine.replica.progress().borrow());
+    let blocker = engine.replica.with_progress(readiness::serving_blocker);
     blocker.map_or(Ok(()), |trouble| Err(Problem::troubled(&trouble)))
 }
 
@@ -199,7 +209,7 @@ fn destination(engine: &Engine) -> Result<Destination, Problem> {
 }
 
 fn rebuilds(engine: &Engine) -> u64 {
-    engine.replica.progress().borrow().tally.rebuilds
+    engine.replica.with_progress(|progress| progress.tally.rebuilds)
 }
 
 fn require_known_instance(engine: &Engine) -> Result<(), Problem> {

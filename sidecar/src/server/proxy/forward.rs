@@ -6,10 +6,11 @@ use std::time::Duration;
 use axum::body::Body;
 use decree_wire::attributes::header::READ;
 use http::request::Parts;
+use http::uri::{Authority, Scheme};
 use http::{HeaderValue, Request, Response, StatusCode, Uri, Version, header};
 use http_body_util::BodyExt;
 use hyper::body::Body as _;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
 use super::pool::{Destination, Pools};
@@ -57,7 +58,7 @@ impl Forwarder {
         })?;
         let (is_grpc, upgrade) = (is_grpc(&parts), upgrade::offer(&parts));
         let (port, pool) = (to.port, self.pools.get(to));
-        let mut request = request(port, parts, body)?;
+        let mut request = request(&pool.authority, parts, body)?;
         let client = if is_grpc { &pool.http2 } else { &pool.http1 };
         if is_grpc {
             request.headers_mut().insert(header::TE, HeaderValue::from_static("trailers"));
@@ -117,10 +118,10 @@ pub(super) fn is_grpc(parts: &Parts) -> bool {
     parts.version == Version::HTTP_2 && subtype.is_some_and(|rest| !rest.starts_with(b"-"))
 }
 
-fn request(port: u16, mut parts: Parts, body: Body) -> Result<Request<Body>, Problem> {
-    let target = parts.uri.path_and_query().map_or("/", http::uri::PathAndQuery::as_str);
-    parts.uri = format!("http://localhost:{port}{target}")
-        .parse::<Uri>()
+fn request(authority: &Authority, mut parts: Parts, body: Body) -> Result<Request<Body>, Problem> {
+    let mut uri = parts.uri.into_parts();
+    (uri.scheme, uri.authority) = (Some(Scheme::HTTP), Some(authority.clone()));
+    parts.uri = Uri::from_parts(uri)
         .map_err(|_| Problem::bad_request("the request target is not a valid path and query"))?;
     parts.version = if is_grpc(&parts) { Version::HTTP_2 } else { Version::HTTP_11 };
     hop_by_hop::strip(&mut parts.headers);
@@ -136,12 +137,31 @@ fn request(port: u16, mut parts: Parts, body: Body) -> Result<Request<Body>, Pro
     Ok(Request::from_parts(parts, body))
 }
 
+/// When the latest chunk of a request body was sent.
+#[derive(Clone, Debug)]
+struct LastChunk(Arc<Mutex<Instant>>);
+
+impl LastChunk {
+    fn new() -> Self {
+        Self(Arc::new(Mutex::new(Instant::now())))
+    }
+
+    fn touch(&self) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+    }
+
+    fn get(&self) -> Instant {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
 /// Wraps the request body to report when its latest chunk was sent.
-fn observed(request: Request<Body>) -> (Request<Body>, watch::Receiver<Instant>) {
-    let (sends, sent) = watch::channel(Instant::now());
+fn observed(request: Request<Body>) -> (Request<Body>, LastChunk) {
+    let sent = LastChunk::new();
+    let sends = sent.clone();
     let request = request.map(|body| {
         Body::new(body.map_frame(move |frame| {
-            sends.send_replace(Instant::now());
+            sends.touch();
             frame
         }))
     });
@@ -150,14 +170,14 @@ fn observed(request: Request<Body>) -> (Request<Body>, watch::Receiver<Instant>)
 
 /// Waits for the response. Returns `None` if it does not arrive within [`RESPONSE_TIMEOUT`] of the latest chunk
 /// `sent`.
-async fn await_response<T>(answer: impl Future<Output = T>, sent: watch::Receiver<Instant>) -> Option<T> {
+async fn await_response<T>(answer: impl Future<Output = T>, sent: LastChunk) -> Option<T> {
     tokio::pin!(answer);
     loop {
-        let last = *sent.borrow();
+        let last = sent.get();
         if let Ok(answer) = timeout_at(last + RESPONSE_TIMEOUT, &mut answer).await {
             return Some(answer);
         }
-        if *sent.borrow() == last {
+        if sent.get() == last {
             return None;
         }
     }
@@ -187,11 +207,11 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_upload_takes_as_long_as_it_takes_and_its_answer_has_a_limit() {
-        let (sends, sent) = watch::channel(Instant::now());
+        let sent = LastChunk::new();
         let upload = async {
             for _ in 0..3 {
                 sleep(RESPONSE_TIMEOUT - Duration::from_secs(1)).await;
-                sends.send_replace(Instant::now());
+                sent.touch();
             }
             "done"
         };
@@ -204,9 +224,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn each_piece_of_a_body_is_seen() {
         let (request, sent) = observed(Request::new(Body::from("x")));
-        let begun = *sent.borrow();
+        let begun = sent.get();
         sleep(Duration::from_secs(1)).await;
         request.into_body().collect().await.unwrap();
-        assert_eq!(*sent.borrow() - begun, Duration::from_secs(1));
+        assert_eq!(sent.get() - begun, Duration::from_secs(1));
     }
 }

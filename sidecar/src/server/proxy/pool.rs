@@ -14,6 +14,7 @@ use axum::BoxError;
 use axum::body::Body;
 use futures::future::BoxFuture;
 use http::Uri;
+use http::uri::Authority;
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::connect::dns::Name;
@@ -67,6 +68,7 @@ impl Pools {
 #[derive(Debug)]
 pub(super) struct Pool {
     instance: Option<InstanceId>,
+    pub(super) authority: Authority,
     pub(super) http1: Client<Connector, Body>,
     /// For gRPC.
     pub(super) http2: Client<Connector, Body>,
@@ -86,7 +88,9 @@ impl Pool {
             .http1_max_buf_size(HEAD_BYTES)
             .http1_max_headers(MAX_HEADERS)
             .build(connector);
-        Self { instance: to.instance.clone(), http1, http2 }
+        let authority =
+            format!("localhost:{}", to.port).parse().expect("a host and a port are a valid authority");
+        Self { instance: to.instance.clone(), authority, http1, http2 }
     }
 }
 

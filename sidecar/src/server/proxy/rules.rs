@@ -40,19 +40,15 @@ pub(super) fn matches_as_form(rules: &[Rule], method: &Method, uri: &Uri, header
 /// Whether a rule matches the request's path, and its method or an override in its query or headers.
 #[must_use]
 pub(super) fn matches(rules: &[Rule], method: &Method, uri: &Uri, headers: &HeaderMap) -> bool {
-    let mut methods = vec![method.as_str().to_owned()];
-    methods.extend(uri.query().into_iter().flat_map(in_query));
+    let mut methods = uri.query().map(in_query).unwrap_or_default();
     if method == Method::HEAD {
         // Most frameworks run the GET handler for HEAD and drop the body.
         methods.push(Method::GET.to_string());
     }
-    for name in METHOD_OVERRIDES {
-        methods.extend(
-            headers.get_all(name).iter().filter_map(|v| v.to_str().ok()).map(str::to_ascii_uppercase),
-        );
-    }
-    let has_method =
-        |rule: &&Rule| rule.methods.iter().any(|m| methods.iter().any(|own| m.eq_ignore_ascii_case(own)));
+    let overrides = headers.iter().filter(|(name, _)| METHOD_OVERRIDES.contains(&name.as_str()));
+    methods.extend(overrides.filter_map(|(_, value)| value.to_str().ok()).map(str::to_owned));
+    let all = || methods.iter().map(String::as_str).chain([method.as_str()]);
+    let has_method = |rule: &&Rule| rule.methods.iter().any(|m| all().any(|own| m.eq_ignore_ascii_case(own)));
     matches_path(rules.iter().filter(has_method), uri)
 }
 
@@ -91,6 +87,11 @@ fn in_query(query: &str) -> Vec<String> {
 /// Returns every lowercase normalization of `path`, or `None` if it contains `..` or is encoded too many
 /// times.
 fn normalizations(path: &str) -> Option<Vec<String>> {
+    // Most paths have nothing to normalize.
+    let is_plain = |byte: u8| byte.is_ascii_graphic() && !b"%\\;".contains(&byte);
+    if path.starts_with('/') && path.bytes().all(is_plain) && !path.contains("//") && !path.contains("/.") {
+        return Some(vec![path.to_ascii_lowercase()]);
+    }
     let mut all = Vec::new();
     let mut current = path.to_owned();
     for _ in 0..MAX_DECODINGS {
