@@ -5,7 +5,8 @@
 //! latency, throughput, memory and CPU at 1, 64 and 256 clients. Pass `-- --seconds 3` for shorter
 //! measurements, `-- --clients 64` for one client count, or `-- --sidecar PATH` for another binary.
 //! `-- --optional-features` measures counters, tracing and idle memory instead, and needs `redis-server`.
-//! `-- --applied` measures queries, applied writes and replay with Open Policy Agent instead, and needs `nginx`.
+//! `-- --applied` measures queries, applied writes, replay and batches instead, and needs `nginx`.
+//! `-- --growth` measures ten times the agents and ten times the payload.
 
 #[path = "snapshots/agents.rs"]
 mod agents;
@@ -21,6 +22,8 @@ mod document;
 mod etcd;
 #[path = "group/features.rs"]
 mod features;
+#[path = "group/growth.rs"]
+mod growth;
 #[path = "order/http.rs"]
 mod http;
 #[path = "order/numbers.rs"]
@@ -68,9 +71,13 @@ struct Arguments {
     /// Measure counters, tracing and idle memory instead of comparing with etcd
     #[arg(long)]
     optional_features: bool,
-    /// Measure proxied queries, applied writes and replay instead of ordering
-    #[arg(long, conflicts_with = "optional_features")]
-    applied: bool,
+    /// Measure proxied queries, applied writes, replay and batches instead of ordering
+    #[arg(long, conflicts_with = "optional_features", value_delimiter = ',', num_args = 0..=1)]
+    #[arg(default_missing_value = "queries,writes,batches")]
+    applied: Vec<applied::Part>,
+    /// Measure ten times the agents and ten times the payload instead
+    #[arg(long, conflicts_with_all = ["optional_features", "applied"])]
+    growth: bool,
     /// Passed by Cargo to every benchmark
     #[arg(long, hide = true)]
     bench: bool,
@@ -94,11 +101,20 @@ fn main() -> Result<()> {
     if arguments.optional_features {
         return runtime.block_on(features::run(&sidecar, seconds, &arguments.clients));
     }
+    if arguments.growth {
+        return runtime.block_on(growth::run(&sidecar, seconds));
+    }
     cluster.parts().ensure_etcd(&progress)?;
-    if arguments.applied {
+    if !arguments.applied.is_empty() {
         cluster.parts().ensure_opa(&progress)?;
         let programs = agents::Programs { sidecar, opa: cluster.parts().opa_binary() };
-        return runtime.block_on(applied::run(cluster.parts(), &programs, seconds, &arguments.clients));
+        return runtime.block_on(applied::run(
+            cluster.parts(),
+            &programs,
+            seconds,
+            &arguments.clients,
+            &arguments.applied,
+        ));
     }
     runtime.block_on(run(cluster.parts(), &sidecar, seconds, &arguments.clients))
 }

@@ -84,7 +84,7 @@ fn join_times(name: &str, mut agents: Agents<'_>, writes: &[usize]) -> Result<()
         let mut times = Vec::new();
         for _ in 0..JOINS {
             let follower = agents.follower()?;
-            times.push(agents.replace(follower)?);
+            times.push(agents.replace(follower, |_| {})?);
             let state = |n| proxy_client(&agents, n).get_json("/v1/data/keys");
             ensure!(state(follower)? == state((follower + 1) % 3)?, "the new agent has another state");
         }
@@ -132,7 +132,7 @@ fn memory(mut agent: Agents<'_>, mebibytes: u64) -> Result<()> {
     let peak = |agent: &Agents<'_>| usage::most_resident_kib(agent.sidecar_pid(0)).map(usage::mb);
     println!("\nSaving {mebibytes} MiB: {:.1?}, peak memory {:.1} MB", started.elapsed(), peak(&agent)?);
     std::fs::remove_file(&file)?;
-    let took = agent.replace(0)?;
+    let took = agent.replace(0, |_| {})?;
     ensure!(file.metadata()?.len() == mebibytes << 20, "the file was not restored");
     println!("Restoring it: {took:.1?}, peak memory {:.1} MB", peak(&agent)?);
     Ok(())

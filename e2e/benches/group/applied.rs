@@ -1,16 +1,19 @@
-//! What users wait for, with real Open Policy Agents: proxied queries, applied writes and replay.
+//! What users wait for: proxied queries, applied writes and replay with Open Policy Agent, and batches.
 
+use std::cell::RefCell;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
 use bytes::Bytes;
 use decree_e2e::parts::Parts;
 use decree_e2e::util::usage::Usage;
 use http_body_util::Full;
 use hyper::Request;
+use hyper::http::request::Builder;
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
 use tokio::task::block_in_place;
@@ -19,6 +22,7 @@ use crate::agents::{Agents, Programs};
 use crate::http::Caller;
 use crate::numbers::{median, percentile};
 use crate::servers::Server;
+use crate::sidecars::Group;
 use crate::{MEMBERS, PAYLOAD, ROUNDS, Turn, again, etcd, side_by_side};
 
 /// Writes overwrite this many keys in turn, so that the state does not grow.
@@ -33,17 +37,13 @@ enum Work {
 impl Work {
     fn request(self) -> Result<Request<Full<Bytes>>> {
         static WRITES: AtomicUsize = AtomicUsize::new(0);
-        let (request, body) = match self {
+        match self {
             Self::Query => {
-                (Request::post("/v1/data/keys/k0").header("decree-read", "local"), json!({"input": {}}))
+                let request = Request::post("/v1/data/keys/k0").header("decree-read", "local");
+                with_json(request, Bytes::from_static(br#"{"input":{}}"#))
             }
-            Self::Write => {
-                let key = WRITES.fetch_add(1, Ordering::Relaxed) % KEYS;
-                (Request::put(format!("/v1/data/keys/k{key}")), json!("x".repeat(PAYLOAD - 2)))
-            }
-        };
-        let request = request.header("host", "bench").header("content-type", "application/json");
-        Ok(request.body(body.to_string().into())?)
+            Self::Write => put(WRITES.fetch_add(1, Ordering::Relaxed) % KEYS),
+        }
     }
 
     /// Runs one round, with the clients spread over `servers`.
@@ -64,59 +64,136 @@ impl Work {
     }
 }
 
+fn put(key: usize) -> Result<Request<Full<Bytes>>> {
+    with_json(Request::put(format!("/v1/data/keys/k{key}")), json_payload(PAYLOAD))
+}
+
+fn with_json(request: Builder, body: Bytes) -> Result<Request<Full<Bytes>>> {
+    Ok(request.header("host", "bench").header("content-type", "application/json").body(body.into())?)
+}
+
+/// A part of the benchmark.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum Part {
+    Queries,
+    /// Writes, and then their replay.
+    Writes,
+    Batches,
+}
+
 pub(crate) async fn run(
     parts: &Parts,
     programs: &Programs,
     seconds: Duration,
     clients: &[usize],
+    selected: &[Part],
 ) -> Result<()> {
-    let mut agents = block_in_place(|| Agents::start(programs, MEMBERS, Value::Null))?;
-    let proxies: Vec<_> = (0..MEMBERS).map(|n| agents.proxy_address(n)).collect();
-    let opa = block_in_place(|| Server::opa(&programs.opa))?;
-    let nginx = block_in_place(|| Server::nginx(opa.address))?;
-    let etcd = etcd::Cluster::start(&parts.etcd.join("etcd")).await?;
-    let turn = seconds / ROUNDS;
-    let mut commands = Work::Write.turn(&proxies, 1, turn).await?.latencies.len();
-
+    let (etcd, turn) = (etcd::Cluster::start(&parts.etcd.join("etcd")).await?, seconds / ROUNDS);
     println!("\nMedians of {ROUNDS} alternating rounds\n");
     println!("| Work | Clients | System | Per second | p50 |\n| --- | --- | --- | --- | --- |");
-    let mut bare = Vec::new();
-    for _ in 0..ROUNDS {
-        bare.push(Work::Write.turn(&[opa.address], 1, turn).await?);
+    for part in selected {
+        match part {
+            Part::Queries => queries(programs, clients, turn).await?,
+            Part::Writes => writes(programs, &etcd, clients, turn).await?,
+            Part::Batches => batches(&programs.sidecar, &etcd, clients, turn).await?,
+        }
     }
-    print_row("PUT", 1, "OPA alone", bare);
-    let mut cpu = Vec::new();
+    Ok(())
+}
+
+async fn queries(programs: &Programs, clients: &[usize], turn: Duration) -> Result<()> {
+    let agents = block_in_place(|| Agents::start(programs, MEMBERS, Value::Null))?;
+    let (proxy, opa) = (agents.proxy_address(0), block_in_place(|| Server::opa(&programs.opa))?);
+    let nginx = block_in_place(|| Server::nginx(opa.address))?;
+    for server in [proxy, opa.address] {
+        let mut caller = Caller::connect(server).await?;
+        for key in 0..KEYS {
+            ensure!(caller.send(put(key)?).await? == 204, "cannot write key {key}");
+        }
+    }
     for &clients in clients {
-        let mut queries = [("Decree", proxies[0]), ("nginx", nginx.address), ("OPA alone", opa.address)]
+        let mut systems = [("Decree", proxy), ("nginx", nginx.address), ("OPA alone", opa.address)]
             .map(|(name, server)| (name, server, Vec::new()));
-        let (mut ours, mut theirs, mut costs) = (Vec::new(), Vec::new(), Vec::new());
         for _ in 0..ROUNDS {
-            for (_, server, turns) in &mut queries {
+            for (_, server, turns) in &mut systems {
                 turns.push(Work::Query.turn(&[*server], clients, turn).await?);
             }
+        }
+        systems.into_iter().for_each(|(name, _, turns)| print_row("Query", clients, name, turns));
+    }
+    Ok(())
+}
+
+async fn writes(programs: &Programs, etcd: &etcd::Cluster, clients: &[usize], turn: Duration) -> Result<()> {
+    let mut agents = block_in_place(|| Agents::start(programs, MEMBERS, Value::Null))?;
+    let proxies: Vec<_> = (0..MEMBERS).map(|n| agents.proxy_address(n)).collect();
+    let mut commands = Work::Write.turn(&proxies, 1, turn).await?.latencies.len();
+    for &clients in clients {
+        let (mut ours, mut theirs, mut costs) = (Vec::new(), Vec::new(), Vec::new());
+        for _ in 0..ROUNDS {
             theirs.push(etcd.turn(clients, turn).await?);
             let (writes, cost) = write(&agents, &proxies, clients, turn).await?;
             commands += writes.latencies.len();
             ours.push(writes);
             costs.push(cost);
         }
-        queries.into_iter().for_each(|(name, _, turns)| print_row("Query", clients, name, turns));
-        print_row("Applied PUT", clients, "Decree", ours);
+        let [leader, follower] = [0, 1].map(|role| median(costs.iter().map(|cost| cost[role]).collect()));
+        let system = format!("Decree (CPU: leader {leader:.0} µs, follower {follower:.0} µs)");
+        print_row("Applied PUT", clients, &system, ours);
         print_row("Applied PUT", clients, "etcd", theirs);
-        cpu.push((clients, [0, 1].map(|role| median(costs.iter().map(|cost| cost[role]).collect()))));
     }
-    println!();
-    for (clients, [leader, follower]) in cpu {
-        println!(
-            "Sidecar CPU per PUT with {clients} clients: leader {leader:.0} µs, follower {follower:.0} µs"
-        );
+    let opa = block_in_place(|| Server::opa(&programs.opa))?;
+    let (mut bare, mut replays) = (Vec::new(), Vec::new());
+    for _ in 0..ROUNDS {
+        bare.push(Work::Write.turn(&[opa.address], 1, turn).await?);
+        replays.push(block_in_place(|| replay_rate(&mut agents))?);
     }
-    let replay = block_in_place(|| agents.replace(agents.follower()?))?;
-    let rate = commands as f64 / replay.as_secs_f64();
-    println!(
-        "A new agent replayed {commands} commands in {replay:.1?}, with its start: {rate:.0} per second"
-    );
+    println!("| Replay of {commands} PUTs | | Decree | {:.0} | |", median(replays));
+    print_row("PUT", 1, "OPA alone", bare);
     Ok(())
+}
+
+/// Replaces a follower, and returns its positions per second from the first applied command to the last.
+fn replay_rate(agents: &mut Agents<'_>) -> Result<f64> {
+    let samples = RefCell::new(Vec::new());
+    agents.replace(agents.follower()?, |status| {
+        // The log's first entries are not commands, and are processed before the application is up.
+        if let Some(position) = status["replica"]["position"].as_u64().filter(|position| *position > 100) {
+            samples.borrow_mut().push((position, Instant::now()));
+        }
+    })?;
+    let mut samples = samples.into_inner();
+    samples.dedup_by_key(|(position, _)| *position);
+    let [(first, started), .., (last, ended)] = samples[..] else {
+        bail!("the replay was too short to measure")
+    };
+    Ok((last - first) as f64 / (ended - started).as_secs_f64())
+}
+
+/// OPA has no batch endpoint, so this uses applications that respond immediately.
+async fn batches(sidecar: &Path, etcd: &etcd::Cluster, clients: &[usize], turn: Duration) -> Result<()> {
+    let with_batches = |mut document: Value| {
+        document["classes"][0]["batch"] = json!({});
+        document
+    };
+    let single = Group::start(sidecar, &Value::Null).await?;
+    let batched = Group::start_with(sidecar, MEMBERS, with_batches).await?;
+    let request = ("/v1/commands", &json_payload(PAYLOAD));
+    for &clients in clients {
+        let mut rows = ["Decree, one by one", "Decree, in batches", "etcd"].map(|name| (name, Vec::new()));
+        for _ in 0..ROUNDS {
+            rows[0].1.push(single.turn_posting(request, clients, turn).await?);
+            rows[1].1.push(batched.turn_posting(request, clients, turn).await?);
+            rows[2].1.push(etcd.turn(clients, turn).await?);
+        }
+        rows.into_iter().for_each(|(name, turns)| print_row("Applied command", clients, name, turns));
+    }
+    Ok(())
+}
+
+/// A JSON string of this size.
+pub(crate) fn json_payload(bytes: usize) -> Bytes {
+    format!("\"{}\"", "x".repeat(bytes - 2)).into()
 }
 
 /// Runs a round of writes. Also returns the microseconds of CPU for each write in the leader and in a follower.
@@ -135,7 +212,7 @@ async fn write(
     Ok((writes, cost))
 }
 
-fn rate(turn: &Turn) -> f64 {
+pub(crate) fn rate(turn: &Turn) -> f64 {
     turn.latencies.len() as f64 / turn.seconds
 }
 

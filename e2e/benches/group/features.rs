@@ -6,6 +6,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use bytes::Bytes;
 use serde_json::{Value, json};
 
 use crate::numbers::{median, ms, percentile};
@@ -54,14 +55,15 @@ pub(crate) async fn run(sidecar: &Path, seconds: Duration, clients: &[usize]) ->
 
     println!("\nmedians of {ROUNDS} alternating rounds; a proposal's response waits until it is applied");
     println!("clients | {:<24} |     p50  per second  × proposals", "work");
-    let turn = seconds / crate::ROUNDS;
+    // As a command, an increment is an ordinary payload.
+    let (turn, increment) = (seconds / crate::ROUNDS, Bytes::from_static(br#"{"add":1}"#));
     for &clients in clients {
         let mut rows =
             ["proposals", "proposals, 1% traced", "counter increments"].map(|name| (name, Vec::new()));
         for _ in 0..ROUNDS {
-            rows[0].1.push(plain.turn_posting("/v1/commands", clients, turn).await?);
-            rows[1].1.push(traced.turn_posting("/v1/commands", clients, turn).await?);
-            rows[2].1.push(full.turn_posting("/v1/counters/n", clients, turn).await?);
+            rows[0].1.push(plain.turn_posting(("/v1/commands", &increment), clients, turn).await?);
+            rows[1].1.push(traced.turn_posting(("/v1/commands", &increment), clients, turn).await?);
+            rows[2].1.push(full.turn_posting(("/v1/counters/n", &increment), clients, turn).await?);
         }
         let rate =
             |turns: &[Turn]| median(turns.iter().map(|t| t.latencies.len() as f64 / t.seconds).collect());

@@ -1,4 +1,4 @@
-//! A Raft group of three sidecars on loopback, each with an application that responds immediately.
+//! A Raft group of sidecars on loopback, each with an application that responds immediately.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -51,10 +51,19 @@ impl Drop for Group {
 impl Group {
     /// `features` has the optional features of the sidecar configuration, or is null.
     pub(crate) async fn start(sidecar: &Path, features: &Value) -> Result<Self> {
+        Self::start_with(sidecar, MEMBERS, |document| with_features(document, features)).await
+    }
+
+    /// Starts `count` members, whose sidecar configuration is changed by `edit`.
+    pub(crate) async fn start_with(
+        sidecar: &Path,
+        count: usize,
+        edit: impl Fn(Value) -> Value,
+    ) -> Result<Self> {
         let (folder, authority) = (tempfile::tempdir()?, Authority::new()?);
         let endpoint =
             |_| Ok(Endpoints { api: free()?, health: free()?, replicate: free()?, peers: free()? });
-        let endpoints = (0..MEMBERS).map(endpoint).collect::<Result<Vec<_>>>()?;
+        let endpoints = (0..count).map(endpoint).collect::<Result<Vec<_>>>()?;
         let members: Vec<_> = endpoints
             .iter()
             .enumerate()
@@ -64,13 +73,14 @@ impl Group {
         for (n, own) in endpoints.iter().enumerate() {
             let (application, _) = receiver::start(busy.clone()).await?;
             let at = folder.path().join(n.to_string());
-            let document = with_features(document(&members, application), features);
+            let document = edit(document(&members, application));
             install(&at, &document, &authority, &peer(n))?;
             let mut command = Command::new(sidecar);
             command
                 .env_clear()
                 .env("DECREE_POD", pod(n))
                 .env("DECREE_CLASS", "bench")
+                .env("DECREE_RESTART", "Container")
                 .env("DECREE_LOG", "warn");
             for flag in ["document", "state", "run"] {
                 command.arg(format!("--{flag}")).arg(at.join(flag));
@@ -87,17 +97,17 @@ impl Group {
         Ok(group)
     }
 
-    /// Waits until all three members are voters, then moves the leader to the front.
+    /// Waits until all members are voters, then moves the leader to the front.
     async fn leader_first(&mut self) -> Result<()> {
-        let begun = Instant::now();
+        let (begun, count) = (Instant::now(), self.endpoints.len());
         loop {
-            for n in 0..MEMBERS {
+            for n in 0..count {
                 let url = format!("http://{}/status", self.endpoints[n].health);
                 let status = tokio::task::spawn_blocking(move || status(&url)).await?.unwrap_or_default();
                 let group = &status["group"];
                 let voters = group["members"].as_array().into_iter().flatten();
                 let voters = voters.filter(|member| member["voter"] == true).count();
-                if group["leader"].is_number() && group["leader"] == group["member"] && voters == MEMBERS {
+                if group["leader"].is_number() && group["leader"] == group["member"] && voters == count {
                     self.children.swap(0, n);
                     self.endpoints.swap(0, n);
                     return self.all_ready(begun).await;
@@ -134,21 +144,21 @@ impl Group {
         Ok(Turn { settled: self.settle().await?, ..turn })
     }
 
-    /// Posts an increment to `path` and waits for status 200. As a command, it is an ordinary payload.
+    /// Posts `body` to `path` and waits for status 200.
     pub(crate) async fn turn_posting(
         &self,
-        path: &'static str,
+        (path, body): (&'static str, &Bytes),
         clients: usize,
         turn: Duration,
     ) -> Result<Turn> {
         let mut running = Vec::new();
         for own in self.endpoints.iter().cycle().take(clients) {
             let caller = Arc::new(Mutex::new(Caller::connect(own.api).await?));
+            let body = body.clone();
             running.push(again(turn, move || {
-                let caller = caller.clone();
+                let (caller, body) = (caller.clone(), body.clone());
                 async move {
-                    let request =
-                        hyper::Request::post(path).header("host", "bench").body(r#"{"add":1}"#.into())?;
+                    let request = hyper::Request::post(path).header("host", "bench").body(body.into())?;
                     let status = caller.lock().await.send(request).await?;
                     ensure!(status == 200, "{path} returned status {status}");
                     Ok(())
@@ -157,6 +167,11 @@ impl Group {
         }
         let turn = side_by_side(&[], turn, running).await?;
         Ok(Turn { settled: self.settle().await?, ..turn })
+    }
+
+    /// The process IDs of the leader and of a follower.
+    pub(crate) fn leader_and_follower(&self) -> [u32; 2] {
+        [0, 1].map(|n| self.children[n].id())
     }
 
     /// The resident memory of the largest sidecar.

@@ -7,13 +7,17 @@ use std::time::Instant;
 
 use anyhow::Result;
 use bytes::Bytes;
-use http_body_util::{BodyExt, Full};
+use http_body_util::{BodyExt, Collected, Full};
 use hyper::body::Incoming;
+use hyper::header::CONTENT_TYPE;
 use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
+use serde::de::IgnoredAny;
 use tokio::net::TcpListener;
 use tokio::sync::RwLock;
+
+const BATCH: &str = "application/cloudevents-batch+json";
 
 /// Arrival time per command number.
 pub(crate) type Arrivals = Arc<Mutex<Vec<Option<Instant>>>>;
@@ -48,12 +52,18 @@ async fn take(
 ) -> Result<Response<Full<Bytes>>, Infallible> {
     let now = Instant::now();
     let id = request.headers().get("ce-id").and_then(|id| id.to_str().ok()?.parse::<usize>().ok());
-    let _ = request.into_body().collect().await;
+    let is_batch = request.headers().get(CONTENT_TYPE).is_some_and(|media| media == BATCH);
+    let body = request.into_body().collect().await.map(Collected::to_bytes).unwrap_or_default();
     if let Some(id) = id {
         note(arrivals, id, now);
     }
     drop(busy.read().await);
-    Ok(Response::new(Full::from("ok")))
+    if !is_batch {
+        return Ok(Response::new(Full::from("ok")));
+    }
+    let events: Vec<IgnoredAny> = serde_json::from_slice(&body).unwrap_or_default();
+    let outcomes = vec![r#"{"status":200,"data":"ok"}"#; events.len()].join(",");
+    Ok(Response::new(Full::from(format!("[{outcomes}]"))))
 }
 
 /// Records the arrival of command `id`.

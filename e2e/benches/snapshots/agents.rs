@@ -105,8 +105,8 @@ impl<'a> Agents<'a> {
     }
 
     /// Starts a new pod in place of agent `n`, and returns the time until it is ready. Its disk is empty, unless it
-    /// has the only copy of the log.
-    pub(crate) fn replace(&mut self, n: usize) -> Result<Duration> {
+    /// has the only copy of the log. `observe` gets each status of the starting agent.
+    pub(crate) fn replace(&mut self, n: usize, observe: impl Fn(&Value)) -> Result<Duration> {
         self.all[n].processes.clear();
         if self.count() > 1 {
             std::fs::remove_dir_all(self.folder(n).join("state"))?;
@@ -114,7 +114,10 @@ impl<'a> Agents<'a> {
         }
         let started = Instant::now();
         self.spawn(n)?;
-        self.wait(n, "readiness", |status| status["ready"] == true)?;
+        self.wait(n, "readiness", |status| {
+            observe(status);
+            status["ready"] == true
+        })?;
         let took = started.elapsed();
         self.wait_for_voters().map(|()| took)
     }

@@ -1,6 +1,6 @@
 //! Reads a process's memory and CPU usage from `/proc`.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 
@@ -22,8 +22,12 @@ impl Usage {
 
     /// Returns the current resident memory in MB and the average CPU usage in cores.
     pub fn read(&self) -> Result<(f64, f64)> {
-        let burnt = (ticks(self.pid)? - self.ticks) as f64 / TICKS_PER_SECOND;
-        Ok((mb(resident_kib(self.pid)?), burnt / self.since.elapsed().as_secs_f64()))
+        Ok((mb(resident_kib(self.pid)?), self.cpu_time()?.div_duration_f64(self.since.elapsed())))
+    }
+
+    /// User and system time so far.
+    pub fn cpu_time(&self) -> Result<Duration> {
+        Ok(Duration::from_secs_f64((ticks(self.pid)? - self.ticks) as f64 / TICKS_PER_SECOND))
     }
 }
 
