@@ -247,6 +247,8 @@ impl Member {
             .env("DECREE_NAMESPACE", namespace)
             .env("DECREE_CLASS", "a")
             .env("DECREE_RESTART", "Container")
+            // Covers both thread layouts, whatever the number of cores.
+            .env("DECREE_PROXY_THREADS", if self.pod.ends_with('1') { "2" } else { "0" })
             .env("DECREE_LOG", std::env::var("DECREE_LOG").unwrap_or_else(|_| "warn".into()))
             .envs(self.environment.iter().map(|(name, value)| (*name, value)));
         // Capture output through a pipe, like a container runtime, so that the file size limit does not
