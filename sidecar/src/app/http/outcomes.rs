@@ -76,11 +76,11 @@ mod tests {
             .iter()
             .map(|o| (o.status, o.headers.first().map(|(_, value)| &value[..]), &o.body[..]))
             .collect();
-        let expected: [(u16, Option<&[u8]>, &[u8]); 4] = [
-            (200, Some(b"application/json"), br#"{"b": 1.10, "a": 2}"#),
-            (204, None, b""),
-            (422, Some(b"text/plain"), b"no\n"),
-            (201, None, b"\xff"),
+        let expected = [
+            (200, Some(&b"application/json"[..]), &br#"{"b": 1.10, "a": 2}"#[..]),
+            (204, None, &b""[..]),
+            (422, Some(&b"text/plain"[..]), &b"no\n"[..]),
+            (201, None, &b"\xff"[..]),
         ];
         assert_eq!(parts, expected);
     }

@@ -13,13 +13,11 @@ use hyper::body::Body as _;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
-use super::pool::{Destination, Pools};
+use super::pool::{Destination, MAX_IN_FLIGHT, Pools};
 use super::{forwarded_for, upgrade};
 use crate::server::problem::Problem;
 use crate::server::{body, hop_by_hop};
 
-/// Maximum number of concurrent forwarded requests.
-const MAX_IN_FLIGHT: usize = 512;
 /// Interval at which one busy connection is closed, so that a single-connection server also handles
 /// deliveries.
 const YIELD_INTERVAL: Duration = Duration::from_millis(500);

@@ -29,8 +29,8 @@ use crate::server::listener::HEAD_BYTES;
 
 /// Maximum number of response headers. Few clients would accept more.
 const MAX_HEADERS: usize = 256;
-/// Maximum number of idle connections. With fewer than there are clients, every burst would reconnect.
-const MAX_IDLE: usize = 128;
+/// Maximum number of concurrent forwarded requests. As many connections may be idle, or every burst would reconnect.
+pub(super) const MAX_IN_FLIGHT: usize = 512;
 /// Connect timeout. A connection to localhost succeeds immediately or not at all.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Idle timeout for pooled connections; closing can take up to twice as long. It is short because servers may
@@ -84,7 +84,7 @@ impl Pool {
         let http1 = Client::builder(TokioExecutor::new())
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(IDLE_TIMEOUT)
-            .pool_max_idle_per_host(MAX_IDLE)
+            .pool_max_idle_per_host(MAX_IN_FLIGHT)
             .http1_max_buf_size(HEAD_BYTES)
             .http1_max_headers(MAX_HEADERS)
             .build(connector);
