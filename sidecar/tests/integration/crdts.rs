@@ -49,7 +49,10 @@ fn an_emptied_redis_is_reseeded_from_the_log() {
     group.all[0].kill();
     redis.restart();
     group.all[0].start();
-    until("Redis has the shard again", || redis.cli(&["HGET", "gcounter", "other"]) == "7");
+    // The kill can leave the delivery in doubt, and the application must then be restarted.
+    until("Redis has the shard again", || {
+        !group.all[0].heal() && redis.cli(&["HGET", "gcounter", "other"]) == "7"
+    });
 }
 
 #[test]
