@@ -1,4 +1,5 @@
 //! Oracles that decide whether observed results are correct.
 
+pub mod cloud_events;
 pub mod fold;
 pub mod linearizable;

@@ -80,6 +80,29 @@ pub fn encode_control(control: &Control) -> Result<Record, serde_json::Error> {
     Ok(Record { value: Some(control.encode()?.into()), headers: out.0 })
 }
 
+/// The `ce_source` of control entries in a log topic.
+pub const CONTROL_SOURCE: &str = "/decree/control";
+
+/// The headers that make the result of [`encode_control`] a valid CloudEvent. They are added only on the way to
+/// Kafka, and replicas ignore them.
+#[must_use]
+pub fn event_identity(source: &str, id: &str) -> Headers {
+    let mut out = Writer(Vec::with_capacity(2));
+    out.attribute(name::ID, Some(copied(id)));
+    out.attribute(name::SOURCE, Some(copied(source)));
+    out.0
+}
+
+/// The headers of a CloudEvent with a JSON value.
+#[must_use]
+pub fn json_event(kind: &str, source: &str, id: &str) -> Headers {
+    let mut out = Writer(event_identity(source, id));
+    out.attribute(name::SPECVERSION, Some(SPEC_VERSION));
+    out.attribute(name::TYPE, Some(copied(kind)));
+    out.plain(CONTENT_TYPE, Some("application/json"));
+    out.0
+}
+
 fn copied(text: &str) -> Bytes {
     Bytes::copy_from_slice(text.as_bytes())
 }

@@ -6,7 +6,9 @@ use anyhow::{Context, Result};
 
 use super::cache::{BuildContext, Recipe};
 
-const PACKAGE: &str = "kafka-python==3.0.12";
+/// A Kafka client, and the CloudEvents SDK with its dependencies.
+const CLIENT: [&str; 5] =
+    ["--no-deps", "kafka-python==3.0.12", "cloudevents==1.12.0", "deprecation==2.1.0", "packaging==25.0"];
 /// gunicorn, and the linter and type checker.
 const TOOLS: [&str; 3] = ["gunicorn==27.0.1", "ruff==0.17.8", "mypy==2.5.0"];
 
@@ -19,11 +21,16 @@ pub(super) fn build_tools(context: &BuildContext<'_>) -> Result<()> {
 }
 
 pub(super) fn recipe() -> Recipe {
-    Recipe { name: "kafka-python", version: "3.0.12", files: Vec::new(), flags: vec![PACKAGE.to_owned()] }
+    Recipe {
+        name: "kafka-python",
+        version: "3.0.12",
+        files: Vec::new(),
+        flags: CLIENT.map(String::from).into(),
+    }
 }
 
 pub(super) fn build(context: &BuildContext<'_>) -> Result<()> {
-    install(context, &["--no-deps", PACKAGE])
+    install(context, &CLIENT)
 }
 
 fn install(context: &BuildContext<'_>, packages: &[&str]) -> Result<()> {

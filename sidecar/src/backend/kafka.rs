@@ -11,6 +11,7 @@ use decree_kafka::{Admin, Connection, Producer, ProducerSettings, ReaderSettings
 use decree_wire::entry::Entry;
 use decree_wire::position::{Incarnation, Position};
 use decree_wire::record;
+use decree_wire::record::{CONTROL_SOURCE, event_identity};
 
 use crate::log::failures::{BlockedOperations, Operation};
 use crate::log::{Batch, EntryFingerprint, Error, Log, NewEntry, Reader, StoredEntry};
@@ -88,7 +89,11 @@ impl KafkaLog {
 #[async_trait]
 impl Log for KafkaLog {
     async fn append(&self, entry: &NewEntry) -> Result<Position, Error> {
-        let record = convert::to_kafka(entry.record()?);
+        let mut record = entry.record()?;
+        if let NewEntry::Control(_) = entry {
+            record.headers.extend(event_identity(CONTROL_SOURCE, &uuid::Uuid::now_v7().to_string()));
+        }
+        let record = convert::to_kafka(record);
         let sent = self.producer.send(&self.settings.topic, &record).await;
         // Other failures say nothing about permissions, so they leave the recorded state unchanged.
         match &sent {

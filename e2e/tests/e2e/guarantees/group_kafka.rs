@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow, ensure};
 use decree_e2e::TestCluster;
+use decree_e2e::checkers::cloud_events::event_types;
 use decree_e2e::workload::kafka_pipeline::Mirrored;
 
 const ENGINE: &str = "mirrored";
@@ -33,6 +34,9 @@ fn a_python_client_proposes_and_reads_while_leaders_are_killed() -> Result<()> {
         })?;
         mirrored.judge(&[])?;
         mirrored.make_again()?;
+        let types =
+            event_types(namespace.cluster(), &format!("decree.{}.{ENGINE}.decisions", namespace.name()))?;
+        ensure!(types.contains("dev.decree.control.settings"), "{types:?}");
         mirrored.judge(&[])
     })
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use decree_e2e::checkers::cloud_events::event_types;
 use decree_e2e::client::Request;
 use decree_e2e::fixtures::manifests;
 use decree_e2e::{Namespace, TestCluster};
@@ -54,6 +55,29 @@ fn plain_kafka_clients_take_part() -> Result<()> {
         println!("the console consumer read: {}", read.trim());
 
         lag_is_seen(namespace, &topic, &agent.pod)
+    })
+}
+
+#[test]
+#[ignore = "needs a cluster: cargo verify"]
+fn the_cloudevents_sdk_reads_every_record_that_decree_writes() -> Result<()> {
+    TestCluster::of_test()?.in_namespace("sdk", |namespace| {
+        namespace.apply(&manifests::recorder_engine(namespace.cluster(), ENGINE).to_string())?;
+        namespace.apply(&manifests::recorders(ENGINE, 1, &[]).to_string())?;
+        let agents = namespace.wait_agents(ENGINE, 1, Duration::from_secs(120))?;
+        let api = namespace.forward(&agents[0].pod, port::API)?;
+        for path in ["/v1/commands", "/v1/barrier"] {
+            let request =
+                Request { method: "POST", path: path.into(), body: "{}".into(), ..Request::default() };
+            let reply = api.client().send_until_answered(&request, LIMIT).last?;
+            ensure!(reply.status < 300, "{reply:?}");
+        }
+        let topic = format!("decree.{}.{ENGINE}", namespace.name());
+        let mut types = event_types(namespace.cluster(), &topic)?;
+        types.extend(event_types(namespace.cluster(), &format!("{topic}.heartbeats"))?);
+        let expected = ["command", "control.barrier", "control.settings", "heartbeat"];
+        ensure!(types == expected.map(|kind| format!("dev.decree.{kind}")).into(), "{types:?}");
+        Ok(())
     })
 }
 

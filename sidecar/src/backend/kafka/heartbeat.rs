@@ -4,10 +4,14 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use decree_kafka::{Connection, NewRecord, Producer, ProducerSettings};
 use decree_wire::heartbeat::Heartbeat;
+use decree_wire::record::{Record, json_event};
 
+use super::convert;
 use crate::backend::heartbeat::Publish;
 use crate::log::Error;
 use crate::log::failures::{BlockedOperations, Operation};
+
+const EVENT_TYPE: &str = "dev.decree.heartbeat";
 
 /// Publishes heartbeats to a Kafka topic.
 #[derive(Debug)]
@@ -44,10 +48,11 @@ impl Publish for TopicPublisher {
     async fn publish(&self, heartbeat: &Heartbeat) -> Result<(), String> {
         let value =
             serde_json::to_vec(heartbeat).map_err(|error| format!("cannot encode the heartbeat: {error}"))?;
+        let source = format!("/decree/agent/{}", heartbeat.pod);
+        let headers = json_event(EVENT_TYPE, &source, &uuid::Uuid::now_v7().to_string());
         let record = NewRecord {
             key: Some(Bytes::copy_from_slice(heartbeat.pod.as_bytes())),
-            value: Some(value.into()),
-            ..NewRecord::default()
+            ..convert::to_kafka(Record { value: Some(value.into()), headers })
         };
         let sent = self.producer.send(&self.name, &record).await;
         let refused = matches!(sent, Err(decree_kafka::Error::Unauthorized { .. }));

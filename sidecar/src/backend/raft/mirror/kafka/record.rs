@@ -6,13 +6,14 @@
 //! ```text
 //!   entry       original headers · decree-position · decree-time · decree-term · decree-incarnation
 //!               [· decree-proposal]
+//!   control     the same, plus ce_id · ce_source
 //!   settings    the same, plus decree-durability in a group with Published durability
 //!   end marker  the same, plus decree-ended; the position is the last one kept, the incarnation is the writer's
 //! ```
 
 use decree_kafka::{Header, NewRecord, Record};
 use decree_wire::ancestor::life;
-use decree_wire::attributes::{RECORD_PREFIX, SPEC_VERSION, TYPE_CONTROL_PREFIX, header, name};
+use decree_wire::attributes::{RECORD_PREFIX, TYPE_CONTROL_PREFIX, header, name};
 use decree_wire::control::Control;
 use decree_wire::delivery::{format_time, parse_time};
 use decree_wire::entry::Body;
@@ -74,9 +75,18 @@ pub(super) fn settings(found: &Record) -> Option<Control> {
 }
 
 fn is_settings(headers: &[Header]) -> bool {
-    let kind = last(headers, &format!("{RECORD_PREFIX}{}", name::TYPE));
-    let kind = kind.and_then(|kind| kind.strip_prefix(TYPE_CONTROL_PREFIX));
-    kind == Some("settings") && last(headers, header::PROPOSAL).is_none()
+    control_kind(headers) == Some("settings")
+}
+
+/// The kind of a control entry. An ingested proposal is never one.
+fn control_kind(headers: &[Header]) -> Option<&str> {
+    let kind = last(headers, &format!("{RECORD_PREFIX}{}", name::TYPE))?.strip_prefix(TYPE_CONTROL_PREFIX);
+    kind.filter(|_| last(headers, header::PROPOSAL).is_none())
+}
+
+/// The `ce_source` of the records that a group originates.
+fn source(of: &Incarnation) -> String {
+    format!("/decree/log/{of}")
 }
 
 /// Returns the durability mode recorded on a settings entry. Older sidecars did not record it, so the default
@@ -90,7 +100,13 @@ pub(super) fn durability(settings: &Record) -> Durability {
 
 /// Encodes an entry, labeled with the incarnation that assigned its position. That may be an earlier one.
 pub(super) fn record(genesis: &Genesis, entry: &CommittedEntry) -> NewRecord {
-    let mut written = with_headers(life(&genesis.incarnation, &genesis.ancestors, entry.position), entry);
+    let of = life(&genesis.incarnation, &genesis.ancestors, entry.position);
+    let mut written = with_headers(of, entry);
+    if control_kind(&written.headers).is_some() {
+        // These follow the position, so they are dropped when the entry is restored.
+        let identity = record::event_identity(&source(of), &entry.position.to_string());
+        written.headers.extend(identity.into_iter().map(|(name, value)| Header { name, value }));
+    }
     if genesis.durability == Durability::Published && is_settings(&written.headers) {
         written.headers.push(Header::new(header::DURABILITY, PUBLISHED));
     }
@@ -155,12 +171,9 @@ pub(super) fn entry(genesis: &Genesis, found: Record) -> Result<Option<Committed
 /// The marker is a control entry that reuses the position of `last`, the last entry that is kept. A consumer
 /// that deduplicates by position therefore drops the marker and nothing else.
 pub(super) fn end(of: &Incarnation, genesis: &Genesis, last: EntryLocation, now: i64) -> NewRecord {
-    let attribute = |name: &str, value: String| (format!("{RECORD_PREFIX}{name}"), Some(value.into()));
     let value = json!({"ended": of}).to_string();
-    let headers = vec![
-        attribute(name::SPECVERSION, SPEC_VERSION.to_owned()),
-        attribute(name::TYPE, format!("{TYPE_CONTROL_PREFIX}ended")),
-    ];
+    let (kind, id) = (format!("{TYPE_CONTROL_PREFIX}ended"), format!("ended-{of}-{}", last.position));
+    let headers = record::json_event(&kind, &source(&genesis.incarnation), &id);
     let EntryLocation { position, term } = last;
     let record = record::Record { value: Some(value.into()), headers };
     let entry = CommittedEntry { position, log_time: now, term, record, proposal: None };
@@ -254,6 +267,15 @@ pub(super) mod tests {
         let mut odd = read(super::record(&genesis(), &entry(7, Some(("id".into(), 8)))));
         odd.headers.last_mut().unwrap().value = Some(Bytes::from_static(b"id/x"));
         assert!(super::entry(&genesis(), odd).is_err());
+    }
+
+    #[test]
+    fn a_control_entry_gets_an_identity_that_is_not_restored() {
+        let barrier = Control::Barrier(decree_wire::control::Barrier { agent: "a".into() });
+        let entry = CommittedEntry { record: record::encode_control(&barrier).unwrap(), ..entry(7, None) };
+        let read = read(super::record(&genesis(), &entry));
+        assert_eq!((text(&read, "ce_id"), text(&read, "ce_source")), (Some("7"), Some("/decree/log/i")));
+        assert_eq!(super::entry(&genesis(), read), Ok(Some(entry)));
     }
 
     #[test]
