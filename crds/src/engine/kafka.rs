@@ -83,19 +83,52 @@ pub struct Tls {
     /// bundle.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ca_secret: Option<SecretKey>,
-    /// Secret of type `kubernetes.io/tls` (keys `tls.crt` and `tls.key`) with the client certificate for
-    /// mutual TLS. Default: no client certificate.
+    /// Secret with the client certificate for mutual TLS, in the keys `tls.crt` and `tls.key`, or in Strimzi's
+    /// `user.crt` and `user.key`. Default: no client certificate.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub client_secret: Option<SecretName>,
+    /// Other names for the keys of `clientSecret`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub client_secret_keys: Option<CertificateKeys>,
+}
+
+/// The keys of a Secret that hold a client certificate.
+#[derive(JsonSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct CertificateKeys {
+    /// Key of the PEM certificate.
+    #[schemars(length(min = 1, max = 253), pattern(r"^[-._a-zA-Z0-9]+$"))]
+    pub certificate: String,
+    /// Key of the PEM private key.
+    #[schemars(length(min = 1, max = 253), pattern(r"^[-._a-zA-Z0-9]+$"))]
+    pub private_key: String,
+}
+
+/// The keys of a Secret that hold SASL credentials.
+#[derive(JsonSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PasswordKeys {
+    /// Key of the user name. Default: `username`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253), pattern(r"^[-._a-zA-Z0-9]+$"))]
+    pub username: Option<String>,
+    /// Key of the password. Default: `password`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253), pattern(r"^[-._a-zA-Z0-9]+$"))]
+    pub password: Option<String>,
 }
 
 /// SASL credentials.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub struct Sasl {
     /// SASL mechanism: PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512. PLAIN requires TLS.
     pub mechanism: Mechanism,
-    /// Secret with the keys `username` and `password`.
+    /// Secret with the keys `username` and `password`. Without `username`, the name is read from the key
+    /// `sasl.jaas.config`, which Strimzi's user Secrets have.
     pub secret: SecretName,
+    /// Other names for the keys of `secret`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub secret_keys: Option<PasswordKeys>,
 }
 
 /// A SASL mechanism.

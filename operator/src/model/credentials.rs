@@ -13,6 +13,9 @@ use crate::model::spec::{self, Access};
 /// The operator's Kafka client ID, as it appears in broker logs.
 pub const KAFKA_CLIENT_ID: &str = "decree-operator";
 
+/// The only key of a Strimzi user Secret that has the user's name.
+const JAAS_CONFIG: &str = "sasl.jaas.config";
+
 /// A Secret's data, by key.
 pub type Data = BTreeMap<String, Vec<u8>>;
 /// Secrets by name. The value is `None` if the Secret does not exist.
@@ -46,6 +49,8 @@ fn access(tls: Option<&kafka::Tls>, sasl: Option<&kafka::Sasl>) -> Access {
             client: tls.client_secret.as_ref().map(|client| client.name.clone()),
         }),
         sasl: sasl.map(|sasl| (mechanism(sasl.mechanism), sasl.secret.name.clone())),
+        sasl_keys: sasl.and_then(|sasl| sasl.secret_keys.clone()).unwrap_or_default(),
+        client_keys: tls.and_then(|tls| tls.client_secret_keys.clone()),
     }
 }
 
@@ -63,7 +68,7 @@ pub fn names(spec: &DecisionEngineSpec) -> BTreeSet<String> {
     let (agents, admin) = spec.kafka.as_ref().map(accesses).unwrap_or_default();
     let headers = spec.agents.iter().filter_map(|agent| agent.app.deliver_headers.as_ref());
     let mut names: BTreeSet<_> = headers.map(|headers| headers.secret.name.clone()).collect();
-    for Access { tls, sasl } in [Some(agents), admin].into_iter().flatten() {
+    for Access { tls, sasl, .. } in [Some(agents), admin].into_iter().flatten() {
         let tls = tls.unwrap_or_default();
         names.extend(tls.ca.map(|(name, _)| name).into_iter().chain(tls.client));
         names.extend(sasl.map(|(_, name)| name));
@@ -109,6 +114,8 @@ type Secured = (Option<Tls>, Option<Sasl>);
 
 fn secured(access: &Access, field: &str, secrets: &Secrets) -> Result<Secured, Problem> {
     let take = |secret: &str, key: &str, field: String| text(secret, key, &field, secrets);
+    let has =
+        |secret: &str, key: &str| matches!(secrets.get(secret), Some(Some(data)) if data.contains_key(key));
     let tls = match &access.tls {
         None => None,
         Some(spec::Tls { ca, client }) => {
@@ -117,7 +124,12 @@ fn secured(access: &Access, field: &str, secrets: &Secrets) -> Result<Secured, P
                 .map(|(secret, key)| pem(secret, key, take(secret, key, format!("{field}.tls.caSecret"))?));
             let client = client.as_ref().map(|secret| {
                 let of = |key| pem(secret, key, take(secret, key, format!("{field}.tls.clientSecret"))?);
-                Ok(ClientCertificate { certificate: of("tls.crt")?, key: of("tls.key")? })
+                let (certificate, key) = match &access.client_keys {
+                    Some(keys) => (keys.certificate.as_str(), keys.private_key.as_str()),
+                    None if !has(secret, "tls.crt") && has(secret, "user.crt") => ("user.crt", "user.key"),
+                    None => ("tls.crt", "tls.key"),
+                };
+                Ok(ClientCertificate { certificate: of(certificate)?, key: of(key)? })
             });
             Some(Tls { ca: ca.transpose()?, client: client.transpose()? })
         }
@@ -126,11 +138,25 @@ fn secured(access: &Access, field: &str, secrets: &Secrets) -> Result<Secured, P
         None => None,
         Some((mechanism, secret)) => {
             let of = |key| line(secret, key, take(secret, key, format!("{field}.sasl.secret"))?);
-            let (username, password) = (of("username")?, of("password")?);
+            let username = match access.sasl_keys.username.as_deref() {
+                None if !has(secret, "username") && has(secret, JAAS_CONFIG) => {
+                    let config = take(secret, JAAS_CONFIG, format!("{field}.sasl.secret"))?;
+                    let missing = || invalid(secret, JAAS_CONFIG, r#"has no username="NAME""#);
+                    jaas_username(&config).ok_or_else(missing)?.to_owned()
+                }
+                key => of(key.unwrap_or("username"))?,
+            };
+            let password = of(access.sasl_keys.password.as_deref().unwrap_or("password"))?;
             Some(Sasl { mechanism: kafka_mechanism(*mechanism), username, password })
         }
     };
     Ok((tls, sasl))
+}
+
+/// The `username` option of a JAAS login module, unless it contains whitespace or escapes.
+fn jaas_username(config: &str) -> Option<&str> {
+    let quoted = config.split_whitespace().find_map(|option| option.strip_prefix(r#"username=""#))?;
+    quoted.split_once('"').map(|(name, _)| name).filter(|name| !name.is_empty() && !name.contains('\\'))
 }
 
 /// Converts a SASL mechanism to the Kafka client's type.
@@ -271,6 +297,32 @@ agents: [{{class: x, app: {{port: 80, deliverHeaders: {{secret: {{name: token}}}
             ("admin".into(), secret(&[("username", "b"), ("password", "admin-secret")])),
             ("token".into(), secret(&[("Authorization", "Bearer x")])),
         ])
+    }
+
+    #[test]
+    fn secrets_from_strimzi_or_with_other_keys_are_read() {
+        let (certificate, key) = ("-----BEGIN CERTIFICATE-----", "-----BEGIN PRIVATE KEY-----");
+        let resolved = |tls: &str, sasl: &str, entries: &[(&str, &str)]| {
+            let kafka = format!(
+                "tls: {{clientSecret: {{name: user}}, {tls}}}, sasl: {{mechanism: PLAIN, secret: {{name: user}}, {sasl}}}"
+            );
+            let mut secrets = all();
+            secrets.insert("user".into(), secret(entries));
+            let Connection { tls, sasl, .. } = resolve(&spec(&kafka), &secrets).operator.unwrap()?;
+            let (client, sasl) = (tls.unwrap().client.unwrap(), sasl.unwrap());
+            Ok::<_, Problem>([client.certificate, client.key, sasl.username, sasl.password])
+        };
+        let strimzi =
+            |jaas| [("user.crt", certificate), ("user.key", key), ("password", "p"), (JAAS_CONFIG, jaas)];
+        let jaas = r#"org.apache.kafka.common.security.scram.ScramLoginModule required username="ann" password="p";"#;
+        assert_eq!(resolved("", "", &strimzi(jaas)).unwrap(), [certificate, key, "ann", "p"]);
+        assert!(resolved("", "", &strimzi("required;")).unwrap_err().message.contains("has no username"));
+
+        let (tls, sasl) =
+            ("clientSecretKeys: {certificate: c, privateKey: k}", "secretKeys: {username: u, password: s}");
+        let entries = [("c", certificate), ("k", key), ("u", "bob"), ("s", "q"), ("password", "other")];
+        assert_eq!(resolved(tls, sasl, &entries).unwrap(), [certificate, key, "bob", "q"]);
+        assert!(resolved("", sasl, &entries).unwrap_err().message.contains("has no key tls.crt"));
     }
 
     #[test]

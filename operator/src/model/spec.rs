@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use decree_crds::engine::kafka::{CertificateKeys, PasswordKeys};
 use decree_wire::document::batch::BatchLimits;
 use decree_wire::document::features::Features;
 use decree_wire::document::proxy::Proxy;
@@ -82,6 +83,10 @@ pub struct Access {
     pub tls: Option<Tls>,
     /// The SASL mechanism, and the Secret with the username and password.
     pub sasl: Option<(Mechanism, String)>,
+    /// The keys of that Secret, if they are not the defaults.
+    pub sasl_keys: PasswordKeys,
+    /// The keys of the client certificate's Secret, if they are not the defaults.
+    pub client_keys: Option<CertificateKeys>,
 }
 
 /// References to the Secrets with TLS certificates.

@@ -29,7 +29,9 @@ fn passwords_are_named_healed_and_rotated() -> Result<()> {
         apply_engine_with_passwords(namespace)?;
         says(namespace, "SecretMissing", &["Secret operator", "Secret agents", "spec.kafka.admin.sasl"])?;
 
-        secret(namespace, "agents", &[("username", &user("agents")), ("password", "first")])?;
+        // As Strimzi writes it. The rotation below adds `username`.
+        let jaas = format!(r#"ScramLoginModule required username="{}" password="first";"#, user("agents"));
+        secret(namespace, "agents", &[("sasl.jaas.config", &jaas), ("password", "first")])?;
         secret(namespace, "operator", &[("username", &user("operator")), ("password", "wrong")])?;
         says(namespace, "KafkaUnauthenticated", &["invalid credentials", "spec.kafka"])?;
         secret(namespace, "operator", &[("username", &user("operator")), ("password", "first")])?;
@@ -83,9 +85,9 @@ fn certificates_are_named_healed_and_renewed() -> Result<()> {
     TestCluster::of_test()?.in_namespace("certificates", |namespace| {
         let folder = namespace.cluster().kafka_certificates();
         let pem = |file: &str| fs::read_to_string(folder.join(file)).with_context(|| format!("read {file}"));
-        let client = |file: &str| -> Result<()> {
+        let client = |file: &str, [certificate_key, private_key]: [&str; 2]| -> Result<()> {
             let (certificate, key) = (pem(&format!("{file}.crt"))?, pem(&format!("{file}.key"))?);
-            secret(namespace, "client", &[("tls.crt", &certificate), ("tls.key", &key)])
+            secret(namespace, "client", &[(certificate_key, &certificate), (private_key, &key)])
         };
         let mut engine = manifests::replicated_recorder_engine(namespace.cluster(), ENGINE);
         engine["spec"]["kafka"]["bootstrapServers"] = servers(namespace, MUTUAL_TLS);
@@ -97,7 +99,7 @@ fn certificates_are_named_healed_and_renewed() -> Result<()> {
         engine["spec"]["agents"][0]["app"]["deliverHeaders"] = json!({"secret": {"name": "token"}});
         // A valid certificate, but not the brokers' CA.
         secret(namespace, "ca", &[("ca.crt", &pem("client.crt")?)])?;
-        client("client")?;
+        client("client", ["user.crt", "user.key"])?; // as Strimzi writes it
         namespace.apply(&engine.to_string())?;
         says(namespace, "UntrustedCertificate", &["certificate verify failed", "caSecret"])?;
         secret(namespace, "ca", &[("ca.crt", &pem("ca.crt")?)])?;
@@ -110,7 +112,7 @@ fn certificates_are_named_healed_and_renewed() -> Result<()> {
         propose(&agents, 0..20)?;
         let renewed = format!("client-{}", namespace.name());
         namespace.cluster().sign_kafka_client(&renewed)?;
-        client(&renewed)?;
+        client(&renewed, ["tls.crt", "tls.key"])?;
         went_over(namespace, &agents, 1)?;
         propose(&agents, 20..40)?;
         // Remove the first bootstrap server.
