@@ -91,6 +91,14 @@ pub fn config_drift(kafka: &Kafka, wanted: &NewTopic, topic: &Topic) -> BTreeMap
     drift(&config, &topic.config)
 }
 
+/// Settings that some Kafka services forbid or ignore, because they manage replication and storage themselves.
+const PREFERRED_KEYS: [&str; 4] = [UNCOMPRESSED.0, IN_SYNC, "segment.ms", "unclean.leader.election.enable"];
+
+/// Whether an engine can run without the setting. One that the user sets is required.
+pub(crate) fn is_preferred(kafka: &Kafka, key: &str) -> bool {
+    PREFERRED_KEYS.contains(&key) && !kafka.config.contains_key(key)
+}
+
 /// Every setting that the operator itself configures. Other settings need not be cached unless the user sets
 /// them.
 const MANAGED_KEYS: [&str; 9] = [
@@ -117,7 +125,11 @@ pub fn drift(
     desired: &BTreeMap<String, String>,
     existing: &BTreeMap<String, String>,
 ) -> BTreeMap<String, String> {
-    let differs = |(key, value): &(&String, &String)| existing.get(*key) != Some(value);
+    let differs = |(key, value): &(&String, &String)| match existing.get(*key) {
+        // Redpanda's name for it.
+        Some(found) if found == "none" && (key.as_str(), value.as_str()) == UNCOMPRESSED => false,
+        found => found != Some(value),
+    };
     desired.iter().filter(differs).map(|(key, value)| (key.clone(), value.clone())).collect()
 }
 
@@ -165,6 +177,7 @@ mod tests {
         let desired = log(&example_kafka()).config;
         let mut existing = desired.clone();
         existing.insert("somebody.elses".into(), "1".into());
+        existing.insert("compression.type".into(), "none".into());
         assert!(drift(&desired, &existing).is_empty());
         existing.insert("retention.ms".into(), "604800000".into());
         existing.remove("cleanup.policy");

@@ -191,6 +191,8 @@ struct CacheEntry {
     trimmed: Option<(Instant, Option<topics::Error>)>,
     /// When the effective settings were last to be appended again.
     renewed: Option<Instant>,
+    /// The topics and keys of preferred settings that the brokers do not support.
+    unsupported: Vec<(String, String)>,
 }
 
 impl EngineCache {
@@ -386,6 +388,17 @@ impl EngineCache {
             found.start = found.start.max(*start);
         }
         engine.trimmed = Some((now, result.err()));
+    }
+
+    pub(crate) fn record_unsupported(&self, name: &EngineName, topic: &str, key: String) {
+        if let Some(engine) = self.engines().get_mut(name) {
+            engine.unsupported.push((topic.to_owned(), key));
+        }
+    }
+
+    pub(crate) fn is_unsupported(&self, name: &EngineName, topic: &str, key: &str) -> bool {
+        let is_it = |(of, setting): &(String, String)| of == topic && setting == key;
+        self.engines().get(name).is_some_and(|engine| engine.unsupported.iter().any(is_it))
     }
 
     /// Records that the log topic is about to be created.

@@ -2,6 +2,7 @@
 //! for the engine's status and finalizer.
 
 mod create_log;
+mod topic_settings;
 
 use std::time::{Duration, Instant};
 
@@ -208,21 +209,26 @@ async fn topic(
         Action::CreateLog(new) => {
             let asked = CreateRequest::new(connection, plan.topic.as_ref());
             let wanted = (log.as_str(), new);
-            let made =
-                create_log::create_log_topic(&engine.name, wanted, asked, cluster.as_ref(), &context.notes)
-                    .await?;
+            let made = create_log::create_log_topic(
+                (&engine.name, kafka),
+                wanted,
+                asked,
+                cluster.as_ref(),
+                &context.notes,
+            )
+            .await?;
             applied.told.push(("TopicCreated", format!("Created topic {log} with ID {}.", made.id)));
             let (name, id) = (log.clone(), made.id);
             applied.made = Some(TopicStatus { name, id, created: true, ..TopicStatus::default() });
         }
         Action::CreateTopic(name, new) => {
-            cluster.create(name, new).await?;
+            topic_settings::create(cluster.as_ref(), kafka, name, new).await?;
         }
         Action::SetConfig(name, entries) => {
-            cluster.set_config(name, entries).await?;
-            let entries: Vec<String> = entries.iter().map(|(key, value)| format!("{key}={value}")).collect();
-            let message = format!("Restored {} on topic {name}.", entries.join(", "));
-            applied.told.push(("TopicConfigReverted", message));
+            let of = (&engine.name, kafka);
+            applied.told.extend(
+                topic_settings::restore(cluster.as_ref(), of, (name, entries), &context.notes).await?,
+            );
         }
         Action::AppendSettings(settings) => {
             // Record this first: the append may succeed even if the call fails, so the log must be rescanned.

@@ -54,12 +54,12 @@ pub fn changes(
     news.chain(skipped).collect()
 }
 
-/// Normal Events for the actions that the operator took.
+/// Events for the actions that the operator took, or that the brokers do not support.
 #[must_use]
 pub fn action_events(object: &DecisionEngine, told: Vec<(&'static str, String)>) -> Vec<PendingEvent> {
     let note = |(reason, message): (&str, String)| PendingEvent {
         about: object.object_ref(&()),
-        warning: false,
+        warning: reason == "TopicSettingUnsupported",
         reason: reason.into(),
         message,
     };

@@ -261,7 +261,9 @@ fn topics(
             // the engine has a log, the topic belongs to someone else.
             let ours =
                 plan.topic.is_some() || matches!(verdict, log::Verdict::Ours { settings: Some(_), .. });
-            if topic.partitions != 1 || (!ours && !drift.is_empty()) {
+            if topic.partitions != 1
+                || (!ours && drift.keys().any(|key| !topic_config::is_preferred(of, key)))
+            {
                 plan.problems.push(Problem::person(
                     "TopicConflict",
                     format!(

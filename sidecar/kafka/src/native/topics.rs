@@ -171,13 +171,14 @@ pub(crate) async fn is_taken(
     limit: Duration,
 ) -> Result<bool, NativeError> {
     let name = CString::new(name)?;
-    let topic = NewTopic { partitions: 1, replication: 1, config: [].into() };
+    // -1 selects the brokers' default replication factor. They may enforce a minimum.
+    let topic = NewTopic { partitions: 1, replication: -1, config: [].into() };
     let call = begin_create(client, &name, &topic, &[], CreateMode::ValidateOnly, limit)?;
     match parse_create_result(&call.answer().await?) {
         Ok(()) => Ok(false),
         Err(refusal) if refusal.code == Code::TopicAlreadyExists => Ok(true),
-        // Topic creation policies are checked only if the name is free.
-        Err(refusal) if refusal.code == Code::PolicyViolation => Ok(false),
+        // Creation policies and the number of live brokers are checked only if the name is free.
+        Err(NativeError { code: Code::PolicyViolation | Code::InvalidReplicationFactor, .. }) => Ok(false),
         Err(refusal) => Err(refusal),
     }
 }

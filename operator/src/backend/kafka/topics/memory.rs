@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use decree_kafka::Right;
 use decree_wire::settings::Settings;
 
-use super::{Error, NewTopic, Scan, Topic, Topics};
+use super::{Config, Error, NewTopic, Scan, Topic, Topics};
 
 /// A fake Kafka cluster.
 #[derive(Debug, Default)]
@@ -27,6 +27,18 @@ struct State {
     forbidden: BTreeSet<(String, Right)>,
     /// For each consumer group, the topic it committed an offset in and whether it has members.
     groups: BTreeMap<String, (String, bool)>,
+    /// Unsupported topic settings, and whether each is refused instead of ignored.
+    unsupported: BTreeMap<String, bool>,
+}
+
+impl State {
+    fn supported(&self, mut config: Config) -> Result<Config, Error> {
+        if let Some(key) = config.keys().find(|key| self.unsupported.get(*key) == Some(&true)) {
+            return Err(Error::Invalid(format!("{key} is not allowed")));
+        }
+        config.retain(|key, _| !self.unsupported.contains_key(key));
+        Ok(config)
+    }
 }
 
 impl MemoryTopics {
@@ -44,6 +56,11 @@ impl MemoryTopics {
     pub fn set_forbidden(&self, name: &str, right: Right, forbidden: bool) {
         let (mut state, right) = (self.state(), (name.to_owned(), right));
         _ = if forbidden { state.forbidden.insert(right) } else { state.forbidden.remove(&right) };
+    }
+
+    /// Makes the cluster refuse a topic setting, or accept and ignore it.
+    pub fn set_unsupported(&self, key: &str, is_refused: bool) {
+        self.state().unsupported.insert(key.to_owned(), is_refused);
     }
 
     /// Appends a command, as an external producer would.
@@ -91,8 +108,8 @@ impl Topics for MemoryTopics {
         if state.topics.contains_key(name) {
             return Err(Error::Exists(name.to_owned()));
         }
+        let (replication, config) = (topic.replication, state.supported(topic.config.clone())?);
         state.made += 1;
-        let NewTopic { replication, config } = topic.clone();
         let id = format!("id-{}", state.made);
         let topic = Topic { id, partitions: 1, replication, config: config.into() };
         state.topics.insert(name.to_owned(), (topic.clone(), Vec::new()));
@@ -105,8 +122,9 @@ impl Topics for MemoryTopics {
 
     async fn set_config(&self, name: &str, entries: &BTreeMap<String, String>) -> Result<(), Error> {
         let mut state = self.answering()?;
+        let entries = state.supported(entries.clone())?;
         let (topic, _) = found(&mut state, name)?;
-        Arc::make_mut(&mut topic.config).extend(entries.clone());
+        Arc::make_mut(&mut topic.config).extend(entries);
         Ok(())
     }
 

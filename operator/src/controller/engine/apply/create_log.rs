@@ -2,22 +2,24 @@
 
 use decree_wire::position::EngineName;
 
+use super::topic_settings;
 use crate::backend::kafka::topics::{Error, NewTopic, Topic, Topics};
 use crate::controller::cache::engines::{CreateRequest, EngineCache};
+use crate::model::spec::Kafka;
 
 /// Creates the log topic. The request is recorded first, because the response may never arrive.
 ///
 /// # Errors
 /// Same as [`Topics::create`].
 pub(super) async fn create_log_topic(
-    engine: &EngineName,
+    (engine, kafka): (&EngineName, &Kafka),
     (log, new): (&str, &NewTopic),
     asked: CreateRequest,
     cluster: &dyn Topics,
     notes: &EngineCache,
 ) -> Result<Topic, Error> {
     notes.asks(engine, asked);
-    let made = cluster.create(log, new).await;
+    let made = topic_settings::create(cluster, kafka, log, new).await;
     // Creation definitely failed, so any topic of this name, now or later, belongs to someone else.
     if made.as_ref().is_err_and(Error::made_nothing) {
         notes.asked_in_vain(engine);
@@ -41,7 +43,10 @@ mod tests {
         notes.first_sight(&engine, &("uid".into(), 1));
         let asked = || CreateRequest::new(&Connection::plain(["a:1"], "test"), None);
         let new = NewTopic { replication: 1, config: BTreeMap::new() };
-        let make = async |log: &str| create_log_topic(&engine, (log, &new), asked(), &topics, &notes).await;
+        let kafka = crate::model::spec::example_kafka();
+        let make = async |log: &str| {
+            create_log_topic((&engine, &kafka), (log, &new), asked(), &topics, &notes).await
+        };
 
         topics.create("theirs", &new).await.unwrap();
         topics.set_mute(true);
