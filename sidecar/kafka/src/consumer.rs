@@ -20,7 +20,7 @@ use crate::client::{self, Context};
 use crate::connection::Connection;
 use crate::error::{Attempt, Error, Result};
 use crate::native::{self, Event, EventQueue};
-use crate::topic::to_url_safe_base64;
+use crate::topic::{NO_TOPIC_ID, to_url_safe_base64};
 
 /// Fallback poll interval, in case an edge-triggered wakeup is missed.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -148,7 +148,7 @@ pub(crate) fn partition_list(topic: &str, offset: Offset) -> KafkaResult<TopicPa
 pub(crate) fn changed_id(message: &str, topic: &str) -> Option<String> {
     let change = message.split_once(&format!("Topic {topic} changed id from "))?.1;
     let (_, found) = change.split_once(" to ")?;
-    Some(to_url_safe_base64(found.trim()))
+    Some(to_url_safe_base64(found.trim())).filter(|id| id != NO_TOPIC_ID)
 }
 
 #[cfg(test)]
@@ -161,6 +161,7 @@ mod tests {
             "[thrd:main]: Topic decree.a changed id from AAAAAAAAAAAAAAAAAAAAAA to JG+s6QZmTZ2FXgzXRa/cdQ";
         assert_eq!(changed_id(line, "decree.a"), Some("JG-s6QZmTZ2FXgzXRa_cdQ".to_owned()));
         assert_eq!(changed_id(line, "decree"), None);
+        assert_eq!(changed_id(&format!("Topic t changed id from JG to {NO_TOPIC_ID}"), "t"), None);
         assert_eq!(changed_id("[thrd:main]: Topic decree.a partition 0 Leader 1", "decree.a"), None);
     }
 }

@@ -71,7 +71,7 @@ pub use self::{
     quotas::ProducerQuotas,
     reader::{Fetched, Reader, ReaderSettings, read_one},
     record::{Header, MAX_HEADERS, MAX_VALUE, NewRecord, Record, Sent},
-    topic::{ConfigEntry, NewTopic, Right, Topic},
+    topic::{ConfigEntry, NO_TOPIC_ID, NewTopic, Right, Topic},
 };
 
 /// The only partition of an engine's topics.

@@ -3,10 +3,14 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+/// The all-zero topic ID, which a broker reports if it has no IDs. It identifies no topic.
+pub const NO_TOPIC_ID: &str = "AAAAAAAAAAAAAAAAAAAAAA";
+
 /// Topic metadata.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Topic {
-    /// The topic ID in URL-safe base64, as Kafka's tools print it. It changes when the topic is recreated.
+    /// The topic ID in URL-safe base64, as Kafka's tools print it. It changes when the topic is recreated,
+    /// unless it is [`NO_TOPIC_ID`].
     pub id: String,
     pub partitions: i32,
     /// Number of replicas of partition 0.

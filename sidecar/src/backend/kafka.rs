@@ -7,7 +7,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use decree_kafka::{Admin, Connection, Producer, ProducerSettings, ReaderSettings};
+use decree_kafka::{Admin, Connection, NO_TOPIC_ID, Producer, ProducerSettings, ReaderSettings};
 use decree_wire::entry::Entry;
 use decree_wire::position::{Incarnation, Position};
 use decree_wire::record;
@@ -81,6 +81,9 @@ impl KafkaLog {
         let found = found.ok_or_else(|| {
             Error::Missing(format!("topic {topic} was not found on {}", self.settings.connection.brokers()))
         })?;
+        if found.id == NO_TOPIC_ID && self.known().is_some_and(|known| known != NO_TOPIC_ID) {
+            return Err(Error::Unreachable(format!("a broker reported no ID for topic {topic}")));
+        }
         *self.id.lock().unwrap_or_else(PoisonError::into_inner) = Some(found.id.clone());
         Ok(found.id)
     }

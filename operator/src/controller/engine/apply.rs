@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use decree_crds::engine::status::{DecisionEngineStatus, SettingsStatus, TopicStatus};
 use decree_crds::{DecisionEngine, labels};
+use decree_kafka::NO_TOPIC_ID;
 use decree_wire::member::{self, Ordered, Scanned, path};
 use decree_wire::position::{EngineName, Position};
 use futures::future::join_all;
@@ -219,7 +220,8 @@ async fn topic(
             .await?;
             applied.told.push(("TopicCreated", format!("Created topic {log} with ID {}.", made.id)));
             let (name, id) = (log.clone(), made.id);
-            applied.made = Some(TopicStatus { name, id, created: true, ..TopicStatus::default() });
+            let status = TopicStatus { name, id, created: true, ..TopicStatus::default() };
+            applied.made = Some(status).filter(|status| status.id != NO_TOPIC_ID);
         }
         Action::CreateTopic(name, new) => {
             topic_settings::create(cluster.as_ref(), kafka, name, new).await?;

@@ -300,6 +300,7 @@ fn topics(
             if let Some((log, _)) = &found.log {
                 revert_drift(of, &of.topic, &wanted, log, kafka);
                 plan.alerts.extend(replication::drift(of, &of.topic, log));
+                plan.alerts.extend(log::missing_id_warning(&of.topic, log));
             }
             match settings {
                 None => kafka.push(Action::AppendSettings(level::first_settings(engine, fetched))),

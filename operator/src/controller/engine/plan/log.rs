@@ -2,11 +2,12 @@
 
 use decree_crds::engine::status::TopicStatus;
 use decree_crds::labels;
+use decree_kafka::NO_TOPIC_ID;
 use decree_wire::position::EngineName;
 use decree_wire::settings::{SNAPSHOT_LEVEL, Settings};
 
 use crate::backend::kafka::topics::{Scan, Topic};
-use crate::model::conditions::Problem;
+use crate::model::conditions::{Alert, Problem};
 use crate::model::spec::Kafka;
 
 /// The state of the log topic from the engine's point of view.
@@ -56,6 +57,11 @@ pub fn classify(engine: &EngineName, kafka: &Kafka, cluster: &str, known: &Evide
         let of = &settings.cluster;
         kafka.adopt && known.accepted == Some(of) && remembered.cluster.as_ref() != Some(of)
     };
+    // A log that was started without an ID keeps running.
+    let has_no_id = known.found.is_some_and(|(topic, _)| topic.id == NO_TOPIC_ID);
+    if has_no_id && known.remembered.is_none_or(|remembered| remembered.id != NO_TOPIC_ID) {
+        return Verdict::Refused(without_id(name));
+    }
     let (remembered, topic, scan) = match (known.remembered, known.found) {
         (None, None) => return Verdict::Absent,
         (Some(remembered), None) if given_up(remembered) => return Verdict::Absent,
@@ -165,6 +171,21 @@ fn check_start(
 
 fn conflict(message: String) -> Verdict {
     Verdict::Refused(Problem::person("TopicConflict", message))
+}
+
+/// The warning for a running engine whose log has no ID.
+pub(super) fn missing_id_warning(name: &str, topic: &Topic) -> Option<Alert> {
+    (topic.id == NO_TOPIC_ID).then(|| Alert { reason: "TopicIdMissing", message: without_id(name).message })
+}
+
+fn without_id(name: &str) -> Problem {
+    Problem::person(
+        "TopicIdMissing",
+        format!(
+            "The brokers report no ID for topic {name}, so agents could not tell it from a recreated topic. Use \
+             brokers with topic IDs, such as Kafka 2.8 or later, or use the Raft backend."
+        ),
+    )
 }
 
 fn lost(engine: &EngineName, remembered: &TopicStatus) -> Problem {
@@ -296,6 +317,15 @@ mod tests {
                 Verdict::Ours { topic: remembered(), settings }
             );
         }
+    }
+
+    #[test]
+    fn the_all_zero_id_starts_no_log_and_replaces_none() {
+        let found = || Some((topic(NO_TOPIC_ID, 1), own()));
+        assert_eq!(reason(verdict(None, found())), "TopicIdMissing");
+        assert_eq!(reason(verdict(Some(&remembered()), found())), "TopicIdMissing");
+        let running = TopicStatus { id: NO_TOPIC_ID.into(), ..remembered() };
+        assert!(matches!(verdict(Some(&running), found()), Verdict::Ours { .. }));
     }
 
     #[test]
