@@ -6,6 +6,7 @@ pub mod groups;
 pub mod guides;
 pub mod manifests;
 pub mod namespace;
+pub mod oauth;
 pub mod port_forward;
 pub mod s3;
 pub mod servers;

@@ -107,11 +107,11 @@ pub struct CertificateKeys {
 /// The keys of a Secret that hold SASL credentials.
 #[derive(JsonSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PasswordKeys {
-    /// Key of the user name. Default: `username`.
+    /// Key of the user name. Default: `username`, or `clientId` with OAUTHBEARER.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253), pattern(r"^[-._a-zA-Z0-9]+$"))]
     pub username: Option<String>,
-    /// Key of the password. Default: `password`.
+    /// Key of the password. Default: `password`, or `clientSecret` with OAUTHBEARER.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253), pattern(r"^[-._a-zA-Z0-9]+$"))]
     pub password: Option<String>,
@@ -120,15 +120,47 @@ pub struct PasswordKeys {
 /// SASL credentials.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
+#[x_kube(
+    validation = Rule::new("(self.mechanism == 'OAUTHBEARER') == has(self.oauth)")
+        .message("sasl.oauth is required with the mechanism OAUTHBEARER, and not allowed with any other.")
+)]
 pub struct Sasl {
-    /// SASL mechanism: PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512. PLAIN requires TLS.
+    /// SASL mechanism: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER. PLAIN requires TLS.
     pub mechanism: Mechanism,
     /// Secret with the keys `username` and `password`. Without `username`, the name is read from the key
-    /// `sasl.jaas.config`, which Strimzi's user Secrets have.
+    /// `sasl.jaas.config`, which Strimzi's user Secrets have. With OAUTHBEARER, the keys are `clientId` and
+    /// `clientSecret`.
     pub secret: SecretName,
     /// Other names for the keys of `secret`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub secret_keys: Option<PasswordKeys>,
+    /// The OpenID Connect provider, with the mechanism OAUTHBEARER.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub oauth: Option<OAuth>,
+}
+
+/// How to get an access token with the OAuth 2.0 client credentials grant.
+#[derive(KubeSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct OAuth {
+    /// URL of the provider's token endpoint.
+    #[schemars(length(max = 2048), pattern(r"^https?://[^\s/@]+(/\S*)?$"))]
+    pub token_url: String,
+    /// Scopes to request, separated by spaces. Default: none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 1024))]
+    pub scope: Option<String>,
+    /// Audience to request. Default: none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 1024))]
+    pub audience: Option<String>,
+    /// Secret key that holds the PEM CA bundle for verifying the token endpoint. Default: the container image's CA
+    /// bundle.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ca_secret: Option<SecretKey>,
+    /// SASL extensions that are sent to the brokers with the token. Names consist of letters.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub extensions: BTreeMap<String, String>,
 }
 
 /// A SASL mechanism.
@@ -143,6 +175,9 @@ pub enum Mechanism {
     /// Challenge-response with SHA-512.
     #[serde(rename = "SCRAM-SHA-512")]
     ScramSha512,
+    /// An OAuth 2.0 access token.
+    #[serde(rename = "OAUTHBEARER")]
+    OAuthBearer,
 }
 
 /// The operator's own Kafka credentials.

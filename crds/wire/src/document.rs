@@ -1,5 +1,7 @@
 //! The sidecar configuration, which the operator distributes to an engine's agents in one Secret.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use crate::position::EngineName;
@@ -115,6 +117,8 @@ pub mod file {
     pub const USERNAME: &str = "kafka-username";
     /// The agents' SASL password.
     pub const PASSWORD: &str = "kafka-password";
+    /// CA bundle for verifying the OAuth token endpoint.
+    pub const OAUTH_CA: &str = "kafka-oauth-ca.crt";
     /// CA bundle for verifying the certificate issuer.
     pub const ISSUER: &str = "issuer-ca.crt";
 
@@ -130,10 +134,33 @@ pub mod file {
 pub struct Sasl {
     /// The SASL mechanism.
     pub mechanism: Mechanism,
-    /// Name of the file with the user name.
+    /// Name of the file with the user name, or the OAuth client ID.
     pub username: String,
-    /// Name of the file with the password.
+    /// Name of the file with the password, or the OAuth client secret.
     pub password: String,
+    /// The token endpoint, with [`Mechanism::OAuthBearer`].
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub oauth: Option<OAuth>,
+}
+
+/// How to get an access token with the OAuth 2.0 client credentials grant.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct OAuth {
+    /// The token endpoint.
+    pub token_url: String,
+    /// The `scope` parameter of the request.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub scope: Option<String>,
+    /// The `audience` parameter of the request.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub audience: Option<String>,
+    /// Name of the file with the CA bundle for the token endpoint.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub ca: Option<String>,
+    /// SASL extensions for the brokers.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty", default)]
+    pub extensions: BTreeMap<String, String>,
 }
 
 /// A SASL mechanism.
@@ -148,6 +175,9 @@ pub enum Mechanism {
     /// Challenge-response with SHA-512.
     #[serde(rename = "SCRAM-SHA-512")]
     ScramSha512,
+    /// An OAuth 2.0 access token.
+    #[serde(rename = "OAUTHBEARER")]
+    OAuthBearer,
 }
 
 /// Configuration for one agent class.
@@ -283,7 +313,9 @@ impl Document {
     pub fn files(&self) -> impl Iterator<Item = &String> {
         let tls = self.kafka.iter().filter_map(|kafka| kafka.tls.as_ref()).flat_map(Tls::files);
         let sasl = self.kafka.iter().filter_map(|kafka| kafka.sasl.as_ref());
-        let sasl = sasl.flat_map(|sasl| [&sasl.username, &sasl.password]);
+        let sasl = sasl.flat_map(|sasl| {
+            [&sasl.username, &sasl.password].into_iter().chain(sasl.oauth.iter().flat_map(|oauth| &oauth.ca))
+        });
         let identity = self.group.iter().filter_map(|group| group.identity.as_ref());
         let identity = identity.flat_map(|files| {
             let IdentityFiles { authorities, certificate, key } = files;

@@ -15,7 +15,7 @@ use crate::cluster::process::{self, Program};
 use crate::cluster::{BROKERS, TestCluster, broker_address, broker_name};
 use crate::util::log_file;
 
-/// Listener ports. The SASL listeners support SCRAM-SHA-512 and PLAIN.
+/// Listener ports. The SASL listeners support SCRAM-SHA-512, PLAIN and OAUTHBEARER.
 pub const PLAINTEXT: u16 = 9092;
 pub const TLS: u16 = 9093;
 pub const MUTUAL_TLS: u16 = 9094;
@@ -27,6 +27,9 @@ pub(crate) const ELSEWHERE: u16 = 9192;
 /// SASL user names and passwords. `ADMIN` is a superuser, and `USER` is subject to ACLs.
 pub const ADMIN: (&str, &str) = ("admin", "admin-secret");
 pub const USER: (&str, &str) = ("decree", "decree-secret");
+
+/// The scope that an OAuth token needs.
+pub const OAUTH_SCOPE: &str = "kafka";
 
 const CLUSTER_ID: &str = "DecreeBedKafka00000001";
 /// Starting three brokers during a compilation on two cores has taken more than 90 s.
@@ -156,10 +159,18 @@ fn settings(cluster: &TestCluster, broker: usize, port: u16) -> String {
         "org.apache.kafka.common.security.plain.PlainLoginModule required user_{}=\"{}\" user_{}=\"{}\";",
         ADMIN.0, ADMIN.1, USER.0, USER.1
     );
+    // Tokens are unsigned. The brokers check their scope, and close a connection whose token has expired.
+    let oauth = format!(
+        "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required \
+         unsecuredLoginStringClaim_sub=\"broker\" unsecuredValidatorRequiredScope=\"{OAUTH_SCOPE}\" \
+         unsecuredValidatorAllowableClockSkewMs=\"1000\";"
+    );
     let sasl: String = ["sasl", "sasltls"]
         .map(|listener| {
             format!(
-                "listener.name.{listener}.sasl.enabled.mechanisms=SCRAM-SHA-512,PLAIN
+                "listener.name.{listener}.sasl.enabled.mechanisms=SCRAM-SHA-512,PLAIN,OAUTHBEARER
+listener.name.{listener}.oauthbearer.sasl.jaas.config={oauth}
+listener.name.{listener}.oauthbearer.connections.max.reauth.ms=3600000
 listener.name.{listener}.plain.sasl.jaas.config={plain}
 listener.name.{listener}.scram-sha-512.sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required;
 "

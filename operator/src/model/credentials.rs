@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use decree_crds::engine::DecisionEngineSpec;
 use decree_crds::engine::kafka::{self, Kafka};
-use decree_kafka::{ClientCertificate, Connection, Sasl, Tls};
+use decree_kafka::{ClientCertificate, Connection, OAuth, Sasl, Tls};
 use decree_wire::document::{Mechanism, file};
 
 use crate::model::conditions::Problem;
@@ -50,6 +50,7 @@ fn access(tls: Option<&kafka::Tls>, sasl: Option<&kafka::Sasl>) -> Access {
         }),
         sasl: sasl.map(|sasl| (mechanism(sasl.mechanism), sasl.secret.name.clone())),
         sasl_keys: sasl.and_then(|sasl| sasl.secret_keys.clone()).unwrap_or_default(),
+        oauth: sasl.and_then(|sasl| sasl.oauth.clone()),
         client_keys: tls.and_then(|tls| tls.client_secret_keys.clone()),
     }
 }
@@ -59,6 +60,7 @@ fn mechanism(mechanism: kafka::Mechanism) -> Mechanism {
         kafka::Mechanism::Plain => Mechanism::Plain,
         kafka::Mechanism::ScramSha256 => Mechanism::ScramSha256,
         kafka::Mechanism::ScramSha512 => Mechanism::ScramSha512,
+        kafka::Mechanism::OAuthBearer => Mechanism::OAuthBearer,
     }
 }
 
@@ -68,10 +70,11 @@ pub fn names(spec: &DecisionEngineSpec) -> BTreeSet<String> {
     let (agents, admin) = spec.kafka.as_ref().map(accesses).unwrap_or_default();
     let headers = spec.agents.iter().filter_map(|agent| agent.app.deliver_headers.as_ref());
     let mut names: BTreeSet<_> = headers.map(|headers| headers.secret.name.clone()).collect();
-    for Access { tls, sasl, .. } in [Some(agents), admin].into_iter().flatten() {
+    for Access { tls, sasl, oauth, .. } in [Some(agents), admin].into_iter().flatten() {
         let tls = tls.unwrap_or_default();
         names.extend(tls.ca.map(|(name, _)| name).into_iter().chain(tls.client));
         names.extend(sasl.map(|(_, name)| name));
+        names.extend(oauth.and_then(|oauth| Some(oauth.ca_secret?.name)));
     }
     names
 }
@@ -138,19 +141,29 @@ fn secured(access: &Access, field: &str, secrets: &Secrets) -> Result<Secured, P
         None => None,
         Some((mechanism, secret)) => {
             let of = |key| line(secret, key, take(secret, key, format!("{field}.sasl.secret"))?);
+            let (username_key, password_key) =
+                if access.oauth.is_some() { ("clientId", "clientSecret") } else { ("username", "password") };
             let username = match access.sasl_keys.username.as_deref() {
-                None if !has(secret, "username") && has(secret, JAAS_CONFIG) => {
+                None if !has(secret, username_key) && has(secret, JAAS_CONFIG) => {
                     let config = take(secret, JAAS_CONFIG, format!("{field}.sasl.secret"))?;
                     let missing = || invalid(secret, JAAS_CONFIG, r#"has no username="NAME""#);
                     jaas_username(&config).ok_or_else(missing)?.to_owned()
                 }
-                key => of(key.unwrap_or("username"))?,
+                key => of(key.unwrap_or(username_key))?,
             };
-            let password = of(access.sasl_keys.password.as_deref().unwrap_or("password"))?;
-            Some(Sasl { mechanism: kafka_mechanism(*mechanism), username, password })
+            let password = of(access.sasl_keys.password.as_deref().unwrap_or(password_key))?;
+            let oauth = access.oauth.clone().map(|spec| oauth(spec, field, secrets)).transpose()?;
+            Some(Sasl { mechanism: kafka_mechanism(*mechanism), username, password, oauth })
         }
     };
     Ok((tls, sasl))
+}
+
+fn oauth(spec: kafka::OAuth, field: &str, secrets: &Secrets) -> Result<OAuth, Problem> {
+    let kafka::OAuth { token_url, scope, audience, ca_secret, extensions } = spec;
+    let field = format!("{field}.sasl.oauth.caSecret");
+    let ca = ca_secret.map(|ca| pem(&ca.name, &ca.key, text(&ca.name, &ca.key, &field, secrets)?));
+    Ok(OAuth { token_url, scope, audience, ca: ca.transpose()?, extensions })
 }
 
 /// The `username` option of a JAAS login module, unless it contains whitespace or escapes.
@@ -166,6 +179,7 @@ pub fn kafka_mechanism(mechanism: Mechanism) -> decree_kafka::Mechanism {
         Mechanism::Plain => decree_kafka::Mechanism::Plain,
         Mechanism::ScramSha256 => decree_kafka::Mechanism::ScramSha256,
         Mechanism::ScramSha512 => decree_kafka::Mechanism::ScramSha512,
+        Mechanism::OAuthBearer => decree_kafka::Mechanism::OAuthBearer,
     }
 }
 
@@ -177,6 +191,7 @@ fn files_of(tls: Option<&Tls>, sasl: Option<&Sasl>) -> Data {
         (file::CLIENT_KEY, client.map(|client| &client.key)),
         (file::USERNAME, sasl.map(|sasl| &sasl.username)),
         (file::PASSWORD, sasl.map(|sasl| &sasl.password)),
+        (file::OAUTH_CA, sasl.and_then(|sasl| sasl.oauth.as_ref()?.ca.as_ref())),
     ];
     let there =
         files.into_iter().filter_map(|(name, text)| Some((name.to_owned(), text?.clone().into_bytes())));

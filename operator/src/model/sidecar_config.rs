@@ -5,7 +5,7 @@ use std::time::Duration;
 use decree_wire::document::group::Group;
 use decree_wire::document::skips::Skips;
 use decree_wire::document::{
-    AUTHORIZE_LEVEL, Class, ClientCertificate, Document, Kafka, LEVEL, Sasl, Tls, file,
+    AUTHORIZE_LEVEL, Class, ClientCertificate, Document, Kafka, LEVEL, OAuth, Sasl, Tls, file,
 };
 
 use crate::model::spec::{self, Engine};
@@ -68,6 +68,13 @@ fn topics(kafka: &spec::Kafka, topic_id: Option<String>, orders: bool) -> Kafka 
             mechanism: *mechanism,
             username: file::USERNAME.into(),
             password: file::PASSWORD.into(),
+            oauth: kafka.access.oauth.clone().map(|oauth| OAuth {
+                token_url: oauth.token_url,
+                scope: oauth.scope,
+                audience: oauth.audience,
+                ca: oauth.ca_secret.map(|_| file::OAUTH_CA.into()),
+                extensions: oauth.extensions,
+            }),
         }),
     }
 }

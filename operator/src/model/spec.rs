@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use decree_crds::engine::kafka::{CertificateKeys, PasswordKeys};
+use decree_crds::engine::kafka::{CertificateKeys, OAuth, PasswordKeys};
 use decree_wire::document::batch::BatchLimits;
 use decree_wire::document::features::Features;
 use decree_wire::document::proxy::Proxy;
@@ -85,6 +85,8 @@ pub struct Access {
     pub sasl: Option<(Mechanism, String)>,
     /// The keys of that Secret, if they are not the defaults.
     pub sasl_keys: PasswordKeys,
+    /// The token endpoint, with OAUTHBEARER.
+    pub oauth: Option<OAuth>,
     /// The keys of the client certificate's Secret, if they are not the defaults.
     pub client_keys: Option<CertificateKeys>,
 }

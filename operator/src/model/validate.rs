@@ -156,6 +156,14 @@ fn topics(
             !open,
             format!("{field}.sasl.mechanism PLAIN sends the password in clear text: set {field}.tls too"),
         );
+        let oauth = access.and_then(|access| access.oauth.as_ref());
+        faults.unless(
+            oauth.iter().flat_map(|oauth| &oauth.extensions).all(is_sasl_extension),
+            format!(
+                "{field}.sasl.oauth.extensions must have names of letters, other than auth, and values of \
+                 printable ASCII"
+            ),
+        );
     }
     let (adopt, delete) = (kafka.topic.adopt, kafka.deletion_policy == DeletionPolicy::Delete);
     faults.unless(
@@ -164,6 +172,12 @@ fn topics(
          that it did not create",
     );
     Kafka { servers, access, admin, replication, topic, heartbeats, config, adopt, delete, max_record }
+}
+
+fn is_sasl_extension((name, value): (&String, &String)) -> bool {
+    !["", "auth"].contains(&name.as_str())
+        && name.bytes().all(|byte| byte.is_ascii_alphabetic())
+        && value.bytes().all(|byte| matches!(byte, b' '..=b'~'))
 }
 
 fn unique<'a>(names: impl Iterator<Item = &'a String>, field: &str, faults: &mut ValidationErrors) {

@@ -17,6 +17,7 @@ use crate::connection::Connection;
 use crate::consumer::Consumer;
 use crate::error::{Attempt, Error, Result};
 use crate::native::{self, Event, NativeError};
+use crate::oauth;
 
 /// Maximum number of concurrent blocking librdkafka calls, such as watermark queries.
 const MAX_BLOCKING_CALLS: usize = 4;
@@ -41,6 +42,12 @@ struct Inner {
     blocking: Semaphore,
 }
 
+impl Inner {
+    fn rdkafka(&self) -> &AdminClient<Context> {
+        self.client.as_ref().expect("the client is taken only when the last handle is dropped")
+    }
+}
+
 impl fmt::Debug for Admin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Admin").field("brokers", &self.inner.brokers).finish_non_exhaustive()
@@ -62,6 +69,7 @@ impl Admin {
             limit,
             blocking: Semaphore::new(MAX_BLOCKING_CALLS),
         });
+        oauth::keep_authenticated(connection, &inner, |inner| inner.rdkafka().inner());
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             runtime.spawn(clean_up_periodically(Arc::downgrade(&inner)));
         }
@@ -76,7 +84,7 @@ impl Admin {
     }
 
     pub(crate) fn rdkafka(&self) -> &AdminClient<Context> {
-        self.inner.client.as_ref().expect("the client is taken only when the last handle is dropped")
+        self.inner.rdkafka()
     }
 
     pub(crate) fn client(&self) -> &Client<Context> {

@@ -10,7 +10,7 @@ use rdkafka::consumer::ConsumerContext;
 use rdkafka::error::KafkaError;
 use rdkafka::types::RDKafkaErrorCode as Code;
 
-use crate::connection::{ClientCertificate, Connection, ProducerSettings, Sasl, Tls};
+use crate::connection::{ClientCertificate, Connection, Mechanism, ProducerSettings, Sasl, Tls};
 use crate::connection_failure::{ConnectionFailure, LastFailure};
 use crate::error::{Error, Result};
 
@@ -54,9 +54,11 @@ fn base(connection: &Connection) -> Result<ClientConfig> {
             config.set("ssl.certificate.pem", certificate).set("ssl.key.pem", key);
         }
     }
-    if let Some(Sasl { mechanism, username, password }) = &connection.sasl {
+    if let Some(Sasl { mechanism, username, password, oauth: _ }) = &connection.sasl {
         config.set("sasl.mechanisms", mechanism.name());
-        config.set("sasl.username", username).set("sasl.password", password);
+        if *mechanism != Mechanism::OAuthBearer {
+            config.set("sasl.username", username).set("sasl.password", password);
+        }
     }
     Ok(config)
 }
@@ -302,7 +304,6 @@ mod tests {
     use rdkafka::admin::AdminClient;
 
     use super::*;
-    use crate::connection::Mechanism;
 
     #[test]
     fn trouble_keeps_the_reason_that_helps() {
@@ -333,7 +334,12 @@ mod tests {
 
     #[test]
     fn librdkafka_knows_every_setting() {
-        let sasl = Sasl { mechanism: Mechanism::ScramSha256, username: "a".into(), password: "b".into() };
+        let sasl = Sasl {
+            mechanism: Mechanism::ScramSha256,
+            username: "a".into(),
+            password: "b".into(),
+            oauth: None,
+        };
         let connection = Connection::plain(["127.0.0.1:1"], "test").secured(Some(Tls::default()), Some(sasl));
         let settings = ProducerSettings::default();
         for config in [

@@ -1,5 +1,6 @@
 //! Connection settings: bootstrap servers, TLS and SASL.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
@@ -42,8 +43,27 @@ pub struct ClientCertificate {
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Sasl {
     pub mechanism: Mechanism,
+    /// With [`Mechanism::OAuthBearer`], the client ID.
     pub username: String,
+    /// With [`Mechanism::OAuthBearer`], the client secret.
     pub password: String,
+    /// Required with [`Mechanism::OAuthBearer`], and ignored otherwise.
+    pub oauth: Option<OAuth>,
+}
+
+/// How to get an access token with the OAuth 2.0 client credentials grant.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct OAuth {
+    /// The token endpoint.
+    pub token_url: String,
+    /// The `scope` parameter of the request.
+    pub scope: Option<String>,
+    /// The `audience` parameter of the request.
+    pub audience: Option<String>,
+    /// The PEM CA bundle for the token endpoint. Defaults to the system's.
+    pub ca: Option<String>,
+    /// SASL extensions, which are sent to the brokers with the token.
+    pub extensions: BTreeMap<String, String>,
 }
 
 /// A SASL mechanism.
@@ -53,6 +73,7 @@ pub enum Mechanism {
     Plain,
     ScramSha256,
     ScramSha512,
+    OAuthBearer,
 }
 
 impl Mechanism {
@@ -62,6 +83,7 @@ impl Mechanism {
             Self::Plain => "PLAIN",
             Self::ScramSha256 => "SCRAM-SHA-256",
             Self::ScramSha512 => "SCRAM-SHA-512",
+            Self::OAuthBearer => "OAUTHBEARER",
         }
     }
 }
@@ -82,10 +104,11 @@ impl fmt::Debug for ClientCertificate {
 
 impl fmt::Debug for Sasl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { mechanism, username, password: _ } = self;
+        let Self { mechanism, username, password: _, oauth } = self;
         f.debug_struct("Sasl")
             .field("mechanism", mechanism)
             .field("username", username)
+            .field("token_url", &oauth.as_ref().map(|oauth| &oauth.token_url))
             .finish_non_exhaustive()
     }
 }
@@ -142,6 +165,13 @@ impl Connection {
         if self.tls.is_none() && self.sasl.as_ref().is_some_and(|sasl| sasl.mechanism == Mechanism::Plain) {
             return Err(invalid("SASL PLAIN sends the password in clear text and requires TLS".into()));
         }
+        if self
+            .sasl
+            .as_ref()
+            .is_some_and(|sasl| sasl.mechanism == Mechanism::OAuthBearer && sasl.oauth.is_none())
+        {
+            return Err(invalid("SASL OAUTHBEARER requires a token endpoint".into()));
+        }
         Ok(())
     }
 }
@@ -184,7 +214,7 @@ mod tests {
     #[test]
     fn no_password_travels_or_is_printed_in_the_clear() {
         let sasl = |mechanism| {
-            let sasl = Sasl { mechanism, username: "name".into(), password: "secret".into() };
+            let sasl = Sasl { mechanism, username: "name".into(), password: "secret".into(), oauth: None };
             Connection::plain(["a:1"], "x").secured(None, Some(sasl))
         };
         assert!(sasl(Mechanism::ScramSha512).check().is_ok());

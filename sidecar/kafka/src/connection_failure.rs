@@ -38,7 +38,9 @@ fn kind(code: Code, detail: &str) -> Kind {
         | Code::SaslAuthenticationFailed
         | Code::UnsupportedSASLMechanism
         | Code::IllegalSASLState => Kind::Unauthenticated,
-        _ if says("SASL authentication error") || says("SASL mechanism") => Kind::Unauthenticated,
+        _ if says("SASL authentication error") || says("SASL mechanism") || says("OAUTHBEARER") => {
+            Kind::Unauthenticated
+        }
         // A TLS alert comes from the broker, so it means that our certificate is missing or rejected.
         _ if says("alert") && (says("certificate") || says("unknown ca") || says("bad certificate")) => {
             Kind::Unauthenticated

@@ -20,6 +20,7 @@ use crate::client::{self, Context};
 use crate::connection::Connection;
 use crate::error::{Attempt, Error, Result};
 use crate::native::{self, Event, EventQueue};
+use crate::oauth;
 use crate::topic::{NO_TOPIC_ID, to_url_safe_base64};
 
 /// Fallback poll interval, in case an edge-triggered wakeup is missed.
@@ -40,6 +41,7 @@ impl Consumer {
         let wake = arrived.clone();
         client.set_nonempty_callback(move || wake.notify_one());
         let client = Arc::new(client);
+        oauth::keep_authenticated(connection, &client, |consumer| consumer.client());
         let queue = EventQueue::of(client.clone())
             .ok_or_else(|| refused(KafkaError::ClientCreation("the consumer has no group".into())))?;
         Ok(Self { client: Some((queue, client)), arrived, brokers: connection.brokers() })

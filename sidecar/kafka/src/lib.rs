@@ -24,7 +24,7 @@ mod connection;
 mod native;
 
 pub use allocator::{give_back, prepare_heap, share_heap};
-pub use connection::{ClientCertificate, Connection, Mechanism, ProducerSettings, Sasl, Tls};
+pub use connection::{ClientCertificate, Connection, Mechanism, OAuth, ProducerSettings, Sasl, Tls};
 
 #[cfg(feature = "client")]
 mod admin;
@@ -38,6 +38,8 @@ mod consumer;
 mod error;
 #[cfg(feature = "client")]
 mod multi_reader;
+#[cfg(feature = "client")]
+mod oauth;
 #[cfg(feature = "client")]
 mod offsets;
 #[cfg(feature = "client")]
@@ -54,6 +56,8 @@ mod quotas;
 mod reader;
 #[cfg(feature = "client")]
 mod record;
+#[cfg(feature = "client")]
+mod tls;
 #[cfg(feature = "client")]
 mod topic;
 #[cfg(feature = "client")]

@@ -18,6 +18,8 @@ mod events;
 #[cfg(feature = "client")]
 mod groups;
 #[cfg(feature = "client")]
+mod oauth;
+#[cfg(feature = "client")]
 mod topics;
 
 #[cfg(feature = "client")]
@@ -27,5 +29,6 @@ pub(crate) use self::{
     error::NativeError,
     events::{Event, EventQueue, message_status, poll_main, watermarks},
     groups::{committed, groups},
+    oauth::{set_token, set_token_failure},
     topics::{create_topic, describe_topic, is_taken, topic_rights},
 };

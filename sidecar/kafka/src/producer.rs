@@ -23,8 +23,8 @@ use crate::client::{self, Context};
 use crate::connection::{Connection, ProducerSettings};
 use crate::connection_failure::{ConnectionFailure, Kind};
 use crate::error::{Attempt, Error, Result};
-use crate::native;
 use crate::record::{NewRecord, Sent};
+use crate::{native, oauth};
 
 /// Appends records. Clones are cheap and share one client and one ordered queue.
 #[derive(Clone)]
@@ -35,6 +35,7 @@ pub struct Producer {
 pub(crate) type Client = ThreadedProducer<DeliveryContext>;
 
 struct Inner {
+    connection: Connection,
     config: ClientConfig,
     brokers: String,
     delivery_limit: Duration,
@@ -52,9 +53,11 @@ impl Producer {
     /// Creates the producer. It connects in the background, so this succeeds while brokers are down.
     pub fn open(connection: &Connection, settings: &ProducerSettings) -> Result<Self> {
         let config = client::producer(connection, settings)?;
-        let client = create(&config).map_err(|error| client::creation_error(connection, &error))?;
+        let client =
+            create(connection, &config).map_err(|error| client::creation_error(connection, &error))?;
         Ok(Self {
             inner: Arc::new(Inner {
+                connection: connection.clone(),
                 config,
                 brokers: connection.brokers(),
                 delivery_limit: settings.delivery_limit,
@@ -196,8 +199,8 @@ impl Inner {
             Some(client) if !client.client().context().fatal.load(Ordering::Relaxed) => Ok(client.clone()),
             _ => {
                 tracing::warn!(brokers = self.brokers, "recreating the producer after a fatal error");
-                let fresh =
-                    create(&self.config).map_err(|error| attempt.error(Code::Fail, error.to_string()))?;
+                let fresh = create(&self.connection, &self.config)
+                    .map_err(|error| attempt.error(Code::Fail, error.to_string()))?;
                 client::close(current.replace(fresh.clone()));
                 Ok(fresh)
             }
@@ -226,7 +229,7 @@ impl Inner {
         if !current.as_ref().is_some_and(|now| Arc::ptr_eq(now, &client)) {
             return;
         }
-        match create(&self.config) {
+        match create(&self.connection, &self.config) {
             Ok(fresh) => {
                 tracing::warn!(topic, "deliveries stalled although the partition has a leader; reconnecting");
                 // A broker just responded, and records sent by the old client may have been persisted.
@@ -246,8 +249,10 @@ impl Drop for Inner {
     }
 }
 
-pub(crate) fn create(config: &ClientConfig) -> Result<Arc<Client>, KafkaError> {
-    config.create_with_context(DeliveryContext::default()).map(Arc::new)
+pub(crate) fn create(connection: &Connection, config: &ClientConfig) -> Result<Arc<Client>, KafkaError> {
+    let producer: Arc<Client> = Arc::new(config.create_with_context(DeliveryContext::default())?);
+    oauth::keep_authenticated(connection, &producer, |producer| producer.client());
+    Ok(producer)
 }
 
 fn native_headers(record: &NewRecord, attempt: &Attempt) -> Result<Option<OwnedHeaders>> {

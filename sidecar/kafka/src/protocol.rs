@@ -6,4 +6,3 @@ pub(crate) mod failure;
 pub(crate) mod request;
 pub(crate) mod sasl;
 pub(crate) mod session;
-pub(crate) mod tls;

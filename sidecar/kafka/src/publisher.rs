@@ -56,7 +56,8 @@ impl Mirror {
             Guarantee::AtLeastOnce => (None, format!("WRITE on topic {topic}")),
         };
         let config = client::mirror(connection, id, limit)?;
-        let client = producer::create(&config).map_err(|error| client::creation_error(connection, &error))?;
+        let client = producer::create(connection, &config)
+            .map_err(|error| client::creation_error(connection, &error))?;
         let attempt = Attempt {
             what: format!("publish to topic {topic}"),
             brokers: connection.brokers(),

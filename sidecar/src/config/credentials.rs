@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use decree_kafka::{ClientCertificate, Connection, Mechanism, Sasl, Tls};
+use decree_kafka::{ClientCertificate, Connection, Mechanism, OAuth, Sasl, Tls};
 use decree_wire::document::features::Features;
 use decree_wire::document::group::IdentityFiles;
 use decree_wire::document::{self, Document};
@@ -75,18 +75,8 @@ pub fn load<'a>(
     };
     let kafka = document.kafka.as_ref();
     let tls = kafka.and_then(|kafka| kafka.tls.as_ref()).map(|files| load_tls(files, &text)).transpose()?;
-    let sasl = match kafka.and_then(|kafka| kafka.sasl.as_ref()) {
-        None => None,
-        Some(document::Sasl { mechanism, username, password }) => Some(Sasl {
-            mechanism: match mechanism {
-                document::Mechanism::Plain => Mechanism::Plain,
-                document::Mechanism::ScramSha256 => Mechanism::ScramSha256,
-                document::Mechanism::ScramSha512 => Mechanism::ScramSha512,
-            },
-            username: text(username)?,
-            password: text(password)?,
-        }),
-    };
+    let sasl =
+        kafka.and_then(|kafka| kafka.sasl.as_ref()).map(|files| load_sasl(files, &text)).transpose()?;
     let identity = match document.group.as_ref().and_then(|group| group.identity.as_ref()) {
         None => None,
         Some(IdentityFiles { authorities, certificate, key }) => Some(Material {
@@ -119,6 +109,20 @@ fn load_tls(document::Tls { ca, client }: &document::Tls, text: ReadText<'_>) ->
         Ok(ClientCertificate { certificate: text(&client.certificate)?, key: text(&client.key)? })
     });
     Ok(Tls { ca: ca.as_ref().map(text).transpose()?, client: client.transpose()? })
+}
+
+fn load_sasl(files: &document::Sasl, text: ReadText<'_>) -> Result<Sasl, Error> {
+    let mechanism = match files.mechanism {
+        document::Mechanism::Plain => Mechanism::Plain,
+        document::Mechanism::ScramSha256 => Mechanism::ScramSha256,
+        document::Mechanism::ScramSha512 => Mechanism::ScramSha512,
+        document::Mechanism::OAuthBearer => Mechanism::OAuthBearer,
+    };
+    let oauth = files.oauth.clone().map(|document::OAuth { token_url, scope, audience, ca, extensions }| {
+        Ok(OAuth { token_url, scope, audience, ca: ca.as_ref().map(text).transpose()?, extensions })
+    });
+    let (username, password) = (text(&files.username)?, text(&files.password)?);
+    Ok(Sasl { mechanism, username, password, oauth: oauth.transpose()? })
 }
 
 fn load_features(features: &Features, text: ReadText<'_>) -> Result<FeatureCredentials, Error> {

@@ -1,5 +1,7 @@
 //! The test cluster's brokers replicate and authenticate. These tests need no Kubernetes.
 
+mod oauth;
+
 use anyhow::{Result, ensure};
 use decree_e2e::TestCluster;
 use decree_e2e::cluster::kafka;

@@ -7,10 +7,11 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use decree_e2e::TestCluster;
 use decree_e2e::client::Request;
-use decree_e2e::cluster::kafka::{MUTUAL_TLS, SASL};
+use decree_e2e::cluster::kafka::{MUTUAL_TLS, OAUTH_SCOPE, SASL};
 use decree_e2e::fixtures::agents::{Agent, ensure_once_and_alike, status_of};
 use decree_e2e::fixtures::manifests;
 use decree_e2e::fixtures::namespace::Namespace;
+use decree_e2e::fixtures::oauth::{self, TokenEndpoint};
 use serde_json::{Value, json};
 
 pub(crate) const ENGINE: &str = "ledger";
@@ -124,6 +125,36 @@ fn certificates_are_named_healed_and_renewed() -> Result<()> {
         settle(namespace, &agents, 50, Some(token))?;
         ensure!(self::lives(namespace)? == lives, "a pod was made anew, or a container restarted");
         Ok(())
+    })
+}
+
+#[test]
+#[ignore = "needs a cluster: cargo verify"]
+fn the_operator_and_the_agents_use_oauth_tokens() -> Result<()> {
+    TestCluster::of_test()?.in_namespace("oauth", |namespace| {
+        let endpoint = TokenEndpoint::start()?;
+        let mut engine = manifests::replicated_recorder_engine(namespace.cluster(), ENGINE);
+        engine["spec"]["kafka"]["bootstrapServers"] = servers(namespace, SASL);
+        engine["spec"]["kafka"]["sasl"] = json!({
+            "mechanism": "OAUTHBEARER",
+            "secret": {"name": "client"},
+            "oauth": {"tokenUrl": endpoint.url(), "scope": OAUTH_SCOPE},
+        });
+        secret(namespace, "client", &[("clientId", oauth::CLIENT_ID), ("clientSecret", "wrong")])?;
+        namespace.apply(&engine.to_string())?;
+        says(namespace, "KafkaUnauthenticated", &["invalid_client"])?;
+        secret(
+            namespace,
+            "client",
+            &[("clientId", oauth::CLIENT_ID), ("clientSecret", oauth::CLIENT_SECRET)],
+        )?;
+        namespace.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
+        namespace.apply(&manifests::recorders(ENGINE, AGENTS, &[]).to_string())?;
+        let agents = namespace.wait_agents(ENGINE, AGENTS, LIMIT)?;
+        propose(&agents, 0..10)?;
+        std::thread::sleep(Duration::from_secs(oauth::LIFETIME));
+        propose(&agents, 10..20)?;
+        settle(namespace, &agents, 20, None)
     })
 }
 

@@ -1,11 +1,12 @@
-//! SASL authentication with PLAIN or SCRAM.
+//! SASL authentication with PLAIN, SCRAM or OAUTHBEARER.
 
 use kafka_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use rsasl::prelude::{Mechname, SASLClient, SASLConfig};
 
 use super::channel::Channel;
 use super::failure::Failure;
-use crate::connection::Sasl;
+use crate::connection::{Mechanism, Sasl};
+use crate::oauth::token;
 
 /// Maximum SCRAM iteration count, four times Kafka's. The broker chooses it, and hashing blocks the thread.
 const MAX_ITERATIONS: u32 = 65_536;
@@ -16,6 +17,9 @@ pub(crate) async fn authenticate(channel: &mut Channel, sasl: &Sasl) -> Result<(
     let handshake = SaslHandshakeRequest::default().with_mechanism(name.into());
     let code = channel.call(&handshake).await?.i16()?;
     Failure::check(code, Some(&format!("the listener does not accept SASL {name}")))?;
+    if sasl.mechanism == Mechanism::OAuthBearer {
+        return send_token(channel, sasl).await;
+    }
 
     let config =
         SASLConfig::with_credentials(None, sasl.username.clone(), sasl.password.clone()).map_err(failed)?;
@@ -37,6 +41,19 @@ pub(crate) async fn authenticate(channel: &mut Channel, sasl: &Sasl) -> Result<(
             return Ok(());
         }
     }
+}
+
+/// The exchange of RFC 7628. Any challenge from the broker is an error report.
+async fn send_token(channel: &mut Channel, sasl: &Sasl) -> Result<(), Failure> {
+    let token = token::get(sasl).await.map_err(failed)?;
+    let extensions = sasl.oauth.iter().flat_map(|oauth| &oauth.extensions);
+    let extensions: String = extensions.map(|(key, value)| format!("{key}={value}\x01")).collect();
+    let message = format!("n,,\x01auth=Bearer {}\x01{extensions}\x01", token.value);
+    let mut response =
+        channel.call(&SaslAuthenticateRequest::default().with_auth_bytes(message.into())).await?;
+    response.status()?;
+    let challenge = response.bytes()?;
+    if challenge.is_empty() { Ok(()) } else { Err(failed(String::from_utf8_lossy(&challenge))) }
 }
 
 fn check_iterations(challenge: &[u8]) -> Result<(), Failure> {

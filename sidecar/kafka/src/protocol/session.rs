@@ -1,5 +1,7 @@
 //! Sends one request to the first bootstrap server that can serve it, on a new connection.
 
+use std::sync::Arc;
+
 use kafka_protocol::messages::{ApiKey, ApiVersionsRequest};
 use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
@@ -9,9 +11,10 @@ use super::channel::Channel;
 use super::decoder::Decoder;
 use super::failure::Failure;
 use super::request::Request;
-use super::{sasl, tls};
+use super::sasl;
 use crate::connection::Connection;
 use crate::error::{Attempt, Error, Result};
+use crate::tls;
 
 /// The port of a bootstrap server that names none, as in librdkafka.
 const DEFAULT_PORT: u16 = 9092;
@@ -54,10 +57,10 @@ pub(crate) async fn request<R: Request, T>(
 
 async fn connector(connection: &Connection, attempt: &Attempt) -> Result<Option<TlsConnector>> {
     let Some(settings) = connection.tls.clone() else { return Ok(None) };
-    let building = tokio::task::spawn_blocking(move || tls::connector(&settings));
+    let building = tokio::task::spawn_blocking(move || tls::config(&settings));
     let attempt_name = attempt.what.clone();
     match tokio::time::timeout(attempt.limit, building).await {
-        Ok(Ok(Ok(connector))) => Ok(Some(connector)),
+        Ok(Ok(Ok(config))) => Ok(Some(TlsConnector::from(Arc::new(config)))),
         Ok(Ok(Err(detail))) => Err(Error::Unusable { attempt: attempt_name, detail }),
         Ok(Err(_)) | Err(_) => {
             Err(Error::Failed { attempt: attempt_name, detail: "cannot load the TLS certificates".into() })

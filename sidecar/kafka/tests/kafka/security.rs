@@ -40,7 +40,7 @@ pub(crate) fn certified() -> Tls {
 }
 
 pub(crate) fn password(mechanism: Mechanism, password: &str) -> Sasl {
-    Sasl { mechanism, username: "admin".into(), password: password.into() }
+    Sasl { mechanism, username: "admin".into(), password: password.into(), oauth: None }
 }
 
 #[tokio::test]

@@ -1,16 +1,15 @@
-//! Builds a rustls connector from the connection's PEM settings.
+//! Builds a rustls configuration from the connection's PEM settings.
 
 use std::sync::Arc;
 
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, RootCertStore};
-use tokio_rustls::TlsConnector;
 
 use crate::connection::Tls;
 
-/// Returns the connector, or what is wrong with the settings. Blocks if it must read the system's CA bundle.
-pub(crate) fn connector(tls: &Tls) -> Result<TlsConnector, String> {
+/// Returns the configuration, or what is wrong with the settings. Blocks if it must read the system's CA bundle.
+pub(crate) fn config(tls: &Tls) -> Result<ClientConfig, String> {
     let authorities = match &tls.ca {
         Some(pem) => certificates(pem, "CA bundle")?,
         None => rustls_native_certs::load_native_certs().certs,
@@ -24,7 +23,7 @@ pub(crate) fn connector(tls: &Tls) -> Result<TlsConnector, String> {
         .with_safe_default_protocol_versions()
         .map_err(|error| error.to_string())?
         .with_root_certificates(roots);
-    let config = match &tls.client {
+    Ok(match &tls.client {
         None => builder.with_no_client_auth(),
         Some(client) => {
             // The parse error is dropped because it can quote the key.
@@ -34,8 +33,7 @@ pub(crate) fn connector(tls: &Tls) -> Result<TlsConnector, String> {
                 .with_client_auth_cert(certificates(&client.certificate, "client certificate")?, key)
                 .map_err(|error| format!("client certificate: {error}"))?
         }
-    };
-    Ok(TlsConnector::from(Arc::new(config)))
+    })
 }
 
 fn certificates(pem: &str, what: &str) -> Result<Vec<CertificateDer<'static>>, String> {
