@@ -4,6 +4,7 @@ pub mod agents;
 pub mod authorize;
 pub mod conflict_free;
 pub mod consensus_group;
+pub mod events;
 pub mod failure_detection;
 pub mod kafka;
 pub mod quota;
@@ -20,6 +21,7 @@ use serde::{Deserialize, Serialize};
 use agents::Agent;
 use conflict_free::ConflictFree;
 use consensus_group::ConsensusGroupRef;
+use events::Events;
 use failure_detection::FailureDetection;
 use kafka::Kafka;
 use quota::Quota;
@@ -70,6 +72,8 @@ use upstreams::Upstream;
         .message("snapshots.s3 is required with the Kafka backend, because its agents have no other shared storage. Set snapshots.s3.bucket."),
     validation = Rule::new("!has(self.snapshots) || !has(self.consensusGroup) || !has(self.snapshots.trimLog) || !self.snapshots.trimLog")
         .message("snapshots.trimLog cannot be combined with consensusGroup, because a Raft log is always purged and its topics are never trimmed. Remove trimLog."),
+    validation = Rule::new("!has(self.events) || has(self.kafka)")
+        .message("events requires kafka, because events are written to a Kafka topic. Set kafka.bootstrapServers, or remove events."),
     validation = Rule::new("has(self.snapshots) || self.agents.all(a, !has(a.snapshot))")
         .message("agents[].snapshot requires spec.snapshots. Set spec.snapshots, or remove agents[].snapshot.")
 )]
@@ -83,7 +87,7 @@ pub struct DecisionEngineSpec {
     #[schemars(range(min = 1))]
     pub version: Option<i32>,
     /// Kafka cluster settings. Without `consensusGroup`, Kafka orders the commands and stores the log. With
-    /// `consensusGroup`, the cluster only hosts the group's proposals and decisions topics. At least one of
+    /// `consensusGroup`, the cluster only hosts the proposals, decisions and events topics. At least one of
     /// `kafka` and `consensusGroup` is required.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kafka: Option<Kafka>,
@@ -122,4 +126,8 @@ pub struct DecisionEngineSpec {
     /// of the log. Default: no snapshots.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub snapshots: Option<Snapshots>,
+    /// Writes the outcome of each command to a Kafka topic, exactly once for each class and in log order. Requires
+    /// `kafka`. Default: no events.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub events: Option<Events>,
 }

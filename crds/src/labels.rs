@@ -113,6 +113,12 @@ pub fn decisions_topic(namespace: &str, engine: &str) -> String {
     format!("{}.decisions", default_topic(namespace, engine))
 }
 
+/// Default name of an engine's events topic.
+#[must_use]
+pub fn events_topic(namespace: &str, engine: &str) -> String {
+    format!("{}.events", default_topic(namespace, engine))
+}
+
 /// Prefix of every agent's consumer group.
 pub const CONSUMER_GROUPS: &str = "decree.";
 

@@ -188,6 +188,7 @@ fn log(engine: EngineName, commands: u64) -> Result<MemoryLog> {
         version: None,
         level: None,
         totals: None,
+        events: None,
         dedup,
         classes: [].into(),
     };

@@ -261,6 +261,7 @@ impl Agent {
         troubles.extend(self.seat().and_then(LocalMember::log).and_then(RaftLog::fills_up));
         troubles.extend(self.0.features.crdts.troubles());
         troubles.extend(self.0.features.snapshots.troubles());
+        troubles.extend(self.0.features.events.trouble());
         if let Ok(Class { mode: Mode::Replicate { rules, .. }, .. }) = self.class() {
             troubles.extend(self.0.features.traffic.trouble(&rules));
         }

@@ -13,6 +13,7 @@
 //! | [`log`] | The log trait and its conformance suite |
 //! | [`app`] | The application's HTTP client, instance detection and probes |
 //! | `snapshot` | The snapshot format and stores, and when snapshots are taken |
+//! | `events` | Downstream events: the outbox and the emitter |
 //! | [`backend`] | The Kafka and Raft implementations of the log |
 //! | [`replica`] | The apply loop, delivery, journal and deduplication |
 //! | [`telemetry`] | Metrics and tracing |
@@ -36,6 +37,7 @@ pub mod app;
 pub mod backend;
 pub mod config;
 mod crdt;
+mod events;
 pub mod log;
 pub mod proposal;
 pub mod replica;

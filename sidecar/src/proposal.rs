@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use crate::app::Outcome;
+use crate::events::Events;
 use crate::log::{self, Log, NewEntry};
 use crate::replica::{self, KnownCommand, Progress, Resolution};
 use crate::telemetry::metrics::{Metrics, ProposalResult};
@@ -102,6 +103,7 @@ pub struct Proposer {
     linger: Linger,
     quota: RateLimit,
     tracing: Tracing,
+    events: Events,
 }
 
 impl Proposer {
@@ -129,12 +131,13 @@ impl Proposer {
             linger: Linger::default(),
             quota: RateLimit::default(),
             tracing: Tracing::default(),
+            events: Events::default(),
         }
     }
 
-    /// Makes proposals subject to `quota`, and traces them.
-    pub(crate) fn with(self, quota: RateLimit, tracing: Tracing) -> Self {
-        Self { quota, tracing, ..self }
+    /// Makes proposals subject to `quota` and to the backlog of `events`, and traces them.
+    pub(crate) fn with(self, quota: RateLimit, tracing: Tracing, events: Events) -> Self {
+        Self { quota, tracing, events, ..self }
     }
 
     /// The number of pending proposals.
@@ -205,6 +208,9 @@ impl Proposer {
             Some(position) => (position, true, false),
             None => {
                 // Only new entries count, so a client can always fetch the outcome of a retried command.
+                if self.events.outbox().has_backlog() {
+                    return Err(Error::Busy { what: "too many events are waiting for Kafka" });
+                }
                 self.quota.admit(&command)?;
                 let span = span.and_then(|span| spans::start_append(span, &mut command));
                 let appended = self.append(command, &identity, fingerprint, deadline).await;

@@ -19,6 +19,7 @@ use crate::app::App;
 use crate::app::classify::DeliveryMode;
 use crate::app::instance::verdict::{Observation, RecordedState, Verdict, verdict};
 use crate::app::instance::{InstanceDetector, InstanceId};
+use crate::events::Events;
 use crate::log::Log;
 
 mod apply_loop;
@@ -143,6 +144,7 @@ impl Replica {
                     snapshots: None,
                     volume: None,
                     state_checker: None,
+                    events: Events::default(),
                     rejected: Vec::new(),
                     trimmed: false,
                 },
@@ -169,6 +171,15 @@ impl Replica {
     /// Lets the replica take and restore snapshots.
     pub(crate) fn with_snapshots(mut self, access: SnapshotAccess) -> Self {
         self.follower.snapshots = Some(access);
+        self
+    }
+
+    /// Makes the replica hand its outcomes to `events`, wherever the log's settings enable them.
+    pub(crate) fn with_events(mut self, events: Events) -> Self {
+        if let Some((checkpoint, settings)) = &self.follower.stands {
+            events.outbox().restart(checkpoint.next(), settings.events);
+        }
+        self.follower.events = events;
         self
     }
 

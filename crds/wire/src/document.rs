@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::position::EngineName;
-use crate::settings::{SNAPSHOT_LEVEL, Settings};
+use crate::settings::{EVENTS_LEVEL, SNAPSHOT_LEVEL, Settings};
 
 pub mod batch;
 pub mod features;
@@ -363,6 +363,15 @@ impl Document {
             snapshots.is_none() || fixed.is_none_or(|fixed| fixed.settings.level() >= SNAPSHOT_LEVEL),
             "snapshots requires group.fixed.settings.level 4",
         );
+        if self.features.events.is_some() {
+            check(self.kafka.is_some(), "events requires kafka");
+            check(
+                fixed.is_none_or(|fixed| {
+                    fixed.settings.events.is_some() && fixed.settings.level() >= EVENTS_LEVEL
+                }),
+                "events requires group.fixed.settings.events and group.fixed.settings.level 6",
+            );
+        }
         check(!self.classes.is_empty(), "classes is empty");
         check(self.heartbeat_ms > 0, "heartbeatMs is 0");
         check(self.classes.iter().all(|c| c.port != 0), "a class has port 0");

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::position::EngineName;
+use crate::position::{EngineName, Position};
 
 /// Minimum [`crate::PROTOCOL_LEVEL`] that a sidecar needs to read [`Settings::version`].
 pub const VERSION_LEVEL: u32 = 2;
@@ -18,6 +18,8 @@ pub const SNAPSHOT_LEVEL: u32 = 4;
 /// The protocol level that adds [`ClassSettings::rules`], [`ClassSettings::final_statuses`] and
 /// [`ClassSettings::digest_generation`].
 pub const RULES_LEVEL: u32 = 5;
+/// The protocol level that adds [`Settings::events`].
+pub const EVENTS_LEVEL: u32 = 6;
 
 /// The value of a `settings` control entry.
 ///
@@ -42,6 +44,9 @@ pub struct Settings {
     /// Enables totals records. Needs [`TOTALS_LEVEL`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub totals: Option<TotalsSettings>,
+    /// Makes the outcomes of later commands into events. Needs [`EVENTS_LEVEL`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub events: Option<EventSettings>,
     /// Deduplication limits.
     pub dedup: Dedup,
     /// Per-class settings, by class name.
@@ -60,6 +65,14 @@ impl Settings {
     pub fn enabled_totals(&self) -> Option<&TotalsSettings> {
         self.totals.as_ref().filter(|_| self.level() >= TOTALS_LEVEL)
     }
+}
+
+/// Which commands have events.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct EventSettings {
+    /// The position at which events were last turned on. A replica fills it in when it adopts the settings.
+    pub since: Position,
 }
 
 /// How replicas apply the merged counters and sets.

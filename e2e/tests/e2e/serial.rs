@@ -8,6 +8,7 @@ mod repair;
 mod brokers;
 mod cli;
 mod drain;
+mod events;
 mod failover;
 mod group_brokers;
 mod group_faults;

@@ -9,7 +9,9 @@ use decree_wire::document::features::Features;
 use decree_wire::document::proxy::Proxy;
 use decree_wire::document::{Mechanism, Mode, StateCheck};
 use decree_wire::position::EngineName;
-use decree_wire::settings::{BASE_LEVEL, ClassSettings, Dedup, Settings, TotalsSettings};
+use decree_wire::settings::{
+    BASE_LEVEL, ClassSettings, Dedup, EVENTS_LEVEL, EventSettings, Settings, TotalsSettings,
+};
 
 /// An engine whose spec is valid.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -177,6 +179,8 @@ impl Engine {
             version: None,
             level,
             totals: None,
+            events: (self.features.events.is_some() && level >= Some(EVENTS_LEVEL))
+                .then(EventSettings::default),
             dedup: Dedup::default(),
             classes: self.classes.iter().map(|class| (class.name.clone(), of_class(class))).collect(),
         }

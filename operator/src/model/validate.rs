@@ -16,7 +16,7 @@ use crate::model::credentials;
 use crate::model::spec::{Backend, Class, Engine, Kafka};
 
 mod class;
-mod features;
+pub(crate) mod features;
 mod snapshots;
 
 /// Kafka's maximum topic name length.
@@ -60,7 +60,7 @@ pub fn validate(object: &DecisionEngine) -> Result<Engine, Problem> {
         heartbeat,
         suspect_after: u32::try_from(spec.failure_detection.suspect_after).unwrap_or(3).max(2),
         max_unavailable: usize::try_from(spec.failure_detection.restart.max_unavailable).unwrap_or(1).max(1),
-        features: features::features(spec, &mut faults),
+        features: features::features(object, &mut faults),
         totals: features::totals(spec, &mut faults),
         trim_log: spec.snapshots.as_ref().is_some_and(|snapshots| snapshots.trim_log),
         max_lag: snapshots::max_lag(spec, &mut faults),

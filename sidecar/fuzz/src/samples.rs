@@ -45,6 +45,7 @@ fn settings() -> Settings {
         version: Some(1),
         level: Some(decree_wire::PROTOCOL_LEVEL),
         totals: Some(TotalsSettings { deliver: Some(Deliver { method: "PUT".into(), path: "/t".into() }) }),
+        events: None,
         dedup: Dedup::default(),
         classes: [("app".into(), class)].into(),
     }

@@ -94,6 +94,13 @@ impl Mirror {
         Ok(sent.first().copied())
     }
 
+    /// Adds a record for another topic to the transaction that [`Self::write`] began.
+    pub async fn write_to(&self, topic: &str, record: &NewRecord) -> Result<Sent> {
+        let (what, needs) = (format!("publish to topic {topic}"), format!("WRITE on topic {topic}"));
+        let attempt = Attempt { what, needs, topic: topic.to_owned(), ..self.attempt.clone() };
+        producer::enqueue(self.client(), attempt, self.attempt.limit, record)?.await
+    }
+
     /// Commits the transaction, which makes its records visible. After an error the outcome is unknown.
     pub async fn commit(&self) -> Result<()> {
         if !self.transactions {

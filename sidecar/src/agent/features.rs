@@ -6,6 +6,7 @@ use super::traffic::Traffic;
 use crate::config::Pod;
 use crate::config::credentials::FeatureCredentials;
 use crate::crdt::{self, Crdts};
+use crate::events::Events;
 use crate::proposal::RateLimit;
 use crate::snapshot::{self, Snapshots};
 use crate::telemetry::trace::{self, Environment, Tracing};
@@ -15,6 +16,7 @@ use crate::upstream::Upstreams;
 #[derive(Debug, Default)]
 pub(crate) struct Features {
     pub(crate) crdts: Crdts,
+    pub(crate) events: Events,
     pub(crate) upstreams: Upstreams,
     pub(crate) tracing: Tracing,
     pub(crate) quota: RateLimit,

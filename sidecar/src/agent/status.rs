@@ -12,6 +12,7 @@ use crate::agent::{Agent, Heartbeats};
 use crate::backend::raft::member::LocalMember;
 use crate::backend::raft::view::{MemberProgress, View};
 use crate::crdt::CrdtStatus;
+use crate::events::EventsStatus;
 use crate::proposal::MAX_PENDING;
 use crate::replica::{ApplicationHealth, Counts, Progress, Tally};
 use crate::snapshot::status::SnapshotStatus;
@@ -48,6 +49,8 @@ pub struct Status {
     quota: Option<Quota>,
     #[serde(skip_serializing_if = "Option::is_none")]
     snapshots: Option<SnapshotStatus>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    events: Option<EventsStatus>,
 }
 
 #[derive(Clone, Debug, Serialize)]
@@ -172,6 +175,7 @@ pub fn status(agent: &Agent) -> Status {
         tracing: agent.features().tracing.status(),
         quota: documents.current.as_ref().and_then(|document| document.features.quota),
         snapshots: agent.features().snapshots.status(),
+        events: agent.features().events.status(),
     }
 }
 

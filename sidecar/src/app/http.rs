@@ -25,6 +25,8 @@ pub(crate) mod state;
 mod tls;
 
 use connection::{Connection, Failure, IDLE_TIMEOUT};
+#[cfg(feature = "kafka")]
+pub(crate) use events::is_json;
 pub use settings::{Settings, Target};
 use state::StateConnection;
 use tls::TlsDetector;

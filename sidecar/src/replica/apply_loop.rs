@@ -22,6 +22,7 @@ use super::snapshot::SnapshotAccess;
 use super::state::ReplicaState;
 use super::state_checker::StateChecker;
 use super::step::Context;
+use crate::events::Events;
 use crate::log::{Batch, Log, Reader, StoredEntry};
 use crate::snapshot::manifest::Lineage;
 use crate::snapshot::volume::Volume;
@@ -30,6 +31,7 @@ mod batch;
 mod capture;
 mod decision;
 mod entry;
+mod events;
 mod install;
 mod rebuild;
 mod restore;
@@ -62,6 +64,7 @@ pub(super) struct ApplyLoop {
     /// The application's snapshot volume, once it is claimed.
     pub(super) volume: Option<Arc<Volume>>,
     pub(super) state_checker: Option<StateChecker>,
+    pub(super) events: Events,
     /// The positions of snapshots that could not be loaded.
     pub(super) rejected: Vec<Position>,
     /// Whether the replica is halted because the log was trimmed.
@@ -192,6 +195,8 @@ impl ApplyLoop {
         self.end_trimmed_halt();
         self.advance_epoch(&origin.incarnation, &origin.ancestors)?;
         self.check_past_skips()?;
+        let (incarnation, ancestors) = (origin.incarnation.clone(), origin.ancestors.clone());
+        self.events.outbox().follow(Lineage { incarnation, ancestors });
         if self.stands.is_none() {
             self.find_settings(&mut origin, stop).await?;
             origin = self.open(stop).await?;
@@ -214,6 +219,7 @@ impl ApplyLoop {
             // anyway.
             if looked.elapsed() >= POLL_INTERVAL {
                 self.check_instance()?;
+                self.check_outcomes_needed()?;
                 if self.skips_changed() {
                     self.check_past_skips()?;
                 }
@@ -391,6 +397,9 @@ impl ApplyLoop {
         }
         self.passes(entry.position, *mark)?;
         self.board.begins(entry.log_time);
+        if stands.1.events.is_some() {
+            self.wait_for_outbox(stop).await?;
+        }
         if self.courier.batch_size.is_some()
             && let processed @ 1.. = Box::pin(self.process_batch(stands, pending, stop)).await?
         {

@@ -17,6 +17,7 @@ use super::journal::transfer::FrozenJournal;
 use super::snapshot::Values;
 use super::step::{self, Action, Context};
 use super::totals::{self, AppliedTotals};
+use crate::events::Events;
 use crate::log::Log;
 use crate::snapshot::capture::{Export, RecordVisitor, Visitor};
 use crate::snapshot::command::StoredCommand;
@@ -38,6 +39,7 @@ pub(super) struct ReplicaExport {
     pub(super) config: Config,
     pub(super) lineage: Lineage,
     pub(super) log: Arc<dyn Log>,
+    pub(super) events: Events,
 }
 
 impl From<journal::Error> for Error {
@@ -53,6 +55,10 @@ impl Export for ReplicaExport {
 
     fn outcomes(&self, out: &mut PartWriter) -> Result<(), Error> {
         self.journal.outcomes(self.values.kept.from, self.values.last.position, out)
+    }
+
+    fn has_unemitted_events(&self) -> bool {
+        self.values.settings.events.is_some() && !self.events.outbox().has_emitted(self.values.last.position)
     }
 
     fn floor(&self) -> Position {

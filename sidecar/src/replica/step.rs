@@ -5,7 +5,7 @@ use decree_wire::control::Control;
 use decree_wire::entry::{Body, Entry};
 use decree_wire::heartbeat::Trouble;
 use decree_wire::position::{EngineName, Incarnation, Position};
-use decree_wire::settings::{SNAPSHOT_LEVEL, Settings};
+use decree_wire::settings::{EventSettings, SNAPSHOT_LEVEL, Settings};
 
 use super::diagnosis;
 
@@ -118,7 +118,9 @@ fn adopt_settings(settings: &Settings, position: Position, context: Context<'_>)
             Action::Halt(diagnosis::version_behind(position, version, context.version))
         }
         _ => {
-            let mut adopted = Settings { version, level, ..settings.clone() };
+            let events =
+                settings.events.map(|_| context.settings.events.unwrap_or(EventSettings { since: position }));
+            let mut adopted = Settings { version, level, events, ..settings.clone() };
             for (name, class) in &mut adopted.classes {
                 let before = context.settings.classes.get(name).map_or(0, |before| before.digest_generation);
                 class.digest_generation = class.digest_generation.max(before);
@@ -182,6 +184,7 @@ mod tests {
             version: None,
             level: None,
             totals: None,
+            events: None,
             dedup: decree_wire::settings::Dedup { window: 10, outcomes: 5, outcome_bytes: 100 },
             classes: [].into(),
         }
@@ -281,6 +284,30 @@ mod tests {
         let head = Some(Position(99));
         assert_eq!([None, Some(1), Some(3)].map(|version| of(head, version)), [Some(2), Some(1), Some(2)]);
         assert_eq!(of(None, Some(1)), Some(2), "a direct producer's version is kept");
+    }
+
+    #[test]
+    fn events_start_at_the_entry_that_turns_them_on() {
+        let (engine, incarnation) = (engine(), Incarnation("i".into()));
+        let since = |position| Some(EventSettings { since: Position(position) });
+        let adopted = |before, written| {
+            let settings = Settings { events: before, ..settings() };
+            let context = Context {
+                engine: &engine,
+                version: 2,
+                incarnation: &incarnation,
+                replicates: false,
+                floor: Position(0),
+                settings: &settings,
+            };
+            match adopt_settings(&Settings { events: written, ..settings.clone() }, Position(100), context) {
+                Action::Settings(adopted) => adopted.events,
+                other => panic!("{other:?}"),
+            }
+        };
+        assert_eq!(adopted(None, since(0)), since(100));
+        assert_eq!(adopted(since(7), since(0)), since(7));
+        assert_eq!(adopted(since(7), None), None);
     }
 
     #[test]

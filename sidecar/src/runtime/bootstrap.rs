@@ -33,6 +33,8 @@ use crate::telemetry::traced_app::TracedApp;
 
 mod backend;
 #[cfg(feature = "kafka")]
+mod events;
+#[cfg(feature = "kafka")]
 mod kafka;
 mod raft;
 
@@ -124,8 +126,15 @@ pub async fn run(
     let live = apply_config_updates(agent.documents(), &agent, opened, &told, &state_check, stop.clone());
     let order = async { order.await.map_err(Error::from) };
     let beside = async {
-        let snapshotting = Box::pin(snapshots.run(|| agent.engine()?.replica.snapshot_position()));
-        tokio::join!(barriers.run(stop.clone()), live, stop.run_until_cancelled(snapshotting));
+        let snapshotting = Box::pin(snapshots.run(|| {
+            // A snapshot cannot be stored before the events up to its position.
+            agent.engine()?.replica.snapshot_position().filter(|_| !agent.features().events.is_stalled())
+        }));
+        #[cfg(feature = "kafka")]
+        let emitting = events::run(&agent, stop.clone());
+        #[cfg(not(feature = "kafka"))]
+        let emitting = async {};
+        tokio::join!(barriers.run(stop.clone()), live, stop.run_until_cancelled(snapshotting), emitting);
         Ok(())
     };
     tokio::try_join!(replica, order, beside)?;
@@ -183,14 +192,14 @@ pub fn open(
             agent.metrics().clone(),
             agent.given_up().clone(),
         )
-        .with(features.quota.clone(), features.tracing.clone()),
+        .with(features.quota.clone(), features.tracing.clone(), features.events.clone()),
         name,
         port: class.port,
         log,
         replica: handle,
         barriers: barrier,
     });
-    Ok((replica.with_batches(class.batch), barriers))
+    Ok((replica.with_batches(class.batch).with_events(features.events.clone()), barriers))
 }
 
 /// Waits for a configuration that contains this pod's class. Returns `None` if the watcher has stopped.

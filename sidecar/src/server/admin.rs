@@ -64,6 +64,7 @@ async fn metrics(State(agent): State<Agent>) -> impl IntoResponse {
     let text =
         agent.metrics().encode_with(&engine, &class, agent.progress().as_ref(), group.as_ref(), |registry| {
             agent.features().crdts.register_metrics(registry);
+            agent.features().events.register_metrics(registry);
             agent.features().snapshots.register_metrics(registry);
             agent.features().upstreams.register_metrics(registry);
             agent.features().traffic.register_metrics(registry);

@@ -44,6 +44,9 @@ pub(crate) trait Export: Send + Sync + fmt::Debug {
 
     fn outcomes(&self, out: &mut PartWriter) -> Result<(), Error>;
 
+    /// Whether any event up to the snapshot's position is not in Kafka yet.
+    fn has_unemitted_events(&self) -> bool;
+
     /// The start of the deduplication window.
     fn floor(&self) -> Position;
 

@@ -30,6 +30,20 @@ const MIN_BACKOFF: Duration = Duration::from_secs(5);
 const MAX_BACKOFF: Duration = Duration::from_secs(300);
 /// How long to wait for the replica to reach one of this agent's own entries.
 const REPLICA_TIMEOUT: Duration = Duration::from_secs(120);
+/// How long to wait for the class's events up to a snapshot's position.
+const EVENTS_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A replica that starts from the snapshot cannot produce earlier events, and the log before it may be deleted.
+async fn wait_for_events(capture: &Capture) -> Result<(), Error> {
+    let emitted = async {
+        while capture.export.has_unemitted_events() {
+            sleep(POLL_INTERVAL / 4).await;
+        }
+    };
+    timeout(EVENTS_TIMEOUT, emitted)
+        .await
+        .map_err(|_| Error::failed("the events before it are not emitted yet"))
+}
 
 impl Snapshots {
     /// Runs until dropped. `position` returns the replica's position while it is fit to provide a snapshot.
@@ -149,6 +163,7 @@ impl Snapshots {
         let save = async {
             let capture = capture.await.map_err(|_| Error::failed("the replica stopped"))??;
             self.confirm_digest(&capture).await?;
+            wait_for_events(&capture).await?;
             self.publish(Arc::new(capture)).await
         };
         let renew_lease = async {

@@ -90,6 +90,7 @@ fn log() -> MemoryLog {
         version: None,
         level: None,
         totals: None,
+        events: None,
         dedup,
         classes: [].into(),
     };

@@ -127,6 +127,7 @@ async fn a_command_goes_its_whole_way() {
         version: None,
         level: None,
         totals: None,
+        events: None,
         dedup,
         classes: [].into(),
     };

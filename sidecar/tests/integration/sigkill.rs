@@ -98,6 +98,7 @@ async fn log() -> MemoryLog {
         version: None,
         level: None,
         totals: None,
+        events: None,
         dedup,
         classes: [].into(),
     };

@@ -47,6 +47,7 @@ fn log() -> MemoryLog {
         version: None,
         level: None,
         totals: None,
+        events: None,
         dedup,
         classes,
     };

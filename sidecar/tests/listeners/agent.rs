@@ -103,6 +103,7 @@ pub(crate) fn settings() -> Settings {
         version: None,
         level: None,
         totals: None,
+        events: None,
         dedup: decree_wire::settings::Dedup { window: 1000, outcomes: 3, outcome_bytes: 1 << 20 },
         classes: [("a".to_owned(), decree_wire::settings::ClassSettings::default())].into(),
     }

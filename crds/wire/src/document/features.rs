@@ -28,6 +28,24 @@ pub struct Features {
     /// Snapshots and log compaction.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub snapshots: Option<Snapshots>,
+    /// Downstream events.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub events: Option<Events>,
+}
+
+/// Where events go, on the brokers in [`super::Document::kafka`]. The log's settings decide which commands have any.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Events {
+    /// The events topic.
+    pub topic: String,
+}
+
+impl Events {
+    /// The compacted topic that records how far each class has emitted.
+    #[must_use]
+    pub fn cursors_topic(&self) -> String {
+        format!("{}.cursors", self.topic)
+    }
 }
 
 /// Counters and sets in Redis.
@@ -232,6 +250,12 @@ impl Features {
             faults.unless(enough, "quota.bytesPerSecond", "must be a quantity of at least 1Ki, such as 5Mi");
         }
         self.snapshots.iter().for_each(|settings| faults.snapshots(settings));
+        if let Some(events) = &self.events {
+            let is_name =
+                events.topic.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
+            let is_valid = is_name && !events.topic.trim_matches('.').is_empty() && events.topic.len() <= 241;
+            faults.unless(is_valid, "events.topic", "must be 1 to 241 letters, digits or ._-");
+        }
         faults.0
     }
 }

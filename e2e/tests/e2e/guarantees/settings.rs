@@ -124,6 +124,7 @@ fn settings_of(namespace: &str, engine: &str, uid: &str) -> Result<String> {
         version: None,
         level: None,
         totals: None,
+        events: None,
         dedup: Dedup::default(),
         classes: BTreeMap::new(),
     };

@@ -46,6 +46,9 @@ impl LocalSpec {
         if engine.spec.kafka.take().is_some() {
             notes.push("spec.kafka is ignored: locally, the sidecars order commands with Raft".into());
         }
+        if engine.spec.events.take().is_some() {
+            notes.push("spec.events is ignored: locally, there is no Kafka".into());
+        }
         if class.app.on_poison == OnPoison::Skip {
             notes.push("onPoison: Skip is ignored: locally, skip a command with --skip".into());
         }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use crate::backend::kafka::topics::{NewTopic, Topic};
 use crate::model::spec::Kafka;
 
+const TEN_MINUTES: &str = "600000";
 const HOUR: &str = "3600000";
 const WEEK: &str = "604800000";
 const IN_SYNC: &str = "min.insync.replicas";
@@ -68,6 +69,32 @@ pub fn enforced_proposals(kafka: &Kafka) -> NewTopic {
         UNCOMPRESSED,
     ]);
     NewTopic { replication: kafka.replication, config }
+}
+
+/// The events topic at creation. The user may change its retention afterward.
+pub(crate) fn events(kafka: &Kafka) -> NewTopic {
+    let NewTopic { replication, mut config } = enforced_events(kafka);
+    config.extend(entries([
+        ("cleanup.policy", "delete"),
+        ("retention.ms", WEEK),
+        (MAX_RECORD, PROPOSAL_BYTES),
+    ]));
+    NewTopic { replication, config }
+}
+
+/// The enforced settings of the events topic. A committed event must not be lost.
+pub(crate) fn enforced_events(kafka: &Kafka) -> NewTopic {
+    let config =
+        entries([(IN_SYNC, in_sync(kafka.replication)), ("unclean.leader.election.enable", "false")]);
+    NewTopic { replication: kafka.replication, config }
+}
+
+/// The cursors topic, which keeps the last record of each key forever. Every agent reads all of it at startup, and
+/// only closed segments are compacted.
+pub(crate) fn cursors(kafka: &Kafka) -> NewTopic {
+    let NewTopic { replication, mut config } = enforced_events(kafka);
+    config.extend(entries([("cleanup.policy", "compact"), ("segment.ms", TEN_MINUTES)]));
+    NewTopic { replication, config }
 }
 
 /// The default `min.insync.replicas`. With fewer than two, losing one broker can lose acknowledged records.

@@ -37,7 +37,7 @@ pub struct ObservedTopics {
     pub log: Option<(Topic, Scan)>,
     /// The heartbeats topic.
     pub heartbeats: Option<Topic>,
-    /// A group's proposals and decisions topics, by name. `None` for a topic that does not exist.
+    /// The proposals, decisions, events and cursors topics, by name. `None` for a topic that does not exist.
     pub mirrored: BTreeMap<String, Option<Topic>>,
 }
 

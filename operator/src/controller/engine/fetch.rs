@@ -25,7 +25,7 @@ use crate::controller::context::Context;
 use crate::kubernetes::client;
 use crate::kubernetes::evictor;
 use crate::model::credentials::{self, Credentials};
-use crate::model::feature_files;
+use crate::model::{feature_files, validate};
 use crate::remediation::detector::suspect::View;
 use crate::resources::{self, revoked};
 
@@ -244,11 +244,12 @@ async fn topics(
     now: Instant,
 ) -> Option<TopicsResult> {
     notes.connects(name, connection);
-    let mirrored: Option<Vec<String>> =
-        group.map(|group| mirror::wanted(name, group).names().map(str::to_owned).collect());
+    let of_group = group.map(|group| mirror::wanted(name, group)).unwrap_or_default();
+    let of_events = validate::features::events(object).map(|events| [events.cursors_topic(), events.topic]);
+    let others: Vec<String> =
+        of_group.names().map(str::to_owned).chain(of_events.into_iter().flatten()).collect();
     // The cached response is stale if the group now names other topics.
-    let known =
-        |found: &ObservedTopics| mirrored.iter().flatten().all(|topic| found.mirrored.contains_key(topic));
+    let known = |found: &ObservedTopics| others.iter().all(|topic| found.mirrored.contains_key(topic));
     let fresh = notes.fresh(name, now).filter(|answer| answer.as_ref().map_or(true, known));
     if fresh.is_some() {
         return fresh;
@@ -261,10 +262,17 @@ async fn topics(
         Err(error) => (None, Err(error)),
         Ok(cluster) => {
             let look = async {
-                match &mirrored {
-                    None => inspect_log_topics(name, object, notes, cluster.as_ref()).await,
-                    Some(topics) => inspect_group_topics(topics, cluster.as_ref()).await,
+                let mut found = match group {
+                    None => inspect_log_topics(name, object, notes, cluster.as_ref()).await?,
+                    Some(_) => {
+                        let (brokers, mirrored) = (cluster.brokers().await?, BTreeMap::new());
+                        ObservedTopics { brokers, start: 0, log: None, heartbeats: None, mirrored }
+                    }
+                };
+                for topic in &others {
+                    found.mirrored.insert(topic.clone(), cluster.topic(topic).await?);
                 }
+                Ok(found)
             };
             let looked = tokio::time::timeout(KAFKA_TIMEOUT, look).await;
             let late =
@@ -317,16 +325,6 @@ async fn inspect_log_topics(
     };
     let heartbeats = cluster.topic(&labels::heartbeats_topic(&topic)).await?;
     Ok(ObservedTopics { brokers, start, log, heartbeats, mirrored: BTreeMap::new() })
-}
-
-/// Inspects a group's proposals and decisions topics.
-async fn inspect_group_topics(topics: &[String], cluster: &dyn Topics) -> TopicsResult {
-    let brokers = cluster.brokers().await?;
-    let mut mirrored = BTreeMap::new();
-    for topic in topics {
-        mirrored.insert(topic.clone(), cluster.topic(topic).await?);
-    }
-    Ok(ObservedTopics { brokers, start: 0, log: None, heartbeats: None, mirrored })
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! Reconcile step 3: compares the desired and observed state and plans the actions. No I/O.
 
 pub mod acls;
+mod events;
 pub mod group;
 mod level;
 pub mod log;
@@ -63,7 +64,7 @@ pub enum Action {
     },
     /// Create the log topic.
     CreateLog(NewTopic),
-    /// Create a heartbeats, proposals or decisions topic.
+    /// Create any other topic.
     CreateTopic(String, NewTopic),
     /// Revert drift in a topic's configuration.
     SetConfig(String, BTreeMap<String, String>),
@@ -138,6 +139,7 @@ pub fn plan(engine: &Engine, fetched: &Fetched) -> Plan {
             Some(Source::Leader(plan.leader.clone()))
         }
     };
+    add_topic_steps(events::steps(engine, &mirror, fetched), &mut plan, &mut order);
     plan.rights = acls::acl_check(engine, &mirror, fetched);
     credentials(engine, fetched, &mut plan);
     secret(engine, fetched, &mirror, &mut plan);
@@ -216,15 +218,20 @@ fn plan_group_topics(
     let (Some(kafka), Some(group)) = (engine.kafka(), &fetched.group) else { return GroupTopics::default() };
     let mirror = wanted(&engine.name, group);
     plan.connection = fetched.credentials.operator.as_ref().and_then(|way| way.as_ref().ok().cloned());
-    let mirror::Steps { steps, problems, alerts, waiting } = mirror::steps(kafka, &mirror, fetched);
+    add_topic_steps(mirror::steps(kafka, &mirror, fetched), plan, actions);
+    mirror
+}
+
+fn add_topic_steps(steps: mirror::Steps, plan: &mut Plan, actions: &mut Vec<Action>) {
+    let mirror::Steps { steps, mut problems, alerts, waiting } = steps;
+    problems.retain(|problem| !plan.problems.contains(problem));
     plan.problems.extend(problems);
     plan.alerts.extend(alerts);
-    plan.waiting = waiting;
+    plan.waiting = plan.waiting.or(waiting);
     actions.extend(steps.into_iter().map(|(name, step)| match step {
         mirror::Step::Make(topic) => Action::CreateTopic(name, topic),
         mirror::Step::PutBack(entries) => Action::SetConfig(name, entries),
     }));
-    mirror
 }
 
 fn topics(

@@ -4,12 +4,14 @@ use decree_crds::engine::agents::Agent;
 use decree_crds::engine::snapshots::SnapshotSource;
 use decree_crds::engine::telemetry::Protocol;
 use decree_crds::engine::{DecisionEngineSpec, conflict_free, quota, snapshots, telemetry, upstreams};
+use decree_crds::{DecisionEngine, labels};
 use decree_wire::document::features::{
-    Breaker, ConflictFree, Counter, Features, Otlp, OtlpProtocol, Quota, Ratio, Redis, Sentinel, Telemetry,
-    Upstream,
+    Breaker, ConflictFree, Counter, Events, Features, Otlp, OtlpProtocol, Quota, Ratio, Redis, Sentinel,
+    Telemetry, Upstream,
 };
 use decree_wire::document::snapshots::{CompactRule, S3, Snapshots, Source};
 use decree_wire::settings::{Deliver, TotalsSettings};
+use kube::ResourceExt;
 use kube::core::Duration;
 
 use super::class;
@@ -18,18 +20,27 @@ use crate::model::feature_files::{self, Server};
 use crate::model::quantity;
 
 /// Converts the features. A negative or unparsable number becomes 0, which validation rejects.
-pub(super) fn features(spec: &DecisionEngineSpec, faults: &mut ValidationErrors) -> Features {
+pub(super) fn features(object: &DecisionEngine, faults: &mut ValidationErrors) -> Features {
+    let spec = &object.spec;
+    faults.unless(spec.events.is_none() || spec.kafka.is_some(), "spec.events requires spec.kafka");
     let features = Features {
         conflict_free: spec.conflict_free.as_ref().map(conflict_free),
         upstreams: spec.upstreams.iter().map(upstream).collect(),
         telemetry: spec.telemetry.as_ref().map(telemetry),
         quota: spec.quota.as_ref().map(quota),
         snapshots: spec.snapshots.as_ref().map(|settings| snapshots(settings, &spec.agents)),
+        events: events(object),
     };
     for fault in features.faults() {
         faults.unless(false, format!("spec.{fault}"));
     }
     features
+}
+
+/// The events topic, if the spec has one.
+pub(crate) fn events(object: &DecisionEngine) -> Option<Events> {
+    let default = || labels::events_topic(&object.namespace().unwrap_or_default(), &object.name_any());
+    Some(Events { topic: object.spec.events.as_ref()?.topic.clone().unwrap_or_else(default) })
 }
 
 /// The part of `spec.conflictFree` that every replica must apply from the same position.
@@ -164,7 +175,7 @@ mod tests {
 
     fn converted(features_yaml: &str) -> Result<Features, String> {
         let mut faults = ValidationErrors::default();
-        let features = features(&spec(features_yaml), &mut faults);
+        let features = features(&DecisionEngine::new("e", spec(features_yaml)), &mut faults);
         faults.all().map_or(Ok(features), Err)
     }
 
@@ -264,7 +275,7 @@ agents:
             ("plain".into(), Source::default()),
             ("compact".into(), Source::Commands { rules: vec![rule("/v1/log", false), rule("/v1/", true)] }),
         ];
-        let snapshots = features(&spec, &mut ValidationErrors::default()).snapshots;
+        let snapshots = features(&DecisionEngine::new("e", spec), &mut ValidationErrors::default()).snapshots;
         assert_eq!(snapshots, Some(Snapshots { sources: sources.into(), ..Snapshots::default() }));
     }
 }

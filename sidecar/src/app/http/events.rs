@@ -42,7 +42,7 @@ pub(super) fn encode(batch: &[Delivery<'_>]) -> serde_json::Result<Vec<u8>> {
 }
 
 /// Whether `content_type` is `application/json` or has the suffix `+json`.
-pub(super) fn is_json(content_type: &str) -> bool {
+pub(crate) fn is_json(content_type: &str) -> bool {
     let media = content_type.split(';').next().unwrap_or_default().trim();
     media.rsplit(['/', '+']).next().is_some_and(|format| format.eq_ignore_ascii_case("json"))
 }

@@ -80,6 +80,7 @@ impl ApplyLoop {
             config: self.config.clone(),
             lineage,
             log: self.log.clone(),
+            events: self.events.clone(),
         });
         Ok(Capture { id, digest, skips, staging, state, export })
     }

@@ -14,6 +14,7 @@ use tracing::{Instrument, Span};
 use super::ApplyLoop;
 use super::decision::{Decision, Lookahead};
 use crate::app::{Delivery, Outcome};
+use crate::events::outbox::AppliedCommand;
 use crate::log::{EntryFingerprint, StoredEntry};
 use crate::replica::delivery::{Delivered, RetryPolicy};
 use crate::replica::halt::Halt;
@@ -63,6 +64,7 @@ impl ApplyLoop {
         let applied = from_batch.and_then(|from_batch| from_batch.outcome);
         let mut holds = None;
         let mut forgotten = false;
+        let mut for_events = None;
         let fate = match (action, &entry.body, &identity) {
             (Action::Deliver, Body::Command(_), _)
                 if applied.is_none() && self.is_skipped(bookmark, position) =>
@@ -97,6 +99,9 @@ impl ApplyLoop {
                 }
                 self.warn_of_workers(&delivered.outcome);
                 self.answered(bookmark);
+                for_events = (settings.events.is_some() && totals.is_none()).then(|| {
+                    AppliedCommand::new((position, log_time), identity.clone(), command, &delivered.outcome)
+                });
                 Some(ApplyResult::Applied(delivered.outcome))
             }
             (Action::Deliver, _, _) => Some(ApplyResult::Void("the entry is not a command".into())),
@@ -141,6 +146,10 @@ impl ApplyLoop {
         }
         if let Some(totals) = totals {
             self.board.set_totals(totals);
+        }
+        let events = holds.as_ref().unwrap_or(settings).events;
+        if events.or(settings.events).is_some() {
+            self.events.outbox().record(position, events, for_events);
         }
         if let Some(holds) = holds {
             self.board.holds(&holds, &self.config.class);

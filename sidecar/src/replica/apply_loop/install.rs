@@ -126,6 +126,9 @@ impl ApplyLoop {
         self.board.holds(&settings, &self.config.class);
         self.board.starts_at(checkpoint.next());
         self.board.stands(&checkpoint, checkpoint.next(), false);
+        self.events.outbox().restart(checkpoint.next(), settings.events);
+        // The snapshot was stored only after the events up to it.
+        self.events.outbox().advance(checkpoint.next());
         self.stands = Some((checkpoint, settings));
         self.rejected.clear();
         Ok(())

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use decree_wire::heartbeat::CallsFor;
+use decree_wire::position::Position;
 use tokio_util::sync::CancellationToken;
 
 use super::ApplyLoop;
@@ -63,6 +64,7 @@ impl ApplyLoop {
         self.board.store.forget(self.remembered.as_ref(), &self.courier.attempts)?;
         tracing::warn!(why, remembered = ?self.remembered.as_ref().map(|r| r.last.position), "rebuilding the application");
         self.stands = None;
+        self.events.outbox().restart(Position(0), None);
         self.board.set_totals(AppliedTotals::default());
         self.board.start_rebuild(self.courier.attempts.tally);
         self.board.came_to(self.remembered.as_ref().map(|remembered| remembered.last.position));

@@ -35,6 +35,7 @@ impl ApplyLoop {
         if !volume.is_released() && self.stands.take().is_some() {
             // The sidecar stopped between restoring the volume and releasing it.
             self.board.store.forget(None, &self.courier.attempts)?;
+            self.events.outbox().restart(Position(0), None);
         }
         self.volume = Some(Arc::new(volume));
         Ok(())

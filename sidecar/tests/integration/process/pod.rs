@@ -227,6 +227,7 @@ fn provision(brokers: &str, topic: &str) -> String {
         version: None,
         level: None,
         totals: None,
+        events: None,
         dedup: decree_wire::settings::Dedup::default(),
         classes: [("a".to_owned(), ClassSettings::default())].into(),
     };

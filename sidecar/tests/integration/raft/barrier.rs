@@ -29,6 +29,7 @@ async fn a_barrier_is_no_entry_and_waits_for_all_that_was_ordered_anywhere() {
         version: None,
         level: None,
         totals: None,
+        events: None,
         dedup,
         classes: [].into(),
     };

@@ -231,6 +231,7 @@ fn settings() -> Settings {
         version: None,
         level: None,
         totals: None,
+        events: None,
         dedup: Dedup::default(),
         classes: BTreeMap::new(),
     }

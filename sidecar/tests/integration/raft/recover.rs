@@ -82,6 +82,7 @@ async fn begun(folder: &Path) -> (Disk, RaftLog, group::Genesis) {
         version: None,
         level: None,
         totals: None,
+        events: None,
         dedup,
         classes: [].into(),
     };
@@ -399,6 +400,7 @@ async fn with_nothing_left_a_replica_begins_anew_in_an_empty_log() {
         version: None,
         level: None,
         totals: None,
+        events: None,
         dedup,
         classes: [].into(),
     };

@@ -45,6 +45,7 @@ pub(crate) fn settings() -> Settings {
         version: None,
         level: None,
         totals: None,
+        events: None,
         dedup: Dedup { window: 1000, outcomes: 100, outcome_bytes: 1 << 20 },
         classes: [("opa".to_owned(), class)].into(),
     }

@@ -405,6 +405,7 @@ pub(crate) fn settings() -> Settings {
         version: None,
         level: None,
         totals: None,
+        events: None,
         dedup: Dedup::default(),
         classes: [("a".to_owned(), ClassSettings::default())].into(),
     }

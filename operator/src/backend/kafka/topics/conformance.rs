@@ -129,6 +129,7 @@ fn settings(name: &str) -> Settings {
         version: None,
         level: None,
         totals: None,
+        events: None,
         dedup: Dedup::default(),
         classes: BTreeMap::new(),
     }

@@ -12,6 +12,7 @@ use crate::model::spec::{Backend, Engine};
 pub fn acl_check(engine: &Engine, mirror: &GroupTopics, fetched: &Fetched) -> Option<AclCheck> {
     let connection = fetched.credentials.agents.clone()?;
     let Some(Ok(found)) = &fetched.topics else { return None };
+    let is_there = |topic: &String| matches!(found.mirrored.get(topic), Some(Some(_)));
     let mut needs = Vec::new();
     match &engine.order {
         Backend::Kafka(kafka) => {
@@ -20,13 +21,19 @@ pub fn acl_check(engine: &Engine, mirror: &GroupTopics, fetched: &Fetched) -> Op
             needs.extend(heartbeats.map(|_| (kafka.heartbeats.clone(), vec![Right::Write])));
         }
         Backend::Group(_) => {
-            let is_there = |topic: &String| matches!(found.mirrored.get(topic), Some(Some(_)));
             let proposals = mirror.proposals.iter().map(|topic| (topic, vec![Right::Read]));
             let decisions =
                 mirror.decisions.iter().map(|(topic, _)| (topic, vec![Right::Read, Right::Write]));
             let those = proposals.chain(decisions).filter(|(topic, _)| is_there(topic));
             needs.extend(those.map(|(topic, rights)| (topic.clone(), rights)));
         }
+    }
+    if let Some(events) = &engine.features.events {
+        let all = [
+            (events.topic.clone(), vec![Right::Write]),
+            (events.cursors_topic(), vec![Right::Read, Right::Write]),
+        ];
+        needs.extend(all.into_iter().filter(|(topic, _)| is_there(topic)));
     }
     (!needs.is_empty()).then_some(AclCheck { connection, needs })
 }

@@ -2,7 +2,9 @@
 
 use decree_crds::engine::status::SettingsStatus;
 use decree_wire::heartbeat::Heartbeat;
-use decree_wire::settings::{BASE_LEVEL, ClassSettings, RULES_LEVEL, SNAPSHOT_LEVEL, Settings, TOTALS_LEVEL};
+use decree_wire::settings::{
+    BASE_LEVEL, ClassSettings, EVENTS_LEVEL, RULES_LEVEL, SNAPSHOT_LEVEL, Settings, TOTALS_LEVEL,
+};
 
 use crate::controller::cache::engines::SettingsScan;
 use crate::controller::engine::fetch::Fetched;
@@ -18,11 +20,15 @@ pub(super) fn known(remembered: Option<&SettingsStatus>, read: Option<&SettingsS
     remembered.max(read.and_then(|read| read.last.as_ref()?.1.level))
 }
 
-/// The first settings entry of a new log. It applies from the log's start, so it has the spec's `finalStatuses` and
-/// per-rule digests at once, unless an agent is known not to support them.
+/// The first settings entry of a new log. It applies from the log's start, so it has the spec's `finalStatuses`, its
+/// per-rule digests and its events at once, unless an agent is known not to support them.
 pub(super) fn first_settings(engine: &Engine, fetched: &Fetched) -> Box<Settings> {
-    let is_supported = heartbeats(fetched).all(|heartbeat| heartbeat.level >= RULES_LEVEL);
-    let level = (uses_rules_level(engine) && is_supported).then_some(RULES_LEVEL);
+    let is_supported = |level: &u32| heartbeats(fetched).all(|heartbeat| heartbeat.level >= *level);
+    let needed = [
+        engine.features.events.as_ref().map(|_| EVENTS_LEVEL),
+        uses_rules_level(engine).then_some(RULES_LEVEL),
+    ];
+    let level = needed.into_iter().flatten().find(is_supported);
     Box::new(engine.settings_at(&fetched.cluster, level))
 }
 
@@ -53,6 +59,7 @@ pub(super) fn next(engine: &Engine, fetched: &Fetched, known: Option<u32>) -> (O
             RULES_LEVEL,
             "finalStatuses, digest resets and the digests of rules and forms do not take effect",
         ),
+        (engine.features.events.is_some(), EVENTS_LEVEL, "Commands have no events from spec.events"),
     ];
     let supported = outdated::level(&fetched.view, &fetched.pods);
     let (mut level, mut messages) = (known, Vec::new());

@@ -15,6 +15,8 @@ use crate::controller::engine::mirror::GroupTopics;
 use crate::model::conditions::{Alert, Problem};
 use crate::model::spec::Kafka;
 
+const FIELD: &str = "the ConsensusGroup";
+
 /// A change to one topic.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Step {
@@ -57,33 +59,39 @@ pub fn steps(kafka: &Kafka, mirror: &GroupTopics, fetched: &Fetched) -> Steps {
         ));
         return steps;
     }
-    match &fetched.topics {
-        None => steps.waiting = Some("Fetching topic metadata from Kafka."),
-        Some(Err(error)) => steps.problems.push(Problem::kafka(error, &kafka.servers)),
-        Some(Ok(found)) => {
-            if let Some(name) = &mirror.proposals {
-                let kept = topic_config::enforced_proposals(kafka);
-                steps.topic(kafka, name, (topic_config::proposals(kafka), &kept), found);
-            }
-            if let Some((name, _)) = &mirror.decisions {
-                let kept = topic_config::decisions(kafka);
-                let is_there = matches!(found.mirrored.get(name), Some(Some(topic)) if topic.partitions == 1);
-                // Until the group has a genesis, an existing topic may belong to someone else, so leave its
-                // configuration alone.
-                if mirror.decided || !is_there {
-                    steps.topic(kafka, name, (kept.clone(), &kept), found);
-                }
-            }
+    let Some(found) = steps.observed(kafka, fetched) else { return steps };
+    if let Some(name) = &mirror.proposals {
+        let kept = topic_config::enforced_proposals(kafka);
+        steps.topic(kafka, (name, FIELD), (topic_config::proposals(kafka), &kept), found);
+    }
+    if let Some((name, _)) = &mirror.decisions {
+        let kept = topic_config::decisions(kafka);
+        let is_there = matches!(found.mirrored.get(name), Some(Some(topic)) if topic.partitions == 1);
+        // Until the group has a genesis, an existing topic may belong to someone else, so leave its
+        // configuration alone.
+        if mirror.decided || !is_there {
+            steps.topic(kafka, (name, FIELD), (kept.clone(), &kept), found);
         }
     }
     steps
 }
 
 impl Steps {
-    fn topic(
+    /// The topics on the brokers. If they are unknown, records why.
+    pub(super) fn observed<'a>(&mut self, kafka: &Kafka, fetched: &'a Fetched) -> Option<&'a ObservedTopics> {
+        match &fetched.topics {
+            None => self.waiting = Some("Fetching topic metadata from Kafka."),
+            Some(Err(error)) => self.problems.push(Problem::kafka(error, &kafka.servers)),
+            Some(Ok(found)) => return Some(found),
+        }
+        None
+    }
+
+    /// Creates the topic as `new`, or restores the settings `kept`. The user names it in `field`.
+    pub(super) fn topic(
         &mut self,
         kafka: &Kafka,
-        name: &str,
+        (name, field): (&str, &str),
         (new, kept): (NewTopic, &NewTopic),
         found: &ObservedTopics,
     ) {
@@ -93,16 +101,16 @@ impl Steps {
                 Some(problem) => self.problems.push(problem),
                 None => self.steps.push((name.to_owned(), Step::Make(new))),
             },
-            Some(Some(topic)) => self.keep(kafka, name, kept, topic),
+            Some(Some(topic)) => self.keep(kafka, (name, field), kept, topic),
         }
     }
 
-    fn keep(&mut self, kafka: &Kafka, name: &str, kept: &NewTopic, topic: &Topic) {
+    fn keep(&mut self, kafka: &Kafka, (name, field): (&str, &str), kept: &NewTopic, topic: &Topic) {
         if topic.partitions != 1 {
             let (many, reason) = (topic.partitions, "TopicConflict");
             let why = format!(
                 "Topic {name} has {many} partitions, but a total order requires exactly one. Delete it, or \
-                 name a different topic in the ConsensusGroup."
+                 name a different topic in {field}."
             );
             self.problems.push(Problem::person(reason, why));
             return;

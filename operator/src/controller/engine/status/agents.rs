@@ -16,13 +16,14 @@ use crate::remediation::detector::suspect::{AgentView, Liveness, View};
 use crate::remediation::volumes;
 
 /// Problems that agents report, each of which becomes a warning of the same name.
-const FEATURE_TROUBLES: [&str; 10] = [
+const FEATURE_TROUBLES: [&str; 11] = [
     reason::APPLICATION_USES_TLS,
     reason::PRE_FORK_SERVER,
     reason::STATE_CHECK_FAILED,
     reason::UNREPLICATED_WRITES,
     reason::REDIS_UNAVAILABLE,
     reason::TOTALS_STALLED,
+    reason::EVENTS_STALLED,
     reason::SNAPSHOT_STORE_UNAVAILABLE,
     reason::SNAPSHOT_FAILED,
     reason::SNAPSHOT_DAMAGED,

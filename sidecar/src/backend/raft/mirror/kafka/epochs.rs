@@ -217,6 +217,7 @@ mod tests {
                 version: None,
                 level: None,
                 totals: None,
+                events: None,
                 dedup: Dedup::default(),
                 classes,
             };

@@ -1,0 +1,268 @@
+//! Turns an outcome into Kafka records, in the binary mode of the CloudEvents binding. No I/O.
+
+use std::collections::BTreeMap;
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use bytes::Bytes;
+use decree_kafka::{Header, NewRecord};
+use decree_wire::attributes::{CONTENT_TYPE, RECORD_PREFIX, SPEC_VERSION, TRACEPARENT, TRACESTATE, name};
+use decree_wire::command::engine_source;
+use decree_wire::delivery::format_time;
+use decree_wire::position::EngineName;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde_json::Value;
+use serde_json::value::RawValue;
+use sha2::{Digest, Sha256};
+
+use super::outbox::AppliedCommand;
+use crate::app::Omitted;
+use crate::app::http::is_json;
+
+const OUTCOME_TYPE: &str = "dev.decree.outcome";
+const BATCH_MEDIA_TYPE: &str = "application/cloudevents-batch+json";
+/// The largest record. It fits Kafka's default `max.message.bytes`.
+const MAX_RECORD_BYTES: usize = 1_000_000;
+/// Limits of an application's batch: its events, the attributes of one, and all of its records together.
+const MAX_EVENTS: usize = 1000;
+const MAX_ATTRIBUTE_BYTES: usize = 24 << 10;
+const MAX_BATCH_BYTES: usize = 16 << 20;
+
+/// The class that emits.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Origin {
+    pub(crate) engine: EngineName,
+    pub(crate) class: String,
+}
+
+impl Origin {
+    pub(super) fn source(&self) -> String {
+        format!("{}/{}", engine_source(&self.engine), self.class)
+    }
+
+    /// The application's own events, or else one event for the outcome.
+    pub(super) fn records(&self, applied: &AppliedCommand) -> Vec<NewRecord> {
+        let is_batch = response_header(applied, CONTENT_TYPE).is_some_and(|value| {
+            let media_type = value.split(|byte| *byte == b';').next().unwrap_or_default();
+            media_type.trim_ascii().eq_ignore_ascii_case(BATCH_MEDIA_TYPE.as_bytes())
+        });
+        match is_batch.then(|| self.own_events(applied)) {
+            Some(Ok(records)) => records,
+            Some(Err(why)) => vec![self.outcome(applied, Some(why))],
+            None => vec![self.outcome(applied, None)],
+        }
+    }
+
+    fn outcome(&self, applied: &AppliedCommand, batch_error: Option<String>) -> NewRecord {
+        let AppliedCommand { identity, subject, outcome, log_time, .. } = applied;
+        // An ID is unique only within its source, so the command's source is part of the event's.
+        let mut source = self.source();
+        if identity.source != engine_source(&self.engine) {
+            source += &format!("?source={}", utf8_percent_encode(&identity.source, NON_ALPHANUMERIC));
+        }
+        let mut headers = vec![
+            attribute(name::SPECVERSION, SPEC_VERSION),
+            attribute(name::ID, identity.id.clone()),
+            attribute(name::SOURCE, source),
+            attribute(name::TYPE, OUTCOME_TYPE),
+            attribute(name::TIME, format_time(*log_time)),
+        ];
+        headers.extend(subject.clone().map(|subject| attribute("subject", subject)));
+        headers.extend(batch_error.map(|why| attribute("decreeerror", why)));
+        let short = |name: &str| response_header(applied, name).filter(|value| value.len() <= 1024).cloned();
+        headers.extend(short(CONTENT_TYPE).map(|value| Header::new(CONTENT_TYPE, value)));
+        headers.extend(short("content-encoding").map(|value| attribute("decreeencoding", value)));
+        self.record(applied, headers, outcome.omitted.map_or(Ok(outcome.body.clone()), Err))
+    }
+
+    fn own_events(&self, applied: &AppliedCommand) -> Result<Vec<NewRecord>, String> {
+        if applied.outcome.omitted.is_some() {
+            return Err("the batch is too large".into());
+        }
+        let events: Vec<BTreeMap<String, &RawValue>> = serde_json::from_slice(&applied.outcome.body)
+            .map_err(|_| "the batch is not a JSON array of objects")?;
+        if events.len() > MAX_EVENTS {
+            return Err(format!("the batch has more than {MAX_EVENTS} events"));
+        }
+        let (mut records, mut bytes) = (Vec::with_capacity(events.len()), 0);
+        for (index, event) in events.into_iter().enumerate() {
+            let (mut headers, data) = to_binary_mode(event).map_err(|why| format!("event {index}: {why}"))?;
+            headers.push(attribute("decreecommandid", applied.identity.id.clone()));
+            let record = self.record(applied, headers, Ok(data));
+            bytes += record.size();
+            if bytes > MAX_BATCH_BYTES {
+                return Err("the batch is too large".into());
+            }
+            records.push(record);
+        }
+        Ok(records)
+    }
+
+    /// Adds what every event has. Data that does not fit is replaced by its size and hash.
+    fn record(
+        &self,
+        applied: &AppliedCommand,
+        mut headers: Vec<Header>,
+        data: Result<Bytes, Omitted>,
+    ) -> NewRecord {
+        headers.push(attribute("decreeposition", applied.position.to_string()));
+        headers.push(attribute("decreeclass", self.class.clone()));
+        headers.push(attribute("decreestatus", applied.outcome.status.to_string()));
+        for (name, value) in [(TRACEPARENT, &applied.traceparent), (TRACESTATE, &applied.tracestate)] {
+            headers.extend(value.clone().map(|value| Header::new(name, value)));
+        }
+        let mut record = NewRecord { key: Some(self.class.clone().into()), headers, ..NewRecord::default() };
+        let omitted = match data {
+            Ok(data) if record.size() + data.len() <= MAX_RECORD_BYTES => {
+                // CloudEvents SDKs read a null value as "no data", but try to parse an empty one.
+                record.value = Some(data).filter(|data| !data.is_empty());
+                return record;
+            }
+            Ok(data) => Omitted { bytes: data.len() as u64, sha256: Sha256::digest(&data).into() },
+            Err(omitted) => omitted,
+        };
+        let hash: String = omitted.sha256.iter().map(|byte| format!("{byte:02x}")).collect();
+        record.headers.retain(|header| header.name != CONTENT_TYPE);
+        record
+            .headers
+            .extend([attribute("decreesize", omitted.bytes.to_string()), attribute("decreesha256", hash)]);
+        record
+    }
+}
+
+fn attribute(name: &str, value: impl Into<Bytes>) -> Header {
+    Header::new([RECORD_PREFIX, name].concat(), value)
+}
+
+fn response_header<'a>(applied: &'a AppliedCommand, name: &str) -> Option<&'a Bytes> {
+    applied.outcome.headers.iter().find(|(found, _)| found == name).map(|(_, value)| value)
+}
+
+/// Converts an event in the JSON format to headers and data.
+fn to_binary_mode(mut event: BTreeMap<String, &RawValue>) -> Result<(Vec<Header>, Bytes), String> {
+    event.retain(|_, value| value.get() != "null");
+    let (data, encoded) = (event.remove("data"), event.remove("data_base64"));
+    let mut attributes = BTreeMap::new();
+    for (name, value) in event {
+        let is_name = !name.is_empty() && name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9'));
+        if !is_name || name.starts_with(name::RESERVED) {
+            return Err(
+                "attribute names must be lowercase letters or digits, and not begin with decree".into()
+            );
+        }
+        let value = match serde_json::from_str(value.get()) {
+            Ok(Value::String(text)) => text,
+            Ok(Value::Number(_) | Value::Bool(_)) => value.get().to_owned(),
+            _ => return Err("attributes must be strings, numbers or booleans".into()),
+        };
+        attributes.insert(name, value);
+    }
+    let text = |name: &str| attributes.get(name).map_or("", String::as_str);
+    if text(name::SPECVERSION) != SPEC_VERSION || [name::ID, name::SOURCE, name::TYPE].map(text).contains(&"")
+    {
+        return Err("it needs an id, a source, a type and specversion 1.0".into());
+    }
+    if attributes.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>() > MAX_ATTRIBUTE_BYTES {
+        return Err(format!("its attributes exceed {MAX_ATTRIBUTE_BYTES} bytes"));
+    }
+    let content_type =
+        attributes.remove("datacontenttype").or_else(|| data.map(|_| "application/json".into()));
+    let string = |raw: &RawValue| serde_json::from_str::<String>(raw.get()).ok();
+    let data = match (data, encoded) {
+        (Some(_), Some(_)) => return Err("it has both data and data_base64".into()),
+        (Some(json), None) if content_type.as_deref().is_some_and(is_json) => json.get().into(),
+        (Some(text), None) => {
+            string(text).ok_or("data must be a string unless datacontenttype is JSON")?.into()
+        }
+        (None, Some(encoded)) => string(encoded)
+            .and_then(|text| BASE64_STANDARD.decode(text).ok())
+            .ok_or("data_base64 is not Base64")?,
+        (None, None) => Vec::new(),
+    };
+    let headers = attributes.into_iter().map(|(name, value)| attribute(&name, value));
+    Ok((headers.chain(content_type.map(|value| Header::new(CONTENT_TYPE, value))).collect(), data.into()))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::events::outbox::tests::applied;
+
+    /// Each record's headers, and its value under the name `value`.
+    fn records(applied: &AppliedCommand) -> Vec<BTreeMap<String, String>> {
+        let engine = EngineName { namespace: "shop".into(), name: "policy".into() };
+        let text = |bytes: Bytes| String::from_utf8(bytes.into()).unwrap();
+        let fields = |record: NewRecord| {
+            let headers = record.headers.into_iter().map(|header| (header.name, text(header.value.unwrap())));
+            headers.chain(record.value.map(|value| ("value".into(), text(value)))).collect()
+        };
+        Origin { engine, class: "opa".into() }.records(applied).into_iter().map(fields).collect()
+    }
+
+    fn event(more: &Value) -> Value {
+        let mut event = json!({"specversion": "1.0", "id": "e", "source": "/app", "type": "approved"});
+        event.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+        event
+    }
+
+    #[test]
+    fn an_outcome_is_one_event_with_the_commands_id_position_and_trace() {
+        let mut applied = applied(7, "text/plain", "allowed");
+        let expected = json!([{
+            "ce_specversion": "1.0", "ce_id": "id-7", "ce_source": "/decree/shop/policy/opa",
+            "ce_type": "dev.decree.outcome", "ce_time": "1970-01-01T00:00:00.000Z", "ce_decreeposition": "7",
+            "ce_decreeclass": "opa", "ce_decreestatus": "200", "traceparent": "00-a-b-01",
+            "content-type": "text/plain", "value": "allowed",
+        }]);
+        assert_eq!(json!(records(&applied)), expected);
+        applied.identity.source = "a b/c".into();
+        assert_eq!(records(&applied)[0]["ce_source"], "/decree/shop/policy/opa?source=a%20b%2Fc");
+    }
+
+    #[test]
+    fn an_event_that_is_too_large_has_only_its_status_size_and_hash() {
+        let event = records(&applied(7, "text/plain", vec![b'a'; 1_000_000])).remove(0);
+        assert_eq!([&event["ce_decreestatus"], &event["ce_decreesize"]], ["200", "1000000"]);
+        assert_eq!(
+            event["ce_decreesha256"],
+            "cdc76e5c9914fb9281a1c7e284d73e67f1809a48a497200e046d39ccc7112cd0"
+        );
+        assert!(!event.contains_key("value") && !event.contains_key("content-type"));
+    }
+
+    #[test]
+    fn a_batch_becomes_the_applications_own_events() {
+        let batch = json!([
+            event(&json!({"data": {"limit": 5}, "priority": 3, "subject": null})),
+            event(&json!({"datacontenttype": "text/plain", "data": "yes"})),
+            event(&json!({"data_base64": "eWVz"})),
+        ]);
+        let events =
+            records(&applied(7, "application/cloudevents-batch+json; charset=utf-8", batch.to_string()));
+        assert_eq!(
+            events.iter().map(|event| &event["value"]).collect::<Vec<_>>(),
+            [r#"{"limit":5}"#, "yes", "yes"]
+        );
+        let first = ["ce_id", "ce_priority", "content-type", "ce_decreecommandid", "ce_decreeposition"];
+        assert_eq!(first.map(|name| events[0][name].as_str()), ["e", "3", "application/json", "id-7", "7"]);
+        assert_eq!(records(&applied(7, BATCH_MEDIA_TYPE, "[]")), []);
+    }
+
+    #[test]
+    fn an_invalid_batch_is_emitted_whole_with_the_reason() {
+        let valid = event(&json!({}));
+        for (batch, why) in [
+            (json!({}), "not a JSON array"),
+            (json!([valid, event(&json!({"id": ""}))]), "event 1: it needs an id"),
+            (json!([event(&json!({"decreeposition": 1}))]), "attribute names"),
+            (json!([event(&json!({"data_base64": "!"}))]), "Base64"),
+            (json!(vec![&valid; MAX_EVENTS + 1]), "more than 1000"),
+        ] {
+            let events = records(&applied(7, BATCH_MEDIA_TYPE, batch.to_string()));
+            assert!(events.len() == 1 && events[0]["ce_decreeerror"].contains(why), "{events:?}");
+            assert_eq!(events[0]["value"], batch.to_string());
+        }
+    }
+}

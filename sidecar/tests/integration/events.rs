@@ -1,0 +1,193 @@
+//! Sidecar processes emit events to Kafka while they are killed and while the topics are unavailable. `DECREE_KAFKA`
+//! names the bootstrap servers.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use decree_kafka::{Admin, Connection, Everywhere, NewTopic, Reader, ReaderSettings, Record};
+use decree_wire::document::features::Events;
+use decree_wire::document::{Document, Kafka};
+use decree_wire::group::Durability;
+use decree_wire::settings::{EVENTS_LEVEL, EventSettings};
+use serde_json::{Value, json};
+use tokio::runtime::Runtime;
+
+use crate::support::client::until;
+use crate::support::member::Members;
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// Covers the wait before an agent rebuilds its application, and the rebuild.
+const EMIT_TIMEOUT: Duration = Duration::from_secs(150);
+
+struct Fixture {
+    runtime: Runtime,
+    connection: Connection,
+    topics: Events,
+    members: Members,
+}
+
+impl Fixture {
+    /// Starts members whose topics do not exist yet.
+    fn start(count: usize, configure: impl Fn(&mut Document)) -> Self {
+        let servers = std::env::var("DECREE_KAFKA").expect("DECREE_KAFKA names the bootstrap servers");
+        let connection = Connection::plain(servers.split(','), "decree-events-test");
+        let topics = Events { topic: format!("events-{}", uuid::Uuid::new_v4()) };
+        let members = Members::fixed(count, Durability::Quorum, |document| {
+            let kafka = json!({"bootstrapServers": connection.bootstrap_servers});
+            document.kafka = Some(serde_json::from_value::<Kafka>(kafka).unwrap());
+            document.features.events = Some(topics.clone());
+            let settings = &mut document.group.as_mut().unwrap().fixed.as_mut().unwrap().settings;
+            (settings.level, settings.events) = (Some(EVENTS_LEVEL), Some(EventSettings::default()));
+            configure(document);
+        });
+        Self { runtime: Runtime::new().unwrap(), connection, topics, members: members.running() }
+    }
+
+    fn create_topics(&self) {
+        self.runtime.block_on(async {
+            let admin = Admin::open(&self.connection, TIMEOUT).unwrap();
+            let everywhere = Everywhere::open(&self.connection, TIMEOUT).unwrap();
+            for topic in [self.topics.topic.clone(), self.topics.cursors_topic()] {
+                let new = NewTopic { partitions: 1, replication: 3, config: BTreeMap::new() };
+                admin.create_topic(&topic, &new).await.unwrap();
+                everywhere.known(&topic).await.unwrap();
+            }
+        });
+    }
+
+    fn status(&self, n: usize) -> Value {
+        self.members.all[n].status()["events"].take()
+    }
+
+    fn write(&self, through: usize, numbers: std::ops::Range<usize>) {
+        numbers.for_each(|n| drop(self.members.all[through].orders(&format!("id-{n}"), &n.to_string())));
+    }
+
+    /// Waits until every member has applied `count` commands and seen their events committed. Returns how many
+    /// applications had to be restarted.
+    fn until_emitted(&mut self, count: usize) -> usize {
+        let (deadline, mut restarts) = (Instant::now() + EMIT_TIMEOUT, 0);
+        loop {
+            restarts += self.members.all.iter_mut().filter_map(|member| member.heal().then_some(())).count();
+            let statuses: Vec<Value> = self.members.all.iter().map(|member| member.status()).collect();
+            let is_done = |status: &Value| {
+                status["ready"] == true
+                    && status["events"]["pending"] == 0
+                    && status["events"]["cursor"].as_u64() >= Some(count as u64)
+            };
+            if statuses.iter().all(is_done) && self.committed().len() >= count {
+                return restarts;
+            }
+            assert!(Instant::now() < deadline, "{statuses:#?}");
+            std::thread::sleep(Duration::from_millis(500));
+        }
+    }
+
+    /// The events that a `read_committed` consumer sees.
+    fn committed(&self) -> Vec<Record> {
+        self.runtime.block_on(async {
+            let settings = ReaderSettings::new(&self.topics.topic, 0, "decree-events-test");
+            let (mut reader, mut all) = (Reader::open(&self.connection, settings).unwrap(), Vec::new());
+            loop {
+                let fetched = reader.next(1000, 1 << 20, TIMEOUT).await.unwrap();
+                let is_end = fetched.caught_up();
+                all.extend(fetched.records);
+                if is_end {
+                    return all;
+                }
+            }
+        })
+    }
+
+    fn assert_each_once_in_order(&self, count: usize) {
+        let events = self.committed();
+        let ids: Vec<String> = events.iter().map(|event| header(event, "ce_id")).collect();
+        assert_eq!(ids, (0..count).map(|n| format!("id-{n}")).collect::<Vec<_>>());
+        for (n, event) in events.iter().enumerate() {
+            assert!(event.value.as_ref().unwrap().ends_with(format!("{n} taken").as_bytes()), "event {n}");
+            assert_eq!(header(event, "ce_decreestatus"), "200");
+        }
+    }
+}
+
+fn header(record: &Record, name: &str) -> String {
+    let header = record.headers.iter().find(|header| header.name == name).unwrap();
+    String::from_utf8(header.value.clone().unwrap().to_vec()).unwrap()
+}
+
+#[test]
+#[ignore = "needs Kafka: cargo verify"]
+fn each_event_is_emitted_once_while_emitters_are_killed_and_rebuilt() {
+    let mut fixture = Fixture::start(3, |_| {});
+    fixture.create_topics();
+    fixture.write(0, 0..20);
+    for round in 1..=2 {
+        fixture.until_emitted(round * 40 - 20);
+        let emitter = (0..3).find(|n| fixture.status(*n)["emitter"] == true).unwrap();
+        let other = (emitter + 1) % 3;
+        fixture.write(other, round * 40 - 20..round * 40);
+        fixture.members.all[emitter].kill();
+        fixture.write(other, round * 40..round * 40 + 20);
+        until("another agent emits", || (0..3).any(|n| fixture.status(n)["emitter"] == true));
+        fixture.members.all[emitter].another_life();
+        fixture.members.all[emitter].start();
+    }
+    fixture.until_emitted(100);
+    fixture.assert_each_once_in_order(100);
+}
+
+#[test]
+#[ignore = "needs Kafka: cargo verify"]
+fn outcomes_that_every_agent_has_lost_are_regained_by_one_rebuild() {
+    let snapshots = json!({"everyCommands": 10, "sources": {"a": {"commands": {"rules": []}}}});
+    let mut fixture = Fixture::start(3, |document| {
+        document.features.snapshots = Some(serde_json::from_value(snapshots.clone()).unwrap());
+    });
+    fixture.write(0, 0..30);
+    until("all outcomes are pending", || (0..3).all(|n| fixture.status(n)["pending"] == 30));
+    until("the stall is reported", || {
+        fixture.members.all[0].status()["troubles"].to_string().contains("EventsStalled")
+    });
+    let kept = |fixture: &Fixture| {
+        fixture.members.all[0].status()["snapshots"]["kept"].as_array().map_or(0, Vec::len)
+    };
+    assert_eq!(kept(&fixture), 0, "a snapshot was stored before its events");
+
+    fixture.members.all.iter_mut().for_each(|member| _ = member.terminate());
+    fixture.members.start();
+    fixture.members.until_ready();
+    fixture.write(1, 30..35);
+    fixture.create_topics();
+    assert_eq!(fixture.until_emitted(35), 1, "restarted applications");
+    fixture.assert_each_once_in_order(35);
+    fixture.write(1, 35..50);
+    until("a snapshot is stored", || kept(&fixture) > 0);
+}
+
+#[test]
+#[ignore = "needs Kafka: cargo verify"]
+fn proposals_get_429_while_too_many_events_wait() {
+    let mut fixture = Fixture::start(1, |_| {});
+    let member = &fixture.members.all[0];
+    let mut accepted = 0;
+    loop {
+        let response =
+            member.propose(&format!("id-{accepted}"), &format!("{}{accepted}", " ".repeat(900_000)));
+        if response.status == 429 {
+            assert!(
+                response.header("retry-after").is_some() && response.body.contains("events"),
+                "{response:?}"
+            );
+            break;
+        }
+        assert_eq!(response.status, 202, "{response:?}");
+        accepted += 1;
+        assert!(accepted < 30, "no back-pressure");
+        until("it is applied", || fixture.status(0)["pending"] == accepted);
+    }
+    fixture.create_topics();
+    assert_eq!(fixture.until_emitted(accepted), 0, "restarted applications");
+    fixture.write(0, accepted..accepted + 1);
+    fixture.until_emitted(accepted + 1);
+    fixture.assert_each_once_in_order(accepted + 1);
+}
