@@ -7,6 +7,7 @@ pub mod consensus_group;
 pub mod events;
 pub mod failure_detection;
 pub mod kafka;
+pub mod pulsar;
 pub mod quota;
 pub mod sidecar;
 pub mod snapshots;
@@ -24,6 +25,7 @@ use consensus_group::ConsensusGroupRef;
 use events::Events;
 use failure_detection::FailureDetection;
 use kafka::Kafka;
+use pulsar::Pulsar;
 use quota::Quota;
 use sidecar::Sidecar;
 use snapshots::Snapshots;
@@ -58,8 +60,14 @@ use upstreams::Upstream;
 )]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
-    validation = Rule::new("has(self.kafka) || has(self.consensusGroup)")
-        .message("one of kafka and consensusGroup is required. Set consensusGroup.name to use the Raft backend, or kafka.bootstrapServers to use the Kafka backend."),
+    validation = Rule::new("has(self.kafka) || has(self.consensusGroup) || has(self.pulsar)")
+        .message("one of kafka and consensusGroup is required, unless pulsar is set. Set consensusGroup.name to use the Raft backend, or kafka.bootstrapServers to use the Kafka backend."),
+    validation = Rule::new("!has(self.pulsar) || !(has(self.kafka) || has(self.consensusGroup) || has(self.events))")
+        .message("pulsar cannot be combined with kafka, consensusGroup or events, because events and a group's topics work only with Kafka. Remove them, or use another backend."),
+    validation = Rule::new("has(self.pulsar) == has(oldSelf.pulsar)")
+        .message("pulsar cannot be added or removed, because the agents' state is derived from the existing log. Create a new DecisionEngine to change the backend."),
+    validation = Rule::new("!has(self.snapshots) || !has(self.pulsar) || !has(self.snapshots.trimLog) || !self.snapshots.trimLog")
+        .message("snapshots.trimLog cannot be combined with pulsar, because the first message identifies the log. Remove trimLog."),
     validation = Rule::new("!has(self.kafka) || !has(self.consensusGroup) || !has(self.kafka.topic) || (!has(self.kafka.topic.name) && (!has(self.kafka.topic.config) || size(self.kafka.topic.config) == 0) && !(has(self.kafka.topic.adopt) && self.kafka.topic.adopt))")
         .message("kafka.topic cannot be combined with consensusGroup, because it configures the log of the Kafka backend. Remove kafka.topic and use spec.ingest and spec.publish of the ConsensusGroup instead."),
     validation = Rule::new("(has(self.consensusGroup) ? self.consensusGroup.name : '') == (has(oldSelf.consensusGroup) ? oldSelf.consensusGroup.name : '')")
@@ -69,7 +77,7 @@ use upstreams::Upstream;
     validation = Rule::new("self.agents.all(a, !has(a.replicate) || !has(a.replicate.service) || self.agents.filter(b, has(b.replicate) && has(b.replicate.service) && b.replicate.service.name == a.replicate.service.name).size() == 1)")
         .message("replicate.service.name must be unique across classes. Give each class its own Service name."),
     validation = Rule::new("!has(self.snapshots) || has(self.consensusGroup) || has(self.snapshots.s3)")
-        .message("snapshots.s3 is required with the Kafka backend, because its agents have no other shared storage. Set snapshots.s3.bucket."),
+        .message("snapshots.s3 is required with the Kafka backend and the Pulsar backend, because their agents have no other shared storage. Set snapshots.s3.bucket."),
     validation = Rule::new("!has(self.snapshots) || !has(self.consensusGroup) || !has(self.snapshots.trimLog) || !self.snapshots.trimLog")
         .message("snapshots.trimLog cannot be combined with consensusGroup, because a Raft log is always purged and its topics are never trimmed. Remove trimLog."),
     validation = Rule::new("!has(self.events) || has(self.kafka)")
@@ -88,7 +96,7 @@ pub struct DecisionEngineSpec {
     pub version: Option<i32>,
     /// Kafka cluster settings. Without `consensusGroup`, Kafka orders the commands and stores the log. With
     /// `consensusGroup`, the cluster only hosts the proposals, decisions and events topics. At least one of
-    /// `kafka` and `consensusGroup` is required.
+    /// `kafka`, `consensusGroup` and `pulsar` is required.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kafka: Option<Kafka>,
     /// Selects the Raft backend: the agents' sidecars order the commands, using this ConsensusGroup. The
@@ -96,6 +104,10 @@ pub struct DecisionEngineSpec {
     /// `publish` fields. Cannot be added, removed or changed after creation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub consensus_group: Option<ConsensusGroupRef>,
+    /// Selects the Pulsar backend: a non-partitioned topic orders the commands and stores the log. Cannot be combined
+    /// with `kafka`, `consensusGroup` or `events`, and cannot be added or removed after creation.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pulsar: Option<Pulsar>,
     /// Agent classes, 1 to 16. All agents of a class run the same application, and most engines need only one
     /// class. Classes cannot be added, removed or renamed after creation.
     #[schemars(length(min = 1, max = 16))]

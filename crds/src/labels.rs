@@ -113,6 +113,12 @@ pub fn decisions_topic(namespace: &str, engine: &str) -> String {
     format!("{}.decisions", default_topic(namespace, engine))
 }
 
+/// Default name of an engine's log topic on Pulsar.
+#[must_use]
+pub fn pulsar_topic(namespace: &str, engine: &str) -> String {
+    format!("persistent://public/default/{}", default_topic(namespace, engine))
+}
+
 /// Default name of an engine's events topic.
 #[must_use]
 pub fn events_topic(namespace: &str, engine: &str) -> String {

@@ -27,6 +27,7 @@ pub(crate) mod network;
 pub(crate) mod node;
 mod pki;
 pub(crate) mod process;
+pub mod pulsar;
 mod startup;
 mod teardown;
 
@@ -247,6 +248,7 @@ impl TestCluster {
             (CLUSTER_VARIABLE, self.name.clone()),
             ("KUBECONFIG", self.kubeconfig().display().to_string()),
             ("PATH", path),
+            ("DECREE_PULSAR", self.parts.pulsar.display().to_string()),
         ];
         let kafka = [
             ("DECREE_KAFKA", self.kafka_bootstrap()),

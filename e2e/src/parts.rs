@@ -9,6 +9,7 @@ pub mod helm;
 mod kafka;
 mod pause;
 pub mod progress;
+mod pulsar;
 mod python;
 mod release;
 
@@ -78,6 +79,7 @@ pub struct Parts {
     pub coredns: PathBuf,
     pub opa: PathBuf,
     pub kafka: PathBuf,
+    pub pulsar: PathBuf,
     pub pause: PathBuf,
     pub kafka_python: PathBuf,
     /// gunicorn, ruff and mypy, as a directory for `PYTHONPATH`.
@@ -106,6 +108,7 @@ impl Parts {
             coredns: at(&go::COREDNS.recipe()),
             opa,
             kafka: at(&kafka::recipe()),
+            pulsar: at(&pulsar::recipe()),
             pause: at(&pause::recipe()),
             kafka_python: at(&python::recipe()),
             python_tools: at(&python::tools_recipe()),
@@ -131,6 +134,12 @@ impl Parts {
     /// Only Kafka and its tools, which is the only part that an external cluster needs.
     pub fn ensure_kafka_tools(&self, progress: &Progress) -> Result<()> {
         cache::ensure(&self.cache, &kafka::recipe(), progress, kafka::build)
+    }
+
+    /// Only Pulsar, with Java and Maven. It is not part of [`Self::ensure`], because few tests need it.
+    pub fn ensure_pulsar(&self, progress: &Progress) -> Result<()> {
+        debian::ensure(debian::KAFKA, progress)?;
+        cache::ensure(&self.cache, &pulsar::recipe(), progress, pulsar::build)
     }
 
     /// Only the Python Kafka client.

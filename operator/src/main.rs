@@ -49,6 +49,7 @@ where
     decree_kafka::prepare_heap();
     decree_kafka::share_heap();
     let filter = EnvFilter::builder().with_default_directive(tracing::Level::INFO.into()).from_env_lossy();
+    let filter = filter.add_directive(decree_pulsar::LOG_DIRECTIVE.parse()?);
     tracing_subscriber::fmt().json().flatten_event(true).with_span_list(false).with_env_filter(filter).init();
     // Two dependencies use the process-wide rustls provider, so choose it explicitly.
     let installed = rustls::crypto::ring::default_provider().install_default();

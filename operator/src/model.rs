@@ -5,6 +5,7 @@ pub(crate) mod batch;
 pub mod conditions;
 pub mod credentials;
 pub mod feature_files;
+pub mod pulsar;
 pub(crate) mod quantity;
 pub mod sidecar_config;
 pub mod spec;

@@ -49,7 +49,7 @@ use crate::pki::peers::route::Issuer;
 use crate::pki::peers::token_review::ApiTokenReviewer;
 use crate::pki::webhook::WebhookCertManager;
 use crate::remediation::detector::heartbeats::Heartbeats;
-use crate::remediation::detector::leader_poll;
+use crate::remediation::detector::{leader_poll, pulsar};
 use crate::telemetry::health::{self, Gate, Readiness};
 use crate::telemetry::metrics::Metrics;
 pub use shutdown::Error;
@@ -155,6 +155,13 @@ pub async fn run(config: Config, stop: CancellationToken) -> Result<(), Error> {
                 leader_poll::run(heartbeats, calls, stop).await;
                 Ok(())
             })
+        }
+    });
+    tasks.spawn({
+        let reading = pulsar::run(heartbeats.clone(), stop.clone());
+        async move {
+            reading.await;
+            ("pulsar heartbeats", Ok(()))
         }
     });
     let watches = watches::begin(&client, namespace.as_deref());

@@ -3,4 +3,6 @@
 pub mod heartbeat;
 #[cfg(feature = "kafka")]
 pub mod kafka;
+#[cfg(feature = "pulsar")]
+pub mod pulsar;
 pub mod raft;

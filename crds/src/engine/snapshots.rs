@@ -31,7 +31,7 @@ pub struct Snapshots {
     /// backend, because a Raft log is always purged. Default: false.
     #[serde(default)]
     pub trim_log: bool,
-    /// The bucket that stores the snapshots. Required with the Kafka backend. Without it, the members of a
+    /// The bucket that stores the snapshots. Required with Kafka and Pulsar. Without it, the members of a
     /// group keep snapshots on their own volumes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub s3: Option<S3>,

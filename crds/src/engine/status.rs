@@ -16,13 +16,13 @@ pub struct DecisionEngineStatus {
     #[serde(default)]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["type".into()]))]
     pub conditions: Vec<Condition>,
-    /// The log topic, with the Kafka backend.
+    /// The log topic, with the Kafka or Pulsar backend.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub topic: Option<TopicStatus>,
     /// The group's log, with the Raft backend.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub log: Option<LogStatus>,
-    /// Ordering backend: `kafka` or `raft`.
+    /// Ordering backend: `kafka`, `raft` or `pulsar`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub order: Option<String>,
     /// Command version in effect. Agents propose no higher version, and agents that support only a lower one
@@ -109,7 +109,7 @@ pub struct AttemptsStatus {
 pub struct TopicStatus {
     /// Topic name.
     pub name: String,
-    /// Kafka topic ID, which is the log's incarnation (epoch ID).
+    /// The log's incarnation (epoch ID): the Kafka topic ID, or the ID and time of the first Pulsar message.
     pub id: String,
     /// Whether this engine created the topic.
     pub created: bool,

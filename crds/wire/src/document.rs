@@ -11,6 +11,7 @@ pub mod batch;
 pub mod features;
 pub mod group;
 pub mod proxy;
+mod pulsar;
 pub mod skips;
 pub mod snapshots;
 mod tls;
@@ -19,6 +20,7 @@ use batch::BatchLimits;
 use features::Features;
 use group::{Group, IdentityFiles};
 use proxy::Proxy;
+pub use pulsar::Pulsar;
 use skips::Skips;
 pub use tls::{ClientCertificate, Tls};
 
@@ -30,6 +32,8 @@ pub const LEVEL: u32 = 1;
 /// The [`Document::level`] of a configuration with [`Proxy::authorize`]. An older sidecar must reject it, because
 /// it would order requests unchecked.
 pub const AUTHORIZE_LEVEL: u32 = 5;
+/// The [`Document::level`] of a configuration with [`Document::pulsar`].
+pub const PULSAR_LEVEL: u32 = 6;
 
 /// The sidecar configuration shared by all agents of an engine. See [`crate::pod`] for per-pod values.
 ///
@@ -46,6 +50,9 @@ pub struct Document {
     /// Kafka settings. `None` for a Raft group that neither ingests nor publishes.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub kafka: Option<Kafka>,
+    /// Pulsar settings, with the Pulsar backend.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub pulsar: Option<Pulsar>,
     /// Raft settings, with the Raft backend.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub group: Option<Group>,
@@ -68,6 +75,8 @@ pub enum Order<'a> {
     Kafka(&'a Kafka),
     /// A Raft group of the agents' sidecars.
     Group(&'a Group),
+    /// A non-partitioned Pulsar topic.
+    Pulsar(&'a Pulsar),
 }
 
 impl Order<'_> {
@@ -77,6 +86,7 @@ impl Order<'_> {
         match self {
             Self::Kafka(_) => "kafka",
             Self::Group(_) => "raft",
+            Self::Pulsar(_) => "pulsar",
         }
     }
 }
@@ -119,6 +129,10 @@ pub mod file {
     pub const PASSWORD: &str = "kafka-password";
     /// CA bundle for verifying the OAuth token endpoint.
     pub const OAUTH_CA: &str = "kafka-oauth-ca.crt";
+    /// CA bundle for verifying the Pulsar brokers.
+    pub const PULSAR_CA: &str = "pulsar-ca.crt";
+    /// The agents' Pulsar token.
+    pub const PULSAR_TOKEN: &str = "pulsar-token";
     /// CA bundle for verifying the certificate issuer.
     pub const ISSUER: &str = "issuer-ca.crt";
 
@@ -306,7 +320,7 @@ impl Document {
     #[must_use]
     pub fn order(&self) -> Option<Order<'_>> {
         let group = self.group.as_ref().map(Order::Group);
-        group.or_else(|| self.kafka.as_ref().map(Order::Kafka))
+        group.or(self.kafka.as_ref().map(Order::Kafka)).or(self.pulsar.as_ref().map(Order::Pulsar))
     }
 
     /// Returns the names of all files that the configuration references.
@@ -325,7 +339,13 @@ impl Document {
         let headers = self.classes.iter().filter_map(|class| class.deliver_headers.as_ref());
         let authorize = self.classes.iter().filter_map(|class| class.proxy.authorize.as_ref()?.tls.as_ref());
         let classes = headers.chain(authorize.flat_map(Tls::files));
-        tls.chain(sasl).chain(identity).chain(issuer).chain(classes).chain(self.features.files())
+        let pulsar = self.pulsar.iter().flat_map(|pulsar| pulsar.ca.iter().chain(&pulsar.token));
+        tls.chain(sasl)
+            .chain(pulsar)
+            .chain(identity)
+            .chain(issuer)
+            .chain(classes)
+            .chain(self.features.files())
     }
 
     /// Returns whether `settings` from a log belong to this engine and cluster.
@@ -345,7 +365,11 @@ impl Document {
             self.level <= crate::PROTOCOL_LEVEL,
             "it requires a newer protocol level (recreate the pod to upgrade its sidecar)",
         );
-        check(self.order().is_some(), "no backend is configured: set kafka or group");
+        check(self.order().is_some(), "no backend is configured: set kafka or group, or pulsar");
+        check(
+            self.pulsar.is_none() || (self.kafka.is_none() && self.group.is_none()),
+            "pulsar cannot be combined with kafka or group",
+        );
         if let Some(kafka) = &self.kafka {
             check(!kafka.bootstrap_servers.is_empty(), "kafka.bootstrapServers is empty");
             check(!kafka.topic.is_empty() || self.group.is_some(), "kafka.topic is empty");
@@ -356,7 +380,7 @@ impl Document {
         let snapshots = self.features.snapshots.as_ref();
         check(
             self.group.is_some() || snapshots.is_none_or(|snapshots| snapshots.s3.is_some()),
-            "snapshots.s3 is required with the Kafka backend",
+            "snapshots.s3 is required with the Kafka backend and the Pulsar backend",
         );
         let fixed = self.group.as_ref().and_then(|group| group.fixed.as_ref());
         check(

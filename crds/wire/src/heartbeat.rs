@@ -249,6 +249,8 @@ pub mod reason {
     pub const REDIS_UNAVAILABLE: &str = "RedisUnavailable";
     /// The merged counters and sets cannot be appended to the log.
     pub const TOTALS_STALLED: &str = "TotalsStalled";
+    /// The Pulsar brokers reject the agent's token or its permissions, or their certificate is not trusted.
+    pub const PULSAR_REFUSES: &str = "PulsarRefuses";
     /// The class's events cannot be written to Kafka.
     pub const EVENTS_STALLED: &str = "EventsStalled";
     /// The agent is restoring a snapshot or its group's log.

@@ -9,10 +9,13 @@ use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use decree_e2e::cluster::pulsar::{ADMIN_URL, SERVICE_URL};
 use decree_kafka::{Admin, Connection, Header, NewRecord, NewTopic, Producer, ProducerSettings};
+use decree_pulsar::{LogTopic, Retention};
 use decree_wire::control::Control;
-use decree_wire::record::encode_control;
-use serde_json::json;
+use decree_wire::record::{Record, encode_control};
+use decree_wire::settings::EVENTS_LEVEL;
+use serde_json::{Value, json};
 
 use crate::http::Caller;
 
@@ -23,13 +26,18 @@ const LOG: &str = "log";
 /// An engine's topics, created as the operator would create them.
 #[derive(Debug)]
 pub(crate) struct Engine {
-    pub(crate) brokers: String,
     pub(crate) topic: String,
-    id: String,
+    /// The backend's part of the sidecar configuration.
+    backend: Value,
 }
 
 impl Engine {
     pub(crate) async fn create(brokers: &str, name: &str) -> Result<Self> {
+        Self::on_kafka(brokers, name, false).await
+    }
+
+    /// An engine on Kafka, with or without events.
+    pub(crate) async fn on_kafka(brokers: &str, name: &str, events: bool) -> Result<Self> {
         let topic = format!("bench.{name}.{}", uuid::Uuid::now_v7().simple());
         let connection = Connection::plain(brokers.split(','), "bench");
         let admin = Admin::open(&connection, Duration::from_secs(10))?;
@@ -37,18 +45,13 @@ impl Engine {
             [("message.timestamp.type", "LogAppendTime"), ("min.insync.replicas", "2")]
                 .map(|(key, value)| (key.to_owned(), value.to_owned())),
         );
-        for name in [topic.clone(), format!("{topic}.heartbeats")] {
-            admin
-                .create_topic(&name, &NewTopic { partitions: 1, replication: 3, config: config.clone() })
-                .await?;
+        for suffix in
+            ["", ".heartbeats", ".events", ".events.cursors"].iter().take(if events { 4 } else { 2 })
+        {
+            let new = NewTopic { partitions: 1, replication: 3, config: config.clone() };
+            admin.create_topic(&format!("{topic}{suffix}"), &new).await?;
         }
-        let settings = serde_json::from_value(json!({
-            "engine": {"namespace": "bench", "name": "bench"},
-            "cluster": "bench",
-            "dedup": {"window": 1_000_000, "outcomes": 10_000, "outcomeBytes": 64 << 20},
-            "classes": {"bench": {"digest": "Outcome", "maxAttempts": 8}},
-        }))?;
-        let record = encode_control(&Control::Settings(settings))?;
+        let record = settings(events)?;
         let headers = record.headers.into_iter().map(|(name, value)| Header { name, value }).collect();
         let record = NewRecord { value: record.value, headers, ..NewRecord::default() };
         let producer = Producer::open(&connection, &ProducerSettings::default())?;
@@ -58,30 +61,61 @@ impl Engine {
                 return Err(error).context("append the settings");
             }
         }
-        let id = admin.topic(&topic).await?.context("find the newly created topic")?.id;
-        Ok(Self { brokers: brokers.to_owned(), topic, id })
+        let backend = json!({
+            "kafka": {
+                "bootstrapServers": connection.bootstrap_servers,
+                "topic": topic,
+                "topicId": admin.topic(&topic).await?.context("find the newly created topic")?.id,
+                "heartbeats": format!("{topic}.heartbeats"),
+            },
+            "events": events.then(|| json!({"topic": format!("{topic}.events")})),
+        });
+        Ok(Self { topic, backend })
     }
 
-    fn document(&self, application: SocketAddr) -> serde_json::Value {
-        json!({
-            "level": 1,
-            "engine": {"namespace": "bench", "name": "bench"},
-            "cluster": "bench",
-            "kafka": {
-                "bootstrapServers": self.brokers.split(',').collect::<Vec<_>>(),
-                "topic": self.topic,
-                "topicId": self.id,
-                "heartbeats": format!("{}.heartbeats", self.topic),
-            },
-            "classes": [{
-                "name": "bench",
-                "port": application.port(),
-                "overdueAfterMs": 30_000,
-                "mode": {"apply": {"path": "/"}},
-            }],
-            "heartbeatMs": 1000,
-        })
+    /// An engine on the test cluster's Pulsar.
+    pub(crate) async fn on_pulsar(name: &str) -> Result<Self> {
+        let topic = format!("persistent://public/default/{name}");
+        let connection = decree_pulsar::Connection { service_url: SERVICE_URL.into(), ca: None, token: None };
+        decree_pulsar::Admin::new(ADMIN_URL, &connection)
+            .await?
+            .provision(&topic, Retention::Unlimited)
+            .await?;
+        let id = LogTopic::start(&connection, &topic).await?.id;
+        decree_pulsar::Producer::new(connection, topic.clone()).send(settings(false)?).await?;
+        let heartbeats = format!("{topic}.heartbeats");
+        let pulsar =
+            json!({"serviceUrl": SERVICE_URL, "topic": topic, "topicId": id, "heartbeats": heartbeats});
+        Ok(Self { topic, backend: json!({"pulsar": pulsar}) })
     }
+
+    fn document(&self, application: SocketAddr) -> Value {
+        let mut document = self.backend.clone();
+        document["level"] = json!(1);
+        document["engine"] = json!({"namespace": "bench", "name": "bench"});
+        document["cluster"] = json!("bench");
+        document["heartbeatMs"] = json!(1000);
+        document["classes"] = json!([{
+            "name": "bench",
+            "port": application.port(),
+            "overdueAfterMs": 30_000,
+            "mode": {"apply": {"path": "/"}},
+        }]);
+        document
+    }
+}
+
+/// The log's settings entry.
+fn settings(events: bool) -> Result<Record> {
+    let settings = serde_json::from_value(json!({
+        "engine": {"namespace": "bench", "name": "bench"},
+        "cluster": "bench",
+        "level": events.then_some(EVENTS_LEVEL),
+        "events": events.then(|| json!({})),
+        "dedup": {"window": 1_000_000, "outcomes": 10_000, "outcomeBytes": 64 << 20},
+        "classes": {"bench": {"digest": "Outcome", "maxAttempts": 8}},
+    }))?;
+    Ok(encode_control(&Control::Settings(settings))?)
 }
 
 /// A sidecar process, killed on drop.
@@ -90,7 +124,7 @@ pub(crate) struct Agent {
     child: Child,
     folder: tempfile::TempDir,
     pub(crate) api: SocketAddr,
-    health: SocketAddr,
+    pub(crate) health: SocketAddr,
 }
 
 impl Drop for Agent {

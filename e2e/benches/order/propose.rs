@@ -17,33 +17,34 @@ use crate::numbers::{median, ms, percentile};
 use crate::receiver::{self, Busy};
 use crate::{http_baseline, kafka_baseline};
 
-const CLIENTS: [usize; 3] = [1, 64, 256];
+pub(crate) const CLIENTS: [usize; 3] = [1, 64, 256];
 /// The systems alternate for this many rounds, to even out variations in machine load.
-const ROUNDS: usize = 3;
-const PAYLOAD: usize = 200;
+pub(crate) const ROUNDS: usize = 3;
+pub(crate) const PAYLOAD: usize = 200;
 
 /// Result of one round for one system.
 #[derive(Debug, Default)]
-struct Turn {
+pub(crate) struct Turn {
     latencies: Vec<Duration>,
     seconds: f64,
 }
 
 #[derive(Debug, Default)]
-struct Side {
+pub(crate) struct Side {
     p50: Vec<f64>,
     p99: Vec<f64>,
     rate: Vec<f64>,
 }
 
 impl Side {
-    fn add(&mut self, mut turn: Turn) {
+    pub(crate) fn add(&mut self, mut turn: Turn) {
         self.p50.push(percentile(&mut turn.latencies, 0.5).as_secs_f64());
         self.p99.push(percentile(&mut turn.latencies, 0.99).as_secs_f64());
         self.rate.push(turn.latencies.len() as f64 / turn.seconds);
     }
 
-    fn medians(self) -> [f64; 3] {
+    /// The p50 and p99 in seconds, and the rate.
+    pub(crate) fn medians(self) -> [f64; 3] {
         [median(self.p50), median(self.p99), median(self.rate)]
     }
 }
@@ -109,7 +110,7 @@ async fn produce(producer: &FutureProducer, topic: &str, clients: usize, turn: D
     .await
 }
 
-async fn propose(to: SocketAddr, clients: usize, turn: Duration) -> Result<Turn> {
+pub(crate) async fn propose(to: SocketAddr, clients: usize, turn: Duration) -> Result<Turn> {
     static IDS: AtomicU64 = AtomicU64::new(0);
     let payload = Bytes::from(vec![7_u8; PAYLOAD]);
     let mut callers = Vec::new();
@@ -137,7 +138,11 @@ async fn propose(to: SocketAddr, clients: usize, turn: Duration) -> Result<Turn>
     .await
 }
 
-async fn side_by_side<F>(clients: usize, turn: Duration, mut client: impl FnMut(usize) -> F) -> Result<Turn>
+pub(crate) async fn side_by_side<F>(
+    clients: usize,
+    turn: Duration,
+    mut client: impl FnMut(usize) -> F,
+) -> Result<Turn>
 where
     F: Future<Output = Result<Vec<Duration>>> + Send + 'static,
 {

@@ -18,6 +18,7 @@ pub(super) const BUILD: &[&str] = &[
     "pkg-config",
     "libssl-dev",
     "zlib1g-dev",
+    "protobuf-compiler",
     "binutils",
     "procps",
     "libfaketime",
@@ -31,7 +32,7 @@ pub(super) const SHIPPING: &[&str] = &["prometheus", "lua5.1", "python3", "pytho
 pub(super) const NETWORK: &[&str] = &["iproute2", "iptables", "kmod", "ca-certificates"];
 /// Needed for Kubernetes nodes.
 pub(super) const NODES: &[&str] = &["containerd", "runc", "containernetworking-plugins", "conntrack"];
-/// Needed for Kafka brokers and their clients.
+/// Needed for Kafka and Pulsar brokers and their clients.
 pub(super) const KAFKA: &[&str] = &["openjdk-17-jre-headless", "maven", "python3", "python3-pip"];
 
 pub(super) fn ensure(packages: &[&'static str], progress: &Progress) -> Result<()> {

@@ -15,6 +15,7 @@ mod group_faults;
 mod group_outage;
 mod group_restore;
 mod group_rollouts;
+mod pulsar;
 mod upgrade;
 mod webhook_outage;
 mod webhook_trust;

@@ -243,7 +243,11 @@ async fn write(
         problems: &outcome.problems,
         alerts: &outcome.plan.alerts,
         waiting: outcome.waiting,
-        order: if fetched.object.spec.consensus_group.is_some() { "raft" } else { "kafka" },
+        order: match (&fetched.object.spec.consensus_group, &fetched.object.spec.pulsar) {
+            (Some(_), _) => "raft",
+            (None, Some(_)) => "pulsar",
+            (None, None) => "kafka",
+        },
         topic: outcome.applied.made.clone().or(outcome.plan.topic.clone()),
         log: outcome.plan.log.clone(),
         pods: &fetched.pods,

@@ -29,6 +29,8 @@ pub struct Credentials {
     /// The agents' Kafka connection, or `None` if they have no identity of their own or their credentials are
     /// unusable.
     pub agents: Option<Connection>,
+    /// The operator's Pulsar connection, or `None` if the engine does not use Pulsar.
+    pub pulsar: Option<Result<decree_pulsar::Connection, Problem>>,
     /// Files mounted next to the sidecar configuration. Files that could not be resolved are omitted.
     pub files: Data,
     /// The reasons for omitted files.
@@ -110,7 +112,7 @@ pub fn resolve(spec: &DecisionEngineSpec, secrets: &Secrets) -> Credentials {
         let own = admin.as_ref().map_or((&agents, "spec.kafka"), |admin| (admin, "spec.kafka.admin"));
         Ok(way(kafka, secured(own.0, own.1, secrets)?))
     });
-    Credentials { operator, agents: own, files, problems }
+    Credentials { operator, agents: own, pulsar: None, files, problems }
 }
 
 type Secured = (Option<Tls>, Option<Sasl>);
@@ -344,7 +346,7 @@ agents: [{{class: x, app: {{port: 80, deliverHeaders: {{secret: {{name: token}}}
     fn the_agents_get_theirs_and_never_the_operators() {
         let spec = spec(BOTH);
         assert_eq!(names(&spec).into_iter().collect::<Vec<_>>(), ["admin", "agents", "ca", "cert", "token"]);
-        let Credentials { operator, agents, files, problems } = resolve(&spec, &all());
+        let Credentials { operator, agents, files, problems, .. } = resolve(&spec, &all());
         assert_eq!(problems, []);
         let [operator, agents] = [operator.unwrap().unwrap(), agents.unwrap()].map(|way| way.sasl.unwrap());
         assert_eq!((operator.username.as_str(), operator.password.as_str()), ("b", "admin-secret"));
@@ -362,7 +364,7 @@ agents: [{{class: x, app: {{port: 80, deliverHeaders: {{secret: {{name: token}}}
         let mut secrets = all();
         secrets.insert("agents".into(), secret(&[("username", "a")]));
         secrets.insert("token".into(), None);
-        let Credentials { operator, agents, files, problems } = resolve(&spec(BOTH), &secrets);
+        let Credentials { operator, agents, files, problems, .. } = resolve(&spec(BOTH), &secrets);
         assert!(operator.unwrap().is_ok() && agents.is_none() && files.is_empty());
         let said: Vec<_> = problems.iter().map(|p| (p.reason, p.message.as_str())).collect();
         assert!(

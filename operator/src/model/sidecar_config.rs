@@ -5,15 +5,16 @@ use std::time::Duration;
 use decree_wire::document::group::Group;
 use decree_wire::document::skips::Skips;
 use decree_wire::document::{
-    AUTHORIZE_LEVEL, Class, ClientCertificate, Document, Kafka, LEVEL, OAuth, Sasl, Tls, file,
+    AUTHORIZE_LEVEL, Class, ClientCertificate, Document, Kafka, LEVEL, OAuth, PULSAR_LEVEL, Pulsar, Sasl,
+    Tls, file,
 };
 
-use crate::model::spec::{self, Engine};
+use crate::model::spec::{self, Backend, Engine};
 
 /// The log that the sidecars apply.
 #[derive(Clone, Debug)]
 pub enum Log {
-    /// The engine's Kafka topic and its topic ID. Sidecars wait until the ID is known.
+    /// The engine's Kafka or Pulsar topic and its ID. Sidecars wait until the ID is known.
     Topic(Option<String>),
     /// A consensus group's log.
     Group(Box<Group>),
@@ -25,7 +26,7 @@ pub fn render(engine: &Engine, cluster: &str, log: Log) -> Document {
     let Engine {
         name,
         uid: _,
-        order: _,
+        order,
         mirrors: _,
         version: _,
         classes,
@@ -42,11 +43,16 @@ pub fn render(engine: &Engine, cluster: &str, log: Log) -> Document {
         Log::Group(group) => (None, Some(*group)),
     };
     let authorizes = classes.iter().any(|class| class.proxy.authorize.is_some());
+    let (pulsar, level) = match order {
+        Backend::Pulsar(settings) => (Some(pulsar(settings, topic_id.clone())), PULSAR_LEVEL),
+        Backend::Kafka(_) | Backend::Group(_) => (None, if authorizes { AUTHORIZE_LEVEL } else { LEVEL }),
+    };
     Document {
-        level: if authorizes { AUTHORIZE_LEVEL } else { LEVEL },
+        level,
         engine: name.clone(),
         cluster: cluster.to_owned(),
         kafka: engine.kafka().map(|kafka| topics(kafka, topic_id, group.is_none())),
+        pulsar,
         group,
         classes: classes.iter().map(class).collect(),
         heartbeat_ms: milliseconds(*heartbeat),
@@ -76,6 +82,17 @@ fn topics(kafka: &spec::Kafka, topic_id: Option<String>, orders: bool) -> Kafka 
                 extensions: oauth.extensions,
             }),
         }),
+    }
+}
+
+fn pulsar(pulsar: &spec::Pulsar, topic_id: Option<String>) -> Pulsar {
+    Pulsar {
+        service_url: pulsar.service_url.clone(),
+        topic: pulsar.topic.clone(),
+        topic_id,
+        heartbeats: pulsar.heartbeats.clone(),
+        ca: pulsar.has_ca.then(|| file::PULSAR_CA.into()),
+        token: pulsar.has_token.then(|| file::PULSAR_TOKEN.into()),
     }
 }
 

@@ -51,6 +51,29 @@ pub enum Backend {
     Kafka(Box<Kafka>),
     /// Raft among the agents, configured by the `ConsensusGroup` with this name.
     Group(String),
+    /// A non-partitioned Pulsar topic.
+    Pulsar(Box<Pulsar>),
+}
+
+/// An engine's Pulsar settings.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Pulsar {
+    /// The brokers' URL.
+    pub service_url: String,
+    /// The admin API's URL.
+    pub admin_url: String,
+    /// The log topic's full name.
+    pub topic: String,
+    /// The heartbeats topic's full name.
+    pub heartbeats: String,
+    /// Whether an existing topic that belongs to no engine may become the log.
+    pub adopt: bool,
+    /// Whether a private CA is configured.
+    pub has_ca: bool,
+    /// Whether the agents have a token.
+    pub has_token: bool,
+    /// Whether the operator has a token of its own.
+    pub has_admin_token: bool,
 }
 
 /// An engine's Kafka settings.
@@ -153,12 +176,13 @@ pub struct Service {
 }
 
 impl Engine {
-    /// The Kafka settings. `None` for a Raft engine without `spec.kafka`.
+    /// The Kafka settings. `None` for an engine without `spec.kafka`.
     #[must_use]
     pub fn kafka(&self) -> Option<&Kafka> {
         match &self.order {
             Backend::Kafka(kafka) => Some(kafka),
             Backend::Group(_) => self.mirrors.as_deref(),
+            Backend::Pulsar(_) => None,
         }
     }
 

@@ -12,8 +12,8 @@ use decree_wire::position::EngineName;
 use decree_wire::record::MAX_VALUE;
 
 use crate::model::conditions::{Problem, ValidationErrors};
-use crate::model::credentials;
 use crate::model::spec::{Backend, Class, Engine, Kafka};
+use crate::model::{credentials, pulsar};
 
 mod class;
 pub(crate) mod features;
@@ -91,10 +91,14 @@ fn order(
 ) -> (Backend, Option<Box<Kafka>>) {
     let (kafka, group) = (object.spec.kafka.as_ref(), object.spec.consensus_group.as_ref());
     let max_record = raised_body_limit(&object.spec).map(|limit| limit + RECORD_OVERHEAD);
+    if let Some(spec) = &object.spec.pulsar {
+        let validated = pulsar::validate(object, spec, raised_body_limit(&object.spec), faults);
+        return (Backend::Pulsar(Box::new(validated)), None);
+    }
     let Some(group) = group else {
         faults.unless(
             kafka.is_some(),
-            "a backend is required: set spec.consensusGroup.name or spec.kafka.bootstrapServers",
+            "a backend is required: set spec.consensusGroup.name or spec.kafka.bootstrapServers, or spec.pulsar",
         );
         let kafka =
             kafka.map(|spec| Backend::Kafka(Box::new(topics(spec, namespace, name, max_record, faults))));

@@ -4,4 +4,5 @@ pub mod digests;
 pub mod heartbeats;
 pub mod lag_window;
 pub mod leader_poll;
+pub mod pulsar;
 pub mod suspect;

@@ -145,6 +145,10 @@ struct Proposals {
 pub fn status(agent: &Agent) -> Status {
     let documents = agent.documents().borrow().clone();
     let kafka = documents.current.as_ref().and_then(|document| document.kafka.as_ref());
+    let pulsar = documents.current.as_ref().and_then(|document| document.pulsar.as_ref());
+    let topic = kafka
+        .map(|kafka| (&kafka.topic, &kafka.topic_id))
+        .or(pulsar.map(|pulsar| (&pulsar.topic, &pulsar.topic_id)));
     let engine = agent.engine();
     let unready = agent.unready();
     Status {
@@ -162,8 +166,8 @@ pub fn status(agent: &Agent) -> Status {
         document: ConfigStatus {
             known: documents.current.is_some(),
             trouble: documents.trouble,
-            topic: kafka.map(|kafka| kafka.topic.clone()),
-            topic_id: kafka.and_then(|kafka| kafka.topic_id.clone()),
+            topic: topic.map(|(name, _)| name.clone()),
+            topic_id: topic.and_then(|(_, id)| id.clone()),
         },
         group: agent.seat().map(group),
         replica: agent.progress().map(replica),

@@ -1,4 +1,4 @@
-//! Loads the credential files that the sidecar configuration references: Kafka TLS and SASL, peer
+//! Loads the credential files that the sidecar configuration references: those of Kafka and Pulsar, peer
 //! certificates, delivery headers and those of the optional features.
 
 use std::collections::BTreeMap;
@@ -26,6 +26,8 @@ pub struct Credentials {
     pub tls: Option<Tls>,
     /// SASL username and password for Kafka.
     pub sasl: Option<Sasl>,
+    /// The Pulsar connection settings.
+    pub pulsar: Option<decree_pulsar::Connection>,
     /// The peer certificate, key and CAs, if provided as files.
     pub identity: Option<Material>,
     /// The issuer of the peer certificate, used if none is provided as files.
@@ -77,6 +79,18 @@ pub fn load<'a>(
     let tls = kafka.and_then(|kafka| kafka.tls.as_ref()).map(|files| load_tls(files, &text)).transpose()?;
     let sasl =
         kafka.and_then(|kafka| kafka.sasl.as_ref()).map(|files| load_sasl(files, &text)).transpose()?;
+    let pulsar = match &document.pulsar {
+        None => None,
+        Some(document::Pulsar { service_url, ca, token, .. }) => Some(decree_pulsar::Connection {
+            service_url: service_url.clone(),
+            ca: ca.as_ref().map(text).transpose()?,
+            token: token
+                .as_ref()
+                .map(text)
+                .transpose()?
+                .map(|token| decree_pulsar::Token(token.trim().to_owned())),
+        }),
+    };
     let identity = match document.group.as_ref().and_then(|group| group.identity.as_ref()) {
         None => None,
         Some(IdentityFiles { authorities, certificate, key }) => Some(Material {
@@ -98,7 +112,7 @@ pub fn load<'a>(
     let authorize = document.class(class).and_then(|class| class.proxy.authorize.as_ref()?.tls.as_ref());
     let authorize_tls = authorize.map(|files| load_tls(files, &text)).transpose()?.unwrap_or_default();
     let features = load_features(&document.features, &text)?;
-    Ok(Credentials { tls, sasl, identity, issuer, deliver_headers, authorize_tls, features })
+    Ok(Credentials { tls, sasl, pulsar, identity, issuer, deliver_headers, authorize_tls, features })
 }
 
 /// Reads a referenced file as text.

@@ -23,6 +23,10 @@ pub trait Factory: Sync {
     async fn recreate(&self, log: Arc<dyn Log>) -> Arc<dyn Log>;
     /// Appends a raw record, as an external producer would.
     async fn plain(&self, log: &Arc<dyn Log>, record: Record) -> Position;
+    /// Whether the backend supports [`Log::trim`]. If not, it must refuse and keep every entry.
+    fn supports_trim(&self) -> bool {
+        true
+    }
 }
 
 /// Timeout for each wait in the suite.
@@ -177,6 +181,11 @@ async fn what_was_trimmed_is_an_error(factory: &dyn Factory) {
     }
     // A member can only trim entries that it has received.
     read(&log, Position(0), 6).await;
+    if !factory.supports_trim() {
+        assert!(matches!(log.trim(positions[3]).await, Err(Error::Invalid(_))));
+        assert_eq!(number(&read(&log, positions[0], 6).await[0]), 0);
+        return;
+    }
     log.trim(positions[3]).await.expect("trim");
     assert_eq!(log.earliest().await.expect("earliest"), positions[3]);
     assert_eq!(number(&read(&log, positions[3], 3).await[0]), 3);

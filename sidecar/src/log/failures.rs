@@ -25,6 +25,8 @@ pub enum Operation {
     Ingest,
     /// Publishing to the decisions topic.
     Publish,
+    /// Any request to Pulsar.
+    Pulsar,
 }
 
 impl Operation {
@@ -35,6 +37,7 @@ impl Operation {
             Self::Group => "WaitingForGroup",
             Self::Ingest => reason::INGEST_STALLED,
             Self::Publish => reason::PUBLISH_STALLED,
+            Self::Pulsar => reason::PULSAR_REFUSES,
         }
     }
 }

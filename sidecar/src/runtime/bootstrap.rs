@@ -36,6 +36,8 @@ mod backend;
 mod events;
 #[cfg(feature = "kafka")]
 mod kafka;
+#[cfg(feature = "pulsar")]
+mod pulsar;
 mod raft;
 
 use backend::OpenBackend;
@@ -83,6 +85,10 @@ pub async fn run(
         Some(Order::Kafka(_)) | None => return Err(backend::Error::NoKafka.into()),
         #[cfg(not(feature = "kafka"))]
         Some(Order::Group(_)) if document.kafka.is_some() => return Err(backend::Error::NoKafka.into()),
+        #[cfg(feature = "pulsar")]
+        Some(Order::Pulsar(_)) => pulsar::open(&agent, publisher, stop.clone()).await,
+        #[cfg(not(feature = "pulsar"))]
+        Some(Order::Pulsar(_)) => return Err(backend::Error::NoPulsar.into()),
         Some(Order::Group(_)) => raft::open(&agent, &places, publisher, stop.clone()).await?,
     };
     let Some(OpenBackend { log, keep: order }) = opened else { return Ok(()) };
@@ -221,6 +227,7 @@ async fn wait_for_config(agent: &Agent) -> Option<(Arc<Document>, Class)> {
 fn incarnation(agent: &Agent, document: &Document) -> Option<Incarnation> {
     match document.order()? {
         Order::Kafka(kafka) => kafka.topic_id.clone().map(Incarnation),
+        Order::Pulsar(pulsar) => pulsar.topic_id.clone().map(Incarnation),
         Order::Group(Group { genesis, fixed, .. }) => {
             if let Some(own) = agent.seat().and_then(LocalMember::genesis) {
                 return Some(own.incarnation.clone());

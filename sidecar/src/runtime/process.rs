@@ -16,6 +16,10 @@ pub fn prepare() {
     decree_kafka::prepare_heap();
     let filter = tracing_subscriber::EnvFilter::try_from_env("DECREE_LOG")
         .unwrap_or_else(|_| tracing_subscriber::EnvFilter::new(DEFAULT_LOG_FILTER));
+    let filter = decree_pulsar::LOG_DIRECTIVE
+        .parse()
+        .into_iter()
+        .fold(filter, tracing_subscriber::EnvFilter::add_directive);
     tracing_subscriber::fmt().json().flatten_event(true).with_env_filter(filter).init();
 }
 

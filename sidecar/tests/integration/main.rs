@@ -1,8 +1,8 @@
 //! Integration tests of the sidecar, in one binary to save link time.
 //!
-//! An ignored test is slow, needs Kafka (`DECREE_KAFKA` names the bootstrap servers) or, if its name starts with
-//! `child_`, is the body of a child process. Its parent test runs this binary again with the child's full name, so
-//! update that name when you move one.
+//! An ignored test is slow, needs Kafka (`DECREE_KAFKA` names the bootstrap servers), needs Pulsar (`DECREE_PULSAR`
+//! names its jars) or, if its name starts with `child_`, is the body of a child process. Its parent test runs this
+//! binary again with the child's full name, so update that name when you move one.
 
 #![allow(clippy::unwrap_used, clippy::panic)] // clippy does not treat test helpers as tests
 
@@ -23,6 +23,7 @@ mod log_memory;
 mod malformed_records;
 mod peers;
 mod process;
+mod pulsar_log;
 mod quota;
 mod raft;
 mod released_paths;

@@ -11,5 +11,6 @@ pub(crate) mod issuer;
 pub(crate) mod member;
 pub(crate) mod operator;
 pub(crate) mod ports;
+pub(crate) mod pulsar;
 pub(crate) mod redis;
 pub(crate) mod web;

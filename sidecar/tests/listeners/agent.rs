@@ -80,6 +80,7 @@ fn document(mode: Mode, port: u16) -> Document {
         engine: engine(),
         cluster: "c".into(),
         group: None,
+        pulsar: None,
         kafka: Some(Kafka {
             bootstrap_servers: vec!["nowhere:1".into()],
             topic: "t".into(),

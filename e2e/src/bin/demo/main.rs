@@ -14,6 +14,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use clap::Parser;
 use decree_e2e::cluster::external::{self, ExternalCluster};
+use decree_e2e::cluster::pulsar::Tuning;
 use decree_e2e::fixtures::tunnel::Tunnel;
 use decree_e2e::parts::progress::Progress;
 use decree_e2e::util::wait;
@@ -43,6 +44,10 @@ impl Arguments {
             Some(true) => Order::Kafka,
             Some(false) | None => Order::Group,
         });
+        ensure!(
+            order != Order::Pulsar || external.is_none(),
+            "the Pulsar demo runs only on a local test cluster"
+        );
         let there = order == Order::Group || has_kafka != Some(false);
         ensure!(
             there,
@@ -87,7 +92,7 @@ fn run(arguments: &Arguments) -> Result<()> {
     let service = service(&cluster, order)?;
     let what = match order {
         Order::Group => "writing policy and data while killing the leader pod",
-        Order::Kafka => "writing policy and data while killing a pod",
+        Order::Kafka | Order::Pulsar => "writing policy and data while killing a pod",
     };
     let (changed, killed) = progress
         .step(what, None, || cluster.inside(|| clients::change(&service, || pods::kill(&cluster, order))))?;
@@ -107,14 +112,18 @@ fn start_test_cluster(name: &str, order: Order, progress: &Progress) -> Result<T
     let cluster = TestCluster::named(name)?;
     // Install the compilers and native libraries before building the crates.
     match order {
-        Order::Group => cluster.parts().ensure_without_kafka(progress)?,
+        Order::Group | Order::Pulsar => cluster.parts().ensure_without_kafka(progress)?,
         Order::Kafka => cluster.parts().ensure(progress)?,
     }
     install::build(&cluster, progress)?;
     let cluster = match order {
-        Order::Group => TestCluster::up_without_kafka(name, progress)?,
+        Order::Group | Order::Pulsar => TestCluster::up_without_kafka(name, progress)?,
         Order::Kafka => TestCluster::up(name, progress)?,
     };
+    if order == Order::Pulsar {
+        cluster.parts().ensure_pulsar(progress)?;
+        progress.step("starting Pulsar", None, || cluster.start_pulsar(Tuning::Tests))?;
+    }
     install::load_images(&cluster, progress)?;
     Ok(cluster)
 }
@@ -181,5 +190,7 @@ mod tests {
             assert_eq!(order(words).unwrap(), Order::Kafka, "{words:?}");
         }
         assert!(order(&[&["kafka"], &external[..]].concat()).is_err() && order(&["redis"]).is_err());
+        assert_eq!(order(&["pulsar"]).unwrap(), Order::Pulsar);
+        assert!(order(&[&["pulsar"], &with_kafka[..]].concat()).is_err());
     }
 }

@@ -1,4 +1,4 @@
-//! The two ordering backends of the demo and their manifests.
+//! The ordering backends of the demo and their manifests.
 
 use anyhow::{Result, ensure};
 use decree_e2e::TestCluster;
@@ -11,26 +11,30 @@ pub(crate) enum Order {
     Group,
     /// A single Kafka partition
     Kafka,
+    /// A non-partitioned Pulsar topic
+    Pulsar,
 }
 
 const GROUP: &str = include_str!("group.yaml");
 const KAFKA: &str = include_str!("kafka.yaml");
+const PULSAR: &str = include_str!("pulsar.yaml");
 const APPLICATION: &str = include_str!("opa.yaml");
 /// Test cluster values in the manifests. They are replaced for an external cluster.
 const LOCAL_BROKERS: &str = r#"["10.77.0.11:9092", "10.77.0.12:9092", "10.77.0.13:9092"]"#;
 const LOCAL_IMAGE: &str = "decree.dev/opa:dev";
 
 impl Order {
-    /// Each backend has its own namespace, so both demos can share a cluster: an engine's backend is
+    /// Each backend has its own namespace, so the demos can share a cluster: an engine's backend is
     /// immutable.
     pub(crate) fn namespace(self) -> &'static str {
         match self {
             Self::Group => "shop",
             Self::Kafka => "shop-kafka",
+            Self::Pulsar => "shop-pulsar",
         }
     }
 
-    /// A `DecisionEngine` backed by a `ConsensusGroup` or Kafka, and an ordinary Deployment with one extra
+    /// A `DecisionEngine` backed by a `ConsensusGroup`, Kafka or Pulsar, and an ordinary Deployment with one extra
     /// label.
     pub(crate) fn manifests(self, cluster: &TestCluster) -> Result<String> {
         ensure!(
@@ -39,6 +43,7 @@ impl Order {
         );
         let engine = match self {
             Self::Group => GROUP.to_owned(),
+            Self::Pulsar => PULSAR.to_owned(),
             Self::Kafka => {
                 let servers: Vec<String> = cluster.kafka_bootstrap().split(',').map(str::to_owned).collect();
                 KAFKA.replace(LOCAL_BROKERS, &json!(servers).to_string())
@@ -51,7 +56,7 @@ impl Order {
     pub(crate) fn kinds(self) -> &'static [&'static str] {
         match self {
             Self::Group => &["decisionengines", "consensusgroups"],
-            Self::Kafka => &["decisionengines"],
+            Self::Kafka | Self::Pulsar => &["decisionengines"],
         }
     }
 }

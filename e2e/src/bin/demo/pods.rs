@@ -37,7 +37,9 @@ pub(crate) fn kill(cluster: &TestCluster, order: Order) -> Result<Killed> {
     let pods = wait::until("a pod to kill", Duration::from_secs(30), || {
         let pods = list(cluster, order)?;
         let found = match order {
-            Order::Kafka => pods.into_iter().next().map(|(pod, _)| Killed { pod, led: false }),
+            Order::Kafka | Order::Pulsar => {
+                pods.into_iter().next().map(|(pod, _)| Killed { pod, led: false })
+            }
             Order::Group => leader(&pods)?.map(|pod| Killed { pod, led: true }),
         };
         Ok(found)

@@ -78,6 +78,7 @@ fn by(order: Order) -> &'static str {
     match order {
         Order::Group => "Raft among the pods' sidecars",
         Order::Kafka => "Kafka",
+        Order::Pulsar => "Pulsar",
     }
 }
 

@@ -116,16 +116,24 @@ fn static_checks(cluster: &TestCluster, progress: &Progress) -> Result<()> {
 /// Installs and builds the cluster's programs before any test starts, because builds would starve timed tests of CPU.
 fn fetch_parts(runner: &Runner<'_>) -> Result<()> {
     let Runner { cluster, progress, .. } = *runner;
+    let selected = |module: &str| tests(runner.binaries).iter().any(|test| test.name.starts_with(module));
+    if ["pulsar_log::", "serial::pulsar::"].into_iter().any(selected) {
+        cluster.parts().ensure_pulsar(progress)?;
+    }
     if !runner.has(Stage::needs_kubernetes) {
         return cluster.parts().ensure_brokers(progress);
     }
     install::prepare(cluster, progress)?;
-    let selected = |module: &str| tests(runner.binaries).iter().any(|test| test.name.starts_with(module));
     if selected("guarantees::traces::") {
         cluster.parts().ensure_jaeger(progress)?;
     }
-    let uses_s3 =
-        ["guarantees::snapshots::", "guarantees::exactly_once::", "serial::brokers::", "serial::upgrade::"];
+    let uses_s3 = [
+        "guarantees::snapshots::",
+        "guarantees::exactly_once::",
+        "serial::brokers::",
+        "serial::pulsar::",
+        "serial::upgrade::",
+    ];
     if uses_s3.into_iter().any(selected) {
         cluster.parts().ensure_seaweedfs(progress)?;
     }

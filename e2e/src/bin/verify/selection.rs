@@ -13,6 +13,10 @@ const DEFAULT_TIER: &[&str] = &[
     "kafka_log::it_is_a_log",
     "guarantees::apply::",
     "guarantees::replicate::",
+    // Pulsar backend: the log's conformance suite
+    "pulsar_log::it_is_a_log",
+    // Downstream events
+    "events::each_event_is_emitted_once",
     // Exactly-once delivery across a crash
     "guarantees::sidecar_crash::a_killed_sidecar_goes_on",
     // A poison command halts the agents and is skipped

@@ -91,7 +91,7 @@ impl Cluster {
         }
     }
 
-    /// The engine's group. `None` on the Kafka backend, and if the group does not exist.
+    /// The engine's group. `None` on the other backends, and if the group does not exist.
     pub(super) async fn group(&self, engine: &DecisionEngine) -> Result<Option<ConsensusGroup>> {
         let Some(group) = &engine.spec.consensus_group else { return Ok(None) };
         self.call(self.api(&engine.namespace().unwrap_or_default()).get_opt(&group.name)).await

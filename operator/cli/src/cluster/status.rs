@@ -95,7 +95,11 @@ async fn fetch(cluster: &Cluster, name: &str) -> Result<Report> {
     Ok(Report {
         namespace: cluster.namespace.clone(),
         engine: name.to_owned(),
-        backend: if engine.spec.consensus_group.is_some() { "Raft" } else { "Kafka" },
+        backend: match (&engine.spec.consensus_group, &engine.spec.pulsar) {
+            (Some(_), _) => "Raft",
+            (None, Some(_)) => "Pulsar",
+            (None, None) => "Kafka",
+        },
         digests: engine.status.as_ref().and_then(|status| status.digests).unwrap_or(Digests::Unknown),
         agents: agents.iter().map(agent_report).collect(),
         snapshots: engine

@@ -46,6 +46,9 @@ impl LocalSpec {
         if engine.spec.kafka.take().is_some() {
             notes.push("spec.kafka is ignored: locally, the sidecars order commands with Raft".into());
         }
+        if engine.spec.pulsar.take().is_some() {
+            notes.push("spec.pulsar is ignored: locally, the sidecars order commands with Raft".into());
+        }
         if engine.spec.events.take().is_some() {
             notes.push("spec.events is ignored: locally, there is no Kafka".into());
         }

@@ -58,7 +58,10 @@ impl Default for QueryLimiter {
 impl QueryLimiter {
     /// The shared state for the connection's bootstrap servers.
     pub fn brokers(&self, connection: &Connection) -> Arc<Brokers> {
-        let mut servers = connection.bootstrap_servers.clone();
+        self.brokers_at(connection.bootstrap_servers.clone())
+    }
+
+    pub(crate) fn brokers_at(&self, mut servers: Vec<String>) -> Arc<Brokers> {
         servers.sort_unstable();
         let mut known = self.brokers.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(brokers) = known.get(&servers).and_then(Weak::upgrade) {

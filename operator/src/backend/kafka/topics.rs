@@ -10,6 +10,9 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use decree_kafka::{Connection, Right};
+use decree_wire::control::Control;
+use decree_wire::entry::Body;
+use decree_wire::record::{self, Record};
 use decree_wire::settings::Settings;
 
 /// The error text of the default [`Topics::trim`].
@@ -134,6 +137,19 @@ pub enum Scan {
         /// The last known end of the log.
         end: u64,
     },
+}
+
+/// The result of a scan that has reached this record, if it is a settings entry.
+pub(crate) fn settings_entry(position: u64, record: &Record) -> Option<Scan> {
+    match record::decode(record) {
+        Body::Control(Control::Settings(settings)) => {
+            Some(Scan::Settings { position, settings: Box::new(settings) })
+        }
+        Body::Control(Control::Unknown { kind, reason }) if kind == "settings" => {
+            Some(Scan::Unreadable(reason))
+        }
+        Body::Control(_) | Body::Command(_) | Body::Void(_) => None,
+    }
 }
 
 /// The reason a Kafka operation failed.

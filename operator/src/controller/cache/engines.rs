@@ -37,7 +37,7 @@ pub struct ObservedTopics {
     pub log: Option<(Topic, Scan)>,
     /// The heartbeats topic.
     pub heartbeats: Option<Topic>,
-    /// The proposals, decisions, events and cursors topics, by name. `None` for a topic that does not exist.
+    /// All other topics, by name. `None` for a topic that does not exist.
     pub mirrored: BTreeMap<String, Option<Topic>>,
 }
 
@@ -255,6 +255,12 @@ impl EngineCache {
                 (engine.next, engine.failures) = (None, 0);
             }
         }
+    }
+
+    /// Makes a Pulsar engine's queries subject to the concurrency limit.
+    pub(crate) fn uses_brokers(&self, name: &EngineName, url: &str) {
+        self.engines().entry(name.clone()).or_default().brokers =
+            Some(self.turns.brokers_at(vec![url.to_owned()]));
     }
 
     /// Whether Kafka rejected the operator's credentials, in which case they should be read again.

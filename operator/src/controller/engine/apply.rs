@@ -2,6 +2,7 @@
 //! for the engine's status and finalizer.
 
 mod create_log;
+mod pulsar;
 mod topic_settings;
 
 use std::time::{Duration, Instant};
@@ -92,7 +93,7 @@ pub async fn apply(engine: &Engine, plan: &Plan, fetched: &Fetched, context: &Co
     if plan.renews_settings {
         context.notes.record_renewal(&engine.name, Instant::now());
     }
-    let (mut kafka, mut leader) = (Ok(()), Ok(()));
+    let (mut brokers, mut leader) = (Ok(()), Ok(()));
     let doubts = mark_settings_in_doubt(engine, plan, fetched, context).await;
     applied.problems.extend(doubts.as_ref().err().cloned());
     for action in &plan.actions {
@@ -113,10 +114,16 @@ pub async fn apply(engine: &Engine, plan: &Plan, fetched: &Fetched, context: &Co
                 (Backend::Group(name), false, _) if leader.is_ok() => {
                     leader = log((engine, name), plan.leader.as_ref(), action, context, &mut applied).await;
                 }
-                (Backend::Kafka(_), _, Some(of)) | (Backend::Group(_), true, Some(of)) if kafka.is_ok() => {
-                    kafka = topic((engine, of), plan, action, context, &mut applied).await;
+                (Backend::Kafka(_), _, Some(of)) | (Backend::Group(_), true, Some(of)) if brokers.is_ok() => {
+                    brokers = topic((engine, of), plan, action, context, &mut applied).await;
                 }
-                (Backend::Kafka(_) | Backend::Group(_), ..) => {} // an earlier call to this backend failed
+                (Backend::Pulsar(of), ..) if brokers.is_ok() => {
+                    let Some(Ok(connection)) = &fetched.credentials.pulsar else { continue };
+                    let executing =
+                        pulsar::execute((&engine.name, of), connection, action, &context.notes, &mut applied);
+                    brokers = Box::pin(executing).await;
+                }
+                (Backend::Kafka(_) | Backend::Group(_) | Backend::Pulsar(_), ..) => {} // an earlier call to this backend failed
             },
         }
     }
@@ -129,8 +136,11 @@ pub async fn apply(engine: &Engine, plan: &Plan, fetched: &Fetched, context: &Co
         Err(error) => applied.problems.push(leader_problem(&error)),
         Ok(()) => {}
     }
-    if let (Err(error), Some(of)) = (kafka, engine.kafka()) {
-        applied.problems.push(Problem::kafka(&error, &of.servers));
+    if let Err(error) = brokers {
+        applied.problems.push(match engine.kafka() {
+            Some(of) => Problem::kafka(&error, &of.servers),
+            None => Problem::pulsar(&error),
+        });
         context.notes.answered(&engine.name, None, Err(error), Instant::now());
     } else if applied.look_again {
         context.notes.changed(&engine.name);
@@ -257,6 +267,8 @@ async fn topic(
         | Action::Hurry
         | Action::ApplyService(_)
         | Action::DeleteService { .. }
+        | Action::StartPulsarLog
+        | Action::ProvisionPulsarTopic(..)
         | Action::FindSettings { .. } => {}
     }
     Ok(())

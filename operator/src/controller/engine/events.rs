@@ -140,9 +140,10 @@ fn pod_troubles(
 
 /// Describes what an agent must be able to reach for its heartbeats to arrive.
 fn backend_endpoint(engine: Option<&DecisionEngine>) -> String {
-    match engine.map(|engine| engine.spec.consensus_group.is_some()) {
-        Some(true) => format!("the other agents on port {}", pod::port::PEERS),
-        Some(false) => "the brokers in the engine's spec.kafka.bootstrapServers".into(),
+    match engine.map(|engine| (&engine.spec.consensus_group, &engine.spec.pulsar)) {
+        Some((Some(_), _)) => format!("the other agents on port {}", pod::port::PEERS),
+        Some((None, Some(_))) => "the brokers at the engine's spec.pulsar.serviceUrl".into(),
+        Some((None, None)) => "the brokers in the engine's spec.kafka.bootstrapServers".into(),
         None => "the engine's backend".into(),
     }
 }

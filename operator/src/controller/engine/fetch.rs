@@ -1,4 +1,6 @@
-//! Reconcile step 1: gathers the observed state from the API server, Kafka and the agents' heartbeats.
+//! Reconcile step 1: gathers the observed state from the API server, the brokers and the agents' heartbeats.
+
+mod pulsar;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,13 +26,14 @@ use crate::controller::cache::sidecar_configs;
 use crate::controller::context::Context;
 use crate::kubernetes::client;
 use crate::kubernetes::evictor;
+use crate::model::conditions::Problem;
 use crate::model::credentials::{self, Credentials};
-use crate::model::{feature_files, validate};
+use crate::model::{self, feature_files, validate};
 use crate::remediation::detector::suspect::View;
 use crate::resources::{self, revoked};
 
 /// Timeout for inspecting an engine's topics.
-const KAFKA_TIMEOUT: Duration = Duration::from_secs(20);
+const INSPECT_TIMEOUT: Duration = Duration::from_secs(20);
 /// Number of retries before a missing log topic that the status records counts as lost. Metadata for a new
 /// topic reaches the brokers at different times.
 const MISSING_TOPIC_RETRIES: u32 = 4;
@@ -57,7 +60,7 @@ pub struct Fetched {
     pub topics: Option<TopicsResult>,
     /// Whether the operator requested creation of the log topic and the status does not record it yet.
     pub asked: bool,
-    /// The engine's group. `None` on the Kafka backend.
+    /// The engine's group. `None` on the other backends.
     pub group: Option<GroupView>,
     /// The failure detector's view of the agents.
     pub view: View,
@@ -124,19 +127,26 @@ pub async fn fetch(name: &EngineName, context: &Context) -> Result<Option<Fetche
     let refresh = first || refused;
     let mut referenced = credentials::names(&object.spec);
     referenced.extend(feature_files::secret_names(&object.spec));
+    referenced.extend(object.spec.pulsar.iter().flat_map(model::pulsar::secret_names));
     let secrets = context.secrets.of(&context.client, &name.namespace, referenced, refresh);
     let secrets = secrets.await.map_err(|error| api("a referenced Secret", error))?;
     let mut credentials = credentials::resolve(&object.spec, &secrets);
     feature_files::resolve(&object.spec, &secrets, &mut credentials);
+    object.spec.pulsar.iter().for_each(|spec| model::pulsar::resolve(spec, &secrets, &mut credentials));
     let group = object.spec.consensus_group.as_ref();
     let mut group = group.map(|group| bound_group::ledger(name, &group.name, &pods, context));
-    let topics = match (first, &credentials.operator) {
-        (true, _) | (_, None) => None,
-        (false, Some(Err(problem))) => Some(Err(topics::Error::NoCredentials {
-            reason: problem.reason,
-            message: problem.message.clone(),
-        })),
-        (false, Some(Ok(connection))) => {
+    let topics = match (object.spec.pulsar.as_ref().zip(credentials.pulsar.as_ref()), &credentials.operator) {
+        _ if first => None,
+        (None, None) => None,
+        (Some((_, Err(Problem { reason, message, .. }))), _)
+        | (None, Some(Err(Problem { reason, message, .. }))) => {
+            Some(Err(topics::Error::NoCredentials { reason, message: message.clone() }))
+        }
+        (Some((spec, Ok(connection))), _) => {
+            let topic = model::pulsar::topic(&object, spec);
+            pulsar::topics(name, (connection, &spec.admin_url), &topic, &context.notes).await
+        }
+        (None, Some(Ok(connection))) => {
             let wanted = (&object, group.as_ref());
             topics(name, wanted, connection, &context.notes, context.clusters.as_ref(), now).await
         }
@@ -274,9 +284,10 @@ async fn topics(
                 }
                 Ok(found)
             };
-            let looked = tokio::time::timeout(KAFKA_TIMEOUT, look).await;
-            let late =
-                || topics::Error::Unreachable(format!("inspecting topics timed out after {KAFKA_TIMEOUT:?}"));
+            let looked = tokio::time::timeout(INSPECT_TIMEOUT, look).await;
+            let late = || {
+                topics::Error::Unreachable(format!("inspecting topics timed out after {INSPECT_TIMEOUT:?}"))
+            };
             let own = object.spec.kafka.as_ref().map(|kafka| &kafka.topic.config);
             let wanted =
                 |key: &str| topic_config::is_managed(key) || own.is_some_and(|own| own.contains_key(key));

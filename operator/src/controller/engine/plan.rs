@@ -6,6 +6,7 @@ pub mod group;
 mod level;
 pub mod log;
 pub mod mirror;
+mod pulsar;
 pub mod settings;
 pub mod skip;
 mod trim;
@@ -17,6 +18,7 @@ use std::sync::Arc;
 use decree_crds::engine::status::{LogStatus, PlaceStatus, SettingsStatus, TopicStatus};
 use decree_crds::labels;
 use decree_kafka::Connection;
+use decree_pulsar::Retention;
 use decree_wire::document::Document;
 use decree_wire::document::group::Group;
 use decree_wire::document::skips::Skips;
@@ -40,7 +42,7 @@ use crate::controller::cache::engines::ObservedTopics;
 use crate::model::conditions::{Alert, Problem};
 use crate::model::credentials::Data;
 use crate::model::sidecar_config::Log;
-use crate::model::spec::{Backend, Engine, Kafka};
+use crate::model::spec::{Backend, Engine, Kafka, Pulsar};
 use crate::remediation::detector::heartbeats::{HeartbeatSettings, Source};
 use crate::remediation::detector::leader_poll;
 use crate::remediation::outdated;
@@ -68,6 +70,10 @@ pub enum Action {
     CreateTopic(String, NewTopic),
     /// Revert drift in a topic's configuration.
     SetConfig(String, BTreeMap<String, String>),
+    /// Create the Pulsar log topic and start its log.
+    StartPulsarLog,
+    /// Create a Pulsar topic unless it exists, and set its retention.
+    ProvisionPulsarTopic(String, Retention),
     /// Append a settings entry, which initializes the log or changes its settings from that position on.
     AppendSettings(Box<Settings>),
     /// Delete the records at the start of the log topic.
@@ -102,7 +108,7 @@ pub struct Plan {
     pub problems: Vec<Problem>,
     /// Warnings that do not affect readiness.
     pub alerts: Vec<Alert>,
-    /// The log topic to record in the status (Kafka backend).
+    /// The log topic to record in the status (Kafka and Pulsar backends).
     pub topic: Option<TopicStatus>,
     /// The group's log to record in the status (Raft backend).
     pub log: Option<LogStatus>,
@@ -131,6 +137,7 @@ pub fn plan(engine: &Engine, fetched: &Fetched) -> Plan {
     let (mut order, mut mirror) = (Vec::new(), GroupTopics::default());
     let source = match &engine.order {
         Backend::Kafka(kafka) => plan_kafka(engine, kafka, fetched, &mut plan, &mut order),
+        Backend::Pulsar(pulsar) => plan_pulsar(engine, pulsar, fetched, &mut plan, &mut order),
         Backend::Group(name) => {
             // Topics come first: with `Published` durability, the settings entry cannot commit without the
             // decisions topic.
@@ -147,7 +154,7 @@ pub fn plan(engine: &Engine, fetched: &Fetched) -> Plan {
     plan.actions.append(&mut order);
     plan.follow = source.map(|source| {
         let interval = match &source {
-            Source::Topic { .. } => engine.heartbeat,
+            Source::Topic { .. } | Source::Pulsar { .. } => engine.heartbeat,
             // The operator polls the leader, so heartbeats cannot arrive faster than the poll interval.
             Source::Leader(_) => engine.heartbeat.max(leader_poll::POLL_INTERVAL),
         };
@@ -174,6 +181,46 @@ fn plan_kafka(
     let heard_before = matches!(&fetched.topics, Some(Ok(ObservedTopics { heartbeats: Some(_), .. })));
     let connection = plan.connection.clone().filter(|_| plan.topic.is_some() || heard_before);
     connection.map(|connection| Source::Topic { connection, topic: kafka.heartbeats.clone() })
+}
+
+/// Plans for the Pulsar backend and returns the heartbeat source.
+fn plan_pulsar(
+    engine: &Engine,
+    of: &Pulsar,
+    fetched: &Fetched,
+    plan: &mut Plan,
+    actions: &mut Vec<Action>,
+) -> Option<Source> {
+    plan.topic = fetched.object.status.as_ref().and_then(|status| status.topic.clone());
+    plan.alerts.extend(pulsar::shared_token_warning(of));
+    match &fetched.topics {
+        None => plan.waiting = Some("Fetching topic metadata from Pulsar."),
+        Some(Err(error)) => plan.problems.push(Problem::pulsar(error)),
+        Some(Ok(found)) => {
+            let provision = pulsar::to_provision(of, found).into_iter();
+            let provision = provision.map(|(name, retention)| Action::ProvisionPulsarTopic(name, retention));
+            match pulsar::classify(engine, of, fetched, found) {
+                log::Verdict::Absent => actions.extend(provision.chain([Action::StartPulsarLog])),
+                log::Verdict::Reading(_) => {
+                    plan.waiting = Some("Scanning the log topic for its settings entry.")
+                }
+                log::Verdict::Refused(problem) => plan.problems.push(problem),
+                log::Verdict::Ours { mut topic, settings } => {
+                    actions.extend(provision);
+                    if let Some((position, first)) = settings {
+                        let known = (topic.id.as_str(), topic.settings.take());
+                        topic.settings =
+                            plan_settings(engine, fetched, (position, &first), known, plan, actions).0;
+                    } else {
+                        actions.push(Action::AppendSettings(level::first_settings(engine, fetched)));
+                    }
+                    plan.topic = Some(topic);
+                }
+            }
+        }
+    }
+    let connection = fetched.credentials.pulsar.clone()?.ok().filter(|_| plan.topic.is_some())?;
+    Some(Source::Pulsar { connection, topic: of.heartbeats.clone() })
 }
 
 /// Plans for the Raft backend. The actions go to the group's leader.
@@ -629,8 +676,8 @@ mod tests {
             Action::Hurry => "hurry",
             Action::ApplyService(_) => "service",
             Action::DeleteService { .. } => "delete service",
-            Action::CreateLog(_) => "log",
-            Action::CreateTopic(..) => "topic",
+            Action::CreateLog(_) | Action::StartPulsarLog => "log",
+            Action::CreateTopic(..) | Action::ProvisionPulsarTopic(..) => "topic",
             Action::SetConfig(..) => "config",
             Action::AppendSettings(_) => "settings",
             Action::TrimLog { .. } => "trim",

@@ -37,9 +37,9 @@ pub struct StatusInputs<'a> {
     pub alerts: &'a [Alert],
     /// A message for work still in progress.
     pub waiting: Option<&'static str>,
-    /// The backend: `kafka` or `raft`.
+    /// The backend: `kafka`, `raft` or `pulsar`.
     pub order: &'static str,
-    /// The log topic (Kafka backend).
+    /// The log topic (Kafka and Pulsar backends).
     pub topic: Option<TopicStatus>,
     /// The group's log (Raft backend).
     pub log: Option<LogStatus>,

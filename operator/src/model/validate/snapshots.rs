@@ -14,7 +14,10 @@ const DEFAULT_MAX_LAG: Duration = Duration::from_secs(5);
 pub(super) fn check(spec: &DecisionEngineSpec, faults: &mut ValidationErrors) {
     if let Some(snapshots) = &spec.snapshots {
         let raft = spec.consensus_group.is_some();
-        faults.unless(raft || snapshots.s3.is_some(), "spec.snapshots.s3 is required with the Kafka backend");
+        faults.unless(
+            raft || snapshots.s3.is_some(),
+            "spec.snapshots.s3 is required with the Kafka backend and the Pulsar backend",
+        );
         faults.unless(
             !(raft && snapshots.trim_log),
             "spec.snapshots.trimLog must not be set with spec.consensusGroup, because a Raft log is always \

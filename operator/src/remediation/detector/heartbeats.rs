@@ -57,6 +57,13 @@ pub enum Source {
         /// The heartbeats topic.
         topic: String,
     },
+    /// A Pulsar topic.
+    Pulsar {
+        /// The Pulsar connection settings.
+        connection: decree_pulsar::Connection,
+        /// The heartbeats topic.
+        topic: String,
+    },
     /// The leader of the engine's group, or `None` while there is no leader.
     Leader(Option<Agent>),
 }
@@ -86,7 +93,7 @@ impl Engine {
     fn topic(&self) -> Option<(&Connection, &String)> {
         match &self.followed.source {
             Source::Topic { connection, topic } if self.detector.expects_any() => Some((connection, topic)),
-            Source::Topic { .. } | Source::Leader(_) => None,
+            Source::Topic { .. } | Source::Pulsar { .. } | Source::Leader(_) => None,
         }
     }
 }
@@ -212,9 +219,28 @@ impl Heartbeats {
         let engines = self.engines();
         let leaders = engines.iter().filter_map(|(name, engine)| match &engine.followed.source {
             Source::Leader(Some(leader)) => Some((name.clone(), leader.clone())),
-            Source::Leader(None) | Source::Topic { .. } => None,
+            Source::Leader(None) | Source::Topic { .. } | Source::Pulsar { .. } => None,
         });
         leaders.collect()
+    }
+
+    /// The Pulsar topic of every engine that has one and has running agents.
+    pub(super) fn pulsar_topics(&self) -> HashMap<EngineName, (decree_pulsar::Connection, String)> {
+        let engines = self.engines();
+        let topics = engines.iter().filter_map(|(name, engine)| match &engine.followed.source {
+            Source::Pulsar { connection, topic } if engine.detector.expects_any() => {
+                Some((name.clone(), (connection.clone(), topic.clone())))
+            }
+            Source::Pulsar { .. } | Source::Topic { .. } | Source::Leader(_) => None,
+        });
+        topics.collect()
+    }
+
+    /// Tells an engine's detector that heartbeats could not be read until now.
+    pub(super) fn interrupt_engine(&self, name: &EngineName, now: Instant) {
+        if let Some(engine) = self.engines().get_mut(name) {
+            engine.detector.interrupt(now);
+        }
     }
 
     /// The engines that use each topic. Two engines may share a topic by mistake.
@@ -240,7 +266,7 @@ impl Heartbeats {
         }
     }
 
-    fn record_read_error(&self, names: &[EngineName], why: &str, now: Instant) {
+    pub(super) fn record_read_error(&self, names: &[EngineName], why: &str, now: Instant) {
         let mut engines = self.engines();
         for name in names {
             if let Some(engine) = engines.get_mut(name) {

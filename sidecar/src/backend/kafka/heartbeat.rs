@@ -4,14 +4,11 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use decree_kafka::{Connection, NewRecord, Producer, ProducerSettings};
 use decree_wire::heartbeat::Heartbeat;
-use decree_wire::record::{Record, json_event};
 
 use super::convert;
-use crate::backend::heartbeat::Publish;
+use crate::backend::heartbeat::{Publish, to_record};
 use crate::log::Error;
 use crate::log::failures::{BlockedOperations, Operation};
-
-const EVENT_TYPE: &str = "dev.decree.heartbeat";
 
 /// Publishes heartbeats to a Kafka topic.
 #[derive(Debug)]
@@ -46,13 +43,9 @@ impl TopicPublisher {
 #[async_trait]
 impl Publish for TopicPublisher {
     async fn publish(&self, heartbeat: &Heartbeat) -> Result<(), String> {
-        let value =
-            serde_json::to_vec(heartbeat).map_err(|error| format!("cannot encode the heartbeat: {error}"))?;
-        let source = format!("/decree/agent/{}", heartbeat.pod);
-        let headers = json_event(EVENT_TYPE, &source, &uuid::Uuid::now_v7().to_string());
         let record = NewRecord {
             key: Some(Bytes::copy_from_slice(heartbeat.pod.as_bytes())),
-            ..convert::to_kafka(Record { value: Some(value.into()), headers })
+            ..convert::to_kafka(to_record(heartbeat)?)
         };
         let sent = self.producer.send(&self.name, &record).await;
         let refused = matches!(sent, Err(decree_kafka::Error::Unauthorized { .. }));

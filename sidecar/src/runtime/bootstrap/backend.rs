@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 
 use crate::log::{self, Log};
 
-/// An open backend, Kafka or Raft: its log and its background task.
+/// An open backend: its log and its background task.
 pub(super) struct OpenBackend {
     pub(super) log: Arc<dyn Log>,
     /// Runs until the engine stops.
@@ -40,6 +40,9 @@ pub enum Error {
     /// The configuration names Kafka brokers, but the `kafka` feature is off.
     #[error("this build has no Kafka support; remove kafka from the sidecar configuration")]
     NoKafka,
+    /// The configuration names Pulsar brokers, but the `pulsar` feature is off.
+    #[error("this build has no Pulsar support; use another backend in the sidecar configuration")]
+    NoPulsar,
     /// The local Raft member failed.
     #[error("the local Raft member failed: {0}")]
     Member(String),

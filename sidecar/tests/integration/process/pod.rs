@@ -265,6 +265,7 @@ fn document(brokers: &str, topic: &str, topic_id: String, port: u16) -> Document
         engine: engine(),
         cluster: "c".into(),
         group: None,
+        pulsar: None,
         kafka: Some(Kafka {
             bootstrap_servers: brokers.split(',').map(str::to_owned).collect(),
             topic: topic.into(),

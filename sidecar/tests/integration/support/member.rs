@@ -417,6 +417,7 @@ fn document(port: u16) -> Document {
         level: 1,
         engine,
         cluster,
+        pulsar: None,
         kafka: None,
         group: Some(Group {
             name: "policy".into(),

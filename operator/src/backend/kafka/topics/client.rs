@@ -11,7 +11,6 @@ use decree_kafka::{
     Admin, Connection, Header, NewRecord, Producer, ProducerSettings, Reader, ReaderSettings, Right,
 };
 use decree_wire::control::Control;
-use decree_wire::entry::Body;
 use decree_wire::record::{self, Record};
 use decree_wire::settings::Settings;
 use tokio::time::Instant;
@@ -160,15 +159,7 @@ impl KafkaTopics {
 fn first_settings(read: decree_kafka::Record) -> Option<Scan> {
     let position = u64::try_from(read.offset).unwrap_or(0);
     let headers = read.headers.into_iter().map(|header| (header.name, header.value)).collect();
-    match record::decode(&Record { value: read.value, headers }) {
-        Body::Control(Control::Settings(settings)) => {
-            Some(Scan::Settings { position, settings: Box::new(settings) })
-        }
-        Body::Control(Control::Unknown { kind, reason }) if kind == "settings" => {
-            Some(Scan::Unreadable(reason))
-        }
-        Body::Control(_) | Body::Command(_) | Body::Void(_) => None,
-    }
+    super::settings_entry(position, &Record { value: read.value, headers })
 }
 
 #[async_trait]

@@ -20,6 +20,7 @@ pub fn acl_check(engine: &Engine, mirror: &GroupTopics, fetched: &Fetched) -> Op
             needs.extend(log.map(|_| (kafka.topic.clone(), vec![Right::Read, Right::Write])));
             needs.extend(heartbeats.map(|_| (kafka.heartbeats.clone(), vec![Right::Write])));
         }
+        Backend::Pulsar(_) => return None,
         Backend::Group(_) => {
             let proposals = mirror.proposals.iter().map(|topic| (topic, vec![Right::Read]));
             let decisions =

@@ -33,7 +33,7 @@ pub enum Verdict {
 pub struct Evidence<'a> {
     /// The topic recorded in the status.
     pub remembered: Option<&'a TopicStatus>,
-    /// The topic found in Kafka, and its settings scan.
+    /// The topic that was found, and its settings scan.
     pub found: Option<&'a (Topic, Scan)>,
     /// The earliest position that the log retains.
     pub start: u64,
@@ -47,15 +47,43 @@ pub struct Evidence<'a> {
     pub covered: Option<u64>,
 }
 
+/// What the spec says about the log topic, and how messages refer to that.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct TopicSpec<'a> {
+    pub(super) name: &'a String,
+    pub(super) adopt: bool,
+    pub(super) name_field: &'static str,
+    pub(super) adopt_field: &'static str,
+    /// What must have happened to a topic whose ID has changed.
+    pub(super) id_changed_by: &'static str,
+}
+
 /// Classifies the topic by its ID or, if the status records none, by its contents.
 #[must_use]
 pub fn classify(engine: &EngineName, kafka: &Kafka, cluster: &str, known: &Evidence<'_>) -> Verdict {
-    let name = &kafka.topic;
+    let spec = TopicSpec {
+        name: &kafka.topic,
+        adopt: kafka.adopt,
+        name_field: "spec.kafka.topic.name",
+        adopt_field: "spec.kafka.topic.adopt",
+        id_changed_by: "deleted and recreated",
+    };
+    classify_topic(engine, spec, cluster, known)
+}
+
+/// [`classify`] for any backend with a log topic.
+pub(super) fn classify_topic(
+    engine: &EngineName,
+    spec: TopicSpec<'_>,
+    cluster: &str,
+    known: &Evidence<'_>,
+) -> Verdict {
+    let TopicSpec { name, adopt, name_field, adopt_field, id_changed_by } = spec;
     let given_up = |remembered: &TopicStatus| known.accepted == Some(&remembered.id);
     let chosen = |remembered: &TopicStatus, scan: &Scan| {
         let Scan::Settings { settings, .. } = scan else { return false };
         let of = &settings.cluster;
-        kafka.adopt && known.accepted == Some(of) && remembered.cluster.as_ref() != Some(of)
+        adopt && known.accepted == Some(of) && remembered.cluster.as_ref() != Some(of)
     };
     // A log that was started without an ID keeps running.
     let has_no_id = known.found.is_some_and(|(topic, _)| topic.id == NO_TOPIC_ID);
@@ -71,7 +99,7 @@ pub fn classify(engine: &EngineName, kafka: &Kafka, cluster: &str, known: &Evide
             // later replacement. It holds only one value, so naming the cluster that started the found log
             // also counts as choosing that log over the recorded one.
             if !given_up(remembered) && !chosen(remembered, scan) {
-                return Verdict::Refused(replaced(engine, remembered, topic));
+                return Verdict::Refused(replaced(engine, remembered, topic, id_changed_by));
             }
             (None, topic, scan)
         }
@@ -80,15 +108,15 @@ pub fn classify(engine: &EngineName, kafka: &Kafka, cluster: &str, known: &Evide
     if topic.partitions != 1 {
         return conflict(format!(
             "Topic {name} has {} partitions, but a total order requires exactly one. Delete the topic, or \
-             recreate the engine with a different spec.kafka.topic.name.",
+             recreate the engine with a different {name_field}.",
             topic.partitions
         ));
     }
     // An accepted replacement for the old log is adopted with whatever records it has.
-    let adopts = kafka.adopt || known.remembered.is_some();
+    let adopts = adopt || known.remembered.is_some();
     // Once the status records an adoption, it holds regardless of the current spec.
     let continues = |of: &str| {
-        let given_up = kafka.adopt && known.accepted == Some(of);
+        let given_up = adopt && known.accepted == Some(of);
         of == cluster || given_up || remembered.is_some_and(|topic| topic.cluster.as_deref() == Some(of))
     };
     let ours = |settings: Option<(u64, Box<Settings>)>, created| {
@@ -114,14 +142,14 @@ pub fn classify(engine: &EngineName, kafka: &Kafka, cluster: &str, known: &Evide
         Scan::Settings { settings, .. } if settings.engine == *engine => conflict(format!(
             "Topic {name} is the log of an engine with this name on another cluster (kube-system UID {}). If \
              that cluster or a successor still uses it, recreate this engine with a different \
-             spec.kafka.topic.name. If they and all their agents are permanently gone, or this cluster is \
-             the successor, set spec.kafka.topic.adopt: true and run: {}",
+             {name_field}. If they and all their agents are permanently gone, or this cluster is \
+             the successor, set {adopt_field}: true and run: {}",
             settings.cluster,
             accept_command(engine, &settings.cluster)
         )),
         Scan::Settings { settings, .. } => conflict(format!(
             "Topic {name} is the log of engine {} on the cluster with kube-system UID {}. Recreate this \
-             engine with a different spec.kafka.topic.name.",
+             engine with a different {name_field}.",
             settings.engine, settings.cluster
         )),
         Scan::Unreadable(reason) => Verdict::Refused(Problem::person(
@@ -135,8 +163,8 @@ pub fn classify(engine: &EngineName, kafka: &Kafka, cluster: &str, known: &Evide
         Scan::None { .. } if adopts => ours(None, false),
         Scan::None { .. } => conflict(format!(
             "Topic {name} has records but no settings entry for this engine. To apply them as commands, set \
-             spec.kafka.topic.adopt: true. Otherwise recreate the engine with a different \
-             spec.kafka.topic.name, or delete the topic if it is not needed."
+             {adopt_field}: true. Otherwise recreate the engine with a different \
+             {name_field}, or delete the topic if it is not needed."
         )),
     }
 }
@@ -200,12 +228,12 @@ fn lost(engine: &EngineName, remembered: &TopicStatus) -> Problem {
     )
 }
 
-fn replaced(engine: &EngineName, remembered: &TopicStatus, topic: &Topic) -> Problem {
+fn replaced(engine: &EngineName, remembered: &TopicStatus, topic: &Topic, how: &str) -> Problem {
     let TopicStatus { name, id, .. } = remembered;
     Problem::person(
         "LogReplaced",
         format!(
-            "Topic {name} was deleted and recreated (ID {id}, now {new}), and agents do not switch logs \
+            "Topic {name} was {how} (ID {id}, now {new}), and agents do not switch logs \
              automatically. To accept the loss of the old log and rebuild every agent from the new one, run: \
              {}",
             accept_command(engine, id),

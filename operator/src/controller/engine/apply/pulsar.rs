@@ -1,0 +1,48 @@
+//! Executes the actions of the Pulsar backend.
+
+use std::time::Instant;
+
+use decree_crds::engine::status::TopicStatus;
+use decree_pulsar::Connection;
+use decree_wire::position::EngineName;
+
+use super::Applied;
+use crate::backend::kafka::topics::Error;
+use crate::backend::pulsar::Cluster;
+use crate::controller::cache::engines::EngineCache;
+use crate::controller::engine::plan::Action;
+use crate::model::spec::Pulsar;
+
+pub(super) async fn execute(
+    (engine, pulsar): (&EngineName, &Pulsar),
+    connection: &Connection,
+    action: &Action,
+    notes: &EngineCache,
+    applied: &mut Applied,
+) -> Result<(), Error> {
+    let (cluster, log) = (Cluster::new(connection, &pulsar.admin_url).await?, &pulsar.topic);
+    match action {
+        Action::ProvisionPulsarTopic(name, retention) => {
+            cluster.provision(name, *retention).await?;
+            // Policies take effect asynchronously, so checking at once could loop.
+            notes.unsettled(engine, Instant::now());
+            return Ok(());
+        }
+        Action::StartPulsarLog => {
+            let id = cluster.start_log(log).await?;
+            applied.told.push(("TopicCreated", format!("Started the log in topic {log} with ID {id}.")));
+            applied.made =
+                Some(TopicStatus { name: log.clone(), id, created: true, ..TopicStatus::default() });
+        }
+        Action::AppendSettings(settings) => {
+            // Record this first: the append may succeed even if the call fails, so the log must be rescanned.
+            notes.appended(engine);
+            cluster.append_settings(log, settings).await?;
+            applied.told.push(("SettingsAppended", format!("Appended a settings entry to topic {log}.")));
+        }
+        Action::ReadSettings { id, from } => notes.has_read(engine, id, cluster.scan(log, id, *from).await?),
+        _ => return Ok(()), // not a Pulsar action
+    }
+    applied.look_again = true;
+    Ok(())
+}

@@ -1,0 +1,128 @@
+//! Decides which of an engine's Pulsar topics to provision, and whether the log topic is the engine's. No I/O.
+
+use decree_crds::labels;
+use decree_pulsar::Retention;
+use kube::ResourceExt;
+
+use super::log::{self, Evidence, TopicSpec, Verdict};
+use crate::backend::kafka::topics::Topic;
+use crate::backend::pulsar::retains_everything;
+use crate::controller::cache::engines::ObservedTopics;
+use crate::controller::engine::fetch::Fetched;
+use crate::model::conditions::Alert;
+use crate::model::spec::{Engine, Pulsar};
+
+/// Keeps the broker from deleting the topic as inactive. Nothing reads old heartbeats.
+const HEARTBEATS_RETENTION: Retention = Retention::Minutes(60);
+
+pub(super) fn classify(
+    engine: &Engine,
+    pulsar: &Pulsar,
+    fetched: &Fetched,
+    found: &ObservedTopics,
+) -> Verdict {
+    let known = Evidence {
+        remembered: fetched.object.status.as_ref().and_then(|status| status.topic.as_ref()),
+        found: found.log.as_ref(),
+        start: 0,
+        accepted: fetched.object.annotations().get(labels::ACCEPT_NEW_LOG).map(String::as_str),
+        asked: false,
+        snapshots: engine.features.snapshots.is_some(),
+        covered: None,
+    };
+    let spec = TopicSpec {
+        name: &pulsar.topic,
+        adopt: pulsar.adopt,
+        name_field: "spec.pulsar.topic",
+        adopt_field: "spec.pulsar.adopt",
+        id_changed_by: "truncated, or deleted and recreated",
+    };
+    log::classify_topic(&engine.name, spec, &fetched.cluster, &known)
+}
+
+/// The topics that are missing or may lose messages. A log that does not exist yet is not among them.
+pub(super) fn to_provision(pulsar: &Pulsar, found: &ObservedTopics) -> Vec<(String, Retention)> {
+    let log = found.log.iter().filter(|(log, _)| !retains_everything(log)).map(|_| &pulsar.topic);
+    let is_due = |topic: &Option<Topic>| !topic.as_ref().is_some_and(retains_everything);
+    let index = found.mirrored.iter().filter(|(_, topic)| is_due(topic)).map(|(name, _)| name);
+    let heartbeats = found.heartbeats.is_none().then(|| (pulsar.heartbeats.clone(), HEARTBEATS_RETENTION));
+    log.chain(index).map(|name| (name.clone(), Retention::Unlimited)).chain(heartbeats).collect()
+}
+
+pub(super) fn shared_token_warning(pulsar: &Pulsar) -> Option<Alert> {
+    (pulsar.has_token && !pulsar.has_admin_token).then(|| Alert {
+        reason: "AdminCredentialsShared",
+        message: "The operator manages topics with the agents' token, so any of the engine's pods could delete them. \
+                  Give the operator its own token in spec.pulsar.adminToken."
+            .into(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use decree_crds::DecisionEngine;
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::backend::kafka::topics::Scan;
+    use crate::backend::pulsar::described;
+    use crate::model::spec::Backend;
+    use crate::model::validate::validate;
+
+    fn validated(change: impl FnOnce(&mut Value)) -> Result<Pulsar, String> {
+        let mut object = json!({
+            "apiVersion": "decree.dev/v1alpha1", "kind": "DecisionEngine", "metadata": {"name": "b", "namespace": "a"},
+            "spec": {
+                "pulsar": {"serviceUrl": "pulsar://p:6650", "adminUrl": "http://p:8080"},
+                "agents": [{"class": "opa", "app": {"port": 8181}, "replicate": {"rules": [{"methods": ["PUT"], "pathPrefix": "/"}]}}],
+            },
+        });
+        change(&mut object["spec"]);
+        match validate(&serde_json::from_value::<DecisionEngine>(object).unwrap()).map(|engine| engine.order)
+        {
+            Ok(Backend::Pulsar(pulsar)) => Ok(*pulsar),
+            Ok(other) => panic!("{other:?}"),
+            Err(problem) => Err(problem.message),
+        }
+    }
+
+    #[test]
+    fn features_that_need_kafka_are_refused() {
+        for (field, value, expected) in [
+            ("kafka", json!({"bootstrapServers": ["k:1"]}), "spec.kafka must not"),
+            ("consensusGroup", json!({"name": "g"}), "spec.consensusGroup must not"),
+            ("events", json!({}), "spec.events must not"),
+            (
+                "snapshots",
+                json!({"trimLog": true, "s3": {"bucket": "bucket"}}),
+                "spec.snapshots.trimLog must not",
+            ),
+            ("snapshots", json!({}), "spec.snapshots.s3 is required"),
+        ] {
+            let message = validated(|spec| spec[field] = value).unwrap_err();
+            assert!(message.contains(expected), "{message}");
+        }
+        let with_body = |size| validated(|spec| spec["agents"][0]["replicate"]["maxBodySize"] = json!(size));
+        assert!(with_body("4Mi").is_ok() && with_body("5Mi").unwrap_err().contains("at most 4Mi"));
+    }
+
+    #[test]
+    fn missing_topics_and_limited_retention_are_fixed() {
+        let pulsar = validated(|_| {}).unwrap();
+        let log = "persistent://public/default/decree.a.b";
+        let due = |retains_everything, exist: bool| {
+            let topic = described("id".into(), retains_everything);
+            let other = exist.then(|| topic.clone());
+            let (log, mirrored) =
+                (Some((topic, Scan::None { next: 0 })), [("index".into(), other.clone())].into());
+            to_provision(&pulsar, &ObservedTopics { brokers: 1, start: 0, log, heartbeats: other, mirrored })
+        };
+        assert_eq!(due(true, true), []);
+        assert_eq!(
+            due(false, true),
+            [(log.into(), Retention::Unlimited), ("index".into(), Retention::Unlimited)]
+        );
+        let heartbeats = (format!("{log}.heartbeats"), HEARTBEATS_RETENTION);
+        assert_eq!(due(true, false), [("index".into(), Retention::Unlimited), heartbeats]);
+    }
+}

@@ -1,0 +1,39 @@
+//! Publishes heartbeats to the engine's Pulsar heartbeats topic.
+
+use async_trait::async_trait;
+use decree_pulsar::{Connection, Error, Producer};
+use decree_wire::heartbeat::Heartbeat;
+
+use crate::backend::heartbeat::{Publish, to_record};
+use crate::log::failures::{BlockedOperations, Operation};
+
+/// Publishes heartbeats to a Pulsar topic. They also reveal whether the brokers accept the agent's credentials.
+#[derive(Debug)]
+pub struct HeartbeatPublisher {
+    producer: Producer,
+    refusals: BlockedOperations,
+}
+
+impl HeartbeatPublisher {
+    /// Creates a publisher without connecting.
+    #[must_use]
+    pub fn new(connection: Connection, topic: String, refusals: BlockedOperations) -> Self {
+        Self { producer: Producer::new(connection, topic), refusals }
+    }
+}
+
+#[async_trait]
+impl Publish for HeartbeatPublisher {
+    async fn publish(&self, heartbeat: &Heartbeat) -> Result<(), String> {
+        let sent = self.producer.send(to_record(heartbeat)?).await;
+        match &sent {
+            Ok(_) => self.refusals.note(Operation::Pulsar, None),
+            Err(Error::Refused(why) | Error::Untrusted(why)) => {
+                let message = format!("The agent cannot use Pulsar: {why}. Check spec.pulsar.token and tls.");
+                self.refusals.note(Operation::Pulsar, Some(message));
+            }
+            Err(_) => {}
+        }
+        sent.map(drop).map_err(|error| error.to_string())
+    }
+}

@@ -1,0 +1,100 @@
+//! A standalone Pulsar on loopback. `DECREE_PULSAR` names the directory with its jars and shared settings.
+
+use std::fs::{self, File};
+use std::path::PathBuf;
+use std::process::{Child, Command};
+use std::time::{Duration, Instant};
+
+use decree_pulsar::{Connection, Token};
+
+use super::client::request;
+use super::ports::free_port;
+
+const START_TIMEOUT: Duration = Duration::from_secs(240);
+/// Small, so that every test crosses ledger rollovers.
+pub(crate) const ENTRIES_PER_LEDGER: u64 = 16;
+
+/// Killed on drop.
+pub(crate) struct Broker {
+    part: PathBuf,
+    folder: tempfile::TempDir,
+    /// The ports of the binary protocol, the admin API and the bookie.
+    ports: [u16; 3],
+    child: Option<Child>,
+}
+
+impl Broker {
+    pub(crate) fn start() -> Self {
+        let part = PathBuf::from(std::env::var("DECREE_PULSAR").expect("DECREE_PULSAR names Pulsar's jars"));
+        let (folder, ports) = (tempfile::tempdir().unwrap(), std::array::from_fn(|_| free_port()));
+        let settings = format!(
+            "{}\nbindAddress=127.0.0.1\nadvertisedAddress=127.0.0.1\nlisteningInterface=lo\n\
+             brokerServicePort={}\nwebServicePort={}\n\
+             managedLedgerMaxEntriesPerLedger={ENTRIES_PER_LEDGER}\nmanagedLedgerMinLedgerRolloverTimeMinutes=0\n",
+            fs::read_to_string(part.join("standalone.conf")).unwrap(),
+            ports[0],
+            ports[1],
+        );
+        fs::write(folder.path().join("standalone.conf"), settings).unwrap();
+        let host = fs::read_to_string("/proc/sys/kernel/hostname").unwrap();
+        fs::write(folder.path().join("hosts"), format!("127.0.0.1 localhost {host}")).unwrap();
+        let mut broker = Self { part, folder, ports, child: None };
+        broker.restart();
+        broker
+    }
+
+    /// Starts the process on the existing data, and waits until it is ready.
+    pub(crate) fn restart(&mut self) {
+        let log = File::create(self.folder.path().join("log")).unwrap();
+        let mut command = Command::new("java");
+        command
+            .args(["-Djdk.net.hosts.file=hosts", "-XX:TieredStopAtLevel=1", "-cp"])
+            .args([format!("{}/*", self.part.display()), format!("@{}/java.options", self.part.display())])
+            .args(["--config=standalone.conf", "--metadata-dir=metadata", "--bookkeeper-dir=bookkeeper"])
+            .arg(format!("--bookkeeper-port={}", self.ports[2]))
+            .current_dir(self.folder.path())
+            .stdout(log.try_clone().unwrap())
+            .stderr(log);
+        self.child = Some(command.spawn().unwrap());
+        let deadline = Instant::now() + START_TIMEOUT;
+        while !self.admin("GET", "namespaces/public").1.contains("public/default") {
+            let has_exited = self.child.as_mut().unwrap().try_wait().unwrap().is_some();
+            let log = || fs::read_to_string(self.folder.path().join("log")).unwrap();
+            assert!(!has_exited && Instant::now() < deadline, "Pulsar did not start:\n{}", log());
+            std::thread::sleep(Duration::from_millis(250));
+        }
+    }
+
+    pub(crate) fn kill(&mut self) {
+        if let Some(mut child) = self.child.take() {
+            drop(child.kill());
+            child.wait().unwrap();
+        }
+    }
+
+    pub(crate) fn connection(&self) -> Connection {
+        let token = fs::read_to_string(self.part.join("token")).unwrap().trim().to_owned();
+        Connection {
+            service_url: format!("pulsar://127.0.0.1:{}", self.ports[0]),
+            ca: None,
+            token: Some(Token(token)),
+        }
+    }
+
+    pub(crate) fn admin_url(&self) -> String {
+        format!("http://127.0.0.1:{}", self.ports[1])
+    }
+
+    /// Calls the admin API, and returns the status and the body. `path` may begin with a topic's full name.
+    pub(crate) fn admin(&self, method: &str, path: &str) -> (u16, String) {
+        let path = format!("/admin/v2/{}", path.replace("://", "/"));
+        let response = request(([127, 0, 0, 1], self.ports[1]).into(), method, &path, &[], "");
+        (response.status, response.body)
+    }
+}
+
+impl Drop for Broker {
+    fn drop(&mut self) {
+        self.kill();
+    }
+}
