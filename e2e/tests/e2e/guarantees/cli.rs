@@ -76,6 +76,10 @@ fn a_lost_quorum_is_diagnosed_and_recovered() -> Result<()> {
             start(namespace, &manifests::grouped_counter_engine(namespace.cluster(), ENGINE))?;
         namespace.kubectl(&["delete", "pod", "--all", "--grace-period=0", "--force", "--wait=false"])?;
         ensure!(cli.wait_failure("QuorumLost", LIMIT)?.contains(&format!("decree recover {ENGINE}")));
+        // The consequence is known only once the new pods have responded.
+        namespace.wait("the consequence of recovery", LIMIT, || {
+            Ok(cli.wait_failure("QuorumLost", LIMIT)?.contains("empty log").then_some(()))
+        })?;
         ensure_asks(namespace, &cli, ("recover", "consensusgroup"), "empty log")?;
         let recovered = cli.json(&["recover", ENGINE, "--yes"])?.remove(0);
         ensure!(recovered["message"].to_string().contains("The entire log was lost"), "{recovered}");
