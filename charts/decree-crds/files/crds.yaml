@@ -754,6 +754,25 @@ spec:
                 required:
                 - name
                 type: object
+              events:
+                description: |-
+                  Writes the outcome of each command to a Kafka topic, exactly once for each class and in log order. Requires
+                  `kafka`. Default: no events.
+                nullable: true
+                properties:
+                  topic:
+                    description: |-
+                      Name of the events topic on the brokers in `spec.kafka`, at most 241 characters. The operator creates it, and
+                      a second topic with the suffix `.cursors`. Default: `decree.NAMESPACE.NAME.events`.
+                    maxLength: 241
+                    minLength: 1
+                    nullable: true
+                    pattern: ^[a-zA-Z0-9._-]+$
+                    type: string
+                type: object
+                x-kubernetes-validations:
+                - message: events.topic cannot be changed, because events could be repeated or lost meanwhile. Remove spec.events, wait for the agents to see that, and add it again.
+                  rule: '(has(self.topic) ? self.topic : '''') == (has(oldSelf.topic) ? oldSelf.topic : '''')'
               failureDetection:
                 default:
                   heartbeat: 1s
@@ -810,8 +829,8 @@ spec:
               kafka:
                 description: |-
                   Kafka cluster settings. Without `consensusGroup`, Kafka orders the commands and stores the log. With
-                  `consensusGroup`, the cluster only hosts the group's proposals and decisions topics. At least one of
-                  `kafka` and `consensusGroup` is required.
+                  `consensusGroup`, the cluster only hosts the proposals, decisions and events topics. At least one of
+                  `kafka`, `consensusGroup` and `pulsar` is required.
                 nullable: true
                 properties:
                   admin:
@@ -828,14 +847,67 @@ spec:
                         nullable: true
                         properties:
                           mechanism:
-                            description: 'SASL mechanism: PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512. PLAIN requires TLS.'
+                            description: 'SASL mechanism: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER. PLAIN requires TLS.'
                             enum:
                             - PLAIN
                             - SCRAM-SHA-256
                             - SCRAM-SHA-512
+                            - OAUTHBEARER
                             type: string
+                          oauth:
+                            description: The OpenID Connect provider, with the mechanism OAUTHBEARER.
+                            nullable: true
+                            properties:
+                              audience:
+                                description: 'Audience to request. Default: none.'
+                                maxLength: 1024
+                                nullable: true
+                                type: string
+                              caSecret:
+                                description: |-
+                                  Secret key that holds the PEM CA bundle for verifying the token endpoint. Default: the container image's CA
+                                  bundle.
+                                nullable: true
+                                properties:
+                                  key:
+                                    default: ca.crt
+                                    description: 'Key in the Secret. Default: `ca.crt`.'
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of a Secret in the engine's namespace.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                                    type: string
+                                required:
+                                - name
+                                type: object
+                              extensions:
+                                additionalProperties:
+                                  type: string
+                                description: SASL extensions that are sent to the brokers with the token. Names consist of letters.
+                                type: object
+                              scope:
+                                description: 'Scopes to request, separated by spaces. Default: none.'
+                                maxLength: 1024
+                                nullable: true
+                                type: string
+                              tokenUrl:
+                                description: URL of the provider's token endpoint.
+                                maxLength: 2048
+                                pattern: ^https?://[^\s/@]+(/\S*)?$
+                                type: string
+                            required:
+                            - tokenUrl
+                            type: object
                           secret:
-                            description: Secret with the keys `username` and `password`.
+                            description: |-
+                              Secret with the keys `username` and `password`. Without `username`, the name is read from the key
+                              `sasl.jaas.config`, which Strimzi's user Secrets have. With OAUTHBEARER, the keys are `clientId` and
+                              `clientSecret`.
                             properties:
                               name:
                                 description: Name of a Secret in the engine's namespace.
@@ -846,10 +918,32 @@ spec:
                             required:
                             - name
                             type: object
+                          secretKeys:
+                            description: Other names for the keys of `secret`.
+                            nullable: true
+                            properties:
+                              password:
+                                description: 'Key of the password. Default: `password`, or `clientSecret` with OAUTHBEARER.'
+                                maxLength: 253
+                                minLength: 1
+                                nullable: true
+                                pattern: ^[-._a-zA-Z0-9]+$
+                                type: string
+                              username:
+                                description: 'Key of the user name. Default: `username`, or `clientId` with OAUTHBEARER.'
+                                maxLength: 253
+                                minLength: 1
+                                nullable: true
+                                pattern: ^[-._a-zA-Z0-9]+$
+                                type: string
+                            type: object
                         required:
                         - mechanism
                         - secret
                         type: object
+                        x-kubernetes-validations:
+                        - message: sasl.oauth is required with the mechanism OAUTHBEARER, and not allowed with any other.
+                          rule: (self.mechanism == 'OAUTHBEARER') == has(self.oauth)
                       tls:
                         description: 'TLS settings for the operator. Same format as `kafka.tls`, and not inherited from it. Default: no TLS.'
                         nullable: true
@@ -878,8 +972,8 @@ spec:
                             type: object
                           clientSecret:
                             description: |-
-                              Secret of type `kubernetes.io/tls` (keys `tls.crt` and `tls.key`) with the client certificate for
-                              mutual TLS. Default: no client certificate.
+                              Secret with the client certificate for mutual TLS, in the keys `tls.crt` and `tls.key`, or in Strimzi's
+                              `user.crt` and `user.key`. Default: no client certificate.
                             nullable: true
                             properties:
                               name:
@@ -890,6 +984,26 @@ spec:
                                 type: string
                             required:
                             - name
+                            type: object
+                          clientSecretKeys:
+                            description: Other names for the keys of `clientSecret`.
+                            nullable: true
+                            properties:
+                              certificate:
+                                description: Key of the PEM certificate.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[-._a-zA-Z0-9]+$
+                                type: string
+                              privateKey:
+                                description: Key of the PEM private key.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[-._a-zA-Z0-9]+$
+                                type: string
+                            required:
+                            - certificate
+                            - privateKey
                             type: object
                         type: object
                     type: object
@@ -935,14 +1049,67 @@ spec:
                     nullable: true
                     properties:
                       mechanism:
-                        description: 'SASL mechanism: PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512. PLAIN requires TLS.'
+                        description: 'SASL mechanism: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER. PLAIN requires TLS.'
                         enum:
                         - PLAIN
                         - SCRAM-SHA-256
                         - SCRAM-SHA-512
+                        - OAUTHBEARER
                         type: string
+                      oauth:
+                        description: The OpenID Connect provider, with the mechanism OAUTHBEARER.
+                        nullable: true
+                        properties:
+                          audience:
+                            description: 'Audience to request. Default: none.'
+                            maxLength: 1024
+                            nullable: true
+                            type: string
+                          caSecret:
+                            description: |-
+                              Secret key that holds the PEM CA bundle for verifying the token endpoint. Default: the container image's CA
+                              bundle.
+                            nullable: true
+                            properties:
+                              key:
+                                default: ca.crt
+                                description: 'Key in the Secret. Default: `ca.crt`.'
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[-._a-zA-Z0-9]+$
+                                type: string
+                              name:
+                                description: Name of a Secret in the engine's namespace.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                                type: string
+                            required:
+                            - name
+                            type: object
+                          extensions:
+                            additionalProperties:
+                              type: string
+                            description: SASL extensions that are sent to the brokers with the token. Names consist of letters.
+                            type: object
+                          scope:
+                            description: 'Scopes to request, separated by spaces. Default: none.'
+                            maxLength: 1024
+                            nullable: true
+                            type: string
+                          tokenUrl:
+                            description: URL of the provider's token endpoint.
+                            maxLength: 2048
+                            pattern: ^https?://[^\s/@]+(/\S*)?$
+                            type: string
+                        required:
+                        - tokenUrl
+                        type: object
                       secret:
-                        description: Secret with the keys `username` and `password`.
+                        description: |-
+                          Secret with the keys `username` and `password`. Without `username`, the name is read from the key
+                          `sasl.jaas.config`, which Strimzi's user Secrets have. With OAUTHBEARER, the keys are `clientId` and
+                          `clientSecret`.
                         properties:
                           name:
                             description: Name of a Secret in the engine's namespace.
@@ -953,10 +1120,32 @@ spec:
                         required:
                         - name
                         type: object
+                      secretKeys:
+                        description: Other names for the keys of `secret`.
+                        nullable: true
+                        properties:
+                          password:
+                            description: 'Key of the password. Default: `password`, or `clientSecret` with OAUTHBEARER.'
+                            maxLength: 253
+                            minLength: 1
+                            nullable: true
+                            pattern: ^[-._a-zA-Z0-9]+$
+                            type: string
+                          username:
+                            description: 'Key of the user name. Default: `username`, or `clientId` with OAUTHBEARER.'
+                            maxLength: 253
+                            minLength: 1
+                            nullable: true
+                            pattern: ^[-._a-zA-Z0-9]+$
+                            type: string
+                        type: object
                     required:
                     - mechanism
                     - secret
                     type: object
+                    x-kubernetes-validations:
+                    - message: sasl.oauth is required with the mechanism OAUTHBEARER, and not allowed with any other.
+                      rule: (self.mechanism == 'OAUTHBEARER') == has(self.oauth)
                   tls:
                     description: |-
                       Enables TLS for the agents' broker connections. Broker host names are always verified. Default: no
@@ -987,8 +1176,8 @@ spec:
                         type: object
                       clientSecret:
                         description: |-
-                          Secret of type `kubernetes.io/tls` (keys `tls.crt` and `tls.key`) with the client certificate for
-                          mutual TLS. Default: no client certificate.
+                          Secret with the client certificate for mutual TLS, in the keys `tls.crt` and `tls.key`, or in Strimzi's
+                          `user.crt` and `user.key`. Default: no client certificate.
                         nullable: true
                         properties:
                           name:
@@ -999,6 +1188,26 @@ spec:
                             type: string
                         required:
                         - name
+                        type: object
+                      clientSecretKeys:
+                        description: Other names for the keys of `clientSecret`.
+                        nullable: true
+                        properties:
+                          certificate:
+                            description: Key of the PEM certificate.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[-._a-zA-Z0-9]+$
+                            type: string
+                          privateKey:
+                            description: Key of the PEM private key.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[-._a-zA-Z0-9]+$
+                            type: string
+                        required:
+                        - certificate
+                        - privateKey
                         type: object
                     type: object
                   topic:
@@ -1047,6 +1256,127 @@ spec:
                   rule: '!has(self.admin) || !has(self.admin.sasl) || self.admin.sasl.mechanism != ''PLAIN'' || has(self.admin.tls)'
                 - message: kafka.deletionPolicy Delete cannot be combined with topic.adopt, because Decree never deletes a topic that it did not create. Use Retain.
                   rule: '!(has(self.topic) && has(self.topic.adopt) && self.topic.adopt && has(self.deletionPolicy) && self.deletionPolicy == ''Delete'')'
+              pulsar:
+                description: |-
+                  Selects the Pulsar backend: a non-partitioned topic orders the commands and stores the log. Cannot be combined
+                  with `kafka`, `consensusGroup` or `events`, and cannot be added or removed after creation.
+                nullable: true
+                properties:
+                  adminToken:
+                    description: |-
+                      A separate token for the operator, which creates and configures the topics. It is never mounted in a pod.
+                      Default: the operator uses `token` and reports a warning, because any agent could then delete the log.
+                    nullable: true
+                    properties:
+                      secret:
+                        description: The Secret that holds the token.
+                        properties:
+                          key:
+                            default: token
+                            description: 'Key in the Secret. Default: `token`.'
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[-._a-zA-Z0-9]+$
+                            type: string
+                          name:
+                            description: Name of a Secret in the engine's namespace.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                            type: string
+                        required:
+                        - name
+                        type: object
+                    required:
+                    - secret
+                    type: object
+                  adminUrl:
+                    description: The admin API, for example `http://pulsar-broker.pulsar:8080`. Only the operator uses it.
+                    maxLength: 500
+                    pattern: ^https?://[A-Za-z0-9._-]+(:[0-9]{1,5})?(/[A-Za-z0-9._/-]*)?$
+                    type: string
+                  adopt:
+                    description: |-
+                      Uses an existing topic that has messages but belongs to no engine. They are applied as commands. Default:
+                      false.
+                    type: boolean
+                  serviceUrl:
+                    description: |-
+                      The brokers or their proxy, as `pulsar://HOST:PORT`, or `pulsar+ssl://HOST:PORT` for TLS. Both the agents and
+                      the operator must be able to reach it.
+                    maxLength: 300
+                    pattern: ^pulsar(\+ssl)?://[A-Za-z0-9._-]+(:[0-9]{1,5})?/?$
+                    type: string
+                  tls:
+                    description: 'A private CA for both URLs. Host names are always verified. Default: only public CAs are trusted.'
+                    nullable: true
+                    properties:
+                      caSecret:
+                        description: Secret key that holds the PEM CA bundle.
+                        properties:
+                          key:
+                            default: ca.crt
+                            description: 'Key in the Secret. Default: `ca.crt`.'
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[-._a-zA-Z0-9]+$
+                            type: string
+                          name:
+                            description: Name of a Secret in the engine's namespace.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                            type: string
+                        required:
+                        - name
+                        type: object
+                    required:
+                    - caSecret
+                    type: object
+                  token:
+                    description: 'The agents'' token. Default: no authentication.'
+                    nullable: true
+                    properties:
+                      secret:
+                        description: The Secret that holds the token.
+                        properties:
+                          key:
+                            default: token
+                            description: 'Key in the Secret. Default: `token`.'
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[-._a-zA-Z0-9]+$
+                            type: string
+                          name:
+                            description: Name of a Secret in the engine's namespace.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                            type: string
+                        required:
+                        - name
+                        type: object
+                    required:
+                    - secret
+                    type: object
+                  topic:
+                    description: |-
+                      Full name of the log topic. Its namespace must exist. The operator creates it, and two more topics with the
+                      suffixes `.heartbeats` and `.index`. It never deletes them. Cannot be changed. Default:
+                      `persistent://public/default/decree.NAMESPACE.NAME`.
+                    maxLength: 240
+                    nullable: true
+                    pattern: ^persistent://[A-Za-z0-9_][A-Za-z0-9._-]*/[A-Za-z0-9_][A-Za-z0-9._-]*/[A-Za-z0-9_][A-Za-z0-9._-]*$
+                    type: string
+                required:
+                - adminUrl
+                - serviceUrl
+                type: object
+                x-kubernetes-validations:
+                - message: pulsar.topic cannot be changed, because the agents' state is derived from the existing log. Create a new DecisionEngine to use another topic.
+                  rule: '(has(self.topic) ? self.topic : '''') == (has(oldSelf.topic) ? oldSelf.topic : '''')'
+                - message: pulsar.tls requires a serviceUrl that begins with pulsar+ssl://.
+                  rule: '!has(self.tls) || self.serviceUrl.startsWith(''pulsar+ssl://'')'
               quota:
                 description: Rate limits for each agent's proposals.
                 nullable: true
@@ -1181,7 +1511,7 @@ spec:
                     type: integer
                   s3:
                     description: |-
-                      The bucket that stores the snapshots. Required with the Kafka backend. Without it, the members of a
+                      The bucket that stores the snapshots. Required with Kafka and Pulsar. Without it, the members of a
                       group keep snapshots on their own volumes.
                     nullable: true
                     properties:
@@ -1497,8 +1827,14 @@ spec:
             - agents
             type: object
             x-kubernetes-validations:
-            - message: one of kafka and consensusGroup is required. Set consensusGroup.name to use the Raft backend, or kafka.bootstrapServers to use the Kafka backend.
-              rule: has(self.kafka) || has(self.consensusGroup)
+            - message: one of kafka and consensusGroup is required, unless pulsar is set. Set consensusGroup.name to use the Raft backend, or kafka.bootstrapServers to use the Kafka backend.
+              rule: has(self.kafka) || has(self.consensusGroup) || has(self.pulsar)
+            - message: pulsar cannot be combined with kafka, consensusGroup or events, because events and a group's topics work only with Kafka. Remove them, or use another backend.
+              rule: '!has(self.pulsar) || !(has(self.kafka) || has(self.consensusGroup) || has(self.events))'
+            - message: pulsar cannot be added or removed, because the agents' state is derived from the existing log. Create a new DecisionEngine to change the backend.
+              rule: has(self.pulsar) == has(oldSelf.pulsar)
+            - message: snapshots.trimLog cannot be combined with pulsar, because the first message identifies the log. Remove trimLog.
+              rule: '!has(self.snapshots) || !has(self.pulsar) || !has(self.snapshots.trimLog) || !self.snapshots.trimLog'
             - message: kafka.topic cannot be combined with consensusGroup, because it configures the log of the Kafka backend. Remove kafka.topic and use spec.ingest and spec.publish of the ConsensusGroup instead.
               rule: '!has(self.kafka) || !has(self.consensusGroup) || !has(self.kafka.topic) || (!has(self.kafka.topic.name) && (!has(self.kafka.topic.config) || size(self.kafka.topic.config) == 0) && !(has(self.kafka.topic.adopt) && self.kafka.topic.adopt))'
             - message: consensusGroup cannot be added, removed or changed, because the agents' state is derived from the existing log. Create a new DecisionEngine to change the backend or the group.
@@ -1507,10 +1843,12 @@ spec:
               rule: self.agents.all(a, oldSelf.agents.exists(b, b.class == a.class)) && oldSelf.agents.all(b, self.agents.exists(a, a.class == b.class))
             - message: replicate.service.name must be unique across classes. Give each class its own Service name.
               rule: self.agents.all(a, !has(a.replicate) || !has(a.replicate.service) || self.agents.filter(b, has(b.replicate) && has(b.replicate.service) && b.replicate.service.name == a.replicate.service.name).size() == 1)
-            - message: snapshots.s3 is required with the Kafka backend, because its agents have no other shared storage. Set snapshots.s3.bucket.
+            - message: snapshots.s3 is required with the Kafka backend and the Pulsar backend, because their agents have no other shared storage. Set snapshots.s3.bucket.
               rule: '!has(self.snapshots) || has(self.consensusGroup) || has(self.snapshots.s3)'
             - message: snapshots.trimLog cannot be combined with consensusGroup, because a Raft log is always purged and its topics are never trimmed. Remove trimLog.
               rule: '!has(self.snapshots) || !has(self.consensusGroup) || !has(self.snapshots.trimLog) || !self.snapshots.trimLog'
+            - message: events requires kafka, because events are written to a Kafka topic. Set kafka.bootstrapServers, or remove events.
+              rule: '!has(self.events) || has(self.kafka)'
             - message: agents[].snapshot requires spec.snapshots. Set spec.snapshots, or remove agents[].snapshot.
               rule: has(self.snapshots) || self.agents.all(a, !has(a.snapshot))
           status:
@@ -1691,7 +2029,7 @@ spec:
                 nullable: true
                 type: integer
               order:
-                description: 'Ordering backend: `kafka` or `raft`.'
+                description: 'Ordering backend: `kafka`, `raft` or `pulsar`.'
                 nullable: true
                 type: string
               passed:
@@ -1757,7 +2095,7 @@ spec:
                   type: object
                 type: array
               topic:
-                description: The log topic, with the Kafka backend.
+                description: The log topic, with the Kafka or Pulsar backend.
                 nullable: true
                 properties:
                   cluster:
@@ -1772,7 +2110,7 @@ spec:
                     type: boolean
                   id:
                     default: ''
-                    description: Kafka topic ID, which is the log's incarnation (epoch ID).
+                    description: 'The log''s incarnation (epoch ID): the Kafka topic ID, or the ID and time of the first Pulsar message.'
                     type: string
                   name:
                     default: ''

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 
 use crate::client;
 use crate::connection::{Connection, Token};
-use crate::error::{Error, is_certificate_error};
+use crate::error::Error;
 
 const MAX_RESPONSE_BYTES: usize = 64 << 10;
 /// A broker redirects requests to the topic's owner.
@@ -179,4 +179,12 @@ impl Admin {
             false => Error::Unreachable(text),
         }
     }
+}
+
+/// Whether a TLS handshake failed because of the server's certificate. I/O errors may be nested.
+fn is_certificate_error(error: &std::io::Error) -> bool {
+    error.get_ref().is_some_and(|inner| {
+        matches!(inner.downcast_ref(), Some(rustls::Error::InvalidCertificate(_)))
+            || inner.downcast_ref().is_some_and(is_certificate_error)
+    })
 }

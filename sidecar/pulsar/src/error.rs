@@ -3,16 +3,19 @@
 use pulsar::error::{ConnectionError, ConsumerError, ProducerError, ServiceDiscoveryError};
 use pulsar::proto::ServerError;
 
+/// All that the client reports about a failed TLS or protocol handshake.
+const HANDSHAKE_FAILED: &str = "fatal error when connecting to the Pulsar server";
+
 /// The reason a Pulsar operation failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// No broker responded, or the topic is temporarily unavailable. Nothing was written.
     #[error("{0}")]
     Unreachable(String),
-    /// The brokers rejected the token or its permissions.
+    /// The brokers rejected the connection, the token or its permissions.
     #[error("{0}")]
     Refused(String),
-    /// The brokers' certificate is not trusted.
+    /// The admin API's certificate is not trusted.
     #[error("{0}")]
     Untrusted(String),
     /// The message may or may not have been stored.
@@ -45,7 +48,12 @@ impl Error {
             | pulsar::Error::Producer(ProducerError::Connection(error))
             | pulsar::Error::ServiceDiscovery(ServiceDiscoveryError::Connection(error)) => match error {
                 ConnectionError::PulsarError(code, _) => *code,
-                ConnectionError::Io(error) if is_certificate_error(error) => return Self::Untrusted(text),
+                ConnectionError::Io(error) if error.to_string() == HANDSHAKE_FAILED => {
+                    return Self::Refused(format!(
+                        "topic {topic}: the handshake failed because of the token, the certificate or the \
+                         URL's scheme"
+                    ));
+                }
                 _ => None,
             },
             pulsar::Error::ServiceDiscovery(ServiceDiscoveryError::Query(code, _)) => *code,
@@ -67,12 +75,4 @@ impl Error {
     pub(crate) fn timeout(topic: &str) -> Self {
         Self::Unreachable(format!("topic {topic}: the broker did not respond in time"))
     }
-}
-
-/// Whether a TLS handshake failed because of the server's certificate. I/O errors may be nested.
-pub(crate) fn is_certificate_error(error: &std::io::Error) -> bool {
-    error.get_ref().is_some_and(|inner| {
-        matches!(inner.downcast_ref(), Some(rustls::Error::InvalidCertificate(_)))
-            || inner.downcast_ref().is_some_and(is_certificate_error)
-    })
 }

@@ -157,10 +157,12 @@ async fn it_is_a_log_before_during_and_after_a_broker_kill() {
     read(&log, 0, BEFORE).await;
     topics.broker.kill();
     assert!(matches!(log.head().await, Err(Error::Unreachable(_))));
+    assert!(matches!(log.append(&command("refused")).await, Err(Error::Unreachable(_))));
     block_in_place(|| topics.broker.restart());
     let followed = following.await.unwrap();
     stop.store(true, Ordering::SeqCst);
-    let refused: Vec<String> = futures::future::try_join_all(writers).await.unwrap().concat();
+    let mut refused: Vec<String> = futures::future::try_join_all(writers).await.unwrap().concat();
+    refused.push("refused".into());
 
     let again = topics.log();
     assert_eq!(again.incarnation().await.unwrap(), id);
@@ -169,7 +171,7 @@ async fn it_is_a_log_before_during_and_after_a_broker_kill() {
     for (position, text) in &*acknowledged.lock().unwrap() {
         assert_eq!(payload(&all[usize::try_from(*position).unwrap()]), *text, "at {position}");
     }
-    assert!(!refused.is_empty() && all.iter().all(|stored| !refused.contains(&payload(stored))));
+    assert_eq!(all.iter().map(payload).find(|text| refused.contains(text)), None);
     conformance::all(&topics).await;
 }
 

@@ -28,7 +28,7 @@ impl Publish for HeartbeatPublisher {
         let sent = self.producer.send(to_record(heartbeat)?).await;
         match &sent {
             Ok(_) => self.refusals.note(Operation::Pulsar, None),
-            Err(Error::Refused(why) | Error::Untrusted(why)) => {
+            Err(Error::Refused(why)) => {
                 let message = format!("The agent cannot use Pulsar: {why}. Check spec.pulsar.token and tls.");
                 self.refusals.note(Operation::Pulsar, Some(message));
             }
