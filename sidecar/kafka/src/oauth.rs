@@ -7,6 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use rdkafka::ClientContext;
 use rdkafka::client::Client;
+use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 
 use crate::connection::{Connection, Mechanism, Sasl};
 use crate::{client, native};
@@ -44,6 +45,8 @@ async fn supply_tokens<T: Send + Sync + 'static, C: ClientContext + 'static>(
         if let Err(why) = &supplied {
             // The previous token stays in use until it expires.
             native::set_token_failure(client_of(&alive), why);
+            // librdkafka reports this on a queue that an admin client never polls.
+            client_of(&alive).context().error(KafkaError::Global(RDKafkaErrorCode::Authentication), why);
         }
         // This may have become the last reference.
         client::close(alive);
