@@ -25,7 +25,8 @@ while consumer.position(topic) < end:
         if "decree-proposal" not in headers:
             event = from_binary(KafkaMessage(headers, record.key, record.value))
             assert event["id"] == headers["ce_id"].decode(), record
-            print(json.dumps({"data": (record.value or b"").decode(errors="replace"), **event.get_attributes()}))
+            data = (record.value or b"").decode(errors="replace")
+            print(json.dumps({"data": data, **event.get_attributes()}, default=bytes.decode))
 "#;
 
 /// The event types in a whole topic. Fails on a record that is not a CloudEvent, unless it was ingested from a
