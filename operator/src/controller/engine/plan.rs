@@ -511,8 +511,9 @@ fn secret(engine: &Engine, fetched: &Fetched, mirror: &GroupTopics, plan: &mut P
         Some(existing) if resources::is_up_to_date(&desired, existing) => {}
         Some(_) | None => {
             plan.actions.push(Action::ApplySecret(Box::new(desired)));
-            // Agents are blocked until they see the new skip state.
-            plan.actions.extend((document.skips != told).then_some(Action::Hurry));
+            // Agents are blocked until they see the new skip state, or the Pulsar log's ID.
+            let is_urgent = document.skips != told || pulsar::has_new_id(&document, fetched.secret.as_ref());
+            plan.actions.extend(is_urgent.then_some(Action::Hurry));
         }
     }
 }

@@ -2,6 +2,8 @@
 
 use decree_crds::labels;
 use decree_pulsar::Retention;
+use decree_wire::document::{Document, FILE};
+use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt;
 
 use super::log::{self, Evidence, TopicSpec, Verdict};
@@ -49,6 +51,13 @@ pub(super) fn to_provision(pulsar: &Pulsar, found: &ObservedTopics) -> Vec<(Stri
     log.chain(index).map(|name| (name.clone(), Retention::Unlimited)).chain(heartbeats).collect()
 }
 
+/// Whether `document` has another log ID than the stored one. Agents send no heartbeats until they know an ID.
+pub(super) fn has_new_id(document: &Document, stored: Option<&Secret>) -> bool {
+    let id = |document: &Document| document.pulsar.as_ref()?.topic_id.clone();
+    let stored = || Document::read(&stored?.data.as_ref()?.get(FILE)?.0).ok();
+    document.pulsar.is_some() && stored().is_some_and(|stored| id(&stored) != id(document))
+}
+
 pub(super) fn shared_token_warning(pulsar: &Pulsar) -> Option<Alert> {
     (pulsar.has_token && !pulsar.has_admin_token).then(|| Alert {
         reason: "AdminCredentialsShared",
@@ -66,7 +75,8 @@ mod tests {
     use super::*;
     use crate::backend::kafka::topics::Scan;
     use crate::backend::pulsar::described;
-    use crate::model::spec::Backend;
+    use crate::model::sidecar_config::{Log, render};
+    use crate::model::spec::{Backend, example};
     use crate::model::validate::validate;
 
     fn validated(change: impl FnOnce(&mut Value)) -> Result<Pulsar, String> {
@@ -104,6 +114,15 @@ mod tests {
         }
         let with_body = |size| validated(|spec| spec["agents"][0]["replicate"]["maxBodySize"] = json!(size));
         assert!(with_body("4Mi").is_ok() && with_body("5Mi").unwrap_err().contains("at most 4Mi"));
+    }
+
+    #[test]
+    fn only_a_new_log_id_is_urgent() {
+        let engine = Engine { order: Backend::Pulsar(Box::new(validated(|_| {}).unwrap())), ..example() };
+        let document = |id: Option<&str>| render(&engine, "cluster", Log::Topic(id.map(str::to_owned)));
+        let stored = |id| crate::resources::secret::secret(&engine, &document(id), &[].into()).unwrap();
+        assert!(has_new_id(&document(Some("a")), Some(&stored(None))));
+        assert!(!has_new_id(&document(Some("a")), Some(&stored(Some("a")))));
     }
 
     #[test]
