@@ -35,6 +35,25 @@ impl MessageId {
     }
 }
 
+/// A message and its position.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LogMessage {
+    /// The number of earlier messages in the log.
+    pub position: u64,
+    /// The producer's clock, in milliseconds since the Unix epoch.
+    pub publish_time: u64,
+    /// The record, or why the message is not one.
+    pub record: Result<Record, String>,
+    /// The entry, if this is its first message.
+    pub(crate) starts: Option<MessageId>,
+}
+
+impl LogMessage {
+    pub(crate) fn size(&self) -> usize {
+        self.record.as_ref().ok().and_then(|record| record.value.as_ref()).map_or(0, |value| value.len())
+    }
+}
+
 pub(crate) fn encode(record: Record) -> Result<pulsar::producer::Message, Error> {
     let (mut properties, mut http) = (HashMap::new(), Vec::new());
     for (name, value) in record.headers {

@@ -2,11 +2,10 @@
 
 mod counter;
 
-use decree_wire::record::Record;
 use futures::FutureExt;
 
 use crate::error::Error;
-use crate::message::MessageId;
+use crate::message::{LogMessage, MessageId};
 use crate::subscription::{Start, Subscription};
 use crate::topic::LogTopic;
 use counter::Step;
@@ -15,25 +14,6 @@ pub(crate) use counter::{Counter, Cursor};
 /// Size limits of one batch.
 const BATCH_MESSAGES: usize = 500;
 const BATCH_BYTES: usize = 1 << 20;
-
-/// A message and its position.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LogMessage {
-    /// The number of earlier messages in the log.
-    pub position: u64,
-    /// The producer's clock, in milliseconds since the Unix epoch.
-    pub publish_time: u64,
-    /// The record, or why the message is not one.
-    pub record: Result<Record, String>,
-    /// The entry, if this is its first message.
-    pub(crate) starts: Option<MessageId>,
-}
-
-impl LogMessage {
-    pub(crate) fn size(&self) -> usize {
-        self.record.as_ref().ok().and_then(|record| record.value.as_ref()).map_or(0, |value| value.len())
-    }
-}
 
 /// Returns every message of a log exactly once and in order, across reconnects.
 #[derive(Debug)]

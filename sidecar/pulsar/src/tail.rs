@@ -11,8 +11,8 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::client::TIMEOUT;
 use crate::error::Error;
 use crate::index::Index;
-use crate::message::MessageId;
-use crate::reader::{Counter, Cursor, LogMessage, LogReader};
+use crate::message::{LogMessage, MessageId};
+use crate::reader::{Counter, Cursor, LogReader};
 use crate::topic::LogTopic;
 
 /// The number of entries whose positions are remembered. It bounds how late an append may ask for its own.

@@ -1,6 +1,7 @@
 //! Reconcile step 4: executes the plan's actions and collects the results. Also holds the API server writes
 //! for the engine's status and finalizer.
 
+mod applied;
 mod create_log;
 mod pulsar;
 mod topic_settings;
@@ -22,6 +23,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
+pub use self::applied::Applied;
 use super::bound_group;
 use super::fetch::Fetched;
 use super::plan::{Action, Plan, agents};
@@ -42,29 +44,6 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 const LEADER_CHANGE_DELAY: Duration = Duration::from_secs(1);
 /// Requeue delay after recording a trim or deleting records, so that the next plan acts on the result.
 const TRIM_DELAY: Duration = Duration::from_secs(1);
-
-/// The result of executing a plan.
-#[derive(Debug, Default)]
-pub struct Applied {
-    /// Actions that failed.
-    pub problems: Vec<Problem>,
-    /// The log topic, if this round created it.
-    pub made: Option<TopicStatus>,
-    /// Whether topics or the log changed and must be fetched again.
-    pub look_again: bool,
-    /// Reason and message of each Event to publish.
-    pub told: Vec<(&'static str, String)>,
-    /// What the engine is waiting for.
-    pub waiting: Option<&'static str>,
-    /// A requeue delay, if one shorter than the default is needed.
-    pub again: Option<Duration>,
-}
-
-impl Applied {
-    fn requeue_within(&mut self, delay: Duration) {
-        self.again = Some(self.again.map_or(delay, |again| again.min(delay)));
-    }
-}
 
 /// Executes the plan. A failed action blocks only later actions that depend on the same service.
 pub async fn apply(engine: &Engine, plan: &Plan, fetched: &Fetched, context: &Context) -> Applied {

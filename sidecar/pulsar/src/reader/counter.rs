@@ -7,8 +7,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::LogMessage;
-use crate::message::MessageId;
+use crate::message::{LogMessage, MessageId};
 use crate::subscription::{Delivery, Received};
 
 const UNDECODABLE: &str = "the Pulsar message cannot be decompressed or split; use LZ4, ZLIB or ZSTD";

@@ -6,7 +6,7 @@ use decree_crds::engine::status::TopicStatus;
 use decree_pulsar::Connection;
 use decree_wire::position::EngineName;
 
-use super::Applied;
+use super::applied::Applied;
 use crate::backend::kafka::topics::Error;
 use crate::backend::pulsar::Cluster;
 use crate::controller::cache::engines::EngineCache;
