@@ -36,16 +36,7 @@ impl Topics {
         let broker = block_in_place(Broker::start);
         let connection = broker.connection();
         let admin = Admin::new(&broker.admin_url(), &connection).await.unwrap();
-        let topics = Self { broker, connection, admin, topic: Mutex::default() };
-        // A new broker takes a while to load its first namespace and topic policies.
-        let deadline = Instant::now() + TIMEOUT;
-        while let Err(error) =
-            topics.admin.provision("persistent://public/default/first", Retention::Unlimited).await
-        {
-            assert!(Instant::now() < deadline, "{error}");
-            sleep(Duration::from_millis(500)).await;
-        }
-        topics
+        Self { broker, connection, admin, topic: Mutex::default() }
     }
 
     fn topic(&self) -> String {
@@ -57,8 +48,17 @@ impl Topics {
     }
 
     async fn start_log(&self) -> Arc<dyn Log> {
-        self.admin.provision(&self.topic(), Retention::Unlimited).await.unwrap();
-        LogTopic::start(&self.connection, &self.topic()).await.unwrap();
+        // A broker that has just started fails requests until it has loaded the topic policies. The operator
+        // retries too.
+        let start = || async {
+            self.admin.provision(&self.topic(), Retention::Unlimited).await?;
+            LogTopic::start(&self.connection, &self.topic()).await
+        };
+        let deadline = Instant::now() + TIMEOUT;
+        while let Err(error) = start().await {
+            assert!(Instant::now() < deadline, "{error}");
+            sleep(Duration::from_millis(500)).await;
+        }
         self.log()
     }
 
