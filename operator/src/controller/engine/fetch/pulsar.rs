@@ -1,15 +1,17 @@
 //! Gathers the state of an engine's Pulsar topics.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use decree_crds::labels;
 use decree_pulsar::{Connection, index_topic};
 use decree_wire::position::EngineName;
 
-use super::INSPECT_TIMEOUT;
 use crate::backend::kafka::topics::{Error, Scan};
 use crate::backend::pulsar::Cluster;
 use crate::controller::cache::engines::{EngineCache, ObservedTopics, QueryPermit, TopicsResult};
+
+/// Timeout for inspecting an engine's topics.
+const INSPECT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Returns the state of the topics, from Pulsar or from the cache. Returns `None` if nothing is cached and the
 /// concurrency limit defers the query.
