@@ -63,12 +63,6 @@ impl Tail {
         Ok(Self { topic, progress, index, _tasks: tasks.map(AbortOnDropHandle::new) })
     }
 
-    /// The log's ID.
-    #[must_use]
-    pub fn id(&self) -> &str {
-        &self.topic.id
-    }
-
     /// The next position as far as it is known. `None` until the tail has first caught up.
     #[must_use]
     pub fn end(&self) -> Option<u64> {
