@@ -60,6 +60,9 @@ struct Arguments {
     /// Measure only the proposal latency on Pulsar
     #[arg(long)]
     pulsar: bool,
+    /// Turn off the Pulsar broker's dispatch delay
+    #[arg(long, requires = "pulsar")]
+    low_latency: bool,
     /// Passed by Cargo to every benchmark
     #[arg(long, hide = true)]
     bench: bool,
@@ -90,7 +93,7 @@ fn measure(
         // The Kafka brokers would compete for CPU.
         (1..=BROKERS).try_for_each(|broker| cluster.kill_broker(broker))?;
         cluster.parts().ensure_pulsar(progress)?;
-        cluster.start_pulsar(Tuning::Benchmarks)?;
+        cluster.start_pulsar(if arguments.low_latency { Tuning::LowLatency } else { Tuning::Benchmarks })?;
     }
     // Enter the network namespace first, so that the runtime's threads inherit it.
     cluster.enter()?;

@@ -16,7 +16,7 @@ use crate::receiver::{self, Busy};
 const AGENTS: usize = 3;
 const CLIENTS: usize = 64;
 /// Time for the brokers' JIT compiler and the first emitter's takeover, for each of the two engines.
-const WARMUP: Duration = Duration::from_secs(20);
+const WARMUP: Duration = Duration::from_secs(60);
 
 pub(crate) async fn run(brokers: &str, sidecar: &Path, seconds: Duration) -> Result<()> {
     let mut engines = Vec::new();

@@ -30,6 +30,8 @@ pub enum Tuning {
     Tests,
     /// The defaults of Pulsar and the JVM.
     Benchmarks,
+    /// The defaults, except that new messages are dispatched without delay, as the manual recommends.
+    LowLatency,
 }
 
 impl TestCluster {
@@ -81,9 +83,10 @@ fn write_settings(cluster: &TestCluster, tuning: Tuning) -> Result<PathBuf> {
     }
     let shared =
         fs::read_to_string(cluster.parts.pulsar.join("standalone.conf")).context("read Pulsar's settings")?;
-    let rollover = match tuning {
+    let tuned = match tuning {
         Tuning::Tests => "managedLedgerMaxEntriesPerLedger=100\nmanagedLedgerMinLedgerRolloverTimeMinutes=0",
         Tuning::Benchmarks => "",
+        Tuning::LowLatency => "managedLedgerNewEntriesCheckDelayInMillis=0",
     };
     let settings = format!(
         "{shared}
@@ -95,7 +98,7 @@ webServicePort=8650
 webServicePortTls=8651
 tlsCertificateFilePath={certificate}.crt
 tlsKeyFilePath={certificate}.key
-{rollover}
+{tuned}
 ",
         certificate = cluster.dir().join("pulsar/pki/broker").display(),
     );
