@@ -19,7 +19,7 @@ pub(crate) use super::records::Origin;
 use crate::snapshot::manifest::Lineage;
 
 /// Interval between transactions, unless there is a backlog. Each costs the brokers far more than a record.
-const COMMIT_INTERVAL: Duration = Duration::from_millis(100);
+const COMMIT_INTERVAL: Duration = Duration::from_millis(250);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// Timeout for each step of a transaction.
