@@ -1,7 +1,11 @@
 //! Decides which overwritten PUT requests a snapshot of commands may drop. No I/O.
 //!
-//! An unconditional PUT is dropped if a later successful one has the same path and query, unless a kept command
-//! between them touches that path, a parent or a child. Any contiguous run of commands can be compacted.
+//! A PUT is dropped if a later one has the same path and query, and every command from the one to the other is a
+//! successful, unconditional PUT under a `compact` rule. Any other command may have read the earlier value, or been
+//! refused because of it, whatever its own path. Within such a run, a PUT is also kept if a kept one between the two
+//! touches its path, a parent or a child, or if its path may index an array.
+//!
+//! Any contiguous part of the history can be compacted, also repeatedly.
 
 use std::collections::HashMap;
 
@@ -17,6 +21,9 @@ use crate::util::METHOD_OVERRIDES;
 type Node = usize;
 const ROOT: Node = 0;
 
+/// OPA's policies depend on each other, and existing manifests have a `compact` rule that covers them.
+const OPA_POLICIES: &str = "/v1/policies";
+
 /// Collects a run of commands and then decides which to keep.
 #[derive(Debug)]
 pub(super) struct Compactor<'a> {
@@ -28,11 +35,15 @@ pub(super) struct Compactor<'a> {
 }
 
 #[derive(Debug)]
-struct Summary {
-    node: Node,
-    /// The hash of the path and query, if the command is a PUT that replaces its resource.
-    replaces: Option<[u8; 16]>,
-    succeeded: bool,
+enum Summary {
+    /// A successful PUT under a `compact` rule.
+    Put {
+        node: Node,
+        /// The hash of the path and query, unless the PUT may insert into an array instead of replacing.
+        replaces: Option<[u8; 16]>,
+    },
+    /// Any other command. It ends a run.
+    Other,
 }
 
 impl<'a> Compactor<'a> {
@@ -40,34 +51,37 @@ impl<'a> Compactor<'a> {
         Self { rules, parents: vec![ROOT], children: HashMap::new(), commands: Vec::new() }
     }
 
-    /// Adds the next command. One whose path is absent or ambiguous counts as touching every path.
+    /// Adds the next command.
     pub(super) fn push(&mut self, command: &Command, succeeded: bool) {
-        let request = command.request.as_ref().and_then(|request| Some((request, normalized_path(request)?)));
-        let mut summary = Summary { node: ROOT, replaces: None, succeeded };
-        if let Some((request, path)) = request {
-            for segment in path.split('/').filter(|segment| !segment.is_empty()) {
-                let key = (summary.node, xxhash_rust::xxh3::xxh3_64(segment.as_bytes()));
-                summary.node = *self.children.entry(key).or_insert_with(|| {
-                    self.parents.push(key.0);
-                    self.parents.len() - 1
-                });
-            }
-            if self.replaces_resource(request) {
-                summary.replaces = Sha256::digest(&request.target).first_chunk().copied();
-            }
+        let request = command.request.as_ref().filter(|request| succeeded && self.replaces_resource(request));
+        let Some((request, path)) = request.and_then(|request| Some((request, normalized_path(request)?)))
+        else {
+            return self.commands.push(Summary::Other);
+        };
+        let mut node = ROOT;
+        for segment in path.split('/').filter(|segment| !segment.is_empty()) {
+            let key = (node, xxhash_rust::xxh3::xxh3_64(segment.as_bytes()));
+            node = *self.children.entry(key).or_insert_with(|| {
+                self.parents.push(key.0);
+                self.parents.len() - 1
+            });
         }
-        self.commands.push(summary);
+        let target = Sha256::digest(&request.target).first_chunk().copied();
+        self.commands
+            .push(Summary::Put { node, replaces: target.filter(|_| !path.split('/').any(may_be_index)) });
     }
 
     fn replaces_resource(&self, request: &Request) -> bool {
         let path = request.target.split('?').next().unwrap_or_default();
         // Match a rule that forbids compaction as loosely as any server might route the path.
+        let decoded = percent_decode_str(path).decode_utf8_lossy();
         let applies = |rule: &&CompactRule| match rule.compact {
             true => is_under(&rule.path_prefix, path),
-            false => may_be_under(&rule.path_prefix, &percent_decode_str(path).decode_utf8_lossy()),
+            false => may_be_under(&rule.path_prefix, &decoded),
         };
         let is_conditional = |name: &str| name == "if" || name.starts_with("if-") || name == "content-range";
         request.method == "PUT"
+            && !may_be_under(OPA_POLICIES, &decoded)
             && !request.headers.iter().any(|(name, _)| is_conditional(name))
             && self.rules.iter().find(applies).is_some_and(|rule| rule.compact)
     }
@@ -82,19 +96,31 @@ impl<'a> Compactor<'a> {
         let mut on = vec![usize::MAX; parents.len()];
         let mut below = on.clone();
         let mut replaced_by = HashMap::new();
+        let mut run_end = usize::MAX;
         let mut kept = vec![true; commands.len()];
-        for (index, Summary { node, replaces, succeeded }) in commands.into_iter().enumerate().rev() {
+        for (index, summary) in commands.into_iter().enumerate().rev() {
+            let Summary::Put { node, replaces } = summary else {
+                run_end = index;
+                continue;
+            };
             let nearest_related = ancestors(node).map(|node| on[node]).fold(below[node], usize::min);
-            if replaces.is_some_and(|target| replaced_by.get(&target) == Some(&nearest_related)) {
+            if nearest_related < run_end
+                && replaces.is_some_and(|target| replaced_by.get(&target) == Some(&nearest_related))
+            {
                 kept[index] = false;
                 continue;
             }
             on[node] = index;
             ancestors(node).for_each(|node| below[node] = index);
-            replaced_by.extend(replaces.filter(|_| succeeded).map(|target| (target, index)));
+            replaced_by.extend(replaces.map(|target| (target, index)));
         }
         kept
     }
+}
+
+/// Whether a path segment is a number, or the `-` that stands for the end of an array in a JSON Pointer.
+fn may_be_index(segment: &str) -> bool {
+    !segment.is_empty() && segment.trim_start_matches(['-', '+']).bytes().all(|byte| byte.is_ascii_digit())
 }
 
 /// The path in a form in which every spelling that a server might treat alike is equal. Returns `None` if the
@@ -154,6 +180,30 @@ mod tests {
         assert_eq!(kept(&[put("/a"), (command("PUT", "/a", None), false)]), [true, true]);
         assert_eq!(kept(&[put("/a"), (command("PUT", "/a", Some("if-match")), true)]), [true, true]);
         assert_eq!(kept(&[(command("PUT", "/a", Some("if-match")), true), put("/a")]), [true, true]);
+    }
+
+    #[test]
+    fn any_other_command_ends_a_run_whatever_its_path() {
+        let put = |target| (command("PUT", target, None), true);
+        let refused = (command("PUT", "/b", None), false);
+        for other in [refused, (command("PATCH", "/a/y", None), true), put("/log/a"), put("/v1/policies/p")] {
+            let commands = [put("/a/x"), put("/a/x"), other.clone(), put("/a/x"), put("/a/x")];
+            assert_eq!(kept(&commands), [false, true, true, false, true], "{other:?}");
+        }
+        assert_eq!(kept(&[(command("PUT", "/a", None), false), put("/a")]), [true, true]);
+    }
+
+    #[test]
+    fn a_put_that_may_index_an_array_is_kept() {
+        let put = |target| (command("PUT", target, None), true);
+        for target in ["/a/0", "/a/-", "/a/+1", "/a/%30", "/a/007/name", "/a/0/"] {
+            assert_eq!(
+                kept(&[put("/b"), put(target), put(target), put("/b")]),
+                [false, true, true, true],
+                "{target}"
+            );
+        }
+        assert_eq!(kept(&[put("/v1/a-1/"), put("/v1/a-1/")]), [false, true]);
     }
 
     /// A hierarchical store. A PUT replaces a subtree, and other commands read the paths related to their own.

@@ -33,7 +33,8 @@ fn new_and_rebuilt_agents_replay_only_the_compacted_commands_and_the_tail() {
     for n in [1, 2] {
         assert!(stores.snapshots(n)["restored"].is_number());
         let commands = stores.app(n).state.commands.load(SeqCst);
-        assert!(commands < 80, "{commands} of 207 commands were delivered");
+        // Each append ends a run, so four of every ten commands remain.
+        assert!(commands < 100, "{commands} of 207 commands were delivered");
         assert_deduplicated(&mut stores, n);
     }
     until("the new member votes and has three snapshots", || {
@@ -134,7 +135,7 @@ fn snapshots_can_be_turned_on_for_an_existing_log() {
     stores.until_purged(0);
     stores.replace(2);
     stores.until_equal();
-    assert!(stores.app(2).state.commands.load(SeqCst) < 80);
+    assert!(stores.app(2).state.commands.load(SeqCst) < 100, "four of every ten commands remain");
     assert_deduplicated(&mut stores, 2);
 }
 
