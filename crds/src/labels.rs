@@ -31,6 +31,8 @@ pub const ACCEPT_NEW_LOG: &str = "decree.dev/accept-new-log";
 pub const SKIP: &str = "decree.dev/skip";
 /// Engine annotation with a number. Increasing it restarts the digests, which clears a divergence.
 pub const RESET_DIGESTS: &str = "decree.dev/reset-digests";
+/// Engine annotation with a position. Accepts that replays differ from the recorded history up to there.
+pub const ACCEPT_REPLAY: &str = "decree.dev/accept-replay";
 /// Pod annotation, set by Decree, with the last time it prompted the kubelet to refresh the sidecar
 /// configuration.
 pub const TOLD: &str = "decree.dev/told";

@@ -4,6 +4,7 @@
 pub(crate) mod batch;
 pub mod conditions;
 pub mod credentials;
+pub mod extensions;
 pub mod feature_files;
 pub mod pulsar;
 pub(crate) mod quantity;

@@ -245,7 +245,14 @@ impl Agent {
     /// Reasons why the agent is not ready. Empty if it is ready.
     #[must_use]
     pub fn unready(&self) -> Vec<Trouble> {
-        let troubles = self.with_facts(|facts, _| readiness::unready(facts));
+        let mut troubles = self.with_facts(|facts, _| readiness::unready(facts));
+        // A new, empty instance passes its health check before the apply loop has noticed it.
+        if let Some(engine) = self.engine().filter(|_| troubles.is_empty())
+            && let Err(unknown) = engine.replica.answerer_known()
+        {
+            troubles
+                .push(engine.replica.with_progress(|progress| progress.trouble.clone()).unwrap_or(unknown));
+        }
         let ready = troubles.is_empty();
         if self.0.was_ready.swap(ready, Ordering::Relaxed) != ready {
             tracing::info!(ready, why = ?troubles.iter().map(|t| &t.message).collect::<Vec<_>>(), "readiness changed");

@@ -110,6 +110,11 @@ impl Outcome {
         let headers: usize = self.headers.iter().map(|(name, value)| name.len() + value.len()).sum();
         (self.body.len() + headers + 16) as u64
     }
+
+    /// Whether the body is only the start of a stream that reached a time limit.
+    pub(crate) fn is_stopped_stream(&self) -> bool {
+        self.headers.last().is_some_and(|(name, _)| name == decree_wire::attributes::header::STREAM_STOPPED)
+    }
 }
 
 /// The application's response to a batch.

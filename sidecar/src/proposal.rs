@@ -168,6 +168,9 @@ impl Proposer {
             _ => self.answer(command, wait, begun + wait.limit(), span.as_ref()).await,
         };
         let result = result.and_then(require_body);
+        if let Ok(ProposalResponse { position, outcome: Some(_), .. }) = &result {
+            self.replica.acknowledge(*position);
+        }
         self.metrics.proposed(proposed(&result), begun.elapsed());
         if let Some(span) = span {
             spans::end(span, result.as_ref().map(|response| (response.id.as_str(), response.position)));

@@ -13,6 +13,7 @@ use decree_wire::document::batch::BatchLimits;
 use decree_wire::position::Position;
 use decree_wire::probe::Restart;
 use decree_wire::settings::{ClassSettings, Settings};
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::app::App;
@@ -31,6 +32,8 @@ mod digest;
 mod export;
 mod halt;
 mod handle;
+mod history;
+mod history_writer;
 mod idempotent;
 mod journal;
 mod monitor;
@@ -45,6 +48,7 @@ mod snapshot;
 mod state;
 mod state_checker;
 mod step;
+mod streams;
 mod totals;
 mod waiters;
 
@@ -58,11 +62,13 @@ pub(crate) use state_checker::StateChecker;
 
 pub use config::Config;
 pub use handle::Handle;
+pub(crate) use history_writer::HistoryWriter;
 pub use journal::Error;
 pub(crate) use journal::fuzz;
 pub use progress::{ApplicationHealth, Counts, Progress, Tally};
 pub use resolution::{KnownCommand, Resolution};
 pub(crate) use snapshot::SnapshotAccess;
+pub(crate) use streams::Streams;
 pub(crate) use totals::{AppliedTotals, LogTotals};
 
 #[doc(hidden)]
@@ -97,6 +103,7 @@ impl Replica {
             attempts,
             remembered,
             differs,
+            contradictions,
             rebooted,
             survivor,
             totals,
@@ -127,31 +134,45 @@ impl Replica {
         let way = if config.replicates { DeliveryMode::Replicate } else { DeliveryMode::Apply };
         let mut courier = Dispatcher::new(Arc::clone(&app), Arc::clone(&board), way, attempts);
         courier.resume(begun.as_ref(), attempt_limit(stands.as_ref(), &config.class))?;
-        if let Some(differs) = differs {
-            board.suspect(diagnosis::not_deterministic(differs.position));
-        }
         let handle = Handle::new(Arc::clone(&board));
-        Ok((
-            Self {
-                follower: ApplyLoop {
-                    config,
-                    log,
-                    board,
-                    courier,
-                    stands,
-                    remembered,
-                    ancestors: Vec::new(),
-                    snapshots: None,
-                    volume: None,
-                    state_checker: None,
-                    events: Events::default(),
-                    rejected: Vec::new(),
-                    trimmed: false,
-                },
-                app,
-            },
-            handle,
-        ))
+        let mut apply_loop = ApplyLoop {
+            config,
+            log,
+            board,
+            courier,
+            stands,
+            remembered,
+            ancestors: Vec::new(),
+            snapshots: None,
+            volume: None,
+            state_checker: None,
+            events: Events::default(),
+            streams: None,
+            rejected: Vec::new(),
+            failed_checks: Vec::new(),
+            compacted_snapshot: None,
+            trimmed: false,
+            trimmed_since: None,
+            agent: String::new(),
+            accepted: watch::channel(None).1,
+            contradictions,
+            reported_mismatch: None,
+        };
+        apply_loop.board.set_contradiction(apply_loop.contradiction());
+        differs.into_iter().for_each(|differs| apply_loop.report_mismatch(differs));
+        Ok((Self { follower: apply_loop, app }, handle))
+    }
+
+    /// Names this agent in the history, and lets an administrator accept differences from it up to a position.
+    pub(crate) fn with_history(mut self, agent: String, accepted: watch::Receiver<Option<Position>>) -> Self {
+        (self.follower.agent, self.follower.accepted) = (agent, accepted);
+        self
+    }
+
+    /// Lets the replica report stopped streams, and stop them again in a restore.
+    pub(crate) fn with_streams(mut self, streams: Arc<Streams>) -> Self {
+        self.follower.streams = Some(streams);
+        self
     }
 
     /// Makes the replica deliver every command with [`App::deliver_batch`], if there are limits.

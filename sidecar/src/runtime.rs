@@ -106,6 +106,7 @@ pub async fn run(config: Config) -> Result<(), Error> {
     let Config { pod, places } = config;
     let (watch, documents) = Watch::new(places.document.clone(), pod.class.clone());
     let agent = Agent::new(pod, documents, Metrics::default());
+    agent.features().watch_extensions(watch.extensions());
     let (flushed, stopped) = (CancellationToken::new(), CancellationToken::new());
     let proxy_threads = ProxyThreads::start(places.proxy_threads).map_err(Error::Threads)?;
     let mut tasks = Tasks::default();
@@ -193,7 +194,9 @@ async fn supervise(tasks: &mut Tasks, agent: &Agent, flushed: &CancellationToken
             () = agent.shutdown().reached(Phase::Draining), if phase == Phase::Running => {}
             () = tokio::time::sleep(SHUTDOWN_POLL_INTERVAL), if phase != Phase::Running => {}
         }
-        let quiet = agent.engine().is_none_or(|engine| engine.proposer.outstanding() == 0);
+        let quiet = agent.engine().is_none_or(|engine| {
+            engine.proposer.outstanding() == 0 && !engine.replica.awaits_history_record()
+        });
         agent.give_up_if_gone();
         let votes = agent.seat().is_some_and(LocalMember::votes);
         agent.shutdown().step(StepInputs { quiet, ended, votes, alone: agent.is_alone() });

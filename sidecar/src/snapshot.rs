@@ -2,7 +2,7 @@
 //! there and the log before it can be deleted.
 //!
 //! ```text
-//!   schedule ─ Start entry ─▶ replica captures ─▶ digests agree ─▶ build parts ─▶ upload ─▶ manifest ─▶ prune
+//!   schedule ─ Start entry ─▶ replica captures ─▶ votes agree ─▶ build parts ─▶ upload ─▶ manifest ─▶ prune
 //!   restore ◀─ verify ◀─ stage ◀─ catalog ◀────────────── store: S3, or the member's volume ◀────────────┘
 //! ```
 
@@ -11,6 +11,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
+use decree_wire::document::skips::{Place, Skips};
 use decree_wire::heartbeat::reason;
 use decree_wire::position::Position;
 use tokio::runtime::Handle;
@@ -19,6 +20,7 @@ use tokio::sync::{Notify, oneshot, watch};
 use crate::log::Log;
 
 mod build;
+pub(crate) mod candidate;
 pub(crate) mod capture;
 pub(crate) mod catalog;
 pub(crate) mod checked_json;
@@ -28,8 +30,9 @@ pub(crate) mod error;
 pub(crate) mod fuzz;
 mod local;
 pub(crate) mod manifest;
-mod observe;
+pub(crate) mod observe;
 pub(crate) mod part;
+mod relocate;
 mod rounds;
 pub(crate) mod s3;
 mod save;
@@ -39,6 +42,7 @@ pub(crate) mod status;
 pub(crate) mod store;
 mod transfer;
 pub(crate) mod volume;
+pub(crate) mod vote;
 
 use capture::Capture;
 use catalog::Catalog;
@@ -47,9 +51,10 @@ use local::LocalStore;
 use manifest::Lineage;
 use rounds::Rounds;
 use s3::S3Store;
-use settings::Settings;
+use settings::{Bucket, Settings};
 use staging::StagingArea;
 use store::Store;
+use vote::Vote;
 
 /// The agent's snapshot state. Cheap to clone. It is off until it is configured.
 #[derive(Clone, Debug, Default)]
@@ -70,8 +75,11 @@ struct Inner {
     /// Whether the local store has the group's newest snapshot of this class, as far as the peers can tell.
     synced: AtomicBool,
     rounds: Mutex<Rounds>,
-    /// The round and digest to append next.
-    vote: watch::Sender<Option<(Position, String)>>,
+    /// The round and vote to append next.
+    vote: watch::Sender<Option<(Position, Vote)>>,
+    /// Snapshots that other agents have rejected and that are not marked here yet, with the reasons.
+    rejections: Mutex<BTreeMap<String, String>>,
+    skipped: Mutex<Vec<Place>>,
     /// Receives the round once this agent's request has won.
     request: Mutex<Option<oneshot::Sender<Elected>>>,
     /// A snapshot is due until there is one at this position or later.
@@ -91,6 +99,8 @@ type Elected = (Position, oneshot::Receiver<Result<Capture, Error>>);
 struct Active {
     settings: Settings,
     s3: Option<Result<Arc<S3Store>, Error>>,
+    /// The buckets of [`Settings::previous`].
+    previous: Vec<Arc<S3Store>>,
 }
 
 #[derive(Debug)]
@@ -134,11 +144,22 @@ impl Snapshots {
         let active = settings.map(|settings| {
             let Settings { engine, configured, access_key, tls, .. } = &settings;
             let open = |s3| S3Store::new(s3, engine, access_key.as_ref(), tls).map(Arc::new);
-            Arc::new(Active { s3: configured.s3.as_ref().map(open), settings })
+            let previous = settings.previous.iter().filter_map(|Bucket { s3, access_key, tls }| {
+                S3Store::new(s3, engine, access_key.as_ref(), tls).map(Arc::new).ok()
+            });
+            Arc::new(Active { s3: configured.s3.as_ref().map(open), previous: previous.collect(), settings })
         });
         lock(&self.0.troubles).clear();
         self.0.active.send_replace(active);
         self.0.stale.notify_one();
+    }
+
+    /// Sets the skipped commands. A snapshot that includes one is useless.
+    pub(crate) fn set_skips(&self, skips: &Skips) {
+        if std::mem::replace(&mut *lock(&self.0.skipped), skips.skipped.clone()) != skips.skipped {
+            self.0.catalog.send_replace(None);
+            self.0.stale.notify_one();
+        }
     }
 
     /// The settings, or `None` if snapshots are off.
@@ -185,13 +206,23 @@ impl Snapshots {
         self.0.catalog.borrow().clone()
     }
 
+    async fn lineage(&self) -> Result<Lineage, Error> {
+        let log = self.log()?;
+        let incarnation = log.incarnation().await.map_err(Error::failed)?;
+        Ok(Lineage { incarnation, ancestors: log.ancestors().await.map_err(Error::failed)? })
+    }
+
+    async fn load(&self, store: &dyn Store, lineage: Lineage) -> Result<Catalog, Error> {
+        let mut catalog = Catalog::load(store, lineage).await?;
+        catalog.skips.skipped.clone_from(&lock(&self.0.skipped));
+        Ok(catalog)
+    }
+
     /// Lists the store again.
     pub(crate) async fn refresh(&self) -> Result<Arc<Catalog>, Error> {
         let _turn = self.0.listing.lock().await;
-        let (log, active) = (self.log()?, self.active());
-        let incarnation = log.incarnation().await.map_err(Error::failed)?;
-        let lineage = Lineage { incarnation, ancestors: log.ancestors().await.map_err(Error::failed)? };
-        let loaded = async { Catalog::load(&*self.store()?, lineage).await.map(Arc::new) }.await;
+        let (active, lineage) = (self.active(), self.lineage().await?);
+        let loaded = async { self.load(&*self.store()?, lineage).await.map(Arc::new) }.await;
         if active.as_ref().map(Arc::as_ptr) != self.active().as_ref().map(Arc::as_ptr) {
             return Err(Error::failed("the snapshot settings changed"));
         }
@@ -221,6 +252,11 @@ impl Snapshots {
     /// Makes a snapshot due, regardless of the schedule, until the class has one at `position` or later.
     pub(crate) fn want(&self, position: Position) {
         *lock(&self.0.wanted) = Some(position);
+    }
+
+    /// Whether a majority of the class voted for another digest or state than this agent, in its last round.
+    pub(crate) fn is_outvoted(&self) -> bool {
+        lock(&self.0.rounds).is_outvoted()
     }
 
     /// Whether this agent is taking a snapshot.

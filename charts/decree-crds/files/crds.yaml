@@ -198,6 +198,27 @@ spec:
                           required:
                           - path
                           type: object
+                        streamIdleTimeout:
+                          description: |-
+                            How long a streamed response to a command may go without data. Comments in an event stream do not count.
+                            Every agent then stops reading it after the same event, and its status is the outcome. Range: 1s to 24h.
+                            Default: 2m.
+                          maxLength: 16
+                          nullable: true
+                          type: string
+                          x-kubernetes-validations:
+                          - message: app.streamIdleTimeout must be a duration from 1s to 24h, for example 2m
+                            rule: self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('1s') && duration(self) <= duration('24h')
+                        streamTimeout:
+                          description: |-
+                            How long a streamed response to a command may last in total, with the same effect as `streamIdleTimeout`. It
+                            is never shorter than that. Range: 1s to 24h. Default: 10m.
+                          maxLength: 16
+                          nullable: true
+                          type: string
+                          x-kubernetes-validations:
+                          - message: app.streamTimeout must be a duration from 1s to 24h, for example 10m
+                            rule: self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('1s') && duration(self) <= duration('24h')
                       required:
                       - port
                       type: object
@@ -407,8 +428,8 @@ spec:
                               compact:
                                 description: |-
                                   Declares that a successful PUT replaces its resource and that unrelated paths are independent.
-                                  Snapshots then drop a PUT that a later one has overwritten. Has no effect without `spec.snapshots`.
-                                  Default: false.
+                                  Snapshots then drop a PUT that a later one has overwritten, if only such PUTs lie between the two. Has no
+                                  effect without `spec.snapshots`. Default: false.
                                 type: boolean
                               digest:
                                 description: The part of each outcome that the digest covers.

@@ -69,6 +69,21 @@ pub struct App {
     #[x_kube(validation = Rule::new("self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('1s') && duration(self) <= duration('24h')")
         .message("app.overdueAfter must be a duration from 1s to 24h, for example 30s"))]
     pub overdue_after: Duration,
+    /// How long a streamed response to a command may go without data. Comments in an event stream do not count.
+    /// Every agent then stops reading it after the same event, and its status is the outcome. Range: 1s to 24h.
+    /// Default: 2m.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 16))]
+    #[x_kube(validation = Rule::new("self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('1s') && duration(self) <= duration('24h')")
+        .message("app.streamIdleTimeout must be a duration from 1s to 24h, for example 2m"))]
+    pub stream_idle_timeout: Option<Duration>,
+    /// How long a streamed response to a command may last in total, with the same effect as `streamIdleTimeout`. It
+    /// is never shorter than that. Range: 1s to 24h. Default: 10m.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 16))]
+    #[x_kube(validation = Rule::new("self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('1s') && duration(self) <= duration('24h')")
+        .message("app.streamTimeout must be a duration from 1s to 24h, for example 10m"))]
+    pub stream_timeout: Option<Duration>,
     /// Maximum delivery attempts per command, counted across application restarts. The agent then halts until
     /// the command is skipped (see `onPoison`) or the application accepts a command that it had only
     /// rejected. Changes are recorded in the log and apply from that position. Range: 1 to 1000. Default: 8.
@@ -106,6 +121,26 @@ pub struct App {
     )]
     #[x_kube(merge_strategy = ListMerge::Set)]
     pub scratch: Vec<String>,
+}
+
+impl Default for App {
+    /// The defaults of the schema. `port` has none, and must be set.
+    fn default() -> Self {
+        Self {
+            container: None,
+            port: 0,
+            health: None,
+            overdue_after: default_overdue_after(),
+            stream_idle_timeout: None,
+            stream_timeout: None,
+            max_attempts: default_max_attempts(),
+            on_poison: OnPoison::default(),
+            state_check: None,
+            on_divergence: None,
+            deliver_headers: None,
+            scratch: Vec::new(),
+        }
+    }
 }
 
 /// Policy for a poison command.
@@ -236,8 +271,8 @@ pub struct Rule {
     #[serde(default)]
     pub idempotent: bool,
     /// Declares that a successful PUT replaces its resource and that unrelated paths are independent.
-    /// Snapshots then drop a PUT that a later one has overwritten. Has no effect without `spec.snapshots`.
-    /// Default: false.
+    /// Snapshots then drop a PUT that a later one has overwritten, if only such PUTs lie between the two. Has no
+    /// effect without `spec.snapshots`. Default: false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub compact: bool,
     /// Statuses that are ordinary results of matching requests, such as 429 for an exhausted quota. By default,

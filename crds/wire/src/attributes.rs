@@ -74,6 +74,8 @@ pub mod header {
     pub const ID: &str = "decree-id";
     /// `true` in the response to a duplicate command.
     pub const DUPLICATE: &str = "decree-duplicate";
+    /// In a streamed response that reached a time limit: the number of events that were read.
+    pub const STREAM_STOPPED: &str = "decree-stream-stopped";
     /// Log time: the backend's clock, as RFC 3339 with milliseconds.
     pub const TIME: &str = "decree-time";
     /// A random seed of 16 hexadecimal digits, identical in every agent.

@@ -30,7 +30,8 @@ pub enum Control {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Barrier {
-    /// The pod that requested the barrier. For debugging only.
+    /// The pod that appended the barrier. From protocol level 7 on, a space and a JSON note for the other agents
+    /// may follow.
     pub agent: String,
 }
 

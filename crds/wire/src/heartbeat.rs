@@ -229,6 +229,10 @@ pub mod reason {
     pub const WITHHELD: &str = "Withheld";
     /// The application responded differently during a rebuild.
     pub const NOT_DETERMINISTIC: &str = "NotDeterministic";
+    /// A replay or a restored snapshot lacks a write that the log records as successful.
+    pub const HISTORY_MISMATCH: &str = "HistoryMismatch";
+    /// A streamed response to a command reached a time limit.
+    pub const STREAM_STOPPED: &str = "StreamStopped";
     /// The application's state changed although it received no command.
     pub const STATE_CHANGED: &str = "StateChanged";
     /// The request for `app.stateCheck` failed.
@@ -261,6 +265,14 @@ pub mod reason {
     pub const SNAPSHOT_FAILED: &str = "SnapshotFailed";
     /// A stored snapshot is damaged and is not used.
     pub const SNAPSHOT_DAMAGED: &str = "SnapshotDamaged";
+    /// A snapshot failed its check when it was restored.
+    pub const SNAPSHOT_REJECTED: &str = "SnapshotRejected";
+    /// New agents still depend on the snapshots in a previous bucket.
+    pub const SNAPSHOTS_MOVING: &str = "SnapshotsMoving";
+    /// The previous buckets are no longer needed. This is a report to the operator, not a problem.
+    pub const SNAPSHOTS_MOVED: &str = "SnapshotsMoved";
+    /// The S3 server does not enforce conditional writes, so the log is never sealed.
+    pub const CONDITIONAL_WRITES_UNSUPPORTED: &str = "ConditionalWritesUnsupported";
     /// The group cannot copy its log to S3, or cannot consume its seal.
     pub const ARCHIVE_STALLED: &str = "ArchiveStalled";
     /// The group cannot ingest proposals from Kafka.

@@ -33,7 +33,8 @@ pub enum Step {
     Digest {
         /// The round.
         round: Position,
-        /// The digest in hexadecimal.
+        /// The digest in hexadecimal. With `app.stateCheck`, it is followed by `/`, a hash of the check's path,
+        /// `/` and the state's hash.
         hash: String,
     },
     /// The agent is still working, so the others keep waiting.

@@ -4,6 +4,7 @@
 
 mod model_server;
 mod opa;
+mod opa_snapshots;
 #[allow(dead_code)] // The quickstart uses the rest.
 #[path = "../../../operator/cli/examples/quickstart/session.rs"]
 mod session;

@@ -53,7 +53,7 @@ pub(crate) async fn run(options: Options) -> Result<()> {
     let configuration = Configuration::render(&spec, &state.saved, &agents)?;
     configuration.install(&agents)?;
 
-    spec.notes.iter().for_each(|note| console::say(note));
+    spec.notes.iter().chain(&configuration.note).for_each(|note| console::say(note));
     let verb = if state.is_new { "keeping the log in" } else { "resuming from" };
     console::say(&format!("starting {} agents, {verb} {}", agents.len(), options.state_dir.display()));
     let (stop, (report, statuses)) = (CancellationToken::new(), watch::channel(vec![None; agents.len()]));
@@ -70,7 +70,10 @@ pub(crate) async fn run(options: Options) -> Result<()> {
         tokio::select! {
             biased;
             () = stop.cancelled() => {}
-            () = signaled => console::say("stopping"),
+            () = signaled => {
+                console::say("stopping");
+                monitor::wait_for_history(&agents).await;
+            }
             () = monitor::run(&agents, &state, address, report) => {}
             () = compare::run(&agents, &configuration.class, statuses.clone()) => {}
             () = front::serve(listener, &agents, replicates, statuses.clone()) => {}

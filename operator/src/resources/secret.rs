@@ -1,6 +1,7 @@
 //! Renders the Secret that delivers the sidecar configuration.
 
 use decree_crds::labels;
+use decree_wire::document::extensions::Extensions;
 use decree_wire::document::skips::Skips;
 use decree_wire::document::{Document, FILE};
 use k8s_openapi::ByteString;
@@ -17,7 +18,16 @@ use crate::model::spec::Engine;
 /// # Errors
 /// Fails if the configuration cannot be serialized.
 pub fn secret(engine: &Engine, document: &Document, files: &Data) -> Result<Secret, serde_json::Error> {
-    let document = (FILE.to_owned(), ByteString(serde_json::to_vec(document)?));
+    secret_with_extensions(engine, (document, &Extensions::default()), files)
+}
+
+/// Like [`secret`], with the configuration's extensions.
+pub(crate) fn secret_with_extensions(
+    engine: &Engine,
+    (document, extensions): (&Document, &Extensions),
+    files: &Data,
+) -> Result<Secret, serde_json::Error> {
+    let document = (FILE.to_owned(), ByteString(extensions.encode_with(document)?));
     let files = files.iter().map(|(name, bytes)| (name.clone(), ByteString(bytes.clone())));
     Ok(Secret {
         metadata: metadata(engine, &labels::document_secret(&engine.name.name)),

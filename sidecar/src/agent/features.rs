@@ -1,10 +1,14 @@
 //! The optional features of an agent, and how the sidecar configuration turns them on.
 
+use std::sync::OnceLock;
+
 use decree_wire::document::Document;
+use tokio::sync::watch;
 
 use super::traffic::Traffic;
 use crate::config::Pod;
 use crate::config::credentials::FeatureCredentials;
+use crate::config::watcher::LoadedExtensions;
 use crate::crdt::{self, Crdts};
 use crate::events::Events;
 use crate::proposal::RateLimit;
@@ -22,9 +26,19 @@ pub(crate) struct Features {
     pub(crate) quota: RateLimit,
     pub(crate) snapshots: Snapshots,
     pub(crate) traffic: Traffic,
+    extensions: OnceLock<watch::Receiver<LoadedExtensions>>,
 }
 
 impl Features {
+    /// Sets where [`Self::extensions`] come from. Only the first call has an effect.
+    pub(crate) fn watch_extensions(&self, updates: watch::Receiver<LoadedExtensions>) {
+        self.extensions.get_or_init(|| updates);
+    }
+
+    pub(crate) fn extensions(&self) -> LoadedExtensions {
+        self.extensions.get().map(|updates| updates.borrow().clone()).unwrap_or_default()
+    }
+
     /// Applies a configuration. A feature whose settings are unchanged keeps its state.
     pub(crate) async fn configure(&self, pod: &Pod, document: &Document, credentials: &FeatureCredentials) {
         let features = &document.features;
@@ -63,7 +77,9 @@ impl Features {
             configured,
             access_key: credentials.s3_key.clone(),
             tls: credentials.s3_tls.clone(),
+            previous: self.extensions().previous_buckets,
         }));
+        self.snapshots.set_skips(&document.skips);
     }
 }
 

@@ -138,6 +138,9 @@ struct Entries {
 struct Proposals {
     outstanding: usize,
     limit: usize,
+    /// The log does not have the status of a command that was just acknowledged yet.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    unrecorded: bool,
 }
 
 /// Builds the agent's current status.
@@ -171,8 +174,11 @@ pub fn status(agent: &Agent) -> Status {
         },
         group: agent.seat().map(group),
         replica: agent.progress().map(replica),
-        proposals: engine
-            .map(|engine| Proposals { outstanding: engine.proposer.outstanding(), limit: MAX_PENDING }),
+        proposals: engine.map(|engine| Proposals {
+            outstanding: engine.proposer.outstanding(),
+            limit: MAX_PENDING,
+            unrecorded: engine.replica.awaits_history_record(),
+        }),
         heartbeats: agent.heartbeats(),
         conflict_free: agent.features().crdts.status(),
         upstreams: agent.features().upstreams.status(),

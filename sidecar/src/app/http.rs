@@ -2,13 +2,16 @@
 
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use http::{HeaderMap, Request};
+use decree_wire::attributes::header::STREAM_STOPPED;
+use decree_wire::position::Position;
+use http::{HeaderMap, Request, Response};
 use http_body_util::Full;
+use hyper::body::{Body, Incoming};
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
@@ -22,6 +25,7 @@ mod request;
 mod response;
 mod settings;
 pub(crate) mod state;
+pub(crate) mod stream;
 mod tls;
 
 use connection::{Connection, Failure, IDLE_TIMEOUT};
@@ -29,6 +33,7 @@ use connection::{Connection, Failure, IDLE_TIMEOUT};
 pub(crate) use events::is_json;
 pub use settings::{Settings, Target};
 use state::StateConnection;
+use stream::StreamArbiter;
 use tls::TlsDetector;
 
 /// A connection that is unused for this long counts as idle.
@@ -50,6 +55,8 @@ pub struct HttpApp {
     /// Deliveries currently carry the previous credentials.
     swapped: AtomicBool,
     tls: TlsDetector,
+    /// Without one, a response is read for as long as it lasts.
+    arbiter: OnceLock<Arc<dyn StreamArbiter>>,
 }
 
 impl HttpApp {
@@ -62,6 +69,7 @@ impl HttpApp {
             closes: AtomicBool::new(false),
             swapped: AtomicBool::new(false),
             tls: TlsDetector::default(),
+            arbiter: OnceLock::new(),
         }
     }
 
@@ -74,6 +82,11 @@ impl HttpApp {
             self.swapped.store(false, Ordering::Relaxed);
         }
         *now = Arc::new(settings);
+    }
+
+    /// Limits responses of unknown length. Only the first call has an effect.
+    pub(crate) fn limit_streams(&self, arbiter: Arc<dyn StreamArbiter>) {
+        self.arbiter.get_or_init(|| arbiter);
     }
 
     /// Opens a connection for exporting or importing the application's state.
@@ -96,9 +109,11 @@ impl HttpApp {
         }
     }
 
-    /// Sends the request that `build` returns over the open connection, and reads the response.
+    /// Sends the request that `build` returns over the open connection, and reads the response. `position` is
+    /// `None` for a batch.
     async fn exchange(
         &self,
+        position: Option<Position>,
         build: impl FnOnce(&Settings) -> Option<Request<Full<Bytes>>>,
     ) -> Result<Outcome, DeliveryError> {
         let mut kept = self.connection.lock().await;
@@ -130,22 +145,39 @@ impl HttpApp {
                 return Err(DeliveryError::Lost(detail));
             }
         };
-        let (head, body) = answer.into_parts();
-        self.tls.observe(Some(head.status.as_u16()));
-        let body = connection.drive(response::body(body)).await;
-        let (body, omitted) = body.map_err(|e| DeliveryError::Lost(connection::describe(&e)))?;
+        let status = answer.status();
+        self.tls.observe(Some(status.as_u16()));
+        let outcome =
+            connection.drive(self.read_outcome(answer, position)).await.map_err(DeliveryError::Lost)?;
         connection.rest();
         // A rejection proves nothing about the credentials: it may have preceded authentication.
-        if head.status.is_success() && !settings.deliver_headers.is_empty() {
+        if status.is_success() && !settings.deliver_headers.is_empty() {
             self.accepted(&settings);
         }
-        *kept = Some(connection).filter(|_| !self.closes.load(Ordering::Relaxed));
-        Ok(Outcome {
-            status: head.status.as_u16(),
-            headers: response::end_to_end(&head.headers),
-            body,
-            omitted,
-        })
+        *kept =
+            Some(connection).filter(|_| !self.closes.load(Ordering::Relaxed) && !outcome.is_stopped_stream());
+        Ok(outcome)
+    }
+
+    async fn read_outcome(
+        &self,
+        response: Response<Incoming>,
+        position: Option<Position>,
+    ) -> Result<Outcome, String> {
+        let (head, body) = response.into_parts();
+        let mut headers = response::end_to_end(&head.headers);
+        let (body, omitted) = match self.arbiter.get().filter(|_| body.size_hint().exact().is_none()) {
+            None => response::body(body).await.map_err(|error| connection::describe(&error))?,
+            Some(arbiter) => {
+                let mut out = response::Collector::default();
+                let stopped =
+                    Box::pin(stream::read((&head.headers, body), &mut out, &**arbiter, position)).await?;
+                headers.extend(stopped.map(|events| (STREAM_STOPPED.to_owned(), events.to_string().into())));
+                let (body, omitted) = out.finish();
+                (body, omitted.filter(|_| stopped.is_none()))
+            }
+        };
+        Ok(Outcome { status: head.status.as_u16(), headers, body, omitted })
     }
 
     /// Closes the keep-alive connection if it has been idle for `rest`. Does not wait for a delivery in
@@ -191,11 +223,11 @@ impl App for HttpApp {
     }
 
     async fn deliver(&self, delivery: &Delivery<'_>) -> Result<Outcome, DeliveryError> {
-        self.exchange(|settings| request::build(delivery, settings)).await
+        self.exchange(Some(delivery.place.position), |settings| request::build(delivery, settings)).await
     }
 
     async fn deliver_batch(&self, batch: &[Delivery<'_>]) -> Result<BatchResponse, DeliveryError> {
-        let response = self.exchange(|settings| request::build_batch(batch, settings)).await?;
+        let response = self.exchange(None, |settings| request::build_batch(batch, settings)).await?;
         match response.status {
             200..300 => {
                 outcomes::decode(&response).map(BatchResponse::Outcomes).map_err(DeliveryError::Invalid)

@@ -6,11 +6,13 @@ use std::collections::BTreeMap;
 use decree_kafka::{ClientCertificate, Connection, Mechanism, OAuth, Sasl, Tls};
 use decree_wire::document::features::Features;
 use decree_wire::document::group::IdentityFiles;
+use decree_wire::document::snapshots::S3;
 use decree_wire::document::{self, Document};
 use http::{HeaderMap, HeaderName, HeaderValue};
 
 use crate::backend::raft::peers::identity::Material;
 use crate::backend::raft::peers::issuance::Issuer;
+use crate::snapshot::settings::Bucket;
 
 mod features;
 
@@ -70,11 +72,7 @@ pub fn load<'a>(
     class: Option<&str>,
     beside: impl Fn(&str) -> Option<&'a [u8]>,
 ) -> Result<Credentials, Error> {
-    let text = |name: &String| -> Result<String, Error> {
-        let bytes = beside(name).ok_or_else(|| Error::Missing(name.clone()))?;
-        let text = String::from_utf8(bytes.to_vec());
-        text.map_err(|error| Error::Invalid(name.clone(), error.utf8_error().to_string()))
-    };
+    let text = text_of(&beside);
     let kafka = document.kafka.as_ref();
     let tls = kafka.and_then(|kafka| kafka.tls.as_ref()).map(|files| load_tls(files, &text)).transpose()?;
     let sasl =
@@ -117,6 +115,25 @@ pub fn load<'a>(
 
 /// Reads a referenced file as text.
 type ReadText<'a> = &'a dyn Fn(&String) -> Result<String, Error>;
+
+pub(super) fn text_of<'a>(
+    beside: &impl Fn(&str) -> Option<&'a [u8]>,
+) -> impl Fn(&String) -> Result<String, Error> + Copy {
+    move |name| {
+        let bytes = beside(name).ok_or_else(|| Error::Missing(name.clone()))?;
+        let text = String::from_utf8(bytes.to_vec());
+        text.map_err(|error| Error::Invalid(name.clone(), error.utf8_error().to_string()))
+    }
+}
+
+pub(super) fn load_bucket(s3: &S3, text: ReadText<'_>) -> Result<Bucket, Error> {
+    let access_key = s3.access_key.as_ref().map(|name| {
+        let invalid = |_| Error::Invalid(name.clone(), "expected a JSON object with id and secret".into());
+        serde_json::from_str(&text(name)?).map_err(invalid)
+    });
+    let tls = s3.tls.as_ref().map(|files| load_tls(files, text)).transpose()?.unwrap_or_default();
+    Ok(Bucket { s3: s3.clone(), access_key: access_key.transpose()?, tls })
+}
 
 fn load_tls(document::Tls { ca, client }: &document::Tls, text: ReadText<'_>) -> Result<Tls, Error> {
     let client = client.as_ref().map(|client| {
@@ -164,12 +181,8 @@ fn load_features(features: &Features, text: ReadText<'_>) -> Result<FeatureCrede
         loaded.otlp_tls = tls(&otlp.tls)?;
     }
     if let Some(s3) = features.snapshots.as_ref().and_then(|snapshots| snapshots.s3.as_ref()) {
-        if let Some(name) = &s3.access_key {
-            let invalid =
-                |_| Error::Invalid(name.clone(), "expected a JSON object with id and secret".into());
-            loaded.s3_key = Some(serde_json::from_str(&text(name)?).map_err(invalid)?);
-        }
-        loaded.s3_tls = tls(&s3.tls)?;
+        let Bucket { access_key, tls, .. } = load_bucket(s3, text)?;
+        (loaded.s3_key, loaded.s3_tls) = (access_key, tls);
     }
     Ok(loaded)
 }

@@ -4,11 +4,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use decree_wire::document::extensions::Extensions;
 use decree_wire::document::{self, Document};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::credentials::{self, Credentials};
+use crate::snapshot::settings::Bucket;
 
 /// Poll interval. The kubelet updates a mounted Secret by swapping its `..data` symlink, so file events are
 /// unreliable.
@@ -25,6 +27,14 @@ pub struct State {
     pub credentials: Arc<Credentials>,
     /// Why the file on disk was rejected, if it was.
     pub trouble: Option<String>,
+}
+
+/// The part of the configuration that [`State`] has no fields for. It is updated just before that.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct LoadedExtensions {
+    pub(crate) extensions: Extensions,
+    /// [`Extensions::previous_buckets`], with their credentials.
+    pub(crate) previous_buckets: Vec<Bucket>,
 }
 
 /// Receives configuration updates.
@@ -50,6 +60,7 @@ pub struct Watch {
     class: Option<String>,
     seen: Option<Result<Files, String>>,
     sender: watch::Sender<State>,
+    extensions: watch::Sender<LoadedExtensions>,
 }
 
 impl Watch {
@@ -58,9 +69,13 @@ impl Watch {
     #[must_use]
     pub fn new(place: PathBuf, class: Option<String>) -> (Self, ConfigUpdates) {
         let (sender, documents) = watch::channel(State::default());
-        let mut watch = Self { place, class, seen: None, sender };
+        let mut watch = Self { place, class, seen: None, sender, extensions: watch::Sender::default() };
         watch.reload();
         (watch, documents)
+    }
+
+    pub(crate) fn extensions(&self) -> watch::Receiver<LoadedExtensions> {
+        self.extensions.subscribe()
     }
 
     /// Polls until `stop` is canceled.
@@ -84,7 +99,8 @@ impl Watch {
             Err(error) => Err(error.clone()),
         };
         match taken {
-            Ok((document, credentials)) => {
+            Ok((document, credentials, extensions)) => {
+                self.extensions.send_replace(extensions);
                 tracing::info!(engine = %document.engine, "loaded the sidecar configuration");
                 let (current, credentials) = (Some(Arc::new(document)), Arc::new(credentials));
                 self.sender.send_replace(State { current, credentials, trouble: None });
@@ -102,7 +118,7 @@ impl Watch {
 /// file.
 type Files = Vec<(String, Option<Vec<u8>>)>;
 
-fn parse(files: &Files, class: Option<&str>) -> Result<(Document, Credentials), Error> {
+fn parse(files: &Files, class: Option<&str>) -> Result<(Document, Credentials, LoadedExtensions), Error> {
     let bytes = files.first().and_then(|(_, bytes)| bytes.as_deref()).unwrap_or_default();
     let document = Document::read(bytes)?;
     let beside = |name: &str| {
@@ -110,7 +126,11 @@ fn parse(files: &Files, class: Option<&str>) -> Result<(Document, Credentials), 
         file.and_then(|(_, bytes)| bytes.as_deref())
     };
     let credentials = credentials::load(&document, class, beside)?;
-    Ok((document, credentials))
+    let extensions = Extensions::read(bytes)?;
+    let text = credentials::text_of(&beside);
+    let previous_buckets = extensions.previous_buckets.iter().map(|s3| credentials::load_bucket(s3, &text));
+    let previous_buckets = previous_buckets.collect::<Result<_, _>>()?;
+    Ok((document, credentials, LoadedExtensions { extensions, previous_buckets }))
 }
 
 fn read(place: &Path) -> Result<Files, Error> {
@@ -125,8 +145,8 @@ fn read(place: &Path) -> Result<Files, Error> {
     };
     let bytes = read_file(&file)?.ok_or_else(|| io(std::io::ErrorKind::NotFound.into()))?;
     let mut files = vec![(document::FILE.to_owned(), Some(bytes.clone()))];
-    if let Ok(document) = Document::read(&bytes) {
-        for name in document.files() {
+    if let (Ok(document), Ok(extensions)) = (Document::read(&bytes), Extensions::read(&bytes)) {
+        for name in document.files().chain(extensions.files()) {
             files.push((name.clone(), read_file(&folder.join(name))?));
         }
     }

@@ -63,11 +63,20 @@ struct Claims {
     is_superseded: bool,
 }
 
+/// What the emitter needs to know about its replica.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct ReplicaView {
+    /// `None` until the replica is open.
+    pub(crate) state: Option<State>,
+    /// Its outcomes differ from those of a majority of the class, or from the history.
+    pub(crate) is_wrong: bool,
+}
+
 struct Emitter<'a> {
     events: &'a Events,
     destination: &'a Destination,
     lineage: &'a Lineage,
-    replica_state: &'a (dyn Fn() -> Option<State> + Sync),
+    replica: &'a (dyn Fn() -> ReplicaView + Sync),
     claims: watch::Sender<Claims>,
 }
 
@@ -76,9 +85,9 @@ pub(crate) async fn run(
     events: &Events,
     destination: &Destination,
     lineage: &Lineage,
-    replica_state: &(dyn Fn() -> Option<State> + Sync),
+    replica: &(dyn Fn() -> ReplicaView + Sync),
 ) {
-    let emitter = Emitter { events, destination, lineage, replica_state, claims: watch::Sender::default() };
+    let emitter = Emitter { events, destination, lineage, replica, claims: watch::Sender::default() };
     tokio::join!(emitter.keep_following(), Box::pin(emitter.keep_emitting()));
 }
 
@@ -166,7 +175,8 @@ impl Emitter<'_> {
                 let claims = self.claims.borrow();
                 (claims.last_seen.map_or(Duration::MAX, |seen| seen.elapsed()), claims.is_superseded)
             };
-            let is_running = (self.replica_state)() == Some(State::Running);
+            let ReplicaView { state, is_wrong } = (self.replica)();
+            let is_running = state == Some(State::Running);
             let outbox = self.events.outbox();
             let waiting =
                 outbox.cursor().and(outbox.waiting_for()).unwrap_or_default().min(started.elapsed());
@@ -175,13 +185,13 @@ impl Emitter<'_> {
                 // Give an agent that has just taken over the time for its first transaction.
                 false => waiting >= TAKEOVER_AFTER.mul_f64(factor) && claimed >= TAKEOVER_AFTER / 2,
             };
-            if is_due && !is_superseded {
+            if is_due && !is_superseded && !is_wrong {
                 return;
             }
         }
     }
 
-    /// Takes over, and emits until another agent does.
+    /// Takes over, and emits until another agent does, or this replica turns out to be wrong.
     async fn emit(&self) -> Result<(), Error> {
         let Destination { connection, topics, origin: Origin { engine, class } } = self.destination;
         let EngineName { namespace, name } = engine;
@@ -192,7 +202,7 @@ impl Emitter<'_> {
         self.events.report().is_emitter = true;
         tracing::info!(topic = topics.topic, cursor = ?self.events.outbox().cursor(), "took over emitting the events");
         let mut claimed = Instant::now();
-        while self.events.report().is_emitter {
+        while !(self.replica)().is_wrong && self.events.report().is_emitter {
             let started = Instant::now();
             if let Some((records, cursor, is_complete)) = self.next_transaction() {
                 self.commit(&producer, &records, Step::Cursor(cursor)).await?;
@@ -201,10 +211,10 @@ impl Emitter<'_> {
                 if !is_complete {
                     continue;
                 }
-            } else if self.events.outbox().lacks_outcomes() && (self.replica_state)() == Some(State::Running)
+            } else if self.events.outbox().lacks_outcomes() && (self.replica)().state == Some(State::Running)
             {
                 self.events.outbox().request_rebuild();
-            } else if (self.replica_state)() == Some(State::Rebuilding) && claimed.elapsed() >= CLAIM_INTERVAL
+            } else if (self.replica)().state == Some(State::Rebuilding) && claimed.elapsed() >= CLAIM_INTERVAL
             {
                 self.claim(&producer).await?;
                 claimed = Instant::now();

@@ -8,6 +8,7 @@ use decree_wire::ancestor::{self, Ancestor};
 use decree_wire::heartbeat::Trouble;
 use decree_wire::position::{Incarnation, Position};
 use decree_wire::settings::Settings;
+use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -15,15 +16,18 @@ use super::config::Config;
 use super::delivery::Dispatcher;
 use super::diagnosis;
 use super::halt::{Backoff, Halt, sleep_or_stop};
+use super::history::ReportedMismatch;
 use super::journal::Error;
 use super::resume::{self, ResumePoint, VerifiedLog};
-use super::schema::{Checkpoint, ReplayTarget};
+use super::schema::{Checkpoint, Contradiction, ReplayTarget};
 use super::snapshot::SnapshotAccess;
 use super::state::ReplicaState;
 use super::state_checker::StateChecker;
 use super::step::Context;
+use super::streams::Streams;
 use crate::events::Events;
 use crate::log::{Batch, Log, Reader, StoredEntry};
+use crate::snapshot::candidate::Candidate;
 use crate::snapshot::manifest::Lineage;
 use crate::snapshot::volume::Volume;
 
@@ -34,7 +38,9 @@ mod entry;
 mod events;
 mod install;
 mod rebuild;
+mod replay_check;
 mod restore;
+mod restore_check;
 mod skip;
 mod state_check;
 
@@ -65,10 +71,23 @@ pub(super) struct ApplyLoop {
     pub(super) volume: Option<Arc<Volume>>,
     pub(super) state_checker: Option<StateChecker>,
     pub(super) events: Events,
+    pub(super) streams: Option<Arc<Streams>>,
     /// The positions of snapshots that could not be loaded.
     pub(super) rejected: Vec<Position>,
+    /// The positions of snapshots that were loaded and then failed their check.
+    pub(super) failed_checks: Vec<Position>,
+    /// The snapshot that the application was restored from, if it may lack commands because of `compact`.
+    pub(super) compacted_snapshot: Option<Candidate>,
     /// Whether the replica is halted because the log was trimmed.
     pub(super) trimmed: bool,
+    /// Since when the log has lacked the next entry.
+    pub(super) trimmed_since: Option<Instant>,
+    /// The pod's name.
+    pub(super) agent: String,
+    /// Differences from the history are accepted up to this position.
+    pub(super) accepted: watch::Receiver<Option<Position>>,
+    pub(super) contradictions: Vec<Contradiction>,
+    pub(super) reported_mismatch: Option<ReportedMismatch>,
 }
 
 impl ApplyLoop {
@@ -121,6 +140,11 @@ impl ApplyLoop {
             },
             Halt::Poisoned(trouble) | Halt::Withheld(trouble) => {
                 if self.wait_at_command(trouble, stop).await? {
+                    return Ok(());
+                }
+            }
+            Halt::Contradicted(trouble) => {
+                if self.wait_for_acceptance(trouble, stop).await? {
                     return Ok(());
                 }
             }
@@ -209,12 +233,14 @@ impl ApplyLoop {
         }
         self.board.waits(None);
         let VerifiedLog { mut reader, ahead, .. } = origin;
+        self.check_replay().await?;
         self.process(ahead, stop).await?;
         let mut committed = (Instant::now(), None);
         let mut looked = Instant::now();
         loop {
             let batch = next(reader.as_mut(), stop).await?;
             self.batch(batch, stop).await?;
+            self.check_replay().await?;
             // Not after every batch: a busy log has many small ones, and each new connection is checked
             // anyway.
             if looked.elapsed() >= POLL_INTERVAL {
@@ -223,6 +249,7 @@ impl ApplyLoop {
                 if self.skips_changed() {
                     self.check_past_skips()?;
                 }
+                self.streams.iter().for_each(|streams| streams.expire_warning(&self.board));
                 Box::pin(self.check_state_if_idle(stop)).await;
                 looked = Instant::now();
             }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use decree_wire::ancestor::Ancestor;
 use decree_wire::command::Command;
+use decree_wire::comparison::StateHash;
 use decree_wire::heartbeat::{CallsFor, Rebuild, Trouble, reason};
 use decree_wire::position::{EngineName, Incarnation, Position};
 use decree_wire::settings::Settings;
@@ -54,11 +55,88 @@ pub(super) fn rebuilding(rebuild: &Rebuild) -> Trouble {
     trouble("Rebuilding", message)
 }
 
-pub(super) fn not_deterministic(position: Position) -> Trouble {
+/// `compacted` is the position of the compacted snapshot that the application was restored from, if any.
+pub(super) fn not_deterministic(position: Position, compacted: Option<Position>) -> Trouble {
+    let cause = match compacted {
+        Some(snapshot) => format!(
+            "It was restored from the compacted snapshot at position {snapshot}, so check first that the rules with \
+             compact match only PUT requests that replace their resource. Otherwise its responses depend on more \
+             than the commands."
+        ),
+        None => "It is another version, or its responses depend on more than the commands, such as a clock, \
+                 randomness or another service. Use the decree-time and decree-seed headers, or set digest to Status \
+                 or None on the class or the rule."
+            .into(),
+    };
     let message = format!(
-        "The rebuilt application gave different responses than before, at or before position {position}. \
-         Its responses depend on more than the commands, such as a clock, randomness or another service. \
-         Use the decree-time and decree-seed headers, or set digest to Status or None on the class or the rule."
+        "The rebuilt application gave different responses than before, at or before position {position}. {cause}"
+    );
+    trouble(reason::NOT_DETERMINISTIC, message)
+}
+
+pub(super) fn failed_in_replay(
+    position: Position,
+    request: Option<&str>,
+    recorded: u16,
+    replayed: u16,
+) -> String {
+    let request = request.map(|request| format!(" ({request})")).unwrap_or_default();
+    format!(
+        "the command at position {position}{request} had status {recorded}, but got {replayed} in this replay"
+    )
+}
+
+/// A command in a snapshot succeeded originally and failed now, or the reverse.
+pub(super) fn differed_in_restore(position: Position, command: &Command, status: u16) -> String {
+    let original = if (200..300).contains(&status) { "failed" } else { "succeeded" };
+    format!(
+        "the command at position {position} ({}) {original} originally, but got {status} when it was restored from a \
+         snapshot",
+        describe(command)
+    )
+}
+
+pub(super) fn state_differs_after_restore(StateHash { position, path, .. }: &StateHash) -> String {
+    format!(
+        "the response to GET {} differs from the one recorded in the snapshot at position {position}",
+        shown(path)
+    )
+}
+
+/// `what` is the first contradiction, and `accept` the position up to which all of them can be accepted.
+pub(super) fn history_mismatch(
+    what: &str,
+    compacted: Option<Position>,
+    (EngineName { namespace, name }, accept): (&EngineName, Position),
+) -> Trouble {
+    let cause = match compacted {
+        Some(snapshot) => {
+            format!("The snapshot at position {snapshot} may have been compacted by a wrong rule, or the")
+        }
+        None => "The".into(),
+    };
+    let message = format!(
+        "The application does not hold the acknowledged state: {what}. {cause} application is not deterministic, or \
+         this version is incompatible with the log. To accept the difference, run: kubectl -n {namespace} annotate \
+         decisionengine {name} --overwrite decree.dev/accept-replay={accept}"
+    );
+    trouble(reason::HISTORY_MISMATCH, message)
+}
+
+pub(super) fn stream_stopped(position: Position, request: &str, events: u64, idle: bool) -> Trouble {
+    let limit = if idle { "streamIdleTimeout" } else { "streamTimeout" };
+    let message = format!(
+        "The response to the command at position {position} ({request}) did not end, and blocked later commands until \
+         it reached agents[].app.{limit} after {events} events. If the request is a subscription, exclude it from \
+         the replication rules. Otherwise raise the limit."
+    );
+    trouble(reason::STREAM_STOPPED, message)
+}
+
+pub(super) fn stream_differs(position: Position, request: &str, read: u64, recorded: u64) -> Trouble {
+    let message = format!(
+        "The response to the command at position {position} ({request}) had {read} events here, but the log says to \
+         stop after {recorded}. If the application changes its state while it streams, restart it to rebuild it."
     );
     trouble(reason::NOT_DETERMINISTIC, message)
 }
@@ -185,6 +263,13 @@ pub(super) fn trimmed(needed: Position, earliest: Position) -> Trouble {
     trouble("LogTrimmed", message)
 }
 
+/// The log was purged past this member, and the snapshot that replaces it is still on the other members.
+pub(super) fn awaiting_snapshot() -> Trouble {
+    let message =
+        "This agent fell behind the start of the log. It is fetching a snapshot from the other members.";
+    trouble(reason::RESTORING, message.to_owned())
+}
+
 /// Why an application that received part of a snapshot must be rebuilt.
 pub(super) const PARTLY_RESTORED: &str = "restoring a snapshot was interrupted";
 
@@ -294,4 +379,18 @@ pub(super) fn nothing_listens() -> Trouble {
 
 pub(super) fn ended() -> Trouble {
     trouble("Stopping", "The sidecar is stopping. Retry the request.".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_difference_after_a_compacted_snapshot_is_not_blamed_on_clocks() {
+        let message = not_deterministic(Position(9), Some(Position(5))).message;
+        assert!(
+            message.contains("compacted snapshot at position 5") && !message.contains("clock"),
+            "{message}"
+        );
+    }
 }

@@ -39,6 +39,8 @@ impl Chain {
         let body: Option<[u8; 32]> = match (of, &outcome.omitted) {
             (DigestOf::None, _) => return None,
             (DigestOf::Status, _) => None,
+            // How many comments were read before the end depends on timing.
+            (DigestOf::Outcome, _) if outcome.is_stopped_stream() => None,
             (DigestOf::Outcome, Some(omitted)) => Some(omitted.sha256),
             (DigestOf::Outcome, None) => Some(Sha256::digest(&outcome.body).into()),
         };
@@ -57,6 +59,11 @@ impl Chain {
         if before.is_none_or(|before| before.0 / STRIDE != position.0 / STRIDE) {
             self.compared = Some(self.at(position));
         }
+    }
+
+    /// The start of the current digest, for a history record.
+    pub(super) fn prefix(&self) -> u32 {
+        self.hash.first_chunk().copied().map_or(0, u32::from_be_bytes)
     }
 
     /// The current digest in its reported form.

@@ -9,16 +9,18 @@ use decree_wire::position::Position;
 use decree_wire::record;
 use decree_wire::settings::Settings;
 use tokio::runtime::Handle;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::config::Config;
 use super::journal;
 use super::journal::transfer::FrozenJournal;
 use super::snapshot::Values;
 use super::step::{self, Action, Context};
+use super::streams;
 use super::totals::{self, AppliedTotals};
 use crate::events::Events;
 use crate::log::Log;
+use crate::log::note::StreamStop;
 use crate::snapshot::capture::{Export, RecordVisitor, Visitor};
 use crate::snapshot::command::StoredCommand;
 use crate::snapshot::error::Error;
@@ -174,13 +176,18 @@ impl ReplicaExport {
                  replays the log and can then take the snapshot",
             ));
         }
-        let delivered = self.journal.delivered(position)?;
-        Ok(delivered.map(|succeeded| StoredCommand {
-            position,
-            log_time: state.log_time,
-            identity,
-            succeeded,
-            command,
-        }))
+        let Some(delivery) = self.journal.delivered(position)? else { return Ok(None) };
+        let stream_stop =
+            delivery.is_stopped_stream.then(|| self.stream_stop(position)).transpose()?.flatten();
+        let (log_time, succeeded) = (state.log_time, delivery.succeeded);
+        Ok(Some(StoredCommand { position, log_time, identity, succeeded, stream_stop, command }))
+    }
+
+    /// Where the response to the command at `position` was stopped. That note may lie after the snapshot.
+    fn stream_stop(&self, position: Position) -> Result<Option<StreamStop>, Error> {
+        let found = timeout(STALL_TIMEOUT, streams::find_stop(&*self.log, &self.config.class, position));
+        let missing =
+            |_| Error::Failed(format!("cannot find where the stream at position {position} was stopped"));
+        Handle::current().block_on(found).map_err(missing)
     }
 }

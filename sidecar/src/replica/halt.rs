@@ -28,6 +28,8 @@ pub(super) enum Halt {
     Poisoned(Trouble),
     /// The next command is held pending a skip decision.
     Withheld(Trouble),
+    /// The application lacks a write that succeeded originally. An administrator can accept that.
+    Contradicted(Trouble),
     /// The log entered a new epoch and lost entries that this replica had applied.
     Beyond(LostEntries),
     /// The application's state is unknown.

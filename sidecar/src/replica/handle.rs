@@ -26,6 +26,9 @@ use crate::app::instance::{InstanceDetector, InstanceId};
 /// The time within which an outcome is usually recorded.
 const RECORD_LATENCY: Duration = Duration::from_millis(100);
 
+/// A replica with more delay than this tells its class that it is behind.
+const VOTE_DELAY: Duration = Duration::from_millis(750);
+
 /// A handle for querying a replica. Cheap to clone.
 ///
 /// The journal stays open while any handle exists, so no other replica can open the same directory.
@@ -37,6 +40,10 @@ pub struct Handle {
 impl Handle {
     pub(super) fn new(board: Arc<ReplicaState>) -> Self {
         Self { board }
+    }
+
+    pub(super) fn state(&self) -> &ReplicaState {
+        &self.board
     }
 
     /// Looks up a processed command by identity. Returns `None` if it is not in the deduplication window.
@@ -134,6 +141,34 @@ impl Handle {
         let is_well =
             is_intact && progress.application == ApplicationHealth::Healthy && progress.suspicion.is_none();
         progress.position.filter(|_| supported && is_well && progress.state == State::Running)
+    }
+
+    /// Whether the replica is at work, but would be late for a snapshot round that began now.
+    pub(crate) fn is_behind(&self) -> bool {
+        let is_delayed = self.delivering_for() > Some(VOTE_DELAY);
+        self.with_progress(|progress| match progress.state {
+            State::Running => is_delayed || progress.lag_ms.map(Duration::from_millis) > Some(VOTE_DELAY),
+            State::CatchingUp | State::Rebuilding => {
+                progress.start_head.is_some() && progress.unknown.is_none()
+            }
+            State::Waiting | State::Halted | State::Draining => false,
+        })
+    }
+
+    /// Notes that this agent has returned the outcome of the command at `position` to a client.
+    pub(crate) fn acknowledge(&self, position: Position) {
+        self.board.history().acknowledge(position);
+        self.board.history_changed.notify_one();
+    }
+
+    /// Whether the log still lacks the status of a command that this agent has just acknowledged.
+    pub(crate) fn awaits_history_record(&self) -> bool {
+        self.board.history().awaits_record()
+    }
+
+    /// Whether the outcomes differ from those of a majority of the class, or from the history.
+    pub(crate) fn has_wrong_outcomes(&self) -> bool {
+        self.board.history().is_outvoted() || self.board.has_contradiction()
     }
 
     /// Fingerprints of the responses within the last `window`.

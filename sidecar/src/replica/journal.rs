@@ -19,7 +19,10 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use sha2::{Digest, Sha256};
 
-use super::schema::{ApplyResult, Attempts, Checkpoint, DeliveryIntent, DigestMismatch, ReplayTarget};
+use super::schema::{
+    ApplyResult, Attempts, Checkpoint, Contradiction, DeliveryFlags, DeliveryIntent, DigestMismatch,
+    ReplayTarget,
+};
 use super::totals::AppliedTotals;
 use crate::app::instance::InstanceId;
 use crate::util::file_lock::FileLock;
@@ -62,6 +65,7 @@ const ENDED: &str = "ended";
 const ATTEMPTS: &str = "attempts";
 const REMEMBERED: &str = "remembered";
 const DIFFERS: &str = "differs";
+const CONTRADICTIONS: &str = "contradictions";
 const REBOOTED: &str = "rebooted";
 /// The instance that was already listening when a journal from another boot was discarded.
 const SURVIVOR: &str = "survivor";
@@ -77,8 +81,8 @@ pub(super) struct Store {
     state: Keyspace,
     /// SHA-256 of an identity → position and fingerprint.
     identities: Keyspace,
-    /// Position → SHA-256 of the identity, for expiring identities in order. If snapshots consist of commands,
-    /// one more byte says whether the command succeeded.
+    /// Position → SHA-256 of the identity, for expiring identities in order. If snapshots consist of commands, or
+    /// the response was a stopped stream, one more byte has the [`DeliveryFlags`].
     positions: Keyspace,
     /// Position → result of the command.
     fates: Keyspace,
@@ -124,6 +128,7 @@ pub(super) struct Recovered {
     /// The position and digest from before a rebuild.
     pub(super) remembered: Option<ReplayTarget>,
     pub(super) differs: Option<DigestMismatch>,
+    pub(super) contradictions: Vec<Contradiction>,
     /// A journal from another boot was discarded when this one was created.
     pub(super) rebooted: bool,
     /// The instance that may hold the commands of that journal.
@@ -139,6 +144,8 @@ pub(super) struct ProcessedEntry<'a> {
     pub(super) position: Position,
     /// The result, or `None` for a control entry.
     pub(super) fate: Option<&'a ApplyResult>,
+    /// The result is the response to a second delivery of an idempotent command.
+    pub(super) redelivered: bool,
     /// The identity to add to the deduplication window.
     pub(super) identity: Option<(IdentityKey, Fingerprint)>,
     /// New settings that take effect.
@@ -217,6 +224,7 @@ impl Store {
             attempts: store.row(ATTEMPTS)?.unwrap_or_default(),
             remembered: store.row(REMEMBERED)?,
             differs: store.row(DIFFERS)?,
+            contradictions: store.row(CONTRADICTIONS)?.unwrap_or_default(),
             rebooted: store.row(REBOOTED)?.unwrap_or_default(),
             survivor: store.row(SURVIVOR)?,
             totals: store.row(TOTALS)?.unwrap_or_default(),
@@ -291,7 +299,7 @@ impl Store {
     /// only those before its position, and rewrites each one.
     pub(super) fn forget(&self, remembered: Option<&ReplayTarget>, attempts: &Attempts) -> Result<(), Error> {
         let mut batch = self.batch();
-        for row in [CHECKPOINT, SETTINGS, TOTALS, RESTORING, SURVIVOR] {
+        for row in [CHECKPOINT, SETTINGS, TOTALS, RESTORING, SURVIVOR, CONTRADICTIONS] {
             batch.remove(&self.state, row);
         }
         self.put(&mut batch, ENDED, &self.deliveries.number())?;
@@ -315,6 +323,19 @@ impl Store {
                 Ok(())
             }
         }
+    }
+
+    pub(super) fn save_contradictions(&self, contradictions: &[Contradiction]) -> Result<(), Error> {
+        let mut batch = self.batch();
+        self.put(&mut batch, CONTRADICTIONS, &contradictions)?;
+        commit(batch)
+    }
+
+    /// Records that a replay produced a different digest.
+    pub(super) fn save_mismatch(&self, mismatch: DigestMismatch) -> Result<(), Error> {
+        let mut batch = self.batch();
+        self.put(&mut batch, DIFFERS, &mismatch)?;
+        commit(batch)
     }
 
     /// Clears the record of a replay that produced a different digest.
@@ -360,8 +381,9 @@ impl Store {
         if let Some((IdentityKey(hash), fingerprint)) = dealt.identity {
             self.seen.note(&hash, dealt.position);
             batch.insert(&self.identities, hash, [&key[..], &fingerprint.0].concat());
-            let succeeded = dealt.history_from.and(dealt.fate).map(|fate| u8::from(fate.succeeded()));
-            batch.insert(&self.positions, key, [&hash[..], succeeded.as_slice()].concat());
+            let flags = dealt.fate.map(|result| DeliveryFlags::of(result, dealt.redelivered));
+            let flags = flags.filter(|flags| dealt.history_from.is_some() || flags.is_stopped_stream());
+            batch.insert(&self.positions, key, [&hash[..], flags.map(|flags| flags.0).as_slice()].concat());
         }
         if let Some(settings) = dealt.settings {
             self.put(&mut batch, SETTINGS, settings)?;

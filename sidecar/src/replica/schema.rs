@@ -262,6 +262,43 @@ pub(super) struct DigestMismatch {
     pub(super) position: Position,
 }
 
+/// Evidence that the application lacks a write that succeeded originally.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Contradiction {
+    pub(super) position: Position,
+    /// A clause that describes it.
+    pub(super) what: String,
+}
+
+/// What a snapshot of commands needs to know about a delivery, as bits. It is kept for longer than the outcome.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct DeliveryFlags(pub(super) u8);
+
+impl DeliveryFlags {
+    const SUCCEEDED: u8 = 1;
+    /// The failure was the response to a redelivery, so the first delivery may have succeeded.
+    const AMBIGUOUS: u8 = 2;
+    const STREAM_STOPPED: u8 = 4;
+
+    pub(super) fn of(result: &ApplyResult, redelivered: bool) -> Self {
+        let status = match (result.succeeded(), redelivered) {
+            (true, _) => Self::SUCCEEDED,
+            (false, true) => Self::AMBIGUOUS,
+            (false, false) => 0,
+        };
+        let is_stopped = matches!(result, ApplyResult::Applied(outcome) if outcome.is_stopped_stream());
+        Self(status | if is_stopped { Self::STREAM_STOPPED } else { 0 })
+    }
+
+    pub(super) fn succeeded(self) -> Option<bool> {
+        (self.0 & Self::AMBIGUOUS == 0).then_some(self.0 & Self::SUCCEEDED != 0)
+    }
+
+    pub(super) fn is_stopped_stream(self) -> bool {
+        self.0 & Self::STREAM_STOPPED != 0
+    }
+}
+
 /// The stored result of processing a command entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum ApplyResult {

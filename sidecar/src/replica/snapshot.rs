@@ -4,6 +4,7 @@ use std::io::Read;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use decree_wire::comparison::StateHash;
 use decree_wire::position::Position;
 use decree_wire::settings::Settings;
 use serde::{Deserialize, Serialize};
@@ -35,6 +36,9 @@ pub(super) struct Values {
     pub(super) kept: Retained,
     pub(super) settings: Settings,
     pub(super) totals: AppliedTotals,
+    /// The result of `app.stateCheck` at the snapshot's position, on which a majority agreed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) state_hash: Option<StateHash>,
 }
 
 impl Values {

@@ -8,10 +8,11 @@ use decree_wire::document::skips::Skips;
 use decree_wire::heartbeat::{CallsFor, Refused, State, Trouble};
 use decree_wire::position::{self, Position};
 use decree_wire::settings::Settings;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::Instant;
 
 use super::diagnosis;
+use super::history::History;
 use super::journal::Store;
 use super::progress::{ApplicationHealth, Counts, Progress, Tally};
 use super::recent::RecentResponses;
@@ -44,6 +45,9 @@ pub(super) struct ReplicaState {
     seen: Mutex<Inner>,
     totals: Mutex<LogTotals>,
     recent: Mutex<RecentResponses>,
+    history: Mutex<History>,
+    /// Wakes the task that appends history records.
+    pub(super) history_changed: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -57,6 +61,8 @@ struct Inner {
     catch_up: Option<ReplayEstimator>,
     /// Why the replica halted, and whether the cause halts every agent.
     halted: Option<(Trouble, bool)>,
+    /// How the application contradicts the history. The replica counts as halted once it has reached its head.
+    contradiction: Option<Trouble>,
     /// Why the log cannot be read.
     waits: Option<Trouble>,
     /// The latest health check result, or `None` before the first.
@@ -107,6 +113,8 @@ impl ReplicaState {
             seen: Mutex::new(seen),
             totals: Mutex::default(),
             recent: Mutex::default(),
+            history: Mutex::default(),
+            history_changed: Notify::new(),
         }
     }
 
@@ -342,8 +350,9 @@ impl ReplicaState {
     /// Resets progress to replay the log from its start into a new, empty instance.
     pub(super) fn start_rebuild(&self, tally: Tally) {
         self.clear_comparison();
+        *self.history() = History::default();
         let mut seen = self.seen();
-        seen.standing = RecordedState::default();
+        (seen.standing, seen.contradiction) = (RecordedState::default(), None);
         let now = Instant::now();
         let pace = ReplayEstimator::new(Position(0), now);
         seen.pace = Some(pace);
@@ -514,7 +523,10 @@ fn derive_progress(seen: &mut Inner, progress: &mut Progress) -> bool {
     news |= set(&mut progress.rebuild, rebuild);
     let state = state(seen, progress);
     news |= set(&mut progress.state, state);
-    news |= set(&mut progress.shared, seen.halted.as_ref().is_some_and(|(_, shared)| *shared));
+    news |= set(
+        &mut progress.shared,
+        seen.halted.as_ref().is_some_and(|(_, shared)| *shared) && seen.contradiction.is_none(),
+    );
     let trouble = trouble(seen, progress);
     news | set(&mut progress.trouble, trouble)
 }
@@ -535,7 +547,7 @@ fn set<T: PartialEq>(slot: &mut T, value: T) -> bool {
 }
 
 fn state(seen: &Inner, progress: &Progress) -> State {
-    if seen.halted.is_some() {
+    if seen.halted.is_some() || seen.contradiction.is_some() && progress.reached {
         State::Halted
     } else if seen.unknown.is_some() || seen.pace.is_some() {
         State::Rebuilding
@@ -552,7 +564,8 @@ fn state(seen: &Inner, progress: &Progress) -> State {
 fn trouble(seen: &Inner, progress: &Progress) -> Option<Trouble> {
     let unknown = seen.unknown.as_ref().map(|(trouble, _)| trouble);
     let halted = seen.halted.as_ref().map(|(trouble, _)| trouble);
-    let told = halted.or(unknown).or(seen.waits.as_ref());
+    let contradiction = seen.contradiction.as_ref().filter(|_| progress.reached);
+    let told = halted.or(unknown).or(contradiction).or(seen.waits.as_ref());
     told.cloned().or_else(|| progress.rebuild.as_ref().map(diagnosis::rebuilding))
 }
 

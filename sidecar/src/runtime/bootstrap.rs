@@ -5,15 +5,17 @@ use std::panic::resume_unwind;
 use std::sync::Arc;
 use std::time::Duration;
 
+use decree_wire::document::extensions::StreamLimits;
 use decree_wire::document::group::Group;
 use decree_wire::document::skips::Skips;
 use decree_wire::document::{Class, Document, Mode, Order, StateCheck};
-use decree_wire::position::Incarnation;
+use decree_wire::position::{Incarnation, Position};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::{AbortOnDropHandle, LocalPoolHandle};
 
 use super::features;
+use crate::agent::shutdown::Phase;
 use crate::agent::{Agent, Engine};
 use crate::app::App;
 use crate::app::http::{HttpApp, Settings, Target};
@@ -27,7 +29,7 @@ use crate::crdt::LogAccess;
 use crate::log::Log;
 use crate::proposal::Proposer;
 use crate::proposal::barrier::Barriers;
-use crate::replica::{self, Replica, SnapshotAccess, StateChecker};
+use crate::replica::{self, HistoryWriter, Replica, SnapshotAccess, StateChecker, Streams};
 use crate::telemetry::metrics::timed::TimedApp;
 use crate::telemetry::traced_app::TracedApp;
 
@@ -98,7 +100,7 @@ pub async fn run(
     let app = Arc::new(HttpApp::new(app_settings(&agent, &class)));
     let snapshots = agent.features().snapshots.clone();
     snapshots.attach(log.clone());
-    let ports = Dependencies { log, app: app.clone(), life };
+    let ports = Dependencies { log: log.clone(), app: app.clone(), life };
     let told = LiveConfig {
         cluster: watch::Sender::new(document.cluster.clone()),
         expected: watch::Sender::new(incarnation(&agent, &document)),
@@ -110,8 +112,15 @@ pub async fn run(
         app: app.clone(),
         volume: places.volume.clone(),
     });
-    let state_check = watch::Sender::new(class.state_check.clone());
-    let replica = replica.with_state_checker(StateChecker::new(app.clone(), state_check.subscribe()));
+    let checks = LiveChecks::default();
+    checks.update(&agent, &class);
+    let names = (agent.pod().name.clone(), class.name.clone());
+    let streams = Arc::new(Streams::new(log.clone(), names, checks.stream_limits.subscribe()));
+    app.limit_streams(streams.clone());
+    let replica = replica
+        .with_state_checker(StateChecker::new(app.clone(), checks.state_check.subscribe()))
+        .with_history(agent.pod().name.clone(), checks.accepted.subscribe())
+        .with_streams(streams);
 
     // These tasks stop together, since no read barrier can complete without the replica. If the replica or
     // the Raft member fails, the process exits at once, so that a stalled agent does not look healthy.
@@ -129,18 +138,33 @@ pub async fn run(
         }
     };
     let opened = (&*app, app_settings(&agent, &class));
-    let live = apply_config_updates(agent.documents(), &agent, opened, &told, &state_check, stop.clone());
+    let live = apply_config_updates(agent.documents(), &agent, opened, &told, &checks, stop.clone());
     let order = async { order.await.map_err(Error::from) };
     let beside = async {
-        let snapshotting = Box::pin(snapshots.run(|| {
+        let Some(engine) = agent.engine() else { return Ok(()) };
+        let snapshotting = Box::pin(snapshots.run(
             // A snapshot cannot be stored before the events up to its position.
-            agent.engine()?.replica.snapshot_position().filter(|_| !agent.features().events.is_stalled())
-        }));
+            || engine.replica.snapshot_position().filter(|_| !agent.features().events.is_stalled()),
+            || engine.replica.is_behind(),
+        ));
+        let writer = HistoryWriter {
+            replica: &engine.replica,
+            log: &*log,
+            agent: &agent.pod().name,
+            class: &class.name,
+        };
+        let recording = Box::pin(writer.run(|| agent.phase() != Phase::Running, || snapshots.is_outvoted()));
         #[cfg(feature = "kafka")]
         let emitting = events::run(&agent, stop.clone());
         #[cfg(not(feature = "kafka"))]
         let emitting = async {};
-        tokio::join!(barriers.run(stop.clone()), live, stop.run_until_cancelled(snapshotting), emitting);
+        tokio::join!(
+            barriers.run(stop.clone()),
+            live,
+            stop.run_until_cancelled(snapshotting),
+            stop.run_until_cancelled(recording),
+            emitting
+        );
         Ok(())
     };
     tokio::try_join!(replica, order, beside)?;
@@ -167,6 +191,23 @@ pub struct LiveConfig {
     pub expected: watch::Sender<Option<Incarnation>>,
     /// See [`replica::Config::skips`].
     pub skips: watch::Sender<Skips>,
+}
+
+/// Channels for the settings of the replica's checks and limits.
+#[derive(Debug, Default)]
+struct LiveChecks {
+    state_check: watch::Sender<Option<StateCheck>>,
+    stream_limits: watch::Sender<StreamLimits>,
+    accepted: watch::Sender<Option<Position>>,
+}
+
+impl LiveChecks {
+    fn update(&self, agent: &Agent, class: &Class) {
+        let extensions = agent.features().extensions().extensions;
+        self.state_check.send_replace(class.state_check.clone());
+        self.stream_limits.send_replace(extensions.streams.get(&class.name).copied().unwrap_or_default());
+        self.accepted.send_replace(extensions.accept_replay);
+    }
 }
 
 /// Opens the replica and registers the engine with the agent. The caller must run both returned values.
@@ -247,7 +288,7 @@ async fn apply_config_updates(
     agent: &Agent,
     (app, opened): (&HttpApp, Settings),
     LiveConfig { cluster, expected, skips }: &LiveConfig,
-    state_check: &watch::Sender<Option<StateCheck>>,
+    checks: &LiveChecks,
     stop: CancellationToken,
 ) {
     loop {
@@ -275,7 +316,7 @@ async fn apply_config_updates(
         if let Ok(class) = agent.class() {
             let Settings { port, target, .. } = opened.clone();
             app.configure(Settings { port, target, ..app_settings(agent, &class) });
-            state_check.send_replace(class.state_check);
+            checks.update(agent, &class);
         }
         tokio::select! {
             biased;

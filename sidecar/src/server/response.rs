@@ -2,12 +2,16 @@
 //! identify the command.
 
 use std::borrow::Cow;
+use std::io;
+use std::time::Duration;
 
 use axum::Json;
 use axum::body::Body;
 use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
 use decree_wire::attributes::header as names;
 use decree_wire::position::Position;
+use futures::{StreamExt, stream};
 use http::{HeaderName, HeaderValue, StatusCode};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use serde::Serialize;
@@ -18,6 +22,9 @@ use crate::proposal::ProposalResponse;
 /// Characters that the CloudEvents HTTP binding percent-encodes, so that clients can send the id back as
 /// `ce-id`.
 const ID_ENCODE_SET: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'%');
+
+/// Time for the status and the events to be sent before a response is aborted.
+const ABORT_DELAY: Duration = Duration::from_millis(100);
 
 /// Response body for a client that waited only for the commit.
 #[derive(Serialize)]
@@ -54,8 +61,18 @@ pub fn encode_id(id: &str) -> Option<HeaderValue> {
     HeaderValue::from_str(&Cow::from(utf8_percent_encode(id, ID_ENCODE_SET))).ok()
 }
 
+/// A body that ends in an error, so that the client cannot mistake it for the whole response.
+fn aborted(start: Bytes) -> Body {
+    let abort = async {
+        tokio::time::sleep(ABORT_DELAY).await;
+        Err(io::Error::other("the application's response reached a time limit"))
+    };
+    Body::from_stream(stream::iter([Ok(start)]).chain(stream::once(abort)))
+}
+
 fn outcome_response(outcome: Outcome) -> Response {
-    let mut response = Response::new(Body::from(outcome.body));
+    let body = if outcome.is_stopped_stream() { aborted(outcome.body) } else { Body::from(outcome.body) };
+    let mut response = Response::new(body);
     // A 1xx status is not a final response, so treat it as an application failure.
     let status = StatusCode::from_u16(outcome.status).ok().filter(|status| !status.is_informational());
     *response.status_mut() = status.unwrap_or(StatusCode::BAD_GATEWAY);

@@ -46,28 +46,33 @@ impl Base {
         shared.or_else(|| Some(Self { manifest: usable.max_by_key(last)?.clone(), shared: false }))
     }
 
-    pub(super) fn of(capture: &Capture, catalog: &Catalog, keep: u32) -> Option<Self> {
+    /// A rejected snapshot is a base only if nothing else has the commands before it.
+    pub(super) fn of(capture: &Capture, catalog: &Catalog, keep: u32, has_whole_log: bool) -> Option<Self> {
+        let is_copied = matches!(capture.state, CapturedState::Copied(_));
         let usable = catalog.of(&capture.id.class).filter(|manifest| {
             let has_commands = matches!(manifest.state, AppState::Commands { .. })
                 && manifest.id.position.next() >= capture.export.history_start();
-            manifest.respects(&capture.skips, &catalog.lineage)
-                && (has_commands || matches!(capture.state, CapturedState::Copied(_)))
+            manifest.respects(&capture.skips, &catalog.lineage) && (has_commands || is_copied)
         });
-        Self::choose(usable, catalog.of(&capture.id.class).next_back()?, keep)
+        let newest = catalog.of(&capture.id.class).next_back()?;
+        let needs_base = !(is_copied || has_whole_log && capture.export.history_start() == Position(0));
+        Self::choose(usable.clone().filter(|manifest| !catalog.is_rejected(manifest)), newest, keep)
+            .or_else(|| Self::choose(usable.filter(|_| needs_base), newest, keep))
     }
 }
 
 /// Writes the snapshot's new parts into the capture's staging directory, and returns its manifest.
 pub(super) async fn build(
     capture: Arc<Capture>,
-    base: Option<Base>,
+    (base, may_compact): (Option<Base>, bool),
     store: &dyn Store,
     (agent, time): (String, i64),
 ) -> Result<Manifest, Error> {
     let state = match &capture.state {
         CapturedState::Copied(state) => state.clone(),
         CapturedState::Commands(rules) => {
-            AppState::Commands { segments: commands(&capture, rules.clone(), base.as_ref(), store).await? }
+            let rules = if may_compact { rules.clone() } else { Vec::new() };
+            AppState::Commands { segments: commands(&capture, rules, base.as_ref(), store).await? }
         }
     };
     blocking(move || {
@@ -148,7 +153,7 @@ async fn commands(
         let mut compactor = Compactor::new(&rules);
         if rules.iter().any(|rule| rule.compact) {
             each(&mut |stored| {
-                compactor.push(&stored.command, stored.succeeded);
+                compactor.push(&stored.command, stored.succeeded == Some(true));
                 Ok(())
             })?;
         }

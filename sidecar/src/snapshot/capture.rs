@@ -11,13 +11,13 @@ use super::error::Error;
 use super::manifest::{AppState, SnapshotId};
 use super::part::PartWriter;
 use super::staging::Staging;
+use super::vote::Vote;
 
 /// A replica's state at one position. The replica has already moved on.
 #[derive(Debug)]
 pub(crate) struct Capture {
     pub(crate) id: SnapshotId,
-    /// The digest in hexadecimal.
-    pub(crate) digest: String,
+    pub(crate) vote: Vote,
     pub(crate) skips: Skips,
     /// Holds the application's state, if it was copied.
     pub(crate) staging: Staging,

@@ -1,12 +1,15 @@
 //! The snapshots of one log in a store: which are usable, which to build on, and which files to delete.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
+use decree_wire::document::skips::Skips;
 use decree_wire::position::Position;
 
 use super::checked_json;
 use super::error::Error;
-use super::manifest::{ARCHIVE_FOLDER, DAMAGED_SUFFIX, Lineage, MANIFEST_SUFFIX, Manifest, class_folder};
+use super::manifest::{
+    ARCHIVE_FOLDER, DAMAGED_SUFFIX, Lineage, MANIFEST_SUFFIX, Manifest, REJECTED_SUFFIX, class_folder,
+};
 use super::store::{Listing, Store};
 
 /// The content of a store at one time.
@@ -15,15 +18,23 @@ pub(crate) struct Catalog {
     pub(crate) lineage: Lineage,
     /// The complete snapshots of this log that are not known to be damaged, oldest first.
     pub(crate) snapshots: Vec<Manifest>,
+    /// Why snapshots failed their check in a restore, by the name of their manifest.
+    pub(crate) rejected: BTreeMap<String, String>,
+    /// The commands that are skipped now.
+    pub(super) skips: Skips,
     pub(super) files: Listing,
     /// Why a manifest cannot be read by this build, if there is such a manifest.
     pub(super) unsupported: Option<String>,
 }
 
 impl Catalog {
+    fn new(lineage: Lineage, files: Listing) -> Self {
+        let (snapshots, rejected, skips) = Default::default();
+        Self { lineage, snapshots, rejected, skips, files, unsupported: None }
+    }
+
     pub(crate) async fn load(store: &dyn Store, lineage: Lineage) -> Result<Self, Error> {
-        let mut catalog =
-            Self { lineage, snapshots: Vec::new(), files: store.list().await?, unsupported: None };
+        let mut catalog = Self::new(lineage, store.list().await?);
         let is_manifest = |name: &&String| name.ends_with(MANIFEST_SUFFIX) && !catalog.is_damaged(name);
         let names = catalog.files.keys().filter(is_manifest);
         let names: Vec<String> =
@@ -36,6 +47,13 @@ impl Catalog {
             match checked_json::decode::<Manifest>(&name, &content) {
                 Ok(manifest) if manifest.name() == name && catalog.is_complete(&manifest) => {
                     catalog.snapshots.push(manifest);
+                    let marker = format!("{name}{REJECTED_SUFFIX}");
+                    if catalog.files.contains_key(&marker) {
+                        let why = store.read(&marker).await.unwrap_or_default();
+                        catalog
+                            .rejected
+                            .insert(name, String::from_utf8_lossy(&why).chars().take(500).collect());
+                    }
                 }
                 Ok(_) => {}
                 Err(Error::Damaged(_)) => {
@@ -67,13 +85,35 @@ impl Catalog {
         self.snapshots.iter().filter(move |manifest| manifest.id.class == class)
     }
 
+    pub(super) fn is_rejected(&self, manifest: &Manifest) -> bool {
+        !self.rejected.is_empty() && self.rejected.contains_key(&manifest.name())
+    }
+
+    /// Whether a snapshot may replace the log: it has failed no check, and includes no command that was skipped since.
+    pub(crate) fn is_trusted(&self, manifest: &Manifest) -> bool {
+        !self.is_rejected(manifest) && manifest.respects(&self.skips, &self.lineage)
+    }
+
+    /// A class's trusted snapshots, oldest first.
+    pub(super) fn trusted_of<'a>(
+        &'a self,
+        class: &'a str,
+    ) -> impl DoubleEndedIterator<Item = &'a Manifest> + Clone {
+        self.of(class).filter(|manifest| self.is_trusted(manifest))
+    }
+
+    /// Whether any snapshot is damaged or not trusted.
+    pub(super) fn has_doubtful(&self) -> bool {
+        self.damaged().next().is_some() || !self.snapshots.iter().all(|manifest| self.is_trusted(manifest))
+    }
+
     /// This log's files that are marked as damaged.
     pub(super) fn damaged(&self) -> impl Iterator<Item = &str> {
         let marked = self.files.keys().filter_map(|name| name.strip_suffix(DAMAGED_SUFFIX));
         marked.filter(|name| self.lineage.position_of(name).is_some())
     }
 
-    /// The files of a class that its newest `keep` snapshots do not need, manifests first.
+    /// The files of a class that its newest `keep` trusted snapshots and any between them do not need, manifests first.
     ///
     /// Files newer than the newest snapshot may belong to an upload in progress. A damaged file stays as evidence
     /// until it is older than every kept snapshot. Files of other logs are included only with `foreign`.
@@ -81,13 +121,19 @@ impl Catalog {
         // A group that recovers from the log archive cannot use snapshots beyond its end.
         let archive = self.files.keys().filter(|name| name.starts_with(ARCHIVE_FOLDER));
         let archived = archive.filter_map(|name| self.lineage.position_of(name)).max();
-        let beyond = self.of(class).filter(|manifest| archived.is_some_and(|end| manifest.id.position > end));
-        let kept: Vec<&Manifest> = self.of(class).rev().take(keep.max(beyond.count() + 1)).collect();
+        let beyond =
+            self.trusted_of(class).filter(|manifest| archived.is_some_and(|end| manifest.id.position > end));
+        let first =
+            self.trusted_of(class).rev().nth(keep.max(beyond.count() + 1) - 1).map(|first| first.id.position);
+        let kept: Vec<&Manifest> =
+            self.of(class).rev().filter(|manifest| Some(manifest.id.position) >= first).collect();
         let (Some(newest), Some(oldest), None) = (kept.first(), kept.last(), &self.unsupported) else {
             return Vec::new();
         };
         let parts = kept.iter().flat_map(|manifest| manifest.parts()).map(|part| part.name.clone());
-        let needed: BTreeSet<String> = parts.chain(kept.iter().map(|manifest| manifest.name())).collect();
+        let manifests = kept.iter().map(|manifest| manifest.name());
+        let needed: BTreeSet<String> =
+            parts.chain(manifests.flat_map(|name| [format!("{name}{REJECTED_SUFFIX}"), name])).collect();
         let is_garbage = |name: &&String| match self.lineage.position_of(name) {
             None => foreign,
             Some(position) if self.is_damaged(name) || name.ends_with(DAMAGED_SUFFIX) => {
@@ -129,7 +175,26 @@ mod tests {
     fn catalog(snapshots: &[Manifest]) -> Catalog {
         let parts = snapshots.iter().flat_map(Manifest::parts).map(|part| part.name.clone());
         let files = parts.chain(snapshots.iter().map(Manifest::name)).map(|name| (name, 1)).collect();
-        Catalog { lineage: lineage(), snapshots: snapshots.to_vec(), files, unsupported: None }
+        Catalog { snapshots: snapshots.to_vec(), ..Catalog::new(lineage(), files) }
+    }
+
+    #[test]
+    fn a_doubtful_snapshot_never_displaces_a_trusted_one() {
+        let snapshots = [10, 20, 30, 40].map(|position| manifest("a", position));
+        let trusted =
+            |catalog: &Catalog| catalog.trusted_of("a").map(|own| own.id.position.0).collect::<Vec<_>>();
+        let mut catalog = catalog(&snapshots);
+        let marker = format!("{}{REJECTED_SUFFIX}", snapshots[2].name());
+        catalog.files.insert(marker, 1);
+        catalog.rejected.insert(snapshots[2].name(), "why".into());
+        assert_eq!(trusted(&catalog), [10, 20, 40]);
+        assert_eq!(catalog.garbage("a", 3, false), Vec::<String>::new());
+        assert_eq!(catalog.garbage("a", 2, false).len(), 3, "only the files of the first");
+
+        let log = snapshots[0].id.log.clone();
+        catalog.skips.skipped.push(decree_wire::document::skips::Place { log, position: Position(15) });
+        assert_eq!(trusted(&catalog), [10]);
+        assert_eq!(catalog.garbage("a", 1, false), Vec::<String>::new());
     }
 
     #[test]

@@ -9,6 +9,8 @@ use decree_wire::position::Position;
 use decree_wire::record::MAX_HEADERS;
 use serde::{Deserialize, Serialize};
 
+use crate::log::note::StreamStop;
+
 /// A command that the application processed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct StoredCommand {
@@ -16,8 +18,10 @@ pub(crate) struct StoredCommand {
     /// The monotonic log time that it was delivered with.
     pub(crate) log_time: i64,
     pub(crate) identity: Identity,
-    /// Whether the response is known to have had a 2xx status.
-    pub(crate) succeeded: bool,
+    /// Whether the response had a 2xx status, if that is known.
+    pub(crate) succeeded: Option<bool>,
+    /// Where the response was cut off, if it was.
+    pub(crate) stream_stop: Option<StreamStop>,
     pub(crate) command: Command,
 }
 
@@ -40,13 +44,22 @@ struct Layout {
     payload: Bytes,
 }
 
+/// Follows the [`Layout`] unless it has the default value. Older sidecars ignore it.
+#[derive(Default, PartialEq, Serialize, Deserialize)]
+struct Trailer {
+    /// The response is known not to have had a 2xx status.
+    failed: bool,
+    stream_stop: Option<StreamStop>,
+}
+
 /// Method, target and headers.
 type RequestLayout = (String, String, Vec<(String, Bytes)>);
 
 impl StoredCommand {
     /// Encodes the command. Its own ID, source and head are left out, because deliveries do not use them.
     pub(super) fn encode(self) -> io::Result<Vec<u8>> {
-        let Self { position, log_time, identity: Identity { source, id }, succeeded, command } = self;
+        let Self { position, log_time, identity: Identity { source, id }, succeeded, stream_stop, command } =
+            self;
         let Command {
             id: _,
             source: _,
@@ -67,7 +80,7 @@ impl StoredCommand {
             log_time,
             source,
             id,
-            succeeded,
+            succeeded: succeeded == Some(true),
             kind,
             time,
             content_type,
@@ -78,11 +91,21 @@ impl StoredCommand {
             request,
             payload,
         };
-        postcard::to_stdvec(&layout).map_err(io::Error::other)
+        let trailer = Trailer { failed: succeeded == Some(false), stream_stop };
+        let encoded = match trailer == Trailer::default() {
+            true => postcard::to_stdvec(&layout),
+            false => postcard::to_stdvec(&(layout, trailer)),
+        };
+        encoded.map_err(io::Error::other)
     }
 
     pub(crate) fn decode(record: &[u8]) -> io::Result<Self> {
-        let stored: Layout = postcard::from_bytes(record).map_err(io::Error::other)?;
+        let (stored, rest): (Layout, _) = postcard::take_from_bytes(record).map_err(io::Error::other)?;
+        let Trailer { failed, stream_stop } = if rest.is_empty() {
+            Trailer::default()
+        } else {
+            postcard::from_bytes(rest).map_err(io::Error::other)?
+        };
         // No valid record has this many, and a much larger count would overflow the delivery's `HeaderMap`.
         let headers = stored.extensions.len() + stored.request.as_ref().map_or(0, |(.., all)| all.len());
         if headers > MAX_HEADERS {
@@ -92,7 +115,8 @@ impl StoredCommand {
             position: Position(stored.position),
             log_time: stored.log_time,
             identity: Identity { source: stored.source, id: stored.id },
-            succeeded: stored.succeeded,
+            succeeded: (stored.succeeded || failed).then_some(stored.succeeded),
+            stream_stop,
             command: Command {
                 kind: stored.kind,
                 time: stored.time,
@@ -121,7 +145,8 @@ mod tests {
             position: Position(7),
             log_time: 1,
             identity: Identity { source: "s".into(), id: "i".into() },
-            succeeded: true,
+            succeeded: Some(true),
+            stream_stop: None,
             command: Command {
                 version: Some(2),
                 request: Some(request),
@@ -132,6 +157,19 @@ mod tests {
         let bytes = b"\x07\x02\x01s\x01i\x01\0\0\0\x01\x02\0\0\0\x01\x03PUT\x02/a\x01\x01h\x01v\x01p";
         assert_eq!(stored.clone().encode().unwrap(), bytes);
         assert_eq!(StoredCommand::decode(bytes).unwrap(), stored);
+
+        let mut bytes = bytes.to_vec();
+        bytes[6] = 0;
+        assert_eq!(
+            StoredCommand::decode(&bytes).unwrap().succeeded,
+            None,
+            "a failure was not recorded as such"
+        );
+        bytes.extend([1, 1, 9, 1]);
+        let stream_stop = Some(StreamStop { events: 9, idle: true });
+        let stored = StoredCommand { succeeded: Some(false), stream_stop, ..stored };
+        assert_eq!(stored.clone().encode().unwrap(), bytes);
+        assert_eq!(StoredCommand::decode(&bytes).unwrap(), stored);
     }
 
     #[test]
@@ -143,7 +181,8 @@ mod tests {
                 position: Position(1),
                 log_time: 1,
                 identity: Identity { source: "s".into(), id: "i".into() },
-                succeeded: true,
+                succeeded: Some(true),
+                stream_stop: None,
                 command: Command { request, ..Command::default() },
             };
             StoredCommand::decode(&stored.encode().unwrap())

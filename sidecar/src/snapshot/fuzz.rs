@@ -38,7 +38,14 @@ pub fn stored_command(bytes: &[u8]) -> Option<(impl Debug + PartialEq + use<>, V
 /// Encodes a command as a snapshot stores it.
 pub fn encode_stored_command(command: Command) -> Vec<u8> {
     let identity = Identity { source: "source".into(), id: "id".into() };
-    let stored = StoredCommand { position: Position(7), log_time: 1, identity, succeeded: true, command };
+    let stored = StoredCommand {
+        position: Position(7),
+        log_time: 1,
+        identity,
+        succeeded: Some(true),
+        stream_stop: None,
+        command,
+    };
     stored.encode().expect("encode the command")
 }
 

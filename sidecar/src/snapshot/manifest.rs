@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!   CLASS/POSITION-LOG.manifest
+//!   CLASS/POSITION-LOG.manifest.rejected         marks a snapshot that failed its check in a restore
 //!   CLASS/POSITION-LOG.KIND-RANDOM.zst           a part, which later snapshots may reference too
 //!   CLASS/POSITION-LOG.KIND-RANDOM.zst.damaged   marks a file that failed verification
 //!   _log/POSITION-LOG.entries-RANDOM.zst         a Raft group's entries up to that position
@@ -17,6 +18,7 @@ use super::part::Part;
 
 pub(super) const MANIFEST_SUFFIX: &str = ".manifest";
 pub(crate) const DAMAGED_SUFFIX: &str = ".damaged";
+pub(super) const REJECTED_SUFFIX: &str = ".rejected";
 pub(crate) const ARCHIVE_FOLDER: &str = "_log";
 
 /// One snapshot.

@@ -10,7 +10,21 @@ use tokio::time::Instant;
 use super::capture::Capture;
 use super::error::Error;
 use super::rounds::{Duty, Rounds};
+use super::vote::Vote;
 use super::{Snapshots, lock};
+use crate::log::note::{Content, Note};
+
+/// Limit on the rejections that wait to be marked in the store.
+const MAX_REJECTIONS: usize = 256;
+
+/// What the replica must do before it processes the next entry.
+#[derive(Debug)]
+pub(crate) enum Task {
+    /// Call [`Snapshots::vote`].
+    Vote,
+    /// Also capture its state.
+    Capture(oneshot::Sender<Result<Capture, Error>>),
+}
 
 impl Snapshots {
     /// Counts a command or read barrier toward the next snapshot.
@@ -20,36 +34,63 @@ impl Snapshots {
         unsaved.bytes += payload_bytes as u64;
     }
 
-    /// Processes a snapshot entry. `digest` is the replica's digest there, or `None` during a replay.
-    ///
-    /// Returns a sender if the replica must capture its state before it processes the next entry.
+    /// Processes a snapshot entry at a position and log time. It is not live during a replay.
     pub(crate) fn observe(
         &self,
-        position: Position,
+        (position, log_time): (Position, i64),
         SnapshotEntry { class, agent, step }: &SnapshotEntry,
-        digest: Option<String>,
-    ) -> Option<oneshot::Sender<Result<Capture, Error>>> {
+        is_live: bool,
+    ) -> Option<Task> {
         let is_own_class = self.active()?.settings.class == *class;
         if let Step::End { round, saved: true } = step {
             self.0.saved.send_replace(Some(*round));
             self.0.stale.notify_one();
-            if is_own_class && digest.is_some() {
+            if is_own_class && is_live {
                 self.report(reason::SNAPSHOT_FAILED, None);
             }
         }
         if !is_own_class {
             return None;
         }
-        let duty = lock(&self.0.rounds).observe(position, agent, step, Instant::now());
-        if matches!(duty, Duty::Vote | Duty::Capture) && digest.is_some() {
-            self.0.vote.send_replace(digest.clone().map(|digest| (position, digest)));
+        let mut rounds = lock(&self.0.rounds);
+        let duty = rounds.observe(position, agent, step, Instant::now());
+        if matches!(duty, Duty::Vote | Duty::Capture) {
+            rounds.forget_silent_agents(log_time);
         }
+        drop(rounds);
         // Dropping the request tells its owner that it has lost.
         let request =
-            matches!(duty, Duty::Capture | Duty::StandDown).then(|| lock(&self.0.request).take())??;
+            matches!(duty, Duty::Capture | Duty::StandDown).then(|| lock(&self.0.request).take()).flatten();
+        if !is_live || !matches!(duty, Duty::Vote | Duty::Capture) {
+            return None;
+        }
         let (sender, receiver) = oneshot::channel();
-        (duty == Duty::Capture && digest.is_some() && request.send((position, receiver)).is_ok())
-            .then_some(sender)
+        let is_elected = request.is_some_and(|request| request.send((position, receiver)).is_ok());
+        Some(if is_elected { Task::Capture(sender) } else { Task::Vote })
+    }
+
+    /// Appends this replica's vote in `round`.
+    pub(crate) fn vote(&self, round: Position, vote: Vote) {
+        lock(&self.0.rounds).own = Some((round, vote.clone()));
+        self.0.vote.send_replace(Some((round, vote)));
+    }
+
+    /// Processes a note for this agent's class.
+    pub(crate) fn observe_note(&self, Note { agent, content, .. }: Note, log_time: i64, is_live: bool) {
+        match content {
+            Content::Behind {} => lock(&self.0.rounds).observe_behind(agent, log_time, Instant::now()),
+            Content::SnapshotRejected { manifest, why } if is_live => self.adopt_rejection(manifest, why),
+            _ => {}
+        }
+    }
+
+    /// Marks a snapshot that another agent has rejected, soon. Without S3, each member has its own copy.
+    pub(crate) fn adopt_rejection(&self, manifest: String, why: String) {
+        let mut rejections = lock(&self.0.rejections);
+        if rejections.len() < MAX_REJECTIONS {
+            rejections.insert(manifest, why);
+        }
+        self.0.stale.notify_one();
     }
 
     /// Records that the replica starts over, from the snapshot at `position` or else from the log's start.

@@ -1,5 +1,5 @@
 //! Follows the snapshot entries of one class in the log, to elect the agent that takes a snapshot and to check its
-//! digest against the others. No I/O.
+//! vote against the others. No I/O.
 //!
 //! ```text
 //!   Start (first one wins) ─▶ Digest from every live agent ─▶ Working … ─▶ End
@@ -12,10 +12,14 @@ use decree_wire::position::Position;
 use decree_wire::snapshot::Step;
 use tokio::time::Instant;
 
+use super::vote::Vote;
+
 /// How long agents wait for a round whose agent has gone silent.
 pub(super) const LEASE: Duration = Duration::from_secs(15);
 /// How long to wait for the digests of agents that took part in earlier rounds.
 const VOTE_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long an agent without any other vote waits for agents that say that they are behind.
+const BEHIND_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long to wait for digests if no other agent is known.
 const DISCOVERY_TIME: Duration = Duration::from_secs(2);
 /// The number of rounds whose digests are kept.
@@ -50,8 +54,13 @@ pub(super) struct Rounds {
     pub(super) token: Option<String>,
     last_start: Option<Position>,
     open: Option<Open>,
-    /// Digests by round and agent.
-    votes: BTreeMap<Position, BTreeMap<String, String>>,
+    /// Votes by round and agent.
+    votes: BTreeMap<Position, BTreeMap<String, Vote>>,
+    /// The last vote of this replica. One under its name in the log may be from an earlier instance.
+    pub(super) own: Option<(Position, Vote)>,
+    /// The agents that have said that they are behind since shortly before the last round, with the log time at which
+    /// they last did, and when that was read.
+    behind: BTreeMap<String, (i64, Instant)>,
 }
 
 #[derive(Debug)]
@@ -70,6 +79,19 @@ impl Rounds {
         self.votes.get(&round).is_some_and(|votes| votes.contains_key(agent))
     }
 
+    /// Notes that another agent is alive but behind.
+    pub(super) fn observe_behind(&mut self, agent: String, log_time: i64, now: Instant) {
+        if self.open.is_none() {
+            self.forget_silent_agents(log_time);
+        }
+        self.behind.insert(agent, (log_time, now));
+    }
+
+    /// Forgets the agents that were last behind a while before `log_time`.
+    pub(super) fn forget_silent_agents(&mut self, log_time: i64) {
+        self.behind.retain(|_, (said, _)| log_time.saturating_sub(*said) <= LEASE.as_millis() as i64);
+    }
+
     /// Processes an entry of this agent's class.
     pub(super) fn observe(&mut self, position: Position, agent: &str, step: &Step, now: Instant) -> Duty {
         match step {
@@ -82,7 +104,7 @@ impl Rounds {
                 return if is_own { Duty::Capture } else { Duty::Vote };
             }
             Step::Digest { round, hash } => {
-                self.votes.entry(*round).or_default().insert(agent.to_owned(), hash.clone());
+                self.votes.entry(*round).or_default().insert(agent.to_owned(), Vote(hash.clone()));
                 if self.votes.len() > KEPT_ROUNDS {
                     self.votes.pop_first();
                 }
@@ -107,31 +129,63 @@ impl Rounds {
         self.open.as_ref().is_some_and(|open| now < open.heard + LEASE)
     }
 
-    /// Whether a majority of the class has `agent`'s digest at `round`. Returns `None` to keep waiting.
+    /// Whether a majority of the class agrees with `agent`'s vote in `round`. Returns `None` to keep waiting.
     ///
-    /// The size of the class is estimated from earlier rounds. After the timeout, only the digests that arrived
-    /// count.
+    /// The size of the class is estimated from earlier rounds and from the agents that are behind. After the timeout,
+    /// only the votes that arrived count, but the agent's own is not enough while another is known to be alive.
     pub(super) fn confirms(
         &self,
         round: Position,
-        (agent, hash): (&str, &str),
+        (agent, vote): (&str, &Vote),
         waited: Duration,
-    ) -> Option<bool> {
+    ) -> Option<Result<(), Unconfirmed>> {
         let others = self.votes.get(&round).into_iter().flatten().filter(|(voter, _)| *voter != agent);
         let (received, agreeing) =
-            (others.clone().count() + 1, others.filter(|(_, own)| *own == hash).count() + 1);
-        let expected = self.votes.range(..round).map(|(_, votes)| votes.len()).max().unwrap_or(0);
-        if expected <= 1 && waited < DISCOVERY_TIME {
+            (others.clone().count() + 1, others.filter(|(_, other)| other.agrees_with(vote)).count() + 1);
+        let late = self.behind.iter().filter(|(other, _)| *other != agent && !self.has_voted(round, other));
+        let earlier = self.votes.range(..round).map(|(_, votes)| votes.len()).max().unwrap_or(0);
+        if earlier <= 1 && waited < DISCOVERY_TIME {
             return None;
         }
-        if agreeing * 2 > expected.max(received) {
-            return Some(true);
+        let expected = earlier.max(received + late.clone().count());
+        if agreeing * 2 > expected {
+            return Some(Ok(()));
         }
-        (waited >= VOTE_TIMEOUT).then_some(agreeing * 2 > received).or_else(|| {
-            let outvoted = (received - agreeing) * 2 > expected.max(received);
-            outvoted.then_some(false)
-        })
+        if (received - agreeing) * 2 > expected {
+            return Some(Err(Unconfirmed::Outvoted));
+        }
+        if waited < VOTE_TIMEOUT {
+            return None;
+        }
+        match late.map(|(_, (_, read))| *read).max().filter(|_| received == 1) {
+            Some(read) if read.elapsed() < LEASE && waited < BEHIND_TIMEOUT => None,
+            Some(_) => Some(Err(Unconfirmed::Alone)),
+            None if agreeing * 2 > received => Some(Ok(())),
+            None => Some(Err(Unconfirmed::Outvoted)),
+        }
     }
+
+    /// Whether most agents share another vote than this replica's last.
+    pub(super) fn is_outvoted(&self) -> bool {
+        let Some((votes, own)) =
+            self.own.as_ref().and_then(|(round, own)| Some((self.votes.get(round)?, own)))
+        else {
+            return false;
+        };
+        let supporters = |vote: &Vote| votes.values().filter(|other| *other == vote).count();
+        votes.values().any(|vote| !vote.agrees_with(own) && supporters(vote) * 2 > votes.len().max(2))
+    }
+}
+
+/// Why a snapshot must not be stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Unconfirmed {
+    #[error(
+        "this agent's digest or state is not that of a majority of its class; see the Diverged condition"
+    )]
+    Outvoted,
+    #[error("the other agents of the class are too far behind to confirm this agent's state")]
+    Alone,
 }
 
 #[cfg(test)]
@@ -180,7 +234,9 @@ mod tests {
                     rounds.observe(Position(9), &n.to_string(), &step, Instant::now());
                 }
             }
-            rounds.confirms(Position(2), ("0", "x"), Duration::from_secs(seconds))
+            let verdict =
+                rounds.confirms(Position(2), ("0", &Vote("x".into())), Duration::from_secs(seconds));
+            verdict.map(|verdict| verdict.is_ok())
         };
         let three = ["p"; 3];
         assert_eq!(verdict(&three, &["x", "x"], 0), Some(true));
@@ -189,5 +245,49 @@ mod tests {
         assert_eq!([verdict(&three, &["x"], 14), verdict(&three, &["x"], 15)], [None, Some(true)]);
         assert_eq!([verdict(&[], &["x"], 1), verdict(&[], &["x"], 2)], [None, Some(true)]);
         assert_eq!(verdict(&[], &["x", "y", "y"], 2), Some(false));
+    }
+
+    fn vote(rounds: &mut Rounds, agent: &str, hash: &str) {
+        rounds.observe(
+            Position(9),
+            agent,
+            &Step::Digest { round: Position(2), hash: hash.into() },
+            Instant::now(),
+        );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_lone_vote_is_no_majority_while_another_agent_is_alive() {
+        let mut rounds = Rounds::default();
+        let verdict = |rounds: &Rounds, seconds| {
+            rounds.confirms(Position(2), ("a", &Vote("x".into())), Duration::from_secs(seconds))
+        };
+        vote(&mut rounds, "a", "x");
+        rounds.observe_behind("a".into(), 1000, Instant::now());
+        assert_eq!(verdict(&rounds, 2), Some(Ok(())), "an agent does not wait for itself");
+        rounds.observe_behind("b".into(), 1000, Instant::now());
+        assert_eq!(
+            [2, 119, 120].map(|seconds| verdict(&rounds, seconds)),
+            [None, None, Some(Err(Unconfirmed::Alone))]
+        );
+        tokio::time::advance(LEASE).await;
+        assert_eq!(verdict(&rounds, 15), Some(Err(Unconfirmed::Alone)), "it restarted and missed the round");
+        rounds.forget_silent_agents(60_000);
+        assert_eq!(verdict(&rounds, 2), Some(Ok(())), "it is gone");
+        rounds.observe_behind("b".into(), 60_000, Instant::now());
+        vote(&mut rounds, "b", "x");
+        assert_eq!(verdict(&rounds, 2), Some(Ok(())));
+    }
+
+    #[test]
+    fn an_agent_is_outvoted_only_by_a_majority_that_agrees() {
+        for (others, expected) in
+            [(&["y", "y"][..], true), (&["y", "z"], false), (&["y"], false), (&["x", "y"], false)]
+        {
+            let mut rounds = Rounds { own: Some((Position(2), Vote("x".into()))), ..Rounds::default() };
+            vote(&mut rounds, "own", "x");
+            others.iter().enumerate().for_each(|(n, hash)| vote(&mut rounds, &n.to_string(), hash));
+            assert_eq!(rounds.is_outvoted(), expected, "{others:?}");
+        }
     }
 }

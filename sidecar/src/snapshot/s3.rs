@@ -12,16 +12,20 @@ use decree_wire::shown::shown;
 use futures::StreamExt;
 use object_store::aws::{AmazonS3, AmazonS3Builder};
 use object_store::path::Path as Key;
-use object_store::{MultipartUpload, ObjectStore, ObjectStoreExt, PutMode, RetryConfig, UpdateVersion};
+use object_store::{MultipartUpload, ObjectStore, ObjectStoreExt, RetryConfig};
 use tokio::fs::File;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::sync::OnceCell;
 use tokio::time::timeout;
 
 use super::error::Error;
 use super::part::Part;
 use super::store::{Files, Listing, Store};
 
+mod conditional;
 mod http;
+
+use conditional::Preconditions;
 
 /// The size of one upload request. S3 allows 10,000 parts, so a file can have 78 GiB.
 const UPLOAD_BYTES: u64 = 8 << 20;
@@ -37,11 +41,12 @@ pub(crate) struct S3Store {
     root: Key,
     /// `s3://BUCKET/PREFIX/NAMESPACE/ENGINE`, for messages.
     url: String,
+    preconditions: OnceCell<Preconditions>,
 }
 
-/// The version of an object, for a conditional write.
-#[derive(Clone, Debug)]
-pub(crate) struct Version(UpdateVersion);
+/// The ETag of an object, for a conditional write.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Version(Option<String>);
 
 impl S3Store {
     /// Creates the client, which connects on first use.
@@ -81,6 +86,7 @@ impl S3Store {
             bucket: builder.build().map_err(Error::failed)?,
             root: Key::parse(root).map_err(Error::failed)?,
             url,
+            preconditions: OnceCell::new(),
         })
     }
 
@@ -92,27 +98,13 @@ impl S3Store {
     pub(crate) async fn read_versioned(&self, name: &str) -> Result<Option<(Bytes, Version)>, Error> {
         let read = async {
             let found = self.bucket.get(&self.key(name)).await?;
-            let version = UpdateVersion { e_tag: found.meta.e_tag.clone(), version: None };
-            Ok((found.bytes().await?, Version(version)))
+            let version = Version(found.meta.e_tag.clone());
+            Ok((found.bytes().await?, version))
         };
         match self.call(name, REQUEST_TIMEOUT, read).await {
             Err(Error::Missing(_)) => Ok(None),
             found => found.map(Some),
         }
-    }
-
-    /// Writes a small object only if it still has `version`, or does not exist if that is `None`.
-    pub(crate) async fn write_if(
-        &self,
-        name: &str,
-        content: Bytes,
-        version: Option<Version>,
-    ) -> Result<(), Error> {
-        let mode = version.map_or(PutMode::Create, |Version(version)| PutMode::Update(version));
-        let key = self.key(name);
-        self.call(name, REQUEST_TIMEOUT, self.bucket.put_opts(&key, content.into(), mode.into()))
-            .await
-            .map(drop)
     }
 
     fn key(&self, name: &str) -> Key {

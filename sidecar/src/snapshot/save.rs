@@ -1,4 +1,4 @@
-//! The background work of an agent: keeps the catalog current, appends its digests, and takes due snapshots.
+//! The background work of an agent: keeps the catalog current, appends its votes, and takes due snapshots.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -17,8 +17,10 @@ use super::error::{Error, blocking};
 use super::manifest::Manifest;
 use super::rounds::{LEASE, Usage};
 use super::settings::Settings;
+use super::vote::Vote;
 use super::{Snapshots, checked_json, lock};
 use crate::log::NewEntry;
+use crate::log::note::{Content, Note};
 use crate::util::now_ms;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -47,11 +49,13 @@ async fn wait_for_events(capture: &Capture) -> Result<(), Error> {
 
 impl Snapshots {
     /// Runs until dropped. `position` returns the replica's position while it is fit to provide a snapshot.
-    pub(crate) async fn run(&self, position: impl Fn() -> Option<Position>) {
+    /// `is_behind` tells whether it is too far behind to vote in time.
+    pub(crate) async fn run(&self, position: impl Fn() -> Option<Position>, is_behind: impl Fn() -> bool) {
         self.enabled().await;
         tokio::join!(
             Box::pin(self.keep_catalog()),
-            self.append_digests(),
+            self.append_votes(),
+            self.announce_while(is_behind),
             Box::pin(self.take_when_due(position))
         );
     }
@@ -60,23 +64,48 @@ impl Snapshots {
         loop {
             self.enabled().await;
             let listed = self.refresh().await.is_ok();
+            if listed && let Err(error) = self.mark_rejections().await {
+                tracing::warn!(%error, "cannot mark a rejected snapshot");
+            }
             if listed && let Err(error) = self.move_local_to_s3().await {
                 tracing::warn!(%error, "cannot move the snapshots from the volume to S3");
             }
-            let pause = if listed { REFRESH_INTERVAL } else { REFRESH_RETRY_DELAY };
+            let is_moved = Box::pin(self.leave_previous_buckets()).await;
+            let pause = if listed && is_moved { REFRESH_INTERVAL } else { REFRESH_RETRY_DELAY };
             // A replay passes many announcements in quick succession.
             let _ = tokio::join!(timeout(pause, self.0.stale.notified()), sleep(POLL_INTERVAL));
         }
     }
 
-    async fn append_digests(&self) {
+    async fn append_votes(&self) {
         let mut votes = self.0.vote.subscribe();
         votes.mark_changed();
         while votes.changed().await.is_ok() {
-            let Some((round, hash)) = votes.borrow_and_update().clone() else { continue };
+            let Some((round, Vote(hash))) = votes.borrow_and_update().clone() else { continue };
             if let Err(error) = self.append(Step::Digest { round, hash }).await {
-                tracing::warn!(%error, %round, "cannot append the digest for a snapshot");
+                tracing::warn!(%error, %round, "cannot append the vote on a snapshot");
             }
+        }
+    }
+
+    /// Keeps an agent that takes a snapshot from concluding that it is the only one.
+    async fn announce_while(&self, is_behind: impl Fn() -> bool) {
+        let mut was_behind = false;
+        loop {
+            self.enabled().await;
+            sleep(POLL_INTERVAL).await;
+            if std::mem::replace(&mut was_behind, is_behind()) && was_behind {
+                self.append_note(Content::Behind {}).await;
+                sleep(LEASE / 3).await;
+            }
+        }
+    }
+
+    pub(super) async fn append_note(&self, content: Content) {
+        let (Some(Settings { class, agent, .. }), Ok(log)) = (self.settings(), self.log()) else { return };
+        if let Err(error) = log.append(&Note { agent, class, content }.entry()).await {
+            // An unavailable log is reported elsewhere.
+            tracing::info!(%error, "cannot append a note about snapshots");
         }
     }
 
@@ -122,7 +151,7 @@ impl Snapshots {
 
     fn is_due(&self, position: Position, started: i64, volume_bytes: u64) -> bool {
         let (Some(active), Some(catalog)) = (self.active(), self.catalog()) else { return false };
-        let newest = catalog.of(&active.settings.class).next_back();
+        let newest = catalog.trusted_of(&active.settings.class).next_back();
         let stored = newest.map(|newest| newest.id.position);
         let rounds = lock(&self.0.rounds);
         if rounds.is_open(Instant::now()) {
@@ -132,10 +161,8 @@ impl Snapshots {
             return true;
         }
         let unsaved = match rounds.anchor {
-            // The last snapshot is damaged or gone. Without S3, it may also still be on its way from a peer.
-            Some(anchor)
-                if stored < Some(anchor) && (active.s3.is_some() || catalog.damaged().next().is_some()) =>
-            {
+            // The last snapshot is doubtful or gone. Without S3, it may also still be on its way from a peer.
+            Some(anchor) if stored < Some(anchor) && (active.s3.is_some() || catalog.has_doubtful()) => {
                 return true;
             }
             Some(_) => rounds.unsaved,
@@ -162,7 +189,7 @@ impl Snapshots {
         self.0.busy.store(true, Ordering::Relaxed);
         let save = async {
             let capture = capture.await.map_err(|_| Error::failed("the replica stopped"))??;
-            self.confirm_digest(&capture).await?;
+            self.confirm_vote(&capture).await?;
             wait_for_events(&capture).await?;
             self.publish(Arc::new(capture)).await
         };
@@ -183,25 +210,19 @@ impl Snapshots {
         saved
     }
 
-    /// Waits for the digests of the other agents, and fails if this replica is not in the majority.
-    async fn confirm_digest(&self, Capture { id, digest, .. }: &Capture) -> Result<(), Error> {
+    /// Waits for the votes of the other agents, and fails if this replica is not in the majority.
+    async fn confirm_vote(&self, Capture { id, vote, .. }: &Capture) -> Result<(), Error> {
         let agent = self.settings().map(|settings| settings.agent).unwrap_or_default();
         let (asked, mut voted) = (Instant::now(), None);
         loop {
-            // Time counts from this agent's own digest, because a replica that is behind sees no others either.
+            // Time counts from this agent's own vote, because a replica that is behind sees no others either.
             if lock(&self.0.rounds).has_voted(id.position, &agent) {
                 let waited = voted.get_or_insert_with(Instant::now).elapsed();
-                match lock(&self.0.rounds).confirms(id.position, (&agent, digest), waited) {
-                    Some(true) => return Ok(()),
-                    Some(false) => {
-                        return Err(Error::failed(
-                            "this agent's digest is not that of a majority of its class; see the Diverged condition",
-                        ));
-                    }
-                    None => {}
+                if let Some(verdict) = lock(&self.0.rounds).confirms(id.position, (&agent, vote), waited) {
+                    return verdict.map_err(Error::failed);
                 }
             } else if asked.elapsed() > REPLICA_TIMEOUT {
-                return Err(Error::failed("the replica did not reach the digests of the other agents"));
+                return Err(Error::failed("the replica did not reach the votes of the other agents"));
             }
             sleep(POLL_INTERVAL / 4).await;
         }
@@ -211,8 +232,10 @@ impl Snapshots {
         let Settings { agent, class, configured, .. } =
             self.settings().ok_or_else(|| Error::failed("snapshots are off"))?;
         let (store, before) = (self.store()?, self.refresh().await?);
-        let base = Base::of(&capture, &before, configured.keep);
-        let manifest = build::build(capture.clone(), base, &*store, (agent, now_ms())).await?;
+        // The rules may be why a snapshot failed its check, and this one is going to replace the log.
+        let may_compact = before.of(&class).all(|manifest| !before.is_rejected(manifest));
+        let base = Base::of(&capture, &before, configured.keep, may_compact || self.has_whole_log().await?);
+        let manifest = build::build(capture.clone(), (base, may_compact), &*store, (agent, now_ms())).await?;
         for part in manifest.parts().filter(|part| !before.has(&part.name)) {
             store.upload(&part.name, &capture.staging.path(&part.name)).await?;
         }

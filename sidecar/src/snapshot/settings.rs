@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use decree_kafka::Tls;
-use decree_wire::document::snapshots::{AccessKey, Snapshots, Source};
+use decree_wire::document::snapshots::{AccessKey, S3, Snapshots, Source};
 use decree_wire::position::EngineName;
 
 use super::rounds::Usage;
@@ -22,9 +22,24 @@ pub(crate) struct Settings {
     pub(crate) configured: Snapshots,
     pub(crate) access_key: Option<AccessKey>,
     pub(crate) tls: Tls,
+    /// Where the snapshots were stored before, newest first.
+    pub(crate) previous: Vec<Bucket>,
+}
+
+/// A bucket and its credentials.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Bucket {
+    pub(crate) s3: S3,
+    pub(crate) access_key: Option<AccessKey>,
+    pub(crate) tls: Tls,
 }
 
 impl Settings {
+    /// Whether the class's snapshots drop overwritten commands.
+    pub(crate) fn compacts(&self) -> bool {
+        matches!(self.source(), Source::Commands { rules } if rules.iter().any(|rule| rule.compact))
+    }
+
     pub(crate) fn source(&self) -> Source {
         self.configured.sources.get(&self.class).cloned().unwrap_or_default()
     }
@@ -61,6 +76,7 @@ mod tests {
             configured: Snapshots::default(),
             access_key: None,
             tls: Tls::default(),
+            previous: Vec::new(),
         };
         let due = |stores_log, commands, mebibytes: u64, minutes: u64| {
             let unsaved = Usage { commands, bytes: mebibytes << 20 };

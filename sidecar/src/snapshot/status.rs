@@ -11,6 +11,7 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 use serde::Serialize;
 
+use super::manifest::SnapshotId;
 use super::{Snapshots, catalog, lock};
 use crate::util::now_ms;
 
@@ -34,7 +35,8 @@ impl Snapshots {
         let (active, catalog) = (self.active()?, self.catalog()?);
         let settings = &active.settings;
         let newest = catalog.of(&settings.class).next_back()?;
-        let trim_before = catalog::trim_bound([&settings.class], catalog.snapshots.iter(), settings.copies());
+        let trusted = catalog.trusted_of(&settings.class);
+        let trim_before = catalog::trim_bound([&settings.class], trusted, settings.copies());
         Some(SnapshotReport {
             position: newest.id.position,
             bytes: newest.bytes(),
@@ -67,6 +69,15 @@ impl Snapshots {
                      replaces it. Check the storage for faults."
                 );
                 messages.insert(reason::SNAPSHOT_DAMAGED, message);
+            }
+            if let Some(manifest) = catalog.snapshots.iter().rfind(|manifest| catalog.is_rejected(manifest)) {
+                let (SnapshotId { class, position, .. }, why) =
+                    (&manifest.id, &catalog.rejected[&manifest.name()]);
+                let message = format!(
+                    "The snapshot of class {class} at position {position} failed its check: {why}. The log is not \
+                     trimmed behind it. Check the rules with compact, or the application's export and import."
+                );
+                messages.insert(reason::SNAPSHOT_REJECTED, message);
             }
             if let Some(why) = &catalog.unsupported {
                 messages.insert(reason::SNAPSHOT_FAILED, format!("Cannot use a snapshot: {why}."));

@@ -1,6 +1,5 @@
-//! Moves snapshots between stores, peers and the staging area, and deletes old ones.
+//! Moves snapshots between stores and peers, and deletes old ones.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
@@ -11,30 +10,11 @@ use tokio_util::task::AbortOnDropHandle;
 use super::catalog::Catalog;
 use super::error::Error;
 use super::manifest::{DAMAGED_SUFFIX, Manifest};
-use super::staging::Staging;
 use super::store::{self, Files, Store};
 use super::{Snapshots, checked_json};
 
 impl Snapshots {
-    /// Lists the store for a restore. May be called from any runtime.
-    pub(crate) async fn list(&self) -> Result<Arc<Catalog>, Error> {
-        let own = self.clone();
-        self.on_main_runtime(async move { own.refresh().await }).await
-    }
-
-    /// Downloads and verifies all parts of a snapshot. May be called from any runtime.
-    pub(crate) async fn stage(&self, manifest: &Manifest) -> Result<Staging, Error> {
-        let (store, staging, manifest) = (self.store()?, self.staging()?.create()?, manifest.clone());
-        let staged = self.on_main_runtime(async move {
-            for part in manifest.parts() {
-                store::fetch_or_mark(&*store, part, &staging).await?;
-            }
-            Ok(staging)
-        });
-        staged.await.inspect_err(|_| self.0.stale.notify_one())
-    }
-
-    async fn on_main_runtime<T: Send + 'static>(
+    pub(super) async fn on_main_runtime<T: Send + 'static>(
         &self,
         work: impl Future<Output = Result<T, Error>> + Send + 'static,
     ) -> Result<T, Error> {

@@ -191,3 +191,20 @@ fn proposals_get_429_while_too_many_events_wait() {
     fixture.until_emitted(accepted + 1);
     fixture.assert_each_once_in_order(accepted + 1);
 }
+
+#[test]
+#[ignore = "needs Kafka: cargo verify"]
+fn a_replica_in_a_minority_stops_emitting() {
+    let mut fixture = Fixture::start(3, |_| {});
+    fixture.create_topics();
+    fixture.write(0, 0..5);
+    fixture.until_emitted(5);
+    let emitter = (0..3).find(|n| fixture.status(*n)["emitter"] == true).unwrap();
+    fixture.members.all[emitter].application.diverge();
+    fixture.write(0, 5..6);
+    until("it stops", || fixture.status(emitter)["emitter"] == false);
+    fixture.write(0, 6..10);
+    fixture.until_emitted(10);
+    let is_correct = |event: &Record| !event.value.as_ref().unwrap().ends_with(b"differently");
+    assert!(fixture.committed()[6..].iter().all(is_correct));
+}

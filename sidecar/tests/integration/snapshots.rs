@@ -1,8 +1,12 @@
-//! Snapshots among sidecar processes on loopback, without S3. The cluster tests cover S3 and Kafka.
+//! Snapshots among sidecar processes on loopback. The cluster tests cover a real S3 server and Kafka.
 
+mod checks;
 mod faults;
 mod fixture;
+mod history;
+mod relocation;
 mod store_app;
+mod streams;
 
 use std::sync::atomic::Ordering::SeqCst;
 

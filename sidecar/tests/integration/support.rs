@@ -13,4 +13,5 @@ pub(crate) mod operator;
 pub(crate) mod ports;
 pub(crate) mod pulsar;
 pub(crate) mod redis;
+pub(crate) mod s3;
 pub(crate) mod web;

@@ -221,15 +221,14 @@ impl Features {
         let otlp = self.telemetry.as_ref().map(|telemetry| &telemetry.otlp);
         let s3 = self.snapshots.as_ref().and_then(|snapshots| snapshots.s3.as_ref());
         let single = [
-            s3.and_then(|s3| s3.access_key.as_ref()),
             redis.and_then(|redis| redis.login.as_ref()),
             redis.and_then(|redis| redis.sentinel.as_ref()?.login.as_ref()),
             otlp.and_then(|otlp| otlp.headers.as_ref()),
         ];
         let tls = self.upstreams.iter().map(|upstream| &upstream.tls);
         let tls = tls.chain(redis.map(|redis| &redis.tls)).chain(otlp.map(|otlp| &otlp.tls));
-        let tls = tls.chain(s3.map(|s3| &s3.tls));
-        single.into_iter().flatten().chain(tls.flatten().flat_map(Tls::files))
+        let s3 = s3.into_iter().flat_map(S3::files);
+        single.into_iter().flatten().chain(tls.flatten().flat_map(Tls::files)).chain(s3)
     }
 
     /// Returns a message for each validation error. Each starts with the field's path in the engine's spec.

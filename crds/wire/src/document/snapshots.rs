@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::tls::Tls;
+use crate::heartbeat::{Trouble, reason};
 
 /// When snapshots are taken and where they are stored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,6 +28,40 @@ pub struct Snapshots {
 impl Default for Snapshots {
     fn default() -> Self {
         Self { every_commands: 10_000, every_ms: 3_600_000, keep: 3, s3: None, sources: BTreeMap::new() }
+    }
+}
+
+impl Snapshots {
+    /// Names the place where the snapshots are stored. Credentials and the region are not part of it.
+    #[must_use]
+    pub fn location(&self) -> String {
+        self.s3.as_ref().map_or_else(|| "the pods' volumes".into(), S3::location)
+    }
+
+    /// What an agent reports once this location has replaced the previous buckets. It names the location, so that
+    /// the operator cannot mistake it for the report about an earlier move.
+    #[must_use]
+    pub fn moved_report(&self) -> Trouble {
+        let message = format!("Every class can be rebuilt from the log and {}.", self.location());
+        Trouble { reason: reason::SNAPSHOTS_MOVED.into(), message }
+    }
+}
+
+impl S3 {
+    /// Names the server, the bucket and the prefix.
+    #[must_use]
+    pub fn location(&self) -> String {
+        let folders = std::iter::once(self.bucket.as_str()).chain(self.prefix.split('/'));
+        let path = folders.filter(|folder| !folder.is_empty()).collect::<Vec<_>>().join("/");
+        match &self.endpoint {
+            Some(endpoint) => format!("s3://{path} at {}", endpoint.trim_end_matches('/')),
+            None => format!("s3://{path}"),
+        }
+    }
+
+    /// Returns the names of the files with this bucket's credentials.
+    pub fn files(&self) -> impl Iterator<Item = &String> {
+        self.access_key.iter().chain(self.tls.iter().flat_map(Tls::files))
     }
 }
 

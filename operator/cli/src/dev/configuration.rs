@@ -7,11 +7,14 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
 use decree_operator::model::credentials::Data;
+use decree_operator::model::extensions::{self, StoredLocations};
 use decree_operator::model::sidecar_config::{self, Log};
 use decree_operator::model::spec::Engine;
 use decree_operator::model::validate::validate;
+use decree_wire::document::extensions::Extensions;
 use decree_wire::document::group::{Fixed, FixedMember, Group, IdentityFiles};
 use decree_wire::document::skips::Place;
+use decree_wire::document::snapshots::Source;
 use decree_wire::document::{self, Document};
 use decree_wire::group::Durability;
 use decree_wire::identity::Peer;
@@ -29,6 +32,9 @@ const IDENTITY_FILES: [&str; 3] = ["peers-ca.crt", "peer.crt", "peer.key"];
 #[derive(Debug)]
 pub(super) struct Configuration {
     document: Document,
+    extensions: Extensions,
+    /// How the configuration differs from the manifests.
+    pub(super) note: Option<String>,
     files: Data,
     pub(super) class: ClassSettings,
     pub(super) launch: Launch,
@@ -60,16 +66,22 @@ impl Configuration {
         let place =
             |position: &u64| Place { log: Incarnation(saved.id.clone()), position: Position(*position) };
         document.skips.skipped = saved.skipped.iter().map(place).collect();
+        let mut extensions = extensions::render(&object);
+        // The annotation's position is one in a cluster's log.
+        extensions.accept_replay = saved.accepted_replay.map(Position);
+        let note = keep_snapshots(agents, &mut document, &mut extensions, &mut files)?;
+        let source =
+            document.features.snapshots.as_ref().and_then(|snapshots| snapshots.sources.get(&saved.class));
         let variables = object.spec.sidecar.env.into_iter();
         let launch = Launch {
             apply_path: spec.class.apply.as_ref().map(|apply| apply.path.clone()),
             apply_batch: engine.classes.first().and_then(|class| Some(class.batch?.to_string())),
-            has_volume: spec.class.snapshot.as_ref().is_some_and(|source| source.volume.is_some()),
+            has_volume: source == Some(&Source::Volume {}),
             version: engine.version.unwrap_or(1),
             environment: variables.map(|variable| (variable.name, variable.value)).collect(),
         };
         let class = engine.classes.first().map(|class| class.settings.clone()).unwrap_or_default();
-        Ok(Self { document, files, class, launch })
+        Ok(Self { document, extensions, note, files, class, launch })
     }
 
     /// Replaces each agent's configuration directory.
@@ -87,7 +99,9 @@ impl Configuration {
             files.extend(
                 IDENTITY_FILES.map(String::from).into_iter().zip(authority.issue(&peer)?.map(Vec::from)),
             );
-            files.insert(document::FILE.into(), serde_json::to_vec_pretty(&self.document)?);
+            let whole: serde_json::Value =
+                serde_json::from_slice(&self.extensions.encode_with(&self.document)?)?;
+            files.insert(document::FILE.into(), serde_json::to_vec_pretty(&whole)?);
             remove_dir(&directory)?;
             std::fs::create_dir(&directory)?;
             for (name, bytes) in files {
@@ -99,6 +113,32 @@ impl Configuration {
         }
         Ok(())
     }
+}
+
+/// Keeps the last run's snapshots reachable, because they may have replaced the start of the log. Returns a note if
+/// that overrides the manifests.
+fn keep_snapshots(
+    agents: &[Agent],
+    document: &mut Document,
+    extensions: &mut Extensions,
+    files: &mut Data,
+) -> Result<Option<String>> {
+    let mut stored = Data::new();
+    for entry in agents.iter().take(1).flat_map(|agent| agent.config_dir().read_dir()).flatten() {
+        let entry = entry?;
+        stored.insert(entry.file_name().to_string_lossy().into(), std::fs::read(entry.path())?);
+    }
+    let (stored, snapshots) = (StoredLocations::read(stored), &mut document.features.snapshots);
+    let is_removed = snapshots.is_none();
+    if is_removed {
+        *snapshots = stored.keep_settings(files);
+    }
+    let Some(current) = snapshots else { return Ok(None) };
+    extensions.previous_buckets = stored.previous_buckets(current, files);
+    Ok(is_removed.then(|| {
+        let location = current.location();
+        format!("the snapshots in {location} stay in use, because the log may need them; --reset starts without them")
+    }))
 }
 
 fn group(spec: &LocalSpec, engine: &Engine, saved: &Saved, agents: &[Agent]) -> Group {

@@ -20,6 +20,17 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// Shorter problems, such as an election, are not reported.
 const PROBLEM_DELAY: Duration = Duration::from_secs(5);
 
+/// Problems that do not go away by themselves, and are reported at once.
+const FINAL_PROBLEMS: [&str; 5] = [
+    reason::POISONED,
+    reason::NOT_DETERMINISTIC,
+    reason::HISTORY_MISMATCH,
+    reason::SNAPSHOT_REJECTED,
+    reason::STREAM_STOPPED,
+];
+/// How long a shutdown waits for the statuses of the last commands to reach the log.
+const HISTORY_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// Each agent's status, or `None` if its sidecar does not respond.
 pub(super) type Statuses = Vec<Option<Status>>;
 
@@ -67,6 +78,21 @@ pub(super) async fn run(
     }
 }
 
+/// Waits until the next run can check its replay against every response that a client has received.
+pub(super) async fn wait_for_history(agents: &[Agent]) {
+    let recorded = |agent| async move {
+        let mut connection = None;
+        while poll(agent, &mut connection)
+            .await
+            .and_then(|status| status.proposals)
+            .is_some_and(|own| own.unrecorded)
+        {
+            sleep(POLL_INTERVAL).await;
+        }
+    };
+    let _ = timeout(HISTORY_TIMEOUT, join_all(agents.iter().map(recorded))).await;
+}
+
 /// Describes two agents whose state checks differ at the same position, if there are any.
 fn state_difference(agents: &[Agent], statuses: &Statuses) -> Option<String> {
     let states = agents.iter().zip(statuses).filter_map(|(agent, status)| {
@@ -108,9 +134,9 @@ impl Reporter {
         }
         (self.was_ready, self.was_leader) = (status.ready, status.is_leader());
         self.problems.retain(|reason, _| status.troubles.iter().any(|trouble| trouble.reason == *reason));
-        for trouble in &status.troubles {
+        for trouble in status.troubles.iter().filter(|trouble| trouble.reason != reason::SNAPSHOTS_MOVED) {
             let since = self.problems.entry(trouble.reason.clone()).or_insert(Some(Instant::now()));
-            let is_final = [reason::POISONED, reason::NOT_DETERMINISTIC].contains(&trouble.reason.as_str());
+            let is_final = FINAL_PROBLEMS.contains(&trouble.reason.as_str());
             if since.take_if(|since| is_final || since.elapsed() >= PROBLEM_DELAY).is_none() {
                 continue;
             }
@@ -124,6 +150,14 @@ impl Reporter {
                     say(&format!(
                         "{name}: {} To skip it, run decree dev again with --skip {position}.",
                         trouble.message
+                    ));
+                }
+                (_, reason::HISTORY_MISMATCH) => {
+                    let (what, command) = trouble.message.rsplit_once(" run: ").unwrap_or_default();
+                    let position = command.rsplit('=').next().unwrap_or_default();
+                    let (reason, flag) = (&trouble.reason, "--accept-replay");
+                    say(&format!(
+                        "{name} has halted: {reason}: {what} run decree dev again with {flag} {position}."
                     ));
                 }
                 _ => say(&format!("{name}: {}: {}", trouble.reason, trouble.message)),

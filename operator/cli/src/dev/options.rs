@@ -50,6 +50,9 @@ pub(crate) struct Options {
     /// Skip the poison command at this position, permanently
     #[arg(long, value_name = "POSITION", conflicts_with = "reset")]
     pub(super) skip: Vec<u64>,
+    /// Accept that a replay differs from the recorded history up to this position, permanently
+    #[arg(long, value_name = "POSITION", conflicts_with = "reset")]
+    pub(super) accept_replay: Option<u64>,
     /// How long the application may take to open its port
     #[arg(long, value_name = "SECONDS", default_value_t = 30, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     pub(super) start_timeout: u64,

@@ -1,7 +1,7 @@
 //! The state directory: its lock, and what must stay the same across runs.
 //!
 //! ```text
-//!   decree.json   the group's identity, peer ports and skipped commands
+//!   decree.json   the group's identity, peer ports, skipped commands and accepted differences
 //!   agents.json   the running agents' addresses and process IDs
 //!   agent-N/      the sidecar's configuration and log, and the application's files
 //! ```
@@ -46,6 +46,8 @@ pub(super) struct Saved {
     /// One for each agent. The log records them too.
     pub(super) peer_ports: Vec<u16>,
     pub(super) skipped: BTreeSet<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) accepted_replay: Option<u64>,
 }
 
 impl StateDir {
@@ -96,6 +98,7 @@ impl Saved {
             class: spec.class.class.clone(),
             peer_ports: (0..options.agents).map(|_| Ok(ports.choose()?.port())).collect::<Result<_>>()?,
             skipped: BTreeSet::new(),
+            accepted_replay: None,
         })
     }
 
@@ -106,6 +109,8 @@ impl Saved {
             "its log belongs to {agents} agents. Pass --agents {agents}, or --reset to delete the log."
         );
         ensure!(!is_new || options.skip.is_empty(), "it has no log, so there is nothing to --skip");
+        ensure!(!is_new || options.accept_replay.is_none(), "it has no log, so there is no replay to accept");
+        self.accepted_replay = options.accept_replay.or(self.accepted_replay);
         self.skipped.extend(&options.skip);
         ensure!(self.skipped.len() <= skips::MOST, "a log can have at most {} skipped commands", skips::MOST);
         Ok(())

@@ -15,7 +15,14 @@ pub(crate) struct Status {
     pub(crate) unready: Vec<Trouble>,
     pub(crate) group: Option<Group>,
     pub(crate) replica: Option<Replica>,
+    pub(crate) proposals: Option<Proposals>,
     pub(crate) snapshots: Option<Snapshots>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Proposals {
+    pub(crate) unrecorded: bool,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]

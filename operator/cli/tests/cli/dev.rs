@@ -106,6 +106,9 @@ fn a_poison_command_halts_the_agent_and_is_named() {
     std::fs::write(&path, ENGINE.replace("8000", "8000, maxAttempts: 1")).unwrap();
     let session = start(directory.path(), &["-f", path.to_str().unwrap(), "--agents=1", &credit]);
     pay(&session, "fine", 1);
+    let is_recorded =
+        || Ok(session.agents()?[0].status()?["proposals"]["unrecorded"].is_null().then_some(()));
+    until("the history record, after which the log is idle", is_recorded).unwrap();
     let (agent, replica) = session.settled().unwrap().remove(0);
     let application = Pid::from_raw(agent.application_pid.unwrap()).unwrap();
     // The application dies with the command in its socket.
@@ -140,7 +143,9 @@ fn a_cluster_manifest_runs_with_its_snapshots_and_a_skip_is_kept() {
     let session = run(&engine, &[]);
     assert!(session.output().contains("spec.kafka is ignored"));
     pay(&session, "unwanted", 500);
-    let unwanted = session.settled().unwrap()[0].1["position"].to_string();
+    let lookup = format!("http://{}/v1/commands/unwanted", session.settled().unwrap()[0].0.api);
+    let unwanted =
+        client().get(lookup).call().unwrap().body_mut().read_json::<Value>().unwrap()["position"].to_string();
     drop(session);
 
     let with_snapshots = format!("{ENGINE}  snapshots: {{everyCommands: 5}}\n");

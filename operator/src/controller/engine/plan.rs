@@ -9,6 +9,7 @@ pub mod mirror;
 mod pulsar;
 pub mod settings;
 pub mod skip;
+mod snapshots;
 mod trim;
 pub mod version;
 
@@ -19,11 +20,13 @@ use decree_crds::engine::status::{LogStatus, PlaceStatus, SettingsStatus, TopicS
 use decree_crds::labels;
 use decree_kafka::Connection;
 use decree_pulsar::Retention;
-use decree_wire::document::Document;
+use decree_wire::document::extensions::Extensions;
 use decree_wire::document::group::Group;
 use decree_wire::document::skips::Skips;
-use decree_wire::position::Incarnation;
+use decree_wire::document::{Document, FILE};
+use decree_wire::position::{Incarnation, Position};
 use decree_wire::settings::{Settings, TOTALS_LEVEL, VERSION_LEVEL};
+use decree_wire::shown::shown;
 use k8s_openapi::api::core::v1::{Pod, Secret, Service};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::{Resource, ResourceExt};
@@ -41,6 +44,7 @@ use crate::controller::cache::acls::AclCheck;
 use crate::controller::cache::engines::ObservedTopics;
 use crate::model::conditions::{Alert, Problem};
 use crate::model::credentials::Data;
+use crate::model::extensions;
 use crate::model::sidecar_config::Log;
 use crate::model::spec::{Backend, Engine, Kafka, Pulsar};
 use crate::remediation::detector::heartbeats::{HeartbeatSettings, Source};
@@ -134,6 +138,8 @@ pub struct Plan {
 #[must_use]
 pub fn plan(engine: &Engine, fetched: &Fetched) -> Plan {
     let mut plan = Plan::default();
+    let locations = snapshots::locations(engine, fetched, &mut plan.alerts);
+    let engine = &*locations.engine;
     let (mut order, mut mirror) = (Vec::new(), GroupTopics::default());
     let source = match &engine.order {
         Backend::Kafka(kafka) => plan_kafka(engine, kafka, fetched, &mut plan, &mut order),
@@ -149,7 +155,7 @@ pub fn plan(engine: &Engine, fetched: &Fetched) -> Plan {
     add_topic_steps(events::steps(engine, &mirror, fetched), &mut plan, &mut order);
     plan.rights = acls::acl_check(engine, &mirror, fetched);
     credentials(engine, fetched, &mut plan);
-    secret(engine, fetched, &mirror, &mut plan);
+    secret(engine, fetched, (&mirror, &locations), &mut plan);
     services(engine, fetched, &mut plan);
     plan.actions.append(&mut order);
     plan.follow = source.map(|source| {
@@ -471,7 +477,12 @@ fn credentials(engine: &Engine, fetched: &Fetched, plan: &mut Plan) {
     }
 }
 
-fn secret(engine: &Engine, fetched: &Fetched, mirror: &GroupTopics, plan: &mut Plan) {
+fn secret(
+    engine: &Engine,
+    fetched: &Fetched,
+    (mirror, locations): (&GroupTopics, &snapshots::Locations<'_>),
+    plan: &mut Plan,
+) {
     let (log, certified) = match (&engine.order, &fetched.group) {
         (Backend::Group(name), Some(found)) => {
             let pods =
@@ -487,14 +498,19 @@ fn secret(engine: &Engine, fetched: &Fetched, mirror: &GroupTopics, plan: &mut P
     let document = crate::model::sidecar_config::render(engine, began.unwrap_or(&fetched.cluster), log);
     let told = resources::secret::skips(&engine.name.name, fetched.secret.as_ref());
     let document = Document { skips: skips(engine, fetched, &told, plan), ..document };
-    let mut desired = match resources::secret::secret(engine, &document, &files(&document, fetched)) {
-        Ok(desired) => desired,
-        Err(error) => {
-            let message = format!("Failed to render the sidecar configuration: {error}");
-            plan.problems.push(Problem::person("InvalidSpec", message));
-            return;
-        }
-    };
+    let (mut extensions, mut files) = (extensions::render(&fetched.object), files(&document, fetched));
+    extensions.previous_buckets.clone_from(&locations.previous);
+    files.extend(locations.files.clone());
+    plan.alerts.extend(invalid_acceptance(fetched));
+    let mut desired =
+        match resources::secret::secret_with_extensions(engine, (&document, &extensions), &files) {
+            Ok(desired) => desired,
+            Err(error) => {
+                let message = format!("Failed to render the sidecar configuration: {error}");
+                plan.problems.push(Problem::person("InvalidSpec", message));
+                return;
+            }
+        };
     let certified = certified.map(|text| BTreeMap::from([(labels::CERTIFIED.to_owned(), text)]));
     desired.metadata.annotations = certified;
     let before = fetched.secret.as_ref().and_then(|secret| secret.metadata.owner_references.as_deref());
@@ -511,11 +527,28 @@ fn secret(engine: &Engine, fetched: &Fetched, mirror: &GroupTopics, plan: &mut P
         Some(existing) if resources::is_up_to_date(&desired, existing) => {}
         Some(_) | None => {
             plan.actions.push(Action::ApplySecret(Box::new(desired)));
-            // Agents are blocked until they see the new skip state, or the Pulsar log's ID.
-            let is_urgent = document.skips != told || pulsar::has_new_id(&document, fetched.secret.as_ref());
+            // Agents are blocked until they see the new skip state, an accepted replay, or the Pulsar log's ID.
+            let is_urgent = document.skips != told
+                || extensions.accept_replay != stored_acceptance(fetched)
+                || pulsar::has_new_id(&document, fetched.secret.as_ref());
             plan.actions.extend(is_urgent.then_some(Action::Hurry));
         }
     }
+}
+
+fn stored_acceptance(fetched: &Fetched) -> Option<Position> {
+    Extensions::read(&fetched.secret.as_ref()?.data.as_ref()?.get(FILE)?.0).ok()?.accept_replay
+}
+
+fn invalid_acceptance(fetched: &Fetched) -> Option<Alert> {
+    let value = extensions::accepted_replay(&fetched.object)?.err()?;
+    let message = format!(
+        "The annotation {} has the value {:?}, which is not a log position. Use the position shown in the \
+         AgentHalted condition.",
+        labels::ACCEPT_REPLAY,
+        shown(value)
+    );
+    Some(Alert { reason: "AcceptRefused", message })
 }
 
 /// Plans the next skip state and adds its warnings to the plan.

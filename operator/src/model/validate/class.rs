@@ -13,7 +13,7 @@ use decree_wire::settings::{ClassSettings, DigestOf, IdempotentRule, OutcomeRule
 use crate::model::conditions::ValidationErrors;
 use crate::model::feature_files::Server;
 use crate::model::spec::{Class, Service};
-use crate::model::{batch, quantity};
+use crate::model::{batch, extensions, quantity};
 
 pub(super) fn class(agent: &Agent, digest_generation: u64, faults: &mut ValidationErrors) -> Option<Class> {
     let name = &agent.class;
@@ -26,6 +26,10 @@ pub(super) fn class(agent: &Agent, digest_generation: u64, faults: &mut Validati
     faults.unless(
         !app.overdue_after.is_negative(),
         format!("spec.agents[{name}].app.overdueAfter must be positive"),
+    );
+    faults.unless(
+        extensions::stream_limits(app).is_valid(),
+        format!("spec.agents[{name}].app.streamIdleTimeout and streamTimeout must be from 1s to 24h"),
     );
     let mode = match (&agent.replicate, &agent.apply) {
         (Some(replicate), None) => Mode::Replicate {

@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 
 use bytes::{Bytes, BytesMut};
+use decree_wire::attributes::header::STREAM_STOPPED;
 use http::HeaderMap;
 use http_body_util::BodyExt;
 use hyper::body::Body;
@@ -37,9 +38,39 @@ pub(super) fn end_to_end(headers: &HeaderMap) -> Vec<(String, Bytes)> {
         .collect();
     headers
         .iter()
+        .filter(|(name, _)| *name != STREAM_STOPPED)
         .filter(|(name, _)| !HOP_BY_HOP.contains(&name.as_str()) && !named.contains(name.as_str()))
         .map(|(name, value)| (name.to_string(), Bytes::copy_from_slice(value.as_bytes())))
         .collect()
+}
+
+/// Collects a body, or only its length and hash if it exceeds [`BODY_LIMIT`].
+#[derive(Debug, Default)]
+pub(super) struct Collector {
+    kept: BytesMut,
+    omitted: Option<(u64, Sha256)>,
+}
+
+impl Collector {
+    pub(super) fn push(&mut self, data: &[u8]) {
+        if let Some((bytes, hash)) = &mut self.omitted {
+            *bytes += data.len() as u64;
+            hash.update(data);
+        } else if self.kept.len() + data.len() > BODY_LIMIT {
+            let kept = std::mem::take(&mut self.kept);
+            let hash = Sha256::new().chain_update(&kept).chain_update(data);
+            self.omitted = Some(((kept.len() + data.len()) as u64, hash));
+        } else {
+            self.kept.extend_from_slice(data);
+        }
+    }
+
+    pub(super) fn finish(self) -> (Bytes, Option<Omitted>) {
+        (
+            self.kept.freeze(),
+            self.omitted.map(|(bytes, hash)| Omitted { bytes, sha256: hash.finalize().into() }),
+        )
+    }
 }
 
 /// Reads the whole body. Returns it, or its length and hash if it exceeds [`BODY_LIMIT`].
@@ -47,23 +78,11 @@ pub(super) async fn body<B>(mut body: B) -> Result<(Bytes, Option<Omitted>), B::
 where
     B: Body<Data = Bytes> + Unpin,
 {
-    let mut kept = BytesMut::new();
-    let mut omitted: Option<(u64, Sha256)> = None;
+    let mut out = Collector::default();
     while let Some(frame) = body.frame().await {
-        let Ok(data) = frame?.into_data() else { continue }; // trailers
-        if let Some((bytes, hash)) = &mut omitted {
-            *bytes += data.len() as u64;
-            hash.update(&data);
-        } else if kept.len() + data.len() > BODY_LIMIT {
-            let hash = Sha256::new().chain_update(&kept).chain_update(&data);
-            omitted = Some(((kept.len() + data.len()) as u64, hash));
-            kept = BytesMut::new();
-        } else {
-            kept.extend_from_slice(&data);
-        }
+        frame?.data_ref().inspect(|data| out.push(data));
     }
-    let omitted = omitted.map(|(bytes, hash)| Omitted { bytes, sha256: hash.finalize().into() });
-    Ok((kept.freeze(), omitted))
+    Ok(out.finish())
 }
 
 #[cfg(test)]

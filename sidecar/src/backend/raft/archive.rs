@@ -21,6 +21,7 @@ use super::leader::Leadership;
 use super::transport::rpc::ProposeResult;
 use crate::snapshot::Snapshots;
 use crate::snapshot::error::Error;
+use crate::snapshot::s3::S3Store;
 
 pub(crate) mod fuzz;
 mod head;
@@ -32,7 +33,9 @@ use upload::Uploader;
 /// Interval between uploads, and so about the most that an unclean loss of all members costs.
 const UPLOAD_INTERVAL: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// Backoff after failed uploads. A seal is retried at the minimum, because it blocks writes or has little time.
+const MIN_RETRY_DELAY: Duration = Duration::from_secs(1);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
 /// A member that has not responded to the leader for this long is ignored when deciding to seal.
 const SILENCE: Duration = Duration::from_secs(2);
 
@@ -66,11 +69,13 @@ impl Archiver {
                 () = Box::pin(self.lead(&lead, &may_seal)) => {}
             }
             self.snapshots.report(reason::ARCHIVE_STALLED, None);
+            self.snapshots.report(reason::CONDITIONAL_WRITES_UNSUPPORTED, None);
         }
     }
 
     async fn lead(&self, lead: &Leadership, may_seal: impl Fn() -> bool) {
         let (mut uploaded, mut saved) = (Uploaded::default(), self.snapshots.saved());
+        let mut backoff = MIN_RETRY_DELAY;
         loop {
             let is_sealed = self.log.local.store.sealed().is_some();
             if !is_sealed {
@@ -91,8 +96,41 @@ impl Archiver {
             let trouble =
                 result.as_ref().err().map(|error| format!("Cannot update the log in S3: {error}. {effect}."));
             self.snapshots.report(reason::ARCHIVE_STALLED, trouble);
-            sleep(if result.is_ok() { POLL_INTERVAL } else { RETRY_DELAY }).await;
+            if result.is_ok() {
+                backoff = MIN_RETRY_DELAY;
+                sleep(POLL_INTERVAL).await;
+            } else if is_sealed || self.stopping.is_cancelled() {
+                sleep(MIN_RETRY_DELAY).await;
+            } else {
+                self.pause(backoff).await;
+                backoff = (backoff * 2).min(MAX_RETRY_DELAY);
+            }
         }
+    }
+
+    /// Sleeps for `delay`, or until the agent stops or its settings change.
+    async fn pause(&self, delay: Duration) {
+        let (started, settings) = (Instant::now(), self.snapshots.settings());
+        while started.elapsed() < delay
+            && !self.stopping.is_cancelled()
+            && self.snapshots.settings() == settings
+        {
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Whether the server can fence a deposed leader, without which a seal proves nothing. Reports it if not.
+    async fn supports_seals(&self, s3: &S3Store) -> Result<bool, Error> {
+        let is_supported = s3.enforces_conditions().await?;
+        let warning = (!is_supported).then(|| {
+            format!(
+                "The server of {} does not enforce conditional writes, so the log is never sealed. After all pods \
+                 have stopped, you must approve recovery from S3. Use another server, or persistent volumes.",
+                s3.url()
+            )
+        });
+        self.snapshots.report(reason::CONDITIONAL_WRITES_UNSUPPORTED, warning);
+        Ok(is_supported)
     }
 
     async fn step(&self, lead: &Leadership, may_seal: bool, uploaded: &mut Uploaded) -> Result<(), Error> {
@@ -100,7 +138,7 @@ impl Archiver {
         let Some(s3) = self.snapshots.s3().transpose()? else {
             return if log.sealed().is_some() { commit(lead, codec::encode_unseal()).await } else { Ok(()) };
         };
-        let staging = self.snapshots.staging()?;
+        let (staging, supports_seals) = (self.snapshots.staging()?, self.supports_seals(&s3).await?);
         let archive = Uploader { s3: &s3, log, staging, genesis: &self.genesis, cluster: &self.cluster };
         match (log.sealed(), closing) {
             (Some(seal), Some(false)) => {
@@ -116,14 +154,16 @@ impl Archiver {
             }
             (Some(_), _) => Ok(()),
             // A log with `Published` durability is recovered from Kafka, which does not carry seals.
-            (None, Some(true)) if may_seal && !lead.waits() => {
+            (None, Some(true)) if may_seal && supports_seals && !lead.waits() => {
                 // Do not seal while S3 is unavailable, because replacement pods could not consume the seal.
                 archive.upload(None).await?;
                 commit(lead, codec::encode_seal()).await
             }
             (None, _) => {
                 let end = *log.certain().borrow();
-                if uploaded.last.is_none_or(|(at, before)| at.elapsed() >= UPLOAD_INTERVAL && end > before) {
+                // A group that cannot seal its log at least uploads all of it.
+                let is_due = |at: Instant| at.elapsed() >= UPLOAD_INTERVAL || closing == Some(true);
+                if uploaded.last.is_none_or(|(at, before)| is_due(at) && end > before) {
                     archive.upload(None).await?;
                     uploaded.last = Some((Instant::now(), end));
                 }

@@ -98,7 +98,12 @@ impl Compaction {
 
         // A full disk outweighs a fallback for the first snapshot, and a rebuild of the local application.
         let urgent = self.log.fills_up().is_some();
-        let Some(wanted) = trim_bound(&settings.classes, durable, if urgent { 1 } else { settings.copies() })
+        let is_rejected_elsewhere = |manifest: &Manifest| {
+            inventories.values().any(|(_, theirs)| theirs.rejected.contains_key(&manifest.name()))
+        };
+        let trusted =
+            durable.filter(|manifest| catalog.is_trusted(manifest) && !is_rejected_elsewhere(manifest));
+        let Some(wanted) = trim_bound(&settings.classes, trusted, if urgent { 1 } else { settings.copies() })
         else {
             return settled;
         };
@@ -144,6 +149,8 @@ impl Compaction {
             (manifest.id.class != settings.class, std::cmp::Reverse(manifest.id.position))
         });
         known.dedup();
+        let rejected: BTreeMap<_, _> =
+            inventories.values().flat_map(|(_, inventory)| &inventory.rejected).collect();
         let (mut copies, mut complete) = (BTreeMap::<&str, u32>::new(), true);
         for manifest in known {
             let copies = copies.entry(&manifest.id.class).or_default();
@@ -151,8 +158,18 @@ impl Compaction {
                 continue;
             }
             if catalog.snapshots.contains(manifest) || self.copy(manifest, inventories).await {
-                *copies += 1;
-                self.snapshots.note_synced(includes_leader);
+                let name = manifest.name();
+                match rejected.get(&name) {
+                    Some(why) if !catalog.rejected.contains_key(&name) => {
+                        self.snapshots.adopt_rejection(name, (*why).clone());
+                        complete &= self.snapshots.mark_rejections().await.is_ok();
+                    }
+                    None if catalog.is_trusted(manifest) => {
+                        *copies += 1;
+                        self.snapshots.note_synced(includes_leader);
+                    }
+                    _ => {}
+                }
             } else {
                 complete = false;
             }

@@ -1,48 +1,91 @@
-//! Captures the replica and its application between two entries, when this agent has won a snapshot round.
+//! Takes part in snapshot rounds: votes, and captures the replica and its application if this agent has won.
 
+use decree_wire::comparison::StateHash;
 use decree_wire::control::Control;
 use decree_wire::document::snapshots::Source;
 use decree_wire::entry::Body;
+use decree_wire::heartbeat::reason;
+use decree_wire::position::Position;
 use decree_wire::settings::Settings;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::ApplyLoop;
 use crate::app::instance::verdict::Observation;
+use crate::log::note::Note;
 use crate::replica::export::ReplicaExport;
 use crate::replica::schema::Checkpoint;
 use crate::replica::snapshot::{SnapshotAccess, Values};
 use crate::snapshot::capture::{Capture, CapturedState};
 use crate::snapshot::error::{Error, blocking};
 use crate::snapshot::manifest::{AppState, Lineage, SnapshotId};
+use crate::snapshot::observe::Task;
 use crate::snapshot::part::PartWriter;
 use crate::snapshot::staging::Staging;
+use crate::snapshot::vote::Vote;
 
 impl ApplyLoop {
-    /// Reports a recorded entry to the snapshot scheduler, and captures the state if it asks for that.
+    /// Reports a recorded entry to the snapshot scheduler, and votes or captures the state if it asks for that.
     pub(super) async fn note_for_snapshots(
         &mut self,
-        body: &Body,
+        (body, note): (&Body, Option<Note>),
         (checkpoint, settings): (&Checkpoint, &Settings),
         stop: &CancellationToken,
     ) {
         let (Some(access), Some(position)) = (&self.snapshots, checkpoint.position()) else { return };
+        if let Some(note) = note {
+            return access.snapshots.observe_note(note, checkpoint.log_time, self.is_live(position));
+        }
         let entry = match body {
             Body::Command(command) => return access.snapshots.count(command.payload.len()),
+            _ if Note::is_in(body) => return,
             Body::Void(_) | Body::Control(Control::Barrier(_)) => return access.snapshots.count(0),
             Body::Control(Control::Snapshot(entry)) => entry,
             Body::Control(Control::Settings(_) | Control::Unknown { .. }) => return,
         };
         // An agent that is catching up takes part in rounds that began after it started.
-        let is_live = self.board.known_start_head().is_some_and(|head| position >= head);
-        let digest = is_live.then(|| checkpoint.chain.at(position).hash);
-        let Some(sender) = access.snapshots.observe(position, entry, digest) else { return };
+        let task = access.snapshots.observe((position, checkpoint.log_time), entry, self.is_live(position));
+        let Some(task) = task else { return };
         let access = access.clone();
+        // To the other agents, this is like a slow delivery.
+        self.board.set_delivering(Some(Instant::now()));
+        stop.run_until_cancelled(Box::pin(self.take_part(task, &access, (checkpoint, settings)))).await;
+        self.board.set_delivering(None);
+    }
+
+    async fn take_part(
+        &mut self,
+        task: Task,
+        access: &SnapshotAccess,
+        (checkpoint, settings): (&Checkpoint, &Settings),
+    ) {
+        let Some(position) = checkpoint.position() else { return };
+        let Task::Capture(sender) = task else {
+            let state = self.hash_state(position).await;
+            return access.snapshots.vote(position, self.vote(checkpoint, position, &state));
+        };
         self.board.at_work(true);
-        let captured = stop.run_until_cancelled(Box::pin(self.capture(&access, checkpoint, settings))).await;
+        let captured = self.capture(access, checkpoint, settings).await;
         self.board.at_work(false);
+        if let Ok(capture) = &captured {
+            access.snapshots.vote(position, capture.vote.clone());
+        }
         // The receiver is gone if the sidecar is stopping.
-        if let Some(captured) = captured {
-            let _ = sender.send(captured);
+        let _ = sender.send(captured);
+    }
+
+    fn vote(
+        &self,
+        checkpoint: &Checkpoint,
+        position: Position,
+        state: &Result<Option<StateHash>, String>,
+    ) -> Vote {
+        let digest = checkpoint.chain.at(position).hash;
+        match (state, self.state_checker.as_ref().and_then(|checker| checker.path())) {
+            (Ok(Some(state)), _) => Vote::with_state(&digest, &state.path, &state.hash),
+            // An agent that cannot check its state agrees with no other.
+            (Err(_), Some(path)) => Vote::with_state(&digest, &path, &format!("failed-{}", self.agent)),
+            (Ok(None) | Err(_), _) => Vote(digest),
         }
     }
 
@@ -71,10 +114,25 @@ impl ApplyLoop {
                 CapturedState::Copied(self.copy_state(access, source, &staging, id.part_name("state")).await?)
             }
         };
-        let digest = chain.at(last.position).hash;
+        // After the copy, so that the hash also shows a loss of state during it.
+        let state_hash = self.hash_state(last.position).await;
+        let vote = self.vote(checkpoint, last.position, &state_hash);
+        let state_hash = state_hash.map_err(|why| Error::Failed(format!("cannot check the state: {why}")))?;
+        if self.board.has_warning(reason::STATE_CHANGED) {
+            return Err(Error::failed("the application's state changed without a command"));
+        }
         let totals = (*self.board.totals().applied).clone();
         let export = Box::new(ReplicaExport {
-            values: Values { last, log_time, chain, floor, kept, settings: settings.clone(), totals },
+            values: Values {
+                last,
+                log_time,
+                chain,
+                floor,
+                kept,
+                settings: settings.clone(),
+                totals,
+                state_hash,
+            },
             journal: self.board.store.freeze(),
             swept,
             config: self.config.clone(),
@@ -82,7 +140,7 @@ impl ApplyLoop {
             log: self.log.clone(),
             events: self.events.clone(),
         });
-        Ok(Capture { id, digest, skips, staging, state, export })
+        Ok(Capture { id, vote, skips, staging, state, export })
     }
 
     async fn copy_state(

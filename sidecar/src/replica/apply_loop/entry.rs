@@ -5,7 +5,7 @@ use decree_wire::command::Command;
 use decree_wire::delivery::Place;
 use decree_wire::entry::Body;
 use decree_wire::position::Position;
-use decree_wire::settings::Settings;
+use decree_wire::settings::{DigestOf, Settings};
 use decree_wire::treatment::Treatment;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -15,10 +15,12 @@ use super::ApplyLoop;
 use super::decision::{Decision, Lookahead};
 use crate::app::{Delivery, Outcome};
 use crate::events::outbox::AppliedCommand;
+use crate::log::note::{Content, Note};
 use crate::log::{EntryFingerprint, StoredEntry};
 use crate::replica::delivery::{Delivered, RetryPolicy};
 use crate::replica::halt::Halt;
 use crate::replica::handle::resolution;
+use crate::replica::history::UNCHECKED;
 use crate::replica::idempotent::idempotent;
 use crate::replica::journal::ProcessedEntry;
 use crate::replica::progress::Counts;
@@ -65,11 +67,14 @@ impl ApplyLoop {
         let mut holds = None;
         let mut forgotten = false;
         let mut for_events = None;
+        let mut redelivered = false;
+        let note = Note::read(&entry.body, &self.config.class);
         let fate = match (action, &entry.body, &identity) {
             (Action::Deliver, Body::Command(_), _)
                 if applied.is_none() && self.is_skipped(bookmark, position) =>
             {
                 forgotten = self.skip(position)?;
+                self.add_to_history((position, UNCHECKED), bookmark, String::new);
                 Some(ApplyResult::Skipped)
             }
             (Action::Deliver, Body::Command(command), Some((identity, ..))) => {
@@ -77,6 +82,7 @@ impl ApplyLoop {
                 let class = self.config.class_in(settings);
                 let idempotent = idempotent(command, &class);
                 let Treatment { digest, final_statuses } = class.treatment(command);
+                redelivered = idempotent && self.courier.attempts.is_suspect(position);
                 let delivered = match applied {
                     Some(outcome) => Delivered { outcome, forgotten: false },
                     None => {
@@ -97,6 +103,14 @@ impl ApplyLoop {
                 } else if let Some(response) = bookmark.chain.outcome(position, &delivered.outcome, digest) {
                     self.board.recent().push(position, response, diagnosis::describe(command));
                 }
+                redelivered |= idempotent && forgotten;
+                if digest != DigestOf::None {
+                    let status = if redelivered { UNCHECKED } else { delivered.outcome.status };
+                    self.add_to_history((position, status), bookmark, || diagnosis::describe(command));
+                }
+                if let Some(streams) = &self.streams {
+                    streams.report(&self.board, (position, command), self.is_live(position));
+                }
                 self.warn_of_workers(&delivered.outcome);
                 self.answered(bookmark);
                 for_events = (settings.events.is_some() && totals.is_none()).then(|| {
@@ -116,7 +130,12 @@ impl ApplyLoop {
                 holds = Some(next);
                 None
             }
-            (Action::Pass, _, _) => None,
+            (Action::Pass, _, _) => {
+                if let Some(Note { agent, content: Content::History(record), .. }) = &note {
+                    self.observe_history(record, agent)?;
+                }
+                None
+            }
             (Action::Halt(trouble), _, _) => return Err(Halt::For(trouble)),
             (Action::HaltAll(trouble), _, _) => return Err(Halt::ForAll(trouble)),
         };
@@ -131,6 +150,7 @@ impl ApplyLoop {
         let dealt = ProcessedEntry {
             position,
             fate: fate.as_ref(),
+            redelivered,
             identity: identity.filter(|_| known).map(|(_, key, fingerprint)| (key, fingerprint)),
             settings: holds.as_ref(),
             totals: totals.as_ref(),
@@ -141,8 +161,8 @@ impl ApplyLoop {
             mid_batch,
         };
         self.board.store.record(&dealt, bookmark)?;
-        if let Some(DigestMismatch { position }) = differs {
-            self.board.suspect(diagnosis::not_deterministic(position));
+        if let Some(differs) = differs {
+            self.report_mismatch(differs);
         }
         if let Some(totals) = totals {
             self.board.set_totals(totals);
@@ -160,14 +180,14 @@ impl ApplyLoop {
         if forgotten && self.courier.attempts.poisoned.is_none() {
             self.board.clear_halt();
         }
-        self.note_for_snapshots(&entry.body, (bookmark, settings), stop).await;
+        self.note_for_snapshots((&entry.body, note), (bookmark, settings), stop).await;
         Ok(())
     }
 
     /// Starts a new digest generation, which forgets every earlier difference.
     fn reset_digest(&mut self, bookmark: &mut Checkpoint) -> Result<(), Halt> {
-        self.board.store.clear_mismatch()?;
-        self.board.clear_suspicion();
+        self.clear_mismatch()?;
+        self.board.history().reset_digests();
         self.expect_state_change();
         bookmark.chain = Chain::default();
         Ok(())

@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use decree_wire::delivery::Place;
 use decree_wire::document::snapshots::Source;
-use decree_wire::position::Position;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::ApplyLoop;
+use super::restore_check::CommandCheck;
 use crate::app::Delivery;
 use crate::app::http::state::StateHeaders;
 use crate::app::instance::InstanceId;
@@ -16,11 +16,12 @@ use crate::app::instance::verdict::Observation;
 use crate::replica::delivery::RetryPolicy;
 use crate::replica::diagnosis;
 use crate::replica::halt::Halt;
-use crate::replica::schema::{Checkpoint, DigestMismatch};
+use crate::replica::schema::Checkpoint;
 use crate::replica::snapshot::{SnapshotAccess, Values};
+use crate::snapshot::candidate::Candidate;
 use crate::snapshot::command::StoredCommand;
 use crate::snapshot::error::{Error, blocking};
-use crate::snapshot::manifest::{AppState, Lineage, Manifest, Segment};
+use crate::snapshot::manifest::{AppState, Lineage, Segment};
 use crate::snapshot::part::{Part, PartReader};
 use crate::snapshot::staging::Staging;
 
@@ -47,15 +48,16 @@ impl From<Error> for Interrupted {
 }
 
 impl ApplyLoop {
-    /// Leaves the replica at the snapshot's position. After an error, an application that received any of it is
-    /// rebuilt.
+    /// Leaves the replica at the snapshot's position, with a contradiction if the snapshot failed its check. After an
+    /// error, an application that received any of it is rebuilt.
     pub(super) async fn install(
         &mut self,
         access: &SnapshotAccess,
-        (manifest, staging): (&Manifest, Staging),
+        (snapshot, staging): (&Candidate, Staging),
         lineage: &Lineage,
         stop: &CancellationToken,
     ) -> Result<(), Halt> {
+        let manifest = &snapshot.manifest;
         let (position, started) = (manifest.id.position, Instant::now());
         let values = PartReader::open(&staging, &manifest.values).map_err(Error::from).and_then(Values::read);
         let values = Arc::new(values.map_err(|error| self.reject(access, position, &error.to_string()))?);
@@ -73,8 +75,8 @@ impl ApplyLoop {
         };
         let load = Box::pin(self.load(access, (&manifest.state, &staging), (&values, lineage), stop));
         let (imported, loaded) = tokio::join!(import, load);
-        let differs = match loaded.and_then(|differs| Ok(imported.map(|()| differs)?)) {
-            Ok(differs) => differs,
+        let commands = match loaded.and_then(|commands| Ok(imported.map(|()| commands)?)) {
+            Ok(commands) => commands,
             Err(interrupted) => {
                 if self.board.standing().life.is_some() {
                     self.board.invalidate_state(diagnosis::PARTLY_RESTORED.into());
@@ -85,23 +87,22 @@ impl ApplyLoop {
                 });
             }
         };
-        self.adopt(&values, lineage, differs)?;
+        let compacts = access.snapshots.settings().is_some_and(|settings| settings.compacts());
+        self.compacted_snapshot =
+            (compacts && matches!(manifest.state, AppState::Commands { .. })).then(|| snapshot.clone());
+        self.check_restored_commands(commands)?;
+        self.adopt(&values, lineage)?;
         if let Some(volume) = self.volume.as_ref().filter(|volume| !volume.is_released()) {
             volume.release().map_err(|error| Halt::For(diagnosis::volume_unusable(&error)))?;
         }
         access.snapshots.restarts_from(Some(position));
         tracing::info!(%position, bytes = manifest.bytes(), took = ?started.elapsed(), "restored a snapshot");
-        Ok(())
+        Box::pin(self.check_restored_state(values.state_hash.as_ref(), stop)).await
     }
 
     /// Records the snapshot's values as the replica's own.
-    fn adopt(
-        &mut self,
-        values: &Values,
-        lineage: &Lineage,
-        differs: Option<DigestMismatch>,
-    ) -> Result<(), Halt> {
-        let Values { last, log_time, chain, floor, kept, settings, totals } = values.clone();
+    fn adopt(&mut self, values: &Values, lineage: &Lineage) -> Result<(), Halt> {
+        let Values { last, log_time, chain, floor, kept, settings, totals, state_hash: _ } = values.clone();
         let mut checkpoint = Checkpoint {
             last: Some(last),
             log_time,
@@ -118,10 +119,7 @@ impl ApplyLoop {
             self.board.store.remember(None)?;
         }
         self.courier.forget_up_to(last.position);
-        self.board.store.finish_restore(&mut checkpoint, values, (&self.courier.attempts, differs))?;
-        if let Some(DigestMismatch { position }) = differs {
-            self.board.suspect(diagnosis::not_deterministic(position));
-        }
+        self.board.store.finish_restore(&mut checkpoint, values, &self.courier.attempts)?;
         self.board.set_totals(totals);
         self.board.holds(&settings, &self.config.class);
         self.board.starts_at(checkpoint.next());
@@ -134,14 +132,14 @@ impl ApplyLoop {
         Ok(())
     }
 
-    /// Gives the application its state. Returns the first command that succeeded before but failed now, if any.
+    /// Gives the application its state. Returns how it responded to the stored commands, if there are any.
     async fn load(
         &mut self,
         access: &SnapshotAccess,
         (state, staging): (&AppState, &Staging),
         (values, lineage): (&Values, &Lineage),
         stop: &CancellationToken,
-    ) -> Result<Option<DigestMismatch>, Interrupted> {
+    ) -> Result<CommandCheck, Interrupted> {
         let open = |part: &Part| PartReader::open(staging, part).map_err(Error::from);
         match state {
             AppState::Volume { part } => {
@@ -156,10 +154,12 @@ impl ApplyLoop {
             }
             AppState::Commands { segments } => {
                 self.release_empty_volume().await?;
-                return self.replay((segments, staging), (values, lineage), stop).await;
+                let replayed = self.replay((segments, staging), (values, lineage), stop).await;
+                self.streams.iter().for_each(|streams| streams.follow_log());
+                return replayed;
             }
         }
-        Ok(None)
+        Ok(CommandCheck::default())
     }
 
     async fn post_state(
@@ -194,18 +194,21 @@ impl ApplyLoop {
         (segments, staging): (&[Segment], &Staging),
         (values, lineage): (&Values, &Lineage),
         stop: &CancellationToken,
-    ) -> Result<Option<DigestMismatch>, Interrupted> {
+    ) -> Result<CommandCheck, Interrupted> {
         let class = self.config.class_in(&values.settings);
-        let mut failed: Option<Position> = None;
+        let mut check = CommandCheck::default();
         for segment in segments {
             let mut reader = PartReader::open(staging, &segment.part).map_err(Error::from)?;
             while let Some(record) = reader.record().map_err(Error::from)? {
-                let StoredCommand { position, log_time, identity, succeeded, command } =
-                    StoredCommand::decode(&record).map_err(Error::from)?;
+                let stored = StoredCommand::decode(&record).map_err(Error::from)?;
+                let StoredCommand { position, log_time, ref identity, succeeded, stream_stop, ref command } =
+                    stored;
+                self.streams.iter().for_each(|streams| streams.follow_snapshot(stream_stop));
                 let place = Place { incarnation: lineage.epoch_of(position), position, log_time };
-                let delivery = Delivery { command: &command, identity: &identity, place };
+                let delivery = Delivery { command, identity, place };
                 // A command that succeeded before must not be dropped because of a refusal now.
-                let final_statuses = if succeeded { &[] } else { class.treatment(&command).final_statuses };
+                let final_statuses =
+                    if succeeded == Some(true) { &[] } else { class.treatment(command).final_statuses };
                 let policy =
                     RetryPolicy { max_attempts: class.max_attempts, idempotent: false, final_statuses };
                 let outcome = self.courier.deliver(&delivery, policy, stop).await?.outcome;
@@ -215,12 +218,12 @@ impl ApplyLoop {
                 {
                     self.holds_part(instance)?;
                 }
-                if succeeded && !(200..300).contains(&outcome.status) {
-                    failed.get_or_insert(position);
+                if !self.is_accepted(position) {
+                    check.add(&stored, &class, outcome.status);
                 }
             }
         }
-        Ok(failed.map(|position| DigestMismatch { position }))
+        Ok(check)
     }
 
     fn holds_part(&self, instance: &InstanceId) -> Result<(), Halt> {

@@ -63,7 +63,8 @@ impl ApplyLoop {
         self.courier.attempts.batch.iter_mut().for_each(|batch| batch.received = false);
         self.board.store.forget(self.remembered.as_ref(), &self.courier.attempts)?;
         tracing::warn!(why, remembered = ?self.remembered.as_ref().map(|r| r.last.position), "rebuilding the application");
-        self.stands = None;
+        (self.stands, self.compacted_snapshot) = (None, None);
+        self.contradictions.clear();
         self.events.outbox().restart(Position(0), None);
         self.board.set_totals(AppliedTotals::default());
         self.board.start_rebuild(self.courier.attempts.tally);

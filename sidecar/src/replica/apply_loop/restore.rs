@@ -6,6 +6,7 @@ use std::time::Duration;
 use decree_wire::document::snapshots::Source;
 use decree_wire::heartbeat::{Trouble, reason};
 use decree_wire::position::Position;
+use decree_wire::probe::Restart;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -14,6 +15,7 @@ use crate::replica::diagnosis;
 use crate::replica::halt::{Halt, sleep_or_stop};
 use crate::replica::resume;
 use crate::replica::snapshot::SnapshotAccess;
+use crate::snapshot::candidate::Candidate;
 use crate::snapshot::error::{Error, blocking};
 use crate::snapshot::manifest::{AppState, Lineage, Manifest};
 use crate::snapshot::volume::Volume;
@@ -22,6 +24,7 @@ use crate::snapshot::volume::Volume;
 const TRIMMED_RETRY_DELAY: Duration = Duration::from_secs(3);
 /// How long a new member waits for its peers' snapshots before it considers replaying the log.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(60);
+const SYNC_RETRY_DELAY: Duration = Duration::from_millis(250);
 const SYNC_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl ApplyLoop {
@@ -83,26 +86,33 @@ impl ApplyLoop {
             self.board.waits(Some(diagnosis::restoring(None)));
             sleep_or_stop(stop, SYNC_POLL_INTERVAL).await?;
         }
-        let catalog = match stop.run_until_cancelled(access.snapshots.list()).await.ok_or(Halt::Stopped)? {
-            Ok(catalog) => catalog,
-            Err(error) => return Ok(Err(error)),
-        };
-        let (class, mut failure) = (self.config.class.clone(), None);
-        for manifest in catalog.of(&class).rev() {
-            let position = manifest.id.position;
-            if !self.can_restore(access, manifest, lineage) || self.rejected.contains(&position) {
+        let mut candidates =
+            match stop.run_until_cancelled(access.snapshots.candidates()).await.ok_or(Halt::Stopped)? {
+                Ok(candidates) => candidates,
+                Err(error) => return Ok(Err(error)),
+            };
+        candidates.retain(|Candidate { manifest, .. }| {
+            let position = &manifest.id.position;
+            self.can_restore(access, manifest, lineage)
+                && !self.rejected.contains(position)
+                && !self.failed_checks.contains(position)
+        });
+        let mut failure = None;
+        for (index, snapshot) in candidates.iter().enumerate() {
+            let position = snapshot.manifest.id.position;
+            // A snapshot that has failed its check is the last resort. It may suit another version of the application.
+            if snapshot.is_rejected && self.log_continues(Position(0)).await? {
+                break;
+            }
+            if !self.log_continues(position.next()).await? {
                 continue;
             }
-            match resume::check_readable(&*self.log, position.next()).await {
-                Err(Halt::Trimmed(_)) => break,
-                // The log has lost the entries up to this snapshot.
-                Err(Halt::Short(_)) => continue,
-                readable => readable?,
-            }
             self.board.waits(Some(diagnosis::restoring(Some(position))));
-            match stop.run_until_cancelled(access.snapshots.stage(manifest)).await.ok_or(Halt::Stopped)? {
+            match stop.run_until_cancelled(access.snapshots.stage(snapshot)).await.ok_or(Halt::Stopped)? {
                 Ok(staging) => {
-                    Box::pin(self.install(access, (manifest, staging), lineage, stop)).await?;
+                    Box::pin(self.install(access, (snapshot, staging), lineage, stop)).await?;
+                    self.fall_back_if_contradicted(access, snapshot, &candidates[index + 1..]).await?;
+                    self.failed_checks.clear();
                     return Ok(Ok(true));
                 }
                 Err(error @ Error::Unavailable(_)) => return Ok(Err(error)),
@@ -114,7 +124,45 @@ impl ApplyLoop {
         }
         // Every snapshot has had its turn. Try them again if the log cannot be replayed either.
         self.rejected.clear();
+        if !std::mem::take(&mut self.failed_checks).is_empty() {
+            failure.get_or_insert(Error::failed("the newest snapshot failed its check"));
+        }
         Ok(failure.map_or(Ok(false), Err))
+    }
+
+    /// Whether the log can be read from `position`. It may be trimmed past it, or have lost its end.
+    async fn log_continues(&self, position: Position) -> Result<bool, Halt> {
+        match resume::check_readable(&*self.log, position).await {
+            Err(Halt::Trimmed(_) | Halt::Short(_)) => Ok(false),
+            readable => readable.map(|()| true),
+        }
+    }
+
+    /// Rejects a restored snapshot that failed its check, and rebuilds the application from one of the `others` or
+    /// the log's start. Without either, the replica continues and halts at its head.
+    async fn fall_back_if_contradicted(
+        &mut self,
+        access: &SnapshotAccess,
+        snapshot: &Candidate,
+        others: &[Candidate],
+    ) -> Result<(), Halt> {
+        let Some(what) = self.contradictions.first().map(|found| found.what.clone()) else { return Ok(()) };
+        let is_marked = Box::pin(access.snapshots.reject(snapshot, &what)).await;
+        // A new pod knows only the marks in the store, and would otherwise repeat this forever.
+        let keeps_pod = self.config.restart != Restart::Pod && self.volume.is_none();
+        let others = others.iter().filter(|other| keeps_pod || !other.is_rejected);
+        let starts: Vec<_> =
+            others.map(|other| other.manifest.id.position.next()).chain([Position(0)]).collect();
+        for start in starts.into_iter().filter(|_| keeps_pod || is_marked) {
+            if self.log_continues(start).await? {
+                self.failed_checks.push(snapshot.manifest.id.position);
+                self.board.invalidate_state(format!(
+                    "it was restored from a snapshot that failed its check ({what})"
+                ));
+                return Err(Halt::Unknown);
+            }
+        }
+        Ok(())
     }
 
     fn can_restore(&self, access: &SnapshotAccess, manifest: &Manifest, lineage: &Lineage) -> bool {
@@ -152,16 +200,22 @@ impl ApplyLoop {
         let snapshots = self.snapshots.as_ref().map(|access| access.snapshots.clone()).unwrap_or_default();
         let needs_reset =
             self.stands.is_some() || self.volume.as_ref().is_some_and(|volume| volume.is_released());
-        let class = self.config.class.clone();
         if needs_reset
             && snapshots.settings().is_some()
-            && let Some(Ok(catalog)) = stop.run_until_cancelled(snapshots.list()).await
-            && let Some(newest) = catalog.of(&class).map(|manifest| manifest.id.position).max()
+            && let Some(Ok(candidates)) = stop.run_until_cancelled(snapshots.candidates()).await
+            && let Some(newest) = candidates.iter().map(|snapshot| snapshot.manifest.id.position).max()
             && resume::check_readable(&*self.log, newest.next()).await.is_ok()
         {
-            self.end_trimmed_halt();
             self.board.invalidate_state("it fell behind the start of the log and needs a snapshot".into());
+            self.end_trimmed_halt();
             return Ok(true);
+        }
+        // A member's log is purged as soon as it reconnects, but the snapshots take longer to arrive.
+        let is_local = snapshots.settings().is_some_and(|settings| settings.configured.s3.is_none());
+        if is_local && self.trimmed_since.get_or_insert_with(Instant::now).elapsed() < SYNC_TIMEOUT {
+            self.board.unknown(Some((diagnosis::awaiting_snapshot(), None)));
+            sleep_or_stop(stop, SYNC_RETRY_DELAY).await?;
+            return Ok(false);
         }
         self.trimmed = true;
         self.board.halt(trouble, false);
@@ -171,6 +225,9 @@ impl ApplyLoop {
     }
 
     pub(super) fn end_trimmed_halt(&mut self) {
+        if self.trimmed_since.take().is_some() && self.board.standing().lost.is_none() {
+            self.board.unknown(None);
+        }
         if std::mem::take(&mut self.trimmed) {
             self.board.clear_halt();
         }

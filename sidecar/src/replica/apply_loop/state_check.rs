@@ -9,6 +9,7 @@ use std::time::Duration;
 use decree_wire::comparison::StateHash;
 use decree_wire::entry::Entry;
 use decree_wire::heartbeat::reason;
+use decree_wire::position::Position;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -54,29 +55,34 @@ impl ApplyLoop {
     }
 
     pub(super) async fn check_state(&mut self, stop: &CancellationToken) {
-        let Some(mut checker) = self.state_checker.take() else { return };
-        stop.run_until_cancelled(self.run_state_check(&mut checker)).await;
-        self.state_checker = Some(checker);
+        let is_healthy =
+            self.board.with_progress(|progress| progress.application == ApplicationHealth::Healthy);
+        if let Some(position) = self.position().filter(|_| is_healthy) {
+            // A failure has been reported as a warning.
+            let _ = stop.run_until_cancelled(self.hash_state(position)).await;
+        }
     }
 
-    async fn run_state_check(&mut self, checker: &mut StateChecker) {
-        let (Some(path), Some(position)) = (checker.path(), self.position()) else { return };
-        let Some(instance) = self.settled_instance() else { return };
+    /// Hashes and publishes the state, which is that after `position`. Returns `None` without `app.stateCheck`.
+    pub(super) async fn hash_state(&mut self, position: Position) -> Result<Option<StateHash>, String> {
+        let Some(path) = self.state_checker.as_ref().and_then(StateChecker::path) else { return Ok(None) };
+        let instance = self.settled_instance().ok_or("the application's state is unknown")?;
         // The application may serve only one connection at a time.
         self.courier.disconnect().await;
+        let Some(checker) = &self.state_checker else { return Ok(None) };
         let hash = {
             let _busy = Handle::new(Arc::clone(&self.board)).asks();
             checker.hash(&path).await
         };
-        checker.checked = Some(Instant::now());
         // A restarted application would have returned an empty state.
-        if self.settled_instance().as_ref() != Some(&instance) {
-            return;
+        let has_restarted = self.settled_instance().as_ref() != Some(&instance);
+        let Some(checker) = &mut self.state_checker else { return Ok(None) };
+        checker.checked = Some(Instant::now());
+        if has_restarted {
+            return Err("the application restarted".into());
         }
-        let state = match hash {
-            Ok(hash) => StateHash { position, path, hash },
-            Err(why) => return self.board.warn(diagnosis::state_check_failed(&why)),
-        };
+        let hash = hash.inspect_err(|why| self.board.warn(diagnosis::state_check_failed(why)))?;
+        let state = StateHash { position, path, hash };
         self.board.clear_warning(reason::STATE_CHECK_FAILED);
         let differs = |(same, before): &(InstanceId, StateHash)| {
             *same == instance && before.path == state.path && before.hash != state.hash
@@ -85,14 +91,18 @@ impl ApplyLoop {
             self.board.warn(diagnosis::state_changed(&state.path, position));
         }
         self.board.set_state_hash(Some(state.clone()));
-        checker.expected = Some((instance, state));
+        checker.expected = Some((instance, state.clone()));
+        Ok(Some(state))
     }
 
-    /// The listening instance, if it is healthy and holds exactly the applied commands.
+    /// The listening instance, if it holds exactly the applied commands.
     fn settled_instance(&self) -> Option<InstanceId> {
-        let Observation::Life(instance) = Observation::of(self.board.life.current()) else { return None };
-        let is_healthy = self.board.progress().borrow().application == ApplicationHealth::Healthy;
-        (is_healthy && !self.board.in_doubt() && self.check_instance().is_ok()).then_some(instance)
+        let instance = match Observation::of(self.board.life.current()) {
+            Observation::Life(instance) => instance,
+            Observation::Hidden => InstanceId::unseen(),
+            Observation::Nobody => return None,
+        };
+        (!self.board.in_doubt() && self.check_instance().is_ok()).then_some(instance)
     }
 
     /// Allows the next check to have a different result.

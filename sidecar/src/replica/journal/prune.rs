@@ -102,6 +102,7 @@ mod tests {
             totals: None,
             history_from: None,
             mid_batch: false,
+            redelivered: false,
             position,
             fate: Some(fate),
             identity: Some((IdentityKey::of(&identity), Fingerprint([0; 32]))),

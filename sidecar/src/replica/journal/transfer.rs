@@ -1,7 +1,7 @@
 //! Copies the deduplication window and the outcomes between the journal and a snapshot.
 //!
 //! ```text
-//!   window record  = position u64 · fingerprint · identity hash · success flag, if recorded
+//!   window record  = position u64 · fingerprint · identity hash · delivery flags, if recorded
 //!   outcome record = position u64 · encoded result
 //! ```
 
@@ -14,10 +14,10 @@ use bytes::Bytes;
 use decree_wire::position::Position;
 use fjall::{Keyspace, OwnedWriteBatch as WriteBatch, Readable, Snapshot};
 
-use super::{ATTEMPTS, DIFFERS, Error, MEMTABLE, RESTORING, SETTINGS, Store, TOTALS};
+use super::{ATTEMPTS, Error, MEMTABLE, RESTORING, SETTINGS, Store, TOTALS};
 use super::{commit, corrupt, failed, identity_hash, position};
 use crate::app::instance::InstanceId;
-use crate::replica::schema::{ApplyResult, Attempts, Checkpoint, DigestMismatch};
+use crate::replica::schema::{ApplyResult, Attempts, Checkpoint, DeliveryFlags};
 use crate::replica::snapshot::Values;
 use crate::snapshot::capture::RecordVisitor;
 use crate::snapshot::error::Error as SnapshotError;
@@ -77,20 +77,34 @@ impl FrozenJournal {
         Ok(())
     }
 
-    /// Returns `None` if the command at `position` was not delivered, and otherwise whether it is known to have
-    /// succeeded.
-    pub(in super::super) fn delivered(&self, position: Position) -> Result<Option<bool>, Error> {
+    /// Returns `None` if the command at `position` was not delivered.
+    pub(in super::super) fn delivered(&self, position: Position) -> Result<Option<PastDelivery>, Error> {
         let key = position.0.to_be_bytes();
         let Some(row) = self.view.get(&self.positions, key).map_err(failed("read"))? else { return Ok(None) };
-        if row.get(32) == Some(&1) {
-            return Ok(Some(true));
+        let flags = row.get(32).copied().map(DeliveryFlags);
+        let mut delivery = PastDelivery {
+            succeeded: flags.and_then(DeliveryFlags::succeeded),
+            is_stopped_stream: flags.is_some_and(DeliveryFlags::is_stopped_stream),
+        };
+        if delivery.succeeded != Some(true) {
+            let result = self.view.get(&self.fates, key).map_err(failed("read"))?;
+            match result.and_then(|result| ApplyResult::decode(Bytes::copy_from_slice(&result))) {
+                Some(ApplyResult::Skipped) => return Ok(None),
+                // Without flags, a failure may have been the response to a redelivery.
+                Some(result) if result.succeeded() => delivery.succeeded = Some(true),
+                Some(_) | None => {}
+            }
         }
-        let fate = self.view.get(&self.fates, key).map_err(failed("read"))?;
-        Ok(match fate.and_then(|fate| ApplyResult::decode(Bytes::copy_from_slice(&fate))) {
-            Some(ApplyResult::Skipped) => None,
-            fate => Some(fate.is_some_and(|fate| fate.succeeded())),
-        })
+        Ok(Some(delivery))
     }
+}
+
+/// What the journal knows about a command that was delivered.
+#[derive(Clone, Copy, Debug)]
+pub(in super::super) struct PastDelivery {
+    /// Whether the status was 2xx, if that is known.
+    pub(in super::super) succeeded: Option<bool>,
+    pub(in super::super) is_stopped_stream: bool,
 }
 
 impl Store {
@@ -112,7 +126,7 @@ impl Store {
         &self,
         checkpoint: &mut Checkpoint,
         values: &Values,
-        (attempts, differs): (&Attempts, Option<DigestMismatch>),
+        attempts: &Attempts,
     ) -> Result<(), Error> {
         checkpoint.ended = self.deliveries.number();
         let mut batch = self.batch();
@@ -120,9 +134,6 @@ impl Store {
         self.put(&mut batch, SETTINGS, &values.settings)?;
         self.put(&mut batch, TOTALS, &values.totals)?;
         self.put(&mut batch, ATTEMPTS, attempts)?;
-        if let Some(differs) = differs {
-            self.put(&mut batch, DIFFERS, &differs)?;
-        }
         batch.remove(&self.state, RESTORING);
         commit(batch)
     }

@@ -6,11 +6,25 @@ use decree_wire::comparison::StateHash;
 use decree_wire::heartbeat::{Trouble, reason};
 
 use super::{ReplicaState, set};
+use crate::replica::history::History;
 use crate::replica::recent::RecentResponses;
 
 impl ReplicaState {
     pub(in super::super) fn recent(&self) -> MutexGuard<'_, RecentResponses> {
         self.recent.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(in super::super) fn history(&self) -> MutexGuard<'_, History> {
+        self.history.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(in super::super) fn has_contradiction(&self) -> bool {
+        self.seen().contradiction.is_some()
+    }
+
+    pub(in super::super) fn set_contradiction(&self, contradiction: Option<Trouble>) {
+        self.seen().contradiction = contradiction;
+        self.tick();
     }
 
     pub(in super::super) fn set_state_hash(&self, hash: Option<StateHash>) {

@@ -27,6 +27,11 @@ impl ReplicaState {
         self.seen().delivers = None;
     }
 
+    /// The number of skipped commands up to `position`.
+    pub(in super::super) fn skips_up_to(&self, position: Position) -> usize {
+        self.skips.borrow().skipped.iter().filter(|place| place.position <= position).count()
+    }
+
     /// Records that the command at `position` has used up its attempts.
     pub(in super::super) fn poisons(&self, position: Position) {
         self.progress.send_if_modified(|progress| set(&mut progress.poisoned, Some(position)));

@@ -6,7 +6,7 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::agent::Agent;
-use crate::events::emitter::{self, Destination, Origin};
+use crate::events::emitter::{self, Destination, Origin, ReplicaView};
 use crate::snapshot::manifest::Lineage;
 
 /// Interval between checks of the configuration and the log's epoch.
@@ -33,8 +33,11 @@ pub(super) async fn run(agent: &Agent, stop: CancellationToken) {
 }
 
 async fn emit_as_configured(agent: &Agent) {
-    let replica_state =
-        || agent.engine().map(|engine| engine.replica.with_progress(|progress| progress.state));
+    let replica = || {
+        let Some(engine) = agent.engine() else { return ReplicaView::default() };
+        let is_wrong = engine.replica.has_wrong_outcomes() || agent.features().snapshots.is_outvoted();
+        ReplicaView { state: Some(engine.replica.with_progress(|progress| progress.state)), is_wrong }
+    };
     let mut documents = agent.documents();
     loop {
         let Some(current) = configured(agent) else {
@@ -55,7 +58,7 @@ async fn emit_as_configured(agent: &Agent) {
         };
         tokio::select! {
             () = changed => {}
-            () = emitter::run(&agent.features().events, &current.0, &current.1, &replica_state) => {}
+            () = emitter::run(&agent.features().events, &current.0, &current.1, &replica) => {}
         }
     }
 }

@@ -102,6 +102,7 @@ fn a_member_that_falls_behind_the_purged_log_is_rebuilt_from_a_peer() {
     stores.members.all[2].start();
     stores.until_equal();
     assert!(stores.snapshots(2)["restored"].is_number());
+    assert!(!stores.members.all[2].said().contains("LogTrimmed"), "it needed no administrator");
 }
 
 #[test]

@@ -40,8 +40,10 @@ impl Stores {
         let ports: Vec<u16> = ports.collect();
         for (member, port) in members.all.iter().zip(&ports) {
             member.reconfigure(|document| {
-                let rules =
-                    vec![Rule { methods: vec!["PUT".into(), "POST".into()], path_prefix: "/data/".into() }];
+                let rules = vec![Rule {
+                    methods: ["PUT", "POST", "DELETE"].map(String::from).into(),
+                    path_prefix: "/data/".into(),
+                }];
                 (document.classes[0].port, document.classes[0].mode) =
                     (*port, Mode::Replicate { rules, reads: Reads::Local });
             });
@@ -143,7 +145,15 @@ impl Stores {
     }
 
     pub(super) fn has_trouble(&self, n: usize, reason: &str) -> bool {
-        let troubles = self.members.all[n].status()["troubles"].take();
-        troubles.as_array().into_iter().flatten().any(|trouble| trouble["reason"] == reason)
+        self.members.all[n].trouble(reason).is_some()
+    }
+
+    /// Overwrites one key `count` times through member 0. No response depends on the earlier state.
+    pub(super) fn overwrite(&mut self, key: &str, count: usize) {
+        for n in self.written..self.written + count {
+            self.send(0, "PUT", (&format!("id-{n}"), key), &n.to_string());
+            self.expected.insert(key.into(), n.to_string());
+        }
+        self.written += count;
     }
 }

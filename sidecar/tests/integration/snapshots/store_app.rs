@@ -6,8 +6,12 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 
 use axum::extract::{DefaultBodyLimit, Path, State};
+use axum::http::StatusCode;
+use axum::response::sse::{Event, KeepAlive, Sse};
+use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post, put};
 use axum::{Json, Router};
+use futures::{StreamExt, stream};
 use tokio::runtime::Runtime;
 
 pub(super) type Data = BTreeMap<String, String>;
@@ -27,6 +31,8 @@ pub(super) struct AppState {
     pub(super) transfers: AtomicUsize,
     /// Makes exports, imports and appends take effect but never respond.
     pub(super) hangs: AtomicBool,
+    /// Makes imports lose a key.
+    pub(super) is_lossy: AtomicBool,
 }
 
 impl StoreApp {
@@ -38,7 +44,13 @@ impl StoreApp {
         });
         let state = Arc::new(AppState { data: Mutex::new(data.collect()), folder, ..AppState::default() });
         let router = Router::new()
-            .route("/data/{key}", put(replace).post(append))
+            .route("/data/{key}", put(replace).post(append).delete(remove))
+            .route("/data/guarded", put(guarded))
+            .route("/data/stream", post(subscribe))
+            .route(
+                "/state",
+                get(async |State(app): State<Arc<AppState>>| Json(app.data.lock().unwrap().clone())),
+            )
             .route("/snapshot", get(save))
             .route("/restore", post(load))
             .layer(DefaultBodyLimit::disable())
@@ -78,6 +90,30 @@ async fn append(State(app): State<Arc<AppState>>, Path(key): Path<String>, body:
     app.respond(app.update(key, |value| value.push_str(&body))).await
 }
 
+async fn remove(State(app): State<Arc<AppState>>, Path(key): Path<String>) -> StatusCode {
+    app.data.lock().unwrap().remove(&key).map_or(StatusCode::NOT_FOUND, |_| StatusCode::OK)
+}
+
+/// Succeeds only after 30 other commands, so `compact` is wrong for it.
+async fn guarded(State(app): State<Arc<AppState>>) -> StatusCode {
+    if app.commands.load(SeqCst) >= 30 { StatusCode::OK } else { StatusCode::CONFLICT }
+}
+
+/// Changes the state with each of two events, and then sends only comments.
+async fn subscribe(State(app): State<Arc<AppState>>) -> Response {
+    let events = stream::iter(0..2).then(move |_| {
+        let app = app.clone();
+        async move {
+            tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+            Ok::<_, std::io::Error>(
+                Event::default().data(app.update("stream".into(), |value| value.push('x'))),
+            )
+        }
+    });
+    let comments = KeepAlive::new().interval(std::time::Duration::from_millis(200));
+    Sse::new(events.chain(stream::pending())).keep_alive(comments).into_response()
+}
+
 async fn save(State(app): State<Arc<AppState>>) -> Json<Data> {
     app.transfers.fetch_add(1, SeqCst);
     let data = app.data.lock().unwrap().clone();
@@ -86,7 +122,7 @@ async fn save(State(app): State<Arc<AppState>>) -> Json<Data> {
 
 /// Appends instead of replacing, so that a second import into the same instance is noticed.
 async fn load(State(app): State<Arc<AppState>>, Json(loaded): Json<Data>) {
-    for (key, value) in loaded {
+    for (key, value) in loaded.into_iter().skip(app.is_lossy.load(SeqCst).into()) {
         app.data.lock().unwrap().entry(key).or_default().push_str(&value);
     }
     app.transfers.fetch_add(1, SeqCst);

@@ -18,6 +18,7 @@ struct Shared {
     traceparents: Mutex<Vec<String>>,
     open: Mutex<Vec<TcpStream>>,
     hangs: AtomicBool,
+    diverges: AtomicBool,
     stopped: AtomicBool,
 }
 
@@ -63,6 +64,11 @@ impl Application {
         self.shared.hangs.store(true, Ordering::SeqCst);
     }
 
+    /// Makes further responses differ from those of other instances.
+    pub(crate) fn diverge(&self) {
+        self.shared.diverges.store(true, Ordering::SeqCst);
+    }
+
     /// Closes the listener and all connections, as a process exit would.
     pub(crate) fn stop(&self) {
         self.shared.stopped.store(true, Ordering::SeqCst);
@@ -94,7 +100,10 @@ fn serve(mut stream: TcpStream, shared: &Shared) -> Option<()> {
         let mut body = vec![0; length];
         reader.read_exact(&mut body).ok()?;
         let body = String::from_utf8_lossy(&body).into_owned();
-        let answer = format!("{body} taken");
+        let answer = format!(
+            "{body} taken{}",
+            if shared.diverges.load(Ordering::SeqCst) { " differently" } else { "" }
+        );
         shared.taken.lock().unwrap().push(body);
         if shared.hangs.load(Ordering::SeqCst) {
             continue;

@@ -206,6 +206,21 @@ impl Member {
         self.put("document.json", &serde_json::to_string(&document).unwrap());
     }
 
+    /// Sets a top-level key of the sidecar configuration that [`Document`] has no field for.
+    pub(crate) fn extend(&self, key: &str, value: serde_json::Value) {
+        let text = std::fs::read_to_string(self.path("document").join("document.json")).unwrap();
+        let mut document: serde_json::Value = serde_json::from_str(&text).unwrap();
+        document[key] = value;
+        self.put("document.json", &document.to_string());
+    }
+
+    /// The message of the current problem with this reason, if there is one.
+    pub(crate) fn trouble(&self, reason: &str) -> Option<String> {
+        let troubles = self.status()["troubles"].take();
+        let found = troubles.as_array()?.iter().find(|trouble| trouble["reason"] == reason)?;
+        found["message"].as_str().map(str::to_owned)
+    }
+
     /// The output of all of this member's processes so far.
     pub(crate) fn said(&self) -> String {
         std::fs::read_to_string(self.path("said")).unwrap_or_default()

@@ -13,12 +13,14 @@ use crate::cluster::client::{Cluster, engine_conditions, group_conditions, refus
 use crate::cluster::recover;
 
 /// Conditions under which the engine still works. Every other one is a failure, including those of a newer operator.
-const WARNINGS: [&str; 27] = [
+const WARNINGS: [&str; 33] = [
+    "AcceptRefused",
     "AdminCredentialsShared",
     "BelowVoters",
     "BrokerQuotaNotSet",
     "Bypassed",
     "Changing",
+    "ConditionalWritesUnsupported",
     "Deleting",
     "DrainsBlocked",
     "DurabilityFixed",
@@ -37,7 +39,11 @@ const WARNINGS: [&str; 27] = [
     "SidecarsOutdated",
     "SkipRefused",
     "SnapshotDamaged",
+    "SnapshotRejected",
+    "SnapshotsMoving",
+    "SnapshotsRetained",
     "StateCheckFailed",
+    "StreamStopped",
     "VersionBehindLog",
     "VersionPending",
     "VolumeNearlyFull",

@@ -3,7 +3,8 @@
 //! 1. An administrator requests a skip by annotation, or `app.onPoison` requests it for a command that blocks
 //!    a whole class.
 //! 2. The command is held: no agent delivers it any more.
-//! 3. Once every agent has reported that it has not applied the command, it is skipped permanently.
+//! 3. Once every agent has reported that it has not applied the command, it is skipped permanently, unless a
+//!    class could then no longer be rebuilt.
 
 mod automatic;
 mod log;
@@ -20,6 +21,7 @@ use kube::ResourceExt;
 
 use self::automatic::automatic_skip;
 pub use self::log::Log;
+use super::snapshots;
 use crate::controller::engine::fetch::Fetched;
 use crate::kubernetes::pods;
 use crate::model::conditions::Alert;
@@ -170,6 +172,11 @@ fn step(engine: &Engine, fetched: &Fetched, log: Log<'_>, before: Option<Withhel
     let asks = || Withheld { place: place.clone(), asked: now, released: false, of_itself: false };
     let is_held = before.as_ref().is_some_and(|withheld| !withheld.released);
     let withheld = before.unwrap_or_else(asks);
+    // An agent that is restoring a snapshot with the command reports that it has not applied it.
+    let stranded = snapshots::stranded_by_skip(engine, fetched, position);
+    if !stranded.is_empty() {
+        return Step::Hold(Withheld { released: true, ..withheld }, in_snapshots(position, &stranded));
+    }
     let answers = hold_responses(fetched, log, &withheld);
     let HoldResponses { applied, missing, .. } = &answers;
     match (applied.as_slice(), is_held, missing.as_slice()) {
@@ -287,6 +294,16 @@ fn has_applied(engine: &Engine, position: Position, answers: &HoldResponses) -> 
          agents may now apply it too. Fix the application and remove the annotation {}{remedy}",
         labels::SKIP,
         names = pods::named(applied.iter().map(String::as_str)),
+    ))
+}
+
+fn in_snapshots(position: Position, classes: &[&str]) -> Alert {
+    refused(format!(
+        "The command at position {position} was not skipped because the snapshots of class {} include it, and no \
+         agent reports an earlier one to rebuild from. Deleting pods does not help. Fix the application and remove \
+         the annotation {}.",
+        classes.join(" and class "),
+        labels::SKIP
     ))
 }
 
@@ -446,6 +463,32 @@ mod tests {
         );
         world.answers("a", false);
         assert_eq!((world.look(), world.is_skipped()), (vec![], true));
+    }
+
+    #[test]
+    fn a_skip_is_refused_unless_every_class_can_rebuild_from_before_it() {
+        for (oldest, can_rebuild) in [(Some(6), true), (Some(7), false), (None, false)] {
+            let mut world = World::new(&["a", "b"]);
+            world.engine.order = Backend::Group("group".into());
+            world.engine.classes.push(Class { name: "other".into(), ..world.engine.classes[0].clone() });
+            let report = |position, oldest: Option<u64>| {
+                let (position, trim_before) = (Position(position), oldest.map(Position));
+                Some(decree_wire::snapshot::SnapshotReport { position, bytes: 1, time: 0, trim_before })
+            };
+            (world.said("a").class, world.said("a").snapshot) = ("opa".into(), report(5, Some(3)));
+            // This pod is still restoring a snapshot that includes the command.
+            let restoring = world.said("b");
+            (restoring.class, restoring.poisoned, restoring.snapshot) =
+                ("other".into(), None, report(20, oldest));
+            world.wants("7");
+            world.look();
+            ["a", "b"].into_iter().for_each(|pod| world.answers(pod, false));
+            let expected = if can_rebuild { vec![] } else { vec!["SkipRefused"] };
+            assert_eq!(
+                (world.look(), world.is_skipped(), world.is_withheld()),
+                (expected, can_rebuild, false)
+            );
+        }
     }
 
     #[test]

@@ -16,7 +16,7 @@ use crate::remediation::detector::suspect::{AgentView, Liveness, View};
 use crate::remediation::volumes;
 
 /// Problems that agents report, each of which becomes a warning of the same name.
-const FEATURE_TROUBLES: [&str; 11] = [
+const FEATURE_TROUBLES: [&str; 15] = [
     reason::APPLICATION_USES_TLS,
     reason::PRE_FORK_SERVER,
     reason::STATE_CHECK_FAILED,
@@ -27,7 +27,11 @@ const FEATURE_TROUBLES: [&str; 11] = [
     reason::SNAPSHOT_STORE_UNAVAILABLE,
     reason::SNAPSHOT_FAILED,
     reason::SNAPSHOT_DAMAGED,
+    reason::SNAPSHOT_REJECTED,
+    reason::SNAPSHOTS_MOVING,
     reason::ARCHIVE_STALLED,
+    reason::CONDITIONAL_WRITES_UNSUPPORTED,
+    reason::STREAM_STOPPED,
 ];
 
 /// The status fields and warnings derived from an engine's agents.

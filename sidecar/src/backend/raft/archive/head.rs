@@ -60,7 +60,8 @@ impl Head {
             files.contains_key(name) && !files.contains_key(&format!("{name}{DAMAGED_SUFFIX}"))
         };
         let intact = head.segments.iter().take_while(is_intact).count();
-        head.sealed &= intact == head.segments.len();
+        // Without conditional writes, a deposed leader may have announced a seal that was already consumed.
+        head.sealed = head.sealed && intact == head.segments.len() && store.enforces_conditions().await?;
         head.segments.truncate(intact);
         Ok(Some(head))
     }

@@ -54,23 +54,59 @@ impl Uploader<'_> {
         };
         let new = end.saturating_sub(head.next());
         take_mergeable(&mut head.segments, weight, new, MERGE_ENTRIES);
-        while head.next() < end {
-            head.segments.push(self.upload_segment(head.next()..end).await?);
-        }
+        let existing = head.segments.len();
         head.sealed = seal.is_some();
-        let content = checked_json::encode(&head)?;
-        self.s3.write_if(HEAD, content.clone(), version).await?;
+        let uploaded = async {
+            while head.next() < end {
+                head.segments.push(self.upload_segment(head.next()..end).await?);
+            }
+            checked_json::encode(&head)
+        };
+        let content = match uploaded.await {
+            Ok(content) => content,
+            Err(error) => return Err(self.discard(&head.segments[existing..], error).await),
+        };
+        // After an error, the head may still be written. The next successful upload cleans up if it is not.
+        if !self.s3.write_if(HEAD, content.clone(), version).await? {
+            return Err(self.discard(&head.segments[existing..], self.refused()).await);
+        }
         if head.sealed {
             self.s3.write(BACKUP, content).await?;
         }
         self.delete_unreferenced(&head).await
     }
 
+    /// Deletes the segments of an upload that failed with `error`, and returns that error.
+    async fn discard(&self, segments: &[LogSegment], error: Error) -> Error {
+        let deleted = async {
+            // A write that was retried after a lost response is refused although it took effect.
+            let head = self.s3.read_versioned(HEAD).await?.map(|(content, _)| content).unwrap_or_default();
+            let referenced =
+                checked_json::decode::<Head>(HEAD, &head).map(|head| head.segments).unwrap_or_default();
+            for segment in segments.iter().filter(|segment| !referenced.contains(segment)) {
+                self.s3.delete(&segment.part.name).await?;
+            }
+            Ok::<_, Error>(())
+        };
+        if !segments.is_empty()
+            && let Err(error) = deleted.await
+        {
+            tracing::info!(%error, "cannot delete the segments of a failed upload");
+        }
+        error
+    }
+
+    fn refused(&self) -> Error {
+        Error::Failed(format!("{} refused the conditional write of {HEAD}", self.s3.url()))
+    }
+
     /// Withdraws the seal at `index` from the archive. Only then may the group accept writes again.
     pub(super) async fn consume(&self, index: u64) -> Result<(), Error> {
         let (head, version) = self.claim().await?;
         let head = Head { sealed: false, consumed: head.consumed.max(Some(index)), ..head };
-        self.s3.write_if(HEAD, checked_json::encode(&head)?, version).await?;
+        if !self.s3.write_if(HEAD, checked_json::encode(&head)?, version).await? {
+            return Err(self.refused());
+        }
         self.s3.delete(BACKUP).await
     }
 

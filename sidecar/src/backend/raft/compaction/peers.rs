@@ -1,5 +1,6 @@
 //! The peer endpoints through which members list and download each other's snapshots.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
@@ -34,6 +35,9 @@ const CHUNK_TIMEOUT: Duration = Duration::from_secs(20);
 pub(super) struct Inventory {
     /// The snapshots on the member's volume.
     pub(super) snapshots: Vec<Manifest>,
+    /// Why some of them failed their check, by the name of their manifest.
+    #[serde(default)]
+    pub(super) rejected: BTreeMap<String, String>,
     /// Leader only: all entries before this index are on the decisions topic.
     pub(super) published: Option<u64>,
 }
@@ -55,13 +59,14 @@ async fn inventory(
     State((member, snapshots)): State<(LocalMember, Snapshots)>,
 ) -> Result<Json<Inventory>, StatusCode> {
     let published = member.log().and_then(|log| log.view().mirrored.published);
-    let snapshots = match snapshots.settings() {
+    let (snapshots, rejected) = match snapshots.settings() {
         Some(settings) if settings.configured.s3.is_none() => {
-            snapshots.catalog().ok_or(StatusCode::SERVICE_UNAVAILABLE)?.snapshots.clone()
+            let catalog = snapshots.catalog().ok_or(StatusCode::SERVICE_UNAVAILABLE)?;
+            (catalog.snapshots.clone(), catalog.rejected.clone())
         }
-        Some(_) | None => Vec::new(),
+        Some(_) | None => Default::default(),
     };
-    Ok(Json(Inventory { snapshots, published }))
+    Ok(Json(Inventory { snapshots, rejected, published }))
 }
 
 async fn chunk(

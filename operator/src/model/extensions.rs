@@ -1,0 +1,105 @@
+//! Renders the [`Extensions`] of the sidecar configuration, and keeps the snapshots reachable when the spec removes or
+//! moves them. No I/O.
+
+use std::time::Duration;
+
+use decree_crds::engine::agents::App;
+use decree_crds::{DecisionEngine, labels};
+use decree_wire::document::extensions::{Extensions, StreamLimits};
+use decree_wire::document::snapshots::{S3, Snapshots};
+use decree_wire::document::{ClientCertificate, FILE, Tls};
+use decree_wire::position::Position;
+use kube::ResourceExt;
+use serde::Deserialize;
+
+use crate::model::credentials::Data;
+
+/// A longer list means that most of these buckets never worked. The oldest one is kept, because it did.
+const MAX_PREVIOUS_BUCKETS: usize = 4;
+
+/// The extensions that follow from an engine's spec and annotations.
+#[must_use]
+pub fn render(object: &DecisionEngine) -> Extensions {
+    let mut extensions = Extensions::default();
+    let limits = object.spec.agents.iter().map(|agent| (agent.class.clone(), stream_limits(&agent.app)));
+    extensions.streams = limits.filter(|(_, limits)| *limits != StreamLimits::default()).collect();
+    extensions.accept_replay = accepted_replay(object).and_then(Result::ok);
+    extensions
+}
+
+/// A negative duration becomes 0, which validation rejects.
+pub(crate) fn stream_limits(app: &App) -> StreamLimits {
+    let milliseconds = |limit: kube::core::Duration| match limit.is_negative() {
+        true => 0,
+        false => u64::try_from(Duration::from(limit).as_millis()).unwrap_or(u64::MAX),
+    };
+    let mut limits = StreamLimits::default();
+    limits.idle_timeout_ms = app.stream_idle_timeout.map_or(limits.idle_timeout_ms, milliseconds);
+    limits.timeout_ms = app.stream_timeout.map_or(limits.timeout_ms, milliseconds);
+    limits
+}
+
+/// The position in the annotation [`labels::ACCEPT_REPLAY`], or its invalid value.
+pub(crate) fn accepted_replay(object: &DecisionEngine) -> Option<Result<Position, &str>> {
+    let value = object.annotations().get(labels::ACCEPT_REPLAY)?;
+    Some(value.trim().parse().map(Position).map_err(|_| value.as_str()))
+}
+
+/// The snapshot locations in the sidecar configuration that is being replaced.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct StoredLocations {
+    snapshots: Option<Snapshots>,
+    previous_buckets: Vec<S3>,
+    #[serde(skip)]
+    files: Data,
+}
+
+impl StoredLocations {
+    /// Reads them from a configuration and the files beside it. There are none if it is missing or invalid.
+    #[must_use]
+    pub fn read(files: Data) -> Self {
+        let stored = files.get(FILE).and_then(|bytes| serde_json::from_slice(bytes).ok());
+        Self { files, ..stored.unwrap_or_default() }
+    }
+
+    /// The stored snapshot settings. Adds the files with their credentials to `files`.
+    pub fn keep_settings(&self, files: &mut Data) -> Option<Snapshots> {
+        let names = self.snapshots.iter().flat_map(|snapshots| &snapshots.s3).flat_map(S3::files);
+        files.extend(names.filter_map(|name| Some((name.clone(), self.files.get(name)?.clone()))));
+        self.snapshots.clone()
+    }
+
+    /// Forgets the previous buckets if `current` is the stored location and has replaced them.
+    #[cfg(feature = "controller")]
+    pub(crate) fn finish_move(&mut self, current: &Snapshots) {
+        if self.snapshots.as_ref().is_some_and(|stored| stored.location() == current.location()) {
+            self.previous_buckets.clear();
+        }
+    }
+
+    /// The buckets other than `current` that may hold snapshots, newest first. Adds their credentials to `files`.
+    pub fn previous_buckets(&self, current: &Snapshots, files: &mut Data) -> Vec<S3> {
+        let all = self.snapshots.iter().flat_map(|snapshots| &snapshots.s3).chain(&self.previous_buckets);
+        let mut buckets: Vec<&S3> = all.filter(|bucket| bucket.location() != current.location()).collect();
+        if buckets.len() > MAX_PREVIOUS_BUCKETS {
+            buckets.drain(MAX_PREVIOUS_BUCKETS - 1..buckets.len() - 1);
+        }
+        let with_files = |(index, bucket): (usize, &S3)| {
+            let mut keep = |name: Option<&String>, role: &str| {
+                let kept = format!("previous-s3-{index}-{role}");
+                files.insert(kept.clone(), self.files.get(name?)?.clone());
+                Some(kept)
+            };
+            let tls = bucket.tls.as_ref().map(|Tls { ca, client }| Tls {
+                ca: keep(ca.as_ref(), "ca.crt"),
+                client: client.as_ref().and_then(|client| {
+                    let certificate = keep(Some(&client.certificate), "client.crt")?;
+                    Some(ClientCertificate { certificate, key: keep(Some(&client.key), "client.key")? })
+                }),
+            });
+            S3 { access_key: keep(bucket.access_key.as_ref(), "access-key.json"), tls, ..bucket.clone() }
+        };
+        buckets.into_iter().enumerate().map(with_files).collect()
+    }
+}

@@ -1,0 +1,171 @@
+//! Reads a response of unknown length, which may never end.
+
+use std::fmt;
+use std::future::pending;
+use std::pin::pin;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use decree_wire::document::extensions::StreamLimits;
+use decree_wire::position::Position;
+use futures::future::{BoxFuture, OptionFuture};
+use http::HeaderMap;
+use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
+use http_body_util::BodyExt;
+use hyper::body::Body;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::connection::describe;
+use super::response::Collector;
+use crate::log::note::StreamStop;
+
+#[cfg(test)]
+mod tests;
+
+/// A shorter response costs no look at the log.
+const LOOKAHEAD_DELAY: Duration = Duration::from_millis(500);
+/// How long a stream that was stopped for silence stays open after its last event. The handler may still be working.
+const SETTLE_TIME: Duration = Duration::from_secs(1);
+
+/// Decides for all replicas where a stream is stopped.
+#[async_trait]
+pub(crate) trait StreamArbiter: Send + Sync + fmt::Debug {
+    fn limits(&self) -> StreamLimits;
+
+    /// Waits for the decision. `None` means that the stream must be read to its end.
+    async fn decision(&self, position: Position) -> Option<StreamStop>;
+
+    /// Proposes a stop. An earlier decision takes precedence.
+    async fn propose(&self, position: Position, stop: StreamStop);
+
+    /// Reports how many events were read of a stream that had to stop at `stop`.
+    fn ended(&self, position: Position, stop: StreamStop, events: u64);
+}
+
+/// Reads `body` until it ends or is stopped. Returns the number of events if it was stopped. `position` is `None` for
+/// the response to a batch, which is useless without its end.
+///
+/// # Errors
+/// If the connection is lost, or a stream that must end does not. The delivery is then in doubt.
+pub(super) async fn read<B>(
+    (headers, mut body): (&HeaderMap, B),
+    out: &mut Collector,
+    arbiter: &dyn StreamArbiter,
+    position: Option<Position>,
+) -> Result<Option<u64>, String>
+where
+    B: Body<Data = Bytes, Error: std::error::Error + 'static> + Unpin,
+{
+    let (limits, mut counter) = (arbiter.limits(), EventCounter::new(headers));
+    let mut decided = pin!(async {
+        sleep(LOOKAHEAD_DELAY).await;
+        arbiter.decision(position?).await
+    });
+    let mut proposal: Option<BoxFuture<'_, ()>> = None;
+    let (mut decision, mut started, mut active) =
+        (None::<Option<StreamStop>>, Instant::now(), Instant::now());
+    let is_stopped = loop {
+        let (idle_at, total_at) = (active + limits.idle_timeout(), started + limits.timeout());
+        let deadline = match decision {
+            Some(Some(stop))
+                if counter.events > stop.events || counter.events == stop.events && !stop.idle =>
+            {
+                break true;
+            }
+            Some(Some(stop)) if counter.events == stop.events => (active + SETTLE_TIME).min(total_at),
+            // This replica may be slower than the one that decided, so the limits start over.
+            Some(Some(_)) => idle_at.max(started + limits.idle_timeout()).min(total_at),
+            Some(None) => total_at,
+            None => idle_at.min(total_at),
+        };
+        let is_proposing = proposal.is_some() && decision.is_none();
+        tokio::select! {
+            biased;
+            found = &mut decided, if decision.is_none() => (decision, started) = (Some(found), Instant::now()),
+            // Never completes.
+            _ = OptionFuture::from(proposal.as_mut()), if is_proposing => {}
+            () = sleep_until(deadline), if !is_proposing => match (decision, position) {
+                (Some(Some(_)), _) => break true,
+                (Some(None), _) | (None, None) => {
+                    return Err(format!("the response did not end within {:?}", limits.timeout()));
+                }
+                (None, Some(position)) => {
+                    let idle = idle_at <= total_at;
+                    // A busy stream stops about a second from now, so that no replica has passed that event yet.
+                    let margin = if idle { 0 } else { 1 + counter.events / limits.timeout().as_secs().max(1) };
+                    let stop = StreamStop { events: counter.events + margin, idle };
+                    proposal = Some(Box::pin(async move {
+                        arbiter.propose(position, stop).await;
+                        pending().await
+                    }));
+                }
+            },
+            // This replica must not pass the event that it proposes.
+            frame = body.frame(), if !is_proposing => {
+                let Some(frame) = frame else { break false };
+                let Ok(data) = frame.map_err(|error| describe(&error))?.into_data() else { continue };
+                // Several events can arrive in one piece.
+                let limit = decision.flatten().map(|stop| stop.events).filter(|events| counter.events < *events);
+                let (length, has_data) = counter.feed(&data, limit);
+                out.push(&data[..length]);
+                if has_data {
+                    active = Instant::now();
+                }
+            }
+        }
+    };
+    if let Some((position, stop)) = position.zip(decision.flatten()) {
+        arbiter.ended(position, stop, counter.events);
+    }
+    Ok(is_stopped.then_some(counter.events))
+}
+
+/// Counts the events of a `text/event-stream`, or the lines of any other body. Comments and blank lines are not data.
+#[derive(Debug, Default)]
+struct EventCounter {
+    is_event_stream: bool,
+    events: u64,
+    /// Whether the current line is data. `None` while it is empty.
+    line: Option<bool>,
+    event_has_data: bool,
+    after_carriage_return: bool,
+}
+
+impl EventCounter {
+    fn new(headers: &HeaderMap) -> Self {
+        let media = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()?.split(';').next());
+        let is_event_stream =
+            media.is_some_and(|media| media.trim().eq_ignore_ascii_case("text/event-stream"));
+        Self {
+            is_event_stream: is_event_stream && !headers.contains_key(CONTENT_ENCODING),
+            ..Self::default()
+        }
+    }
+
+    /// Consumes `data`, but nothing after event number `limit`. Returns the length consumed, and whether it had data.
+    fn feed(&mut self, data: &[u8], limit: Option<u64>) -> (usize, bool) {
+        let mut has_data = false;
+        for (index, byte) in data.iter().enumerate() {
+            let follows_return = std::mem::replace(&mut self.after_carriage_return, *byte == b'\r');
+            match byte {
+                b'\n' if follows_return => {}
+                b'\n' | b'\r' => {
+                    let is_blank = self.line.take().is_none();
+                    if (is_blank || !self.is_event_stream) && std::mem::take(&mut self.event_has_data) {
+                        self.events += 1;
+                        if Some(self.events) == limit {
+                            return (index + 1, true);
+                        }
+                    }
+                }
+                _ => {
+                    let is_data = *self.line.get_or_insert(!self.is_event_stream || *byte != b':');
+                    self.event_has_data |= is_data;
+                    has_data |= is_data;
+                }
+            }
+        }
+        (data.len(), has_data)
+    }
+}

@@ -1,0 +1,84 @@
+//! Tests of stopping streams, on paused time.
+
+use futures::{StreamExt, stream};
+use tokio::sync::watch;
+
+use super::*;
+
+/// The first proposal wins.
+#[derive(Debug, Default)]
+struct Arbiter(watch::Sender<Option<Option<StreamStop>>>);
+
+#[async_trait]
+impl StreamArbiter for Arbiter {
+    fn limits(&self) -> StreamLimits {
+        StreamLimits::default()
+    }
+
+    async fn decision(&self, _: Position) -> Option<StreamStop> {
+        self.0.subscribe().wait_for(Option::is_some).await.unwrap().flatten()
+    }
+
+    async fn propose(&self, _: Position, stop: StreamStop) {
+        self.0.send_modify(|decision| _ = decision.get_or_insert(Some(stop)));
+    }
+
+    fn ended(&self, _: Position, _: StreamStop, _: u64) {}
+}
+
+fn event_stream() -> HeaderMap {
+    HeaderMap::from_iter([(CONTENT_TYPE, "Text/Event-Stream; charset=utf-8".parse().unwrap())])
+}
+
+/// Reads pieces that arrive ten seconds apart. Returns the result and the seconds that it took.
+async fn read_pieces(
+    arbiter: &Arbiter,
+    pieces: impl Iterator<Item = &'static str> + Send + 'static,
+) -> (Result<Option<u64>, String>, u64) {
+    let pieces = stream::iter(pieces).then(|piece| async move {
+        sleep(Duration::from_secs(10)).await;
+        Ok::<_, std::io::Error>(piece)
+    });
+    let (body, started) = (axum::body::Body::from_stream(pieces), Instant::now());
+    let result = read((&event_stream(), body), &mut Collector::default(), arbiter, Some(Position(1))).await;
+    (result, started.elapsed().as_secs())
+}
+
+#[tokio::test(start_paused = true)]
+async fn comments_do_not_keep_a_stream_open_and_a_replay_does_not_wait_again() {
+    let arbiter = Arbiter::default();
+    let subscription = || ["data: 1\n\n", "data: 2\n\n"].into_iter().chain(std::iter::repeat(": ping\n\n"));
+    assert_eq!(read_pieces(&arbiter, subscription()).await, (Ok(Some(2)), 140));
+    assert_eq!(read_pieces(&arbiter, subscription()).await, (Ok(Some(2)), 21));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_busy_stream_stops_at_the_total_limit_and_after_the_same_event_in_a_replay() {
+    let (arbiter, ticker) = (Arbiter::default(), || std::iter::repeat("data: 1\n\ndata: 2\n\n"));
+    let (live, seconds) = read_pieces(&arbiter, ticker()).await;
+    assert_eq!(
+        (&live, seconds),
+        (&Ok(Some(119)), 600),
+        "one event after those that it had read at the limit"
+    );
+    assert_eq!(read_pieces(&arbiter, ticker()).await.0, live);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stream_that_another_replica_read_to_its_end_is_never_cut_off() {
+    let arbiter = Arbiter(watch::Sender::new(Some(None)));
+    assert_eq!(read_pieces(&arbiter, std::iter::repeat_n(": ping\n\n", 30)).await, (Ok(None), 300));
+    assert!(read_pieces(&arbiter, std::iter::repeat(": ping\n\n")).await.0.is_err());
+}
+
+#[test]
+fn events_are_counted_with_any_line_ending_and_in_any_pieces() {
+    let text = b": c\r\n\r\nevent: a\r\ndata: 1\r\n\r\n\n\ndata: 2\r\rdata: 3\n: c\n\ndata: unfinished\n";
+    for size in 1..text.len() {
+        for (headers, expected) in [(event_stream(), 3), (HeaderMap::new(), 7)] {
+            let mut counter = EventCounter::new(&headers);
+            text.chunks(size).for_each(|piece| _ = counter.feed(piece, None));
+            assert_eq!(counter.events, expected, "pieces of {size}");
+        }
+    }
+}

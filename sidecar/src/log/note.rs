@@ -1,0 +1,143 @@
+//! Notes that the agents of a class leave for each other in the log.
+//!
+//! A note is carried by a read barrier, after the pod's name. Every release passes a barrier and every consumer ignores
+//! it, so notes need no change of the log's protocol level and do not prevent a rollback.
+
+use decree_wire::control::{Barrier, Control};
+use decree_wire::entry::Body;
+use decree_wire::position::Position;
+use serde::{Deserialize, Serialize};
+
+use super::NewEntry;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Note {
+    /// The pod that appended it.
+    #[serde(skip)]
+    pub(crate) agent: String,
+    pub(crate) class: String,
+    #[serde(flatten)]
+    pub(crate) content: Content,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum Content {
+    History(HistoryRecord),
+    /// Where every replica stops reading the response to the command at `position`. The first note wins.
+    StreamStop {
+        position: Position,
+        stop: StreamStop,
+    },
+    /// The agent is alive, but its replica may be too far behind to vote on a snapshot in time.
+    Behind {},
+    /// The snapshot with this manifest failed its check when it was restored.
+    SnapshotRejected {
+        manifest: String,
+        why: String,
+    },
+}
+
+/// How the application responded to the commands up to `last`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct HistoryRecord {
+    /// Each run's first position and the status of its commands. A status of 0 is not compared. Empty in a reply to
+    /// another agent's record.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) statuses: Vec<(Position, u16)>,
+    pub(crate) last: Position,
+    /// The first four bytes of the digest at `last`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) digest: Option<u32>,
+    /// The number of skipped commands up to `last`. Digests with different numbers are not comparable.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub(crate) skips: usize,
+    /// Statuses that this agent returned to clients, where another agent recorded the opposite.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) corrections: Vec<(Position, u16)>,
+}
+
+/// Where a streamed response is cut off. Snapshots store this with postcard, so the fields are a format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct StreamStop {
+    /// The number of events to read.
+    pub(crate) events: u64,
+    /// Whether the stream was silent after them. Otherwise it reached the total limit.
+    pub(crate) idle: bool,
+}
+
+fn is_zero(count: &usize) -> bool {
+    *count == 0
+}
+
+impl HistoryRecord {
+    /// The first position whose status is recorded.
+    pub(crate) fn first(&self) -> Option<Position> {
+        self.statuses.first().map(|(first, _)| *first)
+    }
+
+    pub(crate) fn covers(&self, position: Position) -> bool {
+        self.first().is_some_and(|first| (first..=self.last).contains(&position))
+    }
+}
+
+impl Note {
+    pub(crate) fn entry(&self) -> NewEntry {
+        // Serializing strings and numbers cannot fail.
+        let json = serde_json::to_string(self).unwrap_or_default();
+        NewEntry::Control(Control::Barrier(Barrier { agent: format!("{} {json}", self.agent) }))
+    }
+
+    /// The note for `class` in an entry. One that this build does not know is ignored.
+    pub(crate) fn read(body: &Body, class: &str) -> Option<Self> {
+        let Body::Control(Control::Barrier(barrier)) = body else { return None };
+        let (agent, json) = barrier.agent.split_at(barrier.agent.find(" {")?);
+        let note: Self = serde_json::from_str(json).ok()?;
+        (note.class == class).then(|| Self { agent: agent.to_owned(), ..note })
+    }
+
+    /// Whether an entry is a note, for any class, and not a reader's barrier.
+    pub(crate) fn is_in(body: &Body) -> bool {
+        matches!(body, Body::Control(Control::Barrier(barrier)) if barrier.agent.contains(" {"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn barrier(agent: &str) -> Body {
+        Body::Control(Control::Barrier(Barrier { agent: agent.into() }))
+    }
+
+    #[test]
+    fn the_encoding_is_stable() {
+        let statuses = vec![(Position(3), 200), (Position(9), 404)];
+        let record =
+            HistoryRecord { statuses, last: Position(9), digest: Some(7), ..HistoryRecord::default() };
+        let stop = Content::StreamStop { position: Position(4), stop: StreamStop { events: 2, idle: true } };
+        for (content, json) in [
+            (Content::History(record), r#""history":{"statuses":[[3,200],[9,404]],"last":9,"digest":7}"#),
+            (stop, r#""streamStop":{"position":4,"stop":{"events":2,"idle":true}}"#),
+            (Content::Behind {}, r#""behind":{}"#),
+        ] {
+            let (note, text) = (
+                Note { agent: "a-0".into(), class: "a".into(), content },
+                format!(r#"a-0 {{"class":"a",{json}}}"#),
+            );
+            assert_eq!(note.entry(), NewEntry::Control(Control::Barrier(Barrier { agent: text.clone() })));
+            assert_eq!(
+                [Note::read(&barrier(&text), "a"), Note::read(&barrier(&text), "b")],
+                [Some(note), None]
+            );
+        }
+    }
+
+    #[test]
+    fn plain_barriers_and_unknown_notes_are_ignored() {
+        for agent in ["a-0", "a-0 {", r#"a-0 {"class":"a","later":{}}"#] {
+            assert_eq!(Note::read(&barrier(agent), "a"), None, "{agent}");
+        }
+    }
+}

@@ -1,0 +1,361 @@
+//! Records the statuses of a class's commands in the log, and checks every replay against those records. No I/O.
+//!
+//! One agent appends a record about once a second. Another takes over when the records stop. An agent that disagrees
+//! with a record replies with its own digest, and then so does every other, which shows who is in a minority. Only the
+//! agent that responded to the client may correct a recorded status.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use decree_wire::position::Position;
+use tokio::time::Instant;
+
+use crate::log::note::HistoryRecord;
+
+#[cfg(test)]
+mod tests;
+
+/// How long the agent that appended the last record collects statuses for the next one.
+const RECORD_INTERVAL: Duration = Duration::from_secs(1);
+/// How long any other agent waits, plus its jitter. Less if the class has no writer yet.
+const TAKEOVER_DELAY: Duration = Duration::from_millis(1400);
+const FIRST_RECORD_DELAY: Duration = Duration::from_millis(400);
+/// The same for an agent that is behind, and may not have seen the record yet, or that is in a minority.
+const LAST_RESORT_DELAY: Duration = Duration::from_secs(10);
+/// How long after a response to a client a shutdown waits for the record.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Recorded commands that are kept for late corrections.
+const RETAINED_COMMANDS: usize = 8192;
+/// A command is not checked if this many more are applied before its record is read.
+const MAX_COMMANDS: usize = 1 << 17;
+/// Limit on the runs and on the corrections in a record, and on the descriptions in memory.
+const MAX_ITEMS: usize = 2048;
+/// The number of positions at which the agents' digests are kept.
+const KEPT_POLLS: usize = 4;
+
+/// The status of a command that must not be compared.
+pub(super) const UNCHECKED: u16 = 0;
+
+/// Redirects count, because that is how many applications acknowledge a form.
+fn succeeded(status: u16) -> bool {
+    (200..400).contains(&status)
+}
+
+fn conflict(a: u16, b: u16) -> bool {
+    a != UNCHECKED && b != UNCHECKED && succeeded(a) != succeeded(b)
+}
+
+/// A command that the current application instance has processed.
+#[derive(Clone, Copy, Debug)]
+struct Applied {
+    position: Position,
+    status: u16,
+    /// The status in the log, or [`UNCHECKED`] before its record.
+    recorded: u16,
+    /// `None` if the digests were reset since.
+    digest: Option<u32>,
+    /// It was ordered after this replica started. Otherwise it is a replay.
+    is_live: bool,
+    /// This agent returned the status to a client.
+    is_acknowledged: bool,
+    /// `recorded` is what a client saw.
+    is_corrected: bool,
+}
+
+impl Applied {
+    fn needs_correction(&self) -> bool {
+        self.is_live && self.is_acknowledged && !self.is_corrected && conflict(self.status, self.recorded)
+    }
+}
+
+/// What a record shows about a replayed command.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Finding {
+    /// It succeeded originally, and failed in this replay.
+    Failed { position: Position, request: Option<String>, recorded: u16, replayed: u16 },
+    /// The client saw it fail too.
+    Withdrawn(Position),
+}
+
+/// A differing digest that is reported as `NotDeterministic`.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ReportedMismatch {
+    pub(super) position: Position,
+    /// It differs from a history record, so a later one can withdraw it.
+    pub(super) in_log: bool,
+}
+
+/// What the writer knows besides the history.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Schedule {
+    /// Random and constant for each agent, so that they do not take over together.
+    pub(super) jitter: Duration,
+    /// The replica is behind the log's end, or in a minority.
+    pub(super) is_last_resort: bool,
+    pub(super) is_draining: bool,
+}
+
+/// The recent history of one application instance.
+#[derive(Debug, Default)]
+pub(super) struct History {
+    commands: VecDeque<Applied>,
+    /// The requests that failed in the replay.
+    failed_requests: BTreeMap<Position, String>,
+    /// The end of the furthest record.
+    covered: Option<Position>,
+    /// The first live command without a record, and since when it waits.
+    unrecorded: Option<(Position, Instant)>,
+    /// The newest command that was returned to a client, and when.
+    acknowledged: Option<(Position, Instant)>,
+    /// Whether this agent appended the last record. `None` if it has seen no live one.
+    is_writer: Option<bool>,
+    /// The other agents' digests, by position and pod.
+    polls: BTreeMap<Position, BTreeMap<String, u32>>,
+    /// The newest position at which this agent has appended its digest.
+    voted: Option<Position>,
+    vote_due: Option<Position>,
+    corrections_due: bool,
+    is_outvoted: bool,
+    /// The first record whose digest the replay did not reproduce, unless it has matched an agent since.
+    mismatch: Option<Position>,
+}
+
+impl History {
+    /// Adds a command. Positions must increase.
+    pub(super) fn push(
+        &mut self,
+        (position, status, digest): (Position, u16, u32),
+        is_live: bool,
+        request: impl FnOnce() -> String,
+    ) {
+        if is_live {
+            self.unrecorded.get_or_insert_with(|| (position, Instant::now()));
+        } else if status != UNCHECKED && !succeeded(status) {
+            self.failed_requests.insert(position, request());
+            if self.failed_requests.len() > MAX_ITEMS {
+                self.failed_requests.pop_first();
+            }
+        }
+        if self.commands.len() == MAX_COMMANDS {
+            self.commands.pop_front();
+        }
+        self.commands.push_back(Applied {
+            position,
+            status,
+            recorded: UNCHECKED,
+            digest: Some(digest),
+            is_live,
+            is_acknowledged: false,
+            is_corrected: false,
+        });
+    }
+
+    /// Notes that a client received the outcome of the command at `position` from this agent.
+    pub(super) fn acknowledge(&mut self, position: Position) {
+        let Some(command) = self.command_mut(position) else { return };
+        command.is_acknowledged = true;
+        self.corrections_due |= command.needs_correction();
+        let newest = self.acknowledged.map_or(position, |(before, _)| before.max(position));
+        self.acknowledged = Some((newest, Instant::now()));
+    }
+
+    /// Forgets every digest, because a new generation begins. Statuses are still checked.
+    pub(super) fn reset_digests(&mut self) {
+        self.commands.iter_mut().for_each(|command| command.digest = None);
+        self.polls.clear();
+        (self.vote_due, self.is_outvoted, self.mismatch) = (None, false, None);
+    }
+
+    /// Compares a record from the log with this instance's results. `other` is its agent, unless that is this one.
+    /// `skips` is the number of commands up to its end that this replica skips.
+    pub(super) fn observe(
+        &mut self,
+        record: &HistoryRecord,
+        other: Option<&str>,
+        skips: usize,
+    ) -> Vec<Finding> {
+        let mut findings = Vec::new();
+        let ends = record.statuses.iter().skip(1).map(|(next, _)| *next).chain([record.last.next()]);
+        for ((first, status), end) in record.statuses.iter().zip(ends) {
+            for index in self.index(*first)..self.index(end) {
+                if self.commands[index].recorded == UNCHECKED {
+                    findings.extend(self.compare_status(index, *status));
+                }
+            }
+        }
+        for (position, status) in &record.corrections {
+            let Some(command) = self.command_mut(*position) else { continue };
+            // If clients saw both results, the success counts.
+            if !(std::mem::replace(&mut command.is_corrected, true) && succeeded(command.recorded)) {
+                findings.extend(self.compare_status(self.index(*position), *status));
+            }
+        }
+        if let Some(digest) = record.digest.filter(|_| record.skips == skips) {
+            self.compare_digest(record, digest, other);
+        }
+        if record.first().is_some() {
+            if self.commands.back().is_some_and(|newest| newest.is_live) {
+                self.is_writer = Some(other.is_none());
+            }
+            self.cover(record);
+        }
+        findings
+    }
+
+    fn compare_status(&mut self, index: usize, recorded: u16) -> Option<Finding> {
+        let command = &mut self.commands[index];
+        let before = std::mem::replace(&mut command.recorded, recorded);
+        self.corrections_due |= command.needs_correction();
+        let Applied { position, status: replayed, is_live, .. } = *command;
+        if is_live || succeeded(replayed) {
+            None
+        } else if conflict(recorded, replayed) {
+            let request = self.failed_requests.get(&position).cloned();
+            Some(Finding::Failed { position, request, recorded, replayed })
+        } else {
+            conflict(before, replayed).then_some(Finding::Withdrawn(position))
+        }
+    }
+
+    fn compare_digest(&mut self, record: &HistoryRecord, digest: u32, other: Option<&str>) {
+        let (position, is_reply) = (record.last, record.first().is_none());
+        let Some(&mut Applied { digest: Some(own), is_live, .. }) = self.command_mut(position) else {
+            return;
+        };
+        if own == digest {
+            // The digest is a chain, so this covers everything before it.
+            self.mismatch.take_if(|mismatch| *mismatch <= position);
+        } else if !is_live && !is_reply {
+            self.mismatch.get_or_insert(position);
+        }
+        if !is_live {
+            return;
+        }
+        let poll = self.polls.entry(position).or_default();
+        poll.extend(other.map(|agent| (agent.to_owned(), digest)));
+        let votes = |digest: &u32| poll.values().filter(|vote| *vote == digest).count();
+        let is_outvoted = poll.values().any(|vote| *vote != own && votes(vote) * 2 > poll.len() + 1);
+        let is_disputed = votes(&own) < poll.len();
+        // One dissenter proves nothing either way.
+        if self.polls.keys().next_back() == Some(&position) && (!is_disputed || is_reply) {
+            self.is_outvoted = is_outvoted;
+        }
+        if is_disputed && self.voted < Some(position) {
+            self.vote_due = self.vote_due.max(Some(position));
+        }
+        if self.polls.len() > KEPT_POLLS {
+            self.polls.pop_first();
+        }
+    }
+
+    /// Moves past the commands whose statuses are in `record`.
+    fn cover(&mut self, record: &HistoryRecord) {
+        self.covered = self.covered.max(Some(record.last));
+        let oldest = self.unrecorded.and_then(|(first, _)| self.commands.get(self.index(first)));
+        if oldest.is_some_and(|oldest| record.covers(oldest.position)) {
+            let next = self.commands.get(self.index(record.last.next()));
+            self.unrecorded = next.map(|next| (next.position, Instant::now()));
+        }
+        let needed =
+            self.unrecorded.map(|(first, _)| first).into_iter().chain(self.covered.map(Position::next));
+        let done = needed.min().map_or(0, |needed| self.index(needed));
+        self.commands.drain(..done.saturating_sub(RETAINED_COMMANDS));
+        if self.commands.capacity() > 4 * self.commands.len().max(RETAINED_COMMANDS) {
+            self.commands.shrink_to_fit();
+        }
+    }
+
+    /// The record that this agent should append now, without its number of skips.
+    pub(super) fn due(&self, schedule: Schedule) -> Option<HistoryRecord> {
+        if self.vote_due.is_some() || self.corrections_due {
+            return Some(self.reply());
+        }
+        let (first, since) = self.unrecorded?;
+        let delay = match self.is_writer {
+            _ if schedule.is_draining && self.awaits_record() => Duration::ZERO,
+            Some(true) if !self.is_outvoted => RECORD_INTERVAL,
+            _ if schedule.is_last_resort || self.is_outvoted => LAST_RESORT_DELAY,
+            Some(_) => TAKEOVER_DELAY + schedule.jitter,
+            None => FIRST_RECORD_DELAY + schedule.jitter,
+        };
+        if since.elapsed() < delay {
+            return None;
+        }
+        let mut record = HistoryRecord::default();
+        for command in self.commands.range(self.index(first)..) {
+            if record.statuses.last().is_none_or(|(_, status)| *status != command.status) {
+                if record.statuses.len() == MAX_ITEMS {
+                    break;
+                }
+                record.statuses.push((command.position, command.status));
+            }
+            (record.last, record.digest) = (command.position, command.digest);
+        }
+        Some(record)
+    }
+
+    fn reply(&self) -> HistoryRecord {
+        let wrong = self.commands.iter().filter(|command| command.needs_correction()).take(MAX_ITEMS);
+        let disputed = self.vote_due.and_then(|position| self.commands.get(self.index(position)));
+        HistoryRecord {
+            last: disputed.map(|command| command.position).unwrap_or_default(),
+            digest: disputed.and_then(|command| command.digest),
+            corrections: wrong.map(|command| (command.position, command.status)).collect(),
+            ..HistoryRecord::default()
+        }
+    }
+
+    /// Notes that a record from [`Self::due`] is committed. The replica may be far from reading it.
+    pub(super) fn appended(&mut self, record: &HistoryRecord) {
+        self.voted = self.voted.max(Some(record.last));
+        self.vote_due.take_if(|due| *due <= record.last);
+        for (position, status) in &record.corrections {
+            if let Some(command) = self.command_mut(*position) {
+                (command.recorded, command.is_corrected) = (*status, true);
+            }
+        }
+        self.corrections_due = self.corrections_due && self.commands.iter().any(Applied::needs_correction);
+        if record.first().is_some() {
+            self.is_writer = Some(true);
+            self.cover(record);
+            // A full record leaves a backlog that must not wait for another interval.
+            if let Some((_, since)) = self.unrecorded.as_mut().filter(|_| record.statuses.len() == MAX_ITEMS)
+            {
+                *since = since.checked_sub(RECORD_INTERVAL).unwrap_or(*since);
+            }
+        }
+    }
+
+    /// Whether [`Self::due`] returns nothing until the history changes.
+    pub(super) fn is_idle(&self) -> bool {
+        self.unrecorded.is_none() && self.vote_due.is_none() && !self.corrections_due
+    }
+
+    /// Whether a shutdown should wait, because the log lacks what this agent has just told a client.
+    pub(super) fn awaits_record(&self) -> bool {
+        self.acknowledged.is_some_and(|(newest, at)| {
+            let is_unrecorded = self.unrecorded.is_some_and(|(first, _)| first <= newest);
+            at.elapsed() < FLUSH_TIMEOUT && (is_unrecorded || self.corrections_due || self.vote_due.is_some())
+        })
+    }
+
+    /// Whether most agents that reported a digest share another one.
+    pub(super) fn is_outvoted(&self) -> bool {
+        self.is_outvoted
+    }
+
+    pub(super) fn mismatch(&self) -> Option<Position> {
+        self.mismatch
+    }
+
+    /// The index of the first command at or after `position`.
+    fn index(&self, position: Position) -> usize {
+        self.commands.partition_point(|command| command.position < position)
+    }
+
+    fn command_mut(&mut self, position: Position) -> Option<&mut Applied> {
+        let index = self.index(position);
+        self.commands.get_mut(index).filter(|command| command.position == position)
+    }
+}

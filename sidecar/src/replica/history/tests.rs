@@ -1,0 +1,108 @@
+//! Tests of recording statuses and checking replays against them.
+
+use super::*;
+
+/// An instance that has responded with these statuses, from position 1 on. Its digest is `digest` throughout.
+fn instance(statuses: &[u16], digest: u32, is_live: bool) -> History {
+    let mut history = History::default();
+    for (position, status) in (1..).zip(statuses) {
+        history.push((Position(position), *status, digest), is_live, || format!("PUT /{position}"));
+    }
+    history
+}
+
+async fn append(history: &mut History) -> HistoryRecord {
+    tokio::time::advance(LAST_RESORT_DELAY).await;
+    let record = history.due(Schedule::default()).unwrap();
+    history.appended(&record);
+    record
+}
+
+fn failed(position: u64, recorded: u16, replayed: u16) -> Finding {
+    let request = Some(format!("PUT /{position}"));
+    Finding::Failed { position: Position(position), request, recorded, replayed }
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_agent_appends_one_small_record_a_second_and_none_while_idle() {
+    let (mut agents, mut records) = ([History::default(), History::default()], Vec::new());
+    for position in 1..=2000 {
+        tokio::time::advance(Duration::from_millis(10)).await;
+        for agent in agents.iter_mut().filter(|_| position <= 1000) {
+            agent.push((Position(position), 200, 7), true, String::new);
+        }
+        for writer in 0..2 {
+            let Some(record) = agents[writer].due(Schedule::default()) else { continue };
+            agents[writer].appended(&record);
+            agents[1 - writer].observe(&record, Some("other"), 0);
+            records.push((writer, record.statuses.len()));
+        }
+    }
+    assert_eq!(records, [(0, 1); 11]);
+    assert!(agents.iter().all(History::is_idle));
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_success_that_now_fails_is_a_finding() {
+    let record = append(&mut instance(&[200, 204, 404, 302, UNCHECKED, 200], 7, true)).await;
+    let mut replay = instance(&[201, 404, 200, 500, 404, UNCHECKED], 8, false);
+    assert_eq!(replay.observe(&record, Some("a"), 0), [failed(2, 204, 404), failed(4, 302, 500)]);
+    assert_eq!(replay.mismatch(), Some(Position(6)));
+
+    let mut after_a_skip = instance(&[200; 6], 8, false);
+    after_a_skip.observe(&record, Some("a"), 1);
+    assert_eq!(after_a_skip.mismatch(), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_status_that_the_client_saw_takes_precedence() {
+    for (written, acknowledged) in [(404, 200), (200, 404)] {
+        let record = append(&mut instance(&[written], 7, true)).await;
+        let (mut responder, mut bystander) =
+            (instance(&[acknowledged], 8, true), instance(&[acknowledged], 8, true));
+        responder.acknowledge(Position(1));
+        assert!(responder.awaits_record());
+        responder.observe(&record, Some("a"), 0);
+        bystander.observe(&record, Some("a"), 0);
+        assert_eq!(append(&mut bystander).await.corrections, []);
+        let correction = append(&mut responder).await;
+
+        let mut replay = instance(&[404], 9, false);
+        let findings =
+            [replay.observe(&record, Some("a"), 0), replay.observe(&correction, Some("b"), 0)].concat();
+        match acknowledged {
+            200 => assert_eq!(findings, [failed(1, 200, 404)]),
+            _ => assert_eq!(findings, [failed(1, 200, 404), Finding::Withdrawn(Position(1))]),
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_writer_in_a_minority_is_outvoted_and_does_not_discredit_a_correct_replay() {
+    for (digests, is_outvoted) in [([8, 8], true), ([8, 9], false)] {
+        let (mut writer, mut replay) = (instance(&[200], 7, true), instance(&[200], 8, false));
+        let record = append(&mut writer).await;
+        replay.observe(&record, Some("a"), 0);
+        assert_eq!(replay.mismatch(), Some(Position(1)));
+        for (name, digest) in ["b", "c"].into_iter().zip(digests) {
+            let mut other = instance(&[200], digest, true);
+            other.observe(&record, Some("a"), 0);
+            let reply = append(&mut other).await;
+            assert!(other.is_idle() && !other.is_outvoted());
+            writer.observe(&reply, Some(name), 0);
+            replay.observe(&reply, Some(name), 0);
+        }
+        assert_eq!((writer.is_outvoted(), writer.is_idle(), replay.mismatch()), (is_outvoted, true, None));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn records_and_memory_are_bounded() {
+    let statuses: Vec<u16> = [200, 404].into_iter().cycle().take(MAX_COMMANDS + 1).collect();
+    let mut history = instance(&statuses, 7, true);
+    assert_eq!(history.commands.len(), MAX_COMMANDS);
+    while !history.is_idle() {
+        assert_eq!(append(&mut history).await.statuses.len(), MAX_ITEMS);
+    }
+    assert_eq!(history.commands.len(), RETAINED_COMMANDS);
+}

@@ -1,0 +1,102 @@
+//! The snapshots that a replica can start from: finding, downloading and rejecting them.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use super::catalog::Catalog;
+use super::error::Error;
+use super::manifest::{Manifest, REJECTED_SUFFIX};
+use super::staging::Staging;
+use super::store::{self, Store};
+use super::{Snapshots, lock};
+use crate::log::note::Content;
+
+/// A snapshot of this agent's class, and where it is.
+#[derive(Clone, Debug)]
+pub(crate) struct Candidate {
+    pub(crate) manifest: Manifest,
+    /// It has failed its check in an earlier restore.
+    pub(crate) is_rejected: bool,
+    store: Arc<dyn Store>,
+}
+
+fn candidates(catalog: &Catalog, class: &str, store: &Arc<dyn Store>) -> Vec<Candidate> {
+    let candidate = |manifest: &Manifest| Candidate {
+        manifest: manifest.clone(),
+        is_rejected: catalog.is_rejected(manifest),
+        store: store.clone(),
+    };
+    catalog.of(class).map(candidate).collect()
+}
+
+/// These methods may be called from any runtime.
+impl Snapshots {
+    /// Lists the class's snapshots, also in the previous buckets. The newest comes first, and rejected ones last.
+    pub(crate) async fn candidates(&self) -> Result<Vec<Candidate>, Error> {
+        let own = self.clone();
+        self.on_main_runtime(async move {
+            let Some(active) = own.active() else { return Ok(Vec::new()) };
+            let class = &active.settings.class;
+            let current = async { Ok(candidates(&*own.refresh().await?, class, &own.store()?)) }.await;
+            let mut found = current.clone().unwrap_or_default();
+            let mut failure: Option<Error> = current.err();
+            for bucket in &active.previous {
+                let store: Arc<dyn Store> = bucket.clone();
+                match own.load(&*store, own.lineage().await?).await {
+                    Ok(catalog) => found.extend(candidates(&catalog, class, &store)),
+                    Err(error) => _ = failure.get_or_insert(error),
+                }
+            }
+            found.sort_by_key(|snapshot| Reverse(snapshot.manifest.id.position));
+            found.dedup_by(|later, first| later.manifest == first.manifest);
+            found.sort_by_key(|snapshot| snapshot.is_rejected);
+            failure.filter(|_| found.is_empty()).map_or(Ok(found), Err)
+        })
+        .await
+    }
+
+    /// Downloads and verifies all parts of a snapshot.
+    pub(crate) async fn stage(&self, snapshot: &Candidate) -> Result<Staging, Error> {
+        let (staging, Candidate { manifest, store, .. }) = (self.staging()?.create()?, snapshot.clone());
+        let staged = self.on_main_runtime(async move {
+            for part in manifest.parts() {
+                store::fetch_or_mark(&*store, part, &staging).await?;
+            }
+            Ok(staging)
+        });
+        staged.await.inspect_err(|_| self.0.stale.notify_one())
+    }
+
+    /// Marks a snapshot that failed its check, and tells the other agents. Returns whether the mark is stored.
+    ///
+    /// It stays available, because the fault may be this agent's version of the application.
+    pub(crate) async fn reject(&self, snapshot: &Candidate, why: &str) -> bool {
+        let (own, Candidate { manifest, store, is_rejected }, why) =
+            (self.clone(), snapshot.clone(), why.to_owned());
+        tracing::warn!(position = %manifest.id.position, why, "a snapshot failed its check");
+        let marked = self.on_main_runtime(async move {
+            mark(&*store, &manifest.name(), &why).await?;
+            // Before the replica goes on, so that this member cannot purge its log behind the snapshot.
+            let _ = own.refresh().await;
+            own.append_note(Content::SnapshotRejected { manifest: manifest.name(), why }).await;
+            Ok(())
+        });
+        is_rejected
+            || marked.await.inspect_err(|error| tracing::warn!(%error, "cannot mark the snapshot")).is_ok()
+    }
+
+    /// Marks the snapshots that other agents have rejected.
+    pub(crate) async fn mark_rejections(&self) -> Result<(), Error> {
+        let Some(catalog) = self.catalog() else { return Ok(()) };
+        let mut rejections = std::mem::take(&mut *lock(&self.0.rejections));
+        rejections.retain(|name, _| catalog.has(name) && !catalog.rejected.contains_key(name));
+        for (name, why) in &rejections {
+            mark(&*self.store()?, name, why).await?;
+        }
+        if rejections.is_empty() { Ok(()) } else { self.refresh().await.map(drop) }
+    }
+}
+
+pub(super) async fn mark(store: &dyn Store, manifest: &str, why: &str) -> Result<(), Error> {
+    store.write(&format!("{manifest}{REJECTED_SUFFIX}"), why.to_owned().into()).await
+}

@@ -1,0 +1,78 @@
+//! Copies the snapshots out of the previous buckets, and reports whether those are still needed.
+
+use std::time::Duration;
+
+use decree_wire::heartbeat::reason;
+use decree_wire::position::Position;
+
+use super::error::Error;
+use super::{Active, Snapshots, candidate};
+use crate::log;
+
+const READ_TIMEOUT: Duration = Duration::from_secs(2);
+
+impl Snapshots {
+    /// Returns whether the current location is enough to rebuild every class.
+    pub(super) async fn leave_previous_buckets(&self) -> bool {
+        let Some(active) = self.active().filter(|active| !active.previous.is_empty()) else { return true };
+        let copied = self.copy_previous(&active).await;
+        let is_enough = self.is_self_sufficient(&active).await.unwrap_or(false);
+        let (configured, previous) = (&active.settings.configured, &active.settings.previous);
+        let moving = (!is_enough).then(|| {
+            let previous: Vec<_> = previous.iter().map(|bucket| bucket.s3.location()).collect();
+            let failure = copied.err().map(|error| format!(" Cannot copy them: {error}.")).unwrap_or_default();
+            format!(
+                "New agents still need the snapshots in {}. Keep that bucket and its credentials until {} has a \
+                 snapshot of every class.{failure}",
+                previous.join(" and "),
+                configured.location()
+            )
+        });
+        // The settings may have changed meanwhile.
+        if self.settings().as_ref() == Some(&active.settings) {
+            self.report(reason::SNAPSHOTS_MOVING, moving);
+            self.report(reason::SNAPSHOTS_MOVED, is_enough.then(|| configured.moved_report().message));
+        }
+        is_enough
+    }
+
+    /// Copies the snapshots that are newer than those in the current location. Tries every bucket.
+    async fn copy_previous(&self, active: &Active) -> Result<(), Error> {
+        let mut result = Ok(());
+        for bucket in &active.previous {
+            let copied = async {
+                let current = self.refresh().await?;
+                let previous = self.load(&**bucket, current.lineage.clone()).await?;
+                for manifest in &previous.snapshots {
+                    if current.of(&manifest.id.class).all(|own| own.id.position < manifest.id.position) {
+                        if let Some(why) = previous.rejected.get(&manifest.name()) {
+                            candidate::mark(&*self.store()?, &manifest.name(), why).await?;
+                        }
+                        self.import(manifest, &**bucket).await?;
+                    }
+                }
+                Ok(())
+            };
+            result = result.and(copied.await);
+        }
+        result
+    }
+
+    async fn is_self_sufficient(&self, active: &Active) -> Result<bool, Error> {
+        let (catalog, earliest) =
+            (self.refresh().await?, self.log()?.earliest().await.map_err(Error::failed)?);
+        let is_covered = |class: &String| catalog.of(class).any(|own| own.id.position.next() >= earliest);
+        Ok(active.settings.classes.iter().all(is_covered) || self.has_whole_log().await?)
+    }
+
+    /// Whether the log can still be replayed from its start.
+    pub(super) async fn has_whole_log(&self) -> Result<bool, Error> {
+        let log = self.log()?;
+        // A group's log may start at any position, so only a read tells.
+        match async { log.read(Position(0)).await?.next(READ_TIMEOUT).await }.await {
+            Ok(_) => Ok(true),
+            Err(log::Error::Trimmed { .. }) => Ok(false),
+            Err(error) => Err(Error::failed(error)),
+        }
+    }
+}

@@ -1,0 +1,81 @@
+//! The log's archive on S3 servers that treat conditional writes in different ways.
+
+use std::time::{Duration, Instant};
+
+use decree_wire::settings::Settings;
+use decree_wire::snapshot::Archived;
+
+use super::*;
+use crate::support::s3::{Conditions, S3Server};
+
+/// A group of one member that has applied a command.
+fn start(server: &S3Server) -> Forming {
+    let mut group = Forming::new(1);
+    group.members.all[0].kill();
+    server.configure(&group.members.all[0]);
+    group.members.start();
+    assert_eq!(group.initialize(0, &group.genesis(0, "one")).0, 200);
+    group.leader(&[0]);
+    let settings = Settings { level: Some(4), ..member::settings() };
+    group.operator.post(group.at(0), path::SETTINGS, &settings).read::<Ordered>();
+    group.members.until_ready();
+    group.members.all[0].orders("first", "first");
+    group
+}
+
+/// Replaces the member with a new one, and returns what that finds in the archive.
+fn archived(group: &mut Forming) -> Archived {
+    group.members.all[0].kill();
+    group.members.all[0].lose_disk();
+    group.members.start();
+    let mut found = None;
+    until("the archive is described", || {
+        let response = group.operator.get(group.at(0), path::ARCHIVE);
+        found = (response.0 == 200).then(|| response.read::<Archived>());
+        found.is_some()
+    });
+    found.unwrap()
+}
+
+fn shut_down(group: &mut Forming) {
+    group.members.all[0].signal();
+    until("the member exits", || group.members.all[0].has_ended());
+}
+
+#[test]
+fn the_log_is_sealed_with_either_form_of_etag_but_that_seal_needs_enforced_conditions() {
+    for conditions in [Conditions::Enforced, Conditions::Unquoted] {
+        let server = S3Server::start(conditions);
+        let mut group = start(&server);
+        until("the first upload", || server.count("_log/head") == 1);
+        shut_down(&mut group);
+        assert!(archived(&mut group).sealed && server.count("probe") == 0, "{conditions:?}");
+        server.set_conditions(Conditions::Ignored);
+        assert!(!archived(&mut group).sealed);
+    }
+}
+
+#[test]
+fn a_server_that_ignores_conditions_is_reported_and_gets_no_seal() {
+    let server = S3Server::start(Conditions::Ignored);
+    let mut group = start(&server);
+    until("the warning", || group.members.all[0].trouble("ConditionalWritesUnsupported").is_some());
+    until("the first upload", || server.count("_log/head") == 1);
+    shut_down(&mut group);
+    server.set_conditions(Conditions::Enforced);
+    assert!(!archived(&mut group).sealed);
+}
+
+#[test]
+fn a_refused_head_is_retried_with_backoff_and_leaves_no_segments() {
+    let server = S3Server::start(Conditions::Enforced);
+    server.refuse_puts_of(Some("_log/head"));
+    let started = Instant::now();
+    let group = start(&server);
+    until("four attempts", || server.refusals() >= 4);
+    assert!(started.elapsed() >= Duration::from_secs(1 + 2 + 4));
+    until("the cleanup", || server.count(".entries-") == 0);
+    assert!(group.members.all[0].trouble("ArchiveStalled").is_some());
+    server.refuse_puts_of(None);
+    until("an upload", || server.count("_log/head") == 1 && server.count(".entries-") == 1);
+}

@@ -1,0 +1,94 @@
+//! Snapshots are checked when they are taken and when they are restored.
+
+use std::sync::atomic::Ordering::SeqCst;
+
+use decree_wire::document::{Document, StateCheck};
+use serde_json::json;
+
+use super::fixture::{Stores, compacted, enable, endpoints};
+use crate::support::client::until;
+
+/// Only snapshots check the state, because the interval is a day.
+fn with_state_check(document: &mut Document, every_commands: u64) {
+    enable(document, every_commands, &endpoints());
+    document.classes[0].state_check = Some(StateCheck { path: "/state".into(), every_ms: 86_400_000 });
+}
+
+/// Three members, of which only the last finds a snapshot due.
+fn with_one_provider() -> Stores {
+    let stores = Stores::new(3, |document| with_state_check(document, 1_000_000));
+    stores.members.all[2].reconfigure(|document| with_state_check(document, 40));
+    stores.running()
+}
+
+#[test]
+fn a_replica_that_lost_its_state_but_responds_alike_provides_no_snapshot() {
+    let mut stores = with_one_provider();
+    stores.overwrite("lost", 1);
+    stores.until_equal();
+    stores.app(2).state.data.lock().unwrap().clear();
+    stores.overwrite("later", 45);
+    until("its snapshot is refused", || stores.has_trouble(2, "SnapshotFailed"));
+    assert!((0..3).all(|n| stores.kept(n).is_empty()));
+}
+
+#[test]
+fn a_lone_vote_stores_no_snapshot_while_the_other_agents_are_behind() {
+    let stores = with_one_provider();
+    (0..2).for_each(|n| stores.app(n).state.hangs.store(true, SeqCst));
+    (0..45).for_each(|n| drop(stores.send(2, "POST", (&n.to_string(), "history"), "x")));
+    until("the round begins", || stores.snapshots(2)["busy"] == true);
+    // Twice as long as an agent waits for others that it knows nothing about.
+    std::thread::sleep(std::time::Duration::from_secs(4));
+    assert_eq!((stores.kept(2), &stores.snapshots(2)["busy"]), (vec![], &json!(true)));
+}
+
+#[test]
+fn a_wrongly_compacted_snapshot_is_rejected_and_causes_no_trim() {
+    let mut stores = Stores::new(1, |document| enable(document, 40, &compacted())).running();
+    stores.overwrite("k", 35);
+    stores.send(0, "PUT", ("guarded", "guarded"), "");
+    stores.overwrite("k", 4);
+    until("a snapshot", || stores.kept(0).len() == 1);
+    stores.restart_app(0);
+    stores.until_equal();
+    let message = stores.members.all[0].trouble("SnapshotRejected").unwrap();
+    assert!(message.contains("(PUT /data/guarded) succeeded originally, but got 409"), "{message}");
+    assert!(stores.snapshots(0)["restored"].is_null(), "the log was replayed");
+
+    until("a replacement", || stores.kept(0).len() == 2);
+    assert!(stores.snapshots(0)["newest"]["trimBefore"].is_null());
+    stores.restart_app(0);
+    stores.until_equal();
+    assert_eq!(stores.snapshots(0)["restored"], stores.kept(0)[1]);
+    assert_eq!(stores.members.all[0].status()["group"]["first"], 0);
+}
+
+#[test]
+fn an_agent_halts_if_no_snapshot_passes_and_the_log_is_gone_until_that_is_accepted() {
+    let mut stores = Stores::new(1, |document| with_state_check(document, 40)).running();
+    stores.write_snapshots(2);
+    stores.until_purged(0);
+    let restart_lossy = |stores: &mut Stores| {
+        stores.restart_app(0);
+        stores.app(0).state.is_lossy.store(true, SeqCst);
+    };
+    restart_lossy(&mut stores);
+    until("the halt", || {
+        if stores.members.all[0].status()["replica"]["callsFor"] == "ContainerRestart" {
+            restart_lossy(&mut stores);
+        }
+        stores.has_trouble(0, "HistoryMismatch")
+    });
+    let message = stores.members.all[0].trouble("HistoryMismatch").unwrap();
+    assert!(
+        message.contains("GET /state differs") && stores.members.all[0].status()["ready"] == false,
+        "{message}"
+    );
+    stores.members.all[0].extend("acceptReplay", message.rsplit('=').next().unwrap().parse().unwrap());
+    stores.members.until_ready();
+
+    // The snapshots remain usable for an application that can load them.
+    stores.restart_app(0);
+    stores.until_equal();
+}

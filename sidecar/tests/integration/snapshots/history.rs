@@ -1,0 +1,49 @@
+//! Replays are checked against the statuses in the log.
+
+use super::fixture::Stores;
+use crate::support::client::{request, until};
+
+#[test]
+fn a_replay_that_fails_an_acknowledged_command_halts_until_that_is_accepted() {
+    let mut stores = Stores::new(3, |_| {}).running();
+    stores.write(3);
+    // Like a generated ID, this exists only in the replica that the client reaches.
+    stores.app(1).state.data.lock().unwrap().insert("generated".into(), String::new());
+    let position =
+        stores.send(1, "DELETE", ("update", "generated"), "").header("decree-position").unwrap().to_owned();
+    until("the record", || stores.members.all[1].status()["proposals"]["unrecorded"].is_null());
+    stores.members.all.iter_mut().for_each(|member| member.kill());
+    (0..3).for_each(|n| stores.restart_app(n));
+    stores.members.start();
+
+    let expected = format!("position {position} (DELETE /data/generated) had status 200, but got 404");
+    for (n, member) in stores.members.all.iter_mut().enumerate() {
+        until("the halt", || member.trouble("HistoryMismatch").is_some());
+        if n == 0 {
+            member.kill();
+            member.start();
+            until("the halt after a restart of the sidecar", || member.trouble("HistoryMismatch").is_some());
+        }
+        assert!(member.trouble("HistoryMismatch").unwrap().contains(&expected));
+        assert_eq!(request(member.health(), "GET", "/readyz", &[], "").status, 503);
+    }
+    let message = stores.members.all[0].trouble("HistoryMismatch").unwrap();
+    let accepted: u64 = message.rsplit('=').next().unwrap().parse().unwrap();
+    stores.members.all.iter().for_each(|member| member.extend("acceptReplay", accepted.into()));
+    stores.members.until_ready();
+    stores.write(3);
+    stores.replace(2);
+    stores.until_equal();
+}
+
+#[test]
+fn an_agent_is_not_ready_with_a_new_empty_application() {
+    let mut stores = Stores::new(1, |_| {}).running();
+    stores.write(3);
+    for _ in 0..3 {
+        stores.until_equal();
+        stores.restart_app(0);
+        stores.members.until_ready();
+        assert_eq!(stores.app(0).data(), stores.expected);
+    }
+}

@@ -1,0 +1,40 @@
+//! Snapshots stay reachable after the bucket or the prefix has changed.
+
+use serde_json::json;
+
+use super::fixture::{Stores, compacted, enable};
+use crate::support::client::until;
+use crate::support::s3::{Conditions, S3Server};
+
+#[test]
+fn the_previous_bucket_is_used_until_the_new_one_has_the_snapshots() {
+    let (old, new) = (S3Server::start(Conditions::Enforced), S3Server::start(Conditions::Enforced));
+    let stores = Stores::new(1, |document| enable(document, 40, &compacted()));
+    old.configure(&stores.members.all[0]);
+    let mut stores = stores.running();
+    stores.write_snapshots(2);
+    stores.until_purged(0);
+
+    stores.members.all[0].kill();
+    new.refuse_puts_of(Some(""));
+    new.configure(&stores.members.all[0]);
+    stores.members.all[0].extend("previousBuckets", json!([old.bucket()]));
+    stores.restart_app(0);
+    stores.members.start();
+    stores.until_equal();
+    until("the warning", || stores.has_trouble(0, "SnapshotsMoving"));
+    let message = stores.members.all[0].trouble("SnapshotsMoving").unwrap();
+    assert!(
+        message.contains(&old.bucket().location()) && !stores.has_trouble(0, "SnapshotsMoved"),
+        "{message}"
+    );
+
+    new.refuse_puts_of(None);
+    until("the copy", || {
+        stores.has_trouble(0, "SnapshotsMoved") && !stores.has_trouble(0, "SnapshotsMoving")
+    });
+    drop(old);
+    stores.restart_app(0);
+    stores.until_equal();
+    stores.write_snapshots(1);
+}
