@@ -159,10 +159,18 @@ pub fn operator_for_users(cluster: &TestCluster, progress: &Progress) -> Result<
     helm_of(cluster, RELEASE_PROFILE, progress)
 }
 
-/// Replaces the installation with the last release, which [`crate::parts::Parts::ensure_release`] builds.
+/// Replaces the installation with the first release, which [`crate::parts::Parts::ensure_release`] builds.
 pub fn last_release(cluster: &TestCluster, progress: &Progress) -> Result<()> {
-    let release = &cluster.parts.release;
-    progress.step("installing the last release with Helm", None, || {
+    install_release(cluster, &cluster.parts.release, progress)
+}
+
+/// Like [`last_release`], for the first release with snapshots.
+pub fn snapshots_release(cluster: &TestCluster, progress: &Progress) -> Result<()> {
+    install_release(cluster, &cluster.parts.snapshots_release, progress)
+}
+
+fn install_release(cluster: &TestCluster, release: &Path, progress: &Progress) -> Result<()> {
+    progress.step("installing a release with Helm", None, || {
         for (image, program) in
             [("released-operator", "decree-operator"), ("released-sidecar", "decree-sidecar")]
         {

@@ -86,8 +86,10 @@ pub struct Parts {
     pub python_tools: PathBuf,
     pub jaeger: PathBuf,
     pub seaweedfs: PathBuf,
-    /// The last release's programs and charts.
+    /// The first release's programs and charts.
     pub release: PathBuf,
+    /// Those of the first release with snapshots.
+    pub(crate) snapshots_release: PathBuf,
 }
 
 impl Parts {
@@ -113,7 +115,8 @@ impl Parts {
             kafka_python: at(&python::recipe()),
             python_tools: at(&python::tools_recipe()),
             jaeger: at(&go::JAEGER.recipe()),
-            release: at(&release::recipe()),
+            release: at(&release::recipe(release::FIRST)),
+            snapshots_release: at(&release::recipe(release::WITH_SNAPSHOTS)),
             seaweedfs: at(&s3_server.recipe()),
             sources,
             s3_server,
@@ -181,9 +184,19 @@ impl Parts {
         self.s3_server.ensure(&self.cache, progress)
     }
 
-    /// Only the last release of Decree. `compiled` is Cargo's target directory.
+    /// Only the first release of Decree. `compiled` is Cargo's target directory.
     pub fn ensure_release(&self, compiled: &Path, progress: &Progress) -> Result<()> {
-        cache::ensure(&self.cache, &release::recipe(), progress, |context| release::build(context, compiled))
+        self.ensure_commit(release::FIRST, compiled, progress)
+    }
+
+    /// Like [`Self::ensure_release`], for the first release with snapshots.
+    pub fn ensure_snapshots_release(&self, compiled: &Path, progress: &Progress) -> Result<()> {
+        self.ensure_commit(release::WITH_SNAPSHOTS, compiled, progress)
+    }
+
+    fn ensure_commit(&self, commit: &'static str, compiled: &Path, progress: &Progress) -> Result<()> {
+        let build = |context: &cache::BuildContext<'_>| release::build(context, commit, compiled);
+        cache::ensure(&self.cache, &release::recipe(commit), progress, build)
     }
 
     /// Only etcd, the baseline of the Raft benchmark.

@@ -8,25 +8,31 @@ use anyhow::{Context, Result};
 
 use super::cache::{BuildContext, Recipe};
 
-/// The commit of release 0.1.0.
-const COMMIT: &str = "768797b";
+/// The commit of the first release.
+pub(super) const FIRST: &str = "768797b";
+/// The commit of the first release with snapshots.
+pub(super) const WITH_SNAPSHOTS: &str = "b4f0fd5";
 const PROGRAMS: [&str; 2] = ["decree-operator", "decree-sidecar"];
 
 /// Gives the release's crates other artifact names than this checkout's, and compiles them quickly.
 const PROFILE: [&str; 2] = ["profile.dev.debug=false", "profile.dev.package.decree-sidecar.opt-level=0"];
 
-pub(super) fn recipe() -> Recipe {
-    Recipe { name: "decree", version: COMMIT, files: Vec::new(), flags: PROFILE.map(str::to_owned).into() }
+pub(super) fn recipe(commit: &'static str) -> Recipe {
+    Recipe { name: "decree", version: commit, files: Vec::new(), flags: PROFILE.map(str::to_owned).into() }
 }
 
 /// Builds the commit from the repository in the working directory. Reuses the dependencies in `compiled`.
-pub(super) fn build(context: &BuildContext<'_>, compiled: &Path) -> Result<()> {
+pub(super) fn build(context: &BuildContext<'_>, commit: &str, compiled: &Path) -> Result<()> {
     let archive = context.source.join("release.tar");
     let export = r#"git -C "$(git rev-parse --show-toplevel)" archive --output "$0" "$1""#;
-    context.run(Command::new("sh").args(["-c", export]).arg(&archive).arg(COMMIT)).with_context(|| {
-        format!("export commit {COMMIT}; in a shallow clone, run `git fetch --unshallow`")
+    context.run(Command::new("sh").args(["-c", export]).arg(&archive).arg(commit)).with_context(|| {
+        format!("export commit {commit}; in a shallow clone, run `git fetch --unshallow`")
     })?;
     tar::Archive::new(fs::File::open(&archive)?).unpack(context.source)?;
+
+    // Releases share artifact names, and Cargo would take files with the commit's time for unchanged.
+    context
+        .run(Command::new("find").arg(context.source).args(["-name", "*.rs", "-exec", "touch", "{}", "+"]))?;
 
     let target = context.source.join("target");
     let mut cargo = Command::new("cargo");

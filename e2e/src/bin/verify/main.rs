@@ -137,7 +137,10 @@ fn fetch_parts(runner: &Runner<'_>) -> Result<()> {
     if uses_s3.into_iter().any(selected) {
         cluster.parts().ensure_seaweedfs(progress)?;
     }
-    if selected("serial::upgrade::") {
+    if selected("serial::upgrade::snapshots_") {
+        cluster.parts().ensure_snapshots_release(&install::target_directory(cluster)?, progress)?;
+    }
+    if selected("serial::upgrade::an_upgrade_") {
         cluster.parts().ensure_release(&install::target_directory(cluster)?, progress)?;
     }
     // Tests cannot fetch it themselves: no package registry is reachable from inside the cluster.

@@ -25,7 +25,9 @@ const DEFAULT_TIER: &[&str] = &[
     "guarantees::group::three_pods_become_three_voters",
     "guarantees::group_kafka::a_python_client_proposes_and_reads",
     "serial::failover::",
-    // Counters and sets. Circuit breakers, tracing, quotas and snapshots have local tests with real processes.
+    // Snapshots in S3, and the log archive's upload, seal and restore
+    "guarantees::snapshots::total_loss::scaling_to_zero",
+    // Counters and sets. Circuit breakers, tracing and quotas have local tests with real processes.
     "guarantees::conflict_free::policies_decide_on_totals_with_raft",
     // Divergence is located, cleared and repaired
     "guarantees::divergence::with_raft",

@@ -1,5 +1,5 @@
-//! Upgrades a running installation of the last release under load, with one engine on each backend, and
-//! turns on totals and snapshots for the logs that it wrote.
+//! Upgrades a running installation of each release under load, with one engine on each backend. For the logs of the
+//! first release, it then turns on totals and snapshots.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use decree_e2e::fixtures::agents::{Agent, ensure_once_and_alike, status_of};
 use decree_e2e::fixtures::{manifests, s3};
 use decree_e2e::parts::progress::Progress;
 use decree_e2e::workload::posting::{Posted, Posting, Tally};
-use decree_e2e::{Namespace, install};
+use decree_e2e::{Namespace, TestCluster, install};
 use decree_wire::PROTOCOL_LEVEL;
 use decree_wire::pod::{CONTAINER, port};
 use decree_wire::settings::SNAPSHOT_LEVEL;
@@ -21,21 +21,34 @@ use super::repair;
 /// Each engine is named after its backend.
 const ENGINES: [&str; 2] = ["kafka", "raft"];
 const RELEASED_LEVEL: u32 = 2;
+const SNAPSHOTS_RELEASE_LEVEL: u32 = 6;
 const TIMEOUT: Duration = Duration::from_secs(300);
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn an_upgrade_under_load_loses_nothing_on_either_backend() -> Result<()> {
+    upgrade_from(install::last_release, RELEASED_LEVEL, upgrade)
+}
+
+#[test]
+#[ignore = "needs a cluster: cargo verify"]
+fn snapshots_and_trimmed_logs_of_a_release_survive_an_upgrade_under_load() -> Result<()> {
+    upgrade_from(install::snapshots_release, SNAPSHOTS_RELEASE_LEVEL, upgrade_with_snapshots)
+}
+
+type Steps = fn(&Namespace, [&Tally; 2]) -> Result<()>;
+
+fn upgrade_from(release: fn(&TestCluster, &Progress) -> Result<()>, level: u32, steps: Steps) -> Result<()> {
     repair::in_namespace("upgrade", |namespace| {
-        let result = upgrade_under_load(namespace);
+        let installed = release(namespace.cluster(), &Progress::new());
+        let result = installed.and_then(|()| upgrade_under_load(namespace, level, steps));
         // The remaining tests need this checkout's operator, however far the upgrade got.
         result.and(install::helm(namespace.cluster(), &Progress::new()))
     })
 }
 
-fn upgrade_under_load(namespace: &Namespace) -> Result<()> {
+fn upgrade_under_load(namespace: &Namespace, level: u32, upgrade: Steps) -> Result<()> {
     let cluster = namespace.cluster();
-    install::last_release(cluster, &Progress::new())?;
     namespace.start_redis()?;
     namespace.start_s3()?;
     namespace.apply(&manifests::replicated_recorder_engine(cluster, "kafka").to_string())?;
@@ -47,7 +60,7 @@ fn upgrade_under_load(namespace: &Namespace) -> Result<()> {
     }
     namespace.wait_group("raft", 3, 3, TIMEOUT)?;
     for engine in ENGINES {
-        wait_levels(namespace, engine, [RELEASED_LEVEL; 3])?;
+        wait_levels(namespace, engine, [level; 3])?;
     }
 
     let service = |engine| anyhow::Ok(Client::new(format!("http://{}", namespace.service_address(engine)?)));
@@ -106,6 +119,42 @@ fn upgrade(namespace: &Namespace, tallies: [&Tally; 2]) -> Result<()> {
             Ok(Some(()))
         })?;
         restore_one(namespace, engine, &agents)?;
+    }
+    more_commands()
+}
+
+/// The release takes snapshots and trims both logs. New pods restore those snapshots and work beside the old ones.
+fn upgrade_with_snapshots(namespace: &Namespace, tallies: [&Tally; 2]) -> Result<()> {
+    let more_commands = || tallies.iter().try_for_each(|tally| tally.wait_more(50, TIMEOUT));
+    for engine in ENGINES {
+        let mut snapshots = s3::snapshots(100);
+        snapshots["trimLog"] = json!(engine == "kafka");
+        let patch = json!({"spec": {"snapshots": snapshots}}).to_string();
+        namespace.kubectl(&["patch", "decisionengine", engine, "--type=merge", "--patch", &patch])?;
+    }
+    let member = namespace.wait_agents("raft", 3, TIMEOUT)?.remove(0);
+    namespace.wait("both logs to be trimmed", TIMEOUT, || {
+        let trimmed = namespace.get_json("decisionengine", "kafka")?["status"]["topic"]["trimmed"].as_u64();
+        Ok((trimmed.min(member.status()?["group"]["first"].as_u64()) > Some(0)).then_some(()))
+    })?;
+    install::helm(namespace.cluster(), &Progress::new())?;
+    for engine in ENGINES {
+        restore_one(namespace, engine, &namespace.wait_agents(engine, 3, TIMEOUT)?)?;
+        wait_levels(namespace, engine, [SNAPSHOTS_RELEASE_LEVEL, SNAPSHOTS_RELEASE_LEVEL, PROTOCOL_LEVEL])?;
+    }
+    more_commands()?;
+    for engine in ENGINES {
+        namespace.kubectl(&["rollout", "restart", &format!("deployment/{engine}")])?;
+    }
+    for engine in ENGINES {
+        namespace.kubectl(&["rollout", "status", &format!("deployment/{engine}"), "--timeout=300s"])?;
+        wait_levels(namespace, engine, [PROTOCOL_LEVEL; 3])?;
+        ensure!(log_level(namespace, engine)? == SNAPSHOT_LEVEL, "the upgrade raised the log's level");
+        let object = namespace.get_json("decisionengine", engine)?;
+        ensure!(
+            ["Diverged", "SnapshotRejected"].iter().all(|kind| status_of(&object, kind).is_none()),
+            "{object}"
+        );
     }
     more_commands()
 }
