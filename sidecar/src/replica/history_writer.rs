@@ -5,7 +5,7 @@ use std::time::Duration;
 use decree_wire::heartbeat::State;
 use tokio::time::sleep;
 
-use super::Handle;
+use super::handle::Handle;
 use super::history::Schedule;
 use crate::log::Log;
 use crate::log::note::{Content, Note};

@@ -24,8 +24,10 @@ use super::store::{Files, Listing, Store};
 
 mod conditional;
 mod http;
+mod preconditions;
 
-use conditional::Preconditions;
+use preconditions::Preconditions;
+pub(crate) use preconditions::Version;
 
 /// The size of one upload request. S3 allows 10,000 parts, so a file can have 78 GiB.
 const UPLOAD_BYTES: u64 = 8 << 20;
@@ -43,10 +45,6 @@ pub(crate) struct S3Store {
     url: String,
     preconditions: OnceCell<Preconditions>,
 }
-
-/// The ETag of an object, for a conditional write.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Version(Option<String>);
 
 impl S3Store {
     /// Creates the client, which connects on first use.

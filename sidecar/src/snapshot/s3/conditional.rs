@@ -4,36 +4,13 @@
 //! Each store therefore probes its server once, with an object of its own.
 
 use bytes::Bytes;
-use object_store::{ObjectStore, PutMode, UpdateVersion};
+use object_store::{ObjectStore, PutMode};
 
-use super::{REQUEST_TIMEOUT, S3Store, Version};
+use super::preconditions::{Preconditions, Version};
+use super::{REQUEST_TIMEOUT, S3Store};
 use crate::snapshot::error::Error;
 use crate::snapshot::manifest::ARCHIVE_FOLDER;
 use crate::snapshot::store::Store;
-
-/// How a server treats `If-Match` and `If-None-Match`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Preconditions {
-    /// It enforces them, with the ETag as it returned it.
-    Standard,
-    /// It enforces them, but only an ETag without quotes matches.
-    Unquoted,
-    Unsupported,
-}
-
-impl Preconditions {
-    fn mode(self, version: Option<Version>) -> PutMode {
-        let update = |e_tag| PutMode::Update(UpdateVersion { e_tag, version: None });
-        match (self, version) {
-            (Self::Unsupported, _) => PutMode::Overwrite,
-            (_, None) => PutMode::Create,
-            (Self::Standard, Some(Version(e_tag))) => update(e_tag),
-            (Self::Unquoted, Some(Version(e_tag))) => {
-                update(e_tag.map(|e_tag| e_tag.trim_matches('"').to_owned()))
-            }
-        }
-    }
-}
 
 impl S3Store {
     /// Whether [`Self::write_if`] can keep out a writer that has an old version.
