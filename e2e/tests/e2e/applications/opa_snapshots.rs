@@ -16,7 +16,7 @@ use super::{send, start, troubles};
 
 const SEQUENCES_PER_RESTORE: u64 = 25;
 
-/// A method, a path under `/v1/` and a body. `@` stands for a name that is unique to the sequence.
+/// A method, a path under `/v1/` and a body. `@` is a placeholder for a name that is unique to the sequence.
 type Request = (&'static str, String, String);
 
 /// Sequences that a simpler rule gets wrong.
