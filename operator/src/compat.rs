@@ -1,5 +1,8 @@
 //! Hidden re-exports that keep the paths of release 0.1.0 compiling. Do not use them in new code.
 
+pub(crate) mod controller_names;
+pub(crate) mod support_names;
+
 pub mod care {
 
     pub mod backoff {

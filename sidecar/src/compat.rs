@@ -1,5 +1,9 @@
 //! Hidden re-exports that keep the paths of release 0.1.0 compiling. Do not use them in new code.
 
+pub(crate) mod backend_names;
+pub(crate) mod replica_names;
+pub(crate) mod service_names;
+
 pub mod answer {
     pub use crate::server::response::{encode_id, respond};
 }

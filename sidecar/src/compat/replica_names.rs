@@ -1,0 +1,1 @@
+//! Released names of functions and methods in the replica.
