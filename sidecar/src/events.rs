@@ -9,11 +9,12 @@
 //! Every agent keeps the outcomes after the cursor in memory, so that it can take over. No snapshot is stored until
 //! the cursor has passed it, so an agent that lacks outcomes can always get them by rebuilding its application.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use decree_wire::heartbeat::{Trouble, reason};
 use decree_wire::position::Position;
+use parking_lot::{Mutex, MutexGuard};
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
@@ -63,11 +64,11 @@ pub(crate) struct EventsStatus {
 
 impl Events {
     pub(crate) fn outbox(&self) -> MutexGuard<'_, Outbox> {
-        self.0.outbox.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.outbox.lock()
     }
 
     fn report(&self) -> MutexGuard<'_, Report> {
-        self.0.report.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.report.lock()
     }
 
     pub(crate) fn is_stalled(&self) -> bool {

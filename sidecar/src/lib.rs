@@ -50,6 +50,8 @@ mod util;
 
 #[doc(hidden)]
 pub mod fuzz;
+#[doc(hidden)]
+pub mod simulation;
 
 mod compat;
 #[doc(hidden)]

@@ -2,9 +2,10 @@
 //! position.
 //!
 //! ```text
-//!   verify log (incarnation, last entry, first settings) ─▶ read ─▶ decide ─▶ deliver ─▶ store (one batch)
-//!                                                                                          │
-//!        Handle ◀── known, resolved, progress ◀── shared state (progress, waiters) ◀───────┘
+//!   apply_loop ─ entries ─▶ driver ◀─ inputs, effects ─▶ core
+//!     │    │                  ├─▶ delivery ─▶ application
+//!     │    └─▶ restore        ├─▶ checkpointer ─▶ journal, and the state that a Handle reads
+//!     └─▶ recovery            └─▶ observers: events, totals, history, state checks, snapshots
 //! ```
 
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use std::sync::Arc;
 use decree_wire::document::batch::BatchLimits;
 use decree_wire::position::Position;
 use decree_wire::probe::Restart;
-use decree_wire::settings::{ClassSettings, Settings};
+use decree_wire::settings::ClassSettings;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -25,51 +26,64 @@ use crate::log::Log;
 
 mod apply_loop;
 mod batch_size;
+mod capture;
+mod checkpointer;
 mod config;
+mod context;
+mod core;
 mod delivery;
 mod diagnosis;
-mod digest;
+mod driver;
 mod export;
 mod halt;
 mod handle;
 mod history;
 mod history_writer;
-mod idempotent;
 mod journal;
 mod monitor;
+mod observer;
+mod observers;
 mod progress;
 mod recent;
+mod recovery;
 mod replay_rate;
 mod resolution;
+mod restore;
 mod resume;
 mod schema;
 mod server_header;
 mod snapshot;
 mod state;
 mod state_checker;
-mod step;
+mod state_endpoints;
 mod streams;
-mod totals;
 mod waiters;
 
+use self::core::decision::ActiveSettings;
 use apply_loop::ApplyLoop;
 use batch_size::BatchSize;
+use checkpointer::{Checkpointer, Current};
+use context::Context;
 use delivery::Dispatcher;
-use journal::{Recovered, Store};
+use journal::open::Recovered;
+use observer::{Observer, Reset};
+use observers::Observers;
 use schema::{Checkpoint, DeliveryIntent};
 use state::ReplicaState;
-pub(crate) use state_checker::StateChecker;
 
+pub(crate) use self::core::totals::{AppliedTotals, LogTotals};
 pub use config::Config;
 pub use handle::Handle;
+pub(crate) use handle::PassThroughGuard;
 pub(crate) use history_writer::HistoryWriter;
 pub use journal::Error;
-pub(crate) use journal::fuzz;
+pub(crate) use journal::{Journal, fuzz, storage};
 pub use progress::{ApplicationHealth, Counts, Progress, Tally};
 pub use resolution::{KnownCommand, Resolution};
 pub(crate) use snapshot::SnapshotAccess;
+pub(crate) use state_checker::StateChecker;
+pub(crate) use state_endpoints::{StateEndpoints, StateTransfer};
 pub(crate) use streams::Streams;
-pub(crate) use totals::{AppliedTotals, LogTotals};
 
 #[doc(hidden)]
 pub use crate::compat::in_replica::*;
@@ -77,7 +91,7 @@ pub use crate::compat::in_replica::*;
 /// The state machine of one agent.
 #[derive(Debug)]
 pub struct Replica {
-    follower: ApplyLoop,
+    context: Context,
     app: Arc<dyn App>,
 }
 
@@ -90,88 +104,67 @@ impl Replica {
         config: Config,
         log: Arc<dyn Log>,
         app: Arc<dyn App>,
-        life: Arc<dyn InstanceDetector>,
+        detector: Arc<dyn InstanceDetector>,
     ) -> Result<(Self, Handle), Error> {
-        let boot = life.boot().map_err(|e| Error { attempt: "open", detail: e.to_string() })?;
-        let (store, left) =
-            Store::open_beside(&config.state, &boot, &config.pod, life.at_startup().as_ref())?;
-        let Recovered {
-            bookmark,
-            settings,
-            begun,
-            unreadable_intent,
-            attempts,
-            remembered,
-            differs,
-            contradictions,
-            rebooted,
-            survivor,
-            totals,
-            restoring,
-        } = left;
-        let begun = begun.or_else(|| unreadable_intent.then(|| assumed_intent(bookmark.as_ref(), &*life)));
-        let partly_restored = restoring.as_ref().map(|_| diagnosis::PARTLY_RESTORED);
-        let standing = RecordedState {
-            lost: partly_restored.or(survivor.as_ref().map(|_| diagnosis::SURVIVED)).map(String::from),
-            life: restoring.or(survivor).or_else(|| bookmark.as_ref()?.life.clone()),
-            begun: begun.as_ref().map(DeliveryIntent::standing),
-            haunted: rebooted && config.restart == Restart::Pod,
-        };
-        let stands = bookmark.zip(settings);
-        let position = stands.as_ref().and_then(|(bookmark, _)| bookmark.position());
-        let remembered = remembered.filter(|remembered| position < Some(remembered.last.position));
-        let board = Arc::new(ReplicaState::new(store, life, standing, config.skips.clone()));
-        board.came_to(remembered.as_ref().map(|remembered| remembered.last.position));
-        board.set_totals(totals);
-        match (&stands, &remembered) {
-            (Some((bookmark, settings)), _) => {
-                board.holds(settings, &config.class);
-                board.resume(bookmark, bookmark.reached && same_instance_listening(&board));
-            }
-            (None, Some(remembered)) => board.followed(&remembered.incarnation),
-            (None, None) => {}
+        let boot = detector.boot().map_err(|error| Error { attempt: "open", detail: error.to_string() })?;
+        let journal =
+            Journal::open_directory(&config.state, &boot, &config.pod, detector.at_startup().as_ref())?;
+        Self::resume(config, log, app, detector, journal)
+    }
+
+    /// Continues where the previous sidecar process left its journal.
+    pub(crate) fn resume(
+        config: Config,
+        log: Arc<dyn Log>,
+        app: Arc<dyn App>,
+        detector: Arc<dyn InstanceDetector>,
+        (journal, mut recovered): (Journal, Recovered),
+    ) -> Result<(Self, Handle), Error> {
+        if recovered.intent.is_none() && recovered.unreadable_intent {
+            recovered.intent = Some(assumed_intent(recovered.checkpoint.as_ref(), &*detector));
         }
-        let way = if config.replicates { DeliveryMode::Replicate } else { DeliveryMode::Apply };
-        let mut courier = Dispatcher::new(Arc::clone(&app), Arc::clone(&board), way, attempts);
-        courier.resume(begun.as_ref(), attempt_limit(stands.as_ref(), &config.class))?;
-        let handle = Handle::new(Arc::clone(&board));
-        let mut apply_loop = ApplyLoop {
-            config,
-            log,
-            board,
-            courier,
-            stands,
-            remembered,
-            ancestors: Vec::new(),
-            snapshots: None,
-            volume: None,
-            state_checker: None,
-            events: Events::default(),
-            streams: None,
-            rejected: Vec::new(),
-            failed_checks: Vec::new(),
-            compacted_snapshot: None,
-            trimmed: false,
-            trimmed_since: None,
-            agent: String::new(),
-            accepted: watch::channel(None).1,
-            contradictions,
-            reported_mismatch: None,
-        };
-        apply_loop.board.set_contradiction(apply_loop.contradiction());
-        differs.into_iter().for_each(|differs| apply_loop.report_mismatch(differs));
-        Ok((Self { follower: apply_loop, app }, handle))
+        let recorded = recorded_state(&recovered, config.restart);
+        let state = Arc::new(ReplicaState::new(journal, detector, recorded, config.skips.clone()));
+        let mut observers = Observers::new(&config, &state);
+        let current = recovered.checkpoint.zip(recovered.settings).map(|(checkpoint, settings)| Current {
+            checkpoint,
+            settings: ActiveSettings::new(settings, &config.class),
+            totals: Arc::new(recovered.totals),
+        });
+        let position = current.as_ref().and_then(|current| current.checkpoint.position());
+        let target = recovered.replay_target.filter(|target| position < Some(target.last.position));
+        state.set_earlier_position(target.as_ref().map(|target| target.last.position));
+        if let Some(current @ Current { checkpoint, .. }) = &current {
+            observers.reset(Reset::Resumed(current));
+            state.resume(checkpoint, checkpoint.reached && same_instance_listening(&state));
+        } else if let Some(target) = &target {
+            state.set_incarnation(&target.incarnation);
+        }
+        let mode = if config.replicates { DeliveryMode::Replicate } else { DeliveryMode::Apply };
+        let mut dispatcher = Dispatcher::new(Arc::clone(&app), Arc::clone(&state), mode, recovered.attempts);
+        let max_attempts = current.as_ref().map(|current| current.settings.class.max_attempts);
+        dispatcher.resume(
+            recovered.intent.as_ref(),
+            max_attempts.unwrap_or(ClassSettings::default().max_attempts),
+        )?;
+        observers.replay_check.resume(recovered.contradictions, recovered.mismatch);
+        let (handle, checkpointer) =
+            (Handle::new(Arc::clone(&state)), Checkpointer::new(Arc::clone(&state), current, target));
+        let context =
+            Context { config, log, state, dispatcher, checkpointer, observers, lineage: None, volume: None };
+        Ok((Self { context, app }, handle))
     }
 
     /// Names this agent in the history, and lets an administrator accept differences from it up to a position.
     pub(crate) fn with_history(mut self, agent: String, accepted: watch::Receiver<Option<Position>>) -> Self {
-        (self.follower.agent, self.follower.accepted) = (agent, accepted);
+        let check = &mut self.context.observers.replay_check;
+        (check.agent, check.accepted) = (agent, accepted);
         self
     }
 
     /// Lets the replica report stopped streams, and stop them again in a restore.
     pub(crate) fn with_streams(mut self, streams: Arc<Streams>) -> Self {
-        self.follower.streams = Some(streams);
+        self.context.observers.streams.streams = Some(streams);
         self
     }
 
@@ -179,34 +172,36 @@ impl Replica {
     #[must_use]
     pub fn with_batches(mut self, mut limits: Option<BatchLimits>) -> Self {
         // The record of a failed batch would be lost with the pod, and a poison command could never be identified.
-        if let Some(limits) = limits.as_mut().filter(|_| self.follower.config.restart == Restart::Pod) {
+        if let Some(limits) = limits.as_mut().filter(|_| self.context.config.restart == Restart::Pod) {
             tracing::warn!(
                 "batches are limited to one command, because the application's files outlive its container"
             );
             limits.max_commands = 1;
         }
-        self.follower.courier.batch_size = limits.map(BatchSize::new);
+        self.context.dispatcher.batch_size = limits.map(BatchSize::new);
         self
     }
 
     /// Lets the replica take and restore snapshots.
     pub(crate) fn with_snapshots(mut self, access: SnapshotAccess) -> Self {
-        self.follower.snapshots = Some(access);
+        self.context.observers.snapshots.access = Some(access);
         self
     }
 
     /// Makes the replica hand its outcomes to `events`, wherever the log's settings enable them.
-    pub(crate) fn with_events(mut self, events: Events) -> Self {
-        if let Some((checkpoint, settings)) = &self.follower.stands {
-            events.outbox().restart(checkpoint.next(), settings.events);
-        }
-        self.follower.events = events;
+    pub(crate) fn with_events(mut self, mut events: Events) -> Self {
+        self.context
+            .checkpointer
+            .current()
+            .into_iter()
+            .for_each(|current| events.reset(Reset::Resumed(current)));
+        self.context.observers.events = events;
         self
     }
 
     /// Lets the replica check the application's state.
     pub(crate) fn with_state_checker(mut self, checker: StateChecker) -> Self {
-        self.follower.state_checker = Some(checker);
+        self.context.observers.state_checks.checker = Some(checker);
         self
     }
 
@@ -216,19 +211,34 @@ impl Replica {
     /// leaves the delivery in doubt.
     ///
     /// # Errors
-    /// If the store failed. The replica's guarantees no longer hold, and the process must exit.
+    /// If the journal failed. The replica's guarantees no longer hold, and the process must exit.
     pub async fn run(self, stop: CancellationToken) -> Result<(), Error> {
-        let board = Arc::clone(&self.follower.board);
-        let log = Arc::clone(&self.follower.log);
-        let watch = monitor::run(board, self.app, log);
+        let monitor = monitor::run(Arc::clone(&self.context.state), self.app, Arc::clone(&self.context.log));
         tokio::select! {
-            ended = Box::pin(self.follower.run(stop)) => ended,
-            () = watch => Ok(()),
+            biased;
+            () = monitor => Ok(()),
+            ended = Box::pin(ApplyLoop::new(self.context).run(stop)) => ended,
         }
     }
 }
 
-/// Stands in for a delivery intent that this build cannot decode. The delivery is in doubt, and may have gone to
+/// What the journal says about the application's state.
+fn recorded_state(recovered: &Recovered, restart: Restart) -> RecordedState {
+    let Recovered { checkpoint, intent, rebooted, survivor, restoring, .. } = recovered;
+    let partly_restored = restoring.as_ref().map(|_| diagnosis::PARTLY_RESTORED);
+    RecordedState {
+        lost: partly_restored.or(survivor.as_ref().map(|_| diagnosis::SURVIVED)).map(String::from),
+        life: restoring
+            .as_ref()
+            .or(survivor.as_ref())
+            .or_else(|| checkpoint.as_ref()?.instance.as_ref())
+            .cloned(),
+        begun: intent.as_ref().map(DeliveryIntent::pending),
+        haunted: *rebooted && restart == Restart::Pod,
+    }
+}
+
+/// Replaces a delivery intent that this build cannot decode. The delivery is in doubt, and may have gone to
 /// the instance that is listening now.
 fn assumed_intent(checkpoint: Option<&Checkpoint>, detector: &dyn InstanceDetector) -> DeliveryIntent {
     tracing::warn!("cannot decode the last delivery intent; treating that delivery as in doubt");
@@ -236,21 +246,16 @@ fn assumed_intent(checkpoint: Option<&Checkpoint>, detector: &dyn InstanceDetect
     DeliveryIntent {
         position: checkpoint.map_or(Position(0), Checkpoint::next),
         attempt: 1,
-        life: listening.unwrap_or_else(InstanceId::unseen),
+        instance: listening.unwrap_or_else(InstanceId::unseen),
         idempotent: false,
         batch_end: None,
     }
 }
 
 /// Whether the instance recorded in the journal is still listening.
-fn same_instance_listening(board: &ReplicaState) -> bool {
-    let standing = board.standing();
-    let seen = Observation::of(board.life.current());
-    let listens = matches!(seen, Observation::Life(_));
-    standing.life.is_some() && listens && verdict(&standing, &seen) == Verdict::Known
-}
-
-fn attempt_limit(stands: Option<&(Checkpoint, Settings)>, class: &str) -> u32 {
-    let class = stands.and_then(|(_, settings)| settings.classes.get(class));
-    class.map_or_else(|| ClassSettings::default().max_attempts, |class| class.max_attempts)
+fn same_instance_listening(state: &ReplicaState) -> bool {
+    let recorded = state.recorded();
+    let observation = state.observe();
+    let listens = matches!(observation, Observation::Life(_));
+    recorded.life.is_some() && listens && verdict(&recorded, &observation) == Verdict::Known
 }

@@ -9,11 +9,12 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use decree_wire::document::skips::{Place, Skips};
 use decree_wire::heartbeat::reason;
 use decree_wire::position::Position;
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, oneshot, watch};
 
@@ -64,6 +65,8 @@ pub(crate) struct Snapshots(Arc<Inner>);
 struct Inner {
     active: watch::Sender<Option<Arc<Active>>>,
     location: OnceLock<Location>,
+    /// Takes the place of the configured bucket in a simulation.
+    bucket: Option<Arc<dyn Store>>,
     log: OnceLock<Arc<dyn Log>>,
     catalog: watch::Sender<Option<Arc<Catalog>>>,
     /// Serializes listings, so that an older one never replaces a newer one.
@@ -111,11 +114,12 @@ struct Location {
     runtime: Handle,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Snapshots {
+    /// Snapshots that are kept in `bucket` instead of S3.
+    pub(crate) fn in_bucket(bucket: Arc<dyn Store>) -> Self {
+        Self(Arc::new(Inner { bucket: Some(bucket), ..Inner::default() }))
+    }
+
     /// Sets the state directory and its size limit. Must be called on the main runtime.
     pub(crate) fn locate(&self, state: &Path, limit: Option<u64>) {
         self.0.location.get_or_init(|| {
@@ -147,16 +151,17 @@ impl Snapshots {
             let previous = settings.previous.iter().filter_map(|Bucket { s3, access_key, tls }| {
                 S3Store::new(s3, engine, access_key.as_ref(), tls).map(Arc::new).ok()
             });
-            Arc::new(Active { s3: configured.s3.as_ref().map(open), previous: previous.collect(), settings })
+            let s3 = configured.s3.as_ref().filter(|_| self.0.bucket.is_none()).map(open);
+            Arc::new(Active { s3, previous: previous.collect(), settings })
         });
-        lock(&self.0.troubles).clear();
+        self.0.troubles.lock().clear();
         self.0.active.send_replace(active);
         self.0.stale.notify_one();
     }
 
     /// Sets the skipped commands. A snapshot that includes one is useless.
     pub(crate) fn set_skips(&self, skips: &Skips) {
-        if std::mem::replace(&mut *lock(&self.0.skipped), skips.skipped.clone()) != skips.skipped {
+        if std::mem::replace(&mut *self.0.skipped.lock(), skips.skipped.clone()) != skips.skipped {
             self.0.catalog.send_replace(None);
             self.0.stale.notify_one();
         }
@@ -195,9 +200,10 @@ impl Snapshots {
     }
 
     fn store(&self) -> Result<Arc<dyn Store>, Error> {
-        match self.s3() {
-            Some(s3) => Ok(s3?),
-            None => Ok(self.location()?.local.clone()),
+        match (self.s3(), &self.0.bucket) {
+            (Some(s3), _) => Ok(s3?),
+            (None, Some(bucket)) => Ok(bucket.clone()),
+            (None, None) => Ok(self.location()?.local.clone()),
         }
     }
 
@@ -214,13 +220,13 @@ impl Snapshots {
 
     async fn load(&self, store: &dyn Store, lineage: Lineage) -> Result<Catalog, Error> {
         let mut catalog = Catalog::load(store, lineage).await?;
-        catalog.skips.skipped.clone_from(&lock(&self.0.skipped));
+        catalog.skips.skipped.clone_from(&self.0.skipped.lock());
         Ok(catalog)
     }
 
     /// Lists the store again.
     pub(crate) async fn refresh(&self) -> Result<Arc<Catalog>, Error> {
-        let _turn = self.0.listing.lock().await;
+        let _guard = self.0.listing.lock().await;
         let (active, lineage) = (self.active(), self.lineage().await?);
         let loaded = async { self.load(&*self.store()?, lineage).await.map(Arc::new) }.await;
         if active.as_ref().map(Arc::as_ptr) != self.active().as_ref().map(Arc::as_ptr) {
@@ -239,7 +245,7 @@ impl Snapshots {
 
     /// Sets or clears a problem.
     pub(crate) fn report(&self, reason: &'static str, message: Option<String>) {
-        let mut troubles = lock(&self.0.troubles);
+        let mut troubles = self.0.troubles.lock();
         let Some(message) = message else {
             troubles.remove(reason);
             return;
@@ -251,12 +257,12 @@ impl Snapshots {
 
     /// Makes a snapshot due, regardless of the schedule, until the class has one at `position` or later.
     pub(crate) fn want(&self, position: Position) {
-        *lock(&self.0.wanted) = Some(position);
+        *self.0.wanted.lock() = Some(position);
     }
 
     /// Whether a majority of the class voted for another digest or state than this agent, in its last round.
     pub(crate) fn is_outvoted(&self) -> bool {
-        lock(&self.0.rounds).is_outvoted()
+        self.0.rounds.lock().is_outvoted()
     }
 
     /// Whether this agent is taking a snapshot.

@@ -155,7 +155,7 @@ impl Emitter<'_> {
 
     async fn keep_emitting(&self) {
         loop {
-            self.wait_for_turn().await;
+            self.wait_for_takeover().await;
             let result = self.emit().await;
             self.events.report().is_emitter = false;
             match result {
@@ -167,7 +167,7 @@ impl Emitter<'_> {
         }
     }
 
-    async fn wait_for_turn(&self) {
+    async fn wait_for_takeover(&self) {
         let (started, factor) = (Instant::now(), 1.0 + f64::from(uuid::Uuid::new_v4().as_bytes()[0]) / 128.0);
         loop {
             sleep(POLL_INTERVAL).await;

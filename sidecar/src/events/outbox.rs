@@ -22,14 +22,14 @@ const OVERHEAD_BYTES: u64 = 384;
 /// An applied command, with what its events need.
 #[derive(Debug)]
 pub(crate) struct AppliedCommand {
-    pub(super) position: Position,
+    pub(crate) position: Position,
     pub(super) log_time: i64,
     pub(super) identity: Identity,
     /// The method and target of a replicated request.
     pub(super) subject: Option<String>,
     pub(super) traceparent: Option<String>,
     pub(super) tracestate: Option<String>,
-    pub(super) outcome: Outcome,
+    pub(crate) outcome: Outcome,
 }
 
 impl AppliedCommand {
@@ -167,7 +167,7 @@ impl Outbox {
         self.pending.len()
     }
 
-    pub(super) fn set_cursor_known(&mut self, is_known: bool) {
+    pub(crate) fn set_cursor_known(&mut self, is_known: bool) {
         self.is_cursor_known = is_known;
     }
 
@@ -190,16 +190,16 @@ impl Outbox {
     }
 
     /// Whether this replica misses outcomes right after the cursor.
-    pub(super) fn lacks_outcomes(&self) -> bool {
+    pub(crate) fn lacks_outcomes(&self) -> bool {
         self.is_behind() && self.lowest_cursor() < self.start
     }
 
-    pub(super) fn request_rebuild(&mut self) {
+    pub(crate) fn request_rebuild(&mut self) {
         self.wants_rebuild = true;
     }
 
     /// Up to `limit` outcomes from the cursor on, and the cursor after them. `None` if it cannot advance.
-    pub(super) fn unemitted(&self, limit: usize) -> Option<(Vec<Arc<AppliedCommand>>, Position)> {
+    pub(crate) fn unemitted(&self, limit: usize) -> Option<(Vec<Arc<AppliedCommand>>, Position)> {
         let next = self.pending.get(limit).map_or(self.next, |first_left| first_left.position);
         let can_advance = self.is_behind() && !self.lacks_outcomes();
         can_advance.then(|| (self.pending.iter().take(limit).cloned().collect(), next))

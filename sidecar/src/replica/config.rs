@@ -1,13 +1,14 @@
 //! The parameters for opening a replica.
 
-use std::borrow::Cow;
 use std::path::PathBuf;
 
 use decree_wire::document::skips::Skips;
 use decree_wire::position::{EngineName, Incarnation};
 use decree_wire::probe::Restart;
-use decree_wire::settings::{ClassSettings, Settings};
 use tokio::sync::watch;
+
+use super::core::decision::Role;
+use crate::snapshot::manifest::Lineage;
 
 /// The parameters for opening a replica.
 #[derive(Clone, Debug)]
@@ -38,8 +39,15 @@ pub struct Config {
 }
 
 impl Config {
-    /// This class's entry in `settings`, or the defaults.
-    pub(super) fn class_in<'a>(&self, settings: &'a Settings) -> Cow<'a, ClassSettings> {
-        settings.classes.get(&self.class).map_or_else(Cow::default, Cow::Borrowed)
+    /// What the core needs to know about this agent on the log `lineage`.
+    pub(super) fn role(&self, lineage: Lineage) -> Role {
+        let Self { engine, class, version, replicates, .. } = self;
+        Role {
+            engine: engine.clone(),
+            class: class.clone(),
+            version: *version,
+            replicates: *replicates,
+            lineage,
+        }
     }
 }

@@ -5,19 +5,21 @@ use std::slice;
 use std::sync::Arc;
 use std::time::Duration;
 
+use decree_wire::document::batch::BatchLimits;
 use decree_wire::heartbeat::{Refused, Trouble};
 use decree_wire::position::Position;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::batch_size::BatchSize;
+use super::core::policy::RetryPolicy;
 use super::diagnosis;
 use super::halt::{self, Backoff, Halt};
 use super::journal;
 use super::progress::ApplicationHealth;
 use super::schema::{Attempts, DeliveryIntent, FailedBatch};
 use super::state::ReplicaState;
-use crate::app::classify::{Counted, DeliveryMode, Disposition, classify};
+use crate::app::classify::{Counted, DeliveryMode, Disposition};
 use crate::app::instance;
 use crate::app::instance::verdict::{Observation, RecordedState, Verdict, verdict};
 use crate::app::{App, BatchResponse, Connected, Delivery, DeliveryError, HealthError, Outcome};
@@ -37,13 +39,15 @@ const RESTART_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 #[derive(Debug)]
 pub(super) struct Dispatcher {
     app: Arc<dyn App>,
-    board: Arc<ReplicaState>,
-    way: DeliveryMode,
+    state: Arc<ReplicaState>,
+    mode: DeliveryMode,
     pub(super) attempts: Attempts,
+    /// A command that had failed attempts was applied or skipped, and the journal does not know that yet.
+    has_cleared_attempts: bool,
     /// Set if the application takes batches. A single command is then a batch of one.
     pub(super) batch_size: Option<BatchSize>,
     /// Allows one more attempt at the poison command, beyond the attempt limit.
-    once_more: bool,
+    extra_attempt: bool,
     /// The instance behind the current connection, identified once, right after connecting.
     connected: Option<instance::InstanceId>,
     /// The observed instance and when it was first seen. Used only until a command has been applied.
@@ -52,52 +56,21 @@ pub(super) struct Dispatcher {
     silent: bool,
 }
 
-/// The retry policy for a command, from the settings.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct RetryPolicy<'a> {
-    pub(super) max_attempts: u32,
-    pub(super) idempotent: bool,
-    /// Statuses that are outcomes, although they would otherwise be retried.
-    pub(super) final_statuses: &'a [u16],
-}
-
-impl RetryPolicy<'_> {
-    fn classify(
-        self,
-        mode: DeliveryMode,
-        status: Result<u16, &DeliveryError>,
-        took: Duration,
-    ) -> Disposition {
-        if status.is_ok_and(|status| self.final_statuses.contains(&status)) {
-            return Disposition::Outcome;
-        }
-        // An idempotent command is safe to retry even after a slow rejection.
-        classify(mode, status, if self.idempotent { Duration::ZERO } else { took })
-    }
-}
-
-/// A command that the application has processed.
-#[derive(Debug)]
-pub(super) struct Delivered {
-    pub(super) outcome: Outcome,
-    /// The command had failed attempts, which are now cleared.
-    pub(super) forgotten: bool,
-}
-
 impl Dispatcher {
     pub(super) fn new(
         app: Arc<dyn App>,
-        board: Arc<ReplicaState>,
-        way: DeliveryMode,
+        state: Arc<ReplicaState>,
+        mode: DeliveryMode,
         attempts: Attempts,
     ) -> Self {
         Self {
             app,
-            board,
-            way,
+            state,
+            mode,
             attempts,
+            has_cleared_attempts: false,
             batch_size: None,
-            once_more: false,
+            extra_attempt: false,
             connected: None,
             first: None,
             silent: false,
@@ -107,15 +80,15 @@ impl Dispatcher {
     /// Restores the previous sidecar process's attempts. An unfinished delivery counts as a failed attempt.
     pub(super) fn resume(
         &mut self,
-        begun: Option<&DeliveryIntent>,
+        intent: Option<&DeliveryIntent>,
         max_attempts: u32,
     ) -> Result<(), journal::Error> {
-        self.board.tally(self.attempts.tally);
+        self.state.set_tally(self.attempts.tally);
         if let Some(poison) = self.attempts.poisoned {
-            self.board.halt(self.poisoned(poison), false);
+            self.state.halt(self.poisoned(poison), false);
         }
-        match begun {
-            Some(begun) => self.doubted(begun, max_attempts),
+        match intent {
+            Some(intent) => self.count_in_doubt(intent, max_attempts),
             None => Ok(()),
         }
     }
@@ -126,27 +99,59 @@ impl Dispatcher {
         (self.connected, self.first) = (None, None);
     }
 
+    /// The limits of the next batch, if the application takes batches.
+    pub(super) fn batch_limits(&self) -> Option<BatchLimits> {
+        self.batch_size.as_ref().map(BatchSize::limits)
+    }
+
+    /// Clears the failed attempts of an applied or skipped command.
+    pub(super) fn clear_attempts(&mut self, position: Position) {
+        self.has_cleared_attempts |= self.attempts.clear(position);
+    }
+
+    pub(super) fn has_cleared_attempts(&self) -> bool {
+        self.has_cleared_attempts
+    }
+
+    /// Ends the halt for a poison command once the journal has recorded that it is passed.
+    pub(super) fn attempts_saved(&mut self) {
+        if std::mem::take(&mut self.has_cleared_attempts) && self.attempts.poisoned.is_none() {
+            self.state.clear_halt();
+        }
+    }
+
+    /// Prepares for a new instance, which has received nothing.
+    pub(super) async fn start_rebuild(&mut self) {
+        self.disconnect().await;
+        // The new instance may contain a fix, unless the command itself caused the restart.
+        if !self.state.in_doubt() {
+            self.allow_extra_attempt();
+        }
+        self.attempts.tally.rebuilds += 1;
+        self.attempts.batch.iter_mut().for_each(|batch| batch.received = false);
+    }
+
     /// Allows one more attempt at the poison command if every failure was a rejection. Returns whether it
     /// did.
-    pub(super) fn try_once_more(&mut self) -> bool {
-        self.once_more = self.attempts.poisoned.is_some_and(|poison| self.attempts.only_refused(poison));
-        self.once_more
+    pub(super) fn allow_extra_attempt(&mut self) -> bool {
+        self.extra_attempt = self.attempts.poisoned.is_some_and(|poison| self.attempts.only_rejected(poison));
+        self.extra_attempt
     }
 
     /// Clears failed attempts at positions that the log lost (after `fork`, or all), and any halt that they
     /// caused.
     pub(super) fn forget_after(&mut self, fork: Option<Position>) {
         if self.attempts.forget_after(fork) {
-            self.once_more = false;
-            self.board.clear_halt();
+            self.extra_attempt = false;
+            self.state.clear_halt();
         }
     }
 
     /// Clears failed attempts at positions that a snapshot has passed, and any halt that they caused.
     pub(super) fn forget_up_to(&mut self, last: Position) {
         if self.attempts.forget_up_to(last) {
-            self.once_more = false;
-            self.board.clear_halt();
+            self.extra_attempt = false;
+            self.state.clear_halt();
         }
     }
 
@@ -159,26 +164,26 @@ impl Dispatcher {
         loop {
             self.connect(stop).await?;
             if let Some(instance) = self.connected.clone() {
-                self.board.delivery(None);
+                self.state.set_delivery_problem(None);
                 return Ok(instance);
             }
-            backoff.absent(stop).await?;
+            backoff.pause_for_listener(stop).await?;
         }
     }
 
     /// Marks the command at `position` as poison and describes why.
     fn poisoned(&self, position: Position) -> Trouble {
-        self.board.poisons(position);
-        diagnosis::poisoned(position, self.attempts.at(position), self.attempts.only_refused(position))
+        self.state.set_poisoned(position);
+        diagnosis::poisoned(position, self.attempts.at(position), self.attempts.only_rejected(position))
     }
 
     /// Delivers until there is an outcome, with no timeout.
     pub(super) async fn deliver(
         &mut self,
         delivery: &Delivery<'_>,
-        terms: RetryPolicy<'_>,
+        policy: RetryPolicy<'_>,
         stop: &CancellationToken,
-    ) -> Result<Delivered, Halt> {
+    ) -> Result<Outcome, Halt> {
         let position = delivery.place.position;
         let since = Instant::now();
         let mut backoff = Backoff::default();
@@ -186,69 +191,71 @@ impl Dispatcher {
         // When the application began to refuse every attempt. An outage before that does not count.
         let mut refusing: Option<Instant> = None;
         loop {
-            let poison = self.attempts.poison(position, terms.max_attempts);
-            if poison && !(self.once_more && self.attempts.only_refused(position)) {
+            let poison = self.attempts.poison(position, policy.max_attempts);
+            if poison && !(self.extra_attempt && self.attempts.only_rejected(position)) {
                 return Err(Halt::Poisoned(self.poisoned(position)));
             }
             self.connect(stop).await?;
-            let Some(life) = self.connected.clone() else {
+            let Some(instance) = self.connected.clone() else {
                 refusing = None;
-                backoff.absent(stop).await?;
+                backoff.pause_for_listener(stop).await?;
                 continue;
             };
-            if !self.board.may_deliver(slice::from_ref(delivery)) {
-                return Err(Halt::Withheld(diagnosis::withheld(position)));
+            if !self.state.may_deliver(slice::from_ref(delivery)) {
+                return Err(Halt::Held(diagnosis::withheld(position)));
             }
-            self.once_more &= !poison; // this uses up the extra attempt
+            self.extra_attempt &= !poison; // this uses up the extra attempt
             let attempt = self.attempts.at(position) + 1;
-            let idempotent = terms.idempotent;
-            let begun = DeliveryIntent { position, attempt, life: life.clone(), idempotent, batch_end: None };
-            self.board.store.begin(&begun)?;
-            if self.board.in_doubt() {
+            let idempotent = policy.idempotent;
+            let intent =
+                DeliveryIntent { position, attempt, instance: instance.clone(), idempotent, batch_end: None };
+            self.state.journal.begin_delivery(&intent)?;
+            if self.state.in_doubt() {
                 self.attempts.tally.redelivered += 1;
-                self.board.tally(self.attempts.tally);
+                self.state.set_tally(self.attempts.tally);
             }
-            self.board.at_work(!std::mem::take(&mut self.silent));
+            self.state.set_working(!std::mem::take(&mut self.silent));
             let sent = Instant::now();
-            let (end, is_rejected_batch) = self.await_response(position, self.send(delivery)).await;
+            let (response, is_rejected_batch) = self.await_response(position, self.send(delivery)).await;
             let took = sent.elapsed();
-            self.board.at_work(false);
-            let status = end.as_ref().map(|outcome| outcome.status);
-            let meant = if status == Ok(401) && self.is_credential_race(&life, since, &mut untried) {
+            self.state.set_working(false);
+            let status = response.as_ref().map(|outcome| outcome.status);
+            let disposition = if status == Ok(401) && self.is_credential_race(&instance, since, &mut untried)
+            {
                 Disposition::Again(Counted::No)
             } else if is_rejected_batch {
-                match (RetryPolicy { final_statuses: &[], ..terms }).classify(self.way, status, took) {
+                match (RetryPolicy { final_statuses: &[], ..policy }).classify(self.mode, status, took) {
                     // The status is not the command's own, so it cannot be its outcome.
                     Disposition::Outcome => Disposition::Again(Counted::Yes),
                     other => other,
                 }
             } else {
-                terms.classify(self.way, status, took)
+                policy.classify(self.mode, status, took)
             };
-            match (meant, end) {
+            match (disposition, response) {
                 (Disposition::Outcome, Ok(outcome)) => {
-                    self.board.delivery(None);
-                    let forgotten = self.attempts.passed(position);
-                    return Ok(Delivered { outcome, forgotten });
+                    self.state.set_delivery_problem(None);
+                    self.clear_attempts(position);
+                    return Ok(outcome);
                 }
-                (Disposition::InDoubt, end) => self.in_doubt(&begun, terms, &end, took)?,
-                (Disposition::Again(counted), end) => {
-                    let counts = self.again(&begun, terms, counted).await?;
+                (Disposition::InDoubt, response) => self.in_doubt(&intent, policy, &response, took)?,
+                (Disposition::Again(counted), response) => {
+                    let counts = self.record_retry(&intent, policy, counted).await?;
                     // A 401, or a 503 that does not count, says nothing about this command.
-                    let is_refusal = counts || matches!(end, Ok(Outcome { status: 408 | 429, .. }));
+                    let is_refusal = counts || matches!(response, Ok(Outcome { status: 408 | 429, .. }));
                     refusing = refusing.or(Some(sent)).filter(|_| is_refusal);
                     let is_overdue =
                         refusing.is_some_and(|start| start.elapsed() >= self.app.overdue_after());
                     let refused = is_overdue.then_some(Refused { position, counted: counts });
-                    self.not_processed(delivery, since, &end, refused);
+                    self.report_retry(delivery, since, &response, refused);
                     if counts {
-                        self.recovers(position, stop).await?;
+                        self.back_off_after_rejection(position, stop).await?;
                         continue;
                     }
                 }
-                (Disposition::Outcome, Err(end)) => {
-                    self.again(&begun, terms, Counted::No).await?;
-                    self.not_processed(delivery, since, &Err(end), None);
+                (Disposition::Outcome, Err(response)) => {
+                    self.record_retry(&intent, policy, Counted::No).await?;
+                    self.report_retry(delivery, since, &Err(response), None);
                 }
             }
             backoff.pause(stop).await?;
@@ -260,10 +267,15 @@ impl Dispatcher {
     ///
     /// A 401 is final if the instance has already accepted a command or keeps responding 401 for [`SECRET_PROPAGATION`].
     /// After a rotation, however, the other credentials are tried once, which `untried` tracks.
-    fn is_credential_race(&self, life: &instance::InstanceId, since: Instant, untried: &mut bool) -> bool {
+    fn is_credential_race(
+        &self,
+        instance: &instance::InstanceId,
+        since: Instant,
+        untried: &mut bool,
+    ) -> bool {
         let is_new = self.app.has_credentials()
             && since.elapsed() < SECRET_PROPAGATION
-            && self.board.standing().life.as_ref() != Some(life);
+            && self.state.recorded().life.as_ref() != Some(instance);
         self.app.swap_credentials() && std::mem::take(untried) || is_new
     }
 
@@ -275,24 +287,27 @@ impl Dispatcher {
     /// Connects to an instance that may receive the next command. Leaves `connected` as `None` if there is
     /// none yet.
     async fn connect(&mut self, stop: &CancellationToken) -> Result<(), Halt> {
-        let asked = Instant::now();
-        let mut connected = self.reach(stop).await?;
+        let started = Instant::now();
+        let mut connected = self.reach_application(stop).await?;
         if connected == Ok(Connected::Kept) && self.connected.is_none() {
             // The current listeners do not identify the peer of an older connection, so reconnect.
             self.app.disconnect().await;
-            connected = self.reach(stop).await?;
+            connected = self.reach_application(stop).await?;
         }
         match connected {
             Ok(Connected::Kept) => {}
             Ok(fresh) => (self.connected, self.silent) = (None, matches!(fresh, Connected::Silent(_))),
             // The application is busy with other requests, not unhealthy.
-            Err(HealthError::Silent { .. }) if self.board.answered_since(asked, self.app.overdue_after()) => {
+            Err(HealthError::Silent { .. })
+                if self.state.responded_since(started, self.app.overdue_after()) =>
+            {
                 self.connected = None;
                 return Ok(());
             }
-            Err(unwell) => {
+            Err(unhealthy) => {
                 self.connected = None;
-                self.board.delivery(Some(ApplicationHealth::Unwell(diagnosis::unhealthy(&unwell))));
+                self.state
+                    .set_delivery_problem(Some(ApplicationHealth::Unwell(diagnosis::unhealthy(&unhealthy))));
                 return Ok(());
             }
         }
@@ -302,7 +317,10 @@ impl Dispatcher {
         Ok(())
     }
 
-    async fn reach(&self, stop: &CancellationToken) -> Result<Result<Connected, HealthError>, Halt> {
+    async fn reach_application(
+        &self,
+        stop: &CancellationToken,
+    ) -> Result<Result<Connected, HealthError>, Halt> {
         let connected = tokio::select! {
             biased;
             () = stop.cancelled() => return Err(Halt::Stopped),
@@ -321,38 +339,39 @@ impl Dispatcher {
 
     /// Whether the listening instance has accepted a command before.
     fn has_accepted_command(&self) -> bool {
-        let holds = self.board.standing().life;
-        holds.is_some_and(|life| Observation::of(self.board.life.current()) == Observation::Life(life))
+        let instance = self.state.recorded().life;
+        instance.is_some_and(|instance| self.state.observe() == Observation::Life(instance))
     }
 
     /// Identifies the instance behind a new connection, if it may receive the next command.
     fn identify_instance(&mut self) -> Result<Option<instance::InstanceId>, Halt> {
-        let seen = Observation::of(self.board.life.current());
-        let standing = self.board.standing();
-        match verdict(&standing, &seen) {
+        let observation = self.state.observe();
+        let recorded = self.state.recorded();
+        match verdict(&recorded, &observation) {
             Verdict::Known => {}
             Verdict::New(_) | Verdict::Alive(_) | Verdict::Gone(_) | Verdict::Hidden(_) => {
-                return Err(Halt::Unknown);
+                return Err(Halt::StateUnknown);
             }
         }
-        let now = match seen {
+        let instance = match observation {
             Observation::Nobody => {
-                self.board.delivery(Some(ApplicationHealth::Unwell(diagnosis::nothing_listens())));
+                self.state
+                    .set_delivery_problem(Some(ApplicationHealth::Unwell(diagnosis::nothing_listens())));
                 return Ok(None);
             }
-            Observation::Life(now) => now,
+            Observation::Life(instance) => instance,
             Observation::Hidden => instance::InstanceId::unseen(),
         };
-        let met = standing.life.is_some() || standing.begun.is_some();
-        Ok((met || self.settled(&now)).then_some(now))
+        let has_received = recorded.life.is_some() || recorded.begun.is_some();
+        Ok((has_received || self.settled(&instance)).then_some(instance))
     }
 
     /// Whether the first instance's listeners have been stable for [`LISTENER_SETTLE_TIME`].
-    fn settled(&mut self, now: &instance::InstanceId) -> bool {
+    fn settled(&mut self, instance: &instance::InstanceId) -> bool {
         match &self.first {
-            Some((seen, since)) if seen == now => since.elapsed() >= LISTENER_SETTLE_TIME,
+            Some((observation, since)) if observation == instance => since.elapsed() >= LISTENER_SETTLE_TIME,
             _ => {
-                self.first = Some((now.clone(), Instant::now()));
+                self.first = Some((instance.clone(), Instant::now()));
                 false
             }
         }
@@ -377,55 +396,55 @@ impl Dispatcher {
     }
 
     /// Waits for the response while the connection stays open, and reports the delivery once it is overdue.
-    async fn await_response<T>(&self, position: Position, answer: impl Future<Output = T>) -> T {
+    async fn await_response<T>(&self, position: Position, pending: impl Future<Output = T>) -> T {
         let overdue_after = self.app.overdue_after();
-        tokio::pin!(answer);
-        if let Ok(end) = tokio::time::timeout(overdue_after, &mut answer).await {
-            return end;
+        tokio::pin!(pending);
+        if let Ok(response) = tokio::time::timeout(overdue_after, &mut pending).await {
+            return response;
         }
         let overdue = diagnosis::overdue(position, overdue_after);
-        self.board.delivery(Some(ApplicationHealth::Overdue(overdue)));
-        answer.await
+        self.state.set_delivery_problem(Some(ApplicationHealth::Overdue(overdue)));
+        pending.await
     }
 
     /// Records that the delivery must be retried. Returns whether it counts as a failed attempt.
-    async fn again(
+    async fn record_retry(
         &mut self,
-        begun: &DeliveryIntent,
-        terms: RetryPolicy<'_>,
+        intent: &DeliveryIntent,
+        policy: RetryPolicy<'_>,
         counted: Counted,
     ) -> Result<bool, Halt> {
-        self.board.not_applied();
+        self.state.clear_in_flight();
         let counts = match counted {
             Counted::No => false,
             Counted::Yes => true,
             Counted::UnlessUnwell => self.app.healthy().await.is_ok(),
         };
         if counts {
-            self.attempts.refuse(begun.position, terms.max_attempts);
+            self.attempts.reject(intent.position, policy.max_attempts);
         }
-        if self.board.in_doubt() {
+        if self.state.in_doubt() {
             // This attempt was not applied, but the earlier one is still in doubt, so keep its delivery
             // intent.
-            self.board.store.note_attempts(&self.attempts)?;
-            let before = DeliveryIntent { attempt: self.attempts.at(begun.position), ..begun.clone() };
-            self.board.store.begin(&before)?;
+            self.state.journal.save_attempts(&self.attempts)?;
+            let before = DeliveryIntent { attempt: self.attempts.at(intent.position), ..intent.clone() };
+            self.state.journal.begin_delivery(&before)?;
         } else {
-            self.board.store.not_processed(&self.attempts)?;
+            self.state.journal.abort_delivery(&self.attempts)?;
         }
-        self.board.retries();
+        self.state.count_retry();
         Ok(counts)
     }
 
     /// Reports why the command is being retried, and whether it is overdue.
-    fn not_processed(
+    fn report_retry(
         &self,
         delivery: &Delivery<'_>,
         since: Instant,
-        end: &Result<Outcome, DeliveryError>,
+        response: &Result<Outcome, DeliveryError>,
         refused: Option<Refused>,
     ) {
-        let (position, why) = (delivery.place.position, describe_result(end));
+        let (position, why) = (delivery.place.position, describe_result(response));
         let overdue_after = self.app.overdue_after();
         let trouble = if since.elapsed() < overdue_after {
             diagnosis::not_processed(position, &why)
@@ -434,26 +453,30 @@ impl Dispatcher {
         };
         // An application that responds is alive. Every agent may get the same rejection, so keep serving
         // reads.
-        let health = match end {
+        let health = match response {
             Ok(_) => ApplicationHealth::Refusing(trouble),
             Err(_) => ApplicationHealth::Unwell(trouble),
         };
-        self.board.delivery_refused(Some(health), refused);
+        self.state.set_delivery_problem_and_refusal(Some(health), refused);
     }
 
     /// Backs off after a rejection. Returns at once after the last attempt, so that the halt is reported
     /// promptly.
-    async fn recovers(&self, position: Position, stop: &CancellationToken) -> Result<(), Halt> {
+    async fn back_off_after_rejection(
+        &self,
+        position: Position,
+        stop: &CancellationToken,
+    ) -> Result<(), Halt> {
         let refused = Instant::now();
-        let pause = halt::rejection_backoff(self.attempts.refusals(position));
+        let pause = halt::rejection_backoff(self.attempts.rejections(position));
         while self.attempts.poisoned != Some(position) && refused.elapsed() < pause {
             halt::sleep_or_stop(stop, RESTART_CHECK_INTERVAL.min(pause.saturating_sub(refused.elapsed())))
                 .await?;
             // Start the rebuild without delay if the application restarts.
-            let seen = Observation::of(self.board.life.current());
-            match verdict(&self.board.standing(), &seen) {
+            let observation = self.state.observe();
+            match verdict(&self.state.recorded(), &observation) {
                 Verdict::Known | Verdict::Hidden(_) => {}
-                Verdict::New(_) | Verdict::Alive(_) | Verdict::Gone(_) => return Err(Halt::Unknown),
+                Verdict::New(_) | Verdict::Alive(_) | Verdict::Gone(_) => return Err(Halt::StateUnknown),
             }
         }
         Ok(())
@@ -462,60 +485,60 @@ impl Dispatcher {
     /// Records a delivery in doubt. Returns `Ok` only if the command is idempotent and may be retried.
     fn in_doubt(
         &mut self,
-        begun: &DeliveryIntent,
-        terms: RetryPolicy<'_>,
-        end: &Result<Outcome, DeliveryError>,
+        intent: &DeliveryIntent,
+        policy: RetryPolicy<'_>,
+        response: &Result<Outcome, DeliveryError>,
         took: Duration,
     ) -> Result<(), Halt> {
-        if end.is_ok() {
-            self.attempts.refused_late(begun.position);
+        if response.is_ok() {
+            self.attempts.reject_late(intent.position);
         }
-        let (position, attempt, end) = (begun.position, begun.attempt, describe_result(end));
-        tracing::warn!(%position, attempt, end, ?took, "a delivery is in doubt");
+        let (position, attempt, response) = (intent.position, intent.attempt, describe_result(response));
+        tracing::warn!(%position, attempt, response, ?took, "a delivery is in doubt");
         self.connected = None;
-        self.board.delivery(None);
-        self.board.not_applied();
-        self.doubted(begun, terms.max_attempts)?;
-        let standing = self.board.standing();
-        self.board.set_standing(RecordedState { begun: Some(begun.standing()), ..standing });
-        if begun.idempotent { Ok(()) } else { Err(Halt::Unknown) }
+        self.state.set_delivery_problem(None);
+        self.state.clear_in_flight();
+        self.count_in_doubt(intent, policy.max_attempts)?;
+        let recorded = self.state.recorded();
+        self.state.set_recorded(RecordedState { begun: Some(intent.pending()), ..recorded });
+        if intent.idempotent { Ok(()) } else { Err(Halt::StateUnknown) }
     }
 
     /// Counts a delivery in doubt as a failed attempt, and halts at once if it was the last. A batch is only
     /// remembered.
-    pub(super) fn doubted(
+    pub(super) fn count_in_doubt(
         &mut self,
-        begun: &DeliveryIntent,
+        intent: &DeliveryIntent,
         max_attempts: u32,
     ) -> Result<(), journal::Error> {
-        let is_counted = match begun.batch_end {
-            Some(_) => self.attempts.is_suspect(begun.position),
-            None => self.attempts.at(begun.position) >= begun.attempt,
+        let is_counted = match intent.batch_end {
+            Some(_) => self.attempts.is_suspect(intent.position),
+            None => self.attempts.at(intent.position) >= intent.attempt,
         };
         if is_counted {
             return Ok(()); // when it ended, or at an earlier start
         }
         self.attempts.tally.doubts += 1;
-        if let Some(end) = begun.batch_end {
-            self.attempts.batch = Some(FailedBatch { positions: begun.position..=end, received: true });
+        if let Some(response) = intent.batch_end {
+            self.attempts.batch = Some(FailedBatch { positions: intent.position..=response, received: true });
             self.batch_size.iter_mut().for_each(BatchSize::halve);
         }
         let poison =
-            begun.batch_end.is_none() && self.attempts.fail(begun.position, begun.attempt, max_attempts);
-        self.board.store.note_attempts(&self.attempts)?;
-        self.board.tally(self.attempts.tally);
+            intent.batch_end.is_none() && self.attempts.fail(intent.position, intent.attempt, max_attempts);
+        self.state.journal.save_attempts(&self.attempts)?;
+        self.state.set_tally(self.attempts.tally);
         if poison {
-            self.board.halt(self.poisoned(begun.position), false);
+            self.state.halt(self.poisoned(intent.position), false);
         }
         Ok(())
     }
 }
 
 /// Describes the result of a delivery for messages.
-fn describe_result(end: &Result<Outcome, DeliveryError>) -> String {
-    match end {
+fn describe_result(response: &Result<Outcome, DeliveryError>) -> String {
+    match response {
         Ok(outcome) => format!("it responded with status {}", outcome.status),
-        Err(end) => end.to_string(),
+        Err(response) => response.to_string(),
     }
 }
 
@@ -526,34 +549,34 @@ mod tests {
     use super::*;
     use crate::app::instance::scripted::ScriptedDetector;
     use crate::app::scripted::ScriptedApp;
-    use crate::replica::journal::Store;
+    use crate::replica::journal::Journal;
 
     #[test]
-    fn poison_that_the_log_lost_halts_nobody() {
+    fn the_halt_ends_when_the_log_loses_the_poison_command() {
         let folder = tempfile::tempdir().unwrap();
-        let (store, _) = Store::open(folder.path(), "boot", "pod").unwrap();
+        let (journal, _) = Journal::open(folder.path(), "boot", "pod").unwrap();
         let skips = tokio::sync::watch::channel(Default::default()).1;
-        let board = Arc::new(ReplicaState::new(
-            store,
+        let state = Arc::new(ReplicaState::new(
+            journal,
             Arc::new(ScriptedDetector::new(1)),
             RecordedState::default(),
             skips,
         ));
         let mut attempts = Attempts::default();
-        attempts.refuse(Position(100), 3);
-        let lives = attempts.clone();
+        attempts.reject(Position(100), 3);
+        let surviving = attempts.clone();
         for _ in 0..3 {
-            attempts.refuse(Position(101), 3);
+            attempts.reject(Position(101), 3);
         }
         let app = Arc::new(ScriptedApp::default());
-        let mut courier = Dispatcher::new(app, Arc::clone(&board), DeliveryMode::Apply, attempts);
-        courier.resume(None, 3).unwrap();
-        let state = || board.progress().borrow().state;
-        courier.forget_after(Some(Position(101)));
+        let mut dispatcher = Dispatcher::new(app, Arc::clone(&state), DeliveryMode::Apply, attempts);
+        dispatcher.resume(None, 3).unwrap();
+        let state = || state.progress().borrow().state;
+        dispatcher.forget_after(Some(Position(101)));
         assert_eq!(state(), State::Halted, "the poison command is still in the log");
-        courier.forget_after(Some(Position(100)));
-        assert_eq!((state(), &courier.attempts), (State::Waiting, &lives));
-        courier.forget_after(None);
-        assert_eq!(courier.attempts, Attempts::default());
+        dispatcher.forget_after(Some(Position(100)));
+        assert_eq!((state(), &dispatcher.attempts), (State::Waiting, &surviving));
+        dispatcher.forget_after(None);
+        assert_eq!(dispatcher.attempts, Attempts::default());
     }
 }

@@ -242,8 +242,12 @@ pub(super) fn replaced(why: &str) -> Trouble {
 
 /// Why applied entries are lost: the group lost its quorum, and an administrator approved recovery without
 /// them.
-pub(super) fn lost_entries(applied: Position, life: &Ancestor) -> String {
-    let Ancestor { incarnation, fork, .. } = life;
+pub(super) fn replay_target_differs(position: Position) -> Trouble {
+    replaced(&format!("the entry at position {position} differs from the one applied before the rebuild"))
+}
+
+pub(super) fn lost_entries(applied: Position, epoch: &Ancestor) -> String {
+    let Ancestor { incarnation, fork, .. } = epoch;
     let left = match fork {
         Some(fork) => format!("only its entries up to position {fork}"),
         None => "none of its entries".to_owned(),
@@ -336,8 +340,8 @@ pub(super) fn waiting_for_settings() -> Trouble {
     trouble("WaitingForSettings", message.to_owned())
 }
 
-pub(super) fn unhealthy(unwell: &HealthError) -> Trouble {
-    trouble(unwell.reason(), unwell.to_string())
+pub(super) fn unhealthy(unhealthy: &HealthError) -> Trouble {
+    trouble(unhealthy.reason(), unhealthy.to_string())
 }
 
 pub(super) fn not_processed(position: Position, why: &str) -> Trouble {
@@ -367,8 +371,8 @@ pub(super) fn overdue(position: Position, after: Duration) -> Trouble {
 }
 
 /// Combines an overdue delivery with a failed health check, so that neither hides the other.
-pub(super) fn overdue_and_unwell(overdue: &Trouble, unwell: &Trouble) -> Trouble {
-    trouble(&overdue.reason, format!("{} Also, {}.", overdue.message, unwell.message))
+pub(super) fn overdue_and_unwell(overdue: &Trouble, unhealthy: &Trouble) -> Trouble {
+    trouble(&overdue.reason, format!("{} Also, {}.", overdue.message, unhealthy.message))
 }
 
 pub(super) fn nothing_listens() -> Trouble {

@@ -4,28 +4,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use decree_wire::control::Control;
-use decree_wire::entry::{Body, Entry};
+use decree_wire::entry::Body;
 use decree_wire::position::Position;
-use decree_wire::record;
 use decree_wire::settings::Settings;
-use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout};
 
-use super::config::Config;
+use super::core::decision::{ActiveSettings, Decided, Decider, LogState, Role};
 use super::journal;
 use super::journal::transfer::FrozenJournal;
 use super::snapshot::Values;
-use super::step::{self, Action, Context};
 use super::streams;
-use super::totals::{self, AppliedTotals};
+use crate::app::Delivery;
 use crate::events::Events;
-use crate::log::Log;
 use crate::log::note::StreamStop;
+use crate::log::{self, Log, StoredEntry};
 use crate::snapshot::capture::{Export, RecordVisitor, Visitor};
 use crate::snapshot::command::StoredCommand;
 use crate::snapshot::error::Error;
-use crate::snapshot::manifest::Lineage;
 use crate::snapshot::part::PartWriter;
+use crate::util::ambient::block_on;
 
 const READ_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long the log may return nothing, although the entries are known to exist.
@@ -38,8 +35,7 @@ pub(super) struct ReplicaExport {
     pub(super) journal: FrozenJournal,
     /// The journal has deleted its rows before this position.
     pub(super) swept: Position,
-    pub(super) config: Config,
-    pub(super) lineage: Lineage,
+    pub(super) role: Role,
     pub(super) log: Arc<dyn Log>,
     pub(super) events: Events,
 }
@@ -76,28 +72,22 @@ impl Export for ReplicaExport {
     }
 
     fn commands(&self, after: Option<&[u8]>, visit: Visitor<'_, StoredCommand>) -> Result<(), Error> {
-        let (from, mut state) = match after.map(Values::read).transpose()? {
-            Some(Values { last, log_time, settings, totals, .. }) => {
-                (last.position.next(), Replay { log_time, settings, totals })
-            }
+        let (from, state) = match after.map(Values::read).transpose()? {
+            Some(base) => (base.last.position.next(), base.log_state(&self.role.class)),
             None => (
                 Position(0),
-                Replay { log_time: 0, settings: self.first_settings()?, totals: AppliedTotals::default() },
+                LogState::initial(ActiveSettings::new(self.first_settings()?, &self.role.class)),
             ),
         };
-        self.read(from, |entry| {
-            self.delivery(&mut state, entry)?.map_or(Ok(()), &mut *visit)?;
+        let mut decider = Decider::new(self.role.clone(), state);
+        self.read(from, |stored| {
+            // The journal knows the duplicates. Merging a duplicate of a totals record changes nothing.
+            let entry = decider.decide(decider.identify(stored), None);
+            self.stored_command(&entry)?.map_or(Ok(()), &mut *visit)?;
             Ok(None::<()>)
         })
         .map(drop)
     }
-}
-
-/// The state that determines what a command looked like when it was delivered.
-struct Replay {
-    log_time: i64,
-    settings: Settings,
-    totals: AppliedTotals,
 }
 
 impl ReplicaExport {
@@ -105,16 +95,15 @@ impl ReplicaExport {
     fn read<T>(
         &self,
         from: Position,
-        mut take: impl FnMut(Entry) -> Result<Option<T>, Error>,
+        mut take: impl FnMut(StoredEntry) -> Result<Option<T>, Error>,
     ) -> Result<Option<T>, Error> {
-        let failed = |error| Error::Failed(format!("cannot read the commands from the log: {error}"));
-        let (runtime, last) = (Handle::current(), self.values.last.position);
-        let mut reader = runtime.block_on(self.log.read(from)).map_err(failed)?;
+        let last = self.values.last.position;
+        let mut reader = wait_for_log(self.log.read(from))?;
         let (mut next, mut progressed) = (from, Instant::now());
         while next <= last {
-            let batch = runtime.block_on(reader.next(READ_TIMEOUT)).map_err(failed)?;
+            let batch = wait_for_log(reader.next(READ_TIMEOUT))?;
             for stored in batch.entries.into_iter().filter(|stored| stored.entry.position <= last) {
-                if let Some(found) = take(stored.entry)? {
+                if let Some(found) = take(stored)? {
                     return Ok(Some(found));
                 }
             }
@@ -128,66 +117,47 @@ impl ReplicaExport {
     }
 
     fn first_settings(&self) -> Result<Settings, Error> {
-        let found = self.read(Position(0), |entry| match entry.body {
+        let found = self.read(Position(0), |stored| match stored.entry.body {
             Body::Control(Control::Settings(settings)) => Ok(Some(settings)),
             _ => Ok(None),
         });
         found?.ok_or_else(|| Error::failed("the log has no settings entry"))
     }
 
-    /// Repeats the apply loop's decisions for one entry. The journal supplies those that depend on deduplication
-    /// and skips.
-    fn delivery(&self, state: &mut Replay, mut entry: Entry) -> Result<Option<StoredCommand>, Error> {
-        let position = entry.position;
-        record::restrict_to_level(&mut entry.body, state.settings.level());
-        step::cap_version(&mut entry, &state.settings);
-        state.log_time = state.log_time.max(entry.log_time);
-        let context = Context {
-            engine: &self.config.engine,
-            version: self.config.version,
-            incarnation: self.lineage.epoch_of(position),
-            replicates: self.config.replicates,
-            floor: Position(0),
-            settings: &state.settings,
-        };
-        let mut command = match (step::step(&entry, None, None, context), entry.body) {
-            (Action::Settings(settings), _) => {
-                state.settings = settings;
-                return Ok(None);
-            }
-            (Action::Deliver, Body::Command(command)) => command,
-            _ => return Ok(None),
-        };
-        let identity = command.identity(context.engine, context.incarnation, position);
-        if command.is_totals() {
-            // Merging a duplicate again changes nothing.
-            let merged =
-                totals::merge(&state.totals, &command, state.settings.enabled_totals(), state.log_time);
-            let Ok(merged) = merged else { return Ok(None) };
-            state.totals = merged;
-            let Some(delivery) = totals::delivery(&command, &state.totals, self.config.replicates) else {
-                return Ok(None);
-            };
-            command = delivery;
-        }
-        if position < self.swept {
+    /// The command as it was delivered. The journal knows whether it was a duplicate or skipped instead.
+    fn stored_command(&self, entry: &Decided) -> Result<Option<StoredCommand>, Error> {
+        let Some(Delivery { command, identity, place }) = entry.delivery() else { return Ok(None) };
+        if place.position < self.swept {
             return Err(Error::failed(
                 "this agent no longer knows which of the oldest commands it delivered; restart one pod, which \
                  replays the log and can then take the snapshot",
             ));
         }
-        let Some(delivery) = self.journal.delivered(position)? else { return Ok(None) };
-        let stream_stop =
-            delivery.is_stopped_stream.then(|| self.stream_stop(position)).transpose()?.flatten();
-        let (log_time, succeeded) = (state.log_time, delivery.succeeded);
-        Ok(Some(StoredCommand { position, log_time, identity, succeeded, stream_stop, command }))
+        let Some(past) = self.journal.delivered(place.position)? else { return Ok(None) };
+        Ok(Some(StoredCommand {
+            position: place.position,
+            log_time: place.log_time,
+            identity: identity.clone(),
+            succeeded: past.succeeded,
+            stream_stop: past
+                .is_stopped_stream
+                .then(|| self.stream_stop(place.position))
+                .transpose()?
+                .flatten(),
+            command: command.clone(),
+        }))
     }
 
     /// Where the response to the command at `position` was stopped. That note may lie after the snapshot.
     fn stream_stop(&self, position: Position) -> Result<Option<StreamStop>, Error> {
-        let found = timeout(STALL_TIMEOUT, streams::find_stop(&*self.log, &self.config.class, position));
+        let found = timeout(STALL_TIMEOUT, streams::find_stop(&*self.log, &self.role.class, position));
         let missing =
-            |_| Error::Failed(format!("cannot find where the stream at position {position} was stopped"));
-        Handle::current().block_on(found).map_err(missing)
+            || Error::Failed(format!("cannot find where the stream at position {position} was stopped"));
+        block_on(found).and_then(Result::ok).ok_or_else(missing)
     }
+}
+
+fn wait_for_log<T>(call: impl Future<Output = Result<T, log::Error>>) -> Result<T, Error> {
+    let result = block_on(call).unwrap_or_else(|| Err(log::Error::Unreachable("it is not ready".into())));
+    result.map_err(|error| Error::Failed(format!("cannot read the commands from the log: {error}")))
 }

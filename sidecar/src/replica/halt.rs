@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
 use decree_wire::heartbeat::Trouble;
 use decree_wire::position::Position;
 use tokio_util::sync::CancellationToken;
@@ -16,25 +17,25 @@ pub(super) enum Halt {
     /// A transient problem. Retry after a delay.
     Wait(Trouble),
     /// This agent needs an administrator or a new pod. Other agents may continue.
-    For(Trouble),
+    Local(Trouble),
     /// The log ends before the last applied entry. It is checked again, because a lagging broker looks the
     /// same.
-    Short(Trouble),
+    LogShortened(Trouble),
     /// The log no longer has the next entry. Only a snapshot can take the replica further.
     Trimmed(Trouble),
     /// A problem with the log itself. Every agent halts until an administrator fixes it.
-    ForAll(Trouble),
+    Shared(Trouble),
     /// A command has used up its attempts. The application stays at the state before it.
     Poisoned(Trouble),
     /// The next command is held pending a skip decision.
-    Withheld(Trouble),
+    Held(Trouble),
     /// The application lacks a write that succeeded originally. An administrator can accept that.
     Contradicted(Trouble),
     /// The log entered a new epoch and lost entries that this replica had applied.
-    Beyond(LostEntries),
+    LostEntries(LostEntries),
     /// The application's state is unknown.
-    Unknown,
-    /// The store failed.
+    StateUnknown,
+    /// The journal failed.
     Failed(journal::Error),
 }
 
@@ -53,20 +54,28 @@ impl From<journal::Error> for Halt {
     }
 }
 
-const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
+/// Interval between checks of the application instance, and the timeout of one log read.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
 const MAX_BACKOFF: Duration = Duration::from_secs(5);
+const BACKOFF: ExponentialBuilder = ExponentialBuilder::new()
+    .with_min_delay(Duration::from_millis(50))
+    .with_max_delay(MAX_BACKOFF)
+    .without_max_times();
 /// Maximum backoff while the application is not listening, so that its startup is noticed quickly.
 const MAX_CONNECT_BACKOFF: Duration = Duration::from_millis(500);
-/// Backoff after the first counted rejection. It quadruples with each further one.
-const INITIAL_REJECTION_BACKOFF: Duration = Duration::from_millis(250);
-/// Maximum backoff after a rejection.
 const MAX_REJECTION_BACKOFF: Duration = Duration::from_secs(30);
+/// The backoff after counted rejections. The allowed attempts must outlast an outage of the application's own
+/// dependencies.
+const REJECTION_BACKOFF: ExponentialBuilder = ExponentialBuilder::new()
+    .with_min_delay(Duration::from_millis(250))
+    .with_factor(4.0)
+    .with_max_delay(MAX_REJECTION_BACKOFF)
+    .with_max_times(8);
 
-/// The backoff after `times` counted rejections. The allowed attempts must outlast an outage of the
-/// application's own dependencies.
+/// The backoff after `times` counted rejections.
 pub(super) fn rejection_backoff(times: u32) -> Duration {
-    let longer = 4_u32.saturating_pow(times.saturating_sub(1));
-    INITIAL_REJECTION_BACKOFF.saturating_mul(longer).min(MAX_REJECTION_BACKOFF)
+    REJECTION_BACKOFF.build().nth(times.saturating_sub(1) as usize).unwrap_or(MAX_REJECTION_BACKOFF)
 }
 
 /// Sleeps for `time`, or fails if `stop` is canceled.
@@ -80,29 +89,26 @@ pub(super) async fn sleep_or_stop(stop: &CancellationToken, time: Duration) -> R
 
 /// Exponential backoff from 50 ms to 5 s.
 #[derive(Debug)]
-pub(super) struct Backoff(Duration);
+pub(super) struct Backoff(ExponentialBackoff);
 
 impl Default for Backoff {
     fn default() -> Self {
-        Self(INITIAL_BACKOFF)
+        Self(BACKOFF.build())
     }
 }
 
 impl Backoff {
     /// Sleeps for the next backoff interval, or fails if `stop` is canceled.
     pub(super) async fn pause(&mut self, stop: &CancellationToken) -> Result<(), Halt> {
-        self.pause_until(stop, MAX_BACKOFF).await
+        sleep_or_stop(stop, self.0.next().unwrap_or(MAX_BACKOFF)).await
     }
 
-    /// Like [`Backoff::pause`], with the lower cap for an application that is not listening.
-    pub(super) async fn absent(&mut self, stop: &CancellationToken) -> Result<(), Halt> {
-        self.pause_until(stop, MAX_CONNECT_BACKOFF).await
-    }
-
-    async fn pause_until(&mut self, stop: &CancellationToken, last: Duration) -> Result<(), Halt> {
-        let wait = self.0.min(last);
-        self.0 = (wait * 2).min(last);
-        sleep_or_stop(stop, wait).await
+    /// Like [`Backoff::pause`], with the lower cap for an application that is not listening. Later pauses grow from
+    /// that cap.
+    pub(super) async fn pause_for_listener(&mut self, stop: &CancellationToken) -> Result<(), Halt> {
+        let delay = self.0.next().unwrap_or(MAX_BACKOFF).min(MAX_CONNECT_BACKOFF);
+        self.0 = BACKOFF.with_min_delay((delay * 2).min(MAX_CONNECT_BACKOFF)).build();
+        sleep_or_stop(stop, delay).await
     }
 }
 
@@ -113,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_attempts_that_are_allowed_by_default_last_for_two_minutes() {
+    fn the_default_attempts_last_about_two_minutes() {
         assert_eq!(rejection_backoff(1), Duration::from_millis(250), "a brief failure is retried quickly");
         let pauses = 1..ClassSettings::default().max_attempts;
         let all: Duration = pauses.map(rejection_backoff).sum();

@@ -9,19 +9,20 @@ use decree_wire::heartbeat::{State, Trouble, reason};
 use decree_wire::position::Position;
 use decree_wire::settings::SNAPSHOT_LEVEL;
 use tokio::sync::watch;
-use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
+use super::core::identity::IdentityKey;
+use super::core::totals::LogTotals;
 use super::diagnosis;
-use super::journal::{Error, IdentityKey};
+use super::journal::Error;
 use super::progress::{ApplicationHealth, Progress};
 use super::resolution::{KnownCommand, Resolution};
 use super::schema::ApplyResult;
 use super::state::ReplicaState;
-use super::totals::LogTotals;
 use super::waiters::{Wait, Watermarks};
 use crate::app::instance::verdict::{Observation, RecordedState, Verdict, verdict};
 use crate::app::instance::{InstanceDetector, InstanceId};
+use crate::util::ambient::spawn_blocking;
 
 /// The time within which an outcome is usually recorded.
 const RECORD_LATENCY: Duration = Duration::from_millis(100);
@@ -34,16 +35,16 @@ const VOTE_DELAY: Duration = Duration::from_millis(750);
 /// The journal stays open while any handle exists, so no other replica can open the same directory.
 #[derive(Clone, Debug)]
 pub struct Handle {
-    board: Arc<ReplicaState>,
+    state: Arc<ReplicaState>,
 }
 
 impl Handle {
-    pub(super) fn new(board: Arc<ReplicaState>) -> Self {
-        Self { board }
+    pub(super) fn new(state: Arc<ReplicaState>) -> Self {
+        Self { state }
     }
 
     pub(super) fn state(&self) -> &ReplicaState {
-        &self.board
+        &self.state
     }
 
     /// Looks up a processed command by identity. Returns `None` if it is not in the deduplication window.
@@ -51,21 +52,21 @@ impl Handle {
     /// # Errors
     /// If the store cannot be read.
     pub async fn known(&self, identity: &Identity) -> Result<Option<KnownCommand>, Error> {
-        let name = IdentityKey::of(identity);
+        let key = IdentityKey::of(identity);
         // The in-memory filter rules out most commands, which is cheaper than waking another thread.
-        if !self.board.store.may_hold(&name) {
+        if !self.state.journal.may_contain(&key) {
             return Ok(None);
         }
-        let known = move |own: &Self| {
-            let Some((position, fingerprint)) = own.board.store.identity(&name)? else { return Ok(None) };
+        let known = move |handle: &Self| {
+            let Some((position, fingerprint)) = handle.state.journal.identity(&key)? else { return Ok(None) };
             // An entry that the replay has not reached was applied only to a previous instance.
-            let reach = own.board.ledger.reach();
-            if position < reach.floor || position >= reach.next {
+            let watermarks = handle.state.waiters.watermarks();
+            if position < watermarks.floor || position >= watermarks.next {
                 return Ok(None);
             }
-            let fate = own.board.store.fate(position)?;
-            let skipped = fate == Some(ApplyResult::Skipped);
-            let outcome = if let Some(ApplyResult::Applied(outcome)) = fate { Some(outcome) } else { None };
+            let result = handle.state.journal.result(position)?;
+            let skipped = result == Some(ApplyResult::Skipped);
+            let outcome = if let Some(ApplyResult::Applied(outcome)) = result { Some(outcome) } else { None };
             Ok(Some(KnownCommand { position, fingerprint, outcome, skipped }))
         };
         self.read(known).await
@@ -78,13 +79,13 @@ impl Handle {
         read: impl FnOnce(&Self) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
         let failed = |detail: String| Error { attempt: "read", detail };
-        let turn = Arc::clone(&self.board.reads).acquire_owned().await;
-        let (turn, own) = (turn.map_err(|error| failed(error.to_string()))?, self.clone());
-        let reads = spawn_blocking(move || {
-            let _turn = turn;
-            read(&own)
+        let permit = Arc::clone(&self.state.reads).acquire_owned().await;
+        let (permit, handle) = (permit.map_err(|error| failed(error.to_string()))?, self.clone());
+        let task = spawn_blocking(move || {
+            let _permit = permit;
+            read(&handle)
         });
-        reads.await.map_err(|error| failed(error.to_string()))?
+        task.await.map_err(|error| failed(error.to_string()))?
     }
 
     /// Waits until the replica has processed `position`, and returns the result. Also works for earlier
@@ -95,10 +96,12 @@ impl Handle {
     /// # Errors
     /// If the store cannot be read.
     pub async fn resolved(&self, position: Position) -> Result<Resolution, Error> {
-        match self.board.ledger.wait(position) {
-            Wait::Over(reach) => self.read(move |own| own.remembered(position, reach)).await,
-            Wait::Now(resolution) => Ok(resolution),
-            Wait::For(receiver) => {
+        match self.state.waiters.wait(position) {
+            Wait::Processed(watermarks) => {
+                self.read(move |handle| handle.stored_resolution(position, watermarks)).await
+            }
+            Wait::Ready(resolution) => Ok(resolution),
+            Wait::Pending(receiver) => {
                 Ok(receiver.await.unwrap_or_else(|_| Resolution::Halted(diagnosis::ended())))
             }
         }
@@ -107,36 +110,36 @@ impl Handle {
     /// Subscribes to the replica's progress.
     #[must_use]
     pub fn progress(&self) -> watch::Receiver<Progress> {
-        self.board.progress()
+        self.state.progress()
     }
 
     /// Reads the progress without subscribing to it.
     pub(crate) fn with_progress<T>(&self, read: impl FnOnce(&Progress) -> T) -> T {
-        self.board.with_progress(read)
+        self.state.with_progress(read)
     }
 
     /// Whether the replica has entries waiting, and is delivering them to an instance whose state is known.
     pub(crate) fn is_working_off_backlog(&self) -> bool {
         self.with_progress(|progress| progress.lag > Some(0))
-            && self.delivers()
+            && self.is_delivering()
             && self.recorded_instance().is_some()
     }
 
     /// The counters and sets in the log, up to the replica's position.
     pub(crate) fn totals(&self) -> LogTotals {
-        self.board.totals().clone()
+        self.state.totals().clone()
     }
 
     /// Whether the log's protocol level, as far as the replica has read, allows snapshots and seals.
     pub(crate) fn supports_snapshots(&self) -> bool {
-        self.board.level() >= SNAPSHOT_LEVEL
+        self.state.level() >= SNAPSHOT_LEVEL
     }
 
     /// The replica's position, if it is fit to provide a snapshot.
     pub(crate) fn snapshot_position(&self) -> Option<Position> {
         let supported = self.supports_snapshots();
-        let is_intact = !self.board.has_warning(reason::STATE_CHANGED);
-        let progress = self.board.progress();
+        let is_intact = !self.state.has_warning(reason::STATE_CHANGED);
+        let progress = self.state.progress();
         let progress = progress.borrow();
         let is_well =
             is_intact && progress.application == ApplicationHealth::Healthy && progress.suspicion.is_none();
@@ -157,49 +160,50 @@ impl Handle {
 
     /// Notes that this agent has returned the outcome of the command at `position` to a client.
     pub(crate) fn acknowledge(&self, position: Position) {
-        self.board.history().acknowledge(position);
-        self.board.history_changed.notify_one();
+        self.state.history().acknowledge(position);
+        self.state.history_changed.notify_one();
     }
 
     /// Whether the log still lacks the status of a command that this agent has just acknowledged.
     pub(crate) fn awaits_history_record(&self) -> bool {
-        self.board.history().awaits_record()
+        self.state.history().awaits_record()
     }
 
     /// Whether the outcomes differ from those of a majority of the class, or from the history.
     pub(crate) fn has_wrong_outcomes(&self) -> bool {
-        self.board.history().is_outvoted() || self.board.has_contradiction()
+        self.state.history().is_outvoted() || self.state.has_contradiction()
     }
 
     /// Fingerprints of the responses within the last `window`.
     pub(crate) fn recent_responses(&self, window: Duration) -> Option<Responses> {
-        self.board.recent().since(Instant::now().checked_sub(window)?)
+        self.state.recent().since(Instant::now().checked_sub(window)?)
     }
 
     /// How long the current command has been in delivery, including retries.
     pub(crate) fn delivering_for(&self) -> Option<Duration> {
-        self.board.delivering_for()
+        self.state.delivering_for()
     }
 
     /// Tracks a pass-through request until the guard is dropped, so that a busy application is not reported
     /// unhealthy.
     #[must_use]
-    pub fn asks(&self) -> PassThroughGuard {
-        self.board.ask(true);
-        PassThroughGuard(Arc::clone(&self.board))
+    pub fn track_pass_through(&self) -> PassThroughGuard {
+        self.state.count_pass_through(true);
+        PassThroughGuard(Arc::clone(&self.state))
     }
 
     /// The instance that holds exactly the applied commands, without checking that it is still listening. `None` if
     /// nothing has been applied, its state is in doubt, or it was never identified.
     pub(crate) fn recorded_instance(&self) -> Option<InstanceId> {
-        let RecordedState { life, begun: None, haunted: false, lost: None } = self.board.standing() else {
+        let RecordedState { life: instance, begun: None, haunted: false, lost: None } = self.state.recorded()
+        else {
             return None;
         };
-        life.filter(|instance| !instance.is_unseen() && self.board.not_known().is_none())
+        instance.filter(|instance| !instance.is_unseen() && self.state.unknown_state().is_none())
     }
 
     pub(crate) fn detector(&self) -> Arc<dyn InstanceDetector> {
-        Arc::clone(&self.board.life)
+        Arc::clone(&self.state.detector)
     }
 
     /// Checks that the listening instance has a known state. Lists the listening sockets, which costs more than
@@ -208,7 +212,7 @@ impl Handle {
     /// # Errors
     /// The problem to return to the client with status 503.
     pub fn application_known(&self) -> Result<(), Trouble> {
-        match self.look()? {
+        match self.observe_known()? {
             Observation::Nobody => Err(diagnosis::nothing_listens()),
             Observation::Life(_) | Observation::Hidden => Ok(()),
         }
@@ -219,21 +223,21 @@ impl Handle {
     ///
     /// # Errors
     /// The problem to return to the client with status 503.
-    pub fn answerer_known(&self) -> Result<(), Trouble> {
-        self.look().map(drop)
+    pub fn responder_known(&self) -> Result<(), Trouble> {
+        self.observe_known().map(drop)
     }
 
     /// Observes the application's port. Fails if the application's state is unknown.
-    fn look(&self) -> Result<Observation, Trouble> {
+    fn observe_known(&self) -> Result<Observation, Trouble> {
         // Read this first, so that the next check catches a replay that starts in between.
-        let standing = self.board.standing();
-        if let Some(unknown) = self.board.not_known() {
+        let recorded = self.state.recorded();
+        if let Some(unknown) = self.state.unknown_state() {
             return Err(unknown);
         }
-        let seen = Observation::of(self.board.life.current());
-        match verdict(&standing, &seen) {
+        let observation = self.state.observe();
+        match verdict(&recorded, &observation) {
             // If the instance cannot be identified, the next delivery's connection decides.
-            Verdict::Known | Verdict::Hidden(_) => Ok(seen),
+            Verdict::Known | Verdict::Hidden(_) => Ok(observation),
             Verdict::New(why) | Verdict::Alive(why) | Verdict::Gone(why) => {
                 Err(diagnosis::state_unknown(&why, None))
             }
@@ -243,14 +247,14 @@ impl Handle {
     /// Whether a delivery is in flight or has just finished, in which case its waiters are about to be
     /// notified.
     #[must_use]
-    pub fn delivers(&self) -> bool {
-        self.board.worked_since(Instant::now() - RECORD_LATENCY)
+    pub fn is_delivering(&self) -> bool {
+        self.state.worked_since(Instant::now() - RECORD_LATENCY)
     }
 
-    fn remembered(&self, position: Position, reach: Watermarks) -> Result<Resolution, Error> {
-        Ok(match self.board.store.fate(position)? {
-            Some(fate) => resolution(position, fate, |of| self.board.store.fate(of))?,
-            None if position >= reach.kept => Resolution::Passed,
+    fn stored_resolution(&self, position: Position, watermarks: Watermarks) -> Result<Resolution, Error> {
+        Ok(match self.state.journal.result(position)? {
+            Some(result) => resolution(position, result, |of| self.state.journal.result(of))?,
+            None if position >= watermarks.kept => Resolution::Passed,
             None => Resolution::Forgotten,
         })
     }
@@ -259,10 +263,10 @@ impl Handle {
 /// Converts a stored result to a [`Resolution`]. `earlier` looks up the original of a duplicate.
 pub(super) fn resolution(
     position: Position,
-    fate: ApplyResult,
+    result: ApplyResult,
     earlier: impl FnOnce(Position) -> Result<Option<ApplyResult>, Error>,
 ) -> Result<Resolution, Error> {
-    Ok(match fate {
+    Ok(match result {
         ApplyResult::Applied(outcome) => Resolution::Applied { outcome },
         ApplyResult::Duplicate(of) => match earlier(of)? {
             Some(ApplyResult::Applied(outcome)) => Resolution::Duplicate { of, outcome: Some(outcome) },
@@ -281,13 +285,13 @@ pub struct PassThroughGuard(Arc<ReplicaState>);
 
 impl PassThroughGuard {
     /// Records that the application responded.
-    pub fn answered(self) {
-        self.0.answers();
+    pub fn responded(self) {
+        self.0.record_response();
     }
 }
 
 impl Drop for PassThroughGuard {
     fn drop(&mut self) {
-        self.0.ask(false);
+        self.0.count_pass_through(false);
     }
 }

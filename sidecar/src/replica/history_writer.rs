@@ -9,6 +9,7 @@ use super::handle::Handle;
 use super::history::Schedule;
 use crate::log::Log;
 use crate::log::note::{Content, Note};
+use crate::util::ambient::random_id;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -30,7 +31,7 @@ impl HistoryWriter<'_> {
     /// Runs until dropped.
     pub(crate) async fn run(&self, is_draining: impl Fn() -> bool, is_outvoted: impl Fn() -> bool) {
         let state = self.replica.state();
-        let jitter = MAX_JITTER * u32::from(uuid::Uuid::new_v4().as_bytes()[0]) / 256;
+        let jitter = MAX_JITTER * u32::from(random_id().as_bytes()[0]) / 256;
         loop {
             while state.history().is_idle() {
                 state.history_changed.notified().await;

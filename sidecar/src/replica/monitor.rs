@@ -17,25 +17,25 @@ const TICK: Duration = Duration::from_secs(1);
 const HEAD_REFRESH_AFTER: Duration = Duration::from_secs(5);
 
 /// Runs until dropped.
-pub(super) async fn run(board: Arc<ReplicaState>, app: Arc<dyn App>, log: Arc<dyn Log>) {
+pub(super) async fn run(state: Arc<ReplicaState>, app: Arc<dyn App>, log: Arc<dyn Log>) {
     loop {
-        if let Err(error) = board.report_held() {
+        if let Err(error) = state.report_held() {
             tracing::warn!(%error, "cannot determine whether the held command was applied");
         }
-        let asked = Instant::now();
+        let started = Instant::now();
         match app.healthy().await {
             // The application may serve one request at a time, so a timeout while it is busy means nothing.
             Err(HealthError::Silent { .. })
-                if board.worked_since(asked) || board.answered_since(asked, app.overdue_after()) =>
+                if state.worked_since(started) || state.responded_since(started, app.overdue_after()) =>
             {
-                board.tick();
+                state.refresh();
             }
-            health => board.health(health.map_err(|unwell| diagnosis::unhealthy(&unwell))),
+            health => state.set_health(health.map_err(|unhealthy| diagnosis::unhealthy(&unhealthy))),
         }
-        if board.heard().is_some_and(|heard| heard.elapsed() >= HEAD_REFRESH_AFTER)
+        if state.end_reported_at().is_some_and(|reported| reported.elapsed() >= HEAD_REFRESH_AFTER)
             && let Ok(head) = log.head().await
         {
-            board.end(head);
+            state.set_end(head);
         }
         tokio::time::sleep(TICK).await;
     }

@@ -43,10 +43,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_rest_takes_as_long_as_what_was_done() {
+    fn the_remaining_time_is_extrapolated_from_the_rate_so_far() {
         let begun = Instant::now();
-        let pace = ReplayEstimator::new(Position(100), begun);
-        let at = |next, target| pace.at(Position(next), target, begun + Duration::from_secs(10));
+        let replay = ReplayEstimator::new(Position(100), begun);
+        let at = |next, target| replay.at(Position(next), target, begun + Duration::from_secs(10));
         let target = Some(Position(300));
         assert_eq!(at(200, target).remaining_ms, Some(10_000));
         assert_eq!(at(300, target).remaining_ms, Some(0));

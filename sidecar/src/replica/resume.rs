@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::diagnosis;
 use super::halt::{Halt, LostEntries};
 use super::schema::LastEntry;
-use crate::log::{EntryFingerprint, Error, Log, Reader, StoredEntry};
+use crate::log::{Error, Log, Reader, StoredEntry};
 use crate::snapshot::manifest::Lineage;
 
 /// How long to wait for the last applied entry. A new leader's log end may briefly lag behind earlier reads.
@@ -23,9 +23,7 @@ const READ_TIMEOUT: Duration = Duration::from_millis(500);
 /// A verified log, open for reading.
 #[derive(Debug)]
 pub(super) struct VerifiedLog {
-    pub(super) incarnation: Incarnation,
-    /// The log's earlier epochs.
-    pub(super) ancestors: Vec<Ancestor>,
+    pub(super) lineage: Lineage,
     pub(super) reader: Box<dyn Reader>,
     /// Entries already read, in order.
     pub(super) ahead: Vec<StoredEntry>,
@@ -35,43 +33,43 @@ pub(super) struct VerifiedLog {
 #[derive(Clone, Copy, Debug)]
 pub(super) enum ResumePoint<'a> {
     /// Before the first entry.
-    Before,
+    Start,
     /// After this entry. Reading resumes from there.
     After(&'a LastEntry),
     /// After this entry, before a rebuild. Reading restarts from the beginning.
-    Once(&'a LastEntry),
+    Replay(&'a LastEntry),
 }
 
 /// Opens the log after verifying that it is the same one as before and still contains the applied entries.
 pub(super) async fn open(
     log: &dyn Log,
     expected: Option<Incarnation>,
-    stood: Option<(&Incarnation, ResumePoint<'_>)>,
+    resume_point: Option<(&Incarnation, ResumePoint<'_>)>,
 ) -> Result<VerifiedLog, Halt> {
-    let Lineage { incarnation, ancestors } = verify(log, expected, stood).await?;
-    let (reader, ahead) = match stood.map(|(_, stood)| stood) {
-        None | Some(ResumePoint::Before | ResumePoint::Once(_)) => read(log, Position(0)).await?,
+    let lineage = verify(log, expected, resume_point).await?;
+    let (reader, ahead) = match resume_point.map(|(_, resume_point)| resume_point) {
+        None | Some(ResumePoint::Start | ResumePoint::Replay(_)) => read(log, Position(0)).await?,
         Some(ResumePoint::After(last)) => resume(log, last).await?,
     };
-    Ok(VerifiedLog { incarnation, ancestors, reader, ahead })
+    Ok(VerifiedLog { lineage, reader, ahead })
 }
 
 /// Verifies that the log is the expected one and continues from the replica's previous position.
 pub(super) async fn verify(
     log: &dyn Log,
     expected: Option<Incarnation>,
-    stood: Option<(&Incarnation, ResumePoint<'_>)>,
+    resume_point: Option<(&Incarnation, ResumePoint<'_>)>,
 ) -> Result<Lineage, Halt> {
     let Some(expected) = expected else { return Err(Halt::Wait(diagnosis::waiting_for_topic())) };
     let found = log.incarnation().await.map_err(|error| classify_error(&error))?;
     let ancestors = log.ancestors().await.map_err(|error| classify_error(&error))?;
-    if let Some((before, stood)) = stood.filter(|(before, _)| **before != found) {
-        descends(&ancestors, before, stood, &found)?;
+    if let Some((before, resume_point)) = resume_point.filter(|(before, _)| **before != found) {
+        check_lineage(&ancestors, before, resume_point, &found)?;
     }
     if found != expected {
         return Err(Halt::Wait(diagnosis::other_topic(&found, &expected)));
     }
-    if let Some((_, ResumePoint::Once(last))) = stood {
+    if let Some((_, ResumePoint::Replay(last))) = resume_point {
         // Verify that the log has not lost the applied entries before replaying any of it.
         match resume(log, last).await {
             Ok(_) | Err(Halt::Trimmed(_)) => {}
@@ -87,31 +85,31 @@ pub(super) async fn check_readable(log: &dyn Log, from: Position) -> Result<(), 
 }
 
 /// Checks that the log's current epoch continues from the replica's position in an earlier one.
-fn descends(
+fn check_lineage(
     ancestors: &[Ancestor],
     before: &Incarnation,
-    stood: ResumePoint<'_>,
+    resume_point: ResumePoint<'_>,
     found: &Incarnation,
 ) -> Result<(), Halt> {
-    let Some(life) = ancestors.iter().find(|ancestor| ancestor.incarnation == *before) else {
+    let Some(epoch) = ancestors.iter().find(|ancestor| ancestor.incarnation == *before) else {
         let why = format!("its id changed from {before} to {found}");
-        return Err(Halt::ForAll(diagnosis::replaced(&why)));
+        return Err(Halt::Shared(diagnosis::replaced(&why)));
     };
-    match stood {
-        ResumePoint::After(last) | ResumePoint::Once(last)
-            if life.fork.is_some_and(|fork| last.position <= fork) =>
+    match resume_point {
+        ResumePoint::After(last) | ResumePoint::Replay(last)
+            if epoch.fork.is_some_and(|fork| last.position <= fork) =>
         {
             Ok(())
         }
-        ResumePoint::After(last) | ResumePoint::Once(last) => Err(lost_entries(last.position, life)),
+        ResumePoint::After(last) | ResumePoint::Replay(last) => Err(lost_entries(last.position, epoch)),
         // Nothing was applied, but the settings that the replica found may be lost too.
-        ResumePoint::Before => Err(lost_entries(Position(0), life)),
+        ResumePoint::Start => Err(lost_entries(Position(0), epoch)),
     }
 }
 
-/// The halt for a replica that applied entries beyond the surviving part of epoch `life`.
-pub(super) fn lost_entries(applied: Position, life: &Ancestor) -> Halt {
-    Halt::Beyond(LostEntries { fork: life.fork, why: diagnosis::lost_entries(applied, life) })
+/// The halt for a replica that applied entries beyond the surviving part of epoch `epoch`.
+pub(super) fn lost_entries(applied: Position, epoch: &Ancestor) -> Halt {
+    Halt::LostEntries(LostEntries { fork: epoch.fork, why: diagnosis::lost_entries(applied, epoch) })
 }
 
 /// Rereads and verifies the last applied entry, then continues after it.
@@ -128,17 +126,17 @@ async fn resume(log: &dyn Log, last: &LastEntry) -> Result<(Box<dyn Reader>, Vec
         };
         let mut entries = batch.entries.into_iter();
         if let Some(first) = entries.next() {
-            if first.entry.position != last.position || !same(first.mark, last.mark) {
+            if !last.is_same_entry(LastEntry { position: first.entry.position, mark: first.mark }) {
                 // Halt only this agent. Others may not have reached that position and can continue.
                 let why =
                     format!("the entry at position {} differs from the one that was applied", last.position);
-                return Err(Halt::For(diagnosis::replaced(&why)));
+                return Err(Halt::Local(diagnosis::replaced(&why)));
             }
             return Ok((reader, entries.collect()));
         }
         if Instant::now() >= deadline {
             return Err(match batch.end {
-                Some(end) if batch.next >= end => Halt::Short(diagnosis::replaced(&format!(
+                Some(end) if batch.next >= end => Halt::LogShortened(diagnosis::replaced(&format!(
                     "it ends at {end}, but position {} was already applied",
                     last.position
                 ))),
@@ -149,12 +147,6 @@ async fn resume(log: &dyn Log, last: &LastEntry) -> Result<(Box<dyn Reader>, Vec
             });
         }
     }
-}
-
-/// Whether two marks identify the same entry.
-pub(super) fn same(now: EntryFingerprint, then: EntryFingerprint) -> bool {
-    let epochs = now.leader_epoch.zip(then.leader_epoch);
-    now.hash == then.hash && epochs.is_none_or(|(now, then)| now == then)
 }
 
 /// Handles an error while rereading `last`. If the log was trimmed just past it, nothing is missing and
@@ -184,7 +176,7 @@ async fn read(log: &dyn Log, from: Position) -> Result<(Box<dyn Reader>, Vec<Sto
 fn classify_error(error: &Error) -> Halt {
     match error {
         Error::Trimmed { asked, earliest } => Halt::Trimmed(diagnosis::trimmed(*asked, *earliest)),
-        Error::LostEnd { .. } => Halt::Short(diagnosis::replaced(&error.to_string())),
+        Error::LostEnd { .. } => Halt::LogShortened(diagnosis::replaced(&error.to_string())),
         Error::Unreachable(_)
         | Error::Unknown(_)
         | Error::Full
@@ -206,9 +198,9 @@ pub(super) fn settings(
     for StoredEntry { entry, .. } in stored {
         match &entry.body {
             Body::Control(Control::Settings(settings)) => {
-                let own =
+                let is_own =
                     settings.engine == *engine && cluster.is_none_or(|cluster| settings.cluster == cluster);
-                return match own {
+                return match is_own {
                     true => Ok(Some(settings.clone())),
                     // Nothing is applied yet, so wait: the log may still be adopted, which updates the
                     // configured cluster.
@@ -216,7 +208,7 @@ pub(super) fn settings(
                 };
             }
             Body::Control(Control::Unknown { kind, reason }) if kind == "settings" => {
-                return Err(Halt::For(diagnosis::unknown_control(entry.position, kind, reason)));
+                return Err(Halt::Local(diagnosis::unknown_control(entry.position, kind, reason)));
             }
             Body::Control(_) | Body::Command(_) | Body::Void(_) => {}
         }

@@ -15,31 +15,32 @@ use crate::log::EntryFingerprint;
 
 /// The replica's checkpoint. Written atomically with each entry's other changes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Checkpoint {
+pub(crate) struct Checkpoint {
     /// The incarnation of the log being applied.
-    pub(super) incarnation: Incarnation,
+    pub(crate) incarnation: Incarnation,
     /// The last processed entry, or `None` before the first.
-    pub(super) last: Option<LastEntry>,
+    pub(crate) last: Option<LastEntry>,
     /// Log time made monotonic.
-    pub(super) log_time: i64,
+    pub(crate) log_time: i64,
     /// The digest.
-    pub(super) chain: Chain,
+    pub(crate) chain: Chain,
     /// The start of the deduplication window. Never decreases, so all replicas forget the same identities.
-    pub(super) floor: Position,
+    pub(crate) floor: Position,
     /// Identities before this position have also been deleted from disk.
-    pub(super) swept: Position,
+    pub(crate) swept: Position,
     /// The range and size of the retained results.
-    pub(super) kept: Retained,
+    pub(crate) kept: Retained,
     /// The instance that holds the applied commands, or `None` if nothing has been applied.
-    pub(super) life: Option<instance::InstanceId>,
+    #[serde(rename = "life")]
+    pub(crate) instance: Option<instance::InstanceId>,
     /// Whether any sidecar process has reached its startup head.
-    pub(super) reached: bool,
+    pub(crate) reached: bool,
     /// The log is being replayed into a new application instance.
     #[serde(default)]
-    pub(super) rebuilding: bool,
+    pub(crate) rebuilding: bool,
     /// Deliveries up to this sequence number have finished.
     #[serde(default)]
-    pub(super) ended: u64,
+    pub(crate) ended: u64,
 }
 
 /// The format version in a checkpoint's first byte.
@@ -47,29 +48,38 @@ const CHECKPOINT_FORMAT: u8 = 1;
 
 /// The last processed entry, with the mark that identifies it on a later read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct LastEntry {
-    pub(super) position: Position,
-    pub(super) mark: EntryFingerprint,
+pub(crate) struct LastEntry {
+    pub(crate) position: Position,
+    pub(crate) mark: EntryFingerprint,
+}
+
+impl LastEntry {
+    /// Whether both are the same entry. A backend may not report the leader's epoch in every read.
+    pub(crate) fn is_same_entry(self, other: Self) -> bool {
+        let epochs = self.mark.leader_epoch.zip(other.mark.leader_epoch);
+        (self.position, self.mark.hash) == (other.position, other.mark.hash)
+            && epochs.is_none_or(|(own, other)| own == other)
+    }
 }
 
 /// The digest's state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Chain {
-    pub(super) hash: [u8; 32],
+pub(crate) struct Chain {
+    pub(crate) hash: [u8; 32],
     /// The digest at the first entry past the last multiple of 256.
-    pub(super) compared: Option<heartbeat::Digest>,
+    pub(crate) compared: Option<heartbeat::Digest>,
 }
 
 /// The retained results: all from position `from` onward, with their count and size.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Retained {
-    pub(super) from: Position,
-    pub(super) count: u64,
-    pub(super) bytes: u64,
+pub(crate) struct Retained {
+    pub(crate) from: Position,
+    pub(crate) count: u64,
+    pub(crate) bytes: u64,
 }
 
 impl Checkpoint {
-    pub(super) fn new(incarnation: Incarnation) -> Self {
+    pub(crate) fn new(incarnation: Incarnation) -> Self {
         Self {
             incarnation,
             last: None,
@@ -78,7 +88,7 @@ impl Checkpoint {
             floor: Position(0),
             swept: Position(0),
             kept: Retained::default(),
-            life: None,
+            instance: None,
             reached: false,
             rebuilding: false,
             ended: 0,
@@ -86,14 +96,14 @@ impl Checkpoint {
     }
 
     /// Encodes compactly, because the checkpoint is written with every entry.
-    pub(super) fn encode(&self) -> Result<Vec<u8>, String> {
+    pub(crate) fn encode(&self) -> Result<Vec<u8>, String> {
         let bytes = Vec::with_capacity(320);
         let bytes = postcard::to_extend(&CHECKPOINT_FORMAT, bytes).map_err(|error| error.to_string())?;
         postcard::to_extend(self, bytes).map_err(|error| error.to_string())
     }
 
     /// Returns `None` for corrupt data or an unknown format.
-    pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         match bytes.split_first()? {
             (&CHECKPOINT_FORMAT, rest) => postcard::from_bytes(rest).ok(),
             // The JSON format of earlier builds.
@@ -102,12 +112,12 @@ impl Checkpoint {
         }
     }
 
-    pub(super) fn position(&self) -> Option<Position> {
+    pub(crate) fn position(&self) -> Option<Position> {
         self.last.as_ref().map(|last| last.position)
     }
 
     /// The next position to process.
-    pub(super) fn next(&self) -> Position {
+    pub(crate) fn next(&self) -> Position {
         self.position().map_or(Position(0), Position::next)
     }
 }
@@ -115,22 +125,23 @@ impl Checkpoint {
 /// A delivery intent. Until its result is recorded, the application may or may not have processed the
 /// command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct DeliveryIntent {
-    pub(super) position: Position,
-    pub(super) attempt: u32,
-    pub(super) life: instance::InstanceId,
-    pub(super) idempotent: bool,
+pub(crate) struct DeliveryIntent {
+    pub(crate) position: Position,
+    pub(crate) attempt: u32,
+    #[serde(rename = "life")]
+    pub(crate) instance: instance::InstanceId,
+    pub(crate) idempotent: bool,
     /// The last command's position, if the delivery is a batch of several. It is stored after the other fields,
     /// where older builds ignore it.
     #[serde(skip)]
-    pub(super) batch_end: Option<Position>,
+    pub(crate) batch_end: Option<Position>,
 }
 
 impl DeliveryIntent {
-    pub(super) fn standing(&self) -> verdict::PendingDelivery {
+    pub(crate) fn pending(&self) -> verdict::PendingDelivery {
         verdict::PendingDelivery {
             position: self.position,
-            life: self.life.clone(),
+            life: self.instance.clone(),
             idempotent: self.idempotent,
         }
     }
@@ -140,87 +151,87 @@ impl DeliveryIntent {
 /// its own position is applied, so it survives a replay of earlier positions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Attempts {
-    pub(super) failed: BTreeMap<Position, u32>,
+pub(crate) struct Attempts {
+    pub(crate) failed: BTreeMap<Position, u32>,
     /// The failed attempts that were rejections, including those slow enough to be in doubt.
-    pub(super) refused: BTreeMap<Position, u32>,
+    pub(crate) refused: BTreeMap<Position, u32>,
     /// The position that has reached the attempt limit.
-    pub(super) poisoned: Option<Position>,
+    pub(crate) poisoned: Option<Position>,
     /// Rebuild and in-doubt counts since the journal was created.
-    pub(super) tally: Tally,
+    pub(crate) tally: Tally,
     /// The latest batch that was in doubt.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) batch: Option<FailedBatch>,
+    pub(crate) batch: Option<FailedBatch>,
 }
 
 /// A batch that was in doubt. It is unknown which command caused that, so none is charged an attempt. They are
 /// delivered one by one instead.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct FailedBatch {
-    pub(super) positions: RangeInclusive<Position>,
+pub(crate) struct FailedBatch {
+    pub(crate) positions: RangeInclusive<Position>,
     /// The application has not been rebuilt since, and may have applied any of the commands.
-    pub(super) received: bool,
+    pub(crate) received: bool,
 }
 
 impl Attempts {
-    pub(super) fn at(&self, position: Position) -> u32 {
+    pub(crate) fn at(&self, position: Position) -> u32 {
         self.failed.get(&position).copied().unwrap_or_default()
     }
 
     /// Whether the command at `position` has failed before, alone or in a batch.
-    pub(super) fn is_suspect(&self, position: Position) -> bool {
+    pub(crate) fn is_suspect(&self, position: Position) -> bool {
         self.failed.contains_key(&position)
             || self.batch.as_ref().is_some_and(|batch| batch.positions.contains(&position))
     }
 
     /// The positions of the failed batch, if the current instance received it.
-    pub(super) fn received(&self) -> Option<&RangeInclusive<Position>> {
+    pub(crate) fn received(&self) -> Option<&RangeInclusive<Position>> {
         self.batch.as_ref().filter(|batch| batch.received).map(|batch| &batch.positions)
     }
 
     /// Records that attempt number `attempt` failed. Idempotent. Returns whether the command is now poison.
-    pub(super) fn fail(&mut self, position: Position, attempt: u32, most: u32) -> bool {
+    pub(crate) fn fail(&mut self, position: Position, attempt: u32, limit: u32) -> bool {
         let failed = self.failed.entry(position).or_default();
         *failed = (*failed).max(attempt);
-        self.poison(position, most)
+        self.poison(position, limit)
     }
 
     /// Marks the command as poison if it has reached the limit, and returns whether it is. It stays so until
     /// applied.
-    pub(super) fn poison(&mut self, position: Position, most: u32) -> bool {
-        if self.at(position) >= most.max(1) {
+    pub(crate) fn poison(&mut self, position: Position, limit: u32) -> bool {
+        if self.at(position) >= limit.max(1) {
             self.poisoned = Some(position);
         }
         self.poisoned == Some(position)
     }
 
     /// Counts a rejection as a failed attempt, up to the limit.
-    pub(super) fn refuse(&mut self, position: Position, most: u32) {
-        if !self.poison(position, most) {
+    pub(crate) fn reject(&mut self, position: Position, limit: u32) {
+        if !self.poison(position, limit) {
             *self.refused.entry(position).or_default() += 1;
-            self.fail(position, self.at(position) + 1, most);
+            self.fail(position, self.at(position) + 1, limit);
         }
     }
 
     /// Counts a slow rejection, which is in doubt. It still qualifies for periodic retries, so that an
     /// application recovers once a failed dependency is back.
-    pub(super) fn refused_late(&mut self, position: Position) {
+    pub(crate) fn reject_late(&mut self, position: Position) {
         *self.refused.entry(position).or_default() += 1;
     }
 
     /// How many times the application rejected the command.
-    pub(super) fn refusals(&self, position: Position) -> u32 {
+    pub(crate) fn rejections(&self, position: Position) -> u32 {
         self.refused.get(&position).copied().unwrap_or_default()
     }
 
     /// Whether every failure was a rejection. Such a command is retried periodically, although each slow
     /// rejection costs a restart.
-    pub(super) fn only_refused(&self, position: Position) -> bool {
-        self.refusals(position) == self.at(position)
+    pub(crate) fn only_rejected(&self, position: Position) -> bool {
+        self.rejections(position) == self.at(position)
     }
 
     /// Clears the attempts of an applied or skipped command. Returns whether there were any.
-    pub(super) fn passed(&mut self, position: Position) -> bool {
+    pub(crate) fn clear(&mut self, position: Position) -> bool {
         if self.poisoned == Some(position) {
             self.poisoned = None;
         }
@@ -229,7 +240,7 @@ impl Attempts {
     }
 
     /// Clears the attempts at positions up to `last`. Returns whether the poison command was among them.
-    pub(super) fn forget_up_to(&mut self, last: Position) -> bool {
+    pub(crate) fn forget_up_to(&mut self, last: Position) -> bool {
         self.failed.retain(|position, _| *position > last);
         self.refused.retain(|position, _| *position > last);
         self.poisoned.take_if(|position| *position <= last).is_some()
@@ -237,7 +248,7 @@ impl Attempts {
 
     /// Clears the attempts at positions that the log lost (after `fork`, or all). Returns whether the poison
     /// command was among them.
-    pub(super) fn forget_after(&mut self, fork: Option<Position>) -> bool {
+    pub(crate) fn forget_after(&mut self, fork: Option<Position>) -> bool {
         let from = fork.map_or(Position(0), Position::next);
         self.failed.retain(|position, _| *position < from);
         self.refused.retain(|position, _| *position < from);
@@ -247,32 +258,39 @@ impl Attempts {
 
 /// The replica's position and digest before a rebuild, used to verify the replay.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct ReplayTarget {
+pub(crate) struct ReplayTarget {
     /// The log's incarnation.
-    pub(super) incarnation: Incarnation,
+    pub(crate) incarnation: Incarnation,
     /// The last processed entry, which the replay must encounter.
-    pub(super) last: LastEntry,
+    pub(crate) last: LastEntry,
     /// The digest at that entry, which the replay must reproduce.
-    pub(super) hash: [u8; 32],
+    pub(crate) hash: [u8; 32],
+}
+
+impl ReplayTarget {
+    /// Whether the replay may process `entry`. It must not pass the target without meeting the same entry there.
+    pub(crate) fn admits(&self, entry: LastEntry) -> bool {
+        entry.position < self.last.position || self.last.is_same_entry(entry)
+    }
 }
 
 /// The position at which a replay produced a different digest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct DigestMismatch {
-    pub(super) position: Position,
+pub(crate) struct DigestMismatch {
+    pub(crate) position: Position,
 }
 
 /// Evidence that the application lacks a write that succeeded originally.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Contradiction {
-    pub(super) position: Position,
+pub(crate) struct Contradiction {
+    pub(crate) position: Position,
     /// A clause that describes it.
-    pub(super) what: String,
+    pub(crate) what: String,
 }
 
 /// What a snapshot of commands needs to know about a delivery, as bits. It is kept for longer than the outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct DeliveryFlags(pub(super) u8);
+pub(crate) struct DeliveryFlags(pub(crate) u8);
 
 impl DeliveryFlags {
     const SUCCEEDED: u8 = 1;
@@ -280,7 +298,7 @@ impl DeliveryFlags {
     const AMBIGUOUS: u8 = 2;
     const STREAM_STOPPED: u8 = 4;
 
-    pub(super) fn of(result: &ApplyResult, redelivered: bool) -> Self {
+    pub(crate) fn of(result: &ApplyResult, redelivered: bool) -> Self {
         let status = match (result.succeeded(), redelivered) {
             (true, _) => Self::SUCCEEDED,
             (false, true) => Self::AMBIGUOUS,
@@ -290,18 +308,18 @@ impl DeliveryFlags {
         Self(status | if is_stopped { Self::STREAM_STOPPED } else { 0 })
     }
 
-    pub(super) fn succeeded(self) -> Option<bool> {
+    pub(crate) fn succeeded(self) -> Option<bool> {
         (self.0 & Self::AMBIGUOUS == 0).then_some(self.0 & Self::SUCCEEDED != 0)
     }
 
-    pub(super) fn is_stopped_stream(self) -> bool {
+    pub(crate) fn is_stopped_stream(self) -> bool {
         self.0 & Self::STREAM_STOPPED != 0
     }
 }
 
 /// The stored result of processing a command entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum ApplyResult {
+pub(crate) enum ApplyResult {
     Applied(Outcome),
     Duplicate(Position),
     Reused(Position),
@@ -313,7 +331,7 @@ pub(super) enum ApplyResult {
 const SKIPPED: u8 = 4;
 
 impl ApplyResult {
-    pub(super) fn encode(&self) -> Vec<u8> {
+    pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(64);
         match self {
             Self::Applied(outcome) => {
@@ -338,18 +356,18 @@ impl ApplyResult {
     }
 
     /// Whether the application responded with a 2xx status.
-    pub(super) fn succeeded(&self) -> bool {
+    pub(crate) fn succeeded(&self) -> bool {
         matches!(self, Self::Applied(Outcome { status: 200..300, .. }))
     }
 
     /// Whether this encoded result is retained forever. Skips are: they are rare, and must never be reported
     /// as applied.
-    pub(super) fn lasts(bytes: &[u8]) -> bool {
+    pub(crate) fn is_permanent(bytes: &[u8]) -> bool {
         bytes.first() == Some(&SKIPPED)
     }
 
     /// Returns `None` for corrupt data or an unknown format.
-    pub(super) fn decode(mut bytes: Bytes) -> Option<Self> {
+    pub(crate) fn decode(mut bytes: Bytes) -> Option<Self> {
         match bytes.try_get_u8().ok()? {
             0 => decode_outcome(&mut bytes).map(Self::Applied),
             1 => Some(Self::Duplicate(Position(bytes.try_get_u64().ok()?))),
@@ -410,7 +428,7 @@ mod tests {
     /// makes stored data unreadable. If this fails, add a format version and a migration.
     #[test]
     fn the_checkpoint_and_the_intent_keep_their_released_encoding() {
-        let life = instance::InstanceId { boot: "b".into(), listeners: [7, 300].into() };
+        let instance = instance::InstanceId { boot: "b".into(), listeners: [7, 300].into() };
         let checkpoint = Checkpoint {
             incarnation: Incarnation("i".into()),
             last: Some(LastEntry {
@@ -425,7 +443,7 @@ mod tests {
             floor: Position(5),
             swept: Position(4),
             kept: Retained { from: Position(10), count: 11, bytes: 12 },
-            life: Some(life.clone()),
+            instance: Some(instance.clone()),
             reached: true,
             rebuilding: false,
             ended: 13,
@@ -442,33 +460,33 @@ mod tests {
         assert_eq!(Checkpoint::decode(&stored), Some(checkpoint));
 
         let intent =
-            DeliveryIntent { position: Position(9), attempt: 2, life, idempotent: true, batch_end: None };
+            DeliveryIntent { position: Position(9), attempt: 2, instance, idempotent: true, batch_end: None };
         let stored = b"\x09\x02\x01b\x02\x07\xac\x02\x01";
         assert_eq!(postcard::to_stdvec(&intent).unwrap(), stored);
         assert_eq!(postcard::from_bytes(stored), Ok(intent));
     }
 
     #[test]
-    fn a_bookmark_comes_back_and_is_small() {
-        let life = instance::InstanceId {
+    fn a_checkpoint_round_trips_and_is_small() {
+        let instance = instance::InstanceId {
             boot: "4d6c1fcb-40a5-4b8a-b6a5-5b0b2a7c1e11".into(),
             listeners: [1].into(),
         };
         let mark = EntryFingerprint { hash: [9; 32], leader_epoch: Some(3) };
-        let mut bookmark = Checkpoint::new(Incarnation("JG-s6QZmTZ2FXgzXRa_cdQ".into()));
-        assert_eq!(Checkpoint::decode(&bookmark.encode().unwrap()), Some(bookmark.clone()));
-        bookmark.last = Some(LastEntry { position: Position(1 << 40), mark });
-        bookmark.chain.passed(None, Position(1 << 40));
-        (bookmark.life, bookmark.reached, bookmark.ended) = (Some(life), true, 1 << 40);
-        let bytes = bookmark.encode().unwrap();
+        let mut checkpoint = Checkpoint::new(Incarnation("JG-s6QZmTZ2FXgzXRa_cdQ".into()));
+        assert_eq!(Checkpoint::decode(&checkpoint.encode().unwrap()), Some(checkpoint.clone()));
+        checkpoint.last = Some(LastEntry { position: Position(1 << 40), mark });
+        checkpoint.chain.mark_stride(None, Position(1 << 40));
+        (checkpoint.instance, checkpoint.reached, checkpoint.ended) = (Some(instance), true, 1 << 40);
+        let bytes = checkpoint.encode().unwrap();
         assert!(bytes.len() < 320, "{} bytes", bytes.len());
-        assert_eq!(Checkpoint::decode(&bytes), Some(bookmark));
+        assert_eq!(Checkpoint::decode(&bytes), Some(checkpoint));
         assert_eq!(Checkpoint::decode(&bytes[..bytes.len() - 1]), None);
         assert_eq!(Checkpoint::decode(&[2]), None);
     }
 
     #[test]
-    fn a_fate_comes_back_and_a_torn_one_is_none() {
+    fn a_result_round_trips_and_a_truncated_one_is_rejected() {
         let outcome = Outcome {
             status: 404,
             headers: vec![("x-a".into(), Bytes::from_static(b"\xff")), ("x-b".into(), Bytes::new())],
@@ -476,7 +494,7 @@ mod tests {
             omitted: Some(Omitted { bytes: 9, sha256: [7; 32] }),
         };
         let plain = Outcome { omitted: None, headers: vec![], ..outcome.clone() };
-        for fate in [
+        for result in [
             ApplyResult::Applied(outcome),
             ApplyResult::Applied(plain),
             ApplyResult::Duplicate(Position(3)),
@@ -484,7 +502,7 @@ mod tests {
             ApplyResult::Void("why".into()),
             ApplyResult::Skipped,
         ] {
-            assert_eq!(ApplyResult::decode(fate.encode().into()), Some(fate));
+            assert_eq!(ApplyResult::decode(result.encode().into()), Some(result));
         }
         assert_eq!(ApplyResult::decode(Bytes::from_static(&[0, 1])), None);
         assert_eq!(ApplyResult::decode(Bytes::from_static(&[9])), None);

@@ -9,9 +9,10 @@ use decree_wire::position::Position;
 use decree_wire::settings::Settings;
 use serde::{Deserialize, Serialize};
 
+use super::core::decision::{ActiveSettings, LogState};
+use super::core::totals::AppliedTotals;
 use super::schema::{Chain, LastEntry, Retained};
-use super::totals::AppliedTotals;
-use crate::app::http::HttpApp;
+use super::state_endpoints::StateEndpoints;
 use crate::snapshot::Snapshots;
 use crate::snapshot::error::Error;
 
@@ -20,7 +21,7 @@ use crate::snapshot::error::Error;
 pub(crate) struct SnapshotAccess {
     pub(crate) snapshots: Snapshots,
     /// The client for the application's `save` and `load` endpoints.
-    pub(crate) app: Arc<HttpApp>,
+    pub(crate) app: Arc<dyn StateEndpoints>,
     /// The application's volume, if this pod was created for snapshots of one.
     pub(crate) volume: Option<PathBuf>,
 }
@@ -42,6 +43,17 @@ pub(super) struct Values {
 }
 
 impl Values {
+    /// The state from which an agent of `class` decides the entries after the snapshot.
+    pub(super) fn log_state(&self, class: &str) -> LogState {
+        let settings = ActiveSettings::new(self.settings.clone(), class);
+        LogState {
+            log_time: self.log_time,
+            floor: self.floor,
+            settings,
+            totals: Arc::new(self.totals.clone()),
+        }
+    }
+
     pub(super) fn read(from: impl Read) -> Result<Self, Error> {
         let values: Self = serde_json::from_reader(from).map_err(|error| {
             Error::Failed(format!("cannot parse its values ({error}); upgrade this sidecar"))

@@ -2,32 +2,23 @@
 
 use std::sync::Arc;
 
-use decree_wire::comparison::StateHash;
 use decree_wire::document::StateCheck;
-use decree_wire::position::Position;
 use sha2::{Digest, Sha256};
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
-use crate::app::App;
-use crate::app::http::HttpApp;
-use crate::app::instance::InstanceId;
+use super::state_endpoints::StateEndpoints;
 
-/// The configuration of state checks, and what the last one found.
+/// The application's state endpoints, and the current configuration of state checks.
 #[derive(Debug)]
 pub(crate) struct StateChecker {
-    app: Arc<HttpApp>,
+    app: Arc<dyn StateEndpoints>,
     config: watch::Receiver<Option<StateCheck>>,
-    pub(super) checked: Option<Instant>,
-    /// The replica's position at the previous poll.
-    pub(super) polled_at: Option<Position>,
-    /// The last result, until a delivery may have changed the state.
-    pub(super) expected: Option<(InstanceId, StateHash)>,
 }
 
 impl StateChecker {
-    pub(crate) fn new(app: Arc<HttpApp>, config: watch::Receiver<Option<StateCheck>>) -> Self {
-        Self { app, config, checked: None, polled_at: None, expected: None }
+    pub(crate) fn new(app: Arc<dyn StateEndpoints>, config: watch::Receiver<Option<StateCheck>>) -> Self {
+        Self { app, config }
     }
 
     pub(super) fn path(&self) -> Option<String> {
@@ -39,8 +30,8 @@ impl StateChecker {
     }
 
     pub(super) async fn hash(&self, path: &str) -> Result<String, String> {
-        let (limit, mut hash) = (self.app.overdue_after(), Sha256::new());
-        let request = self.app.connect_for_state().await?.save(path, &mut hash);
+        let (limit, mut hash) = (self.app.timeout(), Sha256::new());
+        let request = self.app.open_transfer().await?.save(path, &mut hash);
         timeout(limit, request).await.map_err(|_| format!("GET {path} timed out after {limit:?}"))??;
         Ok(format!("{:x}", hash.finalize()))
     }

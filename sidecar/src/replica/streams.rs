@@ -4,7 +4,7 @@
 //! same event. A replica that reaches a limit appends a note, and the first one wins. The note lies ahead of the
 //! command in delivery, so it is found with a second reader.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -12,6 +12,7 @@ use decree_wire::command::Command;
 use decree_wire::document::extensions::StreamLimits;
 use decree_wire::heartbeat::reason;
 use decree_wire::position::Position;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -55,7 +56,7 @@ impl Streams {
     }
 
     fn current(&self) -> MutexGuard<'_, Current> {
-        self.current.lock().unwrap_or_else(PoisonError::into_inner)
+        self.current.lock()
     }
 
     /// Makes the next deliveries stop at `stop`, because their part of the log may be gone.
@@ -68,19 +69,14 @@ impl Streams {
     }
 
     /// Reports it if the response to this command was stopped, or should have been.
-    pub(super) fn report(
-        &self,
-        state: &ReplicaState,
-        (position, command): (Position, &Command),
-        is_live: bool,
-    ) {
+    pub(super) fn report(&self, state: &ReplicaState, position: Position, command: &Command) {
         let mut current = self.current();
         let Some((_, stop, read)) = current.ended.take().filter(|(at, ..)| *at == position) else { return };
         let request = diagnosis::describe(command);
         if read != stop.events {
-            state.suspect(diagnosis::stream_differs(position, &request, read, stop.events));
+            state.report_suspicion(diagnosis::stream_differs(position, &request, read, stop.events));
         }
-        if is_live {
+        if state.is_live(position) {
             state.clear_warning(reason::STREAM_STOPPED);
             state.warn(diagnosis::stream_stopped(position, &request, stop.events, stop.idle));
             current.warned = Some(Instant::now());

@@ -1,10 +1,10 @@
 //! Tracks the callers that wait for a position, and wakes them as the replica advances.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use decree_wire::heartbeat::Trouble;
 use decree_wire::position::Position;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
 use super::resolution::Resolution;
@@ -23,7 +23,7 @@ pub(super) struct Waiters(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    reach: Watermarks,
+    watermarks: Watermarks,
     halted: Option<Trouble>,
     waiting: BTreeMap<Position, Vec<oneshot::Sender<Resolution>>>,
     count: usize,
@@ -46,56 +46,56 @@ pub(super) struct Watermarks {
 #[derive(Debug)]
 pub(super) enum Wait {
     /// The position has been processed. Read the result from the store.
-    Over(Watermarks),
+    Processed(Watermarks),
     /// The result will arrive on this channel.
-    For(oneshot::Receiver<Resolution>),
+    Pending(oneshot::Receiver<Resolution>),
     /// The outcome is recent, or the replica is halted or has too many waiters.
-    Now(Resolution),
+    Ready(Resolution),
 }
 
 impl Waiters {
     pub(super) fn wait(&self, position: Position) -> Wait {
         let mut state = self.state();
-        if position < state.reach.next {
-            let recent = state.recent.iter().rfind(|(at, _)| *at == position && *at >= state.reach.kept);
-            return recent.map_or(Wait::Over(state.reach), |(_, resolution)| Wait::Now(resolution.clone()));
+        if position < state.watermarks.next {
+            let recent = state.recent.iter().rfind(|(at, _)| *at == position && *at >= state.watermarks.kept);
+            return recent.map_or(Wait::Processed(state.watermarks), |(_, resolution)| {
+                Wait::Ready(resolution.clone())
+            });
         }
         if let Some(trouble) = &state.halted {
-            return Wait::Now(Resolution::Halted(trouble.clone()));
+            return Wait::Ready(Resolution::Halted(trouble.clone()));
         }
         if state.count >= MAX_WAITERS {
             state.prune_canceled();
         }
         if state.count >= MAX_WAITERS {
-            return Wait::Now(Resolution::TooManyWaiters);
+            return Wait::Ready(Resolution::TooManyWaiters);
         }
         let (sender, receiver) = oneshot::channel();
         state.waiting.entry(position).or_default().push(sender);
         state.count += 1;
-        Wait::For(receiver)
+        Wait::Pending(receiver)
     }
 
-    /// Advances to `reach` and wakes the waiters before it. `resolved` is the result of the entry just
-    /// processed. All other positions resolve as [`Resolution::Passed`].
-    pub(super) fn reached(&self, reach: Watermarks, resolved: Option<(Position, Resolution)>) {
+    /// Advances to `watermarks` and wakes the waiters before it. `resolved` has the results of the entries just
+    /// processed, in order. All other positions resolve as [`Resolution::Passed`].
+    pub(super) fn advance(&self, watermarks: Watermarks, resolved: Vec<(Position, Resolution)>) {
         let mut state = self.state();
-        if reach.next < state.reach.next {
+        if watermarks.next < state.watermarks.next {
             state.recent.clear();
         }
-        state.reach = reach;
-        while let Some(first) = state.waiting.first_entry().filter(|first| *first.key() < reach.next) {
+        state.watermarks = watermarks;
+        while let Some(first) = state.waiting.first_entry().filter(|first| *first.key() < watermarks.next) {
             let (position, senders) = first.remove_entry();
             state.count -= senders.len();
-            let resolution = match &resolved {
-                Some((of, resolution)) if *of == position => resolution.clone(),
-                _ => Resolution::Passed,
-            };
+            let found = resolved.binary_search_by_key(&position, |(of, _)| *of);
+            let resolution = found.map_or(&Resolution::Passed, |index| &resolved[index].1);
             for sender in senders {
                 // The waiter may have been canceled.
                 let _ = sender.send(resolution.clone());
             }
         }
-        if let Some(resolved) = resolved.filter(is_small) {
+        for resolved in resolved.into_iter().filter(is_small) {
             if state.recent.len() == MAX_RECENT {
                 state.recent.pop_front();
             }
@@ -117,12 +117,12 @@ impl Waiters {
         self.state().halted = None;
     }
 
-    pub(super) fn reach(&self) -> Watermarks {
-        self.state().reach
+    pub(super) fn watermarks(&self) -> Watermarks {
+        self.state().watermarks
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 
@@ -144,30 +144,30 @@ impl State {
 mod tests {
     use super::*;
 
-    fn reach(next: u64) -> Watermarks {
+    fn watermarks(next: u64) -> Watermarks {
         Watermarks { next: Position(next), ..Watermarks::default() }
     }
 
     fn receiver(wait: Wait) -> oneshot::Receiver<Resolution> {
-        let Wait::For(receiver) = wait else { panic!("{wait:?}") };
+        let Wait::Pending(receiver) = wait else { panic!("{wait:?}") };
         receiver
     }
 
     #[test]
-    fn a_waiter_hears_of_its_own_position_or_that_nothing_is_there() {
-        let ledger = Waiters::default();
-        let (mut gap, mut own) = (receiver(ledger.wait(Position(3))), receiver(ledger.wait(Position(4))));
-        let mut later = receiver(ledger.wait(Position(5)));
+    fn a_waiter_gets_its_result_or_passed_for_a_gap() {
+        let waiters = Waiters::default();
+        let (mut gap, mut own) = (receiver(waiters.wait(Position(3))), receiver(waiters.wait(Position(4))));
+        let mut later = receiver(waiters.wait(Position(5)));
         let void = Resolution::Void("x".into());
-        ledger.reached(reach(5), Some((Position(4), void.clone())));
+        waiters.advance(watermarks(5), vec![(Position(4), void.clone())]);
         assert_eq!((gap.try_recv(), own.try_recv()), (Ok(Resolution::Passed), Ok(void)));
         assert!(later.try_recv().is_err());
-        assert!(matches!(ledger.wait(Position(4)), Wait::Over(_)));
+        assert!(matches!(waiters.wait(Position(4)), Wait::Processed(_)));
     }
 
     #[test]
     fn a_recent_small_outcome_needs_no_journal_read_until_a_rebuild() {
-        let ledger = Waiters::default();
+        let waiters = Waiters::default();
         let applied = |size| {
             let body = vec![0; size].into();
             Resolution::Applied {
@@ -175,31 +175,31 @@ mod tests {
             }
         };
         let is_recent =
-            |position| matches!(ledger.wait(Position(position)), Wait::Now(found) if found == applied(1));
-        (0..200).for_each(|n| ledger.reached(reach(n + 1), Some((Position(n), applied(1)))));
-        ledger.reached(reach(201), Some((Position(200), applied(2000))));
+            |position| matches!(waiters.wait(Position(position)), Wait::Ready(found) if found == applied(1));
+        (0..200).for_each(|n| waiters.advance(watermarks(n + 1), vec![(Position(n), applied(1))]));
+        waiters.advance(watermarks(201), vec![(Position(200), applied(2000))]);
         assert_eq!([71, 72, 199, 200].map(is_recent), [false, true, true, false]);
-        ledger.reached(reach(0), None);
-        ledger.reached(reach(201), None);
+        waiters.advance(watermarks(0), vec![]);
+        waiters.advance(watermarks(201), vec![]);
         assert!(!is_recent(199));
     }
 
     #[test]
-    fn waiters_are_bounded_and_those_that_left_make_room() {
-        let ledger = Waiters::default();
-        let mut held: Vec<_> = (0..MAX_WAITERS).map(|_| receiver(ledger.wait(Position(1)))).collect();
-        assert!(matches!(ledger.wait(Position(1)), Wait::Now(Resolution::TooManyWaiters)));
+    fn waiters_are_bounded_and_canceled_ones_free_their_slots() {
+        let waiters = Waiters::default();
+        let mut held: Vec<_> = (0..MAX_WAITERS).map(|_| receiver(waiters.wait(Position(1)))).collect();
+        assert!(matches!(waiters.wait(Position(1)), Wait::Ready(Resolution::TooManyWaiters)));
         held.pop();
-        assert!(matches!(ledger.wait(Position(1)), Wait::For(_)));
+        assert!(matches!(waiters.wait(Position(1)), Wait::Pending(_)));
     }
 
     #[test]
-    fn a_halt_answers_all_and_those_that_come_later() {
-        let ledger = Waiters::default();
-        let mut waiter = receiver(ledger.wait(Position(1)));
+    fn a_halt_fails_current_and_later_waiters() {
+        let waiters = Waiters::default();
+        let mut waiter = receiver(waiters.wait(Position(1)));
         let trouble = Trouble { reason: "r".into(), message: "m".into() };
-        ledger.halt(&trouble);
+        waiters.halt(&trouble);
         assert_eq!(waiter.try_recv(), Ok(Resolution::Halted(trouble.clone())));
-        assert!(matches!(ledger.wait(Position(1)), Wait::Now(Resolution::Halted(t)) if t == trouble));
+        assert!(matches!(waiters.wait(Position(1)), Wait::Ready(Resolution::Halted(t)) if t == trouble));
     }
 }

@@ -3,12 +3,12 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
+use super::Snapshots;
 use super::catalog::Catalog;
 use super::error::Error;
 use super::manifest::{Manifest, REJECTED_SUFFIX};
 use super::staging::Staging;
 use super::store::{self, Store};
-use super::{Snapshots, lock};
 use crate::log::note::Content;
 
 /// A snapshot of this agent's class, and where it is.
@@ -33,16 +33,17 @@ fn candidates(catalog: &Catalog, class: &str, store: &Arc<dyn Store>) -> Vec<Can
 impl Snapshots {
     /// Lists the class's snapshots, also in the previous buckets. The newest comes first, and rejected ones last.
     pub(crate) async fn candidates(&self) -> Result<Vec<Candidate>, Error> {
-        let own = self.clone();
+        let snapshots = self.clone();
         self.on_main_runtime(async move {
-            let Some(active) = own.active() else { return Ok(Vec::new()) };
+            let Some(active) = snapshots.active() else { return Ok(Vec::new()) };
             let class = &active.settings.class;
-            let current = async { Ok(candidates(&*own.refresh().await?, class, &own.store()?)) }.await;
+            let current =
+                async { Ok(candidates(&*snapshots.refresh().await?, class, &snapshots.store()?)) }.await;
             let mut found = current.clone().unwrap_or_default();
             let mut failure: Option<Error> = current.err();
             for bucket in &active.previous {
                 let store: Arc<dyn Store> = bucket.clone();
-                match own.load(&*store, own.lineage().await?).await {
+                match snapshots.load(&*store, snapshots.lineage().await?).await {
                     Ok(catalog) => found.extend(candidates(&catalog, class, &store)),
                     Err(error) => _ = failure.get_or_insert(error),
                 }
@@ -71,14 +72,14 @@ impl Snapshots {
     ///
     /// It stays available, because the fault may be this agent's version of the application.
     pub(crate) async fn reject(&self, snapshot: &Candidate, why: &str) -> bool {
-        let (own, Candidate { manifest, store, is_rejected }, why) =
+        let (snapshots, Candidate { manifest, store, is_rejected }, why) =
             (self.clone(), snapshot.clone(), why.to_owned());
         tracing::warn!(position = %manifest.id.position, why, "a snapshot failed its check");
         let marked = self.on_main_runtime(async move {
             mark(&*store, &manifest.name(), &why).await?;
             // Before the replica goes on, so that this member cannot purge its log behind the snapshot.
-            let _ = own.refresh().await;
-            own.append_note(Content::SnapshotRejected { manifest: manifest.name(), why }).await;
+            let _ = snapshots.refresh().await;
+            snapshots.append_note(Content::SnapshotRejected { manifest: manifest.name(), why }).await;
             Ok(())
         });
         is_rejected
@@ -88,7 +89,7 @@ impl Snapshots {
     /// Marks the snapshots that other agents have rejected.
     pub(crate) async fn mark_rejections(&self) -> Result<(), Error> {
         let Some(catalog) = self.catalog() else { return Ok(()) };
-        let mut rejections = std::mem::take(&mut *lock(&self.0.rejections));
+        let mut rejections = std::mem::take(&mut *self.0.rejections.lock());
         rejections.retain(|name, _| catalog.has(name) && !catalog.rejected.contains_key(name));
         for (name, why) in &rejections {
             mark(&*self.store()?, name, why).await?;

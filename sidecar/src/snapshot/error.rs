@@ -33,5 +33,5 @@ impl From<std::io::Error> for Error {
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Error> + Send + 'static,
 ) -> Result<T, Error> {
-    tokio::task::spawn_blocking(work).await.map_err(Error::failed)?
+    crate::util::ambient::spawn_blocking(work).await.map_err(Error::failed)?
 }

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use super::part::Part;
+use crate::util::ambient::random_id;
 
 pub(super) const MANIFEST_SUFFIX: &str = ".manifest";
 pub(crate) const DAMAGED_SUFFIX: &str = ".damaged";
@@ -125,7 +126,7 @@ fn stem(folder: &str, log: &Incarnation, position: Position) -> String {
 }
 
 fn part_name(stem: &str, kind: &str) -> String {
-    format!("{stem}.{kind}-{}.zst", uuid::Uuid::new_v4().simple())
+    format!("{stem}.{kind}-{}.zst", random_id().simple())
 }
 
 /// A log's current epoch and the earlier ones that it continues.

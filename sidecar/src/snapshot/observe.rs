@@ -7,11 +7,11 @@ use decree_wire::snapshot::{SnapshotEntry, Step};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use super::Snapshots;
 use super::capture::Capture;
 use super::error::Error;
 use super::rounds::{Duty, Rounds};
 use super::vote::Vote;
-use super::{Snapshots, lock};
 use crate::log::note::{Content, Note};
 
 /// Limit on the rejections that wait to be marked in the store.
@@ -29,7 +29,7 @@ pub(crate) enum Task {
 impl Snapshots {
     /// Counts a command or read barrier toward the next snapshot.
     pub(crate) fn count(&self, payload_bytes: usize) {
-        let unsaved = &mut lock(&self.0.rounds).unsaved;
+        let unsaved = &mut self.0.rounds.lock().unsaved;
         unsaved.commands += 1;
         unsaved.bytes += payload_bytes as u64;
     }
@@ -52,7 +52,7 @@ impl Snapshots {
         if !is_own_class {
             return None;
         }
-        let mut rounds = lock(&self.0.rounds);
+        let mut rounds = self.0.rounds.lock();
         let duty = rounds.observe(position, agent, step, Instant::now());
         if matches!(duty, Duty::Vote | Duty::Capture) {
             rounds.forget_silent_agents(log_time);
@@ -60,7 +60,7 @@ impl Snapshots {
         drop(rounds);
         // Dropping the request tells its owner that it has lost.
         let request =
-            matches!(duty, Duty::Capture | Duty::StandDown).then(|| lock(&self.0.request).take()).flatten();
+            matches!(duty, Duty::Capture | Duty::StandDown).then(|| self.0.request.lock().take()).flatten();
         if !is_live || !matches!(duty, Duty::Vote | Duty::Capture) {
             return None;
         }
@@ -71,14 +71,14 @@ impl Snapshots {
 
     /// Appends this replica's vote in `round`.
     pub(crate) fn vote(&self, round: Position, vote: Vote) {
-        lock(&self.0.rounds).own = Some((round, vote.clone()));
+        self.0.rounds.lock().own = Some((round, vote.clone()));
         self.0.vote.send_replace(Some((round, vote)));
     }
 
     /// Processes a note for this agent's class.
     pub(crate) fn observe_note(&self, Note { agent, content, .. }: Note, log_time: i64, is_live: bool) {
         match content {
-            Content::Behind {} => lock(&self.0.rounds).observe_behind(agent, log_time, Instant::now()),
+            Content::Behind {} => self.0.rounds.lock().observe_behind(agent, log_time, Instant::now()),
             Content::SnapshotRejected { manifest, why } if is_live => self.adopt_rejection(manifest, why),
             _ => {}
         }
@@ -86,7 +86,7 @@ impl Snapshots {
 
     /// Marks a snapshot that another agent has rejected, soon. Without S3, each member has its own copy.
     pub(crate) fn adopt_rejection(&self, manifest: String, why: String) {
-        let mut rejections = lock(&self.0.rejections);
+        let mut rejections = self.0.rejections.lock();
         if rejections.len() < MAX_REJECTIONS {
             rejections.insert(manifest, why);
         }
@@ -95,9 +95,9 @@ impl Snapshots {
 
     /// Records that the replica starts over, from the snapshot at `position` or else from the log's start.
     pub(crate) fn restarts_from(&self, position: Option<Position>) {
-        *lock(&self.0.rounds) = Rounds::anchored_at(position);
-        *lock(&self.0.request) = None;
-        *lock(&self.0.restored) = position;
+        *self.0.rounds.lock() = Rounds::anchored_at(position);
+        *self.0.request.lock() = None;
+        *self.0.restored.lock() = position;
     }
 
     /// The position from which the journal must remember which commands it delivered, even beyond the

@@ -66,7 +66,7 @@ pub(super) struct Rounds {
 #[derive(Debug)]
 struct Open {
     round: Position,
-    heard: Instant,
+    renewed: Instant,
     unsaved: Usage,
 }
 
@@ -89,7 +89,8 @@ impl Rounds {
 
     /// Forgets the agents that were last behind a while before `log_time`.
     pub(super) fn forget_silent_agents(&mut self, log_time: i64) {
-        self.behind.retain(|_, (said, _)| log_time.saturating_sub(*said) <= LEASE.as_millis() as i64);
+        self.behind
+            .retain(|_, (announced, _)| log_time.saturating_sub(*announced) <= LEASE.as_millis() as i64);
     }
 
     /// Processes an entry of this agent's class.
@@ -100,7 +101,7 @@ impl Rounds {
                 if self.last_start.replace(position) > Some(*after) {
                     return if is_own { Duty::StandDown } else { Duty::Nothing };
                 }
-                self.open = Some(Open { round: position, heard: now, unsaved: self.unsaved });
+                self.open = Some(Open { round: position, renewed: now, unsaved: self.unsaved });
                 return if is_own { Duty::Capture } else { Duty::Vote };
             }
             Step::Digest { round, hash } => {
@@ -110,7 +111,7 @@ impl Rounds {
                 }
             }
             Step::Working { round } => {
-                self.open.iter_mut().filter(|open| open.round == *round).for_each(|open| open.heard = now);
+                self.open.iter_mut().filter(|open| open.round == *round).for_each(|open| open.renewed = now);
             }
             Step::End { round, saved } => {
                 if let Some(open) = self.open.take_if(|open| open.round == *round).filter(|_| *saved) {
@@ -126,7 +127,7 @@ impl Rounds {
 
     /// Whether an agent is working on a snapshot.
     pub(super) fn is_open(&self, now: Instant) -> bool {
-        self.open.as_ref().is_some_and(|open| now < open.heard + LEASE)
+        self.open.as_ref().is_some_and(|open| now < open.renewed + LEASE)
     }
 
     /// Whether a majority of the class agrees with `agent`'s vote in `round`. Returns `None` to keep waiting.

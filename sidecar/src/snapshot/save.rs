@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use backon::{BackoffBuilder, ExponentialBuilder};
 use decree_wire::control::Control;
 use decree_wire::heartbeat::reason;
 use decree_wire::position::Position;
@@ -18,10 +19,10 @@ use super::manifest::Manifest;
 use super::rounds::{LEASE, Usage};
 use super::settings::Settings;
 use super::vote::Vote;
-use super::{Snapshots, checked_json, lock};
+use super::{Snapshots, checked_json};
 use crate::log::NewEntry;
 use crate::log::note::{Content, Note};
-use crate::util::now_ms;
+use crate::util::ambient::{now_ms, random_id};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Interval between listings, in case the replica is not reading the entries that announce new snapshots.
@@ -29,7 +30,10 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 const REFRESH_RETRY_DELAY: Duration = Duration::from_secs(5);
 /// Backoff after a failed snapshot, which lets another agent try first.
 const MIN_BACKOFF: Duration = Duration::from_secs(5);
-const MAX_BACKOFF: Duration = Duration::from_secs(300);
+const BACKOFF: ExponentialBuilder = ExponentialBuilder::new()
+    .with_min_delay(MIN_BACKOFF)
+    .with_max_delay(Duration::from_secs(300))
+    .without_max_times();
 /// How long to wait for the replica to reach one of this agent's own entries.
 const REPLICA_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long to wait for the class's events up to a snapshot's position.
@@ -119,7 +123,7 @@ impl Snapshots {
     async fn take_when_due(&self, position: impl Fn() -> Option<Position>) {
         let area = self.staging().cloned();
         let volume_bytes = blocking(move || Ok(area?.space()?.size)).await.unwrap_or(u64::MAX);
-        let (started, mut backoff) = (now_ms(), MIN_BACKOFF);
+        let (started, mut backoff) = (now_ms(), BACKOFF.build());
         let due = || position().filter(|position| self.is_due(*position, started, volume_bytes));
         loop {
             self.enabled().await;
@@ -135,16 +139,15 @@ impl Snapshots {
             let Some(after) = due() else { continue };
             let result = Box::pin(self.take(after)).await;
             self.0.busy.store(false, Ordering::Relaxed);
-            lock(&self.0.rounds).token = None;
+            self.0.rounds.lock().token = None;
             if let Err(error) = result {
                 self.0.failures.fetch_add(1, Ordering::Relaxed);
                 let message =
                     format!("Cannot take a snapshot: {error}. The log keeps growing until one succeeds.");
                 self.report(reason::SNAPSHOT_FAILED, Some(message));
-                sleep(backoff).await;
-                backoff = (backoff * 2).min(MAX_BACKOFF);
+                sleep(backoff.next().unwrap_or(MIN_BACKOFF)).await;
             } else {
-                backoff = MIN_BACKOFF;
+                backoff = BACKOFF.build();
             }
         }
     }
@@ -153,16 +156,18 @@ impl Snapshots {
         let (Some(active), Some(catalog)) = (self.active(), self.catalog()) else { return false };
         let newest = catalog.trusted_of(&active.settings.class).next_back();
         let stored = newest.map(|newest| newest.id.position);
-        let rounds = lock(&self.0.rounds);
+        let rounds = self.0.rounds.lock();
         if rounds.is_open(Instant::now()) {
             return false;
         }
-        if *lock(&self.0.wanted) > stored.max(rounds.anchor) {
+        if *self.0.wanted.lock() > stored.max(rounds.anchor) {
             return true;
         }
         let unsaved = match rounds.anchor {
             // The last snapshot is doubtful or gone. Without S3, it may also still be on its way from a peer.
-            Some(anchor) if stored < Some(anchor) && (active.s3.is_some() || catalog.has_doubtful()) => {
+            Some(anchor)
+                if stored < Some(anchor) && (active.settings.has_bucket() || catalog.has_doubtful()) =>
+            {
                 return true;
             }
             Some(_) => rounds.unsaved,
@@ -176,9 +181,9 @@ impl Snapshots {
 
     /// Asks to take the next snapshot, and takes it unless another agent asked first.
     async fn take(&self, after: Position) -> Result<(), Error> {
-        let (token, (request, elected)) = (uuid::Uuid::new_v4().simple().to_string(), oneshot::channel());
-        lock(&self.0.rounds).token = Some(token.clone());
-        *lock(&self.0.request) = Some(request);
+        let (token, (request, elected)) = (random_id().simple().to_string(), oneshot::channel());
+        self.0.rounds.lock().token = Some(token.clone());
+        *self.0.request.lock() = Some(request);
         if let Err(error) = self.append(Step::Start { after, token }).await {
             // An unavailable log is reported elsewhere.
             tracing::info!(%error, "cannot request a snapshot");
@@ -201,6 +206,7 @@ impl Snapshots {
             }
         };
         let saved = tokio::select! {
+            biased;
             saved = Box::pin(save) => saved,
             never = renew_lease => never,
         };
@@ -213,15 +219,15 @@ impl Snapshots {
     /// Waits for the votes of the other agents, and fails if this replica is not in the majority.
     async fn confirm_vote(&self, Capture { id, vote, .. }: &Capture) -> Result<(), Error> {
         let agent = self.settings().map(|settings| settings.agent).unwrap_or_default();
-        let (asked, mut voted) = (Instant::now(), None);
+        let (started, mut voted) = (Instant::now(), None);
         loop {
             // Time counts from this agent's own vote, because a replica that is behind sees no others either.
-            if lock(&self.0.rounds).has_voted(id.position, &agent) {
+            if self.0.rounds.lock().has_voted(id.position, &agent) {
                 let waited = voted.get_or_insert_with(Instant::now).elapsed();
-                if let Some(verdict) = lock(&self.0.rounds).confirms(id.position, (&agent, vote), waited) {
+                if let Some(verdict) = self.0.rounds.lock().confirms(id.position, (&agent, vote), waited) {
                     return verdict.map_err(Error::failed);
                 }
-            } else if asked.elapsed() > REPLICA_TIMEOUT {
+            } else if started.elapsed() > REPLICA_TIMEOUT {
                 return Err(Error::failed("the replica did not reach the votes of the other agents"));
             }
             sleep(POLL_INTERVAL / 4).await;

@@ -40,6 +40,11 @@ impl Settings {
         matches!(self.source(), Source::Commands { rules } if rules.iter().any(|rule| rule.compact))
     }
 
+    /// Whether the snapshots are in S3, and not on each member's volume.
+    pub(crate) fn has_bucket(&self) -> bool {
+        self.configured.s3.is_some()
+    }
+
     pub(crate) fn source(&self) -> Source {
         self.configured.sources.get(&self.class).cloned().unwrap_or_default()
     }

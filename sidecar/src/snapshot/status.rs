@@ -12,7 +12,7 @@ use prometheus_client::registry::Registry;
 use serde::Serialize;
 
 use super::manifest::SnapshotId;
-use super::{Snapshots, catalog, lock};
+use super::{Snapshots, catalog};
 use crate::util::now_ms;
 
 /// The `snapshots` section of `/status`.
@@ -52,7 +52,7 @@ impl Snapshots {
         Some(SnapshotStatus {
             newest: self.newest(),
             kept: kept.map(|manifest| manifest.id.position).collect(),
-            restored: *lock(&self.0.restored),
+            restored: *self.0.restored.lock(),
             busy: self.is_busy(),
             saved: self.0.saves.load(Ordering::Relaxed),
             failed: self.0.failures.load(Ordering::Relaxed),
@@ -61,7 +61,7 @@ impl Snapshots {
 
     /// Current problems. None of them affects readiness.
     pub(crate) fn troubles(&self) -> Vec<Trouble> {
-        let mut messages = lock(&self.0.troubles).clone();
+        let mut messages = self.0.troubles.lock().clone();
         if let Some(catalog) = self.catalog() {
             if let Some(name) = catalog.damaged().last() {
                 let message = format!(

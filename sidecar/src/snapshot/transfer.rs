@@ -5,20 +5,20 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use decree_wire::position::Position;
 use tokio::sync::watch;
-use tokio_util::task::AbortOnDropHandle;
 
 use super::catalog::Catalog;
 use super::error::Error;
 use super::manifest::{DAMAGED_SUFFIX, Manifest};
 use super::store::{self, Files, Store};
 use super::{Snapshots, checked_json};
+use crate::util::ambient;
 
 impl Snapshots {
     pub(super) async fn on_main_runtime<T: Send + 'static>(
         &self,
         work: impl Future<Output = Result<T, Error>> + Send + 'static,
     ) -> Result<T, Error> {
-        AbortOnDropHandle::new(self.location()?.runtime.spawn(work)).await.map_err(Error::failed)?
+        ambient::run_on(&self.location()?.runtime, work).await.map_err(Error::failed)?
     }
 
     /// Copies a snapshot into the store, replacing any damaged files that it shares.
@@ -42,8 +42,7 @@ impl Snapshots {
     pub(super) async fn prune(&self, catalog: &Catalog, class: &str) -> Result<(), Error> {
         let Some(settings) = self.settings() else { return Ok(()) };
         // A bucket may hold the only copy of another log, so only a member's volume is cleared of those.
-        let garbage =
-            catalog.garbage(class, settings.configured.keep as usize, settings.configured.s3.is_none());
+        let garbage = catalog.garbage(class, settings.configured.keep as usize, !settings.has_bucket());
         let store = self.store()?;
         for name in &garbage {
             store.delete(name).await?;
@@ -82,6 +81,7 @@ impl Snapshots {
 
     /// Whether the store is worth consulting. A new member's store is empty until it has asked its peers.
     pub(crate) fn is_synced(&self) -> bool {
-        self.s3().is_some() || self.0.synced.load(Ordering::Relaxed)
+        self.active().is_some_and(|active| active.settings.has_bucket())
+            || self.0.synced.load(Ordering::Relaxed)
     }
 }

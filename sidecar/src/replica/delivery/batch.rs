@@ -6,10 +6,11 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::{Dispatcher, RetryPolicy};
+use super::Dispatcher;
 use crate::app::classify::{applied_prefix, precedes_batch};
 use crate::app::{BatchResponse, Delivery, DeliveryError, Outcome};
 use crate::replica::batch_size::BatchSize;
+use crate::replica::core::policy::RetryPolicy;
 use crate::replica::halt::Halt;
 use crate::replica::schema::DeliveryIntent;
 
@@ -24,29 +25,30 @@ impl Dispatcher {
     ) -> Result<Vec<Outcome>, Halt> {
         let [first, .., last] = batch else { return Ok(Vec::new()) };
         self.connect(stop).await?;
-        let Some(life) = self.connected.clone().filter(|_| self.board.may_deliver(batch)) else {
+        let Some(instance) = self.connected.clone().filter(|_| self.state.may_deliver(batch)) else {
             return Ok(Vec::new());
         };
         let (position, batch_end) = (first.place.position, Some(last.place.position));
-        let intent = DeliveryIntent { position, attempt: 1, life, idempotent: policy.idempotent, batch_end };
-        self.board.store.begin(&intent)?;
-        self.board.at_work(!std::mem::take(&mut self.silent));
+        let intent =
+            DeliveryIntent { position, attempt: 1, instance, idempotent: policy.idempotent, batch_end };
+        self.state.journal.begin_delivery(&intent)?;
+        self.state.set_working(!std::mem::take(&mut self.silent));
         let sent = Instant::now();
         let response = self.await_response(position, self.app.deliver_batch(batch)).await;
         let took = sent.elapsed();
-        self.board.at_work(false);
+        self.state.set_working(false);
         if let Ok(BatchResponse::Rejected(Outcome { status: 413, .. })) = response {
             self.batch_size.iter_mut().for_each(BatchSize::halve);
         }
         match self.applied(batch.len(), response, policy, took) {
             Ok(outcomes) if outcomes.is_empty() => {
-                self.board.not_applied();
-                self.board.store.not_processed(&self.attempts)?;
-                self.board.retries();
+                self.state.clear_in_flight();
+                self.state.journal.abort_delivery(&self.attempts)?;
+                self.state.count_retry();
                 Ok(outcomes)
             }
             Ok(outcomes) => {
-                self.board.delivery(None);
+                self.state.set_delivery_problem(None);
                 Ok(outcomes)
             }
             Err(error) => self.in_doubt(&intent, policy, &Err(error), took).map(|()| Vec::new()),
@@ -65,7 +67,7 @@ impl Dispatcher {
             Ok(BatchResponse::Outcomes(mut outcomes)) => {
                 let dispositions: Vec<_> = outcomes
                     .iter()
-                    .map(|outcome| policy.classify(self.way, Ok(outcome.status), took))
+                    .map(|outcome| policy.classify(self.mode, Ok(outcome.status), took))
                     .collect();
                 outcomes.truncate(applied_prefix(size, &dispositions).map_err(DeliveryError::Invalid)?);
                 Ok(outcomes)

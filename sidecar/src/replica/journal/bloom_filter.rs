@@ -4,10 +4,10 @@
 //! Filters are added and dropped as the window advances. A possible match is confirmed on disk.
 
 use std::ops::Range;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use decree_wire::position::Position;
 use fastbloom::BloomFilter;
+use parking_lot::{Mutex, MutexGuard};
 
 /// Identities per filter. Each filter takes 192 KiB and has a false positive rate of 0.3%.
 const FILTER_CAPACITY: usize = 1 << 17;
@@ -37,8 +37,8 @@ struct Part {
 
 impl IdentityFilter {
     /// Adds an identity. Call this before writing it to the store, since a lookup can follow immediately.
-    pub(super) fn note(&self, hash: &[u8; 32], position: Position) {
-        let parts = &mut self.noted().parts;
+    pub(super) fn insert(&self, hash: &[u8; 32], position: Position) {
+        let parts = &mut self.filters().parts;
         if parts.len() < MAX_FILTERS && parts.last().is_none_or(|part| part.count >= FILTER_CAPACITY) {
             let filter = BloomFilter::with_num_bits(BITS).expected_items(FILTER_CAPACITY);
             parts.push(Part { filter, count: 0, newest: position });
@@ -51,28 +51,28 @@ impl IdentityFilter {
     }
 
     /// Whether the identity may have been added. If `false`, it was never added or is before the floor.
-    pub(super) fn may_hold(&self, hash: &[u8; 32]) -> bool {
-        let noted = self.noted();
-        noted.missing.is_some() || noted.parts.iter().any(|part| part.filter.contains(hash))
+    pub(super) fn may_contain(&self, hash: &[u8; 32]) -> bool {
+        let filters = self.filters();
+        filters.missing.is_some() || filters.parts.iter().any(|part| part.filter.contains(hash))
     }
 
     /// Drops the filters that cover only positions before `floor`.
     pub(super) fn forget_before(&self, floor: Position) {
-        self.noted().parts.retain(|part| part.newest >= floor);
+        self.filters().parts.retain(|part| part.newest >= floor);
     }
 
     /// The positions that still have to be backfilled.
     pub(super) fn missing(&self) -> Option<Range<Position>> {
-        self.noted().missing.clone()
+        self.filters().missing.clone()
     }
 
     /// Sets the positions that still have to be backfilled.
-    pub(super) fn misses(&self, missing: Option<Range<Position>>) {
-        self.noted().missing = missing;
+    pub(super) fn set_missing(&self, missing: Option<Range<Position>>) {
+        self.filters().missing = missing;
     }
 
-    fn noted(&self) -> MutexGuard<'_, Filters> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    fn filters(&self) -> MutexGuard<'_, Filters> {
+        self.0.lock()
     }
 }
 
@@ -87,25 +87,25 @@ mod tests {
     }
 
     #[test]
-    fn what_is_in_the_window_may_be_there_and_of_the_rest_little() {
-        let (seen, window) = (IdentityFilter::default(), 3 * FILTER_CAPACITY as u64);
+    fn the_filter_has_no_false_negatives_and_few_false_positives() {
+        let (filter, window) = (IdentityFilter::default(), 3 * FILTER_CAPACITY as u64);
         let end = 2 * window;
         for n in 0..end {
-            seen.note(&name(n), Position(n));
-            seen.forget_before(Position(n.saturating_sub(window)));
+            filter.insert(&name(n), Position(n));
+            filter.forget_before(Position(n.saturating_sub(window)));
         }
-        assert!((end - window..end).all(|n| seen.may_hold(&name(n))));
-        let others = (0..10_000).filter(|n| seen.may_hold(&name(end + n))).count();
+        assert!((end - window..end).all(|n| filter.may_contain(&name(n))));
+        let others = (0..10_000).filter(|n| filter.may_contain(&name(end + n))).count();
         assert!(others < 300, "{others} false positives in 10,000");
-        assert!(seen.noted().parts.len() <= 5, "expired filters are dropped");
+        assert!(filter.filters().parts.len() <= 5, "expired filters are dropped");
     }
 
     #[test]
     fn an_older_one_that_is_noted_later_takes_no_newer_one_along() {
-        let seen = IdentityFilter::default();
-        seen.note(&name(1000), Position(1000));
-        seen.note(&name(5), Position(5));
-        seen.forget_before(Position(500));
-        assert!(seen.may_hold(&name(1000)));
+        let filter = IdentityFilter::default();
+        filter.insert(&name(1000), Position(1000));
+        filter.insert(&name(5), Position(5));
+        filter.forget_before(Position(500));
+        assert!(filter.may_contain(&name(1000)));
     }
 }

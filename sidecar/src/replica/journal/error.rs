@@ -9,3 +9,9 @@ pub struct Error {
     /// The underlying error.
     pub detail: String,
 }
+
+impl Error {
+    pub(super) fn corrupt(what: &str) -> Self {
+        Self { attempt: "read", detail: format!("{what} cannot be decoded") }
+    }
+}

@@ -6,7 +6,7 @@ use std::fs;
 use bytes::Bytes;
 use decree_wire::position::Position;
 
-use super::Store;
+use super::Journal;
 use super::intent::{self, IntentFile};
 use crate::replica::schema::{ApplyResult, Checkpoint};
 use crate::replica::snapshot::Values;
@@ -35,7 +35,7 @@ pub fn intent_slot(file: &[u8]) -> Option<(impl Debug + PartialEq + use<>, Vec<u
         IntentFile::open(folder.path()).expect("open the intent file")
     };
     let intent = open(file).1?.1?;
-    open(&[]).0.begin(&intent).expect("encode the intent");
+    open(&[]).0.write(&intent).expect("encode the intent");
     Some((intent, fs::read(&path).expect("read the intent file")))
 }
 
@@ -50,14 +50,14 @@ pub fn snapshot_values(bytes: &[u8]) -> Option<(impl Debug + PartialEq + use<>, 
 /// then exports. Returns `None` if any step fails.
 pub fn import_journal_rows(values: &[u8], window: &[u8], outcomes: &[u8]) -> Option<Vec<Vec<u8>>> {
     let (values, parts) = (Values::read(values).ok()?, TempParts::new());
-    let (store, _) =
-        Store::open_beside(parts.folder.path(), "boot", "pod", None).expect("create the journal");
+    let (journal, _) =
+        Journal::open_directory(parts.folder.path(), "boot", "pod", None).expect("create the journal");
     // The first import writes tables directly, and the second one writes batches.
     for _ in 0..2 {
         let window = std::iter::once(Ok(parts.with_content("window", window)));
-        store.import(&values, window, parts.with_content("outcomes", outcomes)).ok()?;
+        journal.import(&values, window, parts.with_content("outcomes", outcomes)).ok()?;
     }
-    let (journal, mut records) = (store.freeze(), Vec::new());
+    let (journal, mut records) = (journal.freeze(), Vec::new());
     let mut collect = |position, record: &[u8]| {
         journal.delivered(position)?;
         records.push(record.to_vec());

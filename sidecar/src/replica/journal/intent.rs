@@ -7,8 +7,8 @@
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::error::Error;
@@ -48,12 +48,12 @@ impl IntentFile {
         let file = options.create(true).truncate(false).read(true).write(true).open(folder.join(NAME));
         let file = file.map_err(io)?;
         // Preallocate, so that a full disk cannot fail this write later.
-        let there = usize::try_from(file.metadata().map_err(io)?.len()).unwrap_or(usize::MAX);
-        let missing = (2 * SLOT_BYTES).saturating_sub(there);
-        file.write_all_at(&vec![0; missing], there as u64).map_err(io)?;
-        let mut places = vec![0; 2 * SLOT_BYTES];
-        file.read_exact_at(&mut places, 0).map_err(io)?;
-        let last = places.chunks(SLOT_BYTES).filter_map(decode).max_by_key(|(number, _)| *number);
+        let length = usize::try_from(file.metadata().map_err(io)?.len()).unwrap_or(usize::MAX);
+        let missing = (2 * SLOT_BYTES).saturating_sub(length);
+        file.write_all_at(&vec![0; missing], length as u64).map_err(io)?;
+        let mut slots = vec![0; 2 * SLOT_BYTES];
+        file.read_exact_at(&mut slots, 0).map_err(io)?;
+        let last = slots.chunks(SLOT_BYTES).filter_map(decode).max_by_key(|(number, _)| *number);
         let number = last.as_ref().map_or(0, |(number, _)| *number);
         let written = Mutex::new(Written { number, buffer: Vec::new() });
         Ok((Self { file, written }, last))
@@ -66,14 +66,14 @@ impl IntentFile {
     }
 
     /// Writes a delivery intent. It is in the page cache when this returns.
-    pub(super) fn begin(&self, begun: &DeliveryIntent) -> Result<(), Error> {
+    pub(super) fn write(&self, intent: &DeliveryIntent) -> Result<(), Error> {
         let failed = |detail: String| Error { attempt: "write", detail };
         let mut written = self.written();
         let number = written.number + 1;
         let mut bytes = std::mem::take(&mut written.buffer);
         bytes.clear();
         bytes.resize(HEADER_BYTES, 0);
-        let encoded = postcard::to_extend(&(begun, begun.batch_end), bytes);
+        let encoded = postcard::to_extend(&(intent, intent.batch_end), bytes);
         let mut bytes = encoded.map_err(|error| failed(error.to_string()))?;
         let length = bytes.len() - HEADER_BYTES;
         if bytes.len() > SLOT_BYTES {
@@ -86,8 +86,8 @@ impl IntentFile {
         bytes[12..HEADER_BYTES].copy_from_slice(&number.to_be_bytes());
         let sum = xxh3_64(&bytes[8..]);
         bytes[..8].copy_from_slice(&sum.to_be_bytes());
-        let place = (number % 2) * SLOT_BYTES as u64;
-        self.file.write_all_at(&bytes, place).map_err(|error| failed(error.to_string()))?;
+        let slot = (number % 2) * SLOT_BYTES as u64;
+        self.file.write_all_at(&bytes, slot).map_err(|error| failed(error.to_string()))?;
         (written.number, written.buffer) = (number, bytes);
         Ok(())
     }
@@ -98,21 +98,21 @@ impl IntentFile {
     }
 
     fn written(&self) -> MutexGuard<'_, Written> {
-        self.written.lock().unwrap_or_else(PoisonError::into_inner)
+        self.written.lock()
     }
 }
 
 /// Returns `None` for an empty or torn slot.
-fn decode(place: &[u8]) -> Option<Slot> {
-    let (sum, rest) = place.split_first_chunk::<8>()?;
+fn decode(slot: &[u8]) -> Option<Slot> {
+    let (sum, rest) = slot.split_first_chunk::<8>()?;
     let (length, _) = rest.split_first_chunk::<4>()?;
     let length = usize::try_from(u32::from_be_bytes(*length)).ok()?;
     let checked = rest.get(..4 + 8 + length)?;
     if xxh3_64(checked) != u64::from_be_bytes(*sum) {
         return None;
     }
-    let (number, begun) = checked.get(4..)?.split_first_chunk::<8>()?;
-    let intent = postcard::take_from_bytes(begun).ok().map(|(intent, rest)| DeliveryIntent {
+    let (number, intent) = checked.get(4..)?.split_first_chunk::<8>()?;
+    let intent = postcard::take_from_bytes(intent).ok().map(|(intent, rest)| DeliveryIntent {
         // Older builds wrote nothing here.
         batch_end: postcard::from_bytes(rest).ok().flatten(),
         ..intent
@@ -127,59 +127,65 @@ mod tests {
     use super::*;
     use crate::app::instance::InstanceId;
 
-    fn begun(position: u64) -> DeliveryIntent {
-        let life = InstanceId { boot: "boot".into(), listeners: [7].into() };
-        DeliveryIntent { position: Position(position), attempt: 1, life, idempotent: false, batch_end: None }
+    fn intent(position: u64) -> DeliveryIntent {
+        let instance = InstanceId { boot: "boot".into(), listeners: [7].into() };
+        DeliveryIntent {
+            position: Position(position),
+            attempt: 1,
+            instance,
+            idempotent: false,
+            batch_end: None,
+        }
     }
 
     #[test]
     fn a_batchs_end_is_stored_compatibly_with_the_released_encoding() {
         let folder = tempfile::tempdir().unwrap();
         let (file, _) = IntentFile::open(folder.path()).unwrap();
-        let batch = DeliveryIntent { batch_end: Some(Position(9)), ..begun(3) };
-        file.begin(&batch).unwrap();
+        let batch = DeliveryIntent { batch_end: Some(Position(9)), ..intent(3) };
+        file.write(&batch).unwrap();
         assert_eq!(IntentFile::open(folder.path()).unwrap().1, Some((1, Some(batch))));
-        assert_eq!(postcard::from_bytes(&file.written().buffer[HEADER_BYTES..]), Ok(begun(3)));
+        assert_eq!(postcard::from_bytes(&file.written().buffer[HEADER_BYTES..]), Ok(intent(3)));
 
-        let released = postcard::to_stdvec(&begun(3)).unwrap();
+        let released = postcard::to_stdvec(&intent(3)).unwrap();
         let checked = [&(released.len() as u32).to_be_bytes()[..], &4_u64.to_be_bytes(), &released].concat();
         let slot = [&xxh3_64(&checked).to_be_bytes()[..], &checked].concat();
-        assert_eq!(decode(&slot), Some((4, Some(begun(3)))));
+        assert_eq!(decode(&slot), Some((4, Some(intent(3)))));
     }
 
     #[test]
-    fn the_last_one_is_known_again_and_one_that_was_broken_off_was_not_begun() {
+    fn the_last_intent_is_recovered_and_a_torn_one_is_ignored() {
         let folder = tempfile::tempdir().unwrap();
         let open = || IntentFile::open(folder.path()).unwrap();
-        let (deliveries, last) = open();
+        let (intents, last) = open();
         assert_eq!(last, None);
         for position in 1..=5 {
-            deliveries.begin(&begun(position)).unwrap();
+            intents.write(&intent(position)).unwrap();
         }
-        assert_eq!(open().1, Some((5, Some(begun(5)))));
-        let (deliveries, _) = open();
-        deliveries.begin(&begun(6)).unwrap();
+        assert_eq!(open().1, Some((5, Some(intent(5)))));
+        let (intents, _) = open();
+        intents.write(&intent(6)).unwrap();
         // Corrupt each byte of the sixth intent in turn.
-        let file = &deliveries.file;
-        let mut whole = vec![0; deliveries.written().buffer.len()];
+        let file = &intents.file;
+        let mut whole = vec![0; intents.written().buffer.len()];
         file.read_exact_at(&mut whole, 0).unwrap();
         for (at, byte) in (0..).zip(&whole) {
             file.write_all_at(&[!byte], at).unwrap();
-            let (again, last) = open();
-            assert_eq!((again.number(), last), (5, Some((5, Some(begun(5))))), "byte {at}");
+            let (reopened, last) = open();
+            assert_eq!((reopened.number(), last), (5, Some((5, Some(intent(5))))), "byte {at}");
             file.write_all_at(&[*byte], at).unwrap();
         }
-        assert_eq!(open().1, Some((6, Some(begun(6)))));
+        assert_eq!(open().1, Some((6, Some(intent(6)))));
     }
 
     #[test]
-    fn a_file_that_was_not_made_whole_is_made_so() {
+    fn a_short_intent_file_is_extended() {
         let folder = tempfile::tempdir().unwrap();
         std::fs::write(folder.path().join(NAME), [0; 100]).unwrap();
-        let (deliveries, last) = IntentFile::open(folder.path()).unwrap();
-        assert_eq!((last, deliveries.file.metadata().unwrap().len()), (None, 2 * SLOT_BYTES as u64));
-        deliveries.continue_after(9);
-        deliveries.begin(&begun(3)).unwrap();
-        assert_eq!(IntentFile::open(folder.path()).unwrap().1, Some((10, Some(begun(3)))));
+        let (intents, last) = IntentFile::open(folder.path()).unwrap();
+        assert_eq!((last, intents.file.metadata().unwrap().len()), (None, 2 * SLOT_BYTES as u64));
+        intents.continue_after(9);
+        intents.write(&intent(3)).unwrap();
+        assert_eq!(IntentFile::open(folder.path()).unwrap().1, Some((10, Some(intent(3)))));
     }
 }

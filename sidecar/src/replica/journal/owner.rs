@@ -19,8 +19,8 @@ pub(super) fn claim(folder: &Path, pod: &str) -> Result<FileLock> {
         let why = "if another sidecar uses this directory, give each pod a volume of its own";
         Error::new(error.kind(), format!("cannot lock the state directory ({error}); {why}"))
     })?;
-    let noted = folder.join(NAME);
-    match fs::read_to_string(&noted) {
+    let owner_file = folder.join(NAME);
+    match fs::read_to_string(&owner_file) {
         Ok(owner) if owner == pod => return Ok(lock),
         Ok(_) => clear(folder)?,
         // Earlier builds wrote no owner file, and their volumes did not outlive the pod.
@@ -30,11 +30,11 @@ pub(super) fn claim(folder: &Path, pod: &str) -> Result<FileLock> {
     // If interrupted, the next start repeats this, as nothing has been written for this pod yet. Sync before
     // any other write: after a power loss, an empty owner file would look like another pod's and discard this
     // pod's journals.
-    let aside = folder.join("pod.new");
-    let mut file = File::create(&aside)?;
+    let temporary = folder.join("pod.new");
+    let mut file = File::create(&temporary)?;
     file.write_all(pod.as_bytes())?;
     file.sync_all()?;
-    fs::rename(aside, noted)?;
+    fs::rename(temporary, owner_file)?;
     sync(folder)?;
     Ok(lock)
 }

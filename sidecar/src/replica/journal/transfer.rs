@@ -6,23 +6,20 @@
 //! ```
 
 use std::collections::HashSet;
-use std::fmt;
 use std::ops::RangeInclusive;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use decree_wire::position::Position;
-use fjall::{Keyspace, OwnedWriteBatch as WriteBatch, Readable, Snapshot};
 
-use super::{ATTEMPTS, Error, MEMTABLE, RESTORING, SETTINGS, Store, TOTALS};
-use super::{commit, corrupt, failed, identity_hash, position};
+use super::storage::{Batch, Rows, Table, key, scan};
+use super::{ATTEMPTS, Error, Journal, RESTORING, SETTINGS, TOTALS, identity_hash, put, put_checkpoint};
 use crate::app::instance::InstanceId;
 use crate::replica::schema::{ApplyResult, Attempts, Checkpoint, DeliveryFlags};
 use crate::replica::snapshot::Values;
 use crate::snapshot::capture::RecordVisitor;
 use crate::snapshot::error::Error as SnapshotError;
 use crate::snapshot::part::{PartReader, PartWriter};
-use crate::util::memtable;
 
 /// The length of a row in `identities`, which is the start of a window record.
 const IDENTITY_ROW: usize = 40;
@@ -30,18 +27,8 @@ const IDENTITY_ROW: usize = 40;
 const BATCH_BYTES: usize = 256 << 10;
 
 /// A consistent view of the journal, which later writes do not change.
-pub(in super::super) struct FrozenJournal {
-    view: Snapshot,
-    identities: Keyspace,
-    positions: Keyspace,
-    fates: Keyspace,
-}
-
-impl fmt::Debug for FrozenJournal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("FrozenJournal")
-    }
-}
+#[derive(Debug)]
+pub(in super::super) struct FrozenJournal(Box<dyn Rows>);
 
 impl FrozenJournal {
     pub(in super::super) fn window(
@@ -49,14 +36,11 @@ impl FrozenJournal {
         range: RangeInclusive<Position>,
         visit: RecordVisitor<'_>,
     ) -> Result<(), SnapshotError> {
-        for row in
-            self.view.range(&self.positions, range.start().0.to_be_bytes()..=range.end().0.to_be_bytes())
-        {
-            let (key, value) = row.into_inner().map_err(failed("read"))?;
-            let identity = self.view.get(&self.identities, identity_hash(&value)?).map_err(failed("read"))?;
-            let identity = identity.filter(|identity| identity.starts_with(&key));
-            let record = [&*identity.ok_or_else(|| corrupt("an identity"))?, &*value].concat();
-            visit(position(&key)?, &record)?;
+        for row in scan(&*self.0, Table::Positions, range) {
+            let (position, row) = row?;
+            let identity = self.0.get(Table::Identities, identity_hash(&row)?)?;
+            let identity = identity.filter(|identity| identity.starts_with(&key(position)));
+            visit(position, &[&*identity.ok_or_else(|| Error::corrupt("an identity"))?, &*row].concat())?;
         }
         Ok(())
     }
@@ -68,10 +52,10 @@ impl FrozenJournal {
         last: Position,
         out: &mut PartWriter,
     ) -> Result<(), SnapshotError> {
-        for row in self.view.range(&self.fates, ..=last.0.to_be_bytes()) {
-            let (key, fate) = row.into_inner().map_err(failed("read"))?;
-            if position(&key)? >= from || ApplyResult::lasts(&fate) {
-                out.record(&[&key, &fate])?;
+        for row in scan(&*self.0, Table::Results, ..=last) {
+            let (position, result) = row?;
+            if position >= from || ApplyResult::is_permanent(&result) {
+                out.record(&[&key(position), &result])?;
             }
         }
         Ok(())
@@ -79,15 +63,14 @@ impl FrozenJournal {
 
     /// Returns `None` if the command at `position` was not delivered.
     pub(in super::super) fn delivered(&self, position: Position) -> Result<Option<PastDelivery>, Error> {
-        let key = position.0.to_be_bytes();
-        let Some(row) = self.view.get(&self.positions, key).map_err(failed("read"))? else { return Ok(None) };
+        let Some(row) = self.0.get(Table::Positions, &key(position))? else { return Ok(None) };
         let flags = row.get(32).copied().map(DeliveryFlags);
         let mut delivery = PastDelivery {
             succeeded: flags.and_then(DeliveryFlags::succeeded),
             is_stopped_stream: flags.is_some_and(DeliveryFlags::is_stopped_stream),
         };
         if delivery.succeeded != Some(true) {
-            let result = self.view.get(&self.fates, key).map_err(failed("read"))?;
+            let result = self.0.get(Table::Results, &key(position))?;
             match result.and_then(|result| ApplyResult::decode(Bytes::copy_from_slice(&result))) {
                 Some(ApplyResult::Skipped) => return Ok(None),
                 // Without flags, a failure may have been the response to a redelivery.
@@ -107,18 +90,14 @@ pub(in super::super) struct PastDelivery {
     pub(in super::super) is_stopped_stream: bool,
 }
 
-impl Store {
+impl Journal {
     pub(in super::super) fn freeze(&self) -> FrozenJournal {
-        let (identities, positions, fates) =
-            (self.identities.clone(), self.positions.clone(), self.fates.clone());
-        FrozenJournal { view: self.db.snapshot(), identities, positions, fates }
+        FrozenJournal(self.storage.freeze())
     }
 
     /// Records that `instance` holds part of a snapshot. Its state is unknown if the restore is interrupted.
     pub(in super::super) fn begin_restore(&self, instance: &InstanceId) -> Result<(), Error> {
-        let mut batch = self.batch();
-        self.put(&mut batch, RESTORING, instance)?;
-        commit(batch)
+        self.write(|batch| put(batch, RESTORING, instance))
     }
 
     /// Atomically adopts a snapshot whose rows have been imported.
@@ -128,17 +107,17 @@ impl Store {
         values: &Values,
         attempts: &Attempts,
     ) -> Result<(), Error> {
-        checkpoint.ended = self.deliveries.number();
-        let mut batch = self.batch();
-        self.put_bookmark(&mut batch, checkpoint)?;
-        self.put(&mut batch, SETTINGS, &values.settings)?;
-        self.put(&mut batch, TOTALS, &values.totals)?;
-        self.put(&mut batch, ATTEMPTS, attempts)?;
-        batch.remove(&self.state, RESTORING);
-        commit(batch)
+        checkpoint.ended = self.intents.number();
+        self.write(|batch| {
+            batch.remove(Table::State, RESTORING);
+            put_checkpoint(batch, checkpoint)?;
+            put(batch, SETTINGS, &values.settings)?;
+            put(batch, TOTALS, &values.totals)?;
+            put(batch, ATTEMPTS, attempts)
+        })
     }
 
-    /// Imports a snapshot's rows. They are invisible until [`Store::finish_restore`]. Blocks.
+    /// Imports a snapshot's rows. They are invisible until [`Journal::finish_restore`]. Blocks.
     pub(in super::super) fn import(
         &self,
         values: &Values,
@@ -146,7 +125,7 @@ impl Store {
         mut outcomes: PartReader,
     ) -> Result<(), SnapshotError> {
         let pristine = self.pristine.swap(false, Ordering::Relaxed);
-        let mut writer = RowWriter { store: self, batch: self.batch(), bytes: 0 };
+        let mut writer = RowWriter { journal: self, batch: Batch::default(), bytes: 0 };
         self.remove_expired(values, &mut writer)?;
         let recurred = self.identities_after(values.last.position)?;
         for segment in window {
@@ -161,8 +140,8 @@ impl Store {
             }
         }
         while let Some(record) = outcomes.record()? {
-            let (key, fate) = record.split_at_checked(8).ok_or_else(|| corrupt("an outcome"))?;
-            writer.batch.insert(&self.fates, key, fate);
+            let (key, result) = record.split_at_checked(8).ok_or_else(|| Error::corrupt("an outcome"))?;
+            writer.batch.insert(Table::Results, key, result);
             writer.added(record.len())?;
         }
         Ok(writer.flush()?)
@@ -170,19 +149,15 @@ impl Store {
 
     /// Deletes the rows of an earlier application instance that the snapshot's replica had already expired.
     fn remove_expired(&self, values: &Values, writer: &mut RowWriter<'_>) -> Result<(), Error> {
-        for row in self.positions.range(..values.floor.0.to_be_bytes()) {
-            let (key, value) = row.into_inner().map_err(failed("read"))?;
-            let (at, hash) = (position(&key)?, identity_hash(&value)?);
-            if self.place(hash)?.is_some_and(|(of, _)| of == at) {
-                writer.batch.remove(&self.identities, *hash);
-            }
-            writer.batch.remove(&self.positions, key);
+        for row in self.scan(Table::Positions, ..values.floor) {
+            let (position, row) = row?;
+            self.remove_from_window(&mut writer.batch, position, &row)?;
             writer.added(IDENTITY_ROW)?;
         }
-        for row in self.fates.range(..values.kept.from.0.to_be_bytes()) {
-            let (key, fate) = row.into_inner().map_err(failed("read"))?;
-            if !ApplyResult::lasts(&fate) {
-                writer.batch.remove(&self.fates, key);
+        for row in self.scan(Table::Results, ..values.kept.from) {
+            let (position, result) = row?;
+            if !ApplyResult::is_permanent(&result) {
+                writer.batch.remove(Table::Results, key(position));
                 writer.added(IDENTITY_ROW)?;
             }
         }
@@ -192,30 +167,24 @@ impl Store {
     /// Hash prefixes of the identities that an earlier instance recorded after `position`. One of them may have
     /// recurred there, which overwrote the row that the snapshot needs.
     fn identities_after(&self, position: Position) -> Result<HashSet<u64>, Error> {
-        let rows = self.positions.range(position.next().0.to_be_bytes()..);
-        rows.map(|row| Ok(prefix(identity_hash(&row.value().map_err(failed("read"))?)?))).collect()
+        self.scan(Table::Positions, position.next()..)
+            .map(|row| Ok(prefix(identity_hash(&row?.1)?)))
+            .collect()
     }
 
-    /// Writes tables directly, which is several times faster than batches. Only safe in a new journal: after a
-    /// restart, older rows from the write-ahead log would hide these.
+    /// Several times faster than batches, but only safe in a new journal.
     fn ingest(&self, mut records: Vec<WindowRecord>) -> Result<(), Error> {
-        records.iter().for_each(|record| self.seen.note(&record.hash, record.position()));
+        records.iter().for_each(|record| self.filter.insert(&record.hash, record.position()));
         // Identities go first, because a row in `positions` is taken to mean that both exist.
         records.sort_unstable_by_key(|record| record.hash);
         ensure_ascending(records.iter().map(|record| &record.hash), "an identity")?;
-        let mut identities = self.identities.start_ingestion().map_err(failed("write"))?;
-        records
-            .iter()
-            .try_for_each(|record| identities.write(record.hash, record.identity))
-            .map_err(failed("write"))?;
-        identities.finish().map_err(failed("write"))?;
+        let mut rows = records.iter().map(|record| (record.hash.into(), record.identity.into()));
+        self.storage.ingest(Table::Identities, &mut rows)?;
         records.sort_unstable_by_key(WindowRecord::position);
         ensure_ascending(records.iter().map(WindowRecord::position), "a position")?;
-        let mut positions = self.positions.start_ingestion().map_err(failed("write"))?;
-        let write =
-            |record: &WindowRecord| positions.write(record.position().0.to_be_bytes(), record.position_row());
-        records.iter().try_for_each(write).map_err(failed("write"))?;
-        positions.finish().map_err(failed("write"))
+        let mut rows =
+            records.iter().map(|record| (key(record.position()).into(), record.position_row().into()));
+        self.storage.ingest(Table::Positions, &mut rows)
     }
 
     fn insert(
@@ -224,14 +193,14 @@ impl Store {
         recurred: &HashSet<u64>,
         writer: &mut RowWriter<'_>,
     ) -> Result<(), Error> {
-        let (key, row) = (record.position().0.to_be_bytes(), record.position_row());
-        let is_present = self.positions.get(key).map_err(failed("read"))?.is_some_and(|own| *own == *row);
+        let (key, row) = (key(record.position()), record.position_row());
+        let is_present = self.storage.get(Table::Positions, &key)?.is_some_and(|own| *own == *row);
         if is_present && !recurred.contains(&prefix(&record.hash)) {
             return Ok(());
         }
-        self.seen.note(&record.hash, record.position());
-        writer.batch.insert(&self.identities, record.hash, record.identity);
-        writer.batch.insert(&self.positions, key, row);
+        self.filter.insert(&record.hash, record.position());
+        writer.batch.insert(Table::Identities, record.hash, record.identity);
+        writer.batch.insert(Table::Positions, key, row);
         writer.added(4 * IDENTITY_ROW)
     }
 }
@@ -256,7 +225,7 @@ struct WindowRecord {
 
 impl WindowRecord {
     fn parse(bytes: &[u8]) -> Result<Self, Error> {
-        let (identity, rest) = bytes.split_first_chunk().ok_or_else(|| corrupt("an identity"))?;
+        let (identity, rest) = bytes.split_first_chunk().ok_or_else(|| Error::corrupt("an identity"))?;
         Ok(Self { identity: *identity, hash: *identity_hash(rest)?, flag: rest.get(32).copied() })
     }
 
@@ -271,8 +240,8 @@ impl WindowRecord {
 
 /// Commits rows in batches of bounded size.
 struct RowWriter<'a> {
-    store: &'a Store,
-    batch: WriteBatch,
+    journal: &'a Journal,
+    batch: Batch,
     bytes: usize,
 }
 
@@ -283,12 +252,8 @@ impl RowWriter<'_> {
     }
 
     fn flush(&mut self) -> Result<(), Error> {
-        let Store { db, identities, positions, fates, .. } = self.store;
-        let all = [identities, positions, fates];
-        all.into_iter().try_for_each(|rows| memtable::wait(db, rows)).map_err(failed("write"))?;
         self.bytes = 0;
-        commit(std::mem::replace(&mut self.batch, self.store.batch()))?;
-        all.into_iter().try_for_each(|rows| memtable::bound(rows, MEMTABLE)).map_err(failed("write"))
+        self.journal.storage.commit(std::mem::take(&mut self.batch))
     }
 }
 
@@ -303,8 +268,8 @@ mod tests {
         };
         for (repeated, what) in [(record(3, 1), "an identity"), (record(1, 3), "a position")] {
             let folder = tempfile::tempdir().unwrap();
-            let (store, _) = Store::open(folder.path(), "boot", "pod").unwrap();
-            let error = store.ingest(vec![record(1, 1), record(2, 2), repeated]).unwrap_err();
+            let (journal, _) = Journal::open(folder.path(), "boot", "pod").unwrap();
+            let error = journal.ingest(vec![record(1, 1), record(2, 2), repeated]).unwrap_err();
             assert_eq!(error.detail, format!("the snapshot lists {what} twice"));
         }
     }

@@ -1,9 +1,8 @@
 //! Publishes what is compared across agents besides the digest, and the warnings about the application.
 
-use std::sync::{MutexGuard, PoisonError};
-
 use decree_wire::comparison::StateHash;
 use decree_wire::heartbeat::{Trouble, reason};
+use parking_lot::MutexGuard;
 
 use super::{ReplicaState, set};
 use crate::replica::history::History;
@@ -11,20 +10,20 @@ use crate::replica::recent::RecentResponses;
 
 impl ReplicaState {
     pub(in super::super) fn recent(&self) -> MutexGuard<'_, RecentResponses> {
-        self.recent.lock().unwrap_or_else(PoisonError::into_inner)
+        self.recent.lock()
     }
 
     pub(in super::super) fn history(&self) -> MutexGuard<'_, History> {
-        self.history.lock().unwrap_or_else(PoisonError::into_inner)
+        self.history.lock()
     }
 
     pub(in super::super) fn has_contradiction(&self) -> bool {
-        self.seen().contradiction.is_some()
+        self.inner().contradiction.is_some()
     }
 
     pub(in super::super) fn set_contradiction(&self, contradiction: Option<Trouble>) {
-        self.seen().contradiction = contradiction;
-        self.tick();
+        self.inner().contradiction = contradiction;
+        self.refresh();
     }
 
     pub(in super::super) fn set_state_hash(&self, hash: Option<StateHash>) {

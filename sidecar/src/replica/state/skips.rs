@@ -12,19 +12,19 @@ impl ReplicaState {
     /// Whether all these commands may be delivered now. If so, they count as in flight until they are recorded or
     /// known not to have been applied.
     pub(in super::super) fn may_deliver(&self, deliveries: &[Delivery<'_>]) -> bool {
-        let (mut seen, skips) = (self.seen(), self.skips.borrow());
-        let may = !deliveries
+        let (mut inner, skips) = (self.inner(), self.skips.borrow());
+        let is_allowed = !deliveries
             .iter()
             .any(|Delivery { place, .. }| skips.holds_back(place.incarnation, place.position));
-        let ends = deliveries.first().zip(deliveries.last()).filter(|_| may);
-        seen.delivers = ends.map(|(first, last)| first.place.position..=last.place.position);
-        may
+        let ends = deliveries.first().zip(deliveries.last()).filter(|_| is_allowed);
+        inner.in_flight = ends.map(|(first, last)| first.place.position..=last.place.position);
+        is_allowed
     }
 
     /// Clears the in-flight command: the application did not process it, or its state is unknown and will be
     /// rebuilt.
-    pub(in super::super) fn not_applied(&self) {
-        self.seen().delivers = None;
+    pub(in super::super) fn clear_in_flight(&self) {
+        self.inner().in_flight = None;
     }
 
     /// The number of skipped commands up to `position`.
@@ -33,49 +33,49 @@ impl ReplicaState {
     }
 
     /// Records that the command at `position` has used up its attempts.
-    pub(in super::super) fn poisons(&self, position: Position) {
+    pub(in super::super) fn set_poisoned(&self, position: Position) {
         self.progress.send_if_modified(|progress| set(&mut progress.poisoned, Some(position)));
     }
 
     /// Records the position that an earlier application instance reached.
-    pub(in super::super) fn came_to(&self, position: Option<Position>) {
-        self.seen().came_to = position;
+    pub(in super::super) fn set_earlier_position(&self, position: Option<Position>) {
+        self.inner().earlier_position = position;
     }
 
     /// Publishes whether the held command, if any, has been applied. Reads the journal, so call it only on
     /// the replica's thread.
     pub(in super::super) fn report_held(&self) -> Result<(), Error> {
-        let asked = self.skips.borrow().withheld.clone();
+        let held = self.skips.borrow().withheld.clone();
         let before = self.next();
-        let answer = match asked {
+        let report = match held {
             None => None,
-            Some(asked) => {
-                let position = asked.place.position;
-                Some(Withheld { position, asked: asked.asked, applied: self.has_applied(position)? })
+            Some(held) => {
+                let position = held.place.position;
+                Some(Withheld { position, asked: held.asked, applied: self.has_applied(position)? })
             }
         };
-        let seen = self.seen();
+        let inner = self.inner();
         // Deliveries start under this same lock, so no held command can start from here on. If its delivery
         // started or finished since the journal was read, report it on the next call.
         let next = self.next();
-        let holds = |answer: &Withheld| {
-            !seen.delivers.as_ref().is_some_and(|positions| positions.contains(&answer.position))
-                && (before > answer.position) == (next > answer.position)
+        let is_settled = |report: &Withheld| {
+            !inner.in_flight.as_ref().is_some_and(|positions| positions.contains(&report.position))
+                && (before > report.position) == (next > report.position)
         };
-        let answer = answer.filter(holds);
-        self.progress.send_if_modified(|progress| set(&mut progress.withheld, answer));
+        let report = report.filter(is_settled);
+        self.progress.send_if_modified(|progress| set(&mut progress.withheld, report));
         Ok(())
     }
 
     /// Whether any of this agent's instances received the command. Errs toward `true` if the journal no
     /// longer knows.
     fn has_applied(&self, position: Position) -> Result<bool, Error> {
-        let reach = self.ledger.reach();
-        let passed = position < reach.next;
-        if !passed && self.seen().came_to < Some(position) {
+        let watermarks = self.waiters.watermarks();
+        let passed = position < watermarks.next;
+        if !passed && self.inner().earlier_position < Some(position) {
             return Ok(false);
         }
-        Ok(match self.store.fate(position)? {
+        Ok(match self.journal.result(position)? {
             Some(ApplyResult::Applied(_)) => true,
             Some(
                 ApplyResult::Duplicate(_)
@@ -83,7 +83,7 @@ impl ReplicaState {
                 | ApplyResult::Void(_)
                 | ApplyResult::Skipped,
             ) => false,
-            None => !passed || position < reach.floor || self.store.took(position)?,
+            None => !passed || position < watermarks.floor || self.journal.is_in_window(position)?,
         })
     }
 }

@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn what_servers_may_read_otherwise_is_not() {
+    fn an_ambiguous_path_or_method_is_not_idempotent() {
         for target in
             ["/data/%63ount", "/data/x/../count", "/data//count", "/data/a\\..\\count", "/data/x;/count"]
         {

@@ -11,16 +11,16 @@ use decree_wire::position::Position;
 use decree_wire::settings::DigestOf;
 use sha2::{Digest, Sha256};
 
-use super::schema::Chain;
 use crate::app::Outcome;
+use crate::replica::schema::Chain;
 
 /// Digests are reported at the first entry past each multiple of this.
 const STRIDE: u64 = 256;
 
 impl Chain {
     /// Adds an idempotent command by position only, because a redelivery may produce a different response.
-    pub(super) fn unheard(&mut self, position: Position, of: DigestOf) {
-        if of != DigestOf::None {
+    pub(super) fn skip_response(&mut self, position: Position, coverage: DigestOf) {
+        if coverage != DigestOf::None {
             self.hash = Sha256::new()
                 .chain_update(self.hash)
                 .chain_update(position.0.to_be_bytes())
@@ -30,13 +30,13 @@ impl Chain {
     }
 
     /// Adds an outcome to the chain. Returns a fingerprint of what was added, if anything.
-    pub(super) fn outcome(
+    pub(super) fn add_outcome(
         &mut self,
         position: Position,
         outcome: &Outcome,
-        of: DigestOf,
+        coverage: DigestOf,
     ) -> Option<ResponseFingerprint> {
-        let body: Option<[u8; 32]> = match (of, &outcome.omitted) {
+        let body: Option<[u8; 32]> = match (coverage, &outcome.omitted) {
             (DigestOf::None, _) => return None,
             (DigestOf::Status, _) => None,
             // How many comments were read before the end depends on timing.
@@ -55,19 +55,19 @@ impl Chain {
 
     /// Updates the comparison digest if `position` starts a new stride. Call for every entry, after adding
     /// its outcome.
-    pub(super) fn passed(&mut self, before: Option<Position>, position: Position) {
+    pub(crate) fn mark_stride(&mut self, before: Option<Position>, position: Position) {
         if before.is_none_or(|before| before.0 / STRIDE != position.0 / STRIDE) {
             self.compared = Some(self.at(position));
         }
     }
 
     /// The start of the current digest, for a history record.
-    pub(super) fn prefix(&self) -> u32 {
+    pub(crate) fn prefix(&self) -> u32 {
         self.hash.first_chunk().copied().map_or(0, u32::from_be_bytes)
     }
 
     /// The current digest in its reported form.
-    pub(super) fn at(&self, position: Position) -> heartbeat::Digest {
+    pub(crate) fn at(&self, position: Position) -> heartbeat::Digest {
         let digits = self.hash.iter().flat_map(|byte| [byte >> 4, byte & 15]);
         let mut hash = String::with_capacity(64);
         hash.extend(digits.filter_map(|digit| char::from_digit(digit.into(), 16)));
@@ -86,16 +86,16 @@ mod tests {
         Outcome { status, headers: vec![], body: Bytes::from_static(body.as_bytes()), omitted: None }
     }
 
-    fn chain(of: DigestOf, entries: &[(u64, u16, &'static str)]) -> [u8; 32] {
+    fn chain(coverage: DigestOf, entries: &[(u64, u16, &'static str)]) -> [u8; 32] {
         let mut chain = Chain::default();
         for (position, status, body) in entries {
-            chain.outcome(Position(*position), &outcome(*status, body), of);
+            chain.add_outcome(Position(*position), &outcome(*status, body), coverage);
         }
         chain.hash
     }
 
     #[test]
-    fn it_covers_what_the_settings_say() {
+    fn the_digest_covers_the_outcome_the_status_or_nothing_as_configured() {
         let (a, b, c) = ([(0, 200, "a")], [(0, 200, "b")], [(0, 201, "a")]);
         assert_ne!(chain(DigestOf::Outcome, &a), chain(DigestOf::Outcome, &b));
         assert_eq!(chain(DigestOf::Status, &a), chain(DigestOf::Status, &b));
@@ -105,21 +105,21 @@ mod tests {
     }
 
     #[test]
-    fn a_body_that_was_omitted_counts_as_itself() {
+    fn an_omitted_body_gives_the_same_digest_as_the_full_one() {
         let large = Omitted { bytes: 1, sha256: Sha256::digest(b"a").into() };
-        let mut chained = Chain::default();
+        let mut hashed = Chain::default();
         let omitted = Outcome { body: Bytes::new(), omitted: Some(large), ..outcome(200, "") };
-        chained.outcome(Position(0), &omitted, DigestOf::Outcome);
-        assert_eq!(chained.hash, chain(DigestOf::Outcome, &[(0, 200, "a")]));
+        hashed.add_outcome(Position(0), &omitted, DigestOf::Outcome);
+        assert_eq!(hashed.hash, chain(DigestOf::Outcome, &[(0, 200, "a")]));
     }
 
     #[test]
-    fn it_is_reported_at_the_first_entry_past_each_multiple() {
+    fn the_digest_is_reported_at_the_first_entry_of_each_stride() {
         let mut chain = Chain::default();
         let mut before = None;
         let mut reported = vec![];
         for position in [0, 1, 255, 300, 301, 1024] {
-            chain.passed(before, Position(position));
+            chain.mark_stride(before, Position(position));
             before = Some(Position(position));
             reported.push(chain.compared.as_ref().unwrap().position.0);
         }

@@ -7,7 +7,7 @@ use decree_wire::heartbeat::Trouble;
 use decree_wire::position::{EngineName, Incarnation, Position};
 use decree_wire::settings::{EventSettings, SNAPSHOT_LEVEL, Settings};
 
-use super::diagnosis;
+use crate::replica::diagnosis;
 
 /// What to do with an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -132,10 +132,10 @@ fn adopt_settings(settings: &Settings, position: Position, context: Context<'_>)
 
 fn admit_command(command: &Command, position: Position, context: Context<'_>) -> Action {
     let window = context.settings.dedup.window;
-    let own = command.version.unwrap_or(1);
-    if let Some(version) = context.settings.version.filter(|version| own > *version) {
+    let command_version = command.version.unwrap_or(1);
+    if let Some(version) = context.settings.version.filter(|version| command_version > *version) {
         return Action::Void(format!(
-            "the command has version {own}, but the log is at version {version}; raise the engine's \
+            "the command has version {command_version}, but the log is at version {version}; raise the engine's \
              spec.version, or resend the command as version {version}"
         ));
     }
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn a_repeat_is_answered_and_a_reused_id_refused() {
+    fn a_repeated_id_is_a_duplicate_only_with_the_same_content() {
         let body = Body::Command(command());
         assert_eq!(decide(body.clone(), None, false), Action::Deliver);
         let same = Some((Position(3), command().fingerprint()));
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn a_command_that_slept_longer_than_the_window_is_void() {
+    fn a_command_ordered_later_than_the_window_allows_is_void() {
         let at = |head| Body::Command(Command { head: Some(Position(head)), ..command() });
         assert_eq!(decide(at(90), None, false), Action::Deliver);
         assert!(matches!(decide(at(89), None, false), Action::Void(_)));
@@ -256,24 +256,24 @@ mod tests {
     }
 
     #[test]
-    fn a_command_above_the_logs_version_is_void_where_there_is_one() {
+    fn a_command_above_the_version_of_a_versioned_log_is_void() {
         let of = |version| Body::Command(Command { version, ..command() });
         assert_eq!(
             decide_at(None, of(Some(9)), None, false),
             Action::Deliver,
             "an unversioned log accepts all"
         );
-        for (version, fine) in [(None, true), (Some(1), true), (Some(2), false), (Some(9), false)] {
+        for (version, is_accepted) in [(None, true), (Some(1), true), (Some(2), false), (Some(9), false)] {
             let action = decide_at(Some(1), of(version), None, false);
-            assert_eq!(action == Action::Deliver, fine, "{version:?}: {action:?}");
-            assert_eq!(matches!(action, Action::Void(_)), !fine, "{version:?}: {action:?}");
+            assert_eq!(action == Action::Deliver, is_accepted, "{version:?}: {action:?}");
+            assert_eq!(matches!(action, Action::Void(_)), !is_accepted, "{version:?}: {action:?}");
         }
         let same = Some((Position(3), command().fingerprint()));
         assert_eq!(decide_at(Some(1), of(Some(9)), same, false), Action::Duplicate(Position(3)));
     }
 
     #[test]
-    fn what_a_sidecar_proposed_is_of_the_logs_version_at_most() {
+    fn the_version_of_a_proposed_command_is_capped_at_the_logs() {
         let of = |head, version| {
             let command = Command { head, version: Some(2), ..command() };
             let mut entry = Entry { position: Position(100), log_time: 0, body: Body::Command(command) };
@@ -311,12 +311,12 @@ mod tests {
     }
 
     #[test]
-    fn an_agent_stands_before_a_barrier_that_it_does_not_understand() {
+    fn an_agent_halts_at_a_version_that_it_does_not_support() {
         let barrier = |version| Body::Control(Control::Settings(Settings { version, ..settings() }));
-        let holds = |version| Action::Settings(Settings { version, ..settings() });
-        assert_eq!(decide_at(None, barrier(Some(2)), None, false), holds(Some(2)));
+        let adopted = |version| Action::Settings(Settings { version, ..settings() });
+        assert_eq!(decide_at(None, barrier(Some(2)), None, false), adopted(Some(2)));
         for lower in [None, Some(1)] {
-            assert_eq!(decide_at(Some(2), barrier(lower), None, false), holds(Some(2)), "it never falls");
+            assert_eq!(decide_at(Some(2), barrier(lower), None, false), adopted(Some(2)), "it never falls");
         }
         let Action::Halt(trouble) = decide_at(Some(2), barrier(Some(3)), None, false) else {
             panic!("the agent passed a version that it does not understand");
@@ -325,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn control_entries_are_obeyed_or_stop_the_agent() {
+    fn a_control_entry_takes_effect_or_halts_the_agent() {
         let control = |control| decide(Body::Control(control), None, false);
         assert_eq!(control(Control::Barrier(Barrier { agent: "a".into() })), Action::Pass);
         assert_eq!(control(Control::Settings(settings())), Action::Settings(settings()));

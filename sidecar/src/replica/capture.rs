@@ -1,0 +1,146 @@
+//! Takes part in a snapshot round: votes, and captures the replica and its application if this agent has won.
+
+use decree_wire::comparison::StateHash;
+use decree_wire::document::snapshots::Source;
+use decree_wire::heartbeat::reason;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use super::checkpointer::Current;
+use super::context::Context;
+use super::export::ReplicaExport;
+use super::schema::{Checkpoint, LastEntry};
+use super::snapshot::{SnapshotAccess, Values};
+use crate::app::instance::verdict::Observation;
+use crate::snapshot::capture::{Capture, CapturedState};
+use crate::snapshot::error::{Error, blocking};
+use crate::snapshot::manifest::{AppState, SnapshotId};
+use crate::snapshot::observe::Task;
+use crate::snapshot::part::PartWriter;
+use crate::snapshot::staging::Staging;
+use crate::snapshot::vote::Vote;
+
+/// Does what the round at the replica's position requires, if anything.
+pub(super) async fn take_part(context: &mut Context, stop: &CancellationToken) {
+    let rounds = &mut context.observers.snapshots;
+    let (Some(task), Some(access)) = (rounds.task.take(), rounds.access.clone()) else { return };
+    let Some(last) = context.checkpointer.checkpoint().and_then(|checkpoint| checkpoint.last) else { return };
+    // To the other agents, this is like a slow delivery.
+    context.state.set_delivering(Some(Instant::now()));
+    stop.run_until_cancelled(Round { context, access, last }.run(task)).await;
+    context.state.set_delivering(None);
+}
+
+/// A round that started at the entry `last`.
+struct Round<'a> {
+    context: &'a mut Context,
+    access: SnapshotAccess,
+    last: LastEntry,
+}
+
+impl Round<'_> {
+    async fn run(mut self, task: Task) {
+        let Task::Capture(sender) = task else {
+            let (vote, _) = self.vote().await;
+            return self.access.snapshots.vote(self.last.position, vote);
+        };
+        self.context.state.set_working(true);
+        let captured = self.capture().await;
+        self.context.state.set_working(false);
+        if let Ok(capture) = &captured {
+            self.access.snapshots.vote(self.last.position, capture.vote.clone());
+        }
+        // The receiver is gone if the sidecar is stopping.
+        let _ = sender.send(captured);
+    }
+
+    /// This replica's vote, and the state check that went into it.
+    async fn vote(&mut self) -> (Vote, Result<Option<StateHash>, String>) {
+        let (Context { dispatcher, checkpointer, observers, .. }, position) =
+            (&mut *self.context, self.last.position);
+        let state = observers.state_checks.hash(position, dispatcher).await;
+        let digest = checkpointer
+            .checkpoint()
+            .map(|checkpoint| checkpoint.chain.at(position).hash)
+            .unwrap_or_default();
+        let vote = match (&state, observers.state_checks.path()) {
+            (Ok(Some(state)), _) => Vote::with_state(&digest, &state.path, &state.hash),
+            // An agent that cannot check its state agrees with no other.
+            (Err(_), Some(path)) => {
+                Vote::with_state(&digest, &path, &format!("failed-{}", observers.replay_check.agent))
+            }
+            (Ok(None) | Err(_), _) => Vote(digest),
+        };
+        (vote, state)
+    }
+
+    async fn capture(&mut self) -> Result<Capture, Error> {
+        let unprocessed = || Error::failed("the replica has processed no entry");
+        if self.context.have_skips_changed() {
+            return Err(Error::failed("the skipped commands have just changed"));
+        }
+        let skips = self.context.config.skips.borrow().clone();
+        let lineage = self.context.lineage.clone().ok_or_else(unprocessed)?;
+        let position = self.last.position;
+        let id = SnapshotId {
+            class: self.context.config.class.clone(),
+            log: lineage.epoch_of(position).clone(),
+            position,
+        };
+        let staging = self.access.snapshots.staging()?.create()?;
+        let state =
+            match self.access.snapshots.settings().map(|settings| settings.source()).unwrap_or_default() {
+                Source::Commands { rules } => CapturedState::Commands(rules),
+                source => {
+                    CapturedState::Copied(self.copy_state(source, &staging, id.part_name("state")).await?)
+                }
+            };
+        // After the copy, so that the hash also shows a loss of state during it.
+        let (vote, state_hash) = self.vote().await;
+        let state_hash = state_hash.map_err(|why| Error::Failed(format!("cannot check the state: {why}")))?;
+        let context = &*self.context;
+        if context.state.has_warning(reason::STATE_CHANGED) {
+            return Err(Error::failed("the application's state changed without a command"));
+        }
+        let Current { checkpoint, settings, totals } =
+            context.checkpointer.current().ok_or_else(unprocessed)?;
+        let Checkpoint { log_time, chain, floor, swept, kept, .. } = checkpoint.clone();
+        let (settings, totals) = (settings.log.clone(), (**totals).clone());
+        let export = Box::new(ReplicaExport {
+            values: Values { last: self.last, log_time, chain, floor, kept, settings, totals, state_hash },
+            journal: context.state.journal.freeze(),
+            swept,
+            role: context.config.role(lineage),
+            log: context.log.clone(),
+            events: context.observers.events.clone(),
+        });
+        Ok(Capture { id, vote, skips, staging, state, export })
+    }
+
+    async fn copy_state(
+        &mut self,
+        source: Source,
+        staging: &Staging,
+        name: String,
+    ) -> Result<AppState, Error> {
+        let state = if let Source::Http { save, .. } = source {
+            // The application may serve only one connection at a time.
+            self.context.dispatcher.disconnect().await;
+            let mut out = PartWriter::create(staging, name)?;
+            let transfer = self.access.app.open_transfer().await.map_err(Error::Failed)?;
+            let headers = transfer.save(&save, &mut out).await.map_err(Error::Failed)?;
+            AppState::Http { part: out.finish()?, content_type: headers.content_type, length: headers.length }
+        } else {
+            let missing =
+                || Error::failed("this pod was created before agents[].snapshot.volume was set; restart it");
+            let (volume, staging) = (self.context.volume.clone().ok_or_else(missing)?, staging.clone());
+            AppState::Volume { part: blocking(move || volume.capture(&staging, &name)).await? }
+        };
+        // A restarted application would have exported an empty state.
+        match matches!(self.context.state.observe(), Observation::Life(_)) && self.context.is_instance_known()
+        {
+            true => Ok(state),
+            false => Err(Error::failed("the application restarted during the snapshot")),
+        }
+    }
+}

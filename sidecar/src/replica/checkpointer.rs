@@ -1,0 +1,288 @@
+//! Keeps the replica's position in the log: in memory, in the journal and in the published progress.
+
+use std::sync::Arc;
+
+use decree_wire::position::{Incarnation, Position};
+
+use super::config::Config;
+use super::core::Core;
+use super::core::applied::Applied;
+use super::core::decision::{ActiveSettings, Decider, LogState, Role};
+use super::core::totals::AppliedTotals;
+use super::delivery::Dispatcher;
+use super::halt::Halt;
+use super::handle::resolution;
+use super::journal::Error;
+use super::journal::record::Update;
+use super::progress::Counts;
+use super::resume::{self, ResumePoint};
+use super::schema::{ApplyResult, Attempts, Checkpoint, DigestMismatch, ReplayTarget};
+use super::snapshot::Values;
+use super::state::ReplicaState;
+use crate::snapshot::manifest::Lineage;
+
+/// The checkpoint, and the settings and totals in effect there.
+#[derive(Debug)]
+pub(super) struct Current {
+    pub(super) checkpoint: Checkpoint,
+    pub(super) settings: Arc<ActiveSettings>,
+    pub(super) totals: Arc<AppliedTotals>,
+}
+
+impl Current {
+    /// A core that continues from here.
+    pub(super) fn core(&self, role: Role) -> Core {
+        let Self { checkpoint: Checkpoint { last, log_time, chain, floor, .. }, settings, totals } = self;
+        let (settings, totals) = (Arc::clone(settings), Arc::clone(totals));
+        let decider = Decider::new(role, LogState { log_time: *log_time, floor: *floor, settings, totals });
+        Core::new(decider, *last, chain.clone())
+    }
+}
+
+/// The only writer of the checkpoint and the replay target.
+#[derive(Debug)]
+pub(super) struct Checkpointer {
+    state: Arc<ReplicaState>,
+    /// `None` until the log's first settings are found or a snapshot is restored.
+    current: Option<Current>,
+    /// The position and digest from before a rebuild. Cleared once the replay has passed that position.
+    replay_target: Option<ReplayTarget>,
+}
+
+impl Checkpointer {
+    pub(super) fn new(
+        state: Arc<ReplicaState>,
+        current: Option<Current>,
+        replay_target: Option<ReplayTarget>,
+    ) -> Self {
+        Self { state, current, replay_target }
+    }
+
+    pub(super) fn current(&self) -> Option<&Current> {
+        self.current.as_ref()
+    }
+
+    pub(super) fn checkpoint(&self) -> Option<&Checkpoint> {
+        self.current().map(|current| &current.checkpoint)
+    }
+
+    pub(super) fn position(&self) -> Option<Position> {
+        self.checkpoint()?.position()
+    }
+
+    pub(super) fn replay_target(&self) -> Option<&ReplayTarget> {
+        self.replay_target.as_ref()
+    }
+
+    /// The log being applied, or the one applied before the rebuild.
+    pub(super) fn incarnation(&self) -> Option<&Incarnation> {
+        let own = self.checkpoint().map(|checkpoint| &checkpoint.incarnation);
+        own.or(self.replay_target().map(|target| &target.incarnation))
+    }
+
+    pub(super) fn resume_point(&self) -> Option<(&Incarnation, ResumePoint<'_>)> {
+        match (self.checkpoint(), self.replay_target()) {
+            (Some(Checkpoint { incarnation, last: Some(last), .. }), _) => {
+                Some((incarnation, ResumePoint::After(last)))
+            }
+            (_, Some(ReplayTarget { incarnation, last, .. })) => {
+                Some((incarnation, ResumePoint::Replay(last)))
+            }
+            (Some(Checkpoint { incarnation, last: None, .. }), None) => {
+                Some((incarnation, ResumePoint::Start))
+            }
+            (None, None) => None,
+        }
+    }
+
+    /// Creates a checkpoint before the first entry.
+    pub(super) fn start(
+        &mut self,
+        incarnation: Incarnation,
+        settings: Arc<ActiveSettings>,
+    ) -> Result<&Current, Error> {
+        let checkpoint =
+            Checkpoint { rebuilding: self.replay_target.is_some(), ..Checkpoint::new(incarnation) };
+        self.state.journal.save_start(&checkpoint, &settings.log)?;
+        Ok(self.current.insert(Current { checkpoint, settings, totals: Arc::default() }))
+    }
+
+    /// Records a restored snapshot's values as the replica's own.
+    pub(super) fn adopt(
+        &mut self,
+        values: &Values,
+        (config, lineage): (&Config, &Lineage),
+        attempts: &Attempts,
+    ) -> Result<&Current, Error> {
+        let LogState { log_time, floor, settings, totals } = values.log_state(&config.class);
+        let mut checkpoint = Checkpoint {
+            last: Some(values.last),
+            log_time,
+            chain: values.chain.clone(),
+            floor,
+            swept: floor,
+            kept: values.kept,
+            instance: self.state.recorded().life,
+            rebuilding: self.replay_target.is_some(),
+            ..Checkpoint::new(lineage.incarnation.clone())
+        };
+        if self.replay_target().is_some_and(|target| target.last.position <= values.last.position) {
+            self.clear_replay_target()?;
+        }
+        self.state.journal.finish_restore(&mut checkpoint, values, attempts)?;
+        Ok(self.current.insert(Current { checkpoint, settings, totals }))
+    }
+
+    /// Makes the current position the target of the next replay, unless an earlier instance got further.
+    pub(super) fn target_current_position(&mut self) {
+        let Some(Checkpoint { incarnation, last: Some(last), chain, .. }) = self.checkpoint() else { return };
+        if self.replay_target().is_none_or(|target| target.last.position < last.position) {
+            self.replay_target =
+                Some(ReplayTarget { incarnation: incarnation.clone(), last: *last, hash: chain.hash });
+        }
+    }
+
+    /// Discards the checkpoint, and also the replay target unless `keeps_target`.
+    pub(super) fn discard(&mut self, keeps_target: bool, attempts: &Attempts) -> Result<(), Error> {
+        self.replay_target.take_if(|_| !keeps_target);
+        self.current = None;
+        self.state.journal.reset(self.replay_target(), attempts)
+    }
+
+    fn clear_replay_target(&mut self) -> Result<(), Error> {
+        self.replay_target = None;
+        self.state.journal.save_replay_target(None)
+    }
+
+    /// Drops the replay target if the previous instance applied the skipped command, because the digests must differ.
+    pub(super) fn skip(&mut self, position: Position) -> Result<(), Error> {
+        if self.replay_target.is_some() && self.state.journal.result(position)? != Some(ApplyResult::Skipped)
+        {
+            self.clear_replay_target()?;
+        }
+        Ok(())
+    }
+
+    /// Writes the leading entries in one atomic batch, with the dispatcher's instance and attempts. Returns how many,
+    /// and whether the replay reached its target with another digest.
+    pub(super) fn record(
+        &mut self,
+        entries: &[Applied],
+        dispatcher: &Dispatcher,
+        history_from: Option<Position>,
+    ) -> Result<(usize, Option<DigestMismatch>), Error> {
+        let Some(Current { checkpoint, settings, totals }) = &mut self.current else {
+            return Err(Error { attempt: "write", detail: "there is no checkpoint".into() });
+        };
+        if let Some(instance) = dispatcher.connected()
+            && entries.iter().any(|applied| matches!(applied.result, Some(ApplyResult::Applied(_))))
+        {
+            self.state.set_instance(instance);
+            if checkpoint.instance.as_ref() != Some(instance) {
+                checkpoint.instance = Some(instance.clone());
+            }
+        }
+        let differs = |target: &ReplayTarget| {
+            let applied = entries.iter().find(|applied| applied.entry.position() == target.last.position)?;
+            (applied.chain.hash != target.hash).then_some(DigestMismatch { position: target.last.position })
+        };
+        let mismatch = self.replay_target.as_ref().and_then(differs);
+        let update = Update {
+            attempts: dispatcher.has_cleared_attempts().then_some(&dispatcher.attempts),
+            mismatch,
+            history_from,
+            start_head: self.state.start_head(),
+        };
+        let count = self.state.journal.record(entries, &update, checkpoint)?;
+        for Applied { entry, .. } in &entries[..count] {
+            entry.new_settings.iter().for_each(|new| *settings = Arc::clone(new));
+            entry.totals.iter().for_each(|new| *totals = Arc::clone(new));
+        }
+        let passed = self.replay_target.take_if(|target| Some(target.last.position) <= checkpoint.position());
+        Ok((count, mismatch.filter(|_| passed.is_some())))
+    }
+
+    /// Publishes the entries that were recorded last, and wakes their waiters.
+    pub(super) fn publish(&self, entries: Vec<Applied>) -> Result<(), Error> {
+        let Some(Current { checkpoint, settings, .. }) = self.current() else { return Ok(()) };
+        let (mut counts, mut resolved) = (Counts::default(), Vec::with_capacity(entries.len()));
+        for Applied { entry, result, .. } in entries {
+            match &result {
+                Some(ApplyResult::Applied(outcome)) => {
+                    counts.applied += 1;
+                    counts.rejected += u64::from(outcome.status >= 400);
+                }
+                Some(ApplyResult::Duplicate(_)) => counts.duplicates += 1,
+                Some(ApplyResult::Reused(_)) => counts.reused += 1,
+                Some(ApplyResult::Void(_) | ApplyResult::Skipped) => counts.void += 1,
+                None => counts.control += 1,
+            }
+            // Resolve even without waiters, since one may register before the result is published below.
+            if let Some(result) = result {
+                let position = entry.position();
+                resolved.push((position, resolution(position, result, |of| self.state.journal.result(of))?));
+            }
+        }
+        self.state.publish_results(
+            checkpoint,
+            checkpoint.next(),
+            resolved,
+            settings.class.has_digest(),
+            counts,
+        );
+        Ok(())
+    }
+
+    /// Publishes that the log has no entry between the checkpoint and `next`.
+    pub(super) fn read_up_to(&mut self, next: Position) -> Result<(), Error> {
+        let Some(Current { checkpoint, settings, .. }) = &mut self.current else { return Ok(()) };
+        self.state.publish_position(checkpoint, next, settings.class.has_digest());
+        if !checkpoint.reached && self.state.reached() {
+            (checkpoint.reached, checkpoint.rebuilding) = (true, false);
+            self.state.journal.save_checkpoint(checkpoint)?;
+        }
+        Ok(())
+    }
+
+    /// Moves to the log's current epoch, if the log has entered a new one that contains every applied entry.
+    pub(super) fn advance_epoch(
+        &mut self,
+        lineage: &Lineage,
+        dispatcher: &mut Dispatcher,
+    ) -> Result<(), Halt> {
+        let Lineage { incarnation, ancestors } = lineage;
+        let journal = &self.state.journal;
+        if let Some(epoch) = ancestors.iter().find(|epoch| self.incarnation() == Some(&epoch.incarnation)) {
+            // The application may have processed a command that the log has since lost.
+            let in_doubt = self.state.recorded().begun.map(|pending| pending.position);
+            let received = in_doubt.max(dispatcher.attempts.received().map(|batch| *batch.end()));
+            if let Some(lost) = received.filter(|received| epoch.fork < Some(*received)) {
+                return Err(resume::lost_entries(lost, epoch));
+            }
+            // Do this first: the fork is not detected again once the new epoch is recorded.
+            dispatcher.forget_after(epoch.fork);
+            journal.save_attempts(&dispatcher.attempts)?;
+        }
+        if let Some(target) = self.replay_target.as_mut().filter(|target| target.incarnation != *incarnation)
+        {
+            let epoch = ancestors.iter().find(|epoch| epoch.incarnation == target.incarnation);
+            let fork = epoch.and_then(|epoch| epoch.fork);
+            if fork.is_some_and(|fork| target.last.position <= fork) {
+                target.incarnation = incarnation.clone();
+            } else {
+                journal.truncate_after(fork)?;
+                self.replay_target = None;
+            }
+            journal.save_replay_target(self.replay_target.as_ref())?;
+        }
+        if let Some(Current { checkpoint, .. }) = &mut self.current
+            && checkpoint.incarnation != *incarnation
+        {
+            tracing::warn!(before = %checkpoint.incarnation, now = %incarnation, "the log continues in a new epoch");
+            checkpoint.incarnation = incarnation.clone();
+            journal.save_checkpoint(checkpoint)?;
+            self.state.publish_position(checkpoint, checkpoint.next(), false);
+        }
+        Ok(())
+    }
+}

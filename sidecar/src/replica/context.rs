@@ -1,0 +1,152 @@
+//! The parts of a replica that the driver, the restore and the recovery all work on, and the checks that they share.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use decree_wire::document::skips::Place;
+use decree_wire::position::Position;
+use tokio_util::sync::CancellationToken;
+
+use super::checkpointer::Checkpointer;
+use super::config::Config;
+use super::delivery::Dispatcher;
+use super::diagnosis;
+use super::halt::{Halt, sleep_or_stop};
+use super::observer::Reset;
+use super::observers::Observers;
+use super::progress::ApplicationHealth;
+use super::schema::ApplyResult;
+use super::state::ReplicaState;
+use crate::log::Log;
+use crate::snapshot::manifest::Lineage;
+use crate::snapshot::volume::Volume;
+
+const OUTBOX_POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+#[derive(Debug)]
+pub(super) struct Context {
+    pub(super) config: Config,
+    pub(super) log: Arc<dyn Log>,
+    pub(super) state: Arc<ReplicaState>,
+    pub(super) dispatcher: Dispatcher,
+    pub(super) checkpointer: Checkpointer,
+    pub(super) observers: Observers,
+    /// The log's epochs, once it has been verified.
+    pub(super) lineage: Option<Lineage>,
+    /// The application's snapshot volume, once it is claimed.
+    pub(super) volume: Option<Arc<Volume>>,
+}
+
+impl Context {
+    /// Continues on a verified log.
+    pub(super) fn follow(&mut self, lineage: &Lineage) -> Result<(), Halt> {
+        self.lineage = Some(lineage.clone());
+        self.checkpointer.advance_epoch(lineage, &mut self.dispatcher)
+    }
+
+    /// Discards the checkpoint, so that the replica starts over from a snapshot or the start of the log.
+    pub(super) fn start_over(&mut self, keeps_replay_target: bool) -> Result<(), Halt> {
+        self.checkpointer.discard(keeps_replay_target, &self.dispatcher.attempts)?;
+        self.observers.reset(Reset::Empty);
+        Ok(())
+    }
+
+    /// Whether the listening instance is the one that holds the applied commands.
+    pub(super) fn is_instance_known(&self) -> bool {
+        self.state.is_instance_known(self.config.restart)
+    }
+
+    pub(super) fn check_instance(&self) -> Result<(), Halt> {
+        if self.is_instance_known() { Ok(()) } else { Err(Halt::StateUnknown) }
+    }
+
+    /// Whether the application has started on its snapshot volume.
+    pub(super) fn is_volume_released(&self) -> bool {
+        self.volume.as_ref().is_some_and(|volume| volume.is_released())
+    }
+
+    /// Whether the configuration now names a different log from the one being applied.
+    pub(super) fn is_log_replaced(&self) -> bool {
+        let expected = self.config.expected.borrow();
+        self.checkpointer.incarnation().zip(expected.as_ref()).is_some_and(|(own, expected)| own != expected)
+    }
+
+    /// Whether the configured skips have changed since the last [`Self::check_past_skips`].
+    pub(super) fn have_skips_changed(&self) -> bool {
+        self.config.skips.has_changed().unwrap_or_default()
+    }
+
+    /// Fails if the application received a command that has since been skipped.
+    pub(super) fn check_past_skips(&mut self) -> Result<(), Halt> {
+        let skipped = self.config.skips.borrow_and_update().skipped.clone();
+        let Some((checkpoint, lineage)) = self.checkpointer.checkpoint().zip(self.lineage.as_ref()) else {
+            return Ok(());
+        };
+        for Place { log, position } in skipped {
+            if position < checkpoint.next()
+                && *lineage.epoch_of(position) == log
+                && self.was_applied(position)?
+            {
+                return Err(self.received_skipped(position));
+            }
+        }
+        Ok(())
+    }
+
+    fn was_applied(&self, position: Position) -> Result<bool, Halt> {
+        Ok(match self.state.journal.result(position)? {
+            Some(result) => matches!(result, ApplyResult::Applied(_)),
+            // Skip records never expire, so a position that is still in the window was applied.
+            None => self.state.journal.is_in_window(position)?,
+        })
+    }
+
+    /// Starts a rebuild, because the application may hold the skipped command at `position`.
+    pub(super) fn received_skipped(&self, position: Position) -> Halt {
+        self.state.invalidate_state(diagnosis::has_skipped(position));
+        Halt::StateUnknown
+    }
+
+    /// Waits until the outbox of downstream events can take more outcomes.
+    pub(super) async fn wait_for_outbox(&self, stop: &CancellationToken) -> Result<(), Halt> {
+        while self.observers.events.outbox().is_full() {
+            self.check_instance()?;
+            self.check_outcomes_needed()?;
+            sleep_or_stop(stop, OUTBOX_POLL_INTERVAL).await?;
+        }
+        Ok(())
+    }
+
+    /// Starts a rebuild if this agent must emit outcomes that it no longer has.
+    pub(super) fn check_outcomes_needed(&self) -> Result<(), Halt> {
+        if self.observers.events.outbox().wants_rebuild() {
+            self.state.invalidate_state("only a replay can produce the events that were not emitted".into());
+            return Err(Halt::StateUnknown);
+        }
+        Ok(())
+    }
+
+    /// Hashes and publishes the state of a healthy application.
+    pub(super) async fn check_state(&mut self, stop: &CancellationToken) {
+        let is_healthy =
+            self.state.with_progress(|progress| progress.application == ApplicationHealth::Healthy);
+        if let Some(position) = self.checkpointer.position().filter(|_| is_healthy) {
+            // A failure has been reported as a warning.
+            let _ = stop
+                .run_until_cancelled(self.observers.state_checks.hash(position, &mut self.dispatcher))
+                .await;
+        }
+    }
+
+    /// Fails once a replay has reached its head with a contradiction, and rejects the snapshot that may have caused it.
+    pub(super) async fn check_replay(&mut self) -> Result<(), Halt> {
+        let Observers { replay_check, snapshots, .. } = &mut self.observers;
+        let Some(trouble) = replay_check.conclude()? else { return Ok(()) };
+        if let (Some(snapshot), Some(why), Some(access)) =
+            (&replay_check.compacted_snapshot, replay_check.first_contradiction(), &snapshots.access)
+        {
+            Box::pin(access.snapshots.reject(snapshot, why)).await;
+        }
+        Err(Halt::Contradicted(trouble))
+    }
+}

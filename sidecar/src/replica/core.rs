@@ -1,0 +1,250 @@
+//! The replica's core: a state machine that turns log entries and the application's responses into effects.
+//!
+//! It has no I/O, clock or task. The driver passes in every input and performs every [`Effect`], in order.
+//!
+//! ```text
+//!   append ─▶ decided entries ─ step ─▶ Deliver ─ responded ─▶ Record ─ recorded ─▶ Emit ─▶ Capture
+//!                                 └───▶ Record, Skip, CheckState or Halt
+//! ```
+//!
+//! A decision depends only on the log before the entry, never on a response. Entries can therefore be appended at any
+//! time, including while an earlier command is in delivery.
+//!
+//! A core lasts for one pass over the log. After a halt, the driver creates a new one from the journal's checkpoint.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+
+use decree_wire::command::Fingerprint;
+use decree_wire::control::Control;
+use decree_wire::entry::Body;
+use decree_wire::heartbeat::Trouble;
+use decree_wire::position::Position;
+
+use super::diagnosis;
+use super::schema::{ApplyResult, Chain, LastEntry};
+use crate::app::Outcome;
+use crate::log::StoredEntry;
+
+pub(super) mod applied;
+pub(super) mod decision;
+mod digest;
+mod idempotent;
+pub(super) mod identity;
+pub(super) mod policy;
+pub(super) mod restore;
+pub(super) mod run;
+mod step;
+#[cfg(test)]
+pub(super) mod tests;
+pub(super) mod totals;
+
+use applied::Applied;
+use decision::{Decided, Decider, Input};
+use identity::IdentityKey;
+use run::Conditions;
+use step::Action;
+
+/// The most entries that are decided ahead of delivery. It leaves room for the largest batch.
+const LOOKAHEAD: usize = 1024;
+
+/// What the driver must do.
+#[derive(Debug)]
+pub(super) enum Effect {
+    /// Hash the application's state, because the next entry starts a new interval of log time.
+    CheckState,
+    /// Deliver these commands in one request, then call [`Core::responded`].
+    Deliver(Vec<Arc<Decided>>),
+    /// The command at this position is skipped. Forget its failed attempts.
+    Skip(Position),
+    /// Write [`Core::unrecorded`], or its first entries, to the journal. Then call [`Core::recorded`].
+    Record,
+    /// Pass these recorded entries to the observers and the waiting clients.
+    Emit(Vec<Applied>),
+    /// The application is at a snapshot entry. Vote on its state or capture it, if the round requires that.
+    Capture,
+    /// Stop before the next entry.
+    Halt(Stop),
+}
+
+/// Why the core cannot process the next entry.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Stop {
+    /// Other agents may be able to continue.
+    Local(Trouble),
+    /// Every agent halts here.
+    Shared(Trouble),
+    /// The application may have received the command at this position, which has since been skipped.
+    ReceivedSkipped(Position),
+}
+
+/// The state of one pass over the log.
+#[derive(Debug)]
+pub(super) struct Core {
+    decider: Decider,
+    /// The first position that has not been appended.
+    next: Position,
+    /// The identities of decided commands that the journal does not have yet.
+    window: HashMap<IdentityKey, (Position, Fingerprint)>,
+    /// Decided entries without a result.
+    queue: VecDeque<Arc<Decided>>,
+    unrecorded: Vec<Applied>,
+    /// The position, log time and digest of the last entry with a result.
+    position: Option<Position>,
+    log_time: i64,
+    chain: Chain,
+    /// The state was checked before the first entry in the queue.
+    is_state_checked: bool,
+    /// A batch that began with the first entry in the queue applied nothing.
+    has_batch_failed: bool,
+    effects: VecDeque<Effect>,
+}
+
+impl Core {
+    /// Continues after the entry `last`, at which the digest was `chain`.
+    pub(super) fn new(decider: Decider, last: Option<LastEntry>, chain: Chain) -> Self {
+        let position = last.map(|last| last.position);
+        Self {
+            next: position.map_or(Position(0), Position::next),
+            window: HashMap::new(),
+            queue: VecDeque::new(),
+            unrecorded: Vec::new(),
+            position,
+            log_time: decider.log_time(),
+            chain,
+            is_state_checked: false,
+            has_batch_failed: false,
+            effects: VecDeque::new(),
+            decider,
+        }
+    }
+
+    /// Whether more entries fit in the queue. A totals record fills it, because it holds a copy of all totals.
+    pub(super) fn has_capacity(&self) -> bool {
+        self.queue.len() < LOOKAHEAD && self.queue.back().is_none_or(|last| last.totals.is_none())
+    }
+
+    /// Prepares an entry for [`Self::append`]. Returns `None` if the core has already had its position.
+    pub(super) fn identify(&self, stored: StoredEntry) -> Option<Input> {
+        (stored.entry.position >= self.next).then(|| self.decider.identify(stored))
+    }
+
+    /// Decides the next entry. `journaled` is what the journal has under [`Input::key`] now.
+    pub(super) fn append(&mut self, input: Input, journaled: Option<(Position, Fingerprint)>) {
+        let earlier = input.key().and_then(|key| self.window.get(key).copied()).or(journaled);
+        let decided = self.decider.decide(input, earlier);
+        if let Some((key, fingerprint)) = decided.window_row() {
+            self.window.insert(key, (decided.position(), fingerprint));
+        }
+        self.next = decided.position().next();
+        self.queue.push_back(Arc::new(decided));
+    }
+
+    /// The entry that the next step starts with.
+    pub(super) fn peek(&self) -> Option<&Decided> {
+        self.queue.front().map(Arc::as_ref)
+    }
+
+    /// Starts on the next entries. Call it only once every earlier effect has been performed.
+    pub(super) fn step(&mut self, conditions: &Conditions<'_>) {
+        let Some(first) = self.queue.front().cloned() else { return };
+        if conditions.is_state_check_due(self.log_time, &first) && !self.is_state_checked {
+            self.is_state_checked = true;
+            return self.effects.push_back(Effect::CheckState);
+        }
+        if let Some(target) = conditions.replay_target.filter(|target| !target.admits(first.last())) {
+            return self.halt(Stop::Local(diagnosis::replay_target_differs(target.last.position)));
+        }
+        match &first.action {
+            Action::Halt(trouble) => self.halt(Stop::Local(trouble.clone())),
+            Action::HaltAll(trouble) => self.halt(Stop::Shared(trouble.clone())),
+            Action::Deliver if conditions.is_skipped(&first) => self.skip(first.position(), conditions),
+            Action::Deliver => {
+                let batch = conditions.batch_limits.filter(|_| !self.has_batch_failed);
+                let commands = run::commands(&self.queue, self.log_time, batch, conditions);
+                self.effects.push_back(Effect::Deliver(commands));
+            }
+            Action::Duplicate(_)
+            | Action::Reused(_)
+            | Action::Void(_)
+            | Action::Settings(_)
+            | Action::Pass => {
+                for _ in 0..run::undelivered(&self.queue, self.log_time, conditions) {
+                    self.finish_first(None, false);
+                }
+                self.effects.push_back(Effect::Record);
+            }
+        }
+    }
+
+    /// Takes the outcomes of the leading commands of a delivery. If a batch has none, the next step delivers its first
+    /// command alone. `is_retry` tells that an earlier attempt failed or was in doubt.
+    pub(super) fn responded(&mut self, outcomes: Vec<Outcome>, is_retry: bool) {
+        if outcomes.is_empty() {
+            self.has_batch_failed = true;
+            return;
+        }
+        for outcome in outcomes {
+            while self.peek().is_some_and(|between| !between.is_delivered()) {
+                self.finish_first(None, false);
+            }
+            self.finish_first(Some(ApplyResult::Applied(outcome)), is_retry);
+        }
+        self.effects.push_back(Effect::Record);
+    }
+
+    /// The entries that have a result and are not in the journal yet.
+    pub(super) fn unrecorded(&self) -> &[Applied] {
+        &self.unrecorded
+    }
+
+    /// Takes note that the journal has the first `count` unrecorded entries.
+    pub(super) fn recorded(&mut self, count: usize) {
+        let rest = self.unrecorded.split_off(count);
+        let recorded = std::mem::replace(&mut self.unrecorded, rest);
+        for Applied { entry, .. } in &recorded {
+            if let Some((key, fingerprint)) = entry.window_row()
+                && self.window.get(&key) == Some(&(entry.position(), fingerprint))
+            {
+                self.window.remove(&key);
+            }
+        }
+        let is_at_snapshot_entry = recorded
+            .last()
+            .is_some_and(|last| matches!(last.entry.body(), Body::Control(Control::Snapshot(_))));
+        self.effects.push_back(Effect::Emit(recorded));
+        if !self.unrecorded.is_empty() {
+            self.effects.push_back(Effect::Record);
+        } else if is_at_snapshot_entry {
+            self.effects.push_back(Effect::Capture);
+        }
+    }
+
+    /// Removes the oldest effect that the driver has not performed.
+    pub(super) fn take_effect(&mut self) -> Option<Effect> {
+        self.effects.pop_front()
+    }
+
+    fn halt(&mut self, stop: Stop) {
+        self.effects.push_back(Effect::Halt(stop));
+    }
+
+    fn skip(&mut self, position: Position, conditions: &Conditions<'_>) {
+        if conditions.may_have_received(position) {
+            return self.halt(Stop::ReceivedSkipped(position));
+        }
+        self.finish_first(Some(ApplyResult::Skipped), false);
+        self.effects.extend([Effect::Skip(position), Effect::Record]);
+    }
+
+    /// Moves the first entry from the queue to the unrecorded ones. `delivery` is the result of a command that was to
+    /// be delivered.
+    fn finish_first(&mut self, delivery: Option<ApplyResult>, is_retry: bool) {
+        let Some(entry) = self.queue.pop_front() else { return };
+        let applied = Applied::new(entry, (self.position, self.chain.clone()), delivery, is_retry);
+        (self.position, self.log_time) = (Some(applied.entry.position()), applied.entry.log_time);
+        self.chain.clone_from(&applied.chain);
+        (self.is_state_checked, self.has_batch_failed) = (false, false);
+        self.unrecorded.push(applied);
+    }
+}

@@ -1,0 +1,68 @@
+//! An entry with its result, and what that result adds to the digest.
+
+use std::sync::Arc;
+
+use decree_wire::comparison::ResponseFingerprint;
+use decree_wire::position::Position;
+
+use super::decision::Decided;
+use super::idempotent::idempotent;
+use super::step::Action;
+use crate::app::{Delivery, Outcome};
+use crate::replica::schema::{ApplyResult, Chain};
+
+/// A processed entry.
+#[derive(Debug)]
+pub(crate) struct Applied {
+    pub(crate) entry: Arc<Decided>,
+    /// `None` for a control entry.
+    pub(crate) result: Option<ApplyResult>,
+    /// The digest after the entry.
+    pub(crate) chain: Chain,
+    /// The part of the response that the digest covers, if any.
+    pub(crate) response: Option<ResponseFingerprint>,
+    /// The outcome may be the response to a second delivery of an idempotent command.
+    pub(crate) is_redelivery: bool,
+}
+
+impl Applied {
+    /// `delivery` is the result of a command that was to be delivered. The position and the digest are those before
+    /// the entry.
+    pub(super) fn new(
+        entry: Arc<Decided>,
+        (previous, mut chain): (Option<Position>, Chain),
+        delivery: Option<ApplyResult>,
+        is_retry: bool,
+    ) -> Self {
+        let (position, class) = (entry.position(), &entry.settings.class);
+        let (mut response, mut is_redelivery) = (None, false);
+        if let (Some(ApplyResult::Applied(outcome)), Some(command)) = (&delivery, entry.command()) {
+            let coverage = class.treatment(command).digest;
+            if idempotent(command, class) {
+                chain.skip_response(position, coverage);
+                is_redelivery = is_retry;
+            } else {
+                response = chain.add_outcome(position, outcome, coverage);
+            }
+        }
+        if entry.resets_digest() {
+            chain = Chain::default();
+        }
+        chain.mark_stride(previous, position);
+        let result = match &entry.action {
+            Action::Duplicate(of) => Some(ApplyResult::Duplicate(*of)),
+            Action::Reused(of) => Some(ApplyResult::Reused(*of)),
+            Action::Void(why) => Some(ApplyResult::Void(why.clone())),
+            _ => delivery,
+        };
+        Self { entry, result, chain, response, is_redelivery }
+    }
+
+    /// What the application received and how it responded, if it did.
+    pub(crate) fn exchange(&self) -> Option<(Delivery<'_>, &Outcome)> {
+        match &self.result {
+            Some(ApplyResult::Applied(outcome)) => Some((self.entry.delivery()?, outcome)),
+            _ => None,
+        }
+    }
+}

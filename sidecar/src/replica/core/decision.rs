@@ -1,0 +1,248 @@
+//! Decides the log's entries in order. The apply loop and the export of a snapshot's commands both use it, so a stored
+//! command is exactly the one that was delivered.
+
+use std::sync::Arc;
+
+use decree_wire::command::{Command, Fingerprint, Identity};
+use decree_wire::delivery::Place;
+use decree_wire::entry::{Body, Entry};
+use decree_wire::position::{EngineName, Incarnation, Position};
+use decree_wire::record;
+use decree_wire::settings::{ClassSettings, Settings};
+
+use super::identity::IdentityKey;
+use super::step::{self, Action, Context};
+use super::totals::{self, AppliedTotals};
+use crate::app::Delivery;
+use crate::log::{EntryFingerprint, StoredEntry};
+use crate::replica::schema::LastEntry;
+use crate::snapshot::manifest::Lineage;
+
+/// What decisions need to know about the agent and its log.
+#[derive(Clone, Debug)]
+pub(crate) struct Role {
+    pub(crate) engine: EngineName,
+    pub(crate) class: String,
+    /// The newest command version that the application understands.
+    pub(crate) version: u32,
+    /// The class accepts only replicated HTTP requests.
+    pub(crate) replicates: bool,
+    pub(crate) lineage: Lineage,
+}
+
+/// The log's settings, with those of the agent's class.
+#[derive(Debug)]
+pub(crate) struct ActiveSettings {
+    pub(crate) log: Settings,
+    pub(crate) class: ClassSettings,
+}
+
+impl ActiveSettings {
+    pub(crate) fn new(log: Settings, class: &str) -> Arc<Self> {
+        Arc::new(Self { class: log.classes.get(class).cloned().unwrap_or_default(), log })
+    }
+}
+
+/// The state that decisions depend on, apart from the deduplication window. It is equal in all replicas of a class.
+#[derive(Clone, Debug)]
+pub(crate) struct LogState {
+    /// Log time made monotonic.
+    pub(crate) log_time: i64,
+    /// The start of the deduplication window.
+    pub(crate) floor: Position,
+    pub(crate) settings: Arc<ActiveSettings>,
+    pub(crate) totals: Arc<AppliedTotals>,
+}
+
+impl LogState {
+    /// The state before the first entry. The log's first settings apply from its start.
+    pub(crate) fn initial(settings: Arc<ActiveSettings>) -> Self {
+        Self { log_time: 0, floor: Position(0), settings, totals: Arc::default() }
+    }
+}
+
+/// An entry that is ready to be decided.
+#[derive(Debug)]
+pub(crate) struct Input {
+    entry: Entry,
+    mark: EntryFingerprint,
+    /// Set if the entry is a command.
+    identity: Option<(Identity, IdentityKey, Fingerprint)>,
+}
+
+impl Input {
+    /// The key to look up in the deduplication window, if the entry is a command.
+    pub(crate) fn key(&self) -> Option<&IdentityKey> {
+        self.identity.as_ref().map(|(_, key, _)| key)
+    }
+}
+
+/// An entry, and what every replica of the class does with it.
+#[derive(Debug)]
+pub(crate) struct Decided {
+    /// A totals record has been replaced with the command that this class receives.
+    input: Input,
+    role: Arc<Role>,
+    pub(super) action: Action,
+    /// The entry's log time, made monotonic.
+    pub(crate) log_time: i64,
+    /// The start of the deduplication window after the entry.
+    pub(crate) floor: Position,
+    /// The settings in effect before the entry.
+    pub(crate) settings: Arc<ActiveSettings>,
+    /// The settings that take effect with it.
+    pub(crate) new_settings: Option<Arc<ActiveSettings>>,
+    /// The merged totals, if it is a new totals record. They advance even if the command is skipped.
+    pub(crate) totals: Option<Arc<AppliedTotals>>,
+}
+
+impl Decided {
+    pub(crate) fn position(&self) -> Position {
+        self.input.entry.position
+    }
+
+    pub(crate) fn last(&self) -> LastEntry {
+        LastEntry { position: self.position(), mark: self.input.mark }
+    }
+
+    /// The log time as the backend assigned it.
+    pub(crate) fn append_time(&self) -> i64 {
+        self.input.entry.log_time
+    }
+
+    pub(crate) fn body(&self) -> &Body {
+        &self.input.entry.body
+    }
+
+    /// The epoch in which the entry was ordered, so that a replay gets the original seed.
+    pub(super) fn epoch(&self) -> &Incarnation {
+        self.role.lineage.epoch_of(self.position())
+    }
+
+    /// Whether the application receives the entry, unless it is skipped.
+    pub(super) fn is_delivered(&self) -> bool {
+        self.action == Action::Deliver
+    }
+
+    /// What the application receives, if anything.
+    pub(crate) fn delivery(&self) -> Option<Delivery<'_>> {
+        let (command, (identity, ..)) = self.command().zip(self.input.identity.as_ref())?;
+        let place = Place { incarnation: self.epoch(), position: self.position(), log_time: self.log_time };
+        Some(Delivery { command, identity, place })
+    }
+
+    /// The command that the application receives, if any.
+    pub(crate) fn command(&self) -> Option<&Command> {
+        match self.body() {
+            Body::Command(command) if self.is_delivered() => Some(command),
+            _ => None,
+        }
+    }
+
+    /// What the entry adds to the deduplication window.
+    pub(crate) fn window_row(&self) -> Option<(IdentityKey, Fingerprint)> {
+        let (_, key, fingerprint) = self.input.identity.as_ref().filter(|_| self.is_delivered())?;
+        Some((*key, *fingerprint))
+    }
+
+    /// The settings in effect after the entry.
+    pub(crate) fn settings_after(&self) -> &Arc<ActiveSettings> {
+        self.new_settings.as_ref().unwrap_or(&self.settings)
+    }
+
+    /// Whether the entry starts a new digest generation, which forgets every earlier difference.
+    pub(crate) fn resets_digest(&self) -> bool {
+        self.settings_after().class.digest_generation > self.settings.class.digest_generation
+    }
+}
+
+/// Follows the log's state from entry to entry.
+#[derive(Debug)]
+pub(crate) struct Decider {
+    role: Arc<Role>,
+    state: LogState,
+}
+
+impl Decider {
+    pub(crate) fn new(role: Role, state: LogState) -> Self {
+        Self { role: Arc::new(role), state }
+    }
+
+    pub(super) fn log_time(&self) -> i64 {
+        self.state.log_time
+    }
+
+    /// Normalizes the next entry for the log's level and version, and derives its identity.
+    pub(crate) fn identify(&self, StoredEntry { mut entry, mark }: StoredEntry) -> Input {
+        let settings = &self.state.settings.log;
+        record::restrict_to_level(&mut entry.body, settings.level());
+        step::cap_version(&mut entry, settings);
+        let identity = step::identity(&entry, self.context(entry.position)).map(|(identity, fingerprint)| {
+            let key = IdentityKey::of(&identity);
+            (identity, key, fingerprint)
+        });
+        Input { entry, mark, identity }
+    }
+
+    /// Decides the next entry. `earlier` is the last command that is known to have its identity.
+    pub(crate) fn decide(&mut self, mut input: Input, earlier: Option<(Position, Fingerprint)>) -> Decided {
+        let position = input.entry.position;
+        // Ignore rows below the floor, and rows that a replay has not reached yet.
+        let earlier = earlier.filter(|(at, _)| (self.state.floor..position).contains(at));
+        let fingerprint = input.identity.as_ref().map(|(.., fingerprint)| *fingerprint);
+        let action = step::step(&input.entry, fingerprint, earlier, self.context(position));
+
+        let settings = Arc::clone(&self.state.settings);
+        self.state.log_time = self.state.log_time.max(input.entry.log_time);
+        self.state.floor =
+            self.state.floor.max(Position(position.0.saturating_sub(settings.log.dedup.window)));
+        let (action, totals) = self.merge_totals(action, &mut input.entry.body);
+        let (action, new_settings) = match action {
+            Action::Settings(adopted) => {
+                self.state.settings = ActiveSettings::new(adopted, &self.role.class);
+                (Action::Pass, Some(Arc::clone(&self.state.settings)))
+            }
+            action => (action, None),
+        };
+        let LogState { log_time, floor, .. } = self.state;
+        Decided {
+            input,
+            role: Arc::clone(&self.role),
+            action,
+            log_time,
+            floor,
+            settings,
+            new_settings,
+            totals,
+        }
+    }
+
+    /// If the entry is a new totals record, merges it and replaces it with the command that this class receives.
+    fn merge_totals(&mut self, action: Action, body: &mut Body) -> (Action, Option<Arc<AppliedTotals>>) {
+        let record = match body {
+            Body::Command(record) if record.is_totals() && action == Action::Deliver => record,
+            _ => return (action, None),
+        };
+        let LogState { log_time, settings, totals, .. } = &mut self.state;
+        match totals::merge(totals, record, settings.log.enabled_totals(), *log_time) {
+            Ok(merged) => *totals = Arc::new(merged),
+            Err(why) => return (Action::Void(why), None),
+        }
+        let action = totals::delivery(record, totals, self.role.replicates).map_or(Action::Pass, |command| {
+            *record = command;
+            Action::Deliver
+        });
+        (action, Some(Arc::clone(totals)))
+    }
+
+    fn context(&self, position: Position) -> Context<'_> {
+        Context {
+            engine: &self.role.engine,
+            version: self.role.version,
+            incarnation: self.role.lineage.epoch_of(position),
+            replicates: self.role.replicates,
+            floor: self.state.floor,
+            settings: &self.state.settings.log,
+        }
+    }
+}

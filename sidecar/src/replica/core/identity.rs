@@ -1,0 +1,19 @@
+//! The key under which a command is found in the deduplication window.
+
+use decree_wire::command::Identity;
+use sha2::{Digest, Sha256};
+
+/// The SHA-256 of an identity.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct IdentityKey(pub(crate) [u8; 32]);
+
+impl IdentityKey {
+    pub(crate) fn of(identity: &Identity) -> Self {
+        let mut hash = Sha256::new();
+        // The length prefix keeps the boundary between source and id unambiguous.
+        hash.update((identity.source.len() as u64).to_be_bytes());
+        hash.update(&identity.source);
+        hash.update(&identity.id);
+        Self(hash.finalize().into())
+    }
+}

@@ -1,0 +1,246 @@
+//! Tests the effects that the core produces for its inputs.
+
+use decree_wire::command::Command;
+use decree_wire::control::Barrier;
+use decree_wire::document::batch::BatchLimits;
+use decree_wire::document::skips::{Place, Skips};
+use decree_wire::entry::Entry;
+use decree_wire::position::{EngineName, Incarnation};
+use decree_wire::settings::{Dedup, SNAPSHOT_LEVEL, Settings};
+use decree_wire::snapshot::{SnapshotEntry, Step};
+
+use super::decision::{ActiveSettings, LogState, Role};
+use super::*;
+use crate::log::EntryFingerprint;
+use crate::replica::schema::{Attempts, ReplayTarget};
+use crate::snapshot::manifest::Lineage;
+
+pub(crate) fn decider(dedup: Dedup, floor: Position) -> Decider {
+    let engine = EngineName { namespace: "shop".into(), name: "policy".into() };
+    let settings = Settings {
+        engine: engine.clone(),
+        cluster: "c".into(),
+        version: None,
+        level: Some(SNAPSHOT_LEVEL),
+        totals: None,
+        events: None,
+        dedup,
+        classes: [].into(),
+    };
+    let lineage = Lineage { incarnation: Incarnation("i".into()), ancestors: Vec::new() };
+    let role = Role { engine, class: "a".into(), version: 1, replicates: false, lineage };
+    Decider::new(role, LogState { floor, ..LogState::initial(ActiveSettings::new(settings, "a")) })
+}
+
+/// An entry whose log time is 100 ms for each position.
+fn entry(position: u64, body: Body) -> StoredEntry {
+    let entry = Entry { position: Position(position), log_time: 100 * position as i64, body };
+    StoredEntry { entry, mark: EntryFingerprint { hash: [0; 32], leader_epoch: None } }
+}
+
+pub(crate) fn command(position: u64, id: u64) -> StoredEntry {
+    let command = Command { source: Some("s".into()), id: Some(id.to_string()), ..Command::default() };
+    entry(position, Body::Command(command))
+}
+
+fn barrier(position: u64) -> StoredEntry {
+    entry(position, Body::Control(Control::Barrier(Barrier { agent: "a-0".into() })))
+}
+
+pub(crate) fn outcome(status: u16) -> Outcome {
+    Outcome { status, headers: Vec::new(), body: "body".into(), omitted: None }
+}
+
+/// A core with a journal and conditions of its own.
+struct Fixture {
+    core: Core,
+    journal: HashMap<IdentityKey, (Position, Fingerprint)>,
+    skips: Skips,
+    attempts: Attempts,
+    is_in_doubt: bool,
+    batch: Option<usize>,
+    state_check_interval_ms: Option<u64>,
+    replay_target: Option<ReplayTarget>,
+    /// The position, result and digest of every emitted entry.
+    emitted: Vec<(u64, Option<ApplyResult>, Chain)>,
+}
+
+impl Fixture {
+    fn new(entries: impl IntoIterator<Item = StoredEntry>) -> Self {
+        let mut fixture = Self {
+            core: Core::new(
+                decider(Dedup { window: 8, ..Dedup::default() }, Position(0)),
+                None,
+                Chain::default(),
+            ),
+            journal: HashMap::new(),
+            skips: Skips::default(),
+            attempts: Attempts::default(),
+            is_in_doubt: false,
+            batch: None,
+            state_check_interval_ms: None,
+            replay_target: None,
+            emitted: Vec::new(),
+        };
+        entries.into_iter().for_each(|stored| fixture.append(stored));
+        fixture
+    }
+
+    fn append(&mut self, stored: StoredEntry) {
+        let input = self.core.identify(stored).unwrap();
+        let journaled = input.key().and_then(|key| self.journal.get(key).copied());
+        self.core.append(input, journaled);
+    }
+
+    fn step(&mut self) -> Vec<String> {
+        self.core.step(&Conditions {
+            skips: &self.skips,
+            attempts: &self.attempts,
+            is_in_doubt: self.is_in_doubt,
+            batch_limits: self.batch.map(|max_commands| BatchLimits { max_commands, max_bytes: 1 }),
+            state_check_interval_ms: self.state_check_interval_ms,
+            replay_target: self.replay_target.as_ref(),
+        });
+        self.perform()
+    }
+
+    fn respond(&mut self, outcomes: usize) -> Vec<String> {
+        self.core.responded(vec![outcome(200); outcomes], false);
+        self.perform()
+    }
+
+    /// Performs the effects, apart from deliveries, and describes them.
+    fn perform(&mut self) -> Vec<String> {
+        let mut performed = Vec::new();
+        while let Some(effect) = self.core.take_effect() {
+            performed.push(match effect {
+                Effect::Deliver(commands) => {
+                    format!(
+                        "deliver {:?}",
+                        commands.iter().map(|entry| entry.position().0).collect::<Vec<_>>()
+                    )
+                }
+                Effect::Record => {
+                    for Applied { entry, .. } in self.core.unrecorded() {
+                        self.journal
+                            .extend(entry.window_row().map(|(key, print)| (key, (entry.position(), print))));
+                    }
+                    self.core.recorded(self.core.unrecorded().len());
+                    "record".into()
+                }
+                Effect::Emit(entries) => {
+                    let positions: Vec<_> =
+                        entries.iter().map(|applied| applied.entry.position().0).collect();
+                    let emitted = entries
+                        .into_iter()
+                        .map(|applied| (applied.entry.position().0, applied.result, applied.chain));
+                    self.emitted.extend(emitted);
+                    format!("emit {positions:?}")
+                }
+                Effect::Halt(Stop::Local(trouble)) => format!("halt {}", trouble.reason),
+                effect => format!("{effect:?}"),
+            });
+        }
+        performed
+    }
+}
+
+#[test]
+fn a_command_is_emitted_only_after_it_is_delivered_and_recorded() {
+    let mut fixture = Fixture::new([command(0, 1)]);
+    assert_eq!(fixture.step(), ["deliver [0]"]);
+    assert_eq!(fixture.respond(1), ["record", "emit [0]"]);
+    assert!(fixture.core.peek().is_none() && fixture.core.window.is_empty());
+    assert!(fixture.core.identify(command(0, 1)).is_none(), "an entry that is read again is ignored");
+}
+
+#[test]
+fn entries_appended_during_a_delivery_are_deduplicated_against_it_and_share_a_write() {
+    let mut fixture = Fixture::new([command(0, 1)]);
+    assert_eq!(fixture.step(), ["deliver [0]"]);
+    [command(1, 1), barrier(2), command(3, 2)].into_iter().for_each(|stored| fixture.append(stored));
+    assert_eq!(fixture.respond(1), ["record", "emit [0]"]);
+    assert_eq!(fixture.step(), ["record", "emit [1, 2]"]);
+    assert_eq!(fixture.emitted[1].1, Some(ApplyResult::Duplicate(Position(0))));
+    assert_eq!(fixture.step(), ["deliver [3]"]);
+}
+
+#[test]
+fn a_batch_is_recorded_up_to_its_last_outcome_and_a_failed_one_is_retried_singly() {
+    let entries =
+        [command(0, 1), barrier(1), command(2, 2), barrier(3), command(4, 3), command(5, 4), command(6, 5)];
+    let mut fixture = Fixture { batch: Some(3), ..Fixture::new(entries) };
+    assert_eq!(fixture.step(), ["deliver [0, 2, 4]"]);
+    assert_eq!(fixture.respond(2), ["record", "emit [0, 1, 2]"]);
+    assert_eq!(fixture.step(), ["record", "emit [3]"]);
+    assert_eq!(fixture.step(), ["deliver [4, 5, 6]"]);
+    assert!(fixture.respond(0).is_empty());
+    assert_eq!(fixture.step(), ["deliver [4]"]);
+    fixture.respond(1);
+    assert_eq!(fixture.step(), ["deliver [5, 6]"]);
+}
+
+#[test]
+fn a_batch_ends_before_a_state_check_a_snapshot_entry_and_a_command_that_has_failed() {
+    let step = Step::Start { after: Position(0), token: "t".into() };
+    let start =
+        Body::Control(Control::Snapshot(SnapshotEntry { class: "a".into(), agent: "a-0".into(), step }));
+    let entries = (0..9).map(|n| if n == 3 { entry(n, start.clone()) } else { command(n, n) });
+    let mut fixture = Fixture { batch: Some(9), state_check_interval_ms: Some(700), ..Fixture::new(entries) };
+    fixture.attempts.fail(Position(2), 1, 8);
+    assert_eq!(fixture.step(), ["deliver [0, 1]"]);
+    fixture.respond(2);
+    assert_eq!(fixture.step(), ["deliver [2]"]);
+    fixture.respond(1);
+    assert_eq!(fixture.step(), ["record", "emit [3]", "Capture"]);
+    assert_eq!(fixture.step(), ["deliver [4, 5, 6]"]);
+    fixture.respond(3);
+    assert_eq!([fixture.step(), fixture.step()], [["CheckState"], ["deliver [7]"]]);
+}
+
+#[test]
+fn a_skipped_command_is_recorded_unless_the_application_may_have_received_it() {
+    let skipped = vec![Place { log: Incarnation("i".into()), position: Position(0) }];
+    let skips = Skips { skipped, withheld: None };
+    let mut fixture = Fixture { skips, is_in_doubt: true, ..Fixture::new([command(0, 1), command(1, 1)]) };
+    assert_eq!(fixture.step(), ["Halt(ReceivedSkipped(Position(0)))"]);
+    fixture.is_in_doubt = false;
+    assert_eq!(fixture.step(), ["Skip(Position(0))", "record", "emit [0]"]);
+    fixture.step();
+    let results: Vec<_> = fixture.emitted.into_iter().filter_map(|(_, result, _)| result).collect();
+    assert_eq!(results, [ApplyResult::Skipped, ApplyResult::Duplicate(Position(0))]);
+}
+
+#[test]
+fn a_replay_halts_where_the_log_differs_from_the_one_before_the_rebuild() {
+    let last =
+        LastEntry { position: Position(1), mark: EntryFingerprint { hash: [1; 32], leader_epoch: None } };
+    let replay_target = Some(ReplayTarget { incarnation: Incarnation("i".into()), last, hash: [0; 32] });
+    let mut fixture = Fixture { replay_target, ..Fixture::new([barrier(0), barrier(1)]) };
+    assert_eq!(fixture.step(), ["record", "emit [0]"]);
+    assert_eq!(fixture.step(), ["halt LogReplaced"]);
+}
+
+#[test]
+fn results_and_digests_do_not_depend_on_batches_or_on_when_entries_arrive() {
+    // IDs recur both within the window and beyond it.
+    let entries = || (0..300).map(|n| if n % 7 == 0 { barrier(n) } else { command(n, n * n % 23) });
+    let run = |batch: usize, ahead: usize| {
+        let (mut fixture, mut entries) = (Fixture { batch: Some(batch), ..Fixture::new([]) }, entries());
+        while fixture.emitted.len() < 300 {
+            let effects = fixture.step();
+            entries.by_ref().take(ahead).for_each(|stored| fixture.append(stored));
+            if let Some(positions) = effects.first().and_then(|effect| effect.strip_prefix("deliver")) {
+                fixture.respond(positions.split(',').count().div_ceil(2));
+            }
+        }
+        fixture.emitted
+    };
+    let expected = run(1, 1);
+    let duplicates =
+        expected.iter().filter(|(_, result, _)| matches!(result, Some(ApplyResult::Duplicate(_))));
+    assert!((20..200).contains(&duplicates.count()));
+    for (batch, ahead) in [(1, 300), (5, 3), (50, 20), (500, 300)] {
+        assert!(run(batch, ahead) == expected, "batches of {batch}, {ahead} entries ahead");
+    }
+}

@@ -1,0 +1,142 @@
+//! Feeds entries to the core and performs its effects.
+
+use std::sync::Arc;
+
+use decree_wire::command::Command;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tracing::{Instrument, Span};
+
+use super::capture;
+use super::context::Context;
+use super::core::applied::Applied;
+use super::core::decision::Decided;
+use super::core::policy::RetryPolicy;
+use super::core::run::Conditions;
+use super::core::{Core, Effect, Stop};
+use super::halt::Halt;
+use crate::log::StoredEntry;
+
+/// Applies entries for as long as the replica follows the log without a halt.
+pub(super) struct Driver<'a> {
+    pub(super) context: &'a mut Context,
+    core: Core,
+    stop: &'a CancellationToken,
+}
+
+impl<'a> Driver<'a> {
+    pub(super) fn new(context: &'a mut Context, core: Core, stop: &'a CancellationToken) -> Self {
+        Self { context, core, stop }
+    }
+
+    /// Processes entries in order. After an error, the checkpoint is at the last one that was recorded.
+    pub(super) async fn apply(&mut self, entries: Vec<StoredEntry>) -> Result<(), Halt> {
+        let mut entries = entries.into_iter();
+        loop {
+            while self.core.has_capacity()
+                && let Some(stored) = entries.next()
+            {
+                self.append(stored)?;
+            }
+            let Some(next) = self.core.peek() else { return Ok(()) };
+            if self.stop.is_cancelled() {
+                return Err(Halt::Stopped);
+            }
+            self.context.state.set_log_time(next.append_time());
+            if next.settings.log.events.is_some() {
+                self.context.wait_for_outbox(self.stop).await?;
+            }
+            self.step();
+            while let Some(effect) = self.core.take_effect() {
+                self.perform(effect).await?;
+            }
+        }
+    }
+
+    fn append(&mut self, stored: StoredEntry) -> Result<(), Halt> {
+        let Some(input) = self.core.identify(stored) else { return Ok(()) };
+        let journaled = input.key().map_or(Ok(None), |key| self.context.state.journal.identity(key))?;
+        self.core.append(input, journaled);
+        Ok(())
+    }
+
+    fn step(&mut self) {
+        let Context { config, state, dispatcher, checkpointer, observers, .. } = &*self.context;
+        let (is_in_doubt, state_check_interval_ms) =
+            (state.in_doubt(), observers.state_checks.active_interval_ms());
+        self.core.step(&Conditions {
+            skips: &config.skips.borrow(),
+            attempts: &dispatcher.attempts,
+            is_in_doubt,
+            batch_limits: dispatcher.batch_limits(),
+            state_check_interval_ms,
+            replay_target: checkpointer.replay_target(),
+        });
+    }
+
+    async fn perform(&mut self, effect: Effect) -> Result<(), Halt> {
+        match effect {
+            Effect::CheckState => Box::pin(self.context.check_state(self.stop)).await,
+            Effect::Deliver(commands) => Box::pin(self.deliver(&commands)).await?,
+            Effect::Skip(position) => {
+                self.context.checkpointer.skip(position)?;
+                self.context.dispatcher.clear_attempts(position);
+            }
+            Effect::Record => self.record()?,
+            Effect::Emit(entries) => self.emit(entries)?,
+            Effect::Capture => Box::pin(capture::take_part(self.context, self.stop)).await,
+            Effect::Halt(Stop::Local(trouble)) => return Err(Halt::Local(trouble)),
+            Effect::Halt(Stop::Shared(trouble)) => return Err(Halt::Shared(trouble)),
+            Effect::Halt(Stop::ReceivedSkipped(position)) => {
+                return Err(self.context.received_skipped(position));
+            }
+        }
+        Ok(())
+    }
+
+    async fn deliver(&mut self, commands: &[Arc<Decided>]) -> Result<(), Halt> {
+        let Context { state, dispatcher, observers, .. } = &mut *self.context;
+        let batch: Vec<_> = commands.iter().filter_map(|entry| entry.delivery()).collect();
+        let (first, class) = (&batch[0], &commands[0].settings.class);
+        let policy = RetryPolicy::of(first.command, class);
+        let was_attempted = dispatcher.attempts.is_suspect(first.place.position);
+        observers.delivering();
+        state.set_delivering(Some(Instant::now()));
+        let outcomes = if batch.len() == 1 {
+            let delivering = dispatcher.deliver(first, policy, self.stop);
+            delivering.instrument(log_span(first.command)).await.map(|outcome| vec![outcome])
+        } else {
+            dispatcher.deliver_batch(&batch, policy, self.stop).await
+        };
+        state.set_delivering(None);
+        self.core.responded(outcomes?, was_attempted || dispatcher.has_cleared_attempts());
+        Ok(())
+    }
+
+    fn record(&mut self) -> Result<(), Halt> {
+        let Context { dispatcher, checkpointer, observers, .. } = &mut *self.context;
+        let history_from = observers.snapshots.history_needed_from();
+        let (count, mismatch) = checkpointer.record(self.core.unrecorded(), dispatcher, history_from)?;
+        mismatch.into_iter().for_each(|mismatch| observers.replay_check.report_mismatch(mismatch));
+        self.core.recorded(count);
+        Ok(())
+    }
+
+    fn emit(&mut self, entries: Vec<Applied>) -> Result<(), Halt> {
+        let Context { state, dispatcher, checkpointer, observers, .. } = &mut *self.context;
+        // Observers go first. A client that has its response may ask them about it.
+        entries.iter().try_for_each(|applied| observers.applied(applied))?;
+        checkpointer.publish(entries)?;
+        if self.core.unrecorded().is_empty() {
+            // The application may have stopped before the end of a batch.
+            state.clear_in_flight();
+        }
+        dispatcher.attempts_saved();
+        Ok(())
+    }
+}
+
+/// Adds the ID of a sampled trace to everything that is logged during the command's delivery.
+fn log_span(command: &Command) -> Span {
+    command.sampled_trace_id().map_or_else(Span::none, |trace_id| tracing::warn_span!("delivery", trace_id))
+}

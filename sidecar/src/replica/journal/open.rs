@@ -1,0 +1,160 @@
+//! Opens the journal, and recovers the state that the previous sidecar process left in it.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use decree_wire::position::Position;
+use decree_wire::settings::Settings;
+use serde::de::DeserializeOwned;
+
+use super::bloom_filter::IdentityFilter;
+use super::disk::Disk;
+use super::intent::IntentFile;
+use super::owner::{self, JOURNAL_PREFIX};
+use super::storage::{Batch, Storage, Table};
+use super::{
+    ATTEMPTS, CHECKPOINT, CONTRADICTIONS, ENDED, Error, Journal, LEGACY_INTENT, MISMATCH, REBOOTED,
+    REPLAY_TARGET, RESTORING, SETTINGS, SURVIVOR, TOTALS, put,
+};
+use crate::app::instance::InstanceId;
+use crate::replica::core::totals::AppliedTotals;
+use crate::replica::schema::{
+    Attempts, Checkpoint, Contradiction, DeliveryIntent, DigestMismatch, ReplayTarget,
+};
+
+/// The state recovered from the previous sidecar process.
+#[derive(Debug)]
+pub(crate) struct Recovered {
+    pub(crate) checkpoint: Option<Checkpoint>,
+    pub(crate) settings: Option<Settings>,
+    /// A delivery that did not finish.
+    pub(crate) intent: Option<DeliveryIntent>,
+    /// An unfinished delivery has an intent that this build cannot decode.
+    pub(crate) unreadable_intent: bool,
+    pub(crate) attempts: Attempts,
+    pub(crate) replay_target: Option<ReplayTarget>,
+    pub(crate) mismatch: Option<DigestMismatch>,
+    pub(crate) contradictions: Vec<Contradiction>,
+    /// A journal from another boot was discarded when this one was created.
+    pub(crate) rebooted: bool,
+    /// The instance that may hold the commands of that journal.
+    pub(crate) survivor: Option<InstanceId>,
+    pub(crate) totals: AppliedTotals,
+    /// The instance that received part of a snapshot, if a restore was interrupted.
+    pub(crate) restoring: Option<InstanceId>,
+}
+
+impl Journal {
+    /// Opens this pod's journal for this boot, as if the application had not started yet.
+    #[cfg(test)]
+    pub(crate) fn open(folder: &Path, boot: &str, pod: &str) -> Result<(Self, Recovered), Error> {
+        Self::open_directory(folder, boot, pod, None)
+    }
+
+    /// Opens this pod's journal for this boot and deletes all others. `listening` is the instance that was running
+    /// before this sidecar.
+    pub(crate) fn open_directory(
+        folder: &Path,
+        boot: &str,
+        pod: &str,
+        listening: Option<&InstanceId>,
+    ) -> Result<(Self, Recovered), Error> {
+        let io = |error: std::io::Error| Error { attempt: "open", detail: error.to_string() };
+        fs::create_dir_all(folder).map_err(io)?;
+        let lock = owner::claim(folder, pod).map_err(io)?;
+        let (own, new) = (format!("{JOURNAL_PREFIX}{boot}"), format!("{JOURNAL_PREFIX}{boot}.new"));
+        let (path, new) = (folder.join(own), folder.join(new));
+        if new.exists() {
+            fs::remove_dir_all(&new).map_err(io)?;
+        }
+        let others = stale_journals(folder, &path).map_err(io)?;
+        let is_new = !path.exists();
+        if is_new {
+            // Create under a temporary name and rename, so that a half-created journal is never opened. Record
+            // the reboot before deleting the journals that show it.
+            let disk = Disk::open(&new)?;
+            if !others.is_empty() {
+                let mut batch = Batch::default();
+                put(&mut batch, REBOOTED, &true)?;
+                listening.map_or(Ok(()), |instance| put(&mut batch, SURVIVOR, instance))?;
+                disk.commit(batch)?;
+            }
+            drop(disk);
+            fs::rename(new, &path).map_err(io)?;
+            owner::sync(folder).map_err(io)?;
+        }
+        for other in others {
+            fs::remove_dir_all(other).map_err(io)?;
+        }
+        let (journal, recovered) = Self::recover(Box::new(Disk::open(&path)?), &path, is_new)?;
+        Ok((Self { _lock: Some(lock), ..journal }, recovered))
+    }
+
+    /// Opens the journal in `storage`, whose intent file is in `folder`.
+    pub(crate) fn recover(
+        storage: Box<dyn Storage>,
+        folder: &Path,
+        is_new: bool,
+    ) -> Result<(Self, Recovered), Error> {
+        let (intents, last_intent) = IntentFile::open(folder)?;
+        let journal = Self {
+            storage,
+            filter: IdentityFilter::default(),
+            intents,
+            _lock: None,
+            pristine: is_new.into(),
+        };
+        let checkpoint = journal.storage.get(Table::State, CHECKPOINT.as_bytes())?;
+        let decode = |bytes: &[u8]| Checkpoint::decode(bytes).ok_or_else(|| Error::corrupt(CHECKPOINT));
+        let checkpoint = checkpoint.as_deref().map(decode).transpose()?;
+        let ended = checkpoint
+            .as_ref()
+            .map_or(0, |checkpoint| checkpoint.ended)
+            .max(journal.row(ENDED)?.unwrap_or(0));
+        journal.intents.continue_after(ended);
+        let open_intent = last_intent.filter(|(number, _)| *number > ended).map(|(_, intent)| intent);
+        // The filter learns the stored identities a few at a time.
+        let newest = journal.scan(Table::Positions, ..).next_back().transpose()?;
+        journal.filter.set_missing(newest.map(|(newest, _)| Position(0)..newest.next()));
+        let recovered = Recovered {
+            checkpoint,
+            settings: journal.row(SETTINGS)?,
+            unreadable_intent: matches!(open_intent, Some(None)),
+            intent: journal.migrate_legacy_intent()?.or(open_intent.flatten()),
+            attempts: journal.row(ATTEMPTS)?.unwrap_or_default(),
+            replay_target: journal.row(REPLAY_TARGET)?,
+            mismatch: journal.row(MISMATCH)?,
+            contradictions: journal.row(CONTRADICTIONS)?.unwrap_or_default(),
+            rebooted: journal.row(REBOOTED)?.unwrap_or_default(),
+            survivor: journal.row(SURVIVOR)?,
+            totals: journal.row(TOTALS)?.unwrap_or_default(),
+            restoring: journal.row(RESTORING)?,
+        };
+        Ok((journal, recovered))
+    }
+
+    /// Migrates a delivery intent from the legacy row to the intent file.
+    fn migrate_legacy_intent(&self) -> Result<Option<DeliveryIntent>, Error> {
+        let Some(intent) = self.row(LEGACY_INTENT)? else { return Ok(None) };
+        self.intents.write(&intent)?;
+        self.storage.commit(Batch(vec![(Table::State, LEGACY_INTENT.into(), None)]))?;
+        Ok(Some(intent))
+    }
+
+    fn row<T: DeserializeOwned>(&self, key: &str) -> Result<Option<T>, Error> {
+        let Some(bytes) = self.storage.get(Table::State, key.as_bytes())? else { return Ok(None) };
+        serde_json::from_slice(&bytes).map(Some).map_err(|_| Error::corrupt(key))
+    }
+}
+
+/// Lists the journals of other boots.
+fn stale_journals(folder: &Path, own: &Path) -> std::io::Result<Vec<PathBuf>> {
+    let mut others = Vec::new();
+    for entry in fs::read_dir(folder)? {
+        let entry = entry?;
+        if entry.file_name().to_string_lossy().starts_with(JOURNAL_PREFIX) && entry.path() != own {
+            others.push(entry.path());
+        }
+    }
+    Ok(others)
+}

@@ -1,0 +1,37 @@
+//! The interface through which features follow the replica.
+
+use super::checkpointer::Current;
+use super::core::applied::Applied;
+use super::journal::Error;
+
+/// Where the replica continues after a reset.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Reset<'a> {
+    /// Nowhere yet. The application is empty, and waits for a snapshot or the log's first entry.
+    Empty,
+    /// At the journal's checkpoint.
+    Resumed(&'a Current),
+    /// At a snapshot that was just restored.
+    Restored(&'a Current),
+}
+
+impl<'a> Reset<'a> {
+    pub(super) fn current(self) -> Option<&'a Current> {
+        match self {
+            Self::Empty => None,
+            Self::Resumed(current) | Self::Restored(current) => Some(current),
+        }
+    }
+}
+
+/// A feature that follows the replica. Observers do not depend on each other, so their order does not matter.
+pub(super) trait Observer {
+    /// The application is about to receive commands. There may be no result.
+    fn delivering(&mut self) {}
+
+    /// An entry is in the journal. Called once for each, in order, before any client learns its result.
+    fn applied(&mut self, applied: &Applied) -> Result<(), Error>;
+
+    /// The next entry does not follow the last one that was applied.
+    fn reset(&mut self, _reset: Reset<'_>) {}
+}

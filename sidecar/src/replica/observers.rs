@@ -1,0 +1,64 @@
+//! The features that observe a replica.
+
+use std::sync::Arc;
+
+use super::config::Config;
+use super::core::applied::Applied;
+use super::journal::Error;
+use super::observer::{Observer, Reset};
+use super::state::ReplicaState;
+use crate::events::Events;
+
+mod events;
+mod log_state;
+pub(super) mod replay_check;
+pub(super) mod snapshots;
+pub(super) mod state_checks;
+mod streams;
+
+use log_state::LogStatePublisher;
+use replay_check::ReplayCheck;
+use snapshots::SnapshotRounds;
+use state_checks::StateChecks;
+use streams::StreamReports;
+
+/// Every observer. One whose feature is off does nothing.
+#[derive(Debug)]
+pub(super) struct Observers {
+    log_state: LogStatePublisher,
+    pub(super) events: Events,
+    pub(super) replay_check: ReplayCheck,
+    pub(super) snapshots: SnapshotRounds,
+    pub(super) state_checks: StateChecks,
+    pub(super) streams: StreamReports,
+}
+
+impl Observers {
+    pub(super) fn new(config: &Config, state: &Arc<ReplicaState>) -> Self {
+        Self {
+            log_state: LogStatePublisher(Arc::clone(state)),
+            events: Events::default(),
+            replay_check: ReplayCheck::new(config, Arc::clone(state)),
+            snapshots: SnapshotRounds::new(config.class.clone(), Arc::clone(state)),
+            state_checks: StateChecks::new(config.restart, Arc::clone(state)),
+            streams: StreamReports::new(Arc::clone(state)),
+        }
+    }
+
+    fn all(&mut self) -> [&mut dyn Observer; 6] {
+        let Self { log_state, events, replay_check, snapshots, state_checks, streams } = self;
+        [log_state, events, replay_check, snapshots, state_checks, streams]
+    }
+
+    pub(super) fn delivering(&mut self) {
+        self.all().into_iter().for_each(Observer::delivering);
+    }
+
+    pub(super) fn applied(&mut self, applied: &Applied) -> Result<(), Error> {
+        self.all().into_iter().try_for_each(|observer| observer.applied(applied))
+    }
+
+    pub(super) fn reset(&mut self, reset: Reset<'_>) {
+        self.all().into_iter().for_each(|observer| observer.reset(reset));
+    }
+}

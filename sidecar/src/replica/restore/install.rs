@@ -1,0 +1,237 @@
+//! Loads a verified snapshot into the application and the journal, and checks the result.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use decree_wire::document::snapshots::Source;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use crate::app::http::state::StateHeaders;
+use crate::app::instance::InstanceId;
+use crate::app::instance::verdict::Observation;
+use crate::replica::context::Context;
+use crate::replica::core::restore::{self, CommandCheck};
+use crate::replica::halt::{Halt, sleep_or_stop};
+use crate::replica::observer::{Observer, Reset};
+use crate::replica::schema::Contradiction;
+use crate::replica::snapshot::{SnapshotAccess, Values};
+use crate::replica::state::ReplicaState;
+use crate::replica::{diagnosis, journal};
+use crate::snapshot::candidate::Candidate;
+use crate::snapshot::command::StoredCommand;
+use crate::snapshot::error::{Error, blocking};
+use crate::snapshot::manifest::{AppState, Lineage, Segment};
+use crate::snapshot::part::{Part, PartReader};
+use crate::snapshot::staging::Staging;
+
+const STATE_CHECK_RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// Why loading stopped.
+pub(super) enum Interrupted {
+    /// This snapshot cannot be loaded.
+    Unloadable(String),
+    Halt(Halt),
+}
+
+impl From<Halt> for Interrupted {
+    fn from(halt: Halt) -> Self {
+        match halt {
+            Halt::Poisoned(trouble) => Self::Unloadable(trouble.message),
+            halt => Self::Halt(halt),
+        }
+    }
+}
+
+impl From<Error> for Interrupted {
+    fn from(error: Error) -> Self {
+        Self::Unloadable(error.to_string())
+    }
+}
+
+impl From<journal::Error> for Interrupted {
+    fn from(error: journal::Error) -> Self {
+        Self::Halt(error.into())
+    }
+}
+
+/// Lets the application start on an empty volume, unless it has already started.
+pub(super) async fn release_empty_volume(context: &Context) -> Result<(), Halt> {
+    let Some(volume) = context.volume.clone().filter(|volume| !volume.is_released()) else { return Ok(()) };
+    let released = blocking(move || Ok(volume.reset(None).and_then(|()| volume.release())?)).await;
+    released.map_err(|error| Halt::Wait(diagnosis::volume_unusable(&error)))
+}
+
+/// One attempt at restoring a staged snapshot.
+pub(super) struct Installation<'a> {
+    pub(super) context: &'a mut Context,
+    pub(super) access: &'a SnapshotAccess,
+    pub(super) snapshot: &'a Candidate,
+    pub(super) staging: Staging,
+    pub(super) lineage: &'a Lineage,
+    pub(super) stop: &'a CancellationToken,
+}
+
+impl Installation<'_> {
+    fn open(&self, part: &Part) -> Result<PartReader, Error> {
+        Ok(PartReader::open(&self.staging, part)?)
+    }
+
+    pub(super) fn read_values(&self) -> Result<Arc<Values>, Interrupted> {
+        let (manifest, own) = (&self.snapshot.manifest, self.context.config.version);
+        let values = Values::read(self.open(&manifest.values)?)?;
+        match values.settings.version.filter(|version| *version > own) {
+            Some(version) => {
+                Err(Halt::Local(diagnosis::version_behind(manifest.id.position, version, own)).into())
+            }
+            None => Ok(Arc::new(values)),
+        }
+    }
+
+    /// Moves the replica to the snapshot's position. After an error, an application that received any of it is rebuilt.
+    pub(super) async fn load(&mut self, values: &Arc<Values>) -> Result<(), Interrupted> {
+        let (manifest, started) = (&self.snapshot.manifest, Instant::now());
+        let import = {
+            let (state, values, staging, manifest) =
+                (self.context.state.clone(), values.clone(), self.staging.clone(), manifest.clone());
+            blocking(move || {
+                let window = manifest.window.iter().map(|segment| PartReader::open(&staging, &segment.part));
+                state.journal.import(&values, window, PartReader::open(&staging, &manifest.outcomes)?)
+            })
+        };
+        let (imported, loaded) = tokio::join!(import, Box::pin(self.load_application(values)));
+        let commands = loaded.and_then(|commands| Ok(imported.map(|()| commands)?)).inspect_err(|_| {
+            if self.context.state.recorded().life.is_some() {
+                self.context.state.invalidate_state(diagnosis::PARTLY_RESTORED.into());
+            }
+        })?;
+        self.adopt(values, commands)?;
+        if let Some(volume) = self.context.volume.as_ref().filter(|volume| !volume.is_released()) {
+            volume.release().map_err(|error| Halt::Local(diagnosis::volume_unusable(&error)))?;
+        }
+        let position = manifest.id.position;
+        tracing::info!(%position, bytes = manifest.bytes(), took = ?started.elapsed(), "restored a snapshot");
+        Ok(())
+    }
+
+    fn adopt(&mut self, values: &Values, commands: CommandCheck) -> Result<(), journal::Error> {
+        let Context { config, state, dispatcher, checkpointer, observers, .. } = &mut *self.context;
+        let compacts = self.access.snapshots.settings().is_some_and(|settings| settings.compacts());
+        let is_compacted = compacts && matches!(self.snapshot.manifest.state, AppState::Commands { .. });
+        observers.replay_check.compacted_snapshot = is_compacted.then(|| self.snapshot.clone());
+        observers.replay_check.check_restored_commands(commands)?;
+        // The snapshot has passed these positions, whatever happened to an earlier instance there.
+        dispatcher.forget_up_to(values.last.position);
+        let current = checkpointer.adopt(values, (config, self.lineage), &dispatcher.attempts)?;
+        dispatcher.attempts_saved();
+        observers.reset(Reset::Restored(current));
+        state.set_first_position(current.checkpoint.next());
+        state.publish_position(&current.checkpoint, current.checkpoint.next(), false);
+        Ok(())
+    }
+
+    /// Gives the application its state. Returns how it responded to the stored commands, if there are any.
+    async fn load_application(&mut self, values: &Values) -> Result<CommandCheck, Interrupted> {
+        match &self.snapshot.manifest.state {
+            AppState::Volume { part } => {
+                let (volume, files) = (self.context.volume.clone(), self.open(part)?);
+                blocking(move || Ok(volume.ok_or_else(|| Error::failed("no volume"))?.reset(Some(files))?))
+                    .await?;
+            }
+            AppState::Http { part, content_type, length } => {
+                release_empty_volume(self.context).await?;
+                let headers = StateHeaders { content_type: content_type.clone(), length: *length };
+                self.post_state(headers, self.open(part)?).await?;
+            }
+            AppState::Commands { segments } => {
+                release_empty_volume(self.context).await?;
+                let replayed = self.replay(segments, values).await;
+                self.context.observers.streams.streams.iter().for_each(|streams| streams.follow_log());
+                return replayed;
+            }
+        }
+        Ok(CommandCheck::default())
+    }
+
+    async fn post_state(&mut self, headers: StateHeaders, content: PartReader) -> Result<(), Interrupted> {
+        let Some(Source::Http { load, .. }) =
+            self.access.snapshots.settings().map(|settings| settings.source())
+        else {
+            return Err(Interrupted::Unloadable("agents[].snapshot.http is no longer set".into()));
+        };
+        let Context { state, dispatcher, .. } = &mut *self.context;
+        let instance = dispatcher.wait_for_instance(self.stop).await?;
+        dispatcher.disconnect().await;
+        let transfer = self.access.app.open_transfer().await.map_err(|_| Halt::StateUnknown)?;
+        if !instance.is_unseen() && state.observe() != Observation::Life(instance.clone()) {
+            return Err(Halt::StateUnknown.into());
+        }
+        mark_partly_restored(state, &instance)?;
+        state.set_working(true);
+        let loaded = self.stop.run_until_cancelled(transfer.load(&load, headers, content)).await;
+        state.set_working(false);
+        loaded.ok_or(Halt::Stopped)?.map_err(Interrupted::Unloadable)
+    }
+
+    async fn replay(&mut self, segments: &[Segment], values: &Values) -> Result<CommandCheck, Interrupted> {
+        let class = values.settings.classes.get(&self.context.config.class).cloned().unwrap_or_default();
+        let mut check = CommandCheck::default();
+        for segment in segments {
+            let mut reader = self.open(&segment.part)?;
+            let Context { state, dispatcher, observers, .. } = &mut *self.context;
+            while let Some(record) = reader.record().map_err(Error::from)? {
+                let stored = StoredCommand::decode(&record).map_err(Error::from)?;
+                observers
+                    .streams
+                    .streams
+                    .iter()
+                    .for_each(|streams| streams.follow_snapshot(stored.stream_stop));
+                let (delivery, policy) = restore::delivery(&stored, self.lineage, &class);
+                let outcome = dispatcher.deliver(&delivery, policy, self.stop).await?;
+                // Until this is recorded, the open delivery intent marks the instance.
+                if let Some(instance) = dispatcher.connected().filter(|_| state.recorded().life.is_none()) {
+                    mark_partly_restored(state, instance)?;
+                }
+                if !observers.replay_check.is_accepted(stored.position) {
+                    check.add(&stored, &class, outcome.status);
+                }
+            }
+        }
+        Ok(check)
+    }
+
+    /// Records a contradiction if the application's state does not have the snapshot's hash. Waits for as long as the
+    /// state cannot be requested.
+    pub(super) async fn check_state(&mut self, values: &Values) -> Result<(), Halt> {
+        let context = &mut *self.context;
+        let is_contradicted = context.observers.replay_check.first_contradiction().is_some();
+        let Some(expected) = values.state_hash.as_ref().filter(|_| !is_contradicted) else { return Ok(()) };
+        while context.observers.state_checks.path().as_ref() == Some(&expected.path)
+            && !context.observers.replay_check.is_accepted(expected.position)
+        {
+            context.dispatcher.wait_for_instance(self.stop).await?;
+            let checks = &mut context.observers.state_checks;
+            checks.delivering();
+            let hashing = checks.hash(expected.position, &mut context.dispatcher);
+            match self.stop.run_until_cancelled(hashing).await.ok_or(Halt::Stopped)? {
+                Ok(Some(found)) if found.path == expected.path && found.hash != expected.hash => {
+                    let what = diagnosis::state_differs_after_restore(expected);
+                    let contradiction = Contradiction { position: expected.position, what };
+                    return Ok(context.observers.replay_check.add_contradiction(contradiction)?);
+                }
+                Ok(_) => break,
+                Err(why) => context.state.set_waiting(Some(diagnosis::state_check_failed(&why))),
+            }
+            context.check_instance()?;
+            sleep_or_stop(self.stop, STATE_CHECK_RETRY_DELAY).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Records that `instance` holds part of the snapshot, so that it is rebuilt if the restore is interrupted.
+fn mark_partly_restored(state: &ReplicaState, instance: &InstanceId) -> Result<(), journal::Error> {
+    state.journal.begin_restore(instance)?;
+    state.set_instance(instance);
+    Ok(())
+}

@@ -1,0 +1,257 @@
+//! Lets the `decree-simulation` crate run the real replica, snapshot rounds and history on simulated surroundings. Not a
+//! stable API.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use decree_wire::comparison::Comparison;
+use decree_wire::document::StateCheck;
+use decree_wire::document::batch::BatchLimits;
+use decree_wire::document::skips::Skips;
+use decree_wire::document::snapshots;
+use decree_wire::heartbeat::{Heartbeat, State};
+use decree_wire::position::{EngineName, Incarnation, Position};
+use decree_wire::probe::Restart;
+use futures::future::LocalBoxFuture;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use crate::agent::readiness::{self, ReadinessInputs};
+use crate::agent::shutdown::Phase;
+use crate::app::Outcome;
+use crate::events::Events;
+use crate::log::Log;
+use crate::replica::{self, Handle, HistoryWriter, Journal, Progress, Replica, SnapshotAccess, StateChecker};
+use crate::snapshot::Snapshots;
+use crate::snapshot::settings::Settings;
+use crate::util::ambient;
+
+mod application;
+mod bucket;
+mod disk;
+
+pub use application::Application;
+pub use bucket::{Bucket, StoredSnapshot};
+pub use disk::{Crash, Disk};
+
+/// Makes the clock and the random IDs on this thread depend only on `seed` and on tokio's time.
+pub fn begin(seed: u64) {
+    ambient::simulate(seed);
+}
+
+/// The configuration of one agent.
+#[derive(Clone, Debug)]
+pub struct Configuration {
+    pub engine: EngineName,
+    pub cluster: String,
+    pub incarnation: Incarnation,
+    /// The pod's name and UID.
+    pub pod: String,
+    pub class: String,
+    pub classes: Vec<String>,
+    pub restart: Restart,
+    pub batch: Option<BatchLimits>,
+    pub state_check: Option<StateCheck>,
+    pub snapshots: snapshots::Snapshots,
+    pub skips: Skips,
+}
+
+/// What a sidecar process is connected to.
+#[derive(Debug)]
+pub struct Surroundings<'a> {
+    pub log: Arc<dyn Log>,
+    pub application: Arc<dyn Application>,
+    pub bucket: Arc<dyn Bucket>,
+    pub disk: Disk,
+    /// The pod's directory for the delivery intent and for staged snapshot files.
+    pub directory: &'a Path,
+}
+
+/// A task of a sidecar process. One that ends returns why the process must exit.
+pub type Task = LocalBoxFuture<'static, String>;
+
+/// A sidecar process.
+#[derive(Debug)]
+pub struct Sidecar {
+    pod: String,
+    class: String,
+    replica: Handle,
+    snapshots: Snapshots,
+    events: Events,
+    skips: watch::Sender<Skips>,
+}
+
+impl Sidecar {
+    /// Starts a process. Dropping its tasks kills it.
+    ///
+    /// # Errors
+    /// If the journal cannot be opened.
+    pub fn start(
+        config: Configuration,
+        surroundings: Surroundings<'_>,
+    ) -> Result<(Self, [Task; 3]), replica::Error> {
+        let Surroundings { log, application, bucket, disk, directory } = surroundings;
+        let (engine, pod, class) = (&config.engine, &config.pod, &config.class);
+        let (snapshots, events) =
+            (Snapshots::in_bucket(Arc::new(bucket::BucketStore(bucket))), Events::default());
+        snapshots.locate(directory, None);
+        snapshots.attach(log.clone());
+        snapshots.configure(Some(Settings {
+            engine: engine.clone(),
+            agent: pod.clone(),
+            class: class.clone(),
+            classes: config.classes,
+            stores_log: false,
+            configured: config.snapshots,
+            access_key: None,
+            tls: decree_kafka::Tls::default(),
+            previous: Vec::new(),
+        }));
+        snapshots.set_skips(&config.skips);
+        let skips = watch::Sender::new(config.skips);
+        let replica_config = replica::Config {
+            engine: engine.clone(),
+            cluster: watch::channel(config.cluster).1,
+            class: class.clone(),
+            version: 1,
+            replicates: false,
+            restart: config.restart,
+            pod: pod.clone(),
+            state: directory.to_owned(),
+            expected: watch::channel(Some(config.incarnation)).1,
+            skips: skips.subscribe(),
+        };
+        let is_new = disk.is_empty();
+        let journal = Journal::recover(Box::new(disk), directory, is_new)?;
+        let (replica, handle) =
+            Replica::resume(replica_config, log.clone(), application.clone(), application.clone(), journal)?;
+        let endpoints = Arc::new(application::Endpoints(application));
+        let replica = replica
+            .with_batches(config.batch)
+            .with_events(events.clone())
+            .with_snapshots(SnapshotAccess {
+                snapshots: snapshots.clone(),
+                app: endpoints.clone(),
+                volume: None,
+            })
+            .with_state_checker(StateChecker::new(endpoints, watch::channel(config.state_check).1))
+            .with_history(pod.clone(), watch::channel(None).1);
+        let sidecar =
+            Self { pod: config.pod, class: config.class, replica: handle, snapshots, events, skips };
+        let applying = async move { format!("{:?}", replica.run(CancellationToken::new()).await) };
+        let tasks = [Box::pin(applying), sidecar.take_snapshots(), sidecar.write_history(log)];
+        Ok((sidecar, tasks))
+    }
+
+    fn take_snapshots(&self) -> Task {
+        let (snapshots, replica, events) =
+            (self.snapshots.clone(), self.replica.clone(), self.events.clone());
+        Box::pin(async move {
+            let position = || replica.snapshot_position().filter(|_| !events.is_stalled());
+            Box::pin(snapshots.run(position, || replica.is_behind())).await;
+            "the snapshot task ended".into()
+        })
+    }
+
+    fn write_history(&self, log: Arc<dyn Log>) -> Task {
+        let (snapshots, replica) = (self.snapshots.clone(), self.replica.clone());
+        let (agent, class) = (self.pod.clone(), self.class.clone());
+        Box::pin(async move {
+            let writer = HistoryWriter { replica: &replica, log: &*log, agent: &agent, class: &class };
+            writer.run(|| false, || snapshots.is_outvoted()).await;
+            "the history writer ended".into()
+        })
+    }
+
+    /// Applies the skips of a changed configuration.
+    pub fn set_skips(&self, skips: &Skips) {
+        if *self.skips.borrow() != *skips {
+            self.snapshots.set_skips(skips);
+            self.skips.send_replace(skips.clone());
+        }
+    }
+
+    #[must_use]
+    pub fn replica(&self) -> &Handle {
+        &self.replica
+    }
+
+    /// The next position of an agent that is Ready and would forward a read to its application.
+    #[must_use]
+    pub fn serving_before(&self) -> Option<Position> {
+        let next = self.replica.with_progress(|progress| is_ready(progress).then_some(progress.next))?;
+        self.replica.application_known().ok().map(|()| next)
+    }
+
+    /// Notes that a client has received the outcome of the command at `position`.
+    pub fn acknowledge(&self, position: Position) {
+        self.replica.acknowledge(position);
+    }
+
+    /// The parts of a heartbeat that come from the replica and the snapshots.
+    #[must_use]
+    pub fn heartbeat(&self, sequence: u64) -> Heartbeat {
+        let progress = self.replica.with_progress(Progress::clone);
+        Heartbeat {
+            level: decree_wire::PROTOCOL_LEVEL,
+            pod: self.pod.clone(),
+            uid: self.pod.clone(),
+            class: self.class.clone(),
+            sequence,
+            digest: progress.reported_digest(sequence).cloned(),
+            ready: is_ready(&progress),
+            troubles: [readiness::troubles(inputs(&progress), None), self.snapshots.troubles()].concat(),
+            incarnation: progress.incarnation,
+            position: progress.position,
+            head: progress.end,
+            lag: progress.lag,
+            lag_ms: progress.lag_ms,
+            version: 1,
+            state: progress.state,
+            calls_for: progress.calls_for,
+            in_doubt: progress.in_doubt,
+            poisoned: progress.poisoned,
+            withheld: progress.withheld,
+            rebuild: progress.rebuild,
+            build: String::new(),
+            isolated: false,
+            snapshot: self.snapshots.newest(),
+            snapshotting: self.snapshots.is_busy(),
+            delivery_ms: None,
+            refused: progress.refused,
+            comparison: Comparison::default(),
+            needs_rules: false,
+        }
+    }
+
+    /// Tells the outbox that the class's events before `cursor` are emitted.
+    pub fn follow_cursor(&self, cursor: Position) {
+        let mut outbox = self.events.outbox();
+        outbox.advance(cursor);
+        outbox.set_cursor_known(true);
+    }
+
+    /// The outcomes that this agent may emit now, and the cursor after them.
+    #[must_use]
+    pub fn unemitted(&self, limit: usize) -> Option<(Vec<(Position, Outcome)>, Position)> {
+        let is_wrong = self.replica.has_wrong_outcomes() || self.snapshots.is_outvoted();
+        let (commands, cursor) = self.events.outbox().unemitted(limit).filter(|_| !is_wrong)?;
+        Some((commands.iter().map(|command| (command.position, command.outcome.clone())).collect(), cursor))
+    }
+
+    /// Starts a rebuild if the replica is running and lacks the outcomes after the cursor. Returns whether it did.
+    #[must_use]
+    pub fn rebuild_for_events(&self) -> bool {
+        let is_running = self.replica.with_progress(|progress| progress.state == State::Running);
+        let mut outbox = self.events.outbox();
+        (is_running && outbox.lacks_outcomes()).then(|| outbox.request_rebuild()).is_some()
+    }
+}
+
+fn inputs(progress: &Progress) -> ReadinessInputs<'_> {
+    ReadinessInputs { phase: Phase::Running, document: Ok(()), group: None, progress: Some(progress) }
+}
+
+fn is_ready(progress: &Progress) -> bool {
+    readiness::unready(inputs(progress)).is_empty()
+}
