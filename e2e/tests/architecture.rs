@@ -15,15 +15,20 @@ use architecture::imports::{self, Edges};
 use architecture::tree;
 
 /// Each crate's name, its folder and the workspace crates that it may depend on.
-const CRATES: [(&str, &str, &[&str]); 11] = [
+const CRATES: [(&str, &str, &[&str]); 12] = [
     ("decree-wire", "crds/wire", &[]),
     ("decree-crds", "crds", &["decree-wire"]),
-    ("decree-kafka", "sidecar/kafka", &["decree-wire"]),
-    ("decree-pulsar", "sidecar/pulsar", &["decree-wire"]),
+    ("decree-tls", "sidecar/tls", &[]),
+    ("decree-kafka", "sidecar/kafka", &["decree-wire", "decree-tls"]),
+    ("decree-pulsar", "sidecar/pulsar", &["decree-wire", "decree-tls"]),
     ("base2histogram", "sidecar/histogram", &[]),
-    ("decree-sidecar", "sidecar", &["decree-wire", "decree-kafka", "decree-pulsar"]),
+    ("decree-sidecar", "sidecar", &["decree-wire", "decree-tls", "decree-kafka", "decree-pulsar"]),
     ("decree-fuzz", "sidecar/fuzz", &["decree-wire", "decree-sidecar"]),
-    ("decree-operator", "operator", &["decree-wire", "decree-crds", "decree-kafka", "decree-pulsar"]),
+    (
+        "decree-operator",
+        "operator",
+        &["decree-wire", "decree-crds", "decree-tls", "decree-kafka", "decree-pulsar"],
+    ),
     ("decree-cli", "operator/cli", &["decree-wire", "decree-crds", "decree-operator", "decree-sidecar"]),
     ("decree-start", "e2e/start", &[]),
     ("decree-e2e", "e2e", &["decree-start", "decree-wire", "decree-crds", "decree-kafka", "decree-pulsar"]),

@@ -1,7 +1,5 @@
 //! The calls to Pulsar's admin API that provision a topic.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use http::header::{AUTHORIZATION, CONTENT_TYPE, LOCATION};
 use http::{Method, Request, Response, StatusCode};
@@ -10,9 +8,6 @@ use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
-use rustls::{ClientConfig, RootCertStore};
 use serde_json::{Value, json};
 
 use crate::client;
@@ -46,23 +41,13 @@ impl Admin {
     /// # Errors
     /// Fails if the CA bundle is invalid.
     pub async fn new(url: &str, connection: &Connection) -> Result<Self, Error> {
-        let mut roots = RootCertStore::empty();
-        if let Some(ca) = &connection.ca {
-            let parsed: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(ca.as_bytes()).collect();
-            roots.add_parsable_certificates(
-                parsed.map_err(|error| Error::Untrusted(format!("CA bundle: {error}")))?,
-            );
-        }
+        let roots = decree_tls::roots(Some(connection.ca.as_deref().unwrap_or_default()));
+        let mut roots = roots.map_err(|error| Error::Untrusted(format!("CA bundle: {error}")))?;
         let is_tls = url.starts_with("https:");
-        if is_tls {
-            let native = tokio::task::spawn_blocking(|| rustls_native_certs::load_native_certs().certs).await;
-            roots.add_parsable_certificates(native.unwrap_or_default());
+        if is_tls && let Ok(Ok(system)) = tokio::task::spawn_blocking(|| decree_tls::roots(None)).await {
+            roots.extend(system.roots);
         }
-        let config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
-            .with_safe_default_protocol_versions()
-            .map_err(|error| Error::Invalid(error.to_string()))?
-            .with_root_certificates(roots)
-            .with_no_client_auth();
+        let config = decree_tls::builder(roots).with_no_client_auth();
         let connector = HttpsConnectorBuilder::new().with_tls_config(config);
         // A redirect must not send the token in clear text.
         let connector = if is_tls { connector.https_only() } else { connector.https_or_http() };

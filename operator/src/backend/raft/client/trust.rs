@@ -5,19 +5,17 @@ use std::sync::Arc;
 
 use decree_wire::identity::{Operator, Peer};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor};
-use rustls::crypto::{CryptoProvider, ring, verify_tls12_signature, verify_tls13_signature};
+use rustls::client::verify_server_cert_signed_by_trust_anchor;
+use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
-use rustls::version::TLS13;
+use rustls::sign::CertifiedKey;
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error as TlsError, RootCertStore, SignatureScheme,
 };
 
 use crate::pki::ca::Material;
-
-const H2: &[u8] = b"h2";
 
 /// Why the TLS client configuration could not be built.
 #[derive(Debug, thiserror::Error)]
@@ -33,29 +31,22 @@ pub(super) enum Error {
     Unusable(#[from] TlsError),
 }
 
-/// Builds the configuration for one connection. `named` maps the cluster UID to the expected peer identity.
+/// Builds the configuration for one connection. `peer_in` maps the cluster UID to the expected peer identity.
 ///
 /// # Errors
 /// If the certificates or the key are invalid.
-pub(super) fn client(material: &Material, named: impl FnOnce(String) -> Peer) -> Result<ClientConfig, Error> {
-    let provider = Arc::new(ring::default_provider());
-    let certificates = |text: &str| {
-        CertificateDer::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<CertificateDer<'static>>, _>>()
-    };
-    let chain = certificates(&material.certificate)?;
+pub(super) fn client(
+    material: &Material,
+    peer_in: impl FnOnce(String) -> Peer,
+) -> Result<ClientConfig, Error> {
+    let provider = decree_tls::provider();
+    let chain = decree_tls::certificates(&material.certificate)?;
     let Operator { cluster } = chain.first().and_then(operator).ok_or(Error::Nameless)?;
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(certificates(&material.trusted())?);
-    let verifier = Verifier { roots, expected: named(cluster), provider: provider.clone() };
-    let mut config = ClientConfig::builder_with_provider(provider)
-        .with_protocol_versions(&[&TLS13])?
-        .dangerous() // Required for any custom verifier. Pods have no host name to verify.
-        .with_custom_certificate_verifier(Arc::new(verifier))
-        .with_client_auth_cert(chain, PrivateKeyDer::from_pem_slice(material.key.as_bytes())?)?;
-    config.alpn_protocols = vec![H2.to_vec()];
-    config.resumption = Resumption::disabled();
-    config.enable_sni = false;
-    Ok(config)
+    let roots = decree_tls::roots(Some(&material.trusted()))?;
+    let key = PrivateKeyDer::from_pem_slice(material.key.as_bytes())?;
+    let key = CertifiedKey::from_der(chain, key, &provider)?;
+    let verifier = Verifier { roots, expected: peer_in(cluster), provider };
+    Ok(decree_tls::peer_client(Arc::new(verifier), Arc::new(key.into())))
 }
 
 fn operator(certificate: &CertificateDer<'static>) -> Option<Operator> {
@@ -82,12 +73,12 @@ impl ServerCertVerifier for Verifier {
         let parsed = ParsedCertificate::try_from(end_entity)?;
         let algorithms = self.provider.signature_verification_algorithms.all;
         verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, intermediates, now, algorithms)?;
-        let other = || TlsError::InvalidCertificate(CertificateError::ApplicationVerificationFailure);
-        let certificate = webpki::EndEntityCert::try_from(end_entity).map_err(|_| other())?;
+        let wrong_peer = || TlsError::InvalidCertificate(CertificateError::ApplicationVerificationFailure);
+        let certificate = webpki::EndEntityCert::try_from(end_entity).map_err(|_| wrong_peer())?;
         let mut names = certificate.valid_uri_names().filter_map(|name| name.parse::<Peer>().ok());
         match (names.next(), names.next()) {
             (Some(peer), None) if peer == self.expected => Ok(ServerCertVerified::assertion()),
-            _ => Err(other()),
+            _ => Err(wrong_peer()),
         }
     }
 

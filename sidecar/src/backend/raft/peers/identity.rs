@@ -5,14 +5,12 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use decree_wire::identity::Peer;
-use rustls::client::Resumption;
-use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::NoServerSessionStorage;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::TLS13;
-use rustls::{ClientConfig, RootCertStore, ServerConfig};
+use rustls::{ClientConfig, ServerConfig};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
@@ -21,8 +19,6 @@ use super::rejection::{Reason, Refusal};
 pub use super::trust::Scope;
 use super::trust::{Side, Trust, name};
 use super::verifier::Verifier;
-
-const H2: &[u8] = b"h2";
 
 /// Watches the current identity, whether loaded from files or issued by the operator. `None` until there is
 /// one.
@@ -78,7 +74,7 @@ pub enum Error {
 /// A certificate and key, with the trust settings for verifying peers.
 #[derive(Debug)]
 pub struct Identity {
-    own: Peer,
+    subject: Peer,
     chain: Vec<CertificateDer<'static>>,
     key: Arc<SingleCertAndKey>,
     trust: Arc<Trust>,
@@ -91,40 +87,34 @@ impl Identity {
     /// Fails if the material is malformed, inconsistent or issued to another subject. Expiry is left for
     /// peers to check.
     pub fn read(material: &Material, scope: Scope, pod: &str) -> Result<Self, Error> {
-        let provider = Arc::new(ring::default_provider());
-        let certificates = |what, text: &String| {
-            let read: Result<Vec<CertificateDer<'static>>, _> =
-                CertificateDer::pem_slice_iter(text.as_bytes()).collect();
-            read.map_err(|error| Error::Pem(what, error))
-        };
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(certificates("CA bundle", &material.authorities)?);
-        let chain = certificates("certificate", &material.certificate)?;
-        let key = PrivateKeyDer::from_pem_slice(material.key.as_bytes())
-            .map_err(|error| Error::Pem("private key", error))?;
+        let invalid = |part| move |error| Error::Pem(part, error);
+        let roots = decree_tls::roots(Some(&material.authorities)).map_err(invalid("CA bundle"))?;
+        let chain = decree_tls::certificates(&material.certificate).map_err(invalid("certificate"))?;
+        let key = PrivateKeyDer::from_pem_slice(material.key.as_bytes()).map_err(invalid("private key"))?;
         let found = chain.first().and_then(name);
-        let of_scope = |peer: &Peer| {
+        let is_expected = |peer: &Peer| {
             peer.pod == pod
                 && (&peer.cluster, &peer.namespace, &peer.engine)
                     == (&scope.cluster, &scope.namespace, &scope.engine)
         };
-        let own = match found {
-            Some(Caller::Peer(peer)) if of_scope(&peer) => peer,
+        let subject = match found {
+            Some(Caller::Peer(peer)) if is_expected(&peer) => peer,
             other => {
                 let Scope { cluster, namespace, engine, .. } = scope;
                 let found = other.map_or_else(|| "no agent".into(), |other| other.to_string());
                 return Err(Error::Another { found, pod: pod.into(), namespace, engine, cluster });
             }
         };
+        let provider = decree_tls::provider();
         let key = CertifiedKey::from_der(chain.clone(), key, &provider).map_err(Error::Key)?;
         let trust = Trust::new(scope, roots, provider).map_err(Error::Authorities)?;
-        Ok(Self { own, chain, key: Arc::new(SingleCertAndKey::from(key)), trust: Arc::new(trust) })
+        Ok(Self { subject, chain, key: Arc::new(SingleCertAndKey::from(key)), trust: Arc::new(trust) })
     }
 
     /// The subject of this agent's certificate.
     #[must_use]
     pub fn own(&self) -> &Peer {
-        &self.own
+        &self.subject
     }
 
     /// Checks whether peers with the same CA bundle would accept this certificate at `now`.
@@ -133,11 +123,11 @@ impl Identity {
     /// Returns the reason they would reject it.
     pub fn vouched(&self, now: SystemTime) -> Result<(), Refusal> {
         let now = UnixTime::since_unix_epoch(now.duration_since(UNIX_EPOCH).unwrap_or_default());
-        let Some((own, intermediates)) = self.chain.split_first() else {
+        let Some((leaf, intermediates)) = self.chain.split_first() else {
             let message = "the certificate chain is empty".to_owned();
             return Err(Refusal { reason: Reason::NoCertificate, claimed: None, message });
         };
-        self.trust.check(Side::Server, own, intermediates, now).map(drop).map_err(|(refusal, _)| refusal)
+        self.trust.check(Side::Server, leaf, intermediates, now).map(drop).map_err(|(rejection, _)| rejection)
     }
 
     pub(super) fn trust(&self) -> &Arc<Trust> {
@@ -148,11 +138,11 @@ impl Identity {
     /// skips certificate verification.
     pub(super) fn server(&self) -> Result<(ServerConfig, Arc<Verifier>), rustls::Error> {
         let verifier = Arc::new(Verifier::new(self.trust.clone()));
-        let mut config = ServerConfig::builder_with_provider(self.provider())
+        let mut config = ServerConfig::builder_with_provider(self.trust.provider.clone())
             .with_protocol_versions(&[&TLS13])?
             .with_client_cert_verifier(verifier.clone())
             .with_cert_resolver(self.key.clone());
-        config.alpn_protocols = vec![H2.to_vec()];
+        config.alpn_protocols = vec![b"h2".to_vec()];
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
         Ok((config, verifier))
@@ -161,18 +151,6 @@ impl Identity {
     /// Builds the TLS configuration for one outbound connection.
     pub(super) fn client(&self) -> Result<(ClientConfig, Arc<Verifier>), rustls::Error> {
         let verifier = Arc::new(Verifier::new(self.trust.clone()));
-        let mut config = ClientConfig::builder_with_provider(self.provider())
-            .with_protocol_versions(&[&TLS13])?
-            .dangerous() // Required for a custom verifier. Pods have no host name to verify.
-            .with_custom_certificate_verifier(verifier.clone())
-            .with_client_cert_resolver(self.key.clone());
-        config.alpn_protocols = vec![H2.to_vec()];
-        config.resumption = Resumption::disabled();
-        config.enable_sni = false;
-        Ok((config, verifier))
-    }
-
-    fn provider(&self) -> Arc<CryptoProvider> {
-        self.trust.provider.clone()
+        Ok((decree_tls::peer_client(verifier.clone(), self.key.clone()), verifier))
     }
 }

@@ -12,10 +12,7 @@ use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use rcgen::{CertificateParams, KeyPair};
-use rustls::crypto::ring;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, ServerName};
-use rustls::{ClientConfig, RootCertStore};
+use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
@@ -70,22 +67,22 @@ pub enum Error {
 /// # Errors
 /// See [`Error`]. All errors may be transient.
 pub async fn issue(issuer: &Issuer, token: &Path) -> Result<(Material, Duration), Error> {
-    let read = tokio::fs::read_to_string(token).await;
-    let token = read.map_err(|error| Error::Token(token.display().to_string(), error))?;
-    let request = |error: &dyn std::error::Error| Error::Request(error_chain(error));
-    let key = KeyPair::generate().map_err(|error| request(&error))?;
-    let asked = CertificateParams::default().serialize_request(&key).map_err(|error| request(&error))?;
-    let signing_request = asked.pem().map_err(|error| request(&error))?;
-    let body = serde_json::to_vec(&Request { signing_request }).map_err(|error| request(&error))?;
-    let asked = timeout(REQUEST_TIMEOUT, post_signing_request(issuer, token.trim(), body.into())).await;
-    let (status, answer) = asked
+    let contents = tokio::fs::read_to_string(token).await;
+    let token = contents.map_err(|error| Error::Token(token.display().to_string(), error))?;
+    let failed = |error: &dyn std::error::Error| Error::Request(error_chain(error));
+    let key = KeyPair::generate().map_err(|error| failed(&error))?;
+    let csr = CertificateParams::default().serialize_request(&key).map_err(|error| failed(&error))?;
+    let signing_request = csr.pem().map_err(|error| failed(&error))?;
+    let body = serde_json::to_vec(&Request { signing_request }).map_err(|error| failed(&error))?;
+    let response = timeout(REQUEST_TIMEOUT, post_signing_request(issuer, token.trim(), body.into())).await;
+    let (status, body) = response
         .unwrap_or_else(|_| Err(format!("no response within {REQUEST_TIMEOUT:?}")))
-        .map_err(|why| Error::Unreachable(issuer.address.clone(), why))?;
+        .map_err(|reason| Error::Unreachable(issuer.address.clone(), reason))?;
     if status != 200 {
-        let text = String::from_utf8_lossy(&answer).chars().take(500).collect();
+        let text = String::from_utf8_lossy(&body).chars().take(500).collect();
         return Err(Error::Refused { address: issuer.address.clone(), status, text });
     }
-    let Issued { certificate, authorities, renew_after_seconds } = serde_json::from_slice(&answer)
+    let Issued { certificate, authorities, renew_after_seconds } = serde_json::from_slice(&body)
         .map_err(|error| Error::Unreachable(issuer.address.clone(), error.to_string()))?;
     let renew_after = Duration::from_secs(renew_after_seconds).clamp(RENEWAL_BOUNDS.0, RENEWAL_BOUNDS.1);
     Ok((Material { authorities, certificate, key: key.serialize_pem() }, renew_after))
@@ -94,7 +91,8 @@ pub async fn issue(issuer: &Issuer, token: &Path) -> Result<(Material, Duration)
 async fn post_signing_request(issuer: &Issuer, token: &str, body: Bytes) -> Result<(u16, Bytes), String> {
     let host = issuer.address.rsplit_once(':').map_or(issuer.address.as_str(), |(host, _)| host);
     let name = ServerName::try_from(host.to_owned()).map_err(|error| error.to_string())?;
-    let config = config(&issuer.authorities)?;
+    let roots = decree_tls::roots(Some(&issuer.authorities)).map_err(|error| error.to_string())?;
+    let config = decree_tls::builder(roots).with_no_client_auth();
     let stream = TcpStream::connect(&issuer.address).await.map_err(|error| error.to_string())?;
     let stream =
         TlsConnector::from(Arc::new(config)).connect(name, stream).await.map_err(|e| error_chain(&e))?;
@@ -115,14 +113,4 @@ async fn post_signing_request(issuer: &Issuer, token: &str, body: Bytes) -> Resu
         .await
         .map_err(|error| error_chain(&*error))?;
     Ok((status, body.to_bytes()))
-}
-
-fn config(authorities: &str) -> Result<ClientConfig, String> {
-    let mut roots = RootCertStore::empty();
-    let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(authorities.as_bytes()).collect();
-    roots.add_parsable_certificates(read.map_err(|error| error.to_string())?);
-    let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
-        .with_safe_default_protocol_versions()
-        .map_err(|error| error.to_string())?;
-    Ok(config.with_root_certificates(roots).with_no_client_auth())
 }

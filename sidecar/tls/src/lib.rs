@@ -1,0 +1,53 @@
+//! The rustls client configurations of the operator, the sidecar and their Kafka and Pulsar clients.
+
+use std::sync::Arc;
+
+use rustls::client::danger::ServerCertVerifier;
+use rustls::client::{Resumption, WantsClientCert};
+use rustls::crypto::{CryptoProvider, ring};
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::{self, PemObject};
+use rustls::sign::SingleCertAndKey;
+use rustls::{ClientConfig, ConfigBuilder, RootCertStore};
+
+mod unverified;
+
+pub use unverified::unverified;
+
+/// The cryptography provider. It does not depend on a process-wide default being installed.
+pub fn provider() -> Arc<CryptoProvider> {
+    Arc::new(ring::default_provider())
+}
+
+/// Parses every certificate in a PEM text.
+pub fn certificates(pem: &str) -> Result<Vec<CertificateDer<'static>>, pem::Error> {
+    CertificateDer::pem_slice_iter(pem.as_bytes()).collect()
+}
+
+/// Loads a PEM CA bundle, or else the system's, which blocks. Skips unusable certificates, so it may be empty.
+pub fn roots(ca: Option<&str>) -> Result<RootCertStore, pem::Error> {
+    let system = || Ok(rustls_native_certs::load_native_certs().certs);
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(ca.map_or_else(system, certificates)?);
+    Ok(roots)
+}
+
+/// Starts a configuration that verifies the server's certificate chain and host name.
+pub fn builder(roots: RootCertStore) -> ConfigBuilder<ClientConfig, WantsClientCert> {
+    let builder = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
+    builder.expect("ring supports the default protocol versions").with_root_certificates(roots)
+}
+
+/// Mutual TLS to a sidecar's peer listener. Resumption is disabled because it skips `verifier`.
+pub fn peer_client(verifier: Arc<dyn ServerCertVerifier>, key: Arc<SingleCertAndKey>) -> ClientConfig {
+    let mut config = ClientConfig::builder_with_provider(provider())
+        .with_protocol_versions(&[&rustls::version::TLS13])
+        .expect("ring supports TLS 1.3")
+        .dangerous() // Required for a custom verifier. Pods have no host name to verify.
+        .with_custom_certificate_verifier(verifier)
+        .with_client_cert_resolver(key);
+    config.alpn_protocols = vec![b"h2".to_vec()];
+    config.resumption = Resumption::disabled();
+    config.enable_sni = false;
+    config
+}
