@@ -229,3 +229,197 @@ use decree_wire::settings::{
     ClassSettings as _, Dedup as _, DigestOf as _, IdempotentRule as _, Settings as _, VERSION_LEVEL as _,
 };
 use decree_wire::shown::shown as _;
+
+// Paths released in commit b4f0fd5.
+use decree_kafka::{NO_TOPIC_ID as _, OAuth as _, ProducerQuotas as _};
+use decree_pulsar::{
+    Admin as _, Connection as _, Error as _, Index as _, LOG_DIRECTIVE as _, LogMessage as _, LogReader as _,
+    LogTopic as _, MessageId as _, Producer as _, Retention as _, Subscription as _, Tail as _, Token as _,
+    index_topic as _,
+};
+use decree_sidecar::agent::readiness::{
+    ReadinessInputs as _, serving_blocker as _, troubles as _, unready as _,
+};
+use decree_sidecar::agent::shutdown::{
+    DRAIN_TIMEOUT as _, GRACE as _, Handle as _, KILL_MARGIN as _, Phase as _, ProposalListener as _,
+    SIGTERM_TIMEOUT as _, Shutdown as _, StepInputs as _,
+};
+use decree_sidecar::agent::status::{Status as _, status as _};
+use decree_sidecar::app::classify::{Counted as _, DeliveryMode as _, Disposition as _, classify as _};
+use decree_sidecar::app::instance::boot_id::id as _;
+use decree_sidecar::app::instance::listener::inodes as _;
+use decree_sidecar::app::instance::scripted::ScriptedDetector as _;
+use decree_sidecar::app::instance::system::KernelDetector as _;
+use decree_sidecar::app::instance::verdict::{
+    Observation as _, PendingDelivery as _, RecordedState as _, Recovery as _, Verdict as _,
+    plan_recovery as _, verdict as _,
+};
+use decree_sidecar::app::instance::{Error as _, InstanceDetector as _, InstanceId as _};
+use decree_sidecar::app::probe::Probe as _;
+use decree_sidecar::app::scripted::ScriptedResponse as _;
+use decree_sidecar::app::{BatchResponse as _, DeliveryError as _, HealthError as _};
+use decree_sidecar::backend::heartbeat::Publish as _;
+use decree_sidecar::backend::kafka::heartbeat::TopicPublisher as _;
+use decree_sidecar::backend::kafka::{KafkaLog as _, Settings as _};
+use decree_sidecar::backend::pulsar::{HeartbeatPublisher as _, PulsarLog as _};
+use decree_sidecar::backend::raft::append::{AppendBatcher as _, Handle as _};
+use decree_sidecar::backend::raft::codec::{
+    DecodedPayload as _, Error as _, Ingested as _, Kind as _, encode_ingested as _, encode_published as _,
+    encode_record as _, kind as _, open as _, sum as _,
+};
+use decree_sidecar::backend::raft::config::openraft as _;
+use decree_sidecar::backend::raft::heartbeat::inbox::{HeartbeatStore as _, PATH as _, router as _};
+use decree_sidecar::backend::raft::heartbeat::sender::{
+    Leader as _, LeaderLookup as _, LeaderPublisher as _,
+};
+use decree_sidecar::backend::raft::leader::{CommittedEntry as _, Leadership as _};
+use decree_sidecar::backend::raft::leadership_transfer::{
+    on_disk_full as _, on_disk_stall as _, to as _, to_any as _,
+};
+use decree_sidecar::backend::raft::member::LocalMember as _;
+use decree_sidecar::backend::raft::member::routes::router as _;
+use decree_sidecar::backend::raft::membership::holders::SnapshotHolders as _;
+use decree_sidecar::backend::raft::membership::leave::{let_go as _, needed as _};
+use decree_sidecar::backend::raft::membership::{
+    Change as _, Error as _, MAX_PROMOTION_LAG as _, change as _, initialize as _,
+};
+use decree_sidecar::backend::raft::metrics::MemberMetrics as _;
+use decree_sidecar::backend::raft::mirror::Error as _;
+use decree_sidecar::backend::raft::mirror::cursors::TopicProgress as _;
+use decree_sidecar::backend::raft::mirror::decisions::{Decisions as _, Writer as _};
+use decree_sidecar::backend::raft::mirror::ingest::run as _;
+use decree_sidecar::backend::raft::mirror::kafka::Topic as _;
+use decree_sidecar::backend::raft::mirror::kafka::decisions::{Entries as _, KafkaDecisions as _};
+use decree_sidecar::backend::raft::mirror::kafka::epochs::find as _;
+use decree_sidecar::backend::raft::mirror::kafka::proposals::KafkaProposalSource as _;
+use decree_sidecar::backend::raft::mirror::kafka::restore::restore as _;
+use decree_sidecar::backend::raft::mirror::memory::{MemoryDecisions as _, MemoryProposalSource as _};
+use decree_sidecar::backend::raft::mirror::proposals::{
+    Proposal as _, ProposalReader as _, ProposalSource as _,
+};
+use decree_sidecar::backend::raft::mirror::publish::run as _;
+use decree_sidecar::backend::raft::mirror::status::{MirrorStatus as _, State as _};
+use decree_sidecar::backend::raft::node::{Leader as _, RaftNode as _};
+use decree_sidecar::backend::raft::peers::caller::{Caller as _, routes as _};
+use decree_sidecar::backend::raft::peers::certificate_cache::{
+    CachedCertificate as _, Error as _, load as _, store as _,
+};
+use decree_sidecar::backend::raft::peers::client::PeerClient as _;
+use decree_sidecar::backend::raft::peers::identity::{
+    Error as _, Identities as _, Identity as _, Material as _, Scope as _,
+};
+use decree_sidecar::backend::raft::peers::issuance::{Error as _, Issuer as _, issue as _};
+use decree_sidecar::backend::raft::peers::rejection::{Reason as _, Refusal as _, Refusals as _};
+use decree_sidecar::backend::raft::peers::server::serve as _;
+use decree_sidecar::backend::raft::peers::{Error as _, MAX_BODY_BYTES as _, Target as _};
+use decree_sidecar::backend::raft::read_index::{
+    Handle as _, READ_INDEX_TIMEOUT as _, ReadIndexBatcher as _, leader_head as _, ordered as _,
+};
+use decree_sidecar::backend::raft::reader::{GroupReader as _, first_visible as _};
+use decree_sidecar::backend::raft::recovery::freeze::{Freeze as _, FreezeGuard as _};
+use decree_sidecar::backend::raft::recovery::isolation::IsolationTimer as _;
+use decree_sidecar::backend::raft::recovery::restore::{RestoreRequest as _, RestoreRequests as _};
+use decree_sidecar::backend::raft::recovery::{RecoveryStep as _, note as _, noted as _, run_pending as _};
+use decree_sidecar::backend::raft::sequencer::{COMMIT_TIMEOUT as _, Sequencer as _};
+use decree_sidecar::backend::raft::settings_scan::scan as _;
+use decree_sidecar::backend::raft::storage::disk::Disk as _;
+use decree_sidecar::backend::raft::storage::genesis::Genesis as _;
+use decree_sidecar::backend::raft::storage::log_store::{
+    Error as _, OfflineStore as _, RESTORED as _, Store as _, clear_restored as _, renew as _, restore as _,
+};
+use decree_sidecar::backend::raft::storage::state_machine::{
+    Builder as _, Raft as _, SnapshotBound as _, StateMachine as _,
+};
+use decree_sidecar::backend::raft::storage::watermark::{DiskMonitor as _, Space as _, VolumeLimit as _};
+use decree_sidecar::backend::raft::transport::addresses::{AddressBook as _, ResolvingTransport as _};
+use decree_sidecar::backend::raft::transport::handler::RpcHandler as _;
+use decree_sidecar::backend::raft::transport::http::{PeerTransport as _, RpcService as _, router as _};
+use decree_sidecar::backend::raft::transport::network::{MemberClient as _, Network as _};
+use decree_sidecar::backend::raft::transport::rpc::{
+    Error as _, ProposeResult as _, RaftTransport as _, RpcEnvelope as _, RpcRequest as _, RpcResponse as _,
+};
+use decree_sidecar::backend::raft::types::{
+    AppendRequest as _, AppendResponse as _, AppendResult as _, CommittedLeaderId as _, Entry as _,
+    Fatal as _, Flushed as _, LogId as _, LogState as _, Member as _, MemberId as _, Members as _,
+    Metrics as _, Payload as _, Proposal as _, Snapshot as _, SnapshotMeta as _, SnapshotResponse as _,
+    StoredMembership as _, TransferRequest as _, TransferResponse as _, TypeConfig as _, Vote as _,
+    VoteRequest as _, VoteResponse as _,
+};
+use decree_sidecar::backend::raft::view::{MemberProgress as _, View as _, view as _};
+use decree_sidecar::backend::raft::{RaftLog as _, Settings as _};
+use decree_sidecar::config::Locations as _;
+use decree_sidecar::config::credentials::{FeatureCredentials as _, load as _};
+use decree_sidecar::config::watcher::{ConfigUpdates as _, State as _, Watch as _};
+use decree_sidecar::log::conformance::{Factory as _, all as _};
+use decree_sidecar::log::failures::{BlockedOperations as _, Operation as _};
+use decree_sidecar::log::switch::SwitchableLog as _;
+use decree_sidecar::log::{EntryFingerprint as _, StoredEntry as _};
+use decree_sidecar::proposal::barrier::{Barriers as _, Error as _, Handle as _};
+use decree_sidecar::proposal::{
+    CommandState as _, DEFAULT_WAIT as _, Error as _, MAX_PAYLOAD as _, MAX_PENDING as _, MAX_WAIT as _,
+    ProposalResponse as _, Proposer as _, Wait as _,
+};
+use decree_sidecar::replica::{ApplicationHealth as _, KnownCommand as _};
+use decree_sidecar::runtime::bootstrap::{
+    Dependencies as _, Error as _, LiveConfig as _, Publisher as _, open as _, run as _,
+};
+use decree_sidecar::runtime::fd_limit::raise as _;
+use decree_sidecar::runtime::heartbeat::{heartbeat as _, run as _};
+use decree_sidecar::runtime::process::{block_on as _, exit_code as _, prepare as _};
+use decree_sidecar::runtime::{Error as _, run as _, run_blocking as _, wait_for_volume as _};
+use decree_sidecar::server::admin::{CONNECTIONS as _, router as _, wait_alive as _};
+use decree_sidecar::server::api::{CONNECTIONS as _, DrainError as _, ask_to_drain as _, routers as _};
+use decree_sidecar::server::body::{BodyBudget as _, BufferedRequest as _, body_timeout as _};
+use decree_sidecar::server::listener::{
+    Client as _, HEAD_BYTES as _, HEADERS as _, Limits as _, Timeouts as _, serve as _,
+};
+use decree_sidecar::server::problem::Problem as _;
+use decree_sidecar::server::proxy::{CONNECTIONS as _, router as _};
+use decree_sidecar::server::response::{encode_id as _, respond as _};
+use decree_sidecar::telemetry::metrics::timed::TimedApp as _;
+use decree_sidecar::telemetry::metrics::{Metrics as _, ProposalResult as _};
+use decree_wire::attributes::TYPE_TOTALS as _;
+use decree_wire::comparison::{
+    Comparison as _, MAX_REQUESTS as _, MAX_RESPONSES as _, ResponseFingerprint as _, Responses as _,
+    StateHash as _,
+};
+use decree_wire::crdt::{
+    Fields as _, Kind as _, MAX_COUNT as _, MAX_MEMBER as _, MAX_NAME as _, ObjectId as _, Shards as _,
+    Totals as _, TotalsRecord as _, is_valid_name as _,
+};
+use decree_wire::document::batch::BatchLimits as _;
+use decree_wire::document::features::{
+    Breaker as _, ConflictFree as _, Counter as _, Events as _, Features as _, Login as _, Otlp as _,
+    OtlpProtocol as _, Quota as _, Ratio as _, Redis as _, Sentinel as _, Telemetry as _, Upstream as _,
+};
+use decree_wire::document::file::{OAUTH_CA as _, PULSAR_CA as _, PULSAR_TOKEN as _};
+use decree_wire::document::proxy::{Authorize as _, DEFAULT_MAX_BODY as _, Proxy as _};
+use decree_wire::document::snapshots::{
+    AccessKey as _, CompactRule as _, S3 as _, Snapshots as _, Source as _,
+};
+use decree_wire::document::{
+    AUTHORIZE_LEVEL as _, OAuth as _, PULSAR_LEVEL as _, Pulsar as _, StateCheck as _,
+};
+use decree_wire::heartbeat::Refused as _;
+use decree_wire::heartbeat::reason::{
+    APPLICATION_USES_TLS as _, ARCHIVE_STALLED as _, EVENTS_STALLED as _, NOT_DETERMINISTIC as _,
+    POISONED as _, PRE_FORK_SERVER as _, PULSAR_REFUSES as _, REDIS_UNAVAILABLE as _, RESTORING as _,
+    SNAPSHOT_DAMAGED as _, SNAPSHOT_FAILED as _, SNAPSHOT_STORE_UNAVAILABLE as _, STATE_CHANGED as _,
+    STATE_CHECK_FAILED as _, TOTALS_STALLED as _, UNREPLICATED_WRITES as _, WITHHELD as _,
+};
+use decree_wire::member::path::ARCHIVE as _;
+use decree_wire::pattern::{literal_head as _, may_match as _, plain_prefix as _};
+use decree_wire::pod::env::{APPLY_BATCH as _, DISK_LIMIT as _, VOLUME as _};
+use decree_wire::pod::path::VOLUME as _;
+use decree_wire::pod::port::REPLICATE_NAME as _;
+use decree_wire::pod::{LOG_OUTPUT_BYTES as _, RESTORE_CONTAINER as _, WAIT_VOLUME as _, state_share as _};
+use decree_wire::proposal::{adopt_event_identity as _, trace_context as _};
+use decree_wire::record::{
+    CONTROL_SOURCE as _, event_identity as _, json_event as _, restrict_to_level as _,
+};
+use decree_wire::settings::{
+    BASE_LEVEL as _, Deliver as _, EVENTS_LEVEL as _, EventSettings as _, OutcomeRule as _, RULES_LEVEL as _,
+    SNAPSHOT_LEVEL as _, TOTALS_LEVEL as _, TotalsSettings as _,
+};
+use decree_wire::snapshot::{Archived as _, SnapshotEntry as _, SnapshotReport as _, Step as _};
+use decree_wire::treatment::{Treatment as _, is_form as _};
