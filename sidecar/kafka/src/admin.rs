@@ -2,9 +2,10 @@
 
 use std::fmt;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rdkafka::ClientContext;
 use rdkafka::admin::{AdminClient, AdminOptions};
 use rdkafka::client::Client;
@@ -38,7 +39,7 @@ struct Inner {
     /// See [`Admin::offsets_client`].
     offsets_client: Mutex<Option<Arc<Consumer>>>,
     brokers: String,
-    limit: Duration,
+    timeout: Duration,
     blocking: Semaphore,
 }
 
@@ -56,8 +57,8 @@ impl fmt::Debug for Admin {
 
 impl Admin {
     /// Creates the client. It connects in the background, so this succeeds while brokers are down. Each call
-    /// times out after about `limit`.
-    pub fn open(connection: &Connection, limit: Duration) -> Result<Self> {
+    /// times out after about `timeout`.
+    pub fn open(connection: &Connection, timeout: Duration) -> Result<Self> {
         let client = client::admin(connection)?
             .create_with_context(Context::default())
             .map_err(|error| client::creation_error(connection, &error))?;
@@ -66,7 +67,7 @@ impl Admin {
             connection: connection.clone(),
             offsets_client: Mutex::default(),
             brokers: connection.brokers(),
-            limit,
+            timeout,
             blocking: Semaphore::new(MAX_BLOCKING_CALLS),
         });
         oauth::keep_authenticated(connection, &inner, |inner| inner.rdkafka().inner());
@@ -79,7 +80,7 @@ impl Admin {
     /// Returns the number of live brokers.
     pub async fn brokers(&self) -> Result<usize> {
         let attempt = self.attempt("list the brokers".into(), "");
-        let ids = self.request(&attempt, native::brokers(self.client(), self.limit())).await;
+        let ids = self.request(&attempt, native::brokers(self.client(), self.timeout())).await;
         ids.map(|ids| ids.len())
     }
 
@@ -97,7 +98,7 @@ impl Admin {
     /// consumer group. An admin client has none and would crash the process, so this is a consumer. It never joins
     /// `group`, and is closed after a few seconds to release its threads.
     pub(crate) fn offsets_client(&self, group: &str) -> Result<Arc<Consumer>> {
-        let mut cached = self.inner.offsets_client.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cached = self.inner.offsets_client.lock();
         if let Some(consumer) = cached.as_ref() {
             return Ok(consumer.clone());
         }
@@ -107,23 +108,25 @@ impl Admin {
 
     /// Closes that client once the requests in flight have finished.
     pub(crate) fn close_offsets_client(&self) {
-        self.inner.offsets_client.lock().unwrap_or_else(PoisonError::into_inner).take();
+        self.inner.offsets_client.lock().take();
     }
 
-    pub(crate) fn limit(&self) -> Duration {
-        self.inner.limit
+    pub(crate) fn timeout(&self) -> Duration {
+        self.inner.timeout
     }
 
     pub(crate) fn options(&self) -> AdminOptions {
-        AdminOptions::new().request_timeout(Some(self.inner.limit)).operation_timeout(Some(self.inner.limit))
+        AdminOptions::new()
+            .request_timeout(Some(self.inner.timeout))
+            .operation_timeout(Some(self.inner.timeout))
     }
 
-    pub(crate) fn attempt(&self, what: String, topic: &str) -> Attempt {
+    pub(crate) fn attempt(&self, action: String, topic: &str) -> Attempt {
         Attempt {
-            what,
+            action,
             brokers: self.inner.brokers.clone(),
             topic: topic.to_owned(),
-            limit: self.inner.limit,
+            timeout: self.inner.timeout,
             needs: "DESCRIBE on the cluster".into(),
         }
     }
@@ -132,8 +135,8 @@ impl Admin {
     /// known.
     pub(crate) fn failed(&self, attempt: &Attempt, code: Code, detail: &str) -> Error {
         self.drain_logs();
-        match (code, self.client().context().trouble()) {
-            (Code::OperationTimedOut, Some(trouble)) => attempt.caused_by(&trouble),
+        match (code, self.client().context().last_failure()) {
+            (Code::OperationTimedOut, Some(failure)) => attempt.caused_by(&failure),
             _ => attempt.error(code, detail),
         }
     }
@@ -145,8 +148,8 @@ impl Admin {
                 Event::Log { level, facility, message } => {
                     self.client().context().log(level, &facility, &message);
                 }
-                Event::Failed { topic: None, refusal } => {
-                    self.client().context().note(refusal.code, &refusal.detail);
+                Event::Failed { topic: None, error } => {
+                    self.client().context().record_error(error.code, &error.detail);
                 }
                 _ => {}
             }
@@ -161,56 +164,60 @@ impl Admin {
     pub(crate) async fn request<T>(
         &self,
         attempt: &Attempt,
-        answer: impl Future<Output = Result<T, NativeError>>,
+        response: impl Future<Output = Result<T, NativeError>>,
     ) -> Result<T> {
         self.drain_logs();
-        let troubled = self.client().context().trouble().is_some();
-        if troubled && !self.refresh_metadata(&attempt.topic, self.inner.limit).await {
+        let is_failing = self.client().context().last_failure().is_some();
+        if is_failing && !self.refresh_metadata(&attempt.topic, self.inner.timeout).await {
             return Err(self.failed(attempt, Code::OperationTimedOut, "no broker responded"));
         }
-        let mut answer = pin!(answer);
-        let answer = loop {
+        let mut response = pin!(response);
+        let response = loop {
             let overdue = async {
                 tokio::time::sleep(METADATA_REFRESH_DELAY).await;
                 self.refresh_metadata(&attempt.topic, METADATA_REFRESH_DELAY).await
             };
             tokio::select! {
                 biased;
-                answer = &mut answer => break answer,
+                response = &mut response => break response,
                 _ = overdue => {}
             }
         };
-        self.answered(attempt, answer)
+        self.handle_response(attempt, response)
     }
 
     /// Fetches metadata from any broker. Returns whether one responded.
-    async fn refresh_metadata(&self, topic: &str, limit: Duration) -> bool {
+    async fn refresh_metadata(&self, topic: &str, timeout: Duration) -> bool {
         // Name a topic where possible: a request without one returns all topics.
         let topic = (!topic.is_empty()).then(|| topic.to_owned());
         let refreshed =
-            self.run_blocking(move |client| client.fetch_metadata(topic.as_deref(), limit).map(drop)).await;
+            self.run_blocking(move |client| client.fetch_metadata(topic.as_deref(), timeout).map(drop)).await;
         refreshed
-            .inspect_err(|refusal| tracing::debug!(error = refusal.detail, "metadata refresh failed"))
+            .inspect_err(|error| tracing::debug!(error = error.detail, "metadata refresh failed"))
             .is_ok()
     }
 
-    pub(crate) fn answered<T>(&self, attempt: &Attempt, answer: Result<T, NativeError>) -> Result<T> {
-        match answer {
+    pub(crate) fn handle_response<T>(
+        &self,
+        attempt: &Attempt,
+        response: Result<T, NativeError>,
+    ) -> Result<T> {
+        match response {
             Ok(value) => {
                 self.drain_logs();
-                self.client().context().answered();
+                self.client().context().mark_reachable();
                 Ok(value)
             }
-            Err(refusal) => Err(self.failed(attempt, refusal.code, &refusal.detail)),
+            Err(error) => Err(self.failed(attempt, error.code, &error.detail)),
         }
     }
 
-    pub(crate) fn answered_by_rdkafka<T>(
+    pub(crate) fn handle_rdkafka_response<T>(
         &self,
         attempt: &Attempt,
-        answer: Result<T, KafkaError>,
+        response: Result<T, KafkaError>,
     ) -> Result<T> {
-        self.answered(attempt, answer.map_err(|error| refusal(&error)))
+        self.handle_response(attempt, response.map_err(|error| native_error(&error)))
     }
 
     /// Runs a blocking call, which must enforce its own timeout.
@@ -219,7 +226,7 @@ impl Admin {
         attempt: Attempt,
         call: impl FnOnce(&Client<Context>) -> Result<T, KafkaError> + Send + 'static,
     ) -> Result<T> {
-        self.answered(&attempt, self.run_blocking(call).await)
+        self.handle_response(&attempt, self.run_blocking(call).await)
     }
 
     /// Runs `call` on a blocking thread. Times out if the concurrency limit leaves no slot in time.
@@ -227,7 +234,7 @@ impl Admin {
         &self,
         call: impl FnOnce(&Client<Context>) -> Result<T, KafkaError> + Send + 'static,
     ) -> Result<T, NativeError> {
-        let permit = tokio::time::timeout(self.inner.limit, self.inner.blocking.acquire());
+        let permit = tokio::time::timeout(self.inner.timeout, self.inner.blocking.acquire());
         let Ok(Ok(_permit)) = permit.await else {
             return Err(NativeError {
                 code: Code::OperationTimedOut,
@@ -235,8 +242,8 @@ impl Admin {
             });
         };
         let admin = self.clone();
-        let answer = tokio::task::spawn_blocking(move || call(admin.client())).await;
-        answer.unwrap_or(Err(KafkaError::Canceled)).map_err(|error| refusal(&error))
+        let response = tokio::task::spawn_blocking(move || call(admin.client())).await;
+        response.unwrap_or(Err(KafkaError::Canceled)).map_err(|error| native_error(&error))
     }
 }
 
@@ -251,7 +258,7 @@ async fn clean_up_periodically(inner: Weak<Inner>) {
     }
 }
 
-pub(crate) fn refusal(error: &KafkaError) -> NativeError {
+pub(crate) fn native_error(error: &KafkaError) -> NativeError {
     let code = error.rdkafka_error_code().unwrap_or(match error {
         KafkaError::AdminOp(code) => *code,
         KafkaError::AdminOpCreation(_) | KafkaError::Nul(_) => Code::InvalidArgument,

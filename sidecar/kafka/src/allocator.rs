@@ -19,7 +19,7 @@ pub fn share_heap() {
 }
 
 /// Periodically returns free memory to the kernel until `stop` completes. Requires a Tokio runtime.
-pub async fn give_back(stop: impl Future<Output = ()>) {
+pub async fn trim_heap_periodically(stop: impl Future<Output = ()>) {
     tokio::pin!(stop);
     loop {
         tokio::select! {

@@ -1,9 +1,9 @@
 //! librdkafka configuration for each kind of client, and forwarding of its logs to `tracing`.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use rdkafka::ClientContext;
 use rdkafka::config::{ClientConfig, RDKafkaLogLevel};
 use rdkafka::consumer::ConsumerContext;
@@ -111,7 +111,7 @@ pub(crate) fn producer(connection: &Connection, settings: &ProducerSettings) -> 
 
 /// Configures an idempotent producer, which writes records in order and without duplicates during its
 /// lifetime. With a transactional `id`, it also fences other producers that use that ID.
-pub(crate) fn mirror(connection: &Connection, id: Option<&str>, limit: Duration) -> Result<ClientConfig> {
+pub(crate) fn mirror(connection: &Connection, id: Option<&str>, timeout: Duration) -> Result<ClientConfig> {
     let mut config = base(connection)?;
     config
         .set("enable.idempotence", "true")
@@ -121,12 +121,12 @@ pub(crate) fn mirror(connection: &Connection, id: Option<&str>, limit: Duration)
         .set("compression.type", "none")
         .set("message.max.bytes", MAX_RECORD.to_string())
         .set("batch.size", BATCH_BYTES.to_string())
-        .set("message.timeout.ms", millis(limit))
+        .set("message.timeout.ms", millis(timeout))
         .set("topic.metadata.propagation.max.ms", "2000")
         .set("queue.buffering.max.messages", "20000")
         .set("queue.buffering.max.kbytes", (32 * 1024).to_string());
     match id {
-        Some(id) => config.set("transactional.id", id).set("transaction.timeout.ms", millis(limit * 2)),
+        Some(id) => config.set("transactional.id", id).set("transaction.timeout.ms", millis(timeout * 2)),
         // Do not write later records after an earlier one has failed.
         None => config.set("enable.gapless.guarantee", "true"),
     };
@@ -177,8 +177,8 @@ pub(crate) fn multi_reader(connection: &Connection, group: &str, queue_kbytes: u
     Ok(config)
 }
 
-pub(crate) fn millis(limit: Duration) -> String {
-    limit.as_millis().clamp(1, i32::MAX as u128).to_string()
+pub(crate) fn millis(timeout: Duration) -> String {
+    timeout.as_millis().clamp(1, i32::MAX as u128).to_string()
 }
 
 pub(crate) fn creation_error(connection: &Connection, error: &KafkaError) -> Error {
@@ -202,7 +202,7 @@ pub(crate) fn close<T: Send + 'static>(client: T) {
 /// Forwards librdkafka's logs and keeps the last connection error until a broker responds again.
 #[derive(Debug, Default)]
 pub(crate) struct Context {
-    trouble: Mutex<LastFailure>,
+    last_failure: Mutex<LastFailure>,
     /// Whether a broker has responded since all brokers were last down.
     reachable: AtomicBool,
     throttle: Mutex<LogThrottle>,
@@ -210,8 +210,8 @@ pub(crate) struct Context {
 
 impl Context {
     /// Returns the last connection error, which explains requests that time out without a cause.
-    pub(crate) fn trouble(&self) -> Option<ConnectionFailure> {
-        self.trouble.lock().unwrap_or_else(PoisonError::into_inner).now()
+    pub(crate) fn last_failure(&self) -> Option<ConnectionFailure> {
+        self.last_failure.lock().get()
     }
 
     /// Returns whether a broker may have received a request that was never acknowledged.
@@ -219,24 +219,24 @@ impl Context {
         self.reachable.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn answered(&self) {
+    pub(crate) fn mark_reachable(&self) {
         self.reachable.store(true, Ordering::Relaxed);
-        *self.trouble.lock().unwrap_or_else(PoisonError::into_inner) = LastFailure::default();
+        *self.last_failure.lock() = LastFailure::default();
     }
 
-    pub(crate) fn note(&self, code: Code, detail: &str) {
+    pub(crate) fn record_error(&self, code: Code, detail: &str) {
         if code == Code::AllBrokersDown {
             self.reachable.store(false, Ordering::Relaxed);
         }
-        let mut trouble = self.trouble.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last_failure = self.last_failure.lock();
         match code {
             // Keep the earlier error, which is more specific than "1/1 brokers are down".
-            Code::AllBrokersDown if trouble.now().is_some() => {}
+            Code::AllBrokersDown if last_failure.get().is_some() => {}
             Code::AllBrokersDown
             | Code::BrokerTransportFailure
             | Code::Resolve
             | Code::Authentication
-            | Code::SSL => trouble.note(ConnectionFailure::of(code, detail), Instant::now()),
+            | Code::SSL => last_failure.record(ConnectionFailure::of(code, detail), Instant::now()),
             _ => (),
         }
     }
@@ -246,7 +246,7 @@ impl Context {
 #[derive(Debug, Default)]
 struct LogThrottle {
     until: Option<Instant>,
-    left_out: u64,
+    suppressed: u64,
 }
 
 /// Minimum interval between connection warnings.
@@ -254,13 +254,13 @@ const LOG_THROTTLE_INTERVAL: Duration = Duration::from_secs(60);
 
 impl LogThrottle {
     /// Returns the number of suppressed lines if a line may be logged now.
-    fn may(&mut self, now: Instant) -> Option<u64> {
+    fn admit(&mut self, now: Instant) -> Option<u64> {
         if self.until.is_some_and(|until| now < until) {
-            self.left_out += 1;
+            self.suppressed += 1;
             return None;
         }
         self.until = Some(now + LOG_THROTTLE_INTERVAL);
-        Some(std::mem::take(&mut self.left_out))
+        Some(std::mem::take(&mut self.suppressed))
     }
 }
 
@@ -269,7 +269,7 @@ impl ClientContext for Context {
         if facility == "FAIL" {
             // "[thrd:HOST]: HOST: Connect to ADDRESS failed: Connection refused (after 0ms in state CONNECT)"
             let detail = message.split_once("]: ").map_or(message, |(_, detail)| detail);
-            self.note(Code::BrokerTransportFailure, detail);
+            self.record_error(Code::BrokerTransportFailure, detail);
         }
         match level {
             RDKafkaLogLevel::Emerg | RDKafkaLogLevel::Alert | RDKafkaLogLevel::Critical => {
@@ -277,9 +277,11 @@ impl ClientContext for Context {
             }
             // librdkafka logs every refused connection as an error but keeps retrying.
             RDKafkaLogLevel::Error | RDKafkaLogLevel::Warning => {
-                let may = self.throttle.lock().unwrap_or_else(PoisonError::into_inner).may(Instant::now());
-                match may {
-                    Some(left_out) => tracing::warn!(facility, left_out, "librdkafka: {message}"),
+                let admitted = self.throttle.lock().admit(Instant::now());
+                match admitted {
+                    Some(suppressed) => {
+                        tracing::warn!(facility, left_out = suppressed, "librdkafka: {message}")
+                    }
                     None => tracing::debug!(facility, "librdkafka: {message}"),
                 }
             }
@@ -292,7 +294,7 @@ impl ClientContext for Context {
 
     fn error(&self, error: KafkaError, reason: &str) {
         if let Some(code) = error.rdkafka_error_code() {
-            self.note(code, reason);
+            self.record_error(code, reason);
         }
     }
 }
@@ -306,25 +308,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn trouble_keeps_the_reason_that_helps() {
+    fn the_specific_connection_error_is_kept_until_a_broker_responds() {
         let context = Context::default();
-        context.note(Code::BrokerTransportFailure, "connection refused");
-        context.note(Code::AllBrokersDown, "1/1 brokers are down");
-        assert_eq!(context.trouble().unwrap().detail, "connection refused");
-        context.answered();
-        assert_eq!(context.trouble(), None);
+        context.record_error(Code::BrokerTransportFailure, "connection refused");
+        context.record_error(Code::AllBrokersDown, "1/1 brokers are down");
+        assert_eq!(context.last_failure().unwrap().detail, "connection refused");
+        context.mark_reachable();
+        assert_eq!(context.last_failure(), None);
     }
 
     #[test]
-    fn an_hour_away_is_a_line_a_minute() {
-        let (mut quiet, start) = (LogThrottle::default(), Instant::now());
-        let lines = (0..7200).filter_map(|half| quiet.may(start + Duration::from_millis(500 * half)));
+    fn connection_warnings_are_throttled_to_one_a_minute() {
+        let (mut throttle, start) = (LogThrottle::default(), Instant::now());
+        let lines = (0..7200).filter_map(|tick| throttle.admit(start + Duration::from_millis(500 * tick)));
         let lines: Vec<u64> = lines.collect();
         assert_eq!((lines.len(), lines[0], lines[1]), (60, 0, 119));
     }
 
     #[test]
-    fn certificates_that_are_none_are_said() {
+    fn an_invalid_ca_bundle_is_reported_as_unusable() {
         let tls = Tls { ca: Some("no certificate".into()), client: None };
         let connection = Connection::plain(["127.0.0.1:1"], "test").secured(Some(tls), None);
         let native = admin(&connection).unwrap().create_with_context::<_, AdminClient<_>>(Context::default());
@@ -333,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn librdkafka_knows_every_setting() {
+    fn librdkafka_accepts_every_client_configuration() {
         let sasl = Sasl {
             mechanism: Mechanism::ScramSha256,
             username: "a".into(),

@@ -198,21 +198,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn servers_are_joined_as_the_tools_write_them() {
+    fn bootstrap_servers_are_joined_with_commas() {
         assert_eq!(Connection::plain(["a:1", "b:2"], "x").brokers(), "a:1,b:2");
     }
 
     #[test]
-    fn a_list_that_librdkafka_would_wait_on_is_refused() {
+    fn an_empty_or_malformed_server_list_is_rejected() {
         assert!(Connection::plain(["a:1"], "x").check().is_ok());
         for servers in [vec![], vec![""], vec!["a:1,b:2"], vec!["a :1"]] {
-            let refused = Connection::plain(servers, "x").check();
-            assert!(matches!(refused, Err(Error::Invalid { .. })), "{refused:?}");
+            let result = Connection::plain(servers, "x").check();
+            assert!(matches!(result, Err(Error::Invalid { .. })), "{result:?}");
         }
     }
 
     #[test]
-    fn no_password_travels_or_is_printed_in_the_clear() {
+    fn sasl_plain_requires_tls_and_debug_output_omits_the_password() {
         let sasl = |mechanism| {
             let sasl = Sasl { mechanism, username: "name".into(), password: "secret".into(), oauth: None };
             Connection::plain(["a:1"], "x").secured(None, Some(sasl))

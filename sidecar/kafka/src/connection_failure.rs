@@ -30,25 +30,30 @@ impl ConnectionFailure {
 
 /// Inspects the text as well as the code: connection log lines have no code, and one code is ambiguous.
 fn kind(code: Code, detail: &str) -> Kind {
-    let says = |words: &str| detail.contains(words);
+    let mentions = |text: &str| detail.contains(text);
     match code {
         // librdkafka also reports a connection that broke during setup as an authentication failure.
-        _ if says("Local: Broker transport failure") => Kind::Unreachable,
+        _ if mentions("Local: Broker transport failure") => Kind::Unreachable,
         Code::Authentication
         | Code::SaslAuthenticationFailed
         | Code::UnsupportedSASLMechanism
         | Code::IllegalSASLState => Kind::Unauthenticated,
-        _ if says("SASL authentication error") || says("SASL mechanism") || says("OAUTHBEARER") => {
+        _ if mentions("SASL authentication error")
+            || mentions("SASL mechanism")
+            || mentions("OAUTHBEARER") =>
+        {
             Kind::Unauthenticated
         }
         // A TLS alert comes from the broker, so it means that our certificate is missing or rejected.
-        _ if says("alert") && (says("certificate") || says("unknown ca") || says("bad certificate")) => {
+        _ if mentions("alert")
+            && (mentions("certificate") || mentions("unknown ca") || mentions("bad certificate")) =>
+        {
             Kind::Unauthenticated
         }
         Code::SSL => Kind::Untrusted,
-        _ if says("certificate verify failed") || says("SSL handshake failed") => {
+        _ if mentions("certificate verify failed") || mentions("SSL handshake failed") => {
             // A disconnect during the handshake is a network failure, not a trust failure.
-            if says("connection reset") || says("unexpected eof") || says("Disconnected") {
+            if mentions("connection reset") || mentions("unexpected eof") || mentions("Disconnected") {
                 Kind::Unreachable
             } else {
                 Kind::Untrusted
@@ -67,18 +72,18 @@ pub(crate) struct LastFailure(Option<(ConnectionFailure, Instant)>);
 const AUTH_ERROR_PRECEDENCE: Duration = Duration::from_secs(10);
 
 impl LastFailure {
-    pub(crate) fn now(&self) -> Option<ConnectionFailure> {
-        self.0.as_ref().map(|(trouble, _)| trouble.clone())
+    pub(crate) fn get(&self) -> Option<ConnectionFailure> {
+        self.0.as_ref().map(|(failure, _)| failure.clone())
     }
 
-    pub(crate) fn note(&mut self, trouble: ConnectionFailure, now: Instant) {
-        let holds = self.0.as_ref().is_some_and(|(known, since)| {
-            known.kind != Kind::Unreachable
-                && trouble.kind == Kind::Unreachable
+    pub(crate) fn record(&mut self, failure: ConnectionFailure, now: Instant) {
+        let keeps_previous = self.0.as_ref().is_some_and(|(previous, since)| {
+            previous.kind != Kind::Unreachable
+                && failure.kind == Kind::Unreachable
                 && now - *since < AUTH_ERROR_PRECEDENCE
         });
-        if !holds {
-            self.0 = Some((trouble, now));
+        if !keeps_previous {
+            self.0 = Some((failure, now));
         }
     }
 }
@@ -88,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_librdkafka_says_is_understood() {
+    fn connection_failures_are_classified_by_code_and_message() {
         for (code, detail, expected) in [
             (
                 Code::BrokerTransportFailure,
@@ -127,14 +132,14 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_that_is_away_does_not_hide_a_refusal() {
-        let (mut lasting, start) = (LastFailure::default(), Instant::now());
-        let away = || ConnectionFailure::of(Code::BrokerTransportFailure, "refused connection");
-        lasting.note(away(), start);
-        lasting.note(ConnectionFailure::of(Code::Authentication, "wrong password"), start);
-        lasting.note(away(), start + AUTH_ERROR_PRECEDENCE / 2);
-        assert_eq!(lasting.now().unwrap().kind, Kind::Unauthenticated);
-        lasting.note(away(), start + AUTH_ERROR_PRECEDENCE);
-        assert_eq!(lasting.now().unwrap().kind, Kind::Unreachable);
+    fn an_unreachable_broker_does_not_mask_a_recent_authentication_error() {
+        let (mut last, start) = (LastFailure::default(), Instant::now());
+        let network_failure = || ConnectionFailure::of(Code::BrokerTransportFailure, "refused connection");
+        last.record(network_failure(), start);
+        last.record(ConnectionFailure::of(Code::Authentication, "wrong password"), start);
+        last.record(network_failure(), start + AUTH_ERROR_PRECEDENCE / 2);
+        assert_eq!(last.get().unwrap().kind, Kind::Unauthenticated);
+        last.record(network_failure(), start + AUTH_ERROR_PRECEDENCE);
+        assert_eq!(last.get().unwrap().kind, Kind::Unreachable);
     }
 }

@@ -28,23 +28,23 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 pub(crate) struct Consumer {
     client: Option<(EventQueue, Arc<BaseConsumer<Context>>)>,
-    arrived: Arc<Notify>,
+    notify: Arc<Notify>,
     brokers: String,
 }
 
 impl Consumer {
     pub(crate) fn open(connection: &Connection, config: &ClientConfig) -> Result<Self> {
-        let refused = |error| client::creation_error(connection, &error);
+        let creation_error = |error| client::creation_error(connection, &error);
         let mut client: BaseConsumer<Context> =
-            config.create_with_context(Context::default()).map_err(refused)?;
-        let arrived = Arc::new(Notify::new());
-        let wake = arrived.clone();
+            config.create_with_context(Context::default()).map_err(creation_error)?;
+        let notify = Arc::new(Notify::new());
+        let wake = notify.clone();
         client.set_nonempty_callback(move || wake.notify_one());
         let client = Arc::new(client);
         oauth::keep_authenticated(connection, &client, |consumer| consumer.client());
         let queue = EventQueue::of(client.clone())
-            .ok_or_else(|| refused(KafkaError::ClientCreation("the consumer has no group".into())))?;
-        Ok(Self { client: Some((queue, client)), arrived, brokers: connection.brokers() })
+            .ok_or_else(|| creation_error(KafkaError::ClientCreation("the consumer has no group".into())))?;
+        Ok(Self { client: Some((queue, client)), notify, brokers: connection.brokers() })
     }
 
     /// Returns the next event without waiting, after forwarding logs and recording connection errors.
@@ -53,10 +53,10 @@ impl Consumer {
         let event = queue.poll()?;
         match &event {
             Event::Log { level, facility, message } => client.context().log(*level, facility, message),
-            Event::Failed { topic: None, refusal } => client.context().note(refusal.code, &refusal.detail),
-            Event::Record { .. } | Event::End { .. } => client.context().answered(),
-            Event::Committed(Err(refusal)) => {
-                tracing::debug!(detail = refusal.detail, "offset commit failed");
+            Event::Failed { topic: None, error } => client.context().record_error(error.code, &error.detail),
+            Event::Record { .. } | Event::End { .. } => client.context().mark_reachable(),
+            Event::Committed(Err(error)) => {
+                tracing::debug!(detail = error.detail, "offset commit failed");
             }
             Event::Committed(Ok(())) | Event::Failed { .. } | Event::Other => (),
         }
@@ -65,9 +65,9 @@ impl Consumer {
 
     /// Waits until an event may be available. Returns false once `deadline` has passed. Call it only after
     /// `poll` returned `None`. Cancel-safe.
-    pub(crate) async fn arrived(&self, deadline: Instant) -> bool {
-        let look_again = Instant::now() + POLL_INTERVAL;
-        let _ = timeout_at(deadline.min(look_again), self.arrived.notified()).await;
+    pub(crate) async fn wait_for_event(&self, deadline: Instant) -> bool {
+        let next_poll = Instant::now() + POLL_INTERVAL;
+        let _ = timeout_at(deadline.min(next_poll), self.notify.notified()).await;
         Instant::now() < deadline
     }
 
@@ -95,25 +95,25 @@ impl Consumer {
         native::watermarks(self.client(), topic)
     }
 
-    pub(crate) fn attempt(&self, what: String, topic: &str, limit: Duration) -> Attempt {
+    pub(crate) fn attempt(&self, action: String, topic: &str, timeout: Duration) -> Attempt {
         let needs = format!("READ on topic {topic}");
-        Attempt { what, brokers: self.brokers.clone(), topic: topic.to_owned(), limit, needs }
+        Attempt { action, brokers: self.brokers.clone(), topic: topic.to_owned(), timeout, needs }
     }
 
     /// Converts a librdkafka error, using the underlying connection error if brokers are unreachable.
     pub(crate) fn failed(&self, attempt: &Attempt, code: Code, detail: &str) -> Error {
-        match (code, self.client().context().trouble()) {
-            (Code::AllBrokersDown | Code::OperationTimedOut, Some(trouble)) => attempt.caused_by(&trouble),
+        match (code, self.client().context().last_failure()) {
+            (Code::AllBrokersDown | Code::OperationTimedOut, Some(failure)) => attempt.caused_by(&failure),
             _ => attempt.error(code, detail),
         }
     }
 
     /// Queries the brokers for the low and high watermarks.
-    pub(crate) async fn query_watermarks(&self, topic: &str, limit: Duration) -> Result<(i64, i64)> {
+    pub(crate) async fn query_watermarks(&self, topic: &str, timeout: Duration) -> Result<(i64, i64)> {
         let attempt = self
-            .attempt(format!("list the offsets of topic {topic}"), topic, limit)
+            .attempt(format!("list the offsets of topic {topic}"), topic, timeout)
             .needs("DESCRIBE", &format!("topic {topic}"));
-        match self.start_query(topic, limit).await {
+        match self.start_query(topic, timeout).await {
             Ok(Ok(watermarks)) => Ok(watermarks),
             Ok(Err(error)) => {
                 let code = error.rdkafka_error_code().unwrap_or(Code::Fail);
@@ -123,10 +123,10 @@ impl Consumer {
         }
     }
 
-    /// Starts a watermark query on a blocking thread. It finishes within `limit`.
-    pub(crate) fn start_query(&self, topic: &str, limit: Duration) -> JoinHandle<KafkaResult<(i64, i64)>> {
+    /// Starts a watermark query on a blocking thread. It finishes within `timeout`.
+    pub(crate) fn start_query(&self, topic: &str, timeout: Duration) -> JoinHandle<KafkaResult<(i64, i64)>> {
         let (client, topic) = (self.client().clone(), topic.to_owned());
-        tokio::task::spawn_blocking(move || client.fetch_watermarks(&topic, PARTITION, limit))
+        tokio::task::spawn_blocking(move || client.fetch_watermarks(&topic, PARTITION, timeout))
     }
 }
 
@@ -158,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_id_is_read_from_the_log() {
+    fn a_changed_topic_id_is_parsed_from_the_librdkafka_log() {
         let line =
             "[thrd:main]: Topic decree.a changed id from AAAAAAAAAAAAAAAAAAAAAA to JG+s6QZmTZ2FXgzXRa/cdQ";
         assert_eq!(changed_id(line, "decree.a"), Some("JG-s6QZmTZ2FXgzXRa_cdQ".to_owned()));

@@ -108,10 +108,10 @@ impl Error {
 /// The context of a request, used to turn a librdkafka error code into an [`Error`](enum@Error).
 #[derive(Debug, Clone)]
 pub(crate) struct Attempt {
-    pub(crate) what: String,
+    pub(crate) action: String,
     pub(crate) brokers: String,
     pub(crate) topic: String,
-    pub(crate) limit: Duration,
+    pub(crate) timeout: Duration,
     /// The ACL operation and resource that the request requires.
     pub(crate) needs: String,
 }
@@ -123,9 +123,9 @@ impl Attempt {
     }
 
     /// Builds an error from the connection failure that caused a timeout.
-    pub(crate) fn caused_by(&self, trouble: &ConnectionFailure) -> Error {
-        let (attempt, brokers, detail) = (self.what.clone(), self.brokers.clone(), trouble.detail.clone());
-        match trouble.kind {
+    pub(crate) fn caused_by(&self, failure: &ConnectionFailure) -> Error {
+        let (attempt, brokers, detail) = (self.action.clone(), self.brokers.clone(), failure.detail.clone());
+        match failure.kind {
             Kind::Unreachable => Error::Unreachable { attempt, brokers, detail },
             Kind::Unauthenticated => Error::Unauthenticated { attempt, brokers, detail },
             Kind::Untrusted => Error::Untrusted { attempt, brokers, detail },
@@ -133,7 +133,7 @@ impl Attempt {
     }
 
     pub(crate) fn error(&self, code: Code, detail: impl Into<String>) -> Error {
-        let (attempt, brokers, topic) = (self.what.clone(), self.brokers.clone(), self.topic.clone());
+        let (attempt, brokers, topic) = (self.action.clone(), self.brokers.clone(), self.topic.clone());
         let detail = detail.into();
         match code {
             Code::AllBrokersDown
@@ -141,7 +141,7 @@ impl Attempt {
             | Code::Resolve
             | Code::BrokerNotAvailable => Error::Unreachable { attempt, brokers, detail },
             Code::OperationTimedOut | Code::RequestTimedOut | Code::TimedOutQueue => {
-                Error::Timeout { attempt, brokers, limit: self.limit }
+                Error::Timeout { attempt, brokers, limit: self.timeout }
             }
             Code::Authentication
             | Code::SSL
@@ -182,16 +182,16 @@ mod tests {
 
     fn attempt() -> Attempt {
         Attempt {
-            what: "describe topic t".into(),
+            action: "describe topic t".into(),
             brokers: "b:9092".into(),
             topic: "t".into(),
-            limit: Duration::from_secs(5),
+            timeout: Duration::from_secs(5),
             needs: "DESCRIBE on topic t".into(),
         }
     }
 
     #[test]
-    fn codes_become_reasons() {
+    fn error_codes_map_to_a_reason_and_retryability() {
         for (code, reason, retryable) in [
             (Code::AllBrokersDown, "KafkaUnreachable", true),
             (Code::OperationTimedOut, "KafkaTimeout", true),
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_names_what_was_attempted_and_with_whom() {
+    fn an_error_message_names_the_action_and_the_brokers() {
         assert_eq!(
             attempt().error(Code::Resolve, "no such host").to_string(),
             "describe topic t: cannot reach any broker at b:9092 (no such host)"

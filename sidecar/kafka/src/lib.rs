@@ -13,17 +13,20 @@
 //! has a timeout and every queue is bounded. Clients own threads and buffers, so share [`Admin`],
 //! [`Producer`] and [`MultiReader`] among callers that use the same brokers and credentials.
 //!
-//! The allocator helpers [`give_back`], [`prepare_heap`] and [`share_heap`] are here because this is the only
-//! crate that allows `unsafe` code.
+//! The allocator helpers [`trim_heap_periodically`], [`prepare_heap`] and [`share_heap`] are here because this
+//! is the only crate that allows `unsafe` code.
 //!
 //! Without the default feature `client`, the crate has only those helpers and the connection settings. It then
 //! needs neither librdkafka nor OpenSSL.
 
 mod allocator;
+mod compat;
 mod connection;
 mod native;
 
-pub use allocator::{give_back, prepare_heap, share_heap};
+pub use allocator::{prepare_heap, share_heap, trim_heap_periodically};
+#[doc(hidden)]
+pub use compat::in_root::*;
 pub use connection::{ClientCertificate, Connection, Mechanism, OAuth, ProducerSettings, Sasl, Tls};
 
 #[cfg(feature = "client")]
@@ -67,10 +70,10 @@ mod topics;
 pub use self::{
     admin::Admin,
     error::{Error, Result},
-    multi_reader::{Heard, MultiReader, Start},
+    multi_reader::{MultiReader, Start, TopicEvent},
     offsets::Watermarks,
     producer::{Delivery, Producer},
-    propagation::Everywhere,
+    propagation::PropagationWaiter,
     publisher::{Guarantee, Mirror},
     quotas::ProducerQuotas,
     reader::{Fetched, Reader, ReaderSettings, read_one},

@@ -2,9 +2,9 @@
 
 use std::collections::HashMap;
 use std::fmt;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rdkafka::Offset;
 use rdkafka::consumer::Consumer as _;
 use rdkafka::error::KafkaError;
@@ -31,7 +31,7 @@ pub enum Start {
 
 /// A record or per-topic error from a [`MultiReader`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Heard {
+pub enum TopicEvent {
     Record {
         topic: String,
         record: Record,
@@ -101,7 +101,7 @@ impl MultiReader {
         let failed = |error: KafkaError| attempt.error(Code::Fail, error.to_string());
         loop {
             let removed = {
-                let mut topics = self.topics.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut topics = self.topics.lock();
                 match topics.get(topic).copied() {
                     Some(State::Removed(at)) if at.elapsed() < REASSIGN_DELAY => at,
                     Some(State::Read) => {
@@ -124,7 +124,7 @@ impl MultiReader {
     pub fn remove(&self, topic: &str) -> Result<()> {
         let attempt =
             self.consumer.attempt(format!("stop reading topic {topic}"), topic, OFFSET_LOOKUP_TIMEOUT);
-        let mut topics = self.topics.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut topics = self.topics.lock();
         topics.retain(|_, state| !matches!(state, State::Removed(at) if at.elapsed() >= REASSIGN_DELAY));
         if topics.get(topic) == Some(&State::Read) {
             partition_list(topic, Offset::Invalid)
@@ -138,51 +138,53 @@ impl MultiReader {
     /// Returns up to `max` events, waiting up to `wait` for the first. Cancel-safe.
     ///
     /// `Unreachable` means that all brokers are down. The reader reconnects automatically, so call again.
-    pub async fn next(&self, max: usize, wait: Duration) -> Result<Vec<Heard>> {
+    pub async fn next(&self, max: usize, wait: Duration) -> Result<Vec<TopicEvent>> {
         let deadline = Instant::now() + wait;
         loop {
-            let heard = self.drain(max.max(1))?;
-            if !heard.is_empty() || !self.consumer.arrived(deadline).await {
-                return Ok(heard);
+            let events = self.drain(max.max(1))?;
+            if !events.is_empty() || !self.consumer.wait_for_event(deadline).await {
+                return Ok(events);
             }
         }
     }
 
-    fn drain(&self, max: usize) -> Result<Vec<Heard>> {
-        let mut heard = Vec::new();
-        while heard.len() < max {
+    fn drain(&self, max: usize) -> Result<Vec<TopicEvent>> {
+        let mut events = Vec::new();
+        while events.len() < max {
             let Some(event) = self.consumer.poll() else { break };
             match event {
-                Event::Record { topic, record } => heard.push(Heard::Record { topic, record }),
-                Event::Failed { topic: Some(topic), refusal } => {
+                Event::Record { topic, record } => events.push(TopicEvent::Record { topic, record }),
+                Event::Failed { topic: Some(topic), error } => {
                     let attempt =
                         self.consumer.attempt(format!("read topic {topic}"), &topic, OFFSET_LOOKUP_TIMEOUT);
-                    let error = attempt.error(refusal.code, refusal.detail);
-                    heard.push(Heard::Failed { topic, error });
+                    let error = attempt.error(error.code, error.detail);
+                    events.push(TopicEvent::Failed { topic, error });
                 }
-                Event::Failed { topic: None, refusal } => match refusal.code {
-                    Code::AllBrokersDown | Code::Authentication | Code::SSL if heard.is_empty() => {
+                Event::Failed { topic: None, error } => match error.code {
+                    Code::AllBrokersDown | Code::Authentication | Code::SSL if events.is_empty() => {
                         let attempt = self.consumer.attempt("read".into(), "", OFFSET_LOOKUP_TIMEOUT);
-                        return Err(self.consumer.failed(&attempt, refusal.code, &refusal.detail));
+                        return Err(self.consumer.failed(&attempt, error.code, &error.detail));
                     }
-                    code => tracing::debug!(?code, detail = refusal.detail, "non-fatal librdkafka error"),
+                    code => tracing::debug!(?code, detail = error.detail, "non-fatal librdkafka error"),
                 },
                 Event::End { .. } | Event::Committed(_) | Event::Log { .. } | Event::Other => (),
             }
         }
-        Ok(heard)
+        Ok(events)
     }
 
     async fn offset_of(&self, topic: &str, ago: Duration) -> Result<Offset> {
         let attempt =
             self.consumer.attempt(format!("find the start of topic {topic}"), topic, OFFSET_LOOKUP_TIMEOUT);
-        let then = std::time::SystemTime::now() - ago;
-        let then = then.duration_since(std::time::UNIX_EPOCH).unwrap_or_default().as_millis();
-        let then = i64::try_from(then).unwrap_or(i64::MAX);
+        let timestamp = std::time::SystemTime::now() - ago;
+        let timestamp = timestamp.duration_since(std::time::UNIX_EPOCH).unwrap_or_default().as_millis();
+        let timestamp = i64::try_from(timestamp).unwrap_or(i64::MAX);
         let (client, name) = (self.consumer.client().clone(), topic.to_owned());
-        let answer = tokio::task::spawn_blocking(move || {
-            let found = client
-                .offsets_for_times(partition_list(&name, Offset::Offset(then))?, OFFSET_LOOKUP_TIMEOUT)?;
+        let response = tokio::task::spawn_blocking(move || {
+            let found = client.offsets_for_times(
+                partition_list(&name, Offset::Offset(timestamp))?,
+                OFFSET_LOOKUP_TIMEOUT,
+            )?;
             let offset = found.elements().first().map(|element| (element.error(), element.offset()));
             match offset {
                 Some((Ok(()), offset)) => Ok(offset),
@@ -191,7 +193,7 @@ impl MultiReader {
             }
         })
         .await;
-        match answer {
+        match response {
             Ok(Ok(offset)) => Ok(offset),
             Ok(Err(error)) => {
                 let code = error.rdkafka_error_code().unwrap_or(Code::Fail);

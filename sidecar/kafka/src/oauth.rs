@@ -42,11 +42,11 @@ async fn supply_tokens<T: Send + Sync + 'static, C: ClientContext + 'static>(
             native::set_token(client_of(&alive), (&token.value, token.expires), &sasl.username, &extensions)?;
             Ok(token.refresh)
         });
-        if let Err(why) = &supplied {
+        if let Err(reason) = &supplied {
             // The previous token stays in use until it expires.
-            native::set_token_failure(client_of(&alive), why);
+            native::set_token_failure(client_of(&alive), reason);
             // librdkafka reports this on a queue that an admin client never polls.
-            client_of(&alive).context().error(KafkaError::Global(RDKafkaErrorCode::Authentication), why);
+            client_of(&alive).context().error(KafkaError::Global(RDKafkaErrorCode::Authentication), reason);
         }
         // This may have become the last reference.
         client::close(alive);

@@ -31,10 +31,10 @@ impl Admin {
         let attempt = self
             .attempt(format!("list the offsets of topic {topic}"), topic)
             .needs("DESCRIBE", &format!("topic {topic}"));
-        let (topic, limit) = (topic.to_owned(), self.limit());
-        let answer =
-            self.blocking(attempt, move |client| client.fetch_watermarks(&topic, PARTITION, limit)).await;
-        answer.map(|(low, high)| Watermarks { low, high })
+        let (topic, timeout) = (topic.to_owned(), self.timeout());
+        let response =
+            self.blocking(attempt, move |client| client.fetch_watermarks(&topic, PARTITION, timeout)).await;
+        response.map(|(low, high)| Watermarks { low, high })
     }
 
     /// Returns the offset that `group` committed, if any.
@@ -42,7 +42,7 @@ impl Admin {
         let attempt = self
             .attempt(format!("list the committed offsets of group {group}"), topic)
             .needs("DESCRIBE", &format!("group {group}"));
-        let deadline = Instant::now() + self.limit();
+        let deadline = Instant::now() + self.timeout();
         loop {
             let consumer = self.offsets_client(group)?;
             let remaining = deadline.saturating_duration_since(Instant::now());
@@ -51,7 +51,7 @@ impl Admin {
             while consumer.poll().is_some() {}
             let moved = response.as_ref().is_err_and(|error| COORDINATOR_ERRORS.contains(&error.code));
             if !moved || Instant::now() + COORDINATOR_RETRY_DELAY >= deadline {
-                return self.answered(&attempt, response);
+                return self.handle_response(&attempt, response);
             }
             // A new client looks the coordinator up again.
             self.close_offsets_client();
@@ -68,8 +68,8 @@ impl Admin {
         before
             .add_partition_offset(topic, PARTITION, Offset::Offset(position))
             .map_err(|error| attempt.error(Code::InvalidArgument, error.to_string()))?;
-        let answer = self.rdkafka().delete_records(&before, &self.options()).await;
-        let trimmed = self.answered_by_rdkafka(&attempt, answer)?;
+        let response = self.rdkafka().delete_records(&before, &self.options()).await;
+        let trimmed = self.handle_rdkafka_response(&attempt, response)?;
         let elements = trimmed.elements();
         let element =
             elements.first().ok_or_else(|| attempt.error(Code::Fail, "the response has no result"))?;
@@ -83,16 +83,16 @@ impl Admin {
     /// Returns all consumer groups visible to these credentials, including empty ones.
     pub async fn groups(&self) -> Result<Vec<String>> {
         let attempt = self.attempt("list the consumer groups".into(), "");
-        let answer = native::groups(self.client(), self.limit()).await;
-        self.answered(&attempt, answer)
+        let response = native::groups(self.client(), self.timeout()).await;
+        self.handle_response(&attempt, response)
     }
 
     /// Deletes an empty consumer group. Succeeds if the group does not exist.
     pub async fn delete_group(&self, group: &str) -> Result<()> {
         let attempt =
             self.attempt(format!("delete group {group}"), "").needs("DELETE", &format!("group {group}"));
-        let answer = self.rdkafka().delete_groups(&[group], &self.options()).await;
-        match self.answered_by_rdkafka(&attempt, answer)?.into_iter().next() {
+        let response = self.rdkafka().delete_groups(&[group], &self.options()).await;
+        match self.handle_rdkafka_response(&attempt, response)?.into_iter().next() {
             Some(Ok(_)) | Some(Err((_, Code::GroupIdNotFound))) => Ok(()),
             Some(Err((_, Code::NonEmptyGroup))) => Err(Error::GroupInUse { group: group.to_owned() }),
             Some(Err((_, code))) => Err(self.failed(&attempt, code, &code.to_string())),

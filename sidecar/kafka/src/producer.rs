@@ -4,11 +4,12 @@ use std::collections::HashMap;
 use std::fmt;
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context as TaskContext, Poll};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use rdkafka::ClientContext;
 use rdkafka::bindings::rd_kafka_msg_status_t as Status;
 use rdkafka::config::{ClientConfig, RDKafkaLogLevel};
@@ -74,12 +75,12 @@ impl Producer {
     pub async fn send(&self, topic: &str, record: &NewRecord) -> Result<Sent> {
         // Check up front too: callers that cancel before the delivery timeout never reach the check below.
         self.inner.replace_if_stalled(topic).await;
-        let begun = Instant::now();
-        let mut kept = false;
+        let started = Instant::now();
+        let mut maybe_persisted = false;
         loop {
             let mut delivery = match self.enqueue(topic, record) {
                 Ok(delivery) => delivery,
-                Err(error) if kept => {
+                Err(error) if maybe_persisted => {
                     return Err(Error::DeliveryUnknown { topic: topic.into(), detail: error.to_string() });
                 }
                 Err(error) => return Err(error),
@@ -88,14 +89,14 @@ impl Producer {
                 Ok(sent) => return Ok(sent),
                 Err(failure) => failure,
             };
-            kept |= failure.persisted || may_be_persisted(failure.code);
+            maybe_persisted |= failure.persisted || may_be_persisted(failure.code);
             self.inner.replace_if_stalled(topic).await;
             // An unacknowledged batch times out with its oldest record, so newer records may have time left
             // to retry.
-            let passing =
+            let retryable =
                 is_transient(failure.code) || failure.persisted && failure.code == Code::MessageTimedOut;
-            if !passing || begun.elapsed() + RETRY_DELAY >= self.inner.delivery_limit {
-                failure.persisted = kept;
+            if !retryable || started.elapsed() + RETRY_DELAY >= self.inner.delivery_limit {
+                failure.persisted = maybe_persisted;
                 return Err(delivery_error(&delivery.attempt, delivery.bytes, &failure));
             }
             tokio::time::sleep(RETRY_DELAY).await;
@@ -110,10 +111,10 @@ impl Producer {
     }
 
     /// Waits until no records are outstanding.
-    pub async fn flush(&self, limit: Duration) -> Result<()> {
-        let attempt = Attempt { what: "flush the producer".into(), limit, ..self.inner.attempt("") };
+    pub async fn flush(&self, timeout: Duration) -> Result<()> {
+        let attempt = Attempt { action: "flush the producer".into(), timeout, ..self.inner.attempt("") };
         let client = self.inner.client(&attempt)?;
-        let flushed = tokio::task::spawn_blocking(move || client.flush(limit)).await;
+        let flushed = tokio::task::spawn_blocking(move || client.flush(timeout)).await;
         match flushed {
             Ok(Ok(())) => Ok(()),
             Ok(Err(error)) => {
@@ -125,7 +126,7 @@ impl Producer {
 
     /// Returns the number of outstanding records.
     pub fn outstanding(&self) -> usize {
-        let client = self.inner.client.lock().unwrap_or_else(PoisonError::into_inner);
+        let client = self.inner.client.lock();
         client.as_ref().map_or(0, |client| usize::try_from(client.in_flight_count()).unwrap_or(0))
     }
 }
@@ -138,9 +139,9 @@ pub(crate) fn enqueue(
     record: &NewRecord,
 ) -> Result<Delivery> {
     let headers = native_headers(record, &attempt)?;
-    let (report, reported) = oneshot::channel();
-    let waiting = PendingDelivery { report, reachable: client.client().context().context.is_reachable() };
-    let mut native = BaseRecord::<[u8], [u8], _>::with_opaque_to(attempt.topic.as_str(), Box::new(waiting))
+    let (report, receiver) = oneshot::channel();
+    let pending = PendingDelivery { report, reachable: client.client().context().context.is_reachable() };
+    let mut native = BaseRecord::<[u8], [u8], _>::with_opaque_to(attempt.topic.as_str(), Box::new(pending))
         .partition(PARTITION);
     native.headers = headers;
     native.key = record.key.as_deref();
@@ -148,7 +149,7 @@ pub(crate) fn enqueue(
     native.timestamp = record.timestamp;
     match client.send(native) {
         Ok(()) => Ok(Delivery {
-            reported,
+            receiver,
             // Fallback in case librdkafka never sends a delivery report.
             overdue: Box::pin(tokio::time::sleep(delivery_limit + REPORT_GRACE)),
             attempt,
@@ -159,7 +160,7 @@ pub(crate) fn enqueue(
             let failure = DeliveryFailure {
                 code,
                 persisted: false,
-                trouble: client.client().context().context.trouble(),
+                cause: client.client().context().context.last_failure(),
             };
             Err(delivery_error(&attempt, record.size(), &failure))
         }
@@ -184,17 +185,17 @@ const LEADER_LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 impl Inner {
     fn attempt(&self, topic: &str) -> Attempt {
         Attempt {
-            what: format!("append to topic {topic}"),
+            action: format!("append to topic {topic}"),
             brokers: self.brokers.clone(),
             topic: topic.to_owned(),
-            limit: self.delivery_limit,
+            timeout: self.delivery_limit,
             needs: format!("WRITE on topic {topic}"),
         }
     }
 
     /// Returns the client, replacing it first if it had a fatal error.
     fn client(&self, attempt: &Attempt) -> Result<Arc<Client>> {
-        let mut current = self.client.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.client.lock();
         match current.as_ref() {
             Some(client) if !client.client().context().fatal.load(Ordering::Relaxed) => Ok(client.clone()),
             _ => {
@@ -209,31 +210,31 @@ impl Inner {
 
     /// Replaces the client if deliveries have stalled although the partition has a leader.
     async fn replace_if_stalled(&self, topic: &str) {
-        let current = self.client.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let current = self.client.lock().clone();
         let timeout = self.delivery_limit.max(STALL_TIMEOUT);
         let Some(client) = current.filter(|client| client.client().context().is_stalled(topic, timeout))
         else {
             return;
         };
-        let (asked, name) = (client.clone(), topic.to_owned());
-        let led = tokio::task::spawn_blocking(move || {
-            let metadata = asked.client().fetch_metadata(Some(&name), LEADER_LOOKUP_TIMEOUT).ok()?;
+        let (lookup, name) = (client.clone(), topic.to_owned());
+        let has_leader = tokio::task::spawn_blocking(move || {
+            let metadata = lookup.client().fetch_metadata(Some(&name), LEADER_LOOKUP_TIMEOUT).ok()?;
             let partitions = metadata.topics().iter().flat_map(|topic| topic.partitions());
-            let mut own = partitions.filter(|partition| partition.id() == PARTITION);
-            own.next().map(|partition| partition.leader() >= 0 && partition.error().is_none())
+            let mut matching = partitions.filter(|partition| partition.id() == PARTITION);
+            matching.next().map(|partition| partition.leader() >= 0 && partition.error().is_none())
         });
-        if !matches!(led.await, Ok(Some(true))) {
+        if !matches!(has_leader.await, Ok(Some(true))) {
             return;
         }
-        let mut current = self.client.lock().unwrap_or_else(PoisonError::into_inner);
-        if !current.as_ref().is_some_and(|now| Arc::ptr_eq(now, &client)) {
+        let mut current = self.client.lock();
+        if !current.as_ref().is_some_and(|current| Arc::ptr_eq(current, &client)) {
             return;
         }
         match create(&self.connection, &self.config) {
             Ok(fresh) => {
                 tracing::warn!(topic, "deliveries stalled although the partition has a leader; reconnecting");
                 // A broker just responded, and records sent by the old client may have been persisted.
-                fresh.client().context().context.answered();
+                fresh.client().context().context.mark_reachable();
                 client::close(current.replace(fresh));
             }
             Err(error) => tracing::warn!(topic, %error, "failed to recreate the producer"),
@@ -245,7 +246,7 @@ impl Drop for Inner {
     fn drop(&mut self) {
         // Closing blocks until librdkafka's threads exit and drops outstanding records, so callers should
         // flush first.
-        client::close(self.client.lock().unwrap_or_else(PoisonError::into_inner).take());
+        client::close(self.client.lock().take());
     }
 }
 
@@ -272,7 +273,7 @@ fn native_headers(record: &NewRecord, attempt: &Attempt) -> Result<Option<OwnedH
 /// A future for the result of an append. Dropping it does not cancel the append.
 #[derive(Debug)]
 pub struct Delivery {
-    reported: oneshot::Receiver<Result<Sent, DeliveryFailure>>,
+    receiver: oneshot::Receiver<Result<Sent, DeliveryFailure>>,
     overdue: Pin<Box<tokio::time::Sleep>>,
     attempt: Attempt,
     bytes: usize,
@@ -280,11 +281,11 @@ pub struct Delivery {
 
 impl Delivery {
     fn report(&mut self, context: &mut TaskContext<'_>) -> Poll<Result<Sent, DeliveryFailure>> {
-        let unknown = DeliveryFailure { code: Code::MessageTimedOut, persisted: true, trouble: None };
-        let report = match Pin::new(&mut self.reported).poll(context) {
+        let unknown = DeliveryFailure { code: Code::MessageTimedOut, persisted: true, cause: None };
+        let report = match Pin::new(&mut self.receiver).poll(context) {
             Poll::Ready(Ok(report)) => report,
             Poll::Ready(Err(_)) => {
-                Err(DeliveryFailure { code: Code::PurgeInflight, persisted: true, trouble: None })
+                Err(DeliveryFailure { code: Code::PurgeInflight, persisted: true, cause: None })
             }
             Poll::Pending => match self.overdue.as_mut().poll(context) {
                 Poll::Ready(()) => Err(unknown),
@@ -310,7 +311,7 @@ pub(crate) struct DeliveryFailure {
     code: Code,
     persisted: bool,
     /// The connection error at the time, if any.
-    trouble: Option<ConnectionFailure>,
+    cause: Option<ConnectionFailure>,
 }
 
 /// Returns whether an error is transient: a leader change, a broken connection, lagging replicas, or a client
@@ -343,8 +344,8 @@ fn may_be_persisted(code: Code) -> bool {
 
 fn delivery_error(attempt: &Attempt, bytes: usize, failure: &DeliveryFailure) -> Error {
     let topic = attempt.topic.clone();
-    let why = failure.trouble.as_ref().map(|trouble| format!(": {}", trouble.detail)).unwrap_or_default();
-    let detail = format!("{} on {}{why}", failure.code, attempt.brokers);
+    let suffix = failure.cause.as_ref().map(|cause| format!(": {}", cause.detail)).unwrap_or_default();
+    let detail = format!("{} on {}{suffix}", failure.code, attempt.brokers);
     match failure.code {
         _ if failure.persisted => Error::DeliveryUnknown { topic, detail },
         Code::QueueFull => Error::QueueFull { topic },
@@ -352,12 +353,12 @@ fn delivery_error(attempt: &Attempt, bytes: usize, failure: &DeliveryFailure) ->
             Error::TooLarge { topic, bytes }
         }
         Code::MessageTimedOut
-            if failure.trouble.as_ref().is_some_and(|trouble| trouble.kind != Kind::Unreachable) =>
+            if failure.cause.as_ref().is_some_and(|cause| cause.kind != Kind::Unreachable) =>
         {
             failure
-                .trouble
+                .cause
                 .as_ref()
-                .map_or_else(|| attempt.error(failure.code, detail), |trouble| attempt.caused_by(trouble))
+                .map_or_else(|| attempt.error(failure.code, detail), |cause| attempt.caused_by(cause))
         }
         Code::MessageTimedOut | Code::Fatal | Code::PurgeQueue => Error::NotDelivered { topic, detail },
         code => attempt.error(code, detail),
@@ -384,13 +385,13 @@ impl DeliveryContext {
     /// Returns whether deliveries to `topic` have failed for `timeout`. Returns true at most once per such
     /// period.
     fn is_stalled(&self, topic: &str, timeout: Duration) -> bool {
-        let mut failing = self.failing.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut failing = self.failing.lock();
         let since = failing.get_mut(topic).filter(|since| since.elapsed() >= timeout);
         since.map(|since| *since = Instant::now()).is_some()
     }
 
-    fn note(&self, topic: &str, delivered: Result<(), Code>) {
-        let mut failing = self.failing.lock().unwrap_or_else(PoisonError::into_inner);
+    fn record_delivery(&self, topic: &str, delivered: Result<(), Code>) {
+        let mut failing = self.failing.lock();
         match delivered {
             Ok(()) if failing.is_empty() => {}
             Ok(()) => drop(failing.remove(topic)),
@@ -419,11 +420,11 @@ impl ClientContext for DeliveryContext {
 impl ProducerContext for DeliveryContext {
     type DeliveryOpaque = Box<PendingDelivery>;
 
-    fn delivery(&self, result: &DeliveryResult<'_>, waiting: Self::DeliveryOpaque) {
+    fn delivery(&self, result: &DeliveryResult<'_>, pending: Self::DeliveryOpaque) {
         let report = match result {
             Ok(message) => {
-                self.context.answered();
-                self.note(message.topic(), Ok(()));
+                self.context.mark_reachable();
+                self.record_delivery(message.topic(), Ok(()));
                 Ok(Sent {
                     offset: message.offset(),
                     timestamp: message.timestamp().to_millis().unwrap_or(-1),
@@ -431,18 +432,18 @@ impl ProducerContext for DeliveryContext {
             }
             Err((error, message)) => {
                 let code = error.rdkafka_error_code().unwrap_or(Code::Fail);
-                self.note(message.topic(), Err(code));
+                self.record_delivery(message.topic(), Err(code));
                 // A leader that is deposed while waiting for replicas returns NotLeader even if it appended
                 // the record. librdkafka treats that as not persisted and retries until the record times out.
-                let trouble = self.context.trouble();
-                let reachable = waiting.reachable || self.context.is_reachable();
+                let cause = self.context.last_failure();
+                let reachable = pending.reachable || self.context.is_reachable();
                 let persisted = native::message_status(message) != Status::RD_KAFKA_MSG_STATUS_NOT_PERSISTED
                     || matches!(code, Code::MessageTimedOut | Code::PurgeQueue) && reachable;
-                Err(DeliveryFailure { code, persisted, trouble })
+                Err(DeliveryFailure { code, persisted, cause })
             }
         };
         // The waiter may be gone, which does not affect the append.
-        let _ = waiting.report.send(report);
+        let _ = pending.report.send(report);
     }
 }
 
@@ -454,7 +455,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_client_that_delivers_nothing_though_brokers_answer_is_replaced() {
+    async fn a_stalled_producer_is_replaced_while_brokers_are_reachable() {
         let cluster = MockCluster::new(1).expect("a mock cluster");
         cluster.create_topic("t", 1, 1).expect("a topic");
         let connection = Connection::plain(cluster.bootstrap_servers().split(','), "test");
@@ -462,19 +463,19 @@ mod tests {
             ProducerSettings { delivery_limit: Duration::from_secs(1), ..ProducerSettings::default() };
         let producer = Producer::open(&connection, &settings).expect("open");
         let client = || {
-            let client = producer.inner.client.lock().expect("the lock is not poisoned");
+            let client = producer.inner.client.lock();
             client.as_ref().map(Arc::downgrade).expect("a client")
         };
         let record = NewRecord { value: Some("v".into()), ..NewRecord::default() };
         producer.send("t", &record).await.expect("append");
         let first = client();
 
-        let refusal = RDKafkaRespErr::RD_KAFKA_RESP_ERR_NOT_LEADER_FOR_PARTITION;
-        cluster.request_errors(RDKafkaApiKey::Produce, &vec![refusal; 100_000]);
-        let begun = Instant::now();
-        while begun.elapsed() < STALL_TIMEOUT + 3 * settings.delivery_limit {
+        let error = RDKafkaRespErr::RD_KAFKA_RESP_ERR_NOT_LEADER_FOR_PARTITION;
+        cluster.request_errors(RDKafkaApiKey::Produce, &vec![error; 100_000]);
+        let started = Instant::now();
+        while started.elapsed() < STALL_TIMEOUT + 3 * settings.delivery_limit {
             assert!(
-                first.ptr_eq(&client()) || begun.elapsed() >= STALL_TIMEOUT,
+                first.ptr_eq(&client()) || started.elapsed() >= STALL_TIMEOUT,
                 "the client was replaced too early"
             );
             producer.send("t", &record).await.expect_err("the broker rejects the append");
@@ -485,36 +486,36 @@ mod tests {
     }
 
     fn reason(code: Code, persisted: bool) -> &'static str {
-        reason_behind(code, persisted, None)
+        reason_with_cause(code, persisted, None)
     }
 
-    fn reason_behind(code: Code, persisted: bool, trouble: Option<ConnectionFailure>) -> &'static str {
+    fn reason_with_cause(code: Code, persisted: bool, cause: Option<ConnectionFailure>) -> &'static str {
         let attempt = Attempt {
-            what: "append".into(),
+            action: "append".into(),
             brokers: "b:1".into(),
             topic: "t".into(),
-            limit: Duration::from_secs(1),
+            timeout: Duration::from_secs(1),
             needs: "WRITE on topic t".into(),
         };
-        delivery_error(&attempt, 7, &DeliveryFailure { code, persisted, trouble }).reason()
+        delivery_error(&attempt, 7, &DeliveryFailure { code, persisted, cause }).reason()
     }
 
     #[test]
-    fn what_may_be_in_the_log_is_unknown_whatever_the_code() {
+    fn a_possibly_persisted_record_is_reported_as_delivery_unknown() {
         assert_eq!(reason(Code::MessageTimedOut, true), "DeliveryUnknown");
         assert_eq!(reason(Code::NotEnoughReplicasAfterAppend, true), "DeliveryUnknown");
         assert_eq!(reason(Code::PurgeInflight, true), "DeliveryUnknown");
     }
 
     #[test]
-    fn what_was_never_sent_is_not_delivered() {
+    fn a_record_that_was_not_persisted_fails_with_its_specific_reason() {
         assert_eq!(reason(Code::MessageTimedOut, false), "NotDelivered");
         assert_eq!(reason(Code::QueueFull, false), "QueueFull");
         assert_eq!(reason(Code::MessageSizeTooLarge, false), "TooLarge");
         assert_eq!(reason(Code::UnknownTopic, false), "TopicMissing");
         assert_eq!(reason(Code::TopicAuthorizationFailed, false), "KafkaUnauthorized");
-        let refused = ConnectionFailure::of(Code::Authentication, "wrong password");
-        let reason = reason_behind(Code::MessageTimedOut, false, Some(refused));
+        let rejected = ConnectionFailure::of(Code::Authentication, "wrong password");
+        let reason = reason_with_cause(Code::MessageTimedOut, false, Some(rejected));
         assert_eq!(reason, "KafkaUnauthenticated", "the cause replaces the timeout");
     }
 }

@@ -44,25 +44,25 @@ impl fmt::Debug for Mirror {
 }
 
 impl Mirror {
-    /// Creates the producer, which connects in the background. Each call times out after about `limit`.
+    /// Creates the producer, which connects in the background. Each call times out after about `timeout`.
     pub fn open(
         connection: &Connection,
         topic: &str,
         guarantee: &Guarantee,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<Self> {
         let (id, needs) = match guarantee {
             Guarantee::ExactlyOnce(id) => (Some(id.as_str()), format!("WRITE on transactional id {id}")),
             Guarantee::AtLeastOnce => (None, format!("WRITE on topic {topic}")),
         };
-        let config = client::mirror(connection, id, limit)?;
+        let config = client::mirror(connection, id, timeout)?;
         let client = producer::create(connection, &config)
             .map_err(|error| client::creation_error(connection, &error))?;
         let attempt = Attempt {
-            what: format!("publish to topic {topic}"),
+            action: format!("publish to topic {topic}"),
             brokers: connection.brokers(),
             topic: topic.to_owned(),
-            limit,
+            timeout,
             needs,
         };
         Ok(Self { client: Some(client), attempt, transactions: id.is_some() })
@@ -74,8 +74,8 @@ impl Mirror {
         if !self.transactions {
             return Ok(());
         }
-        let limit = self.attempt.limit;
-        self.call("initialize transactions", move |client| client.init_transactions(limit)).await
+        let timeout = self.attempt.timeout;
+        self.call("initialize transactions", move |client| client.init_transactions(timeout)).await
     }
 
     /// Writes the records in order, waits until all are persisted, and returns the first one's offset. With
@@ -87,8 +87,8 @@ impl Mirror {
         let client = self.client();
         let attempt =
             Attempt { needs: format!("WRITE on topic {}", self.attempt.topic), ..self.attempt.clone() };
-        let limit = attempt.limit;
-        let queued = records.iter().map(|record| producer::enqueue(client, attempt.clone(), limit, record));
+        let timeout = attempt.timeout;
+        let queued = records.iter().map(|record| producer::enqueue(client, attempt.clone(), timeout, record));
         let queued = queued.collect::<Result<Vec<_>>>()?;
         let sent = join_all(queued).await.into_iter().collect::<Result<Vec<_>>>()?;
         Ok(sent.first().copied())
@@ -96,9 +96,9 @@ impl Mirror {
 
     /// Adds a record for another topic to the transaction that [`Self::write`] began.
     pub async fn write_to(&self, topic: &str, record: &NewRecord) -> Result<Sent> {
-        let (what, needs) = (format!("publish to topic {topic}"), format!("WRITE on topic {topic}"));
-        let attempt = Attempt { what, needs, topic: topic.to_owned(), ..self.attempt.clone() };
-        producer::enqueue(self.client(), attempt, self.attempt.limit, record)?.await
+        let (action, needs) = (format!("publish to topic {topic}"), format!("WRITE on topic {topic}"));
+        let attempt = Attempt { action, needs, topic: topic.to_owned(), ..self.attempt.clone() };
+        producer::enqueue(self.client(), attempt, self.attempt.timeout, record)?.await
     }
 
     /// Commits the transaction, which makes its records visible. After an error the outcome is unknown.
@@ -106,8 +106,8 @@ impl Mirror {
         if !self.transactions {
             return Ok(());
         }
-        let limit = self.attempt.limit;
-        self.call("commit a transaction", move |client| client.commit_transaction(limit)).await
+        let timeout = self.attempt.timeout;
+        self.call("commit a transaction", move |client| client.commit_transaction(timeout)).await
     }
 
     /// Aborts the transaction, so that its records never become visible.
@@ -115,30 +115,31 @@ impl Mirror {
         if !self.transactions {
             return Ok(());
         }
-        let limit = self.attempt.limit;
-        self.call("abort a transaction", move |client| client.abort_transaction(limit)).await
+        let timeout = self.attempt.timeout;
+        self.call("abort a transaction", move |client| client.abort_transaction(timeout)).await
     }
 
     async fn call(
         &self,
-        what: &str,
+        action: &str,
         call: impl FnOnce(&Client) -> Result<(), KafkaError> + Send + 'static,
     ) -> Result<()> {
-        let attempt = Attempt { what: format!("{}: {what}", self.attempt.what), ..self.attempt.clone() };
-        let (client, (done, waits)) = (self.client().clone(), oneshot::channel());
+        let attempt =
+            Attempt { action: format!("{}: {action}", self.attempt.action), ..self.attempt.clone() };
+        let (client, (done, result)) = (self.client().clone(), oneshot::channel());
         // Avoid the runtime's small blocking pool: the call takes seconds while brokers are down.
         let thread = std::thread::Builder::new().name("kafka-mirror".into());
         // The send fails only if the caller has stopped waiting.
         let started = thread.spawn(move || drop(done.send(call(&client))));
         started.map_err(|error| attempt.error(Code::Fail, error.to_string()))?;
-        let error = match waits.await {
+        let error = match result.await {
             Ok(Ok(())) => return Ok(()),
             Ok(Err(error)) => error,
             Err(error) => return Err(attempt.error(Code::Fail, error.to_string())),
         };
         let code = error.rdkafka_error_code().unwrap_or(Code::Fail);
-        Err(match (code, self.client().client().context().context.trouble()) {
-            (Code::OperationTimedOut | Code::AllBrokersDown, Some(trouble)) => attempt.caused_by(&trouble),
+        Err(match (code, self.client().client().context().context.last_failure()) {
+            (Code::OperationTimedOut | Code::AllBrokersDown, Some(failure)) => attempt.caused_by(&failure),
             _ => attempt.error(code, error.to_string()),
         })
     }

@@ -73,12 +73,12 @@ impl ProducerQuotas {
         session::request(&self.connection, attempt, &request, parse).await
     }
 
-    fn attempt(&self, what: &str, operation: &str) -> Attempt {
+    fn attempt(&self, action: &str, operation: &str) -> Attempt {
         Attempt {
-            what: what.into(),
+            action: action.into(),
             brokers: self.connection.brokers(),
             topic: String::new(),
-            limit: self.timeout,
+            timeout: self.timeout,
             needs: format!("{operation} on the cluster"),
         }
     }

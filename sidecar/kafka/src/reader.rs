@@ -36,7 +36,7 @@ impl ReaderSettings {
     }
 
     /// Restricts the reader to this topic ID.
-    pub fn of_incarnation(mut self, topic_id: impl Into<String>) -> Self {
+    pub fn with_topic_id(mut self, topic_id: impl Into<String>) -> Self {
         self.topic_id = Some(topic_id.into());
         self
     }
@@ -75,7 +75,7 @@ pub struct Reader {
     end: Option<i64>,
     stopped: Option<Stopped>,
     /// While all brokers are unreachable: when that was last reported.
-    lost: Option<Instant>,
+    outage_reported: Option<Instant>,
     /// When the partition leader last responded.
     last_active: Instant,
     /// The pending watermark query.
@@ -84,7 +84,7 @@ pub struct Reader {
     stalled_checks: u32,
     /// An error that followed some records, deferred to the next call.
     deferred: Option<Error>,
-    uncommitted: Option<String>,
+    commit_error: Option<String>,
 }
 
 /// During an outage: the interval between `Unreachable` errors, and the timeout for watermark queries.
@@ -104,7 +104,7 @@ enum Stopped {
     OutOfRange,
     Truncated(String),
     Replaced(String),
-    Refused(NativeError),
+    Failed(NativeError),
 }
 
 impl fmt::Debug for Reader {
@@ -129,12 +129,12 @@ impl Reader {
             next: from,
             end: None,
             stopped: None,
-            lost: None,
+            outage_reported: None,
             last_active: Instant::now(),
             end_query: None,
             stalled_checks: 0,
             deferred: None,
-            uncommitted: None,
+            commit_error: None,
         };
         reader.assign(from)?;
         Ok(reader)
@@ -159,20 +159,21 @@ impl Reader {
             if let Some(stopped) = self.stopped.clone() {
                 // Keep draining the log queue.
                 while self.consumer.poll().is_some() {}
-                return Err(self.explain(stopped).await);
+                return Err(self.stopped_error(stopped).await);
             }
-            let heard = self.poll_end().await?;
-            let (had_end, before) = (self.end, self.next);
+            let end_updated = self.poll_end().await?;
+            let (previous_end, previous_next) = (self.end, self.next);
             let records = self.drain(max_records.max(1), max_bytes)?;
             if !records.is_empty() && self.end.is_none() {
                 // The same fetch reported the high watermark, so there is no need to wait for an empty one.
                 self.end = self.head().filter(|high| *high <= self.next);
             }
-            let reached = heard || self.end.is_some() && (had_end, before) != (self.end, self.next);
+            let reached =
+                end_updated || self.end.is_some() && (previous_end, previous_next) != (self.end, self.next);
             if !records.is_empty() || reached {
                 return Ok(Fetched { records, end: self.end, next: self.next });
             }
-            if self.stopped.is_none() && !self.consumer.arrived(deadline).await {
+            if self.stopped.is_none() && !self.consumer.wait_for_event(deadline).await {
                 return Ok(Fetched { records: Vec::new(), end: self.end, next: self.next });
             }
         }
@@ -207,8 +208,8 @@ impl Reader {
     }
 
     fn attempt_from(&self, position: i64) -> Result<Attempt> {
-        let what = format!("read topic {} from {position}", self.topic);
-        let attempt = self.consumer.attempt(what, &self.topic, WATERMARKS_TIMEOUT);
+        let action = format!("read topic {} from {position}", self.topic);
+        let attempt = self.consumer.attempt(action, &self.topic, WATERMARKS_TIMEOUT);
         if position < 0 {
             return Err(attempt.error(Code::InvalidArgument, "the position must not be negative"));
         }
@@ -228,17 +229,19 @@ impl Reader {
     }
 
     /// Takes the error of the last failed commit, if any.
-    pub fn uncommitted(&mut self) -> Option<Error> {
-        let why = self.uncommitted.take()?;
+    pub fn take_commit_error(&mut self) -> Option<Error> {
+        let message = self.commit_error.take()?;
         let group = self.config.get("group.id").unwrap_or_default();
-        let what = format!("commit a position of topic {} to group {group}", self.topic);
-        let attempt = self.consumer.attempt(what, &self.topic, WATERMARKS_TIMEOUT);
-        let (attempt, code) = match why.contains("Group authorization failed") {
+        let action = format!("commit a position of topic {} to group {group}", self.topic);
+        let attempt = self.consumer.attempt(action, &self.topic, WATERMARKS_TIMEOUT);
+        let (attempt, code) = match message.contains("Group authorization failed") {
             true => (attempt.needs("READ", &format!("group {group}")), Code::GroupAuthorizationFailed),
-            false if why.contains("Topic authorization failed") => (attempt, Code::TopicAuthorizationFailed),
+            false if message.contains("Topic authorization failed") => {
+                (attempt, Code::TopicAuthorizationFailed)
+            }
             false => (attempt, Code::Fail),
         };
-        Some(attempt.error(code, why))
+        Some(attempt.error(code, message))
     }
 
     /// Returns the next offset to read.
@@ -279,7 +282,7 @@ impl Reader {
                     (self.end, self.stalled_checks) = (Some(offset), 0);
                     self.mark_active();
                 }
-                Event::Failed { topic, refusal } => match self.fail(topic, refusal) {
+                Event::Failed { topic, error } => match self.fail(topic, error) {
                     Some(error) if records.is_empty() => return Err(error),
                     Some(error) => {
                         self.deferred = Some(error);
@@ -289,9 +292,9 @@ impl Reader {
                 },
                 // librdkafka reports a rejected commit only in its log.
                 Event::Log { facility, message, .. } if facility == "COMMITFAIL" => {
-                    self.uncommitted = Some(message);
+                    self.commit_error = Some(message);
                 }
-                Event::Log { message, .. } => self.notice_id(&message),
+                Event::Log { message, .. } => self.check_topic_id(&message),
                 Event::Record { .. } | Event::End { .. } | Event::Committed(_) | Event::Other => (),
             }
         }
@@ -300,16 +303,16 @@ impl Reader {
 
     /// Records a response from the leader: resets the idle timer and discards any pending watermark query.
     fn mark_active(&mut self) {
-        (self.lost, self.last_active, self.end_query) = (None, Instant::now(), None);
+        (self.outage_reported, self.last_active, self.end_query) = (None, Instant::now(), None);
     }
 
     /// Records an error and returns it if it must be reported immediately.
-    fn fail(&mut self, topic: Option<String>, refusal: NativeError) -> Option<Error> {
-        match refusal.code {
-            Code::AutoOffsetReset if refusal.detail.to_lowercase().contains("truncat") => {
-                self.stopped = Some(Stopped::Truncated(refusal.detail));
+    fn fail(&mut self, topic: Option<String>, error: NativeError) -> Option<Error> {
+        match error.code {
+            Code::AutoOffsetReset if error.detail.to_lowercase().contains("truncat") => {
+                self.stopped = Some(Stopped::Truncated(error.detail));
             }
-            Code::LogTruncation => self.stopped = Some(Stopped::Truncated(refusal.detail)),
+            Code::LogTruncation => self.stopped = Some(Stopped::Truncated(error.detail)),
             Code::AutoOffsetReset | Code::OffsetOutOfRange => self.stopped = Some(Stopped::OutOfRange),
             // These errors are sticky, because this consumer would not report when they clear.
             Code::UnknownTopicOrPartition
@@ -320,12 +323,12 @@ impl Reader {
             | Code::NotImplemented
             | Code::BadCompression
             | Code::BadMessage
-            | Code::MessageSizeTooLarge => self.stopped = Some(Stopped::Refused(refusal)),
-            Code::AllBrokersDown => return self.mark_unreachable(refusal.code, &refusal.detail),
+            | Code::MessageSizeTooLarge => self.stopped = Some(Stopped::Failed(error)),
+            Code::AllBrokersDown => return self.mark_unreachable(error.code, &error.detail),
             // Reading continues after errors from a single broker (including authentication and TLS
             // failures), the group coordinator or a commit. If all brokers fail, the recorded error is
             // reported as the cause.
-            code => tracing::debug!(?code, topic, detail = refusal.detail, "non-fatal librdkafka error"),
+            code => tracing::debug!(?code, topic, detail = error.detail, "non-fatal librdkafka error"),
         }
         None
     }
@@ -334,10 +337,10 @@ impl Reader {
     fn mark_unreachable(&mut self, code: Code, detail: &str) -> Option<Error> {
         let now = Instant::now();
         self.end = None;
-        if self.lost.is_some_and(|told| now - told < OUTAGE_POLL_INTERVAL) {
+        if self.outage_reported.is_some_and(|reported| now - reported < OUTAGE_POLL_INTERVAL) {
             return None;
         }
-        self.lost = Some(now);
+        self.outage_reported = Some(now);
         let attempt =
             self.consumer.attempt(format!("read topic {}", self.topic), &self.topic, WATERMARKS_TIMEOUT);
         Some(self.consumer.failed(&attempt, code, detail))
@@ -349,19 +352,19 @@ impl Reader {
     /// librdkafka reports EOF only once, reconnects silently, and reports nothing if only the partition
     /// leader is unreachable.
     async fn poll_end(&mut self) -> Result<bool> {
-        let Some(asked) = &mut self.end_query else {
-            let limit = if self.lost.is_some() { OUTAGE_POLL_INTERVAL } else { IDLE_TIMEOUT };
-            if self.lost.is_some() || self.last_active.elapsed() >= IDLE_TIMEOUT {
-                self.end_query = Some(self.consumer.start_query(&self.topic, limit));
+        let Some(query) = &mut self.end_query else {
+            let timeout = if self.outage_reported.is_some() { OUTAGE_POLL_INTERVAL } else { IDLE_TIMEOUT };
+            if self.outage_reported.is_some() || self.last_active.elapsed() >= IDLE_TIMEOUT {
+                self.end_query = Some(self.consumer.start_query(&self.topic, timeout));
             }
             return Ok(false);
         };
-        if !asked.is_finished() {
+        if !query.is_finished() {
             return Ok(false);
         }
-        let answer = asked.await;
+        let response = query.await;
         self.end_query = None;
-        match answer {
+        match response {
             Ok(Ok((_, high))) => {
                 self.mark_active();
                 self.stalled_checks = if high > self.next { self.stalled_checks + 1 } else { 0 };
@@ -369,11 +372,11 @@ impl Reader {
                     tracing::warn!(self.topic, self.next, high, "fetching stalled; reconnecting");
                     self.seek(self.next)?;
                     // Report a lost connection, so that the caller verifies that the log is unchanged.
-                    let told = self.mark_unreachable(
+                    let error = self.mark_unreachable(
                         Code::AllBrokersDown,
                         "fetching stalled although records are available",
                     );
-                    return told.map_or(Ok(false), Err);
+                    return error.map_or(Ok(false), Err);
                 }
                 // Greater than `next` if records remain to be read.
                 self.end = Some(high.max(self.next));
@@ -387,7 +390,7 @@ impl Reader {
         }
     }
 
-    fn notice_id(&mut self, message: &str) {
+    fn check_topic_id(&mut self, message: &str) {
         let Some(found) = changed_id(message, &self.topic) else { return };
         match &self.expected_id {
             None => self.expected_id = Some(found),
@@ -396,17 +399,17 @@ impl Reader {
         }
     }
 
-    async fn explain(&mut self, stopped: Stopped) -> Error {
+    async fn stopped_error(&mut self, stopped: Stopped) -> Error {
         let topic = self.topic.clone();
         match stopped {
             Stopped::Truncated(detail) => Error::Truncated { topic, asked: self.next, detail },
             Stopped::Replaced(found) => {
                 Error::TopicReplaced { topic, expected: self.expected_id.clone().unwrap_or_default(), found }
             }
-            Stopped::Refused(refusal) => {
+            Stopped::Failed(error) => {
                 let attempt =
                     self.consumer.attempt(format!("read topic {topic}"), &topic, WATERMARKS_TIMEOUT);
-                attempt.error(refusal.code, refusal.detail)
+                attempt.error(error.code, error.detail)
             }
             Stopped::OutOfRange => match self.consumer.query_watermarks(&topic, WATERMARKS_TIMEOUT).await {
                 Ok((low, high)) => Error::OutOfRange { topic, asked: self.next, low, high },
@@ -422,13 +425,13 @@ pub async fn read_one(
     connection: &Connection,
     topic: &str,
     offset: i64,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<Option<Record>> {
-    let deadline = Instant::now() + limit;
+    let deadline = Instant::now() + timeout;
     let mut reader = Reader::open(connection, ReaderSettings::new(topic, offset, &connection.client_id))?;
     loop {
-        let left = deadline.saturating_duration_since(Instant::now());
-        let fetched = reader.next(1, 1, left).await?;
+        let remaining = deadline.saturating_duration_since(Instant::now());
+        let fetched = reader.next(1, 1, remaining).await?;
         let caught_up = fetched.caught_up();
         if let Some(record) = fetched.records.into_iter().next() {
             return Ok((record.offset == offset).then_some(record));
@@ -436,9 +439,9 @@ pub async fn read_one(
         if caught_up {
             return Ok(None);
         }
-        if left.is_zero() {
+        if remaining.is_zero() {
             let attempt =
-                reader.consumer.attempt(format!("read offset {offset} of topic {topic}"), topic, limit);
+                reader.consumer.attempt(format!("read offset {offset} of topic {topic}"), topic, timeout);
             return Err(reader.consumer.failed(&attempt, Code::OperationTimedOut, "no record received"));
         }
     }
@@ -455,7 +458,7 @@ mod tests {
     use crate::{NewRecord, Producer, ProducerSettings};
 
     #[tokio::test]
-    async fn one_broker_that_refuses_us_is_not_all_and_once_all_are_away_it_is_the_reason() {
+    async fn one_brokers_rejection_is_reported_only_once_all_brokers_are_down() {
         let connection = Connection::plain(["127.0.0.1:1"], "test");
         let mut reader = Reader::open(&connection, ReaderSettings::new("t", 0, "g")).expect("open");
         for (code, detail, reason) in [
@@ -463,16 +466,16 @@ mod tests {
             (Code::SSL, "SSL handshake failed: certificate verify failed", "UntrustedCertificate"),
         ] {
             // Record the error as `Consumer::poll` would.
-            reader.consumer.client().context().note(code, detail);
+            reader.consumer.client().context().record_error(code, detail);
             assert_eq!(reader.fail(None, NativeError { code, detail: detail.into() }), None, "{detail}");
-            let all = NativeError { code: Code::AllBrokersDown, detail: "3/3 brokers are down".into() };
-            assert_eq!(reader.fail(None, all).map(|error| error.reason()), Some(reason));
+            let all_down = NativeError { code: Code::AllBrokersDown, detail: "3/3 brokers are down".into() };
+            assert_eq!(reader.fail(None, all_down).map(|error| error.reason()), Some(reason));
             reader.mark_active();
         }
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_client_that_reads_nothing_though_there_is_more_is_replaced() {
+    async fn a_stalled_consumer_is_replaced_while_records_are_available() {
         let cluster = MockCluster::new(2).expect("a mock cluster");
         cluster.create_topic("t", 1, 2).expect("a topic");
         cluster.partition_leader("t", 0, Some(1)).expect("a leader");
@@ -492,22 +495,25 @@ mod tests {
         producer.send("t", &record).await.expect("append");
 
         let first = Arc::downgrade(reader.consumer.client());
-        let begun = Instant::now();
+        let started = Instant::now();
         while first.ptr_eq(&Arc::downgrade(reader.consumer.client())) {
-            assert!(begun.elapsed() < 3 * MAX_STALLED_CHECKS * IDLE_TIMEOUT, "the client was never replaced");
+            assert!(
+                started.elapsed() < 3 * MAX_STALLED_CHECKS * IDLE_TIMEOUT,
+                "the client was never replaced"
+            );
             match reader.next(10, 1000, Duration::from_millis(200)).await {
                 Ok(fetched) => read += fetched.records.len(),
                 Err(error) => assert!(matches!(error, Error::Unreachable { .. }), "{error:?}"),
             }
         }
         assert!(
-            begun.elapsed() >= (MAX_STALLED_CHECKS - 1) * IDLE_TIMEOUT,
+            started.elapsed() >= (MAX_STALLED_CHECKS - 1) * IDLE_TIMEOUT,
             "the client was replaced too early"
         );
         assert_eq!((read, reader.position()), (1, 1));
         cluster.broker_round_trip_time(2, Duration::ZERO).expect("resume the follower");
         while read < 2 {
-            assert!(begun.elapsed() < 4 * MAX_STALLED_CHECKS * IDLE_TIMEOUT, "reading never resumed");
+            assert!(started.elapsed() < 4 * MAX_STALLED_CHECKS * IDLE_TIMEOUT, "reading never resumed");
             read +=
                 reader.next(10, 1000, IDLE_TIMEOUT).await.expect("the brokers are reachable").records.len();
         }

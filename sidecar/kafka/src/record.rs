@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn size_counts_what_travels() {
+    fn record_size_includes_key_value_and_headers() {
         let record = NewRecord {
             key: Some(Bytes::from_static(b"k")),
             value: Some(Bytes::from_static(b"value")),

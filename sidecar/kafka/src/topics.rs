@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use rdkafka::types::RDKafkaErrorCode as Code;
 
-use crate::admin::{Admin, refusal};
+use crate::admin::{Admin, native_error};
 use crate::error::Result;
 use crate::native;
 use crate::topic::{ConfigEntry, NewTopic, Right, Topic};
@@ -15,19 +15,19 @@ impl Admin {
     pub async fn topic(&self, name: &str) -> Result<Option<Topic>> {
         let attempt =
             self.attempt(format!("describe topic {name}"), name).needs("DESCRIBE", &topic_named(name));
-        self.request(&attempt, native::describe_topic(self.client(), name, self.limit())).await
+        self.request(&attempt, native::describe_topic(self.client(), name, self.timeout())).await
     }
 
     /// Checks the topic's ACLs and fails with `Unauthorized` for the first missing operation. Succeeds if the
     /// broker does not report authorized operations.
-    pub async fn may(&self, name: &str, rights: &[Right]) -> Result<()> {
+    pub async fn check_acls(&self, name: &str, rights: &[Right]) -> Result<()> {
         let Some(first) = rights.first() else { return Ok(()) };
         let attempt = |right: &Right| {
             self.attempt(format!("use topic {name}"), name).needs(&right.to_string(), &topic_named(name))
         };
         // READ and WRITE both imply DESCRIBE, so a denied describe means that both are missing.
-        let asked = native::topic_rights(self.client(), name, self.limit());
-        let allowed = self.request(&attempt(first), asked).await?;
+        let request = native::topic_rights(self.client(), name, self.timeout());
+        let allowed = self.request(&attempt(first), request).await?;
         let missing = allowed.and_then(|allowed| rights.iter().find(|right| !allowed.contains(right)));
         missing.map_or(Ok(()), |right| Err(attempt(right).error(Code::TopicAuthorizationFailed, "")))
     }
@@ -37,7 +37,7 @@ impl Admin {
         let attempt = self
             .attempt(format!("query the controller for topic {name}"), name)
             .needs("CREATE", &topic_named(name));
-        self.request(&attempt, native::is_taken(self.client(), name, self.limit())).await
+        self.request(&attempt, native::is_taken(self.client(), name, self.timeout())).await
     }
 
     /// Creates a topic. Fails with `TopicExists` if it already exists.
@@ -51,7 +51,7 @@ impl Admin {
                 name,
             )
             .needs("CREATE", &topic_named(name));
-        self.request(&attempt, native::create_topic(self.client(), name, topic, self.limit())).await
+        self.request(&attempt, native::create_topic(self.client(), name, topic, self.timeout())).await
     }
 
     /// Returns the topic's full configuration, including defaults. A different broker may respond than for
@@ -60,7 +60,7 @@ impl Admin {
         let attempt = self
             .attempt(format!("describe the configuration of topic {name}"), name)
             .needs("DESCRIBE_CONFIGS", &topic_named(name));
-        self.request(&attempt, native::topic_config(self.client(), name, None, self.limit())).await
+        self.request(&attempt, native::topic_config(self.client(), name, None, self.timeout())).await
     }
 
     /// Sets the given entries and leaves all others unchanged.
@@ -72,18 +72,18 @@ impl Admin {
         let attempt = self
             .attempt(format!("set {keys} of topic {name}"), name)
             .needs("ALTER_CONFIGS", &topic_named(name));
-        self.request(&attempt, native::set_topic_config(self.client(), name, entries, self.limit())).await
+        self.request(&attempt, native::set_topic_config(self.client(), name, entries, self.timeout())).await
     }
 
     /// Deletes a topic. Fails with `TopicMissing` if it does not exist. Deletion completes asynchronously.
     pub async fn delete_topic(&self, name: &str) -> Result<()> {
         let attempt = self.attempt(format!("delete topic {name}"), name).needs("DELETE", &topic_named(name));
         let options = self.options();
-        let asked = async {
-            let answer = self.rdkafka().delete_topics(&[name], &options).await;
-            answer.map_err(|error| refusal(&error))
+        let request = async {
+            let response = self.rdkafka().delete_topics(&[name], &options).await;
+            response.map_err(|error| native_error(&error))
         };
-        match self.request(&attempt, asked).await?.into_iter().next() {
+        match self.request(&attempt, request).await?.into_iter().next() {
             Some(Ok(_)) => Ok(()),
             Some(Err((_, code))) => Err(self.failed(&attempt, code, &code.to_string())),
             None => Err(self.failed(&attempt, Code::Fail, "the response has no result")),

@@ -12,10 +12,10 @@ use tokio::net::TcpListener;
 
 /// Rounds before the first memory measurement, and between measurements.
 const ROUNDS: usize = 15;
-const LIMIT: Duration = Duration::from_millis(200);
+const TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Accepts connections and keeps them open without responding.
-async fn hole() -> String {
+async fn unresponsive_server() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("listen");
     let address = listener.local_addr().expect("an address").to_string();
     tokio::spawn(async move {
@@ -29,15 +29,15 @@ async fn hole() -> String {
 
 fn resident_kbytes() -> usize {
     let status = std::fs::read_to_string("/proc/self/status").expect("Linux");
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).expect("it has a size");
+    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).expect("VmRSS is reported");
     line.trim().trim_end_matches(" kB").trim().parse().expect("a number")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn silence_ends_every_call_and_fills_nothing() {
-    let connection = Connection::plain([hole().await, "127.0.0.1:1".into()], "away-test");
-    let settings = ProducerSettings { delivery_limit: LIMIT, queue_records: 100, queue_kbytes: 256 };
-    let admin = Admin::open(&connection, LIMIT).expect("open");
+async fn calls_to_unresponsive_brokers_time_out_and_memory_stays_bounded() {
+    let connection = Connection::plain([unresponsive_server().await, "127.0.0.1:1".into()], "outage-test");
+    let settings = ProducerSettings { delivery_limit: TIMEOUT, queue_records: 100, queue_kbytes: 256 };
+    let admin = Admin::open(&connection, TIMEOUT).expect("open");
     let producer = Producer::open(&connection, &settings).expect("open");
     let mut reader = Reader::open(&connection, ReaderSettings::new("t", 0, "g")).expect("open");
     let multi = MultiReader::open(&connection, "g", 64).expect("open");
@@ -46,20 +46,20 @@ async fn silence_ends_every_call_and_fills_nothing() {
     let mut full = 0;
     let mut measured = Vec::new();
     for round in 0..=3 * ROUNDS {
-        let mut waiting = Vec::new();
+        let mut pending = Vec::new();
         for _ in 0..200 {
             match producer.enqueue("t", &record) {
-                Ok(delivery) => waiting.push(delivery),
+                Ok(delivery) => pending.push(delivery),
                 Err(Error::QueueFull { .. }) => full += 1,
                 Err(error) => panic!("{error}"),
             }
         }
-        for delivery in waiting {
-            let error = delivery.await.expect_err("nobody takes it");
+        for delivery in pending {
+            let error = delivery.await.expect_err("no broker accepts the record");
             assert!(matches!(error, Error::NotDelivered { .. }), "it was never sent: {error:?}");
         }
-        let asked = admin.topic("t").await.expect_err("nobody answers");
-        assert!(matches!(asked, Error::Unreachable { .. } | Error::Timeout { .. }), "{asked:?}");
+        let error = admin.topic("t").await.expect_err("no broker responds");
+        assert!(matches!(error, Error::Unreachable { .. } | Error::Timeout { .. }), "{error:?}");
         // Each call returns within its timeout, with either no records or an error.
         let _ = reader.next(1, 1, Duration::from_millis(1)).await;
         let _ = multi.next(1, Duration::from_millis(1)).await;

@@ -26,8 +26,8 @@ const MAX_TIMEOUT_MS: i32 = 3_600_000;
 pub(super) struct Call<'a> {
     queue: NonNull<c::rd_kafka_queue_t>,
     /// Borrowed by librdkafka as a raw pointer until `drop` unregisters the callback.
-    arrived: Arc<Notify>,
-    limit: Duration,
+    notify: Arc<Notify>,
+    timeout: Duration,
     client: PhantomData<&'a Client<Context>>,
 }
 
@@ -46,42 +46,42 @@ impl<'a> Call<'a> {
     pub(super) fn begin(
         client: &'a Client<Context>,
         operation: c::rd_kafka_admin_op_t,
-        limit: Duration,
+        timeout: Duration,
         send: impl FnOnce(*mut RDKafka, *const c::rd_kafka_AdminOptions_t, *mut c::rd_kafka_queue_t),
     ) -> Self {
-        let arrived = Arc::new(Notify::new());
+        let notify = Arc::new(Notify::new());
         // SAFETY: the client lives as long as 'a; the queue is destroyed in `drop`.
         let queue = NonNull::new(unsafe { c::rd_kafka_queue_new(client.native_ptr()) })
             .expect("librdkafka aborts instead of returning a null queue");
-        // SAFETY: we own the queue, and `arrived` lives until `drop` unregisters the callback.
+        // SAFETY: we own the queue, and `notify` lives until `drop` unregisters the callback.
         unsafe {
             c::rd_kafka_queue_cb_event_enable(
                 queue.as_ptr(),
                 Some(wake),
-                Arc::as_ptr(&arrived).cast_mut().cast::<c_void>(),
+                Arc::as_ptr(&notify).cast_mut().cast::<c_void>(),
             );
         }
-        let call = Self { queue, arrived, limit, client: PhantomData };
-        let options = Options::new(client, operation, limit);
+        let call = Self { queue, notify, timeout, client: PhantomData };
+        let options = Options::new(client, operation, timeout);
         send(client.native_ptr(), options.0.as_ptr(), queue.as_ptr());
         call
     }
 
     /// Waits for the result. If this future is dropped, a late result is destroyed with the queue.
-    pub(super) async fn answer(self) -> Result<ResultEvent, NativeError> {
-        let deadline = Instant::now() + self.limit + TIMEOUT_GRACE;
+    pub(super) async fn response(self) -> Result<ResultEvent, NativeError> {
+        let deadline = Instant::now() + self.timeout + TIMEOUT_GRACE;
         loop {
-            if let Some(answer) = self.poll() {
-                return answer.check();
+            if let Some(response) = self.poll() {
+                return response.check();
             }
-            if timeout_at(deadline, self.arrived.notified()).await.is_err() {
+            if timeout_at(deadline, self.notify.notified()).await.is_err() {
                 return Err(NativeError::new(Code::OperationTimedOut, "no response"));
             }
         }
     }
 
     fn poll(&self) -> Option<ResultEvent> {
-        // SAFETY: the queue lives as long as self; the event is destroyed by `Answer`.
+        // SAFETY: the queue lives as long as self; the event is destroyed by `ResultEvent`.
         NonNull::new(unsafe { c::rd_kafka_queue_poll(self.queue.as_ptr(), 0) }).map(ResultEvent)
     }
 }
@@ -89,7 +89,7 @@ impl<'a> Call<'a> {
 impl Drop for Call<'_> {
     fn drop(&mut self) {
         // SAFETY: we own the queue. librdkafka runs the callback under the queue lock, which disabling also
-        // takes, so no callback can use `arrived` afterwards. Destroying the queue also discards late
+        // takes, so no callback can use `notify` afterwards. Destroying the queue also discards late
         // results.
         unsafe {
             c::rd_kafka_queue_cb_event_enable(self.queue.as_ptr(), None, std::ptr::null_mut());
@@ -132,18 +132,18 @@ impl Drop for ResultEvent {
 struct Options(NonNull<c::rd_kafka_AdminOptions_t>);
 
 impl Options {
-    fn new(client: &Client<Context>, operation: c::rd_kafka_admin_op_t, limit: Duration) -> Self {
+    fn new(client: &Client<Context>, operation: c::rd_kafka_admin_op_t, timeout: Duration) -> Self {
         // SAFETY: the client lives through the call; the options are destroyed in `drop`.
         let options = NonNull::new(unsafe { c::rd_kafka_AdminOptions_new(client.native_ptr(), operation) })
             .expect("librdkafka creates options for every known operation");
-        let limit = i32::try_from(limit.as_millis()).unwrap_or(i32::MAX).clamp(1, MAX_TIMEOUT_MS);
+        let timeout = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX).clamp(1, MAX_TIMEOUT_MS);
         let mut error = [0; 128];
         // SAFETY: we own the options, the buffer length is correct, and the timeout is within librdkafka's
         // range.
         unsafe {
             c::rd_kafka_AdminOptions_set_request_timeout(
                 options.as_ptr(),
-                limit,
+                timeout,
                 error.as_mut_ptr(),
                 error.len(),
             );

@@ -12,17 +12,17 @@ use crate::client::Context;
 
 /// Returns the IDs of the live brokers. A metadata request would also list all topics, or auto-create the one
 /// it names.
-pub(crate) async fn brokers(client: &Client<Context>, limit: Duration) -> Result<Vec<i32>, NativeError> {
+pub(crate) async fn brokers(client: &Client<Context>, timeout: Duration) -> Result<Vec<i32>, NativeError> {
     let operation = c::rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_DESCRIBECLUSTER;
-    let call = Call::begin(client, operation, limit, |client, options, queue| {
+    let call = Call::begin(client, operation, timeout, |client, options, queue| {
         // SAFETY: the client, options and queue outlive the call.
         unsafe { c::rd_kafka_DescribeCluster(client, options, queue) }
     });
-    let answer = call.answer().await?;
+    let response = call.response().await?;
     let mut ids = Vec::new();
-    // SAFETY: `answer` owns the result and its nodes; the array has `count` elements.
+    // SAFETY: `response` owns the result and its nodes; the array has `count` elements.
     unsafe {
-        let result = c::rd_kafka_event_DescribeCluster_result(answer.as_ptr());
+        let result = c::rd_kafka_event_DescribeCluster_result(response.as_ptr());
         if result.is_null() {
             return Err(NativeError::new(Code::Fail, "unexpected response to DescribeCluster"));
         }

@@ -20,22 +20,22 @@ pub(crate) async fn topic_config(
     client: &Client<Context>,
     name: &str,
     broker: Option<i32>,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<BTreeMap<String, ConfigEntry>, NativeError> {
     let name = CString::new(name)?;
     let broker = broker.map(|id| CString::new(id.to_string())).transpose()?;
-    let call = begin_describe(client, &name, broker.as_deref(), limit);
-    parse_describe_result(&call.answer().await?)
+    let call = begin_describe(client, &name, broker.as_deref(), timeout);
+    parse_describe_result(&call.response().await?)
 }
 
 fn begin_describe<'a>(
     client: &'a Client<Context>,
     name: &CStr,
     broker: Option<&CStr>,
-    limit: Duration,
+    timeout: Duration,
 ) -> Call<'a> {
     let operation = c::rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_DESCRIBECONFIGS;
-    Call::begin(client, operation, limit, |client, options, queue| {
+    Call::begin(client, operation, timeout, |client, options, queue| {
         // SAFETY: the names outlive the call and are copied into the resources. The request copies the
         // resources, which are destroyed here. A broker resource makes librdkafka send the request to that
         // broker.
@@ -50,13 +50,13 @@ fn begin_describe<'a>(
     })
 }
 
-fn parse_describe_result(answer: &ResultEvent) -> Result<BTreeMap<String, ConfigEntry>, NativeError> {
-    let set_here = c::rd_kafka_ConfigSource_t::RD_KAFKA_CONFIG_SOURCE_DYNAMIC_TOPIC_CONFIG;
+fn parse_describe_result(response: &ResultEvent) -> Result<BTreeMap<String, ConfigEntry>, NativeError> {
+    let topic_source = c::rd_kafka_ConfigSource_t::RD_KAFKA_CONFIG_SOURCE_DYNAMIC_TOPIC_CONFIG;
     let mut config = BTreeMap::new();
-    // SAFETY: `answer` owns all data read here and outlives this function. The result is null-checked, and
+    // SAFETY: `response` owns all data read here and outlives this function. The result is null-checked, and
     // array lengths come from librdkafka.
     unsafe {
-        let result = c::rd_kafka_event_DescribeConfigs_result(answer.as_ptr());
+        let result = c::rd_kafka_event_DescribeConfigs_result(response.as_ptr());
         if result.is_null() {
             return Err(NativeError::new(Code::Fail, "unexpected response to DescribeConfigs"));
         }
@@ -78,7 +78,7 @@ fn parse_describe_result(answer: &ResultEvent) -> Result<BTreeMap<String, Config
                     ConfigEntry {
                         value: (!value.is_null()).then(|| text(value)),
                         // A value set on the topic is an override even if it equals the default.
-                        is_default: c::rd_kafka_ConfigEntry_source(entry) != set_here,
+                        is_default: c::rd_kafka_ConfigEntry_source(entry) != topic_source,
                     },
                 );
             }
@@ -92,23 +92,23 @@ pub(crate) async fn set_topic_config(
     client: &Client<Context>,
     name: &str,
     entries: &BTreeMap<String, String>,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<(), NativeError> {
     let name = CString::new(name)?;
     let entries = strings(entries)?;
-    let call = begin_alter(client, &name, &entries, limit);
-    parse_alter_result(&call.answer().await?)
+    let call = begin_alter(client, &name, &entries, timeout);
+    parse_alter_result(&call.response().await?)
 }
 
 fn begin_alter<'a>(
     client: &'a Client<Context>,
     name: &CString,
     entries: &[(CString, CString)],
-    limit: Duration,
+    timeout: Duration,
 ) -> Call<'a> {
     let operation = c::rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_INCREMENTALALTERCONFIGS;
     let set = c::rd_kafka_AlterConfigOpType_t::RD_KAFKA_ALTER_CONFIG_OP_TYPE_SET;
-    Call::begin(client, operation, limit, |client, options, queue| {
+    Call::begin(client, operation, timeout, |client, options, queue| {
         // SAFETY: the strings outlive the call and are copied into the resource. The request copies the
         // resource, which is destroyed here. An error from adding an entry (empty name) is freed; the broker
         // then rejects the request.
@@ -131,10 +131,10 @@ fn begin_alter<'a>(
     })
 }
 
-fn parse_alter_result(answer: &ResultEvent) -> Result<(), NativeError> {
+fn parse_alter_result(response: &ResultEvent) -> Result<(), NativeError> {
     // SAFETY: as in [`parse_describe_result`].
     unsafe {
-        let result = c::rd_kafka_event_IncrementalAlterConfigs_result(answer.as_ptr());
+        let result = c::rd_kafka_event_IncrementalAlterConfigs_result(response.as_ptr());
         if result.is_null() {
             return Err(NativeError::new(Code::Fail, "unexpected response to IncrementalAlterConfigs"));
         }

@@ -4,9 +4,10 @@
 use std::ffi::{CString, c_int, c_void};
 use std::ptr::NonNull;
 use std::slice;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use rdkafka::bindings as c;
 use rdkafka::client::Client;
 use rdkafka::config::RDKafkaLogLevel;
@@ -34,7 +35,7 @@ pub(crate) enum Event {
     /// An error for one topic, or for the whole client if `topic` is `None`.
     Failed {
         topic: Option<String>,
-        refusal: NativeError,
+        error: NativeError,
     },
     Committed(Result<(), NativeError>),
     Log {
@@ -73,7 +74,7 @@ impl EventQueue {
 
     /// Returns the next event without waiting. Logs are returned before records that arrived after them.
     pub(crate) fn poll(&self) -> Option<Event> {
-        let mut held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut held = self.held.lock();
         if held.is_none() {
             *held = self.records.poll();
         }
@@ -158,7 +159,7 @@ unsafe fn fetched(event: *mut c::rd_kafka_event_t) -> Event {
             Code::PartitionEOF => Event::End { topic, offset: (*message).offset },
             code => Event::Failed {
                 topic: Some(topic),
-                refusal: NativeError::new(code, text(c::rd_kafka_message_errstr(message))),
+                error: NativeError::new(code, text(c::rd_kafka_message_errstr(message))),
             },
         }
     }
@@ -170,16 +171,16 @@ unsafe fn failed(event: *mut c::rd_kafka_event_t) -> Event {
     // SAFETY: the caller guarantees a valid event; we own the returned topic partition.
     unsafe {
         let code = Code::from(c::rd_kafka_event_error(event));
-        let refusal = NativeError::new(code, text(c::rd_kafka_event_error_string(event)));
+        let error = NativeError::new(code, text(c::rd_kafka_event_error_string(event)));
         let partition = c::rd_kafka_event_topic_partition(event);
         if partition.is_null() {
-            return Event::Failed { topic: None, refusal };
+            return Event::Failed { topic: None, error };
         }
         let (topic, offset) = (text((*partition).topic), (*partition).offset);
         c::rd_kafka_topic_partition_destroy(partition);
         match code {
             Code::PartitionEOF => Event::End { topic, offset },
-            _ => Event::Failed { topic: Some(topic), refusal },
+            _ => Event::Failed { topic: Some(topic), error },
         }
     }
 }

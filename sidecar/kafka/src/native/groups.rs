@@ -14,20 +14,20 @@ use crate::PARTITION;
 use crate::client::Context;
 
 /// Returns the names of all consumer groups visible to the client.
-pub(crate) async fn groups(client: &Client<Context>, limit: Duration) -> Result<Vec<String>, NativeError> {
+pub(crate) async fn groups(client: &Client<Context>, timeout: Duration) -> Result<Vec<String>, NativeError> {
     let operation = c::rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_LISTCONSUMERGROUPS;
-    let call = Call::begin(client, operation, limit, |client, options, queue| {
+    let call = Call::begin(client, operation, timeout, |client, options, queue| {
         // SAFETY: the client, options and queue outlive the call; the request copies the options.
         unsafe { c::rd_kafka_ListConsumerGroups(client, options, queue) }
     });
-    names(&call.answer().await?)
+    names(&call.response().await?)
 }
 
-fn names(answer: &ResultEvent) -> Result<Vec<String>, NativeError> {
-    // SAFETY: `answer` owns all data read here and outlives this function. Pointers are null-checked, and
+fn names(response: &ResultEvent) -> Result<Vec<String>, NativeError> {
+    // SAFETY: `response` owns all data read here and outlives this function. Pointers are null-checked, and
     // array lengths come from librdkafka.
     unsafe {
-        let result = c::rd_kafka_event_ListConsumerGroups_result(answer.as_ptr());
+        let result = c::rd_kafka_event_ListConsumerGroups_result(response.as_ptr());
         if result.is_null() {
             return Err(NativeError::new(Code::Fail, "unexpected response to ListConsumerGroups"));
         }
@@ -52,17 +52,17 @@ pub(crate) async fn committed(
     client: &Client<Context>,
     group: &str,
     topic: &str,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<Option<i64>, NativeError> {
     let group = CString::new(group)?;
     let topic = CString::new(topic)?;
-    let call = begin(client, &group, &topic, limit);
-    offset(&call.answer().await?)
+    let call = begin(client, &group, &topic, timeout);
+    offset(&call.response().await?)
 }
 
-fn begin<'a>(client: &'a Client<Context>, group: &CString, topic: &CString, limit: Duration) -> Call<'a> {
+fn begin<'a>(client: &'a Client<Context>, group: &CString, topic: &CString, timeout: Duration) -> Call<'a> {
     let operation = c::rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_LISTCONSUMERGROUPOFFSETS;
-    Call::begin(client, operation, limit, |client, options, queue| {
+    Call::begin(client, operation, timeout, |client, options, queue| {
         let partitions = TopicPartitionList::new();
         // SAFETY: the strings and the list outlive the call and are copied into `request`. librdkafka copies
         // `request`, which is destroyed here.
@@ -75,11 +75,11 @@ fn begin<'a>(client: &'a Client<Context>, group: &CString, topic: &CString, limi
     })
 }
 
-fn offset(answer: &ResultEvent) -> Result<Option<i64>, NativeError> {
-    // SAFETY: `answer` owns all data read here and outlives this function. Pointers are null-checked, and
+fn offset(response: &ResultEvent) -> Result<Option<i64>, NativeError> {
+    // SAFETY: `response` owns all data read here and outlives this function. Pointers are null-checked, and
     // array lengths come from librdkafka.
     unsafe {
-        let result = c::rd_kafka_event_ListConsumerGroupOffsets_result(answer.as_ptr());
+        let result = c::rd_kafka_event_ListConsumerGroupOffsets_result(response.as_ptr());
         if result.is_null() {
             return Err(NativeError::new(Code::Fail, "unexpected response to ListConsumerGroupOffsets"));
         }

@@ -43,8 +43,8 @@ pub(crate) fn set_token<C: ClientContext>(
 }
 
 /// Makes the client report an authentication error.
-pub(crate) fn set_token_failure<C: ClientContext>(client: &Client<C>, why: &str) {
-    let why = CString::new(why.replace('\0', " ")).unwrap_or_default();
+pub(crate) fn set_token_failure<C: ClientContext>(client: &Client<C>, reason: &str) {
+    let reason = CString::new(reason.replace('\0', " ")).unwrap_or_default();
     // SAFETY: the client and the string outlive the call.
-    unsafe { c::rd_kafka_oauthbearer_set_token_failure(client.native_ptr(), why.as_ptr()) };
+    unsafe { c::rd_kafka_oauthbearer_set_token_failure(client.native_ptr(), reason.as_ptr()) };
 }

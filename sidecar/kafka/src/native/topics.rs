@@ -16,14 +16,14 @@ use crate::topic::{NewTopic, Right, Topic, to_url_safe_base64};
 pub(crate) async fn describe_topic(
     client: &Client<Context>,
     name: &str,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<Option<Topic>, NativeError> {
     let name = CString::new(name)?;
-    let call = begin_describe(client, &name, DescribeMode::Metadata, limit);
-    match parse_describe_result(&call.answer().await?) {
+    let call = begin_describe(client, &name, DescribeMode::Metadata, timeout);
+    match parse_describe_result(&call.response().await?) {
         Ok(topic) => Ok(Some(topic)),
-        Err(refusal) if refusal.code == Code::UnknownTopicOrPartition => Ok(None),
-        Err(refusal) => Err(refusal),
+        Err(error) if error.code == Code::UnknownTopicOrPartition => Ok(None),
+        Err(error) => Err(error),
     }
 }
 
@@ -32,11 +32,11 @@ pub(crate) async fn describe_topic(
 pub(crate) async fn topic_rights(
     client: &Client<Context>,
     name: &str,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<Option<Vec<Right>>, NativeError> {
     let name = CString::new(name)?;
-    let call = begin_describe(client, &name, DescribeMode::WithAcls, limit);
-    parse_authorized_operations(&call.answer().await?)
+    let call = begin_describe(client, &name, DescribeMode::WithAcls, timeout);
+    parse_authorized_operations(&call.response().await?)
 }
 
 /// What to include in a topic description. Authorized operations are optional because each costs the broker
@@ -50,17 +50,17 @@ enum DescribeMode {
 fn begin_describe<'a>(
     client: &'a Client<Context>,
     name: &CString,
-    asked: DescribeMode,
-    limit: Duration,
+    mode: DescribeMode,
+    timeout: Duration,
 ) -> Call<'a> {
     let operation = c::rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_DESCRIBETOPICS;
-    Call::begin(client, operation, limit, |client, options, queue| {
+    Call::begin(client, operation, timeout, |client, options, queue| {
         let mut names = [name.as_ptr()];
         // SAFETY: the names outlive the call and are copied into the collection. The request copies the
         // collection, which is destroyed here. The option is valid for this operation, and
         // `rd_kafka_error_destroy` accepts null.
         unsafe {
-            if asked == DescribeMode::WithAcls {
+            if mode == DescribeMode::WithAcls {
                 let options = options.cast_mut();
                 c::rd_kafka_error_destroy(c::rd_kafka_AdminOptions_set_include_authorized_operations(
                     options, 1,
@@ -73,12 +73,12 @@ fn begin_describe<'a>(
     })
 }
 
-/// Returns the single topic description in `answer`, valid as long as `answer` is.
-fn description(answer: &ResultEvent) -> Result<*const c::rd_kafka_TopicDescription_t, NativeError> {
-    // SAFETY: `answer` owns all data read here and outlives this function. Pointers are null-checked, and
+/// Returns the single topic description in `response`, valid as long as `response` is.
+fn description(response: &ResultEvent) -> Result<*const c::rd_kafka_TopicDescription_t, NativeError> {
+    // SAFETY: `response` owns all data read here and outlives this function. Pointers are null-checked, and
     // array lengths come from librdkafka.
     unsafe {
-        let result = c::rd_kafka_event_DescribeTopics_result(answer.as_ptr());
+        let result = c::rd_kafka_event_DescribeTopics_result(response.as_ptr());
         if result.is_null() {
             return Err(NativeError::new(Code::Fail, "unexpected response to DescribeTopics"));
         }
@@ -104,8 +104,8 @@ fn description(answer: &ResultEvent) -> Result<*const c::rd_kafka_TopicDescripti
     }
 }
 
-fn parse_authorized_operations(answer: &ResultEvent) -> Result<Option<Vec<Right>>, NativeError> {
-    let topic = description(answer)?;
+fn parse_authorized_operations(response: &ResultEvent) -> Result<Option<Vec<Right>>, NativeError> {
+    let topic = description(response)?;
     // SAFETY: as in `description`. librdkafka lists only operations from its own header, so all enum values
     // are valid.
     unsafe {
@@ -127,8 +127,8 @@ fn right(operation: c::rd_kafka_AclOperation_t) -> Option<Right> {
     }
 }
 
-fn parse_describe_result(answer: &ResultEvent) -> Result<Topic, NativeError> {
-    let topic = description(answer)?;
+fn parse_describe_result(response: &ResultEvent) -> Result<Topic, NativeError> {
+    let topic = description(response)?;
     // SAFETY: as in `description`.
     unsafe {
         let mut partitions = 0;
@@ -155,31 +155,31 @@ pub(crate) async fn create_topic(
     client: &Client<Context>,
     name: &str,
     topic: &NewTopic,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<(), NativeError> {
     let name = CString::new(name)?;
     let entries = strings(&topic.config)?;
-    let call = begin_create(client, &name, topic, &entries, CreateMode::Create, limit)?;
-    parse_create_result(&call.answer().await?)
+    let call = begin_create(client, &name, topic, &entries, CreateMode::Create, timeout)?;
+    parse_create_result(&call.response().await?)
 }
 
 /// Returns whether the controller knows the topic. Broker metadata may be stale, so this sends a
-/// validate-only create request, which only the controller answers.
+/// validate-only create request, which only the controller handles.
 pub(crate) async fn is_taken(
     client: &Client<Context>,
     name: &str,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<bool, NativeError> {
     let name = CString::new(name)?;
     // -1 selects the brokers' default replication factor. They may enforce a minimum.
     let topic = NewTopic { partitions: 1, replication: -1, config: [].into() };
-    let call = begin_create(client, &name, &topic, &[], CreateMode::ValidateOnly, limit)?;
-    match parse_create_result(&call.answer().await?) {
+    let call = begin_create(client, &name, &topic, &[], CreateMode::ValidateOnly, timeout)?;
+    match parse_create_result(&call.response().await?) {
         Ok(()) => Ok(false),
-        Err(refusal) if refusal.code == Code::TopicAlreadyExists => Ok(true),
+        Err(error) if error.code == Code::TopicAlreadyExists => Ok(true),
         // Creation policies and the number of live brokers are checked only if the name is free.
         Err(NativeError { code: Code::PolicyViolation | Code::InvalidReplicationFactor, .. }) => Ok(false),
-        Err(refusal) => Err(refusal),
+        Err(error) => Err(error),
     }
 }
 
@@ -195,8 +195,8 @@ fn begin_create<'a>(
     name: &CString,
     topic: &NewTopic,
     entries: &[(CString, CString)],
-    making: CreateMode,
-    limit: Duration,
+    mode: CreateMode,
+    timeout: Duration,
 ) -> Result<Call<'a>, NativeError> {
     let operation = c::rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_CREATETOPICS;
     let mut error = [0; 256];
@@ -214,13 +214,13 @@ fn begin_create<'a>(
         // SAFETY: librdkafka wrote a terminated string into the buffer.
         return Err(NativeError::new(Code::InvalidArgument, unsafe { text(error.as_ptr()) }));
     }
-    Ok(Call::begin(client, operation, limit, |client, options, queue| {
+    Ok(Call::begin(client, operation, timeout, |client, options, queue| {
         let mut native = native;
         // SAFETY: the strings outlive the call and are copied into the topic. The request copies the topic,
         // which is destroyed here. `set_config` fails only for an empty name, which the broker also rejects.
         // `validate_only` is valid for this operation, and the buffer length is correct.
         unsafe {
-            if making == CreateMode::ValidateOnly {
+            if mode == CreateMode::ValidateOnly {
                 let (options, mut error) = (options.cast_mut(), [0; 128]);
                 c::rd_kafka_AdminOptions_set_validate_only(options, 1, error.as_mut_ptr(), error.len());
             }
@@ -233,10 +233,10 @@ fn begin_create<'a>(
     }))
 }
 
-fn parse_create_result(answer: &ResultEvent) -> Result<(), NativeError> {
+fn parse_create_result(response: &ResultEvent) -> Result<(), NativeError> {
     // SAFETY: as in `description`.
     unsafe {
-        let result = c::rd_kafka_event_CreateTopics_result(answer.as_ptr());
+        let result = c::rd_kafka_event_CreateTopics_result(response.as_ptr());
         if result.is_null() {
             return Err(NativeError::new(Code::Fail, "unexpected response to CreateTopics"));
         }

@@ -1,7 +1,6 @@
 //! Requests access tokens with the client credentials grant (RFC 6749, section 4.4), and caches them.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use base64::Engine;
@@ -13,6 +12,7 @@ use hyper::{Request, StatusCode};
 use hyper_rustls::HttpsConnectorBuilder;
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioExecutor;
+use parking_lot::{Mutex, MutexGuard};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 
@@ -38,7 +38,7 @@ pub(crate) struct Token {
 /// The tokens that are not due for a refresh. A process opens many short-lived clients with the same credentials.
 fn cache() -> MutexGuard<'static, BTreeMap<Sasl, Token>> {
     static CACHE: Mutex<BTreeMap<Sasl, Token>> = Mutex::new(BTreeMap::new());
-    let mut cache = CACHE.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut cache = CACHE.lock();
     cache.retain(|_, token| token.refresh > SystemTime::now());
     cache
 }
@@ -54,7 +54,7 @@ pub(crate) async fn get(sasl: &Sasl) -> Result<Token, String> {
     let token = response
         .unwrap_or_else(|_| Err(format!("no response within {REQUEST_TIMEOUT:?}")))
         .and_then(|(status, body)| parse(status, &body, SystemTime::now()))
-        .map_err(|why| format!("token endpoint {}: {why}", oauth.token_url))?;
+        .map_err(|reason| format!("token endpoint {}: {reason}", oauth.token_url))?;
     cache().insert(sasl.clone(), token.clone());
     Ok(token)
 }
@@ -102,8 +102,8 @@ fn parse(status: StatusCode, body: &[u8], now: SystemTime) -> Result<Token, Stri
     let value =
         body["access_token"].as_str().filter(is_printable).ok_or("the response has no access_token")?;
     // Some providers send the number as a string.
-    let stated = body["expires_in"].as_u64().or_else(|| body["expires_in"].as_str()?.parse().ok());
-    let lifetime = Duration::from_secs(stated.unwrap_or(DEFAULT_LIFETIME).clamp(1, MAX_LIFETIME));
+    let expires_in = body["expires_in"].as_u64().or_else(|| body["expires_in"].as_str()?.parse().ok());
+    let lifetime = Duration::from_secs(expires_in.unwrap_or(DEFAULT_LIFETIME).clamp(1, MAX_LIFETIME));
     Ok(Token { value: value.to_owned(), expires: now + lifetime, refresh: now + lifetime * 3 / 4 })
 }
 
@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_response_gives_a_token_with_its_refresh_time_or_says_what_is_wrong() {
+    fn a_token_response_yields_a_refresh_time_or_a_specific_error() {
         let now = SystemTime::UNIX_EPOCH;
         let refresh = |status: u16, body: &str| {
             let token = parse(StatusCode::from_u16(status).unwrap(), body.as_bytes(), now)?;

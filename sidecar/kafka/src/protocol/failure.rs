@@ -51,10 +51,10 @@ impl Failure {
     }
 
     pub(crate) fn into_error(self, context: Attempt) -> Error {
-        let Attempt { what: attempt, brokers, limit, needs, .. } = context;
+        let Attempt { action: attempt, brokers, timeout, needs, .. } = context;
         match self {
             Self::Unreachable(detail) => Error::Unreachable { attempt, brokers, detail },
-            Self::Timeout => Error::Timeout { attempt, brokers, limit },
+            Self::Timeout => Error::Timeout { attempt, brokers, limit: timeout },
             Self::Untrusted(detail) => Error::Untrusted { attempt, brokers, detail },
             Self::Unauthenticated(detail) => Error::Unauthenticated { attempt, brokers, detail },
             Self::Unauthorized => Error::Unauthorized { attempt, brokers, needs },

@@ -19,7 +19,7 @@ use crate::tls;
 /// The port of a bootstrap server that names none, as in librdkafka.
 const DEFAULT_PORT: u16 = 9092;
 
-/// Sends an idempotent request and parses its response. Each server gets `attempt.limit` for the whole
+/// Sends an idempotent request and parses its response. Each server gets `attempt.timeout` for the whole
 /// exchange, from name resolution to the last byte of the response.
 pub(crate) async fn request<R: Request, T>(
     connection: &Connection,
@@ -39,12 +39,12 @@ pub(crate) async fn request<R: Request, T>(
             }
             channel.call(request).await
         };
-        let response = tokio::time::timeout(attempt.limit, Box::pin(exchange)).await;
+        let response = tokio::time::timeout(attempt.timeout, Box::pin(exchange)).await;
         match response.unwrap_or(Err(Failure::Timeout)).and_then(&parse) {
             Ok(parsed) => return Ok(parsed),
             Err(failure) if failure.is_cluster_wide() => return Err(failure.into_error(attempt)),
             Err(failure) => {
-                tracing::debug!(server, ?failure, "failed to {}", attempt.what);
+                tracing::debug!(server, ?failure, "failed to {}", attempt.action);
                 // One unreachable broker must not mask another broker's more specific error.
                 if reported.is_network() {
                     reported = failure;
@@ -58,8 +58,8 @@ pub(crate) async fn request<R: Request, T>(
 async fn connector(connection: &Connection, attempt: &Attempt) -> Result<Option<TlsConnector>> {
     let Some(settings) = connection.tls.clone() else { return Ok(None) };
     let building = tokio::task::spawn_blocking(move || tls::config(&settings));
-    let attempt_name = attempt.what.clone();
-    match tokio::time::timeout(attempt.limit, building).await {
+    let attempt_name = attempt.action.clone();
+    match tokio::time::timeout(attempt.timeout, building).await {
         Ok(Ok(Ok(config))) => Ok(Some(TlsConnector::from(Arc::new(config)))),
         Ok(Ok(Err(detail))) => Err(Error::Unusable { attempt: attempt_name, detail }),
         Ok(Err(_)) | Err(_) => {

@@ -11,7 +11,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::{Decodable, Encodable};
 
-use crate::cluster::LIMIT;
+use crate::cluster::TIMEOUT;
 
 // Kafka's codes for ACL operations, resource types, pattern types and permission types.
 pub(crate) const DESCRIBE: i8 = 8;
@@ -65,7 +65,7 @@ impl Drop for ClusterAcl {
 fn call<R: Decodable>(key: ApiKey, request: &impl Encodable) -> R {
     let servers = std::env::var("DECREE_KAFKA").expect("DECREE_KAFKA names the bootstrap servers");
     let mut stream = TcpStream::connect(servers.split(',').next().expect("a server")).expect("connect");
-    stream.set_read_timeout(Some(LIMIT)).expect("set the timeout");
+    stream.set_read_timeout(Some(TIMEOUT)).expect("set the timeout");
     let header = RequestHeader::default().with_request_api_key(key as i16).with_request_api_version(VERSION);
     let mut message = Vec::new();
     header.encode(&mut message, key.request_header_version(VERSION)).expect("encode the header");

@@ -4,52 +4,52 @@ use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use decree_kafka::{
-    Admin, Connection, Error, Everywhere, Fetched, NewRecord, NewTopic, Producer, ProducerSettings, Reader,
-    ReaderSettings, Record,
+    Admin, Connection, Error, Fetched, NewRecord, NewTopic, Producer, ProducerSettings, PropagationWaiter,
+    Reader, ReaderSettings, Record,
 };
 
-pub(crate) const LIMIT: Duration = Duration::from_secs(20);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 
-pub(crate) struct Bed {
+pub(crate) struct TestCluster {
     pub(crate) connection: Connection,
     pub(crate) admin: Admin,
-    everywhere: Everywhere,
+    propagation: PropagationWaiter,
 }
 
-impl Bed {
+impl TestCluster {
     pub(crate) fn new() -> Self {
         let servers = std::env::var("DECREE_KAFKA").expect("DECREE_KAFKA names the bootstrap servers");
         let connection = Connection::plain(servers.split(','), "decree-kafka-test");
-        let admin = Admin::open(&connection, LIMIT).expect("the settings are valid");
-        let everywhere = Everywhere::open(&connection, LIMIT).expect("the settings are valid");
-        Self { connection, admin, everywhere }
+        let admin = Admin::open(&connection, TIMEOUT).expect("the settings are valid");
+        let propagation = PropagationWaiter::open(&connection, TIMEOUT).expect("the settings are valid");
+        Self { connection, admin, propagation }
     }
 
     /// Creates a topic with one partition. Names are unique, so it is never deleted.
     pub(crate) async fn topic(&self, test: &str) -> String {
         let name = unique(test);
-        self.make(&name, 1).await;
+        self.create_topic(&name, 1).await;
         name
     }
 
-    pub(crate) async fn make(&self, name: &str, partitions: i32) -> String {
+    pub(crate) async fn create_topic(&self, name: &str, partitions: i32) -> String {
         let topic = NewTopic { partitions, replication: 1, config: BTreeMap::new() };
         self.admin.create_topic(name, &topic).await.expect("create the topic");
-        self.settled(name).await
+        self.wait_created(name).await
     }
 
     /// Returns the topic's id once every broker knows the topic, since the next request may go to any of
     /// them.
-    pub(crate) async fn settled(&self, name: &str) -> String {
-        self.everywhere.known(name).await.expect("a topic that was made")
+    pub(crate) async fn wait_created(&self, name: &str) -> String {
+        self.propagation.wait_created(name).await.expect("the creation propagates")
     }
 
-    pub(crate) async fn gone(&self, name: &str) {
-        self.everywhere.gone(name).await.expect("a topic that was deleted");
+    pub(crate) async fn wait_deleted(&self, name: &str) {
+        self.propagation.wait_deleted(name).await.expect("the deletion propagates");
     }
 
     pub(crate) fn producer(&self) -> Producer {
-        let settings = ProducerSettings { delivery_limit: LIMIT, ..ProducerSettings::default() };
+        let settings = ProducerSettings { delivery_limit: TIMEOUT, ..ProducerSettings::default() };
         Producer::open(&self.connection, &settings).expect("the settings are valid")
     }
 
@@ -82,7 +82,7 @@ pub(crate) fn values(records: &[Record]) -> Vec<String> {
 
 /// Reads until the reader has caught up. Returns all records and the last fetch result.
 pub(crate) async fn read_all(reader: &mut Reader) -> (Vec<Record>, Fetched) {
-    let deadline = tokio::time::Instant::now() + LIMIT;
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
     let mut all = Vec::new();
     loop {
         assert!(tokio::time::Instant::now() < deadline, "did not catch up: read {}", all.len());

@@ -21,7 +21,7 @@ async fn the_query_is_retried_until_the_coordinator_is_ready() {
 }
 
 #[tokio::test]
-async fn a_coordinator_that_never_settles_is_a_retryable_error() {
+async fn a_coordinator_that_keeps_moving_is_a_retryable_error() {
     let cluster = MockCluster::new(1).unwrap();
     cluster.request_errors(OffsetFetch, &[MOVED; 100]);
     let connection = Connection::plain([cluster.bootstrap_servers()], "test");

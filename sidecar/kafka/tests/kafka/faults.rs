@@ -5,22 +5,22 @@ use std::time::Duration;
 use decree_kafka::{Connection, Error, MultiReader, Producer, ProducerSettings, Reader, ReaderSettings};
 use rdkafka::mocking::MockCluster;
 
-use crate::cluster::{LIMIT, numbered, read_all, values};
+use crate::cluster::{TIMEOUT, numbered, read_all, values};
 
 #[tokio::test]
-async fn with_no_broker_reading_says_so() {
+async fn reading_without_brokers_fails_as_unreachable() {
     let connection = Connection::plain(["127.0.0.1:1"], "test");
     let mut reader = Reader::open(&connection, ReaderSettings::new("t", 0, "g")).expect("open");
-    let error = reader.next(1, 1, LIMIT).await.expect_err("nobody is there");
+    let error = reader.next(1, 1, TIMEOUT).await.expect_err("no broker is listening");
     assert!(matches!(error, Error::Unreachable { .. }), "{error:?}");
     assert!(error.retryable());
     let multi = MultiReader::open(&connection, "g", 64).expect("open");
-    let error = multi.next(1, LIMIT).await.expect_err("nobody is there");
+    let error = multi.next(1, TIMEOUT).await.expect_err("no broker is listening");
     assert!(matches!(error, Error::Unreachable { .. }), "{error:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn reading_goes_on_after_the_brokers_were_away() {
+async fn reading_resumes_after_a_broker_outage() {
     let cluster = MockCluster::new(1).expect("a mock cluster");
     cluster.create_topic("t", 1, 1).expect("a topic");
     let connection = Connection::plain(cluster.bootstrap_servers().split(','), "test");
@@ -30,9 +30,9 @@ async fn reading_goes_on_after_the_brokers_were_away() {
     assert_eq!(values(&read_all(&mut reader).await.0), ["0"]);
 
     cluster.broker_down(1).expect("down");
-    let deadline = tokio::time::Instant::now() + LIMIT;
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
     let error = loop {
-        assert!(tokio::time::Instant::now() < deadline, "not noticed");
+        assert!(tokio::time::Instant::now() < deadline, "the outage was not reported");
         match reader.next(10, 1000, Duration::from_millis(200)).await {
             Err(error) => break error,
             Ok(fetched) => assert!(fetched.records.is_empty()),
@@ -42,7 +42,7 @@ async fn reading_goes_on_after_the_brokers_were_away() {
 
     cluster.broker_up(1).expect("up");
     producer.send("t", &numbered(1)).await.expect("append");
-    let deadline = tokio::time::Instant::now() + LIMIT;
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
     let mut all = Vec::new();
     let caught_up = loop {
         assert!(tokio::time::Instant::now() < deadline, "did not recover: {all:?}");
@@ -60,7 +60,7 @@ async fn reading_goes_on_after_the_brokers_were_away() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn that_the_partitions_leader_alone_is_away_is_noticed_and_so_is_its_return() {
+async fn a_reader_detects_the_outage_and_recovery_of_the_partition_leader() {
     let cluster = MockCluster::new(3).expect("a mock cluster");
     cluster.create_topic("t", 1, 3).expect("a topic");
     cluster.partition_leader("t", 0, Some(2)).expect("a leader");
@@ -71,17 +71,20 @@ async fn that_the_partitions_leader_alone_is_away_is_noticed_and_so_is_its_retur
     assert_eq!(values(&read_all(&mut reader).await.0), ["0"]);
 
     cluster.broker_down(2).expect("down");
-    let mut is_heard = async |heard: bool| {
-        let deadline = tokio::time::Instant::now() + LIMIT;
+    let mut wait_until_reachable = async |reachable: bool| {
+        let deadline = tokio::time::Instant::now() + TIMEOUT;
         // The error is reported only periodically, so treat the leader as down until the end offset is known
         // again.
         while reader.next(10, 1000, Duration::from_millis(200)).await.is_ok_and(|read| read.caught_up())
-            != heard
+            != reachable
         {
-            assert!(tokio::time::Instant::now() < deadline, "heard: {}", !heard);
+            assert!(
+                tokio::time::Instant::now() < deadline,
+                "the leader was never seen as reachable={reachable}"
+            );
         }
     };
-    is_heard(false).await;
+    wait_until_reachable(false).await;
     cluster.broker_up(2).expect("up");
-    is_heard(true).await;
+    wait_until_reachable(true).await;
 }

@@ -6,13 +6,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use decree_kafka::{Connection, Error, Header, NewRecord, NewTopic, Producer, ProducerSettings};
 
-use crate::cluster::{Bed, numbered, read_all, unique, values};
+use crate::cluster::{TestCluster, numbered, read_all, unique, values};
 
 #[tokio::test]
 #[ignore = "needs Kafka: cargo verify"]
-async fn a_record_comes_back_as_it_was() {
-    let bed = Bed::new();
-    let topic = bed.topic("roundtrip").await;
+async fn a_produced_record_is_read_back_unchanged() {
+    let kafka = TestCluster::new();
+    let topic = kafka.topic("roundtrip").await;
     let binary = (0..=255u8).collect::<Vec<_>>();
     let full = NewRecord {
         key: Some(Bytes::from_static(b"\x00key\xff")),
@@ -29,13 +29,13 @@ async fn a_record_comes_back_as_it_was() {
     };
     let none = NewRecord::default();
     let empty = NewRecord { key: Some(Bytes::new()), value: Some(Bytes::new()), ..NewRecord::default() };
-    let producer = bed.producer();
+    let producer = kafka.producer();
     for (offset, record) in [&full, &none, &empty].into_iter().enumerate() {
         let sent = producer.send(&topic, record).await.expect("append");
         assert_eq!(sent.offset, offset as i64);
     }
 
-    let (records, end) = read_all(&mut bed.reader(&topic, 0)).await;
+    let (records, end) = read_all(&mut kafka.reader(&topic, 0)).await;
     assert_eq!((end.end, end.next), (Some(3), 3));
     let [first, second, third] = &records[..] else { panic!("{records:?}") };
     assert_eq!(first.key, full.key);
@@ -49,28 +49,29 @@ async fn a_record_comes_back_as_it_was() {
 
 #[tokio::test]
 #[ignore = "needs Kafka: cargo verify"]
-async fn the_time_is_the_brokers_where_the_topic_says_so() {
-    let bed = Bed::new();
+async fn log_append_time_replaces_the_producers_timestamp() {
+    let kafka = TestCluster::new();
     let topic = unique("append-time");
     let config = BTreeMap::from([("message.timestamp.type".to_owned(), "LogAppendTime".to_owned())]);
-    bed.admin
+    kafka
+        .admin
         .create_topic(&topic, &NewTopic { partitions: 1, replication: 1, config })
         .await
         .expect("create");
-    bed.settled(&topic).await;
+    kafka.wait_created(&topic).await;
     let record = NewRecord { timestamp: Some(1), ..numbered(0) };
-    let sent = bed.producer().send(&topic, &record).await.expect("append");
-    let (records, _) = read_all(&mut bed.reader(&topic, 0)).await;
+    let sent = kafka.producer().send(&topic, &record).await.expect("append");
+    let (records, _) = read_all(&mut kafka.reader(&topic, 0)).await;
     assert!(sent.timestamp > 1_700_000_000_000, "{sent:?}");
     assert_eq!(records[0].timestamp, sent.timestamp);
 }
 
 #[tokio::test]
 #[ignore = "needs Kafka: cargo verify"]
-async fn what_is_enqueued_together_is_appended_in_order() {
-    let bed = Bed::new();
-    let topic = bed.topic("order").await;
-    let producer = bed.producer();
+async fn enqueued_records_are_appended_in_order() {
+    let kafka = TestCluster::new();
+    let topic = kafka.topic("order").await;
+    let producer = kafka.producer();
     let deliveries = (0..500)
         .map(|value| producer.enqueue(&topic, &numbered(value)).expect("enqueue"))
         .collect::<Vec<_>>();
@@ -79,27 +80,27 @@ async fn what_is_enqueued_together_is_appended_in_order() {
     for (offset, delivery) in deliveries.into_iter().enumerate() {
         assert_eq!(delivery.await.expect("delivered").offset, offset as i64);
     }
-    let (records, _) = read_all(&mut bed.reader(&topic, 0)).await;
+    let (records, _) = read_all(&mut kafka.reader(&topic, 0)).await;
     assert_eq!(values(&records), (0..500).map(|value| value.to_string()).collect::<Vec<_>>());
 }
 
 #[tokio::test]
 #[ignore = "needs Kafka: cargo verify"]
-async fn what_cannot_be_appended_is_told_apart() {
-    let bed = Bed::new();
-    let topic = bed.topic("refused").await;
-    let producer = bed.producer();
+async fn oversized_records_invalid_headers_and_missing_topics_have_distinct_errors() {
+    let kafka = TestCluster::new();
+    let topic = kafka.topic("refused").await;
+    let producer = kafka.producer();
     let large = NewRecord { value: Some(vec![0; 2_000_000].into()), ..NewRecord::default() };
-    let refused = producer.send(&topic, &large).await;
-    assert!(matches!(refused, Err(Error::TooLarge { bytes: 2_000_000, .. })), "{refused:?}");
+    let result = producer.send(&topic, &large).await;
+    assert!(matches!(result, Err(Error::TooLarge { bytes: 2_000_000, .. })), "{result:?}");
     let nul = NewRecord { headers: vec![Header::new("a\0b", "")], ..NewRecord::default() };
-    let refused = producer.send(&topic, &nul).await;
-    assert!(matches!(refused, Err(Error::Invalid { .. })), "{refused:?}");
+    let result = producer.send(&topic, &nul).await;
+    assert!(matches!(result, Err(Error::Invalid { .. })), "{result:?}");
     let missing = producer.send(&unique("missing"), &numbered(0)).await;
     assert!(matches!(missing, Err(Error::TopicMissing { .. })), "{missing:?}");
 }
 
-fn nowhere(queue_records: u32) -> Producer {
+fn producer_without_brokers(queue_records: u32) -> Producer {
     let connection = Connection::plain(["127.0.0.1:1"], "test");
     let settings = ProducerSettings {
         delivery_limit: Duration::from_secs(1),
@@ -110,18 +111,18 @@ fn nowhere(queue_records: u32) -> Producer {
 }
 
 #[tokio::test]
-async fn with_no_broker_a_delivery_ends_within_its_limit_and_was_not_made() {
+async fn sending_without_brokers_fails_in_time_as_not_delivered() {
     let started = tokio::time::Instant::now();
-    let answer = nowhere(100).send("t", &numbered(0)).await;
-    assert!(matches!(answer, Err(Error::NotDelivered { .. })), "{answer:?}");
+    let result = producer_without_brokers(100).send("t", &numbered(0)).await;
+    assert!(matches!(result, Err(Error::NotDelivered { .. })), "{result:?}");
     assert!(started.elapsed() < Duration::from_secs(3), "{:?}", started.elapsed());
 }
 
 #[tokio::test]
-async fn a_full_queue_is_an_answer() {
-    let producer = nowhere(2);
-    let waiting = [producer.enqueue("t", &numbered(0)), producer.enqueue("t", &numbered(1))];
-    assert!(waiting.iter().all(Result::is_ok));
+async fn enqueueing_fails_when_the_queue_is_full() {
+    let producer = producer_without_brokers(2);
+    let pending = [producer.enqueue("t", &numbered(0)), producer.enqueue("t", &numbered(1))];
+    assert!(pending.iter().all(Result::is_ok));
     let third = producer.enqueue("t", &numbered(2)).map(|_| ());
     assert_eq!(third, Err(Error::QueueFull { topic: "t".into() }));
     let flushed = producer.flush(Duration::from_millis(100)).await;

@@ -9,8 +9,8 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use crate::acl::{self, ClusterAcl};
-use crate::cluster::{LIMIT, unique};
-use crate::security::{MUTUAL, SASL, SASL_TLS, TLS, at, certified, password, pem, trusting};
+use crate::cluster::{TIMEOUT, unique};
+use crate::security::{MUTUAL, SASL, SASL_TLS, TLS, listener, mutual_tls, password, pem, server_tls};
 
 const PLAINTEXT: u16 = 9092;
 
@@ -19,7 +19,7 @@ static CLUSTER_ACLS: Mutex<()> = Mutex::const_new(());
 
 /// Polls until `call` returns `expected`, because quotas and ACLs reach the brokers asynchronously.
 async fn eventually<T: Debug + PartialEq>(expected: T, call: impl AsyncFn() -> T) {
-    let deadline = Instant::now() + LIMIT;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         let actual = call().await;
         if actual == expected {
@@ -31,7 +31,7 @@ async fn eventually<T: Debug + PartialEq>(expected: T, call: impl AsyncFn() -> T
 }
 
 async fn set_change_and_remove(connection: Connection) {
-    let quotas = ProducerQuotas::new(connection, LIMIT);
+    let quotas = ProducerQuotas::new(connection, TIMEOUT);
     let prefix = unique("quota");
     let (a, b) = (format!("{prefix}.a"), format!("{prefix}.b"));
     for (rate_a, rate_b) in [(Some(1024), Some(5 << 30)), (Some(2048), None), (None, None)] {
@@ -45,24 +45,24 @@ async fn set_change_and_remove(connection: Connection) {
 #[tokio::test]
 #[ignore = "needs Kafka: cargo verify"]
 async fn quotas_are_managed_over_plaintext() {
-    set_change_and_remove(at(PLAINTEXT, None, None)).await;
+    set_change_and_remove(listener(PLAINTEXT, None, None)).await;
 }
 
 #[tokio::test]
 #[ignore = "needs Kafka: cargo verify"]
 async fn quotas_are_managed_over_tls() {
-    set_change_and_remove(at(TLS, Some(trusting()), None)).await;
+    set_change_and_remove(listener(TLS, Some(server_tls()), None)).await;
     let _acls = CLUSTER_ACLS.lock().await;
-    set_change_and_remove(at(MUTUAL, Some(certified()), None)).await;
+    set_change_and_remove(listener(MUTUAL, Some(mutual_tls()), None)).await;
 }
 
 #[tokio::test]
 #[ignore = "needs Kafka: cargo verify"]
 async fn quotas_are_managed_over_sasl() {
     let admin = |mechanism| Some(password(mechanism, "admin-secret"));
-    set_change_and_remove(at(SASL, None, admin(Mechanism::ScramSha512))).await;
-    set_change_and_remove(at(SASL_TLS, Some(trusting()), admin(Mechanism::ScramSha512))).await;
-    set_change_and_remove(at(SASL_TLS, Some(trusting()), admin(Mechanism::Plain))).await;
+    set_change_and_remove(listener(SASL, None, admin(Mechanism::ScramSha512))).await;
+    set_change_and_remove(listener(SASL_TLS, Some(server_tls()), admin(Mechanism::ScramSha512))).await;
+    set_change_and_remove(listener(SASL_TLS, Some(server_tls()), admin(Mechanism::Plain))).await;
 }
 
 #[tokio::test]
@@ -70,15 +70,21 @@ async fn quotas_are_managed_over_sasl() {
 async fn rejected_credentials_and_certificates_have_their_own_errors() {
     let wrong_ca = Tls { ca: Some(pem("client.crt")), client: None };
     for (connection, reason) in [
-        (at(SASL, None, Some(password(Mechanism::ScramSha512, "wrong"))), "KafkaUnauthenticated"),
-        (at(SASL_TLS, Some(trusting()), Some(password(Mechanism::Plain, "wrong"))), "KafkaUnauthenticated"),
+        (listener(SASL, None, Some(password(Mechanism::ScramSha512, "wrong"))), "KafkaUnauthenticated"),
+        (
+            listener(SASL_TLS, Some(server_tls()), Some(password(Mechanism::Plain, "wrong"))),
+            "KafkaUnauthenticated",
+        ),
         // The test brokers do not enable this mechanism.
-        (at(SASL, None, Some(password(Mechanism::ScramSha256, "admin-secret"))), "KafkaUnauthenticated"),
-        (at(MUTUAL, Some(trusting()), None), "KafkaUnauthenticated"),
-        (at(TLS, Some(wrong_ca), None), "UntrustedCertificate"),
+        (
+            listener(SASL, None, Some(password(Mechanism::ScramSha256, "admin-secret"))),
+            "KafkaUnauthenticated",
+        ),
+        (listener(MUTUAL, Some(server_tls()), None), "KafkaUnauthenticated"),
+        (listener(TLS, Some(wrong_ca), None), "UntrustedCertificate"),
     ] {
         println!("{connection:?}");
-        let quotas = ProducerQuotas::new(connection, LIMIT);
+        let quotas = ProducerQuotas::new(connection, TIMEOUT);
         eventually(Err(reason), async || quotas.describe("").await.map_err(|error| error.reason())).await;
     }
 }
@@ -89,8 +95,8 @@ async fn each_missing_acl_is_named() {
     const PRINCIPAL: &str = "User:decree";
     let _acls = CLUSTER_ACLS.lock().await;
     let user = Sasl { username: "decree".into(), ..password(Mechanism::ScramSha512, "decree-secret") };
-    let connection = at(SASL, None, Some(user));
-    let quotas = ProducerQuotas::new(connection.clone(), LIMIT);
+    let connection = listener(SASL, None, Some(user));
+    let quotas = ProducerQuotas::new(connection.clone(), TIMEOUT);
     let missing = |result: Result<(), Error>| match result {
         Ok(()) => None,
         Err(Error::Unauthorized { needs, .. }) => Some(needs),

@@ -8,13 +8,13 @@ use decree_kafka::{
     ReaderSettings, Sasl, Tls,
 };
 
-use crate::cluster::{Bed, LIMIT, numbered, read_all, unique, values};
+use crate::cluster::{TIMEOUT, TestCluster, numbered, read_all, unique, values};
 
 pub(crate) const TLS: u16 = 9093;
 pub(crate) const MUTUAL: u16 = 9094;
 pub(crate) const SASL: u16 = 9095;
 pub(crate) const SASL_TLS: u16 = 9096;
-const SHORT: Duration = Duration::from_secs(5);
+const SHORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) fn pem(file: &str) -> String {
     let folder =
@@ -23,20 +23,20 @@ pub(crate) fn pem(file: &str) -> String {
 }
 
 /// Connects to the test cluster's brokers on another port.
-pub(crate) fn at(port: u16, tls: Option<Tls>, sasl: Option<Sasl>) -> Connection {
+pub(crate) fn listener(port: u16, tls: Option<Tls>, sasl: Option<Sasl>) -> Connection {
     let servers = std::env::var("DECREE_KAFKA").expect("DECREE_KAFKA names the bootstrap servers");
     let hosts = servers.split(',').filter_map(|server| server.split_once(':'));
     let servers: Vec<_> = hosts.map(|(host, _)| format!("{host}:{port}")).collect();
     Connection::plain(servers, "decree-kafka-test").secured(tls, sasl)
 }
 
-pub(crate) fn trusting() -> Tls {
+pub(crate) fn server_tls() -> Tls {
     Tls { ca: Some(pem("ca.crt")), client: None }
 }
 
-pub(crate) fn certified() -> Tls {
+pub(crate) fn mutual_tls() -> Tls {
     let client = ClientCertificate { certificate: pem("client.crt"), key: pem("client.key") };
-    Tls { client: Some(client), ..trusting() }
+    Tls { client: Some(client), ..server_tls() }
 }
 
 pub(crate) fn password(mechanism: Mechanism, password: &str) -> Sasl {
@@ -45,64 +45,64 @@ pub(crate) fn password(mechanism: Mechanism, password: &str) -> Sasl {
 
 #[tokio::test]
 #[ignore = "needs Kafka: cargo verify"]
-async fn every_kind_of_listener_is_written_and_read() {
-    let bed = Bed::new();
-    let topic = bed.topic("secured").await;
+async fn producing_and_reading_work_on_every_tls_and_sasl_listener() {
+    let kafka = TestCluster::new();
+    let topic = kafka.topic("secured").await;
     let scram = password(Mechanism::ScramSha512, "admin-secret");
     let plain = password(Mechanism::Plain, "admin-secret");
     let connections = [
-        at(TLS, Some(trusting()), None),
-        at(MUTUAL, Some(certified()), None),
-        at(SASL, None, Some(scram.clone())),
-        at(SASL_TLS, Some(trusting()), Some(scram)),
-        at(SASL_TLS, Some(trusting()), Some(plain)),
+        listener(TLS, Some(server_tls()), None),
+        listener(MUTUAL, Some(mutual_tls()), None),
+        listener(SASL, None, Some(scram.clone())),
+        listener(SASL_TLS, Some(server_tls()), Some(scram)),
+        listener(SASL_TLS, Some(server_tls()), Some(plain)),
     ];
     for (number, connection) in connections.iter().enumerate() {
-        let settings = ProducerSettings { delivery_limit: LIMIT, ..ProducerSettings::default() };
+        let settings = ProducerSettings { delivery_limit: TIMEOUT, ..ProducerSettings::default() };
         let producer = Producer::open(connection, &settings).expect("open");
         producer.send(&topic, &numbered(number)).await.expect("append");
         let settings = ReaderSettings::new(&topic, 0, unique("group"));
         let mut reader = Reader::open(connection, settings).expect("open");
         let expected: Vec<_> = (0..=number).map(|number| number.to_string()).collect();
         assert_eq!(values(&read_all(&mut reader).await.0), expected, "{connection:?}");
-        let admin = Admin::open(connection, LIMIT).expect("open");
+        let admin = Admin::open(connection, TIMEOUT).expect("open");
         assert!(admin.topic(&topic).await.expect("describe").is_some());
     }
 }
 
 /// The error reason from each client type on a connection that either side rejects.
-async fn refusals(connection: &Connection) -> Vec<&'static str> {
-    let admin = Admin::open(connection, SHORT).expect("open");
-    let settings = ProducerSettings { delivery_limit: SHORT, ..ProducerSettings::default() };
+async fn rejection_reasons(connection: &Connection) -> Vec<&'static str> {
+    let admin = Admin::open(connection, SHORT_TIMEOUT).expect("open");
+    let settings = ProducerSettings { delivery_limit: SHORT_TIMEOUT, ..ProducerSettings::default() };
     let producer = Producer::open(connection, &settings).expect("open");
     let multi = MultiReader::open(connection, "g", 64).expect("open");
     vec![
-        refusal(async || admin.topic("t").await.map(drop)).await,
-        refusal(async || producer.send("t", &numbered(0)).await.map(drop)).await,
-        refusal(async || {
+        rejection_reason(async || admin.topic("t").await.map(drop)).await,
+        rejection_reason(async || producer.send("t", &numbered(0)).await.map(drop)).await,
+        rejection_reason(async || {
             let mut reader = Reader::open(connection, ReaderSettings::new("t", 0, "g"))?;
-            reader.next(1, 1, LIMIT).await.map(drop)
+            reader.next(1, 1, TIMEOUT).await.map(drop)
         })
         .await,
-        refusal(async || multi.next(1, SHORT).await.map(drop)).await,
+        rejection_reason(async || multi.next(1, SHORT_TIMEOUT).await.map(drop)).await,
     ]
 }
 
 /// Retries until the call is rejected, because a slow response is not a rejection.
-async fn refusal(ask: impl AsyncFn() -> Result<(), Error>) -> &'static str {
-    let deadline = tokio::time::Instant::now() + 3 * LIMIT;
+async fn rejection_reason(call: impl AsyncFn() -> Result<(), Error>) -> &'static str {
+    let deadline = tokio::time::Instant::now() + 3 * TIMEOUT;
     loop {
-        let answer = ask().await;
+        let result = call().await;
         let slow = matches!(
-            &answer,
+            &result,
             Ok(()) | Err(Error::Unreachable { .. } | Error::Timeout { .. } | Error::NotDelivered { .. })
         );
         if slow && tokio::time::Instant::now() < deadline {
             continue;
         }
-        let error = answer.expect_err("refused");
+        let error = result.expect_err("the connection is rejected");
         println!("{error}");
-        assert!(error.retryable(), "it may be mended at the other end: {error:?}");
+        assert!(error.retryable(), "a fix on the brokers must be picked up: {error:?}");
         return error.reason();
     }
 }
@@ -111,23 +111,26 @@ async fn refusal(ask: impl AsyncFn() -> Result<(), Error>) -> &'static str {
 #[ignore = "needs Kafka: cargo verify"]
 async fn a_wrong_password_is_unauthenticated() {
     for connection in [
-        at(SASL, None, Some(password(Mechanism::ScramSha512, "wrong"))),
-        at(SASL_TLS, Some(trusting()), Some(password(Mechanism::Plain, "wrong"))),
+        listener(SASL, None, Some(password(Mechanism::ScramSha512, "wrong"))),
+        listener(SASL_TLS, Some(server_tls()), Some(password(Mechanism::Plain, "wrong"))),
     ] {
-        assert_eq!(refusals(&connection).await, ["KafkaUnauthenticated"; 4], "{connection:?}");
+        assert_eq!(rejection_reasons(&connection).await, ["KafkaUnauthenticated"; 4], "{connection:?}");
     }
 }
 
 #[tokio::test]
 #[ignore = "needs Kafka: cargo verify"]
-async fn a_listener_that_wants_a_certificate_does_not_take_none() {
-    assert_eq!(refusals(&at(MUTUAL, Some(trusting()), None)).await, ["KafkaUnauthenticated"; 4]);
+async fn a_mutual_tls_listener_rejects_a_client_without_a_certificate() {
+    assert_eq!(
+        rejection_reasons(&listener(MUTUAL, Some(server_tls()), None)).await,
+        ["KafkaUnauthenticated"; 4]
+    );
 }
 
 #[tokio::test]
 #[ignore = "needs Kafka: cargo verify"]
-async fn brokers_that_nobody_vouches_for_are_untrusted() {
+async fn brokers_signed_by_an_unknown_ca_are_untrusted() {
     // A valid certificate, but not the CA that signed the brokers' certificates.
     let tls = Tls { ca: Some(pem("client.crt")), client: None };
-    assert_eq!(refusals(&at(TLS, Some(tls), None)).await, ["UntrustedCertificate"; 4]);
+    assert_eq!(rejection_reasons(&listener(TLS, Some(tls), None)).await, ["UntrustedCertificate"; 4]);
 }
