@@ -1,5 +1,8 @@
 //! The single definition of every label, annotation, field manager and derived object name.
 
+#[doc(hidden)]
+pub use crate::compat::in_labels::*;
+
 /// Prefix of all Decree labels and annotations.
 pub const PREFIX: &str = "decree.dev/";
 /// Pod label that enables injection and names the pod's engine.
@@ -13,7 +16,7 @@ pub const FINALIZER: &str = "decree.dev/topics";
 /// Pod annotation, set by Decree, that records the injection result.
 pub const STATUS: &str = "decree.dev/status";
 /// Pod label, set by Decree, that marks an uninjected pod and excludes it from the group's disruption budget.
-pub const BARE: &str = "decree.dev/bare";
+pub const UNINJECTED: &str = "decree.dev/bare";
 
 /// Pod readiness gate and condition. True when the member has the group's log and no promotion is pending.
 pub const MEMBER_GATE: &str = "decree.dev/member";
@@ -35,7 +38,7 @@ pub const RESET_DIGESTS: &str = "decree.dev/reset-digests";
 pub const ACCEPT_REPLAY: &str = "decree.dev/accept-replay";
 /// Pod annotation, set by Decree, with the last time it prompted the kubelet to refresh the sidecar
 /// configuration.
-pub const TOLD: &str = "decree.dev/told";
+pub const REFRESH_REQUESTED: &str = "decree.dev/told";
 
 /// Group annotation with the incarnation that lost its quorum. Approves recovery and accepts the data loss.
 pub const RECOVER: &str = "decree.dev/recover";
@@ -74,7 +77,7 @@ pub const CA_FIELD_MANAGER: &str = "decree-ca";
 
 /// Name of the sidecar configuration Secret in the engine's namespace.
 #[must_use]
-pub fn document_secret(engine: &str) -> String {
+pub fn config_secret(engine: &str) -> String {
     format!("decree-{engine}")
 }
 

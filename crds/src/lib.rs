@@ -6,6 +6,7 @@
 #![warn(missing_docs)]
 #![allow(unreachable_pub)] // KubeSchema copies each type into a function, where `pub` is unreachable
 
+mod compat;
 pub mod engine;
 pub mod group;
 pub mod labels;

@@ -6,22 +6,26 @@ use kube::CustomResourceExt;
 use serde_json::json;
 
 #[test]
-fn the_crd_names_what_the_api_promises() {
+fn the_engine_crd_has_its_names_and_rules_and_a_structural_schema() {
     let crd = serde_json::to_value(DecisionEngine::crd()).unwrap();
     let text = crd.to_string();
     assert_eq!(crd["metadata"]["name"], "decisionengines.decree.dev");
     assert_eq!(crd["spec"]["names"]["shortNames"][0], "deng");
     assert!(text.contains(r#""x-kubernetes-list-map-keys":["class"]"#), "agents is a map list");
     assert!(text.contains("exactly one of replicate and apply"));
-    assert!(!text.contains(r#""format":"uint"#), "Kubernetes knows no unsigned formats");
+    assert!(!text.contains(r#""format":"uint"#), "Kubernetes has no unsigned formats");
     assert!(!text.contains(r#""$ref""#), "a structural schema has no references");
     let spec = &crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"];
     let image = &spec["properties"]["sidecar"]["properties"]["image"];
-    assert_eq!((&image["minLength"], &image["maxLength"]), (&json!(null), &json!(512)), "it may be empty");
+    assert_eq!(
+        (&image["minLength"], &image["maxLength"]),
+        (&json!(null), &json!(512)),
+        "the image may be empty"
+    );
 }
 
 #[test]
-fn defaults_are_filled_in() {
+fn an_engine_spec_gets_defaults_for_omitted_fields() {
     let engine: DecisionEngine = serde_yaml::from_str(
         "
 apiVersion: decree.dev/v1alpha1
@@ -56,7 +60,7 @@ spec:
 }
 
 #[test]
-fn one_thing_orders_and_goes_on_to() {
+fn the_schema_requires_a_backend_and_forbids_changing_it() {
     let crd = serde_json::to_value(DecisionEngine::crd()).unwrap();
     let spec = &crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"];
     let rules = spec["x-kubernetes-validations"].to_string();
@@ -71,7 +75,7 @@ fn one_thing_orders_and_goes_on_to() {
 }
 
 #[test]
-fn what_was_adopted_is_not_deleted() {
+fn the_schema_forbids_deleting_an_adopted_topic() {
     let crd = serde_json::to_value(DecisionEngine::crd()).unwrap();
     let kafka =
         &crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"]["properties"]["kafka"];
@@ -81,7 +85,7 @@ fn what_was_adopted_is_not_deleted() {
 }
 
 #[test]
-fn a_group_has_the_columns_and_rules_that_it_promises() {
+fn the_group_crd_has_its_names_and_rules_and_a_structural_schema() {
     let crd = serde_json::to_value(ConsensusGroup::crd()).unwrap();
     assert_eq!(crd["metadata"]["name"], "consensusgroups.decree.dev");
     assert_eq!(crd["spec"]["names"]["shortNames"][0], "dcg");
@@ -89,12 +93,12 @@ fn a_group_has_the_columns_and_rules_that_it_promises() {
     assert!(text.contains(r#""x-kubernetes-list-map-keys":["id"]"#), "members is a map list");
     assert!(text.contains("voters must be odd"));
     assert!(text.contains("ingest.topic and publish.topic must differ"));
-    assert!(!text.contains(r#""format":"uint"#), "Kubernetes knows no unsigned formats");
+    assert!(!text.contains(r#""format":"uint"#), "Kubernetes has no unsigned formats");
     assert!(!text.contains(r#""$ref""#), "a structural schema has no references");
 }
 
 #[test]
-fn a_group_of_which_nothing_is_said_has_three_voters() {
+fn an_empty_group_spec_defaults_to_three_voters() {
     let group: ConsensusGroup = serde_yaml::from_str(
         "
 apiVersion: decree.dev/v1alpha1
@@ -109,7 +113,7 @@ spec: {}
 }
 
 #[test]
-fn a_groups_topics_have_names_if_it_gives_none() {
+fn a_group_may_omit_its_topic_names() {
     let group: ConsensusGroup = serde_yaml::from_str(
         "
 apiVersion: decree.dev/v1alpha1

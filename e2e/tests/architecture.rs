@@ -35,7 +35,7 @@ const CRATES: [(&str, &str, &[&str]); 12] = [
 ];
 
 fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the crate lies in the workspace").to_owned()
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the crate is in the workspace").to_owned()
 }
 
 #[test]
@@ -47,20 +47,24 @@ fn crates_import_only_downwards() {
             .filter_map(|line| line.split(['.', ' ', '=']).next())
             .filter(|key| key.starts_with("decree-"))
             .collect();
-        let stray: Vec<_> = used.iter().filter(|key| !allowed.contains(*key)).collect();
-        assert!(stray.is_empty(), "{name} must not depend on {stray:?}");
+        let forbidden: Vec<_> = used.iter().filter(|key| !allowed.contains(*key)).collect();
+        assert!(forbidden.is_empty(), "{name} must not depend on {forbidden:?}");
     }
 }
 
 #[test]
-fn every_file_is_compiled_and_opens_with_its_purpose() {
+fn every_file_is_compiled_and_starts_with_a_module_comment() {
     for (name, folder, _) in CRATES {
         let crate_root = root().join(folder);
-        let reached = tree::reached(&crate_root);
+        let reachable = tree::reachable(&crate_root);
         for file in tree::files(&crate_root) {
-            assert!(reached.contains(&file), "{}: no `mod` of {name} names it", file.display());
+            assert!(reachable.contains(&file), "{}: no `mod` in {name} declares this file", file.display());
             let text = std::fs::read_to_string(&file).unwrap();
-            assert!(text.starts_with("//! "), "{}: it must open with a `//!` sentence", file.display());
+            assert!(
+                text.starts_with("//! "),
+                "{}: the file must start with a `//!` sentence",
+                file.display()
+            );
         }
     }
 }
@@ -94,10 +98,10 @@ fn top_level_modules_and_their_children_import_without_cycles() {
 
 #[test]
 fn only_compatibility_re_exports_name_the_compat_module() {
-    for folder in ["sidecar", "operator"] {
+    for folder in ["crds", "crds/wire", "sidecar", "sidecar/kafka", "operator"] {
         for file in tree::files(&root().join(folder)) {
             let text = std::fs::read_to_string(&file).unwrap();
-            for line in text.lines().filter(|line| line.contains("compat::")) {
+            for line in text.lines().map(str::trim_start).filter(|line| line.contains("compat::")) {
                 assert!(line.starts_with("pub use ") && line.ends_with("::*;"), "{}: {line}", file.display());
             }
         }
@@ -117,7 +121,7 @@ fn unsafe_code_is_in_one_module() {
 }
 
 #[test]
-fn one_tls_provider() {
+fn the_lock_file_has_no_second_tls_provider() {
     let lock = std::fs::read_to_string(root().join("Cargo.lock")).unwrap();
     assert!(
         !lock.contains("name = \"aws-lc-sys\""),
@@ -127,21 +131,21 @@ fn one_tls_provider() {
 
 fn cycle(edges: &Edges) -> Option<Vec<String>> {
     fn visit(
-        at: &str,
+        node: &str,
         edges: &Edges,
         path: &mut Vec<String>,
         done: &mut BTreeSet<String>,
     ) -> Option<Vec<String>> {
-        if let Some(start) = path.iter().position(|p| p == at) {
+        if let Some(start) = path.iter().position(|p| p == node) {
             let mut cycle = path[start..].to_vec();
-            cycle.push(at.to_owned());
+            cycle.push(node.to_owned());
             return Some(cycle);
         }
-        if !done.insert(at.to_owned()) {
+        if !done.insert(node.to_owned()) {
             return None;
         }
-        path.push(at.to_owned());
-        let found = edges.get(at).into_iter().flatten().find_map(|next| visit(next, edges, path, done));
+        path.push(node.to_owned());
+        let found = edges.get(node).into_iter().flatten().find_map(|next| visit(next, edges, path, done));
         path.pop();
         found
     }

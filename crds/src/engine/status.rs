@@ -157,7 +157,7 @@ impl SettingsStatus {
     /// Clears the hash to record that a newer settings entry may follow. The operator then scans from this
     /// position.
     #[must_use]
-    pub fn doubted(self) -> Self {
+    pub fn invalidated(self) -> Self {
         Self { hash: String::new(), ..self }
     }
 }

@@ -12,6 +12,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::position::{Incarnation, Position};
 
+#[doc(hidden)]
+pub use crate::compat::in_ancestor::*;
+
 /// Gap between the last known position and the first position of a new epoch, to cover positions that were
 /// assigned but never observed. Small compared with the deduplication window, which is measured in positions.
 pub const MARGIN: u64 = 65_536;
@@ -44,8 +47,8 @@ impl Ancestor {
 /// Converts a Raft index to a position. `ancestors` is ordered oldest first.
 #[must_use]
 pub fn position(base: Position, ancestors: &[Ancestor], index: u64) -> Position {
-    let of = ancestors.iter().find(|ancestor| ancestor.end().is_some_and(|end| index <= end));
-    Position(of.map_or(base, |of| of.base).0.saturating_add(index))
+    let epoch = ancestors.iter().find(|ancestor| ancestor.end().is_some_and(|end| index <= end));
+    Position(epoch.map_or(base, |epoch| epoch.base).0.saturating_add(index))
 }
 
 /// Converts a position to a Raft index. A position in a gap maps to the next assigned index.
@@ -61,11 +64,15 @@ pub fn index(base: Position, ancestors: &[Ancestor], position: Position) -> u64 
     position.0.saturating_sub(base.0).max(first)
 }
 
-/// Returns the epoch in which `position` was assigned: `own` or an ancestor.
+/// Returns the epoch in which `position` was assigned: `current` or an ancestor.
 #[must_use]
-pub fn life<'a>(own: &'a Incarnation, ancestors: &'a [Ancestor], position: Position) -> &'a Incarnation {
-    let lives = |ancestor: &&Ancestor| ancestor.fork.is_some_and(|fork| position <= fork);
-    ancestors.iter().find(lives).map_or(own, |ancestor| &ancestor.incarnation)
+pub fn epoch_at<'a>(
+    current: &'a Incarnation,
+    ancestors: &'a [Ancestor],
+    position: Position,
+) -> &'a Incarnation {
+    let contains = |ancestor: &&Ancestor| ancestor.fork.is_some_and(|fork| position <= fork);
+    ancestors.iter().find(contains).map_or(current, |ancestor| &ancestor.incarnation)
 }
 
 /// Returns the last Raft index and position inherited from previous epochs, if any. A log that ends at both
@@ -84,27 +91,27 @@ pub fn first(ancestors: &[Ancestor]) -> u64 {
 /// Returns the position after which a new epoch may assign positions, given that all up to `known` may be in
 /// use.
 #[must_use]
-pub fn beyond(known: Position, ancestors: &[Ancestor]) -> Position {
+pub fn add_margin(known: Position, ancestors: &[Ancestor]) -> Position {
     let margin = if last(ancestors).is_some() { MARGIN } else { WIDE_MARGIN };
     Position(known.0.saturating_add(margin))
 }
 
 /// Computes the ancestors of a new epoch that inherits a member's log.
 ///
-/// That log belongs to epoch `of`, one of `lives`, and ends at Raft index `last` inclusive. If `last` is
+/// That log belongs to epoch `source`, one of `epochs`, and ends at Raft index `last` inclusive. If `last` is
 /// `None`, nothing is inherited.
 #[must_use]
-pub fn forked(lives: &[Ancestor], of: &Incarnation, last: Option<u64>) -> Vec<Ancestor> {
-    let (mut first, mut over) = (0, false);
+pub fn forked(epochs: &[Ancestor], source: &Incarnation, last: Option<u64>) -> Vec<Ancestor> {
+    let (mut first, mut past_source) = (0, false);
     let mut forked = Vec::new();
-    for life in lives {
-        let own = life.incarnation == *of;
-        let end = if own { last } else { life.end().zip(last).map(|(end, last)| end.min(last)) };
-        let end = end.filter(|end| !over && *end >= first);
+    for epoch in epochs {
+        let is_source = epoch.incarnation == *source;
+        let end = if is_source { last } else { epoch.end().zip(last).map(|(end, last)| end.min(last)) };
+        let end = end.filter(|end| !past_source && *end >= first);
         first = end.map_or(first, |end| end + 1);
-        over |= own;
-        let fork = end.map(|end| Position(life.base.0.saturating_add(end)));
-        forked.push(Ancestor { fork, ..life.clone() });
+        past_source |= is_source;
+        let fork = end.map(|end| Position(epoch.base.0.saturating_add(end)));
+        forked.push(Ancestor { fork, ..epoch.clone() });
     }
     forked
 }
@@ -113,45 +120,47 @@ pub fn forked(lives: &[Ancestor], of: &Incarnation, last: Option<u64>) -> Vec<An
 mod tests {
     use super::*;
 
-    fn life(name: &str, base: u64, fork: Option<u64>) -> Ancestor {
+    fn epoch(name: &str, base: u64, fork: Option<u64>) -> Ancestor {
         Ancestor { incarnation: Incarnation(name.into()), base: Position(base), fork: fork.map(Position) }
     }
 
-    fn lives() -> [Ancestor; 3] {
-        [life("a", 0, Some(70)), life("lost", 500, None), life("b", 65_629, Some(65_719))]
+    fn epochs() -> [Ancestor; 3] {
+        [epoch("a", 0, Some(70)), epoch("lost", 500, None), epoch("b", 65_629, Some(65_719))]
     }
 
     #[test]
-    fn each_index_has_a_position_of_its_life_and_back() {
-        let (base, lives) = (Position(131_209), lives());
-        for (of, is) in [(0, 0), (70, 70), (71, 65_700), (90, 65_719), (91, 131_300), (99, 131_308)] {
-            assert_eq!(position(base, &lives, of), Position(is), "{of}");
-            assert_eq!(index(base, &lives, Position(is)), of, "{is}");
+    fn indexes_and_positions_convert_both_ways_across_epochs() {
+        let (base, epochs) = (Position(131_209), epochs());
+        for (raft_index, expected) in
+            [(0, 0), (70, 70), (71, 65_700), (90, 65_719), (91, 131_300), (99, 131_308)]
+        {
+            assert_eq!(position(base, &epochs, raft_index), Position(expected), "{raft_index}");
+            assert_eq!(index(base, &epochs, Position(expected)), raft_index, "{expected}");
         }
-        for (never_given, next) in [(71, 71), (700, 71), (65_699, 71), (65_720, 91), (131_299, 91)] {
-            assert_eq!(index(base, &lives, Position(never_given)), next, "{never_given}");
+        for (in_gap, next) in [(71, 71), (700, 71), (65_699, 71), (65_720, 91), (131_299, 91)] {
+            assert_eq!(index(base, &epochs, Position(in_gap)), next, "{in_gap}");
         }
-        let own = Incarnation("own".into());
+        let current = Incarnation("own".into());
         for (at, name) in [(0, "a"), (70, "a"), (71, "b"), (65_719, "b"), (65_720, "own")] {
-            assert_eq!(super::life(&own, &lives, Position(at)).0, name, "{at}");
+            assert_eq!(epoch_at(&current, &epochs, Position(at)).0, name, "{at}");
         }
     }
 
     #[test]
     fn positions_grow_with_indexes() {
-        let (base, lives) = (Position(131_209), lives());
-        let all: Vec<_> = (0..200).map(|of| position(base, &lives, of)).collect();
-        assert!(all.windows(2).all(|two| two[0] < two[1]));
+        let (base, epochs) = (Position(131_209), epochs());
+        let all: Vec<_> = (0..200).map(|index| position(base, &epochs, index)).collect();
+        assert!(all.windows(2).all(|pair| pair[0] < pair[1]));
         let without = (position(Position(7), &[], 3), index(Position(7), &[], Position(2)));
         assert_eq!(without, (Position(10), 0));
     }
 
     #[test]
-    fn a_fork_cuts_what_came_after_it() {
-        let all = [life("a", 0, Some(70)), life("b", 65_629, Some(65_719)), life("c", 131_209, None)];
-        let forks = |of: &str, last| {
-            let forked = forked(&all, &Incarnation(of.into()), last);
-            forked.into_iter().map(|life| life.fork.map(|fork| fork.0)).collect::<Vec<_>>()
+    fn a_fork_drops_the_entries_after_its_last_index() {
+        let all = [epoch("a", 0, Some(70)), epoch("b", 65_629, Some(65_719)), epoch("c", 131_209, None)];
+        let forks = |source: &str, last| {
+            let forked = forked(&all, &Incarnation(source.into()), last);
+            forked.into_iter().map(|epoch| epoch.fork.map(|fork| fork.0)).collect::<Vec<_>>()
         };
         assert_eq!(forks("c", Some(95)), [Some(70), Some(65_719), Some(131_304)]);
         assert_eq!(forks("c", Some(80)), [Some(70), Some(65_709), None], "a lagging learner");
@@ -163,9 +172,9 @@ mod tests {
         );
         assert_eq!(forks("a", Some(75)), [Some(75), None, None]);
         assert_eq!(forks("c", None), [None, None, None]);
-        for (of, last, at) in [("c", 95, 131_304), ("c", 80, 65_709), ("c", 10, 10), ("b", 99, 65_728)] {
-            let forked = forked(&all, &Incarnation(of.into()), Some(last));
-            assert_eq!(super::last(&forked), Some((last, Position(at))), "{of} {last}");
+        for (source, last, at) in [("c", 95, 131_304), ("c", 80, 65_709), ("c", 10, 10), ("b", 99, 65_728)] {
+            let forked = forked(&all, &Incarnation(source.into()), Some(last));
+            assert_eq!(super::last(&forked), Some((last, Position(at))), "{source} {last}");
         }
         assert_eq!(super::last(&forked(&all, &Incarnation("c".into()), None)), None);
     }

@@ -92,7 +92,7 @@ impl Command {
     #[must_use]
     pub fn identity(&self, engine: &EngineName, incarnation: &Incarnation, position: Position) -> Identity {
         match &self.id {
-            Some(id) => self.named(engine, id),
+            Some(id) => self.identity_with_id(engine, id),
             None => Identity { source: format!("kafka:{incarnation}/0"), id: position.to_string() },
         }
     }
@@ -100,10 +100,10 @@ impl Command {
     /// Returns the identity before the command is ordered, or `None` if it has no ID.
     #[must_use]
     pub fn proposed_identity(&self, engine: &EngineName) -> Option<Identity> {
-        self.id.as_ref().map(|id| self.named(engine, id))
+        self.id.as_ref().map(|id| self.identity_with_id(engine, id))
     }
 
-    fn named(&self, engine: &EngineName, id: &str) -> Identity {
+    fn identity_with_id(&self, engine: &EngineName, id: &str) -> Identity {
         Identity { source: self.source.clone().unwrap_or_else(|| engine_source(engine)), id: id.to_owned() }
     }
 
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn identity_is_the_clients_source_or_the_engine_never_the_place() {
+    fn the_identity_source_is_the_clients_or_defaults_to_the_engine() {
         let topic = Incarnation("t".into());
         let mut command = Command { id: Some("1".into()), ..Command::default() };
         assert_eq!(command.identity(&engine(), &topic, Position(3)).source, "/decree/shop/policy");
@@ -167,13 +167,13 @@ mod tests {
     }
 
     #[test]
-    fn a_plain_record_is_its_place() {
+    fn a_record_without_an_id_is_identified_by_its_position() {
         let identity = Command::default().identity(&engine(), &Incarnation("t".into()), Position(3));
         assert_eq!((identity.source.as_str(), identity.id.as_str()), ("kafka:t/0", "3"));
     }
 
     #[test]
-    fn a_fingerprint_ignores_trace_and_time_and_sees_the_rest() {
+    fn a_fingerprint_ignores_trace_and_time_but_covers_type_and_request() {
         let base = Command {
             kind: Some("a".into()),
             content_type: Some("b".into()),

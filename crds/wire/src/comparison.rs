@@ -55,7 +55,7 @@ pub struct Responses {
 pub struct ResponseFingerprint(u32);
 
 impl ResponseFingerprint {
-    /// Stands for a position without a response that the digest covers.
+    /// Marks a position without a response that the digest covers.
     pub const NONE: Self = Self(0);
 
     /// Combines a status with the start of a body's hash.
@@ -85,7 +85,7 @@ impl Comparison {
     }
 
     /// Drops whatever exceeds the limits, because any client may write a heartbeat.
-    pub(crate) fn fit(&mut self) {
+    pub(crate) fn truncate_to_limits(&mut self) {
         if let Some(responses) = &mut self.responses {
             responses.fingerprints.truncate(MAX_RESPONSES);
             responses.requests.retain(|(_, request)| request.len() <= MAX_DESCRIPTION);
@@ -105,7 +105,7 @@ impl Responses {
     /// The first position at which both have a fingerprint and those differ.
     #[must_use]
     pub fn first_difference(&self, other: &Self) -> Option<Position> {
-        let end = |of: &Self| of.first.0.saturating_add(of.fingerprints.len() as u64);
+        let end = |side: &Self| side.first.0.saturating_add(side.fingerprints.len() as u64);
         let shared = self.first.0.max(other.first.0)..end(self).min(end(other));
         shared.map(Position).find(|at| self.at(*at).zip(other.at(*at)).is_some_and(|(a, b)| a != b))
     }

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::PROTOCOL_LEVEL;
 use crate::settings::Settings;
-use crate::shown::shown;
+use crate::shown::truncate;
 use crate::snapshot::SnapshotEntry;
 
 /// A control entry. A replica halts at an unknown kind, because ignoring it could make the replica diverge.
@@ -78,20 +78,20 @@ impl Control {
                 format!("the value is {} bytes, over the limit of {MAX_VALUE}", value.len()),
             );
         }
-        let read = match kind {
+        let decoded = match kind {
             SETTINGS => serde_json::from_slice(value).map(Self::Settings),
             BARRIER => serde_json::from_slice(value).map(Self::Barrier),
             SNAPSHOT => serde_json::from_slice(value).map(Self::Snapshot),
             _ => return Self::unknown(kind, "this version of Decree does not support it".into()),
         };
-        match read {
+        match decoded {
             Ok(Self::Settings(settings)) if settings.level() > PROTOCOL_LEVEL => Self::unknown(
                 kind,
                 format!("it needs protocol level {}, and this build has {PROTOCOL_LEVEL}", settings.level()),
             ),
             Ok(control) => control,
             Err(error) => {
-                Self::unknown(kind, format!("the value cannot be parsed: {}", shown(&error.to_string())))
+                Self::unknown(kind, format!("the value cannot be parsed: {}", truncate(&error.to_string())))
             }
         }
     }
@@ -106,16 +106,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_kind_or_a_field_of_a_later_version_is_unknown_and_not_dropped() {
+    fn a_kind_or_field_from_a_newer_version_decodes_as_unknown() {
         assert!(matches!(Control::decode("freeze", b"{}"), Control::Unknown { .. }));
         let later = br#"{"engine":{"namespace":"a","name":"b"},"cluster":"c","dedup":{"window":1,"outcomes":1,"outcomeBytes":1},"classes":{},"more":1}"#;
         assert!(matches!(Control::decode("settings", later), Control::Unknown { .. }));
     }
 
     #[test]
-    fn settings_of_no_version_are_written_as_before_there_were_any() {
+    fn settings_without_a_version_keep_their_original_encoding() {
         let old = br#"{"engine":{"namespace":"a","name":"b"},"cluster":"c","dedup":{"window":1,"outcomes":1,"outcomeBytes":1},"classes":{}}"#;
-        let Control::Settings(settings) = Control::decode("settings", old) else { panic!("not read") };
+        let Control::Settings(settings) = Control::decode("settings", old) else {
+            panic!("the settings were not decoded")
+        };
         assert_eq!(settings.version, None);
         assert_eq!(serde_json::to_vec(&settings).unwrap(), old);
     }
@@ -135,11 +137,11 @@ mod tests {
     }
 
     #[test]
-    fn a_value_of_garbage_is_unknown_and_said_in_few_words() {
+    fn a_malformed_value_decodes_as_unknown_with_a_short_reason() {
         for value in [&b""[..], b"null", b"{}", b"\xff\x00", &[b'['; 100_000], &[b' '; 300_000]] {
             for kind in ["settings", "barrier", "freeze"] {
                 let Control::Unknown { reason, .. } = Control::decode(kind, value) else {
-                    panic!("{kind} {value:?} was read");
+                    panic!("{kind} {value:?} was decoded");
                 };
                 assert!(reason.len() < 200, "{reason}");
             }
@@ -150,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_kind_is_never_written() {
+    fn an_unknown_kind_cannot_be_encoded() {
         assert!(Control::decode("freeze", b"{}").encode().is_err());
     }
 }

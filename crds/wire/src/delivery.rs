@@ -43,14 +43,14 @@ pub struct Place<'a> {
 #[must_use]
 pub fn apply_headers(command: &Command, identity: &Identity, place: Place<'_>) -> HeaderMap {
     let mut out = preallocate(command);
-    let own_type = if command.request.is_some() { TYPE_HTTP } else { TYPE_COMMAND };
+    let default_type = if command.request.is_some() { TYPE_HTTP } else { TYPE_COMMAND };
     for (header, value) in command.request.iter().flat_map(|r| &r.headers) {
         append(&mut out, header, value);
     }
     out.insert(&CE_SPECVERSION, HeaderValue::from_static(SPEC_VERSION));
     insert_encoded(&mut out, &CE_ID, &identity.id);
     insert_encoded(&mut out, &CE_SOURCE, &identity.source);
-    insert_encoded(&mut out, &CE_TYPE, command.kind.as_deref().unwrap_or(own_type));
+    insert_encoded(&mut out, &CE_TYPE, command.kind.as_deref().unwrap_or(default_type));
     for (attribute, value) in &command.extensions {
         extension(&mut out, attribute, value);
     }
@@ -112,9 +112,9 @@ fn place_headers(out: &mut HeaderMap, command: &Command, place: Place<'_>) {
 
 /// Allocates a map large enough for all headers of a delivery, to avoid rehashing.
 fn preallocate(command: &Command) -> HeaderMap {
-    const OWN: usize = 16;
+    const FIXED_HEADERS: usize = 16;
     let request = command.request.as_ref().map_or(0, |request| request.headers.len());
-    HeaderMap::with_capacity(OWN + command.extensions.len() + request)
+    HeaderMap::with_capacity(FIXED_HEADERS + command.extensions.len() + request)
 }
 
 /// Inserts an optional CloudEvents attribute, whose header name is built at run time.
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn golden_apply() {
+    fn apply_headers_match_the_golden_list() {
         let incarnation = Incarnation("topic".into());
         let command = Command {
             kind: Some("sale".into()),
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn a_requests_own_headers_come_back_and_cannot_pass_for_decrees() {
+    fn request_headers_are_delivered_but_cannot_override_decree_headers() {
         let incarnation = Incarnation("topic".into());
         let command = Command {
             request: Some(Request {

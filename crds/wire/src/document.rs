@@ -224,7 +224,7 @@ pub struct Class {
     pub proxy: Proxy,
 }
 
-/// A GET request whose response stands for the application's whole state.
+/// A GET request whose response represents the application's whole state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct StateCheck {
@@ -303,8 +303,8 @@ impl Document {
     /// Fails if the input is malformed, invalid, or requires a newer sidecar.
     pub fn read(bytes: &[u8]) -> Result<Self, Error> {
         let document: Self = serde_json::from_slice(bytes)?;
-        let faults = document.faults();
-        if faults.is_empty() { Ok(document) } else { Err(Error::Invalid(faults)) }
+        let errors = document.validation_errors();
+        if errors.is_empty() { Ok(document) } else { Err(Error::Invalid(errors)) }
     }
 
     /// Looks up a class by name. Without a name, returns the only class if there is exactly one.
@@ -355,11 +355,11 @@ impl Document {
         settings.engine == self.engine && settings.cluster == self.cluster
     }
 
-    fn faults(&self) -> Vec<String> {
-        let mut faults = Vec::new();
-        let mut check = |ok: bool, fault: &str| {
+    fn validation_errors(&self) -> Vec<String> {
+        let mut errors = Vec::new();
+        let mut check = |ok: bool, message: &str| {
             if !ok {
-                faults.push(fault.to_owned());
+                errors.push(message.to_owned());
             }
         };
         check(
@@ -414,13 +414,13 @@ impl Document {
                 .all(|class| class.batch.is_none() || matches!(class.mode, Mode::Apply { .. })),
             "batch requires mode.apply",
         );
-        check(self.skips.skipped.len() <= skips::MOST, "skips.skipped has more than 64 entries");
-        faults.extend(self.group.iter().flat_map(Group::faults));
-        faults.extend(self.classes.iter().flat_map(|class| class.proxy.faults()));
+        check(self.skips.skipped.len() <= skips::MAX_SKIPPED, "skips.skipped has more than 64 entries");
+        errors.extend(self.group.iter().flat_map(Group::validation_errors));
+        errors.extend(self.classes.iter().flat_map(|class| class.proxy.validation_errors()));
         let batches = self.classes.iter().filter_map(|class| class.batch?.validate().err());
-        faults.extend(batches.map(|fault| format!("batch.{fault}")));
-        faults.extend(self.features.faults());
-        faults
+        errors.extend(batches.map(|message| format!("batch.{message}")));
+        errors.extend(self.features.validation_errors());
+        errors
     }
 }
 
@@ -429,7 +429,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_faults_are_reported_together() {
+    fn all_validation_errors_are_reported_together() {
         let text = r#"{"level":99,"engine":{"namespace":"a","name":"b"},"cluster":"c",
             "kafka":{"bootstrapServers":[],"topic":"t","heartbeats":"h"},"classes":[],"heartbeatMs":0}"#;
         let message = Document::read(text.as_bytes()).unwrap_err().to_string();
@@ -439,8 +439,8 @@ mod tests {
     }
 
     #[test]
-    fn a_group_may_have_topics_where_there_are_brokers() {
-        let of = |kafka: &str, group: &str| {
+    fn a_groups_topics_require_kafka_settings_and_a_name() {
+        let read = |kafka: &str, group: &str| {
             let text = format!(
                 r#"{{"level":1,"engine":{{"namespace":"a","name":"b"}},"cluster":"c",{kafka}"classes":[{{"name":"x","port":1,
                 "overdueAfterMs":1,"mode":{{"apply":{{"path":"/"}}}}}}],"heartbeatMs":1,"group":{{"name":"g","electionTimeoutMs":1000,
@@ -449,13 +449,13 @@ mod tests {
             Document::read(text.as_bytes())
         };
         let (kafka, topic) = (r#""kafka":{"bootstrapServers":["k:1"]},"#, r#","publish":{"topic":"t"}"#);
-        let document = of(kafka, topic).unwrap();
+        let document = read(kafka, topic).unwrap();
         assert_eq!(document.order().unwrap().name(), "raft");
         assert_eq!(document.group.unwrap().publish.unwrap().guarantee, group::Guarantee::ExactlyOnce);
-        assert!(of("", "").is_ok() && of(kafka, "").is_ok());
-        assert!(of("", topic).unwrap_err().to_string().contains("require kafka"));
+        assert!(read("", "").is_ok() && read(kafka, "").is_ok());
+        assert!(read("", topic).unwrap_err().to_string().contains("require kafka"));
         assert!(
-            of(kafka, r#","ingest":{"topic":""}"#).unwrap_err().to_string().contains("group.ingest.topic")
+            read(kafka, r#","ingest":{"topic":""}"#).unwrap_err().to_string().contains("group.ingest.topic")
         );
     }
 }

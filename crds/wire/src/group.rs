@@ -18,7 +18,7 @@ pub struct MemberId(pub u64);
 impl MemberId {
     /// Placeholder for the first member of an epoch that is known only from the decisions topic. Never
     /// generated.
-    pub const NOBODY: Self = Self(0);
+    pub const UNKNOWN: Self = Self(0);
 }
 
 impl fmt::Display for MemberId {
@@ -104,15 +104,15 @@ impl Genesis {
         log: Option<(&Incarnation, u64)>,
         known: Position,
     ) -> Self {
-        let own = Ancestor { incarnation: self.incarnation.clone(), base: self.base, fork: None };
-        let lives: Vec<Ancestor> = self.ancestors.iter().cloned().chain([own]).collect();
-        let (of, last) = log.map_or((&self.incarnation, None), |(of, last)| (of, Some(last)));
-        let ancestors = ancestor::forked(&lives, of, last);
+        let current = Ancestor { incarnation: self.incarnation.clone(), base: self.base, fork: None };
+        let epochs: Vec<Ancestor> = self.ancestors.iter().cloned().chain([current]).collect();
+        let (source, last) = log.map_or((&self.incarnation, None), |(source, last)| (source, Some(last)));
+        let ancestors = ancestor::forked(&epochs, source, last);
         let forks = ancestors.iter().filter_map(|ancestor| ancestor.fork);
         // This epoch may have assigned positions that were never observed.
-        let given = self.position(ancestor::first(&self.ancestors));
-        let known = forks.max().map_or(known, |fork| fork.max(known)).max(given);
-        let base = ancestor::beyond(known, &ancestors).0.saturating_sub(last.unwrap_or_default());
+        let first_assigned = self.position(ancestor::first(&self.ancestors));
+        let known = forks.max().map_or(known, |fork| fork.max(known)).max(first_assigned);
+        let base = ancestor::add_margin(known, &ancestors).0.saturating_sub(last.unwrap_or_default());
         Self { incarnation, base: Position(base), first, durability: self.durability, ancestors }
     }
 }
@@ -141,7 +141,7 @@ mod tests {
     use crate::ancestor::MARGIN;
 
     #[test]
-    fn a_child_gives_no_position_again() {
+    fn a_child_epoch_never_reuses_a_position() {
         let name = |name: &str| Incarnation(name.into());
         let first = Genesis {
             incarnation: name("a"),
@@ -153,32 +153,35 @@ mod tests {
         let child = first.child(name("b"), MemberId(2), Some((&name("a"), 100)), Position(120));
         assert_eq!((child.position(100), child.position(101)), (Position(100), Position(121 + MARGIN)));
         assert_eq!(child.parent().unwrap().fork, Some(Position(100)));
-        let more = child.child(name("c"), MemberId(3), Some((&name("b"), 110)), Position(0));
+        let grandchild = child.child(name("c"), MemberId(3), Some((&name("b"), 110)), Position(0));
         let last = child.position(110);
-        assert_eq!((more.position(110), more.position(111)), (last, Position(last.0 + 1 + MARGIN)));
-        let older = more.child(name("d"), MemberId(4), Some((&name("a"), 105)), Position(7));
+        assert_eq!(
+            (grandchild.position(110), grandchild.position(111)),
+            (last, Position(last.0 + 1 + MARGIN))
+        );
+        let older = grandchild.child(name("d"), MemberId(4), Some((&name("a"), 105)), Position(7));
         assert_eq!(
             (older.position(105), older.position(106)),
-            (Position(105), Position(more.position(111).0 + 1 + MARGIN))
+            (Position(105), Position(grandchild.position(111).0 + 1 + MARGIN))
         );
         // Two consecutive epochs inherit a long log, and none of their own positions was observed.
-        let long = |log: u64, of: &Genesis, name_: &str| {
-            of.child(name(name_), MemberId(2), Some((&name("a"), log)), Position(100_000))
+        let long = |log: u64, parent: &Genesis, epoch: &str| {
+            parent.child(name(epoch), MemberId(2), Some((&name("a"), log)), Position(100_000))
         };
         let second = long(100_000, &first, "b");
         let third = long(99_990, &second, "c");
         assert!(third.position(99_991) > second.position(100_001), "{third:?}");
-        let empty = more.child(name("e"), MemberId(5), None, last);
-        assert!(empty.position(0) > last && empty.ancestors.iter().all(|life| life.fork.is_none()));
+        let empty = grandchild.child(name("e"), MemberId(5), None, last);
+        assert!(empty.position(0) > last && empty.ancestors.iter().all(|epoch| epoch.fork.is_none()));
         assert!(empty.descends_from(&name("a")) && !empty.descends_from(&name("e")));
         // Years of entries may have gone unobserved.
-        assert!(empty.position(0) > more.position(1 << 39));
+        assert!(empty.position(0) > grandchild.position(1 << 39));
         let text = serde_json::to_string(&first).unwrap();
         assert!(!text.contains("ancestors") && serde_json::from_str::<Genesis>(&text).unwrap() == first);
     }
 
     #[test]
-    fn an_id_is_text_of_one_form() {
+    fn a_member_id_is_exactly_16_lower_case_hex_digits() {
         let id = MemberId(0x1f);
         assert_eq!(serde_json::to_string(&id).unwrap(), "\"000000000000001f\"");
         assert_eq!("000000000000001f".parse(), Ok(id));

@@ -6,6 +6,9 @@ use crate::comparison::Comparison;
 use crate::position::{Incarnation, Position};
 use crate::snapshot::SnapshotReport;
 
+#[doc(hidden)]
+pub use crate::compat::in_heartbeat::*;
+
 /// An agent's status report. On the heartbeats topic, it is the JSON value of a record.
 ///
 /// Unknown fields are ignored, because heartbeats do not affect replica state.
@@ -98,7 +101,7 @@ pub struct Refused {
 /// A heartbeat as received by a group's leader.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Told {
+pub struct ReceivedHeartbeat {
     /// The heartbeat, unmodified.
     pub heartbeat: Heartbeat,
     /// Time since it was received, in milliseconds.
@@ -135,18 +138,18 @@ impl Heartbeat {
             return Err(serde::de::Error::custom(format!("a name is longer than {MAX_NAME} bytes")));
         }
         heartbeat.troubles.truncate(MAX_TROUBLES);
-        heartbeat.troubles.iter_mut().for_each(Trouble::fit);
-        heartbeat.comparison.fit();
+        heartbeat.troubles.iter_mut().for_each(Trouble::truncate_to_limits);
+        heartbeat.comparison.truncate_to_limits();
         Ok(heartbeat)
     }
 }
 
 impl Trouble {
-    fn fit(&mut self) {
-        let word = (1..=MAX_REASON).contains(&self.reason.len())
+    fn truncate_to_limits(&mut self) {
+        let is_valid = (1..=MAX_REASON).contains(&self.reason.len())
             && self.reason.starts_with(|c: char| c.is_ascii_alphabetic())
             && self.reason.chars().all(|c| c.is_ascii_alphanumeric());
-        if !word {
+        if !is_valid {
             self.reason = "Unknown".into();
         }
         if let Some((end, _)) = self.message.char_indices().nth(MAX_MESSAGE) {
@@ -333,11 +336,11 @@ mod tests {
     }
 
     #[test]
-    fn what_is_heard_of_a_stranger_fits_into_a_status() {
+    fn an_oversized_heartbeat_is_truncated_or_rejected() {
         let trouble =
             |reason: &str, message: &str| Trouble { reason: reason.into(), message: message.into() };
-        let own = vec![trouble("LogUnreachable", "why")];
-        assert_eq!(read(own.clone()).unwrap(), heartbeat(own));
+        let valid = vec![trouble("LogUnreachable", "why")];
+        assert_eq!(read(valid.clone()).unwrap(), heartbeat(valid));
         let long = "é".repeat(1001);
         for reason in ["", "a b", "1a", &long, "a\n"] {
             let read = read(vec![trouble(reason, &long)]).unwrap();

@@ -42,15 +42,15 @@ impl FromStr for Peer {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self, Error> {
-        let bad = || Error(crate::shown::shown(text));
-        let parts: Vec<&str> = text.strip_prefix(SCHEME).ok_or_else(bad)?.split('/').collect();
-        let [cluster, namespace, engine, pod, uid] = parts.as_slice() else { return Err(bad()) };
+        let invalid = || Error(crate::shown::truncate(text));
+        let parts: Vec<&str> = text.strip_prefix(SCHEME).ok_or_else(invalid)?.split('/').collect();
+        let [cluster, namespace, engine, pod, uid] = parts.as_slice() else { return Err(invalid()) };
         if !parts.iter().all(|part| is_part(part)) {
-            return Err(bad());
+            return Err(invalid());
         }
-        let own = |part: &&str| (*part).to_owned();
-        let (cluster, namespace, engine) = (own(cluster), own(namespace), own(engine));
-        Ok(Self { cluster, namespace, engine, pod: own(pod), uid: own(uid) })
+        let owned = |part: &&str| (*part).to_owned();
+        let (cluster, namespace, engine) = (owned(cluster), owned(namespace), owned(engine));
+        Ok(Self { cluster, namespace, engine, pod: owned(pod), uid: owned(uid) })
     }
 }
 
@@ -94,7 +94,7 @@ impl FromStr for Operator {
         let cluster = text.strip_prefix(SCHEME).filter(|part| is_part(part));
         cluster
             .map(|cluster| Self { cluster: cluster.to_owned() })
-            .ok_or_else(|| Error(crate::shown::shown(text)))
+            .ok_or_else(|| Error(crate::shown::truncate(text)))
     }
 }
 
@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_is_read_as_it_was_written_and_nothing_else_is_one() {
+    fn a_peer_identity_round_trips_and_malformed_uris_are_rejected() {
         let text = "decree://c-1/shop/policy/opa-7c9-x/0b1f";
         let peer: Peer = text.parse().unwrap();
         assert_eq!(
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn the_operator_is_no_agent_and_no_agent_the_operator() {
+    fn operator_and_agent_identities_do_not_parse_as_each_other() {
         let operator: Operator = "decree://c-1".parse().unwrap();
         assert_eq!((operator.cluster.as_str(), operator.to_string().as_str()), ("c-1", "decree://c-1"));
         assert!("decree://c-1".parse::<Peer>().is_err());

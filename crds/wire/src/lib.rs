@@ -14,6 +14,7 @@ pub mod ancestor;
 pub mod attributes;
 pub mod command;
 pub mod comparison;
+mod compat;
 pub mod control;
 pub mod crdt;
 pub mod delivery;

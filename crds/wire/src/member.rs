@@ -56,7 +56,8 @@ pub mod path {
     /// `POST` [`crate::settings::Settings`] to the leader to append them. Returns [`super::Ordered`]. The
     /// entry may be in the log even after an error, so scan before retrying.
     pub const SETTINGS: &str = "/v1/group/settings";
-    /// `GET` from the leader. Returns a list with one [`crate::heartbeat::Told`] per agent that has reported.
+    /// `GET` from the leader. Returns a list with one [`crate::heartbeat::ReceivedHeartbeat`] per agent
+    /// that has reported.
     pub const HEARTBEATS: &str = "/v1/heartbeats";
 }
 
@@ -286,7 +287,7 @@ pub enum Found {
     /// The topic holds the log of the member's engine.
     Log {
         /// The latest epoch, reconstructed from the topic. Its first member is unknown
-        /// ([`MemberId::NOBODY`]). Its durability is `Published` only if the topic records that, which older
+        /// ([`MemberId::UNKNOWN`]). Its durability is `Published` only if the topic records that, which older
         /// sidecars did not do.
         genesis: Genesis,
         /// The last position on the topic.

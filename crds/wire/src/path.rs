@@ -11,8 +11,8 @@ pub fn is_under(prefix: &str, path: &str) -> bool {
 /// `/v1(5)`. Some servers route these to the same handler.
 #[must_use]
 pub fn may_be_under(prefix: &str, path: &str) -> bool {
-    let goes_on = |c: char| c.is_alphanumeric() || matches!(c, '-' | '_' | '~' | '%');
-    rest(prefix, path).is_some_and(|rest| !rest.starts_with(goes_on))
+    let continues_segment = |c: char| c.is_alphanumeric() || matches!(c, '-' | '_' | '~' | '%');
+    rest(prefix, path).is_some_and(|rest| !rest.starts_with(continues_segment))
 }
 
 fn rest<'a>(prefix: &str, path: &'a str) -> Option<&'a str> {
@@ -29,7 +29,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_prefix_ends_where_its_last_name_does() {
+    fn a_prefix_matches_only_at_a_segment_boundary() {
         for (prefix, path, is, may_be) in [
             ("/v1/", "/v1/x", true, true),
             ("/v1/", "/v1", true, true),

@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn other_wildcards_match_whatever_begins_alike() {
+    fn other_wildcards_match_any_path_with_the_same_literal_prefix() {
         for (pattern, path, expected) in [
             ("/v1*", "/v1beta/x", true),
             ("/v1*", "/v2", false),

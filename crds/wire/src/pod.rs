@@ -28,6 +28,9 @@ pub fn state_share(limit: u64) -> u64 {
 pub mod port {
     use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
+    #[doc(hidden)]
+    pub use crate::compat::in_pod_port::*;
+
     /// The local API for the application. Bound to localhost.
     pub const API: u16 = 7070;
     /// `/livez`, `/readyz`, `/metrics` and `/status`. Reachable from outside the pod.
@@ -43,7 +46,7 @@ pub mod port {
 
     /// Returns the wildcard address for `port`: dual-stack, or IPv4 if the kernel has no IPv6.
     #[must_use]
-    pub fn anywhere(port: u16) -> SocketAddr {
+    pub fn wildcard_address(port: u16) -> SocketAddr {
         if UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0)).is_ok() {
             (Ipv6Addr::UNSPECIFIED, port).into()
         } else {

@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seed_depends_on_incarnation_and_position_alone() {
+    fn a_seed_depends_only_on_incarnation_and_position() {
         let a = Incarnation("a".into());
         assert_eq!(seed(&a, Position(7)), seed(&a.clone(), Position(7)));
         assert_ne!(seed(&a, Position(7)), seed(&a, Position(8)));

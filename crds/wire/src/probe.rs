@@ -3,6 +3,9 @@
 
 use serde::{Deserialize, Serialize};
 
+#[doc(hidden)]
+pub use crate::compat::in_probe::*;
+
 /// Path on [`crate::pod::port::HEALTH`] that serves the application container's liveness probe.
 pub const PATH: &str = "/application/livez";
 
@@ -16,7 +19,7 @@ pub const FAILURES: u32 = 12;
 ///
 /// It is slightly above [`FAILURES`] because a response may be lost. The count then resets, so that the next
 /// application instance gets its full startup time.
-pub const TOLD: u32 = FAILURES + 3;
+pub const REPORTED_FAILURES: u32 = FAILURES + 3;
 
 /// What must restart to reset the application's state. The value of [`crate::pod::env::RESTART`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -145,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_stands_in_the_environment_is_read_again() {
+    fn a_liveness_probe_round_trips_through_its_json_form() {
         let http = Liveness {
             check: Check::HttpGet(HttpGet {
                 path: "/health?full".to_owned(),
@@ -172,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restart_is_one_of_two_words() {
+    fn a_restart_scope_round_trips_and_is_case_sensitive() {
         for restart in Restart::ALL {
             assert_eq!(restart.to_string().parse(), Ok(restart));
         }

@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_plain_body_is_enough() {
+    fn a_request_without_headers_is_a_valid_proposal() {
         assert_eq!(read(&[]).unwrap(), Command { payload: Bytes::from_static(b"x"), ..Command::default() });
     }
 
@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_refused() {
+    fn conflicting_empty_repeated_oversized_and_reserved_headers_are_rejected() {
         assert_eq!(read(&[("ce-id", "a"), ("idempotency-key", "b")]), Err(Error::TwoIds));
         assert_eq!(read(&[("ce-id", "")]), Err(Error::Empty("ce-id".into())));
         assert_eq!(read(&[("idempotency-key", "\"\"")]), Err(Error::Empty("idempotency-key".into())));

@@ -12,7 +12,10 @@ use crate::control::Control;
 use crate::entry::Body;
 use crate::position::Position;
 use crate::settings::TOTALS_LEVEL;
-use crate::shown::shown;
+use crate::shown::truncate;
+
+#[doc(hidden)]
+pub use crate::compat::in_record::*;
 
 /// Maximum payload size; a larger record is void. Agents hold two copies of a record during delivery.
 pub const MAX_VALUE: usize = 16 << 20;
@@ -44,11 +47,11 @@ pub struct Record {
 #[must_use]
 pub fn encode_command(command: &Command) -> Record {
     let mut out = Writer(Vec::with_capacity(12));
-    let own_type = if command.request.is_some() { TYPE_HTTP } else { TYPE_COMMAND };
+    let default_type = if command.request.is_some() { TYPE_HTTP } else { TYPE_COMMAND };
     out.attribute(name::SPECVERSION, Some(SPEC_VERSION));
     out.attribute(name::ID, command.id.as_deref().map(copied));
     out.attribute(name::SOURCE, command.source.as_deref().map(copied));
-    out.attribute(name::TYPE, Some(command.kind.as_deref().map_or_else(|| own_type.into(), copied)));
+    out.attribute(name::TYPE, Some(command.kind.as_deref().map_or_else(|| default_type.into(), copied)));
     out.attribute(name::TIME, command.time.as_deref().map(copied));
     out.attribute(name::VERSION, command.version.map(|v| v.to_string()));
     out.attribute(name::HEAD, command.head.map(|p| p.0.to_string()));
@@ -145,14 +148,14 @@ pub fn restrict_to_level(body: &mut Body, level: u32) {
 }
 
 fn reserved_type(kind: &str) -> String {
-    format!("ce_type {:?} is reserved", shown(kind))
+    format!("ce_type {:?} is reserved", truncate(kind))
 }
 
 /// Checks a record against the size limits above which it is void.
 ///
 /// # Errors
 /// Returns a message that names the exceeded limit.
-pub fn fits(record: &Record) -> Result<(), String> {
+pub fn check_limits(record: &Record) -> Result<(), String> {
     let size = record.value.as_ref().map_or(0, Bytes::len);
     if size > MAX_VALUE {
         return Err(format!("the record's value is {size} bytes, over the limit of {MAX_VALUE}"));
@@ -160,12 +163,13 @@ pub fn fits(record: &Record) -> Result<(), String> {
     if record.headers.len() > MAX_HEADERS {
         return Err(format!("the record has more than {MAX_HEADERS} headers"));
     }
-    let own = || record.headers.iter().filter(|(header, _)| is_command_header(header));
-    let count = own().count();
+    let command_headers = || record.headers.iter().filter(|(header, _)| is_command_header(header));
+    let count = command_headers().count();
     if count > MAX_OWN_HEADERS {
         return Err(format!("the command has {count} headers, over the limit of {MAX_OWN_HEADERS}"));
     }
-    let bytes: usize = own().map(|(name, value)| name.len() + value.as_ref().map_or(0, Bytes::len)).sum();
+    let bytes: usize =
+        command_headers().map(|(name, value)| name.len() + value.as_ref().map_or(0, Bytes::len)).sum();
     if bytes > MAX_OWN_HEADER_BYTES {
         return Err(format!(
             "the command's headers total {bytes} bytes, over the limit of {MAX_OWN_HEADER_BYTES}"
@@ -182,7 +186,7 @@ fn is_command_header(header: &str) -> bool {
 }
 
 fn read(record: &Record) -> Result<Body, String> {
-    fits(record)?;
+    check_limits(record)?;
     let payload = record.value.clone().unwrap_or_default();
     let mut command = Command { payload, ..Command::default() };
     let (mut kind, mut method, mut target, mut headers) = (None, None, None, Vec::new());
@@ -194,7 +198,7 @@ fn read(record: &Record) -> Result<Body, String> {
             match attribute {
                 name::SPECVERSION if text == SPEC_VERSION => {}
                 name::SPECVERSION => {
-                    return Err(format!("ce_specversion is {:?}, not {SPEC_VERSION:?}", shown(text)));
+                    return Err(format!("ce_specversion is {:?}, not {SPEC_VERSION:?}", truncate(text)));
                 }
                 name::ID => set_once(&mut command.id, header, validate_id(header, text)?)?,
                 name::SOURCE => set_once(&mut command.source, header, validate_id(header, text)?)?,
@@ -205,7 +209,7 @@ fn read(record: &Record) -> Result<Body, String> {
                 name::METHOD => set_once(&mut method, header, text.to_owned())?,
                 name::TARGET => set_once(&mut target, header, text.to_owned())?,
                 _ if attribute.starts_with(name::RESERVED) => {
-                    return Err(format!("attribute {} is reserved", shown(attribute)));
+                    return Err(format!("attribute {} is reserved", truncate(attribute)));
                 }
                 _ => extension(&mut command, attribute, text.to_owned())?,
             }
@@ -244,12 +248,12 @@ fn read(record: &Record) -> Result<Body, String> {
 fn set_once<T>(slot: &mut Option<T>, header: &str, value: T) -> Result<(), String> {
     match slot.replace(value) {
         None => Ok(()),
-        Some(_) => Err(format!("header {} appears more than once", shown(header))),
+        Some(_) => Err(format!("header {} appears more than once", truncate(header))),
     }
 }
 
 fn text<'a>(header: &str, value: &'a [u8]) -> Result<&'a str, String> {
-    std::str::from_utf8(value).map_err(|_| format!("header {} is not UTF-8", shown(header)))
+    std::str::from_utf8(value).map_err(|_| format!("header {} is not UTF-8", truncate(header)))
 }
 
 /// Validates the length of an ID or source.
@@ -262,7 +266,7 @@ fn validate_id(header: &str, text: &str) -> Result<String, String> {
 }
 
 fn number<T: std::str::FromStr>(header: &str, text: &str) -> Result<T, String> {
-    text.parse().map_err(|_| format!("header {header} is not a number: {:?}", shown(text)))
+    text.parse().map_err(|_| format!("header {header} is not a number: {:?}", truncate(text)))
 }
 
 /// Validates a value that is forwarded as an HTTP header.
@@ -275,11 +279,11 @@ fn header_text(header: &str, value: &[u8]) -> Result<String, String> {
 
 fn extension(command: &mut Command, attribute: &str, value: String) -> Result<(), String> {
     if HeaderName::from_bytes(attribute.as_bytes()).is_err() || attribute.to_ascii_lowercase() != attribute {
-        return Err(format!("{:?} is not a valid CloudEvents attribute name", shown(attribute)));
+        return Err(format!("{:?} is not a valid CloudEvents attribute name", truncate(attribute)));
     }
     match command.extensions.insert(attribute.to_owned(), value) {
         None => Ok(()),
-        Some(_) => Err(format!("attribute {} appears more than once", shown(attribute))),
+        Some(_) => Err(format!("attribute {} appears more than once", truncate(attribute))),
     }
 }
 
@@ -288,7 +292,7 @@ fn request_header(name: &str, value: Bytes) -> Result<(String, Bytes), String> {
     if valid {
         Ok((name.to_ascii_lowercase(), value))
     } else {
-        Err(format!("HTTP header {:?} has an invalid name or value", shown(name)))
+        Err(format!("HTTP header {:?} has an invalid name or value", truncate(name)))
     }
 }
 
@@ -300,13 +304,13 @@ fn request(
     let method = method.ok_or("the replicated request has no ce_decreemethod header")?;
     let target = target.ok_or("the replicated request has no ce_decreetarget header")?;
     if Method::from_bytes(method.as_bytes()).is_err() {
-        return Err(format!("{:?} is not a valid HTTP method", shown(&method)));
+        return Err(format!("{:?} is not a valid HTTP method", truncate(&method)));
     }
     if target.len() > MAX_TARGET {
         return Err(format!("the path and query are {} bytes, over the limit of {MAX_TARGET}", target.len()));
     }
     if !target.starts_with('/') || target.parse::<http::uri::PathAndQuery>().is_err() {
-        return Err(format!("{:?} is not a valid path and query", shown(&target)));
+        return Err(format!("{:?} is not a valid path and query", truncate(&target)));
     }
     Ok(Request { method, target, headers })
 }

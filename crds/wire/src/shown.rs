@@ -1,11 +1,14 @@
 //! Truncates untrusted text for messages, so that one record cannot fill a status or heartbeat.
 
+#[doc(hidden)]
+pub use crate::compat::in_shown::*;
+
 /// Maximum number of characters kept.
 const MAX_CHARS: usize = 80;
 
 /// Returns `text`, or its beginning and total size if it is too long.
 #[must_use]
-pub fn shown(text: &str) -> String {
+pub fn truncate(text: &str) -> String {
     match text.char_indices().nth(MAX_CHARS) {
         None => text.to_owned(),
         Some((end, _)) => format!("{}… ({} bytes)", &text[..end], text.len()),
@@ -17,9 +20,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn long_texts_are_cut_between_characters() {
-        assert_eq!(shown("short"), "short");
-        let long = shown(&"é".repeat(1000));
+    fn long_text_is_truncated_at_a_character_boundary() {
+        assert_eq!(truncate("short"), "short");
+        let long = truncate(&"é".repeat(1000));
         assert_eq!(long, format!("{}… (2000 bytes)", "é".repeat(80)));
     }
 }

@@ -57,8 +57,8 @@ impl ClassSettings {
     /// Returns whether any command contributes to the digest.
     #[must_use]
     pub fn has_digest(&self) -> bool {
-        let of_rules = self.rules.iter().filter_map(|rule| rule.digest);
-        of_rules.chain([self.digest]).any(|digest| digest != DigestOf::None)
+        let rule_digests = self.rules.iter().filter_map(|rule| rule.digest);
+        rule_digests.chain([self.digest]).any(|digest| digest != DigestOf::None)
     }
 }
 

@@ -13,7 +13,7 @@ pub(crate) type Edges = BTreeMap<String, BTreeSet<String>>;
 pub(crate) fn edges(modules: &Modules) -> Edges {
     let mut edges = Edges::new();
     for (name, file) in modules.iter().filter(|(name, _)| !name.is_empty() && !name.starts_with("compat")) {
-        let mut paths = Paths { at: name.split("::").map(str::to_owned).collect(), found: Vec::new() };
+        let mut paths = Paths { module: name.split("::").map(str::to_owned).collect(), found: Vec::new() };
         paths.visit_file(&parse(file));
         let named = paths.found.iter().filter_map(|path| deepest(path, modules));
         edges.insert(name.clone(), named.filter(|other| other != name).collect());
@@ -31,8 +31,10 @@ pub(crate) fn between_siblings(edges: &Edges, depth: usize) -> Edges {
     // Unit tests in a file of their own may import anything, like those in an inline module.
     for (from, targets) in edges.iter().filter(|(from, _)| !from.split("::").any(|name| name == "tests")) {
         let Some((from, parent)) = ancestor(from) else { continue };
-        let siblings =
-            targets.iter().filter_map(|to| ancestor(to)).filter(|(to, of)| *of == parent && *to != from);
+        let siblings = targets
+            .iter()
+            .filter_map(|to| ancestor(to))
+            .filter(|(to, target_parent)| *target_parent == parent && *to != from);
         merged.entry(from.clone()).or_default().extend(siblings.map(|(to, _)| to));
     }
     merged
@@ -44,7 +46,7 @@ fn deepest(path: &[String], modules: &Modules) -> Option<String> {
 }
 
 struct Paths {
-    at: Vec<String>,
+    module: Vec<String>,
     found: Vec<Vec<String>>,
 }
 
@@ -52,9 +54,9 @@ impl Paths {
     fn add(&mut self, segments: &[String]) {
         let mut base = match segments.first().map(String::as_str) {
             Some("crate") => Vec::new(),
-            Some("self") => self.at.clone(),
-            Some("super") => self.at[..self.at.len() - 1].to_vec(),
-            Some(_) => self.at.clone(), // a child module, or an external crate that matches no module
+            Some("self") => self.module.clone(),
+            Some("super") => self.module[..self.module.len() - 1].to_vec(),
+            Some(_) => self.module.clone(), // a child module, or an external crate that matches no module
             None => return,
         };
         for (i, segment) in segments.iter().enumerate() {
@@ -65,7 +67,7 @@ impl Paths {
                 other => base.push(other.to_owned()),
             }
         }
-        if base != self.at {
+        if base != self.module {
             self.found.push(base);
         }
     }

@@ -38,7 +38,7 @@ pub(crate) fn entry_points(crate_root: &Path) -> Vec<PathBuf> {
 }
 
 /// Every file reachable through `mod` declarations from an entry point.
-pub(crate) fn reached(crate_root: &Path) -> BTreeSet<PathBuf> {
+pub(crate) fn reachable(crate_root: &Path) -> BTreeSet<PathBuf> {
     entry_points(crate_root).iter().flat_map(|entry| modules(entry).into_values()).collect()
 }
 
@@ -46,7 +46,7 @@ pub(crate) fn reached(crate_root: &Path) -> BTreeSet<PathBuf> {
 pub(crate) fn modules(entry: &Path) -> Modules {
     let mut modules = Modules::new();
     // A crate root's child modules are next to it. Other modules keep theirs in a folder of the same name.
-    collect(String::new(), entry, entry.parent().expect("an entry point lies in a folder"), &mut modules);
+    collect(String::new(), entry, entry.parent().expect("an entry point is in a folder"), &mut modules);
     modules
 }
 
@@ -65,7 +65,7 @@ fn declared(items: &[syn::Item], name: &str, source: &Path, folder: &Path, modul
         match &module.content {
             Some((_, items)) => declared(items, &path, source, &inner, modules),
             None => {
-                let named = elsewhere(module).map(|file| source.with_file_name("").join(file));
+                let named = path_attribute(module).map(|file| source.with_file_name("").join(file));
                 collect(path, &named.unwrap_or_else(|| folder.join(format!("{ident}.rs"))), &inner, modules);
             }
         }
@@ -73,7 +73,7 @@ fn declared(items: &[syn::Item], name: &str, source: &Path, folder: &Path, modul
 }
 
 /// The file named by a `#[path]` attribute, which tests use to share modules.
-fn elsewhere(module: &syn::ItemMod) -> Option<String> {
+fn path_attribute(module: &syn::ItemMod) -> Option<String> {
     let attribute = module.attrs.iter().find(|attribute| attribute.path().is_ident("path"))?;
     let syn::Meta::NameValue(pair) = &attribute.meta else { return None };
     let syn::Expr::Lit(syn::ExprLit { lit: syn::Lit::Str(file), .. }) = &pair.value else { return None };

@@ -46,7 +46,7 @@ fn check(input: &[u8]) -> bool {
             check_delivery(command, xxh3_64(input));
             // The encoder adds default attributes, which can take a record over the limits.
             let encoded = record::encode_command(command);
-            if record::fits(&encoded).is_ok() {
+            if record::check_limits(&encoded).is_ok() {
                 assert_eq!(record::decode(&encoded), body);
             }
         }
@@ -98,7 +98,7 @@ fn to_input(record: &Record) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn seeds_and_their_truncations_pass() {
+    fn seeds_decode_and_their_truncations_do_not_panic() {
         super::TARGET.check_seeds(1);
     }
 }

@@ -69,7 +69,7 @@ fn vote() -> Vote {
 
 fn requests() -> Vec<Vec<u8>> {
     let last = Some(log_id(5));
-    let ballot = VoteRequest { vote: vote(), last_log_id: last, leadership_transfer: false };
+    let vote_request = VoteRequest { vote: vote(), last_log_id: last, leadership_transfer: false };
     let append =
         AppendRequest { vote: vote(), prev_log_id: None, entries: samples::entries(), leader_commit: last };
     let meta = SnapshotMeta {
@@ -77,8 +77,8 @@ fn requests() -> Vec<Vec<u8>> {
         last_membership: StoredMembership::new(last, samples::membership()),
     };
     let requests = [
-        RpcRequest::Vote(ballot.clone()),
-        RpcRequest::PreVote(ballot),
+        RpcRequest::Vote(vote_request.clone()),
+        RpcRequest::PreVote(vote_request),
         RpcRequest::Append(append),
         RpcRequest::Snapshot(vote(), meta.clone()),
         RpcRequest::Transfer(TransferRequest::new(vote(), 9, last)),
@@ -117,7 +117,7 @@ fn payloads() -> Vec<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn seeds_and_their_truncations_pass() {
+    fn seeds_decode_and_their_truncations_do_not_panic() {
         super::TARGET.check_seeds(1);
     }
 }

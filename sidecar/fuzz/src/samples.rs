@@ -138,6 +138,6 @@ pub(crate) fn apply_results() -> Vec<Vec<u8>> {
     let applied = |omitted: &[u8]| {
         [&[0][..], &200u16.to_be_bytes(), omitted, &1u32.to_be_bytes(), &header, b"body"].concat()
     };
-    let of_position = |kind: u8| [&[kind][..], &3u64.to_be_bytes()].concat();
-    vec![applied(&[0]), applied(&[1; 41]), of_position(1), of_position(2), b"\x03void".to_vec(), vec![4]]
+    let with_position = |kind: u8| [&[kind][..], &3u64.to_be_bytes()].concat();
+    vec![applied(&[0]), applied(&[1; 41]), with_position(1), with_position(2), b"\x03void".to_vec(), vec![4]]
 }

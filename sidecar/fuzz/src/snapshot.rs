@@ -54,7 +54,7 @@ fn with_checksum(json: &[u8]) -> Vec<u8> {
     [json, format!("\n{:x}\n", Sha256::digest(json)).as_bytes()].concat()
 }
 
-fn document(content: &Value) -> Vec<u8> {
+fn versioned_json(content: &Value) -> Vec<u8> {
     samples::json(&json!({"format": 1, "content": content}))
 }
 
@@ -71,7 +71,7 @@ fn manifests() -> Vec<Vec<u8>> {
     ];
     let skips = json!({"skipped": [{"log": "log", "position": 3}]});
     let manifest = |state| {
-        document(&json!({
+        versioned_json(&json!({
             "class": "app", "log": "log", "position": 9, "time": 1, "agent": "a", "skips": skips,
             "values": part(1), "outcomes": part(1), "window": segments, "state": state,
         }))
@@ -82,7 +82,7 @@ fn manifests() -> Vec<Vec<u8>> {
 fn heads() -> Vec<Vec<u8>> {
     let ancestors = json!([{"incarnation": "old", "base": 0, "fork": 3}]);
     let head = |last: u64| {
-        document(&json!({
+        versioned_json(&json!({
             "genesis": {"incarnation": "log", "base": 70_000, "first": MemberId(7), "ancestors": ancestors},
             "cluster": "cluster", "time": 1, "sealed": true, "consumed": 2,
             "start": [{"term": 1, "index": 4}, samples::prefix()],
@@ -95,7 +95,7 @@ fn heads() -> Vec<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn seeds_and_their_truncations_pass() {
+    fn seeds_decode_and_their_truncations_do_not_panic() {
         super::TARGET.check_seeds(1);
     }
 }

@@ -55,7 +55,7 @@ fn numbered(first: u64, rows: Vec<Vec<u8>>) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn seeds_and_their_truncations_pass() {
+    fn seeds_decode_and_their_truncations_do_not_panic() {
         super::TARGET.check_seeds(50);
     }
 }

@@ -99,7 +99,7 @@ fn journal() -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn seeds_and_their_truncations_pass() {
+    fn seeds_decode_and_their_truncations_do_not_panic() {
         super::TARGET.check_seeds(1);
     }
 }

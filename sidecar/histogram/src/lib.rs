@@ -47,15 +47,15 @@ impl<T> Histogram<T> {
         self.counts.iter().sum()
     }
 
-    /// Returns the lower bound of the bucket that contains the quantile `share` (0 to 1).
+    /// Returns the lower bound of the bucket that contains `quantile` (0 to 1).
     #[must_use]
-    pub fn percentile(&self, share: f64) -> u64 {
+    pub fn percentile(&self, quantile: f64) -> u64 {
         // Floating-point rounding is acceptable at bucket precision.
-        let wanted = (self.total() as f64 * share).ceil() as u64;
+        let rank = (self.total() as f64 * quantile).ceil() as u64;
         let mut seen = 0;
         let found = self.counts.iter().position(|count| {
             seen += count;
-            seen >= wanted.max(1)
+            seen >= rank.max(1)
         });
         found.map_or(0, lower_bound)
     }
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn shares_are_about_right() {
+    fn percentiles_are_accurate_to_their_bucket() {
         let mut histogram = Histogram::<()>::new();
         assert_eq!(histogram.percentile_stats().p50, 0);
         (1..=1000).for_each(|value| histogram.record(value));

@@ -114,7 +114,7 @@ impl Admin {
     ) -> Result<Option<Value>, Error> {
         let url = format!("{}/admin/v2/{}{path}", self.url, topic.replacen("://", "/", 1));
         let body = Bytes::from(body.map(|body| body.to_string()).unwrap_or_default());
-        let response = client::in_time(topic, self.send(&method, url, &body)).await?;
+        let response = client::with_timeout(topic, self.send(&method, url, &body)).await?;
         let (status, json) =
             (response.status(), serde_json::from_slice::<Value>(response.body()).unwrap_or_default());
         if status.is_success() || expected.contains(&status) {
@@ -124,7 +124,7 @@ impl Admin {
         let reason =
             json["reason"].as_str().filter(|_| status.is_client_error()).and_then(|text| text.lines().next());
         let reason =
-            reason.map(|reason| format!(": {}", decree_wire::shown::shown(reason))).unwrap_or_default();
+            reason.map(|reason| format!(": {}", decree_wire::shown::truncate(reason))).unwrap_or_default();
         let text = format!("the admin API returned {status} for {method} {topic}{path}{reason}");
         Err(match status {
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Error::Refused(text),

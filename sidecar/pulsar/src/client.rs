@@ -51,7 +51,7 @@ pub(crate) fn partitioned(topic: &str) -> Error {
 }
 
 /// Runs an operation that writes nothing, with a timeout.
-pub(crate) async fn in_time<T>(
+pub(crate) async fn with_timeout<T>(
     topic: &str,
     work: impl Future<Output = Result<T, Error>>,
 ) -> Result<T, Error> {

@@ -97,7 +97,7 @@ impl Index {
         let mut subscription = Subscription::open(connection, &name, start).await?;
         while self.read < last {
             let Delivery::Message(Received { id, record, .. }) =
-                client::in_time(&name, subscription.next()).await?
+                client::with_timeout(&name, subscription.next()).await?
             else {
                 break;
             };
@@ -117,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn version_1_of_a_record_is_read() {
+    fn a_version_1_index_record_round_trips() {
         let stored = r#"{"log":"7-0-1767323045678","ledger":12,"entry":34,"position":5000}"#;
         let record: IndexRecord = serde_json::from_str(stored).unwrap();
         assert_eq!(record.cursor, Cursor { id: MessageId { ledger: 12, entry: 34 }, position: 5000 });

@@ -15,13 +15,13 @@ use crate::message::{self, MessageId};
 /// Maximum size of the messages that wait for a receipt, in KiB. A smaller message counts as 1 KiB.
 const IN_FLIGHT_KBYTES: usize = 24 << 10;
 
-type Open = Arc<Mutex<pulsar::Producer<TokioExecutor>>>;
+type SharedProducer = Arc<Mutex<pulsar::Producer<TokioExecutor>>>;
 
 /// A producer that connects on first use, and again after an error. Each message is an entry of its own.
 pub struct Producer {
     connection: Connection,
     topic: String,
-    open: Mutex<Option<Open>>,
+    open: Mutex<Option<SharedProducer>>,
     in_flight: Semaphore,
 }
 
@@ -46,12 +46,12 @@ impl Producer {
         let message = message::encode(record)?;
         let kbytes = u32::try_from(message.payload.len() / 1024 + 1).unwrap_or(u32::MAX);
         let _permits = self.in_flight.try_acquire_many(kbytes).map_err(|_| Error::Full)?;
-        let open = client::in_time(&self.topic, self.connect()).await?;
+        let open = client::with_timeout(&self.topic, self.connect()).await?;
         let sending = async {
             let receipt = Box::pin(open.lock().await.send_non_blocking(message)).await?;
             receipt.await
         };
-        let why = match tokio::time::timeout(TIMEOUT, sending).await {
+        let reason = match tokio::time::timeout(TIMEOUT, sending).await {
             Ok(Ok(receipt)) => match receipt.message_id.as_ref().and_then(MessageId::of) {
                 Some(id) => return Ok(id),
                 None => "the broker dropped the message as a duplicate".to_owned(),
@@ -63,10 +63,10 @@ impl Producer {
         if let Ok(mut current) = self.open.try_lock() {
             current.take_if(|current| Arc::ptr_eq(current, &open));
         }
-        Err(Error::Unknown(format!("topic {}: {why}", self.topic)))
+        Err(Error::Unknown(format!("topic {}: {reason}", self.topic)))
     }
 
-    async fn connect(&self) -> Result<Open, Error> {
+    async fn connect(&self) -> Result<SharedProducer, Error> {
         let mut open = self.open.lock().await;
         if let Some(open) = &*open {
             return Ok(open.clone());

@@ -84,7 +84,7 @@ impl Subscription {
     }
 
     pub(crate) async fn open(connection: &Connection, topic: &str, start: Start) -> Result<Self, Error> {
-        client::in_time(topic, Self::subscribe(connection, topic, start, (PREFETCH, 1))).await
+        client::with_timeout(topic, Self::subscribe(connection, topic, start, (PREFETCH, 1))).await
     }
 
     /// Subscribes at the start of the topic. Also returns the ID of its last entry, or `None` if it is empty.
@@ -92,7 +92,7 @@ impl Subscription {
         connection: &Connection,
         topic: &str,
     ) -> Result<(Self, Option<MessageId>), Error> {
-        client::in_time(topic, async {
+        client::with_timeout(topic, async {
             let mut probe = Self::subscribe(connection, topic, Start::Earliest, (1, PROBE_QUEUE)).await?;
             let last = Box::pin(probe.consumer.get_last_message_id())
                 .await

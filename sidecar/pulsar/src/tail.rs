@@ -57,7 +57,7 @@ impl Tail {
         let ((progress_sender, progress), (index_sender, index)) =
             (watch::channel(progress), watch::channel(index));
         let tasks = [
-            tokio::spawn(follow(reader, progress_sender)),
+            tokio::spawn(read_log(reader, progress_sender)),
             tokio::spawn(maintain_index(index_sender, progress.clone())),
         ];
         Ok(Self { topic, progress, index, _tasks: tasks.map(AbortOnDropHandle::new) })
@@ -87,9 +87,9 @@ impl Tail {
         self.wait_for(id).await?;
         let recent = &self.progress.borrow().recent;
         let found = recent.binary_search_by_key(&id, |cursor| cursor.id).ok().and_then(|at| recent.get(at));
-        let late =
+        let unknown =
             || Error::Unreachable(format!("topic {}: the message's position is not known", self.topic.name));
-        found.map(|cursor| cursor.position).ok_or_else(late)
+        found.map(|cursor| cursor.position).ok_or_else(unknown)
     }
 
     /// Returns a reader whose first message has position `from`.
@@ -103,7 +103,7 @@ impl Tail {
 
     async fn wait_for(&self, id: MessageId) -> Result<(), Error> {
         let mut progress = self.progress.clone();
-        if timeout(TIMEOUT, progress.wait_for(|now| now.counter.has_read(id)))
+        if timeout(TIMEOUT, progress.wait_for(|progress| progress.counter.has_read(id)))
             .await
             .is_ok_and(|read| read.is_ok())
         {
@@ -115,7 +115,7 @@ impl Tail {
     }
 }
 
-async fn follow(mut reader: LogReader, progress: watch::Sender<Progress>) -> Infallible {
+async fn read_log(mut reader: LogReader, progress: watch::Sender<Progress>) -> Infallible {
     loop {
         match reader.next().await {
             Ok(messages) => progress.send_modify(|progress| {

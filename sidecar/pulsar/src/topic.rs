@@ -31,7 +31,7 @@ impl LogTopic {
     pub async fn find(connection: &Connection, name: &str) -> Result<Self, Error> {
         let (mut probe, last) = Subscription::probe(connection, name).await?;
         let last = last.ok_or_else(|| Error::Missing(name.to_owned()))?;
-        let Delivery::Message(first) = client::in_time(name, probe.next()).await? else {
+        let Delivery::Message(first) = client::with_timeout(name, probe.next()).await? else {
             return Err(Error::Invalid(format!("the first message of topic {name} cannot be decoded")));
         };
         let id = format!("{}-{}-{}", first.id.ledger, first.id.entry, first.publish_time);

@@ -51,13 +51,13 @@ proptest! {
     }
 
     #[test]
-    fn the_missing_part_merges_like_the_whole(a in shards(), b in shards()) {
+    fn merging_only_the_missing_fields_equals_a_full_merge(a in shards(), b in shards()) {
         prop_assert_eq!(merged(&b, &a.missing_from(&b)), merged(&b, &a));
         prop_assert_eq!(a.missing_from(&merged(&b, &a)), Shards::default());
     }
 
     #[test]
-    fn json_round_trips(a in shards()) {
+    fn shards_round_trip_through_json(a in shards()) {
         prop_assert_eq!(serde_json::from_slice::<Shards>(&serde_json::to_vec(&a).unwrap()).unwrap(), a);
     }
 

@@ -71,14 +71,14 @@ impl Extensions {
     /// Fails if the input is malformed or invalid.
     pub fn read(bytes: &[u8]) -> Result<Self, Error> {
         let extensions: Self = serde_json::from_slice(bytes)?;
-        let fault = if !extensions.streams.values().all(StreamLimits::is_valid) {
+        let message = if !extensions.streams.values().all(StreamLimits::is_valid) {
             "the limits in streams must be from 1000 to 86400000"
         } else if extensions.files().any(|file| file.contains('/')) {
             "referenced files must be in the same directory as the configuration"
         } else {
             return Ok(extensions);
         };
-        Err(Error::Invalid(vec![fault.into()]))
+        Err(Error::Invalid(vec![message.into()]))
     }
 
     /// Encodes a whole sidecar configuration: `document` and these keys.
@@ -87,13 +87,13 @@ impl Extensions {
     /// Fails if serialization fails.
     pub fn encode_with(&self, document: &Document) -> Result<Vec<u8>, serde_json::Error> {
         #[derive(Serialize)]
-        struct Whole<'a> {
+        struct Combined<'a> {
             #[serde(flatten)]
             document: &'a Document,
             #[serde(flatten)]
             extensions: &'a Extensions,
         }
-        serde_json::to_vec(&Whole { document, extensions: self })
+        serde_json::to_vec(&Combined { document, extensions: self })
     }
 
     /// Returns the names of all files that these keys reference.

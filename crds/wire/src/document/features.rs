@@ -233,45 +233,45 @@ impl Features {
 
     /// Returns a message for each validation error. Each starts with the field's path in the engine's spec.
     #[must_use]
-    pub fn faults(&self) -> Vec<String> {
-        let mut faults = Faults(Vec::new());
-        self.conflict_free.iter().for_each(|settings| faults.conflict_free(settings));
-        self.upstreams.iter().for_each(|upstream| faults.upstream(upstream));
-        faults.unique("upstreams[].name", self.upstreams.iter().map(|upstream| &upstream.name));
+    pub fn validation_errors(&self) -> Vec<String> {
+        let mut errors = ValidationErrors(Vec::new());
+        self.conflict_free.iter().for_each(|settings| errors.conflict_free(settings));
+        self.upstreams.iter().for_each(|upstream| errors.upstream(upstream));
+        errors.unique("upstreams[].name", self.upstreams.iter().map(|upstream| &upstream.name));
         if let Some(Telemetry { otlp, sample_ratio }) = &self.telemetry {
-            faults.url("telemetry.otlp.endpoint", &otlp.endpoint, "http", otlp.tls.as_ref());
+            errors.url("telemetry.otlp.endpoint", &otlp.endpoint, "http", otlp.tls.as_ref());
             let in_range = sample_ratio.is_none_or(|Ratio(ratio)| (0.0..=1.0).contains(&ratio));
-            faults.unless(in_range, "telemetry.sampleRatio", "must be between 0 and 1");
+            errors.require(in_range, "telemetry.sampleRatio", "must be between 0 and 1");
         }
         if let Some(Quota { commands_per_second, bytes_per_second }) = self.quota {
-            faults.unless(commands_per_second != Some(0), "quota.commandsPerSecond", "must be at least 1");
+            errors.require(commands_per_second != Some(0), "quota.commandsPerSecond", "must be at least 1");
             let enough = bytes_per_second.is_none_or(|bytes| bytes >= 1024);
-            faults.unless(enough, "quota.bytesPerSecond", "must be a quantity of at least 1Ki, such as 5Mi");
+            errors.require(enough, "quota.bytesPerSecond", "must be a quantity of at least 1Ki, such as 5Mi");
         }
-        self.snapshots.iter().for_each(|settings| faults.snapshots(settings));
+        self.snapshots.iter().for_each(|settings| errors.snapshots(settings));
         if let Some(events) = &self.events {
             let is_name =
                 events.topic.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
             let is_valid = is_name && !events.topic.trim_matches('.').is_empty() && events.topic.len() <= 241;
-            faults.unless(is_valid, "events.topic", "must be 1 to 241 letters, digits or ._-");
+            errors.require(is_valid, "events.topic", "must be 1 to 241 letters, digits or ._-");
         }
-        faults.0
+        errors.0
     }
 }
 
 #[derive(Default)]
-pub(super) struct Faults(pub(super) Vec<String>);
+pub(super) struct ValidationErrors(pub(super) Vec<String>);
 
-impl Faults {
-    pub(super) fn unless(&mut self, fine: bool, field: &str, requirement: &str) {
-        if !fine {
+impl ValidationErrors {
+    pub(super) fn require(&mut self, is_valid: bool, field: &str, requirement: &str) {
+        if !is_valid {
             self.0.push(format!("{field} {requirement}"));
         }
     }
 
     fn unique<'a>(&mut self, field: &str, mut names: impl Iterator<Item = &'a String>) {
         let mut seen = BTreeSet::new();
-        self.unless(names.all(|name| seen.insert(name)), field, "must be unique");
+        self.require(names.all(|name| seen.insert(name)), field, "must be unique");
     }
 
     /// Checks a URL whose scheme is `plain`, or `plain` followed by `s`. Returns it if it parses.
@@ -286,12 +286,12 @@ impl Faults {
         });
         let well_formed = parsed.is_some() && !url.contains(['?', '#']);
         let shape = format!("must be {plain}://HOST[:PORT] or {secure}://HOST[:PORT], without a query");
-        self.unless(well_formed, field, &shape);
+        self.require(well_formed, field, &shape);
         let uri = parsed?;
         let has_login = uri.authority().is_some_and(|authority| authority.as_str().contains('@'));
-        self.unless(!has_login, field, "must not contain credentials");
+        self.require(!has_login, field, "must not contain credentials");
         let consistent = tls.is_none() || uri.scheme_str() == Some(&secure);
-        self.unless(consistent, field, &format!("must start with {secure}:// because tls is set"));
+        self.require(consistent, field, &format!("must start with {secure}:// because tls is set"));
         Some(uri)
     }
 
@@ -300,15 +300,15 @@ impl Faults {
         if let Some(uri) = self.url(field, &redis.url, "redis", redis.tls.as_ref()) {
             let database = uri.path().trim_start_matches('/');
             let numbered = database.is_empty() || database.parse::<u16>().is_ok();
-            self.unless(numbered, field, "may only have a database number as its path");
+            self.require(numbered, field, "may only have a database number as its path");
         }
         for address in redis.sentinel.iter().flat_map(|sentinel| &sentinel.addresses) {
             let valid = address.parse::<http::uri::Authority>().is_ok_and(|at| at.port_u16().is_some());
-            self.unless(valid, "conflictFree.redis.sentinel.addresses[]", "must be host:port");
+            self.require(valid, "conflictFree.redis.sentinel.addresses[]", "must be host:port");
         }
-        self.unless(*aggregate_every_ms >= 100, "conflictFree.aggregateEvery", "must be at least 100ms");
+        self.require(*aggregate_every_ms >= 100, "conflictFree.aggregateEvery", "must be at least 100ms");
         let named = counters.iter().all(|counter| crdt::is_valid_name(&counter.name));
-        self.unless(named, "conflictFree.counters[].name", "must be 1 to 128 letters, digits or ._:-");
+        self.require(named, "conflictFree.counters[].name", "must be 1 to 128 letters, digits or ._:-");
         self.unique("conflictFree.counters[].name", counters.iter().map(|counter| &counter.name));
         self.unique(
             "conflictFree.counters[].key",
@@ -317,15 +317,15 @@ impl Faults {
     }
 
     fn snapshots(&mut self, Snapshots { every_commands, every_ms, keep, s3, sources }: &Snapshots) {
-        self.unless(*every_commands > 0, "snapshots.everyCommands", "must be at least 1");
-        self.unless(*every_ms >= 1000, "snapshots.every", "must be at least 1s");
-        self.unless((1..=100).contains(keep), "snapshots.keep", "must be from 1 to 100");
+        self.require(*every_commands > 0, "snapshots.everyCommands", "must be at least 1");
+        self.require(*every_ms >= 1000, "snapshots.every", "must be at least 1s");
+        self.require((1..=100).contains(keep), "snapshots.keep", "must be from 1 to 100");
         for (class, source) in sources {
             let Source::Http { save, load } = source else { continue };
             for (name, path) in [("save", save), ("load", load)] {
                 let valid = path.starts_with('/') && path.parse::<http::uri::PathAndQuery>().is_ok();
                 let field = format!("agents[{class}].snapshot.http.{name}");
-                self.unless(valid, &field, "must be a path that begins with /");
+                self.require(valid, &field, "must be a path that begins with /");
             }
         }
         let Some(S3 { endpoint, region, bucket, prefix, tls, .. }) = s3 else { return };
@@ -336,18 +336,22 @@ impl Faults {
             let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
             name.starts_with(|first: char| first.is_ascii_alphanumeric()) && name.bytes().all(allowed)
         };
-        self.unless(is_name(bucket), "snapshots.s3.bucket", "must be a bucket name, without s3:// or a path");
+        self.require(
+            is_name(bucket),
+            "snapshots.s3.bucket",
+            "must be a bucket name, without s3:// or a path",
+        );
         let named = region.as_deref().is_none_or(is_name);
-        self.unless(named, "snapshots.s3.region", "must be a region name, such as eu-west-1");
+        self.require(named, "snapshots.s3.region", "must be a region name, such as eu-west-1");
         let plain =
             !prefix.contains(char::is_control) && prefix.split('/').all(|part| !matches!(part, "." | ".."));
-        self.unless(plain, "snapshots.s3.prefix", "must not contain control characters or dot segments");
+        self.require(plain, "snapshots.s3.prefix", "must not contain control characters or dot segments");
     }
 
     fn upstream(&mut self, Upstream { name, url, timeout_ms, breaker, tls }: &Upstream) {
         let field = |rest: &str| format!("upstreams[{name}].{rest}");
         let allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
-        self.unless(!name.is_empty() && name.bytes().all(allowed), &field("name"), "must be a DNS label");
+        self.require(!name.is_empty() && name.bytes().all(allowed), &field("name"), "must be a DNS label");
         self.url(&field("url"), url, "http", tls.as_ref());
         for (rest, value) in [
             ("timeout", *timeout_ms),
@@ -355,7 +359,7 @@ impl Faults {
             ("breaker.maxRequests", breaker.max_requests.into()),
             ("breaker.consecutiveFailures", breaker.consecutive_failures.into()),
         ] {
-            self.unless(value > 0, &field(rest), "must be positive");
+            self.require(value > 0, &field(rest), "must be positive");
         }
     }
 }
@@ -366,13 +370,13 @@ mod tests {
 
     use super::*;
 
-    fn faults(features: Value) -> String {
-        serde_json::from_value::<Features>(features).unwrap().faults().join("; ")
+    fn errors(features: Value) -> String {
+        serde_json::from_value::<Features>(features).unwrap().validation_errors().join("; ")
     }
 
     #[test]
-    fn urls_are_checked() {
-        let upstream = |url: &str| faults(json!({"upstreams": [{"name": "a", "url": url, "timeoutMs": 1}]}));
+    fn invalid_upstream_and_redis_urls_are_rejected() {
+        let upstream = |url: &str| errors(json!({"upstreams": [{"name": "a", "url": url, "timeoutMs": 1}]}));
         for url in ["http://ml.shop:8080", "https://ml/v2/", "http://[::1]:80", "http://[::1]"] {
             assert_eq!(upstream(url), "", "{url}");
         }
@@ -380,7 +384,7 @@ mod tests {
         {
             assert!(upstream(url).starts_with("upstreams[a].url must be http://"), "{url}");
         }
-        let redis = |redis: Value| faults(json!({"conflictFree": {"redis": redis, "aggregateEveryMs": 100}}));
+        let redis = |redis: Value| errors(json!({"conflictFree": {"redis": redis, "aggregateEveryMs": 100}}));
         assert_eq!(redis(json!({"url": "rediss://redis:6380/2", "tls": {}})), "");
         assert!(redis(json!({"url": "redis://redis/two"})).contains("database number"));
         assert!(redis(json!({"url": "redis://redis", "tls": {}})).contains("must start with rediss://"));

@@ -131,11 +131,11 @@ pub struct FixedMember {
 impl Group {
     /// Returns a message for each validation error.
     #[must_use]
-    pub fn faults(&self) -> Vec<String> {
-        let mut faults = Vec::new();
-        let mut check = |ok: bool, fault: &str| {
+    pub fn validation_errors(&self) -> Vec<String> {
+        let mut errors = Vec::new();
+        let mut check = |ok: bool, message: &str| {
             if !ok {
-                faults.push(fault.to_owned());
+                errors.push(message.to_owned());
             }
         };
         check(!self.name.is_empty(), "group.name is empty");
@@ -158,8 +158,14 @@ impl Group {
             self.identity.is_some() || self.issuer.is_some(),
             "group.identity or group.issuer is required for peer authentication",
         );
-        check(self.ingest.as_ref().is_none_or(|of| !of.topic.is_empty()), "group.ingest.topic is empty");
-        check(self.publish.as_ref().is_none_or(|of| !of.topic.is_empty()), "group.publish.topic is empty");
+        check(
+            self.ingest.as_ref().is_none_or(|ingest| !ingest.topic.is_empty()),
+            "group.ingest.topic is empty",
+        );
+        check(
+            self.publish.as_ref().is_none_or(|publish| !publish.topic.is_empty()),
+            "group.publish.topic is empty",
+        );
         if let Some(fixed) = &self.fixed {
             check(
                 fixed.durability == Durability::Quorum || self.publish.is_some(),
@@ -167,15 +173,16 @@ impl Group {
             );
             check(!fixed.members.is_empty(), "group.fixed.members is empty");
             let all = || fixed.members.iter().enumerate();
-            let twice = all().any(|(n, own)| fixed.members[..n].iter().any(|other| other.pod == own.pod));
-            check(!twice, "group.fixed.members lists a pod twice");
+            let has_duplicate =
+                all().any(|(n, member)| fixed.members[..n].iter().any(|other| other.pod == member.pod));
+            check(!has_duplicate, "group.fixed.members lists a pod twice");
             check(
-                all().all(|(_, own)| own.address.contains(':')),
+                all().all(|(_, member)| member.address.contains(':')),
                 "each address in group.fixed.members must be HOST:PORT",
             );
             check(self.genesis.is_none(), "group.genesis and group.fixed are mutually exclusive");
         }
-        faults
+        errors
     }
 }
 
@@ -184,22 +191,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_fixed_group_is_whole_or_says_what_is_wrong() {
+    fn an_invalid_fixed_group_reports_each_validation_error() {
         let text = r#"{"name":"p","electionTimeoutMs":1000,"heartbeatIntervalMs":100,
             "identity":{"authorities":"a","certificate":"c","key":"k"},
             "fixed":{"incarnation":"i","members":[{"pod":"a-0","address":"h:1"},{"pod":"a-1","address":"h:2"}],
                      "settings":{"engine":{"namespace":"a","name":"b"},"cluster":"c","classes":{},
                                  "dedup":{"window":1,"outcomes":1,"outcomeBytes":1}}}}"#;
         let group: Group = serde_json::from_str(text).unwrap();
-        assert_eq!(group.faults(), Vec::<String>::new());
+        assert_eq!(group.validation_errors(), Vec::<String>::new());
         let bad = text
             .replace("a-1", "a-0")
             .replace("h:2", "h")
             .replace("1000", "200")
             .replace("identity", "other");
-        let faults = serde_json::from_str::<Group>(&bad).unwrap().faults().join("; ");
+        let errors = serde_json::from_str::<Group>(&bad).unwrap().validation_errors().join("; ");
         for part in ["twice", "HOST:PORT", "electionTimeoutMs", "issuer"] {
-            assert!(faults.contains(part), "{faults}");
+            assert!(errors.contains(part), "{errors}");
         }
     }
 }

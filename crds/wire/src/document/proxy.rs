@@ -3,7 +3,7 @@
 use http::HeaderName;
 use serde::{Deserialize, Serialize};
 
-use super::features::Faults;
+use super::features::ValidationErrors;
 use super::tls::Tls;
 use crate::attributes::{HTTP_PREFIX, header};
 use crate::path::is_target;
@@ -73,43 +73,43 @@ impl Proxy {
 
     /// Returns a message for each validation error, beginning with the field's name under `replicate`.
     #[must_use]
-    pub fn faults(&self) -> Vec<String> {
-        let mut faults = Faults::default();
-        faults.unless(
+    pub fn validation_errors(&self) -> Vec<String> {
+        let mut errors = ValidationErrors::default();
+        errors.require(
             (1..=MAX_VALUE).contains(&self.max_body()),
             "maxBodySize",
             "must be from 1 byte to 16Mi",
         );
         if let Some(authorize) = &self.authorize {
-            authorize.check(&mut faults);
+            authorize.check(&mut errors);
         }
-        faults.0
+        errors.0
     }
 }
 
 impl Authorize {
-    fn check(&self, faults: &mut Faults) {
+    fn check(&self, errors: &mut ValidationErrors) {
         let Self { path, url, tls, identity_headers, credential_headers } = self;
-        faults.unless(path.is_some() != url.is_some(), "authorize", "must have exactly one of path and url");
-        faults.unless(path.as_deref().is_none_or(is_target), "authorize.path", "must be a valid path");
+        errors.require(path.is_some() != url.is_some(), "authorize", "must have exactly one of path and url");
+        errors.require(path.as_deref().is_none_or(is_target), "authorize.path", "must be a valid path");
         match url {
             // Proxies such as oauth2-proxy take their conditions from the query.
             Some(url) if url.parse::<http::Uri>().is_ok() => {
-                faults.url("authorize.url", url.split('?').next().unwrap_or_default(), "http", tls.as_ref());
+                errors.url("authorize.url", url.split('?').next().unwrap_or_default(), "http", tls.as_ref());
             }
-            Some(_) => faults.unless(false, "authorize.url", "must be a valid URL"),
-            None => faults.unless(tls.is_none(), "authorize.tls", "requires url"),
+            Some(_) => errors.require(false, "authorize.url", "must be a valid URL"),
+            None => errors.require(tls.is_none(), "authorize.tls", "requires url"),
         }
         for name in identity_headers.iter().chain(credential_headers) {
             let is_valid = name.parse::<HeaderName>().is_ok();
-            faults.unless(is_valid, "authorize", &format!("has the invalid header name {name:?}"));
+            errors.require(is_valid, "authorize", &format!("has the invalid header name {name:?}"));
         }
         for name in identity_headers.iter().map(|name| name.to_ascii_lowercase()) {
             let is_reserved = NOT_IDENTITY.contains(&name.as_str())
                 || name.starts_with(HTTP_PREFIX)
                 || name.starts_with(header::RESERVED)
                 || credential_headers.iter().any(|credential| credential.eq_ignore_ascii_case(&name));
-            faults.unless(!is_reserved, "authorize.identityHeaders", &format!("must not contain {name}"));
+            errors.require(!is_reserved, "authorize.identityHeaders", &format!("must not contain {name}"));
         }
     }
 }
@@ -122,9 +122,9 @@ mod tests {
 
     #[test]
     fn settings_that_would_fail_or_store_credentials_are_rejected() {
-        let faults = |value| serde_json::from_value::<Proxy>(value).unwrap().faults().join("; ");
+        let errors = |value| serde_json::from_value::<Proxy>(value).unwrap().validation_errors().join("; ");
         assert_eq!(
-            faults(json!({"authorize": {"url": "https://auth/check?group=a"}, "maxBodyBytes": 16 << 20})),
+            errors(json!({"authorize": {"url": "https://auth/check?group=a"}, "maxBodyBytes": 16 << 20})),
             ""
         );
         for (value, expected) in [
@@ -135,7 +135,7 @@ mod tests {
             (json!({"authorize": {"path": "/a", "identityHeaders": ["a b"]}}), "invalid header name"),
             (json!({"authorize": {"path": "/a", "identityHeaders": ["Cookie"]}}), "must not contain cookie"),
         ] {
-            assert!(faults(value.clone()).contains(expected), "{value}");
+            assert!(errors(value.clone()).contains(expected), "{value}");
         }
     }
 }

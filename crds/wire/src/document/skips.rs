@@ -7,8 +7,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::position::{Incarnation, Position};
 
+#[doc(hidden)]
+pub use crate::compat::in_document_skips::*;
+
 /// Maximum number of skipped commands, which keeps the configuration small.
-pub const MOST: usize = 64;
+pub const MAX_SKIPPED: usize = 64;
 
 /// Held and skipped commands.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -85,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_word_counts_for_the_log_that_it_speaks_of_and_is_short() {
+    fn holds_and_skips_apply_only_to_their_log_and_position() {
         let text = r#"{"withheld":{"log":"a","position":7,"asked":1},"skipped":[{"log":"a","position":3}]}"#;
         let mut skips: Skips = serde_json::from_str(text).unwrap();
         assert_eq!(serde_json::to_string(&skips).unwrap(), text);

@@ -20,7 +20,7 @@ fn record(headers: &[(&str, &[u8])], value: &'static [u8]) -> Record {
 }
 
 #[test]
-fn golden_command() {
+fn a_command_encodes_to_the_golden_record() {
     let command = Command {
         id: Some("42".into()),
         source: Some("till".into()),
@@ -55,7 +55,7 @@ fn golden_command() {
 }
 
 #[test]
-fn golden_request() {
+fn a_replicated_request_encodes_to_the_golden_record() {
     let command = Command {
         id: Some("a".into()),
         request: Some(Request {
@@ -82,7 +82,7 @@ fn golden_request() {
 }
 
 #[test]
-fn golden_control() {
+fn a_control_entry_encodes_to_the_golden_record() {
     let control = Control::Barrier(Barrier { agent: "opa-0".into() });
     let encoded = encode_control(&control).unwrap();
     assert_eq!(
@@ -106,7 +106,7 @@ fn a_plain_clients_record_is_a_command() {
 }
 
 #[test]
-fn half_right_headers_are_void() {
+fn a_record_with_invalid_or_incomplete_headers_is_void() {
     let cases: [&[(&str, &[u8])]; 10] = [
         &[("ce_id", b"")],
         &[("ce_id", b"\xff")],
