@@ -2,11 +2,12 @@
 
 use std::io::{Read, Write};
 use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
+use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::util::command::until_ended_or;
@@ -61,7 +62,7 @@ pub fn check(what: &str, command: &mut Command, limit: Duration, shown: Shown, t
             if read == 0 {
                 return Ok(());
             }
-            let mut captured = shared.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut captured = shared.lock();
             captured.report.see(&buffer[..read]);
             captured.pending.extend(&buffer[..read]);
             if shown == Shown::AtOnce {
@@ -71,7 +72,7 @@ pub fn check(what: &str, command: &mut Command, limit: Duration, shown: Shown, t
     });
     let status = until_ended_or(what, &mut child, limit, kill_tree)?;
     let passed = status.map(|_| passing.join());
-    let mut captured = captured.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut captured = captured.lock();
     let (passed_tests, failed_tests) = captured.report.counts();
     let succeeded = status.is_some_and(|status| status.success());
     tally.passed.fetch_add(passed_tests, Ordering::Relaxed);

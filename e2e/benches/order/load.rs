@@ -1,11 +1,12 @@
 //! Open-loop load generator: commands are due at a fixed rate regardless of earlier ones, and are timed until
 //! all replicas have them.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use crate::numbers::percentile;
@@ -36,7 +37,7 @@ impl Tally {
     }
 
     pub(crate) fn ordered(&self, n: usize) {
-        lock(&self.times)[n].1 = Some(Instant::now());
+        self.times.lock()[n].1 = Some(Instant::now());
     }
 
     pub(crate) fn refused(&self) {
@@ -69,7 +70,7 @@ pub(crate) async fn offer<T>(
     for n in 0..offered {
         let due = begun + Duration::from_secs_f64(n as f64 / rate as f64);
         tokio::time::sleep_until(due.into()).await;
-        lock(&tally.times).push((due, None));
+        tally.times.lock().push((due, None));
         queues[n % queues.len()].try_send(n).context("queue a command")?;
     }
     let done = done()?;
@@ -84,7 +85,7 @@ pub(crate) async fn offer<T>(
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     let applied = everywhere(arrivals, first, offered);
-    let times = lock(&tally.times).clone();
+    let times = tally.times.lock().clone();
     let span = |last: Option<Instant>| last.map_or(f64::INFINITY, |last| (last - begun).as_secs_f64());
     let ordered: Vec<Instant> = times.iter().filter_map(|(_, ordered)| *ordered).collect();
     let since_due = |&(n, at): &(usize, Instant)| at.saturating_duration_since(times[n].0);
@@ -106,12 +107,8 @@ pub(crate) async fn offer<T>(
 
 /// The commands that all replicas have received, with the latest arrival time of each.
 fn everywhere(arrivals: &[Arrivals], first: usize, count: usize) -> Vec<(usize, Instant)> {
-    let all: Vec<_> = arrivals.iter().map(lock).collect();
+    let all: Vec<_> = arrivals.iter().map(|replica| replica.lock()).collect();
     let by_all =
         |n: usize| all.iter().map(|own| own.get(first + n).copied().flatten()).collect::<Option<Vec<_>>>();
     (0..count).filter_map(|n| Some((n, by_all(n)?.into_iter().max()?))).collect()
-}
-
-fn lock<T>(mutex: &Arc<Mutex<T>>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -3,7 +3,6 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
@@ -117,9 +116,9 @@ pub(crate) async fn propose(to: SocketAddr, clients: usize, turn: Duration) -> R
     for _ in 0..clients {
         callers.push(Caller::connect(to).await?);
     }
-    let callers = Arc::new(std::sync::Mutex::new(callers));
+
     side_by_side(clients, turn, |_| {
-        let caller = callers.lock().ok().and_then(|mut callers| callers.pop());
+        let caller = callers.pop();
         let payload = payload.clone();
         async move {
             let mut caller = caller.context("find a connection")?;

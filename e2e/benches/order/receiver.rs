@@ -2,7 +2,7 @@
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Instant;
 
 use anyhow::Result;
@@ -13,6 +13,7 @@ use hyper::header::CONTENT_TYPE;
 use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use serde::de::IgnoredAny;
 use tokio::net::TcpListener;
 use tokio::sync::RwLock;
@@ -68,7 +69,7 @@ async fn take(
 
 /// Records the arrival of command `id`.
 pub(crate) fn note(arrivals: &Arrivals, id: usize, now: Instant) {
-    let mut arrivals = arrivals.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut arrivals = arrivals.lock();
     if arrivals.len() <= id {
         arrivals.resize(id + 1, None);
     }

@@ -19,13 +19,14 @@ use std::fs::{self, File};
 use std::io::{Read, Write};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, anyhow};
 use clap::Parser;
 use decree_wire::pod::port;
+use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tiny_http::{Header, Method, Request, Response, Server};
@@ -174,7 +175,7 @@ impl Counter {
         if token.contains(['\n', '\r']) {
             return (400, json!({"error": "a token is one line"}));
         }
-        let count = self.tokens.lock().unwrap_or_else(PoisonError::into_inner).add(token);
+        let count = self.tokens.lock().add(token);
         self.hold(query);
         match count {
             Ok(count) => (200, json!({"count": count})),
@@ -187,7 +188,7 @@ impl Counter {
         self.largest_batch.fetch_max(events.len(), Ordering::SeqCst);
         let mut outcomes = Vec::new();
         for Event { data, query } in events {
-            let count = self.tokens.lock().unwrap_or_else(PoisonError::into_inner).add(data)?;
+            let count = self.tokens.lock().add(data)?;
             self.hold(&query);
             outcomes.push(json!({"status": 200, "data": {"count": count}}));
         }
@@ -202,12 +203,12 @@ impl Counter {
 
     fn restore(&self, request: &mut Request) -> Result<()> {
         let restored: Vec<String> = serde_json::from_reader(std::io::BufReader::new(request.as_reader()))?;
-        let mut tokens = self.tokens.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut tokens = self.tokens.lock();
         Ok(restored.into_iter().try_for_each(|token| tokens.add(token).map(drop))?)
     }
 
     fn tokens(&self) -> Vec<String> {
-        self.tokens.lock().unwrap_or_else(PoisonError::into_inner).all.clone()
+        self.tokens.lock().all.clone()
     }
 }
 

@@ -1,11 +1,11 @@
 //! Measures failover time: from the loss of a group's leader to the next response through another pod.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
 use decree_wire::pod::CONTAINER;
+use parking_lot::Mutex;
 use serde_json::Value;
 
 use crate::client::{Client, Request};
@@ -159,14 +159,14 @@ fn ask(agent: &Agent, over: &AtomicBool, answers: &Answers) -> Result<()> {
         let reply = reply.with_context(|| format!("propose through {}", agent.pod))?;
         ensure!(reply.status == 200, "{} returned {reply:?}", agent.pod);
         let answer = Answer { begun, ended: Instant::now() };
-        answers.lock().unwrap_or_else(PoisonError::into_inner).push(answer);
+        answers.lock().push(answer);
         std::thread::sleep(PACE);
     }
     Ok(())
 }
 
 fn since(answers: &Answers, at: Instant) -> Vec<Answer> {
-    let all = answers.lock().unwrap_or_else(PoisonError::into_inner);
+    let all = answers.lock();
     all.iter().filter(|answer| answer.begun >= at).copied().collect()
 }
 

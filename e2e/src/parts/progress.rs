@@ -2,10 +2,10 @@
 
 use std::path::Path;
 use std::sync::mpsc::{RecvTimeoutError, channel};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
+use parking_lot::Mutex;
 
 /// Interval between progress lines. The slower interval applies once a step has run for a long time.
 const HEARTBEAT: Duration = Duration::from_secs(15);
@@ -61,13 +61,13 @@ impl Progress {
             pretty(start.elapsed()),
             if result.is_ok() { "" } else { " (FAILED)" }
         );
-        self.finished.lock().unwrap_or_else(PoisonError::into_inner).push(line);
+        self.finished.lock().push(line);
         result
     }
 
     /// The duration of every finished step, and the total. Steps may overlap, so the total can be less than their sum.
     pub fn summary(&self) -> String {
-        let mut lines = self.finished.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let mut lines = self.finished.lock().clone();
         lines.push(format!("{:>8}  total", pretty(self.elapsed())));
         lines.join("\n")
     }

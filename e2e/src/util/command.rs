@@ -2,11 +2,12 @@
 
 use std::io::{Read, Write};
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail};
+use parking_lot::Mutex;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Trailing bytes of output shown for a killed command.
@@ -86,7 +87,7 @@ impl Printed {
             loop {
                 match pipe.read(&mut buffer)? {
                     0 => return Ok(()),
-                    n => read.lock().unwrap_or_else(PoisonError::into_inner).extend_from_slice(&buffer[..n]),
+                    n => read.lock().extend_from_slice(&buffer[..n]),
                 }
             }
         });
@@ -96,11 +97,11 @@ impl Printed {
     fn all(self, what: &str) -> Result<Vec<u8>> {
         let read = self.reader.join().map_err(|_| anyhow!("the thread that reads from {what} panicked"))?;
         read.with_context(|| format!("read from {what}"))?;
-        Ok(std::mem::take(&mut *self.bytes.lock().unwrap_or_else(PoisonError::into_inner)))
+        Ok(std::mem::take(&mut *self.bytes.lock()))
     }
 
     fn end(&self) -> String {
-        let bytes = self.bytes.lock().unwrap_or_else(PoisonError::into_inner);
+        let bytes = self.bytes.lock();
         String::from_utf8_lossy(&bytes[bytes.len().saturating_sub(MAX_SHOWN_BYTES)..]).into_owned()
     }
 }

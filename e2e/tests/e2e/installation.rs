@@ -1,7 +1,6 @@
 //! Decree installs with Helm or plain `kubectl apply`, and applying it twice changes nothing.
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -10,6 +9,7 @@ use decree_e2e::fixtures::manifests;
 use decree_e2e::install::{self, NAMESPACE, RELEASE};
 use decree_e2e::parts::progress::Progress;
 use decree_e2e::{Namespace, TestCluster};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 const ENGINE: &str = "ledger";

@@ -4,13 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
 use decree_e2e::Namespace;
 use decree_e2e::fixtures::agents::{Agent, status_of};
 use decree_e2e::fixtures::manifests::ENGINE_LABEL;
+use parking_lot::Mutex;
 use serde_json::Value;
 
 use super::faults::Fault;
@@ -85,7 +85,7 @@ impl<'a> Watch<'a> {
                             scope.spawn(move || self.follow(&agent));
                         }
                     }
-                    let mut gone = self.gone.lock().unwrap_or_else(PoisonError::into_inner);
+                    let mut gone = self.gone.lock();
                     for pod in known.iter().filter(|pod| agents.iter().all(|agent| agent.pod != **pod)) {
                         gone.entry(pod.clone()).or_insert_with(Instant::now);
                     }
@@ -99,18 +99,18 @@ impl<'a> Watch<'a> {
     fn look_at_engine(&self) {
         let Ok(engine) = self.namespace.get_json("decisionengine", self.engine) else { return };
         if engine["status"]["digests"] == "diverged" || status_of(&engine, "Diverged") == Some("True") {
-            let mut diverged = self.diverged.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut diverged = self.diverged.lock();
             diverged.get_or_insert_with(|| engine["status"].clone());
         }
     }
 
     fn follow(&self, agent: &Agent) {
-        let is_gone = || self.gone.lock().unwrap_or_else(PoisonError::into_inner).contains_key(&agent.pod);
+        let is_gone = || self.gone.lock().contains_key(&agent.pod);
         while !self.over.load(Ordering::SeqCst) && !is_gone() {
             // The sidecar has no replica status until it has opened its journal.
             if let Some(status) = agent.status().ok().filter(|status| status["replica"].is_object()) {
                 let said = Said::of(&status);
-                let mut all = self.said.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut all = self.said.lock();
                 let history = all.entry(agent.pod.clone()).or_default();
                 if history.last().is_none_or(|(_, last)| *last != said) {
                     history.push((Instant::now(), said));
@@ -122,7 +122,7 @@ impl<'a> Watch<'a> {
 
     /// Fails if the engine ever reported divergence.
     pub(crate) fn ensure_never_diverged(&self) -> Result<()> {
-        match &*self.diverged.lock().unwrap_or_else(PoisonError::into_inner) {
+        match &*self.diverged.lock() {
             Some(status) => bail!("agents diverged: {status}"),
             None => Ok(()),
         }
@@ -130,8 +130,8 @@ impl<'a> Watch<'a> {
 
     /// Every delivery that was in doubt, with its resolution.
     pub(crate) fn doubts(&self, faults: &[Fault]) -> Result<Vec<Doubt>> {
-        let said = self.said.lock().unwrap_or_else(PoisonError::into_inner);
-        let gone = self.gone.lock().unwrap_or_else(PoisonError::into_inner);
+        let said = self.said.lock();
+        let gone = self.gone.lock();
         let mut doubts = Vec::new();
         for (pod, history) in said.iter() {
             let deleted = faults.iter().any(|fault| fault.is_of_pod() && fault.pod == *pod);

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use decree_e2e::Namespace;
 use decree_e2e::fixtures::agents::Agent;
+use parking_lot::Mutex;
 use serde_json::Value;
 
 const LOOK: Duration = Duration::from_millis(250);
@@ -74,7 +74,7 @@ impl<'a> Watch<'a> {
 
     /// Returns the observations, or fails if an invariant was ever violated.
     pub(crate) fn seen(&self) -> Result<Seen> {
-        let seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let seen = self.seen.lock().clone();
         ensure!(seen.wrong.is_empty(), "{}", seen.wrong.join("\n"));
         ensure!(seen.looks > 0, "no leader ever said what the others hold");
         Ok(seen)
@@ -88,7 +88,7 @@ impl<'a> Watch<'a> {
         if group["leader"] != group["member"] {
             return;
         }
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = self.seen.lock();
         if let Err(error) = judge(&mut seen, &group, self.voters) {
             seen.wrong.push(format!("{error:#}: {group}"));
         }
