@@ -65,13 +65,7 @@ fn main() -> Result<()> {
 }
 
 fn run(namespace: &Namespace, times: usize) -> Result<()> {
-    for manifest in [
-        manifests::group(ENGINE, AGENTS),
-        manifests::grouped_counter_engine(namespace.cluster(), ENGINE),
-        manifests::counters(ENGINE, AGENTS),
-    ] {
-        namespace.apply(&manifest.to_string())?;
-    }
+    namespace.apply_counter_group(ENGINE, AGENTS, &manifests::counters(ENGINE, AGENTS))?;
     println!("\nTime to the next response through another pod; election timeout 1 s, {times} runs each\n");
     println!("{:48} {:>9} {:>9} {:>9} {:>9}   goal", "fault", "min", "p50", "p90", "max");
     for (what, how, goal) in [

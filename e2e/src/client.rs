@@ -124,6 +124,19 @@ impl Client {
     }
 }
 
+impl Request {
+    /// A `POST` with `token` as both its body and its idempotency key.
+    pub fn post_token(path: &str, token: &str) -> Self {
+        Self {
+            method: "POST",
+            path: path.into(),
+            id: Some(token.into()),
+            body: token.into(),
+            ..Self::default()
+        }
+    }
+}
+
 impl Reply {
     /// Whether repeating the request would be pointless.
     fn is_final(&self) -> bool {

@@ -42,6 +42,11 @@ impl Tally {
     }
 }
 
+/// Selects the length of a fault-injection test: `long` if `DECREE_LONG` is set, otherwise `short`.
+pub fn short_or_long<T>(short: T, long: T) -> T {
+    if std::env::var_os("DECREE_LONG").is_some() { long } else { short }
+}
+
 /// Runs one test binary to completion and adds its results to `tally`. A crash or a timeout counts as one failure.
 ///
 /// # Errors

@@ -152,8 +152,7 @@ fn ask(agent: &Agent, over: &AtomicBool, answers: &Answers) -> Result<()> {
     let client = Client::patient(agent.replicated_base(), ATTEMPT_TIMEOUT);
     while !over.load(Ordering::SeqCst) {
         let token = format!("probe-{}", IDS.fetch_add(1, Ordering::SeqCst));
-        let (method, path, id) = ("POST", "/increment".to_owned(), Some(token.clone()));
-        let request = Request { method, path, id, body: token, ..Request::default() };
+        let request = Request::post_token("/increment", &token);
         let begun = Instant::now();
         let reply = client.send_until_answered(&request, RECOVERY_TIMEOUT).last;
         let reply = reply.with_context(|| format!("propose through {}", agent.pod))?;

@@ -72,7 +72,7 @@ impl Runner<'_> {
             .env("CARGO_MANIFEST_DIR", &binary.package)
             .env("CARGO_TARGET_DIR", install::target_directory(self.cluster)?)
             .envs(self.environment.iter().cloned());
-        let timeout = if std::env::var_os("DECREE_LONG").is_some() { LONG_TIMEOUT } else { TIMEOUT };
+        let timeout = test_run::short_or_long(TIMEOUT, LONG_TIMEOUT);
         let what = format!("{} of {}", stage.title(), binary.source);
         test_run::check(&what, &mut command, timeout, shown, self.tally)
     }

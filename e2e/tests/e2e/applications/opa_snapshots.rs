@@ -7,6 +7,7 @@ use anyhow::{Context, Result, ensure};
 use decree_e2e::fixtures::guides;
 use decree_e2e::parts::Parts;
 use decree_e2e::parts::progress::Progress;
+use decree_e2e::test_run::short_or_long;
 use decree_e2e::util::random::SeededRng;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
@@ -130,7 +131,7 @@ fn a_restored_opa_equals_a_live_one_after_random_requests() -> Result<()> {
     let session = start(directory.path(), &arguments.iter().map(String::as_str).collect::<Vec<_>>())?;
 
     let seed = std::env::var("DECREE_SEED").map_or(Ok(42), |seed| seed.parse())?;
-    let sequences = if std::env::var_os("DECREE_LONG").is_some() { 500 } else { 2 * SEQUENCES_PER_RESTORE };
+    let sequences = short_or_long(2 * SEQUENCES_PER_RESTORE, 500);
     let (mut rng, mut refused) = (SeededRng::new(seed), 0);
     for sequence in 0..sequences {
         let requests: Vec<Request> = match KNOWN.get(sequence as usize) {

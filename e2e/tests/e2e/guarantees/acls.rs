@@ -9,7 +9,7 @@ use decree_e2e::fixtures::manifests;
 use decree_e2e::fixtures::namespace::Namespace;
 
 use super::credentials::{
-    ENGINE, apply_engine_with_passwords, command, is_untroubled, lives, propose, says, says_no_more, secret,
+    ENGINE, apply_engine_with_passwords, command, is_untroubled, lives, propose, says, says_no_more,
     set_password, troubled, untroubled,
 };
 
@@ -22,9 +22,9 @@ fn each_missing_right_is_named() -> Result<()> {
         let user = |role: &str| format!("{}-{role}", namespace.name());
         for role in ["agents", "operator"] {
             set_password(namespace, &user(role), "secret")?;
-            secret(namespace, role, &[("username", &user(role)), ("password", "secret")])?;
+            namespace.apply_secret(role, &[("username", &user(role)), ("password", "secret")])?;
         }
-        let log = format!("decree.{}.{ENGINE}", namespace.name());
+        let log = namespace.log_topic(ENGINE);
         let heartbeats = format!("{log}.heartbeats");
         let (topic, beats) = (["--topic", log.as_str()], ["--topic", heartbeats.as_str()]);
         let groups = format!("{log}.");

@@ -58,7 +58,7 @@ fn a_poison_command_on_kafka_is_diagnosed_and_skipped() -> Result<()> {
         let (cli, service) = start(namespace, &engine)?;
         inspect(namespace, &cli, &service)?;
         // The client gets no outcome, because every application crashes.
-        drop(service.send(&post("/die", "poison")));
+        drop(service.send(&Request::post_token("/die", "poison")));
         ensure!(cli.wait_failure("AgentHalted", LIMIT)?.contains(&format!("decree skip {ENGINE}")));
         ensure_asks(namespace, &cli, ("skip", "decisionengine"), "POST /die poison")?;
         ensure!(cli.run(&["skip", ENGINE], "y\n")?.code == Some(0));
@@ -100,7 +100,7 @@ fn start<'a>(namespace: &'a Namespace, engine: &Value) -> Result<(Cli<'a>, Clien
     }
     let cli = Cli::new(namespace)?;
     cli.wait_healthy(LIMIT)?;
-    Ok((cli, Client::new(format!("http://{}", namespace.service_address(ENGINE)?))))
+    Ok((cli, namespace.service_client(ENGINE)?))
 }
 
 /// Exercises `log` and `status`, once and continuously.
@@ -155,12 +155,8 @@ fn ensure_asks(
     Ok(())
 }
 
-fn post(path: &str, id: &str) -> Request {
-    Request { method: "POST", path: path.into(), id: Some(id.into()), body: id.into(), ..Request::default() }
-}
-
 fn increment(service: &Client, id: &str) -> Result<()> {
-    let outcome = service.send_until_answered(&post("/increment", id), LIMIT);
+    let outcome = service.send_until_answered(&Request::post_token("/increment", id), LIMIT);
     ensure!(outcome.last.as_ref().is_ok_and(|reply| reply.status == 200), "{:?}", outcome.last);
     Ok(())
 }

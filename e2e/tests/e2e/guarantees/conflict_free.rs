@@ -35,7 +35,7 @@ fn decide_on_totals(namespace: &Namespace, backend: Backend) -> Result<()> {
     namespace.apply_example(GUIDE, backend)?;
     namespace.apply(&manifests::opa(ENGINE, 3).to_string())?;
     let agents = namespace.wait_agents(ENGINE, 3, TIMEOUT)?;
-    let service = Client::new(format!("http://{}", namespace.service_address(ENGINE)?));
+    let service = namespace.service_client(ENGINE)?;
     set_limit(&service, 30)?;
     for agent in &agents {
         let forward = namespace.forward(&agent.pod, port::API)?;

@@ -32,10 +32,10 @@ fn passwords_are_named_healed_and_rotated() -> Result<()> {
 
         // As Strimzi writes it. The rotation below adds `username`.
         let jaas = format!(r#"ScramLoginModule required username="{}" password="first";"#, user("agents"));
-        secret(namespace, "agents", &[("sasl.jaas.config", &jaas), ("password", "first")])?;
-        secret(namespace, "operator", &[("username", &user("operator")), ("password", "wrong")])?;
+        namespace.apply_secret("agents", &[("sasl.jaas.config", &jaas), ("password", "first")])?;
+        namespace.apply_secret("operator", &[("username", &user("operator")), ("password", "wrong")])?;
         says(namespace, "KafkaUnauthenticated", &["invalid credentials", "spec.kafka"])?;
-        secret(namespace, "operator", &[("username", &user("operator")), ("password", "first")])?;
+        namespace.apply_secret("operator", &[("username", &user("operator")), ("password", "first")])?;
         namespace.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
         let written = namespace.get_json("secret", &format!("decree-{ENGINE}"))?;
         ensure!(
@@ -50,7 +50,7 @@ fn passwords_are_named_healed_and_rotated() -> Result<()> {
         propose(&agents, 0..20)?;
 
         // With a wrong new password, the agents keep their existing connection and report the error.
-        secret(namespace, "agents", &[("username", &user("agents")), ("password", "second")])?;
+        namespace.apply_secret("agents", &[("username", &user("agents")), ("password", "second")])?;
         troubled(namespace, &agents, "rejected the credentials")?;
         propose(&agents, 20..40)?;
         // The engine also reports it, with or without agents, and stays ready.
@@ -67,11 +67,11 @@ fn passwords_are_named_healed_and_rotated() -> Result<()> {
         namespace.kubectl(&["delete", "secret", "agents"])?;
         says(namespace, "SecretMissing", &["Secret agents"])?;
         propose(&agents, 60..70)?;
-        secret(namespace, "agents", &[("username", &user("agents")), ("password", "second")])?;
+        namespace.apply_secret("agents", &[("username", &user("agents")), ("password", "second")])?;
         namespace.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
         // Rotate the operator's password on the brokers and in its Secret.
         set_password(namespace, &user("operator"), "third")?;
-        secret(namespace, "operator", &[("username", &user("operator")), ("password", "third")])?;
+        namespace.apply_secret("operator", &[("username", &user("operator")), ("password", "third")])?;
         namespace.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
 
         settle(namespace, &agents, 70, None)?;
@@ -88,7 +88,7 @@ fn certificates_are_named_healed_and_renewed() -> Result<()> {
         let pem = |file: &str| fs::read_to_string(folder.join(file)).with_context(|| format!("read {file}"));
         let client = |file: &str, [certificate_key, private_key]: [&str; 2]| -> Result<()> {
             let (certificate, key) = (pem(&format!("{file}.crt"))?, pem(&format!("{file}.key"))?);
-            secret(namespace, "client", &[(certificate_key, &certificate), (private_key, &key)])
+            namespace.apply_secret("client", &[(certificate_key, &certificate), (private_key, &key)])
         };
         let mut engine = manifests::replicated_recorder_engine(namespace.cluster(), ENGINE);
         engine["spec"]["kafka"]["bootstrapServers"] = servers(namespace, MUTUAL_TLS);
@@ -96,14 +96,14 @@ fn certificates_are_named_healed_and_renewed() -> Result<()> {
             json!({"caSecret": {"name": "ca"}, "clientSecret": {"name": "client"}});
         // The application's own token, which the sidecar adds to each delivery.
         let token = "Bearer of-the-secret";
-        secret(namespace, "token", &[("Authorization", token)])?;
+        namespace.apply_secret("token", &[("Authorization", token)])?;
         engine["spec"]["agents"][0]["app"]["deliverHeaders"] = json!({"secret": {"name": "token"}});
         // A valid certificate, but not the brokers' CA.
-        secret(namespace, "ca", &[("ca.crt", &pem("client.crt")?)])?;
+        namespace.apply_secret("ca", &[("ca.crt", &pem("client.crt")?)])?;
         client("client", ["user.crt", "user.key"])?; // as Strimzi writes it
         namespace.apply(&engine.to_string())?;
         says(namespace, "UntrustedCertificate", &["certificate verify failed", "caSecret"])?;
-        secret(namespace, "ca", &[("ca.crt", &pem("ca.crt")?)])?;
+        namespace.apply_secret("ca", &[("ca.crt", &pem("ca.crt")?)])?;
         namespace.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
         says(namespace, "AdminCredentialsShared", &["spec.kafka.admin"])?;
 
@@ -140,11 +140,10 @@ fn the_operator_and_the_agents_use_oauth_tokens() -> Result<()> {
             "secret": {"name": "client"},
             "oauth": {"tokenUrl": endpoint.url(), "scope": OAUTH_SCOPE},
         });
-        secret(namespace, "client", &[("clientId", oauth::CLIENT_ID), ("clientSecret", "wrong")])?;
+        namespace.apply_secret("client", &[("clientId", oauth::CLIENT_ID), ("clientSecret", "wrong")])?;
         namespace.apply(&engine.to_string())?;
         says(namespace, "KafkaUnauthenticated", &["invalid_client"])?;
-        secret(
-            namespace,
+        namespace.apply_secret(
             "client",
             &[("clientId", oauth::CLIENT_ID), ("clientSecret", oauth::CLIENT_SECRET)],
         )?;
@@ -176,13 +175,6 @@ pub(crate) fn set_password(namespace: &Namespace, user: &str, password: &str) ->
     let config = format!("SCRAM-SHA-512=[iterations=4096,password={password}]");
     let about = ["--alter", "--entity-type", "users", "--entity-name", user, "--add-config", &config];
     namespace.cluster().kafka_tool("kafka-configs", &about, None).map(drop)
-}
-
-pub(crate) fn secret(namespace: &Namespace, name: &str, entries: &[(&str, &str)]) -> Result<()> {
-    let data: Value = entries.iter().map(|(key, value)| ((*key).to_owned(), json!(value))).collect();
-    let secret =
-        json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "stringData": data});
-    namespace.apply(&secret.to_string()).map(drop)
 }
 
 /// Waits for a condition with this reason whose message contains all of `words`.

@@ -127,7 +127,7 @@ fn engine(cluster: &TestCluster, policy: &str) -> Value {
 }
 
 fn topic_exists(namespace: &Namespace) -> Result<bool> {
-    let topic = format!("decree.{}.{ENGINE}", namespace.name());
+    let topic = namespace.log_topic(ENGINE);
     let topics = namespace.cluster().kafka_tool("kafka-topics", &["--list"], None)?;
     Ok(topics.lines().any(|line| line == topic))
 }

@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use decree_e2e::checkers::fold::Fold;
 use decree_e2e::client::history::ClientResult;
+use decree_e2e::test_run::short_or_long;
 use decree_e2e::util::random::{SeededRng, seed};
 use decree_e2e::{Namespace, TestCluster};
 
@@ -80,7 +81,7 @@ fn a_counter_with_batches_from_raft() -> Result<()> {
 }
 
 fn form(application: Application) -> Form {
-    let form = if std::env::var_os("DECREE_LONG").is_some() { LONG } else { SHORT };
+    let form = short_or_long(SHORT, LONG);
     // Two pods in quick succession would take the group's majority with them.
     if application.uses_raft() { Form { pods: 1, ..form } } else { form }
 }
@@ -127,7 +128,7 @@ fn judge(namespace: &Namespace, application: Application, posted: &[Posted]) -> 
         // No independent tool reads that log, so one agent's order is the reference.
         application.tokens(&agents[0])?
     } else {
-        let fold = Fold::of_topic(namespace.cluster(), &format!("decree.{}.{ENGINE}", namespace.name()))?;
+        let fold = Fold::of_topic(namespace.cluster(), &namespace.log_topic(ENGINE))?;
         println!(
             "the log has {} commands and {} repeats; digest {digest}",
             fold.commands.len(),
@@ -157,7 +158,7 @@ fn judge(namespace: &Namespace, application: Application, posted: &[Posted]) -> 
         );
         println!("{}: {} tokens, as the log has them", agent.pod, tokens.len());
     }
-    equal_in_status(namespace)
+    namespace.wait_reported_digests_equal(ENGINE, Duration::from_secs(60))
 }
 
 fn once(expected: &[String], posted: &[Posted]) -> Result<()> {
@@ -176,14 +177,6 @@ fn once(expected: &[String], posted: &[Posted]) -> Result<()> {
     ensure!(times.is_empty(), "nobody posted {times:?}");
     ensure!(posted.len() == POSTS, "{} of {POSTS} were posted", posted.len());
     Ok(())
-}
-
-fn equal_in_status(namespace: &Namespace) -> Result<()> {
-    namespace.wait("digests: equal", Duration::from_secs(60), || {
-        let status = namespace.get_json("decisionengine", ENGINE)?["status"].clone();
-        ensure!(status["digests"] == "equal", "{status}");
-        Ok(Some(()))
-    })
 }
 
 fn report(faults: &[Fault], posted: &[Posted], watch: &Watch<'_>, start: Instant) -> Result<Vec<Doubt>> {

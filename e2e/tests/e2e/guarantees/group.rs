@@ -115,7 +115,7 @@ fn behind_slow_applications(
     std::thread::scope(|scope| {
         let send = |path: &str, token: String| {
             let (path, sent) = (path.to_owned(), token.clone());
-            (token, scope.spawn(move || post_to(service, path, &sent, PATIENCE).0))
+            (token, scope.spawn(move || post_to(service, &path, &sent, PATIENCE).0))
         };
         let mut posted = vec![send(&held, format!("held-{round}"))];
         let before = namespace.wait("an application that takes its time", HELD, || {
@@ -145,14 +145,17 @@ fn behind_slow_applications(
 /// Creates the engine, group and pods, waits until all are voters, and returns a client for the engine's
 /// Service.
 pub(super) fn start(namespace: &Namespace) -> Result<Client> {
-    namespace.apply(&manifests::group(ENGINE, VOTERS).to_string())?;
-    namespace.apply(&manifests::grouped_counter_engine(namespace.cluster(), ENGINE).to_string())?;
     let mut pods = manifests::counters(ENGINE, VOTERS);
     pods["spec"]["strategy"]["rollingUpdate"] = json!({"maxSurge": 1, "maxUnavailable": 0});
-    namespace.apply(&pods.to_string())?;
+    start_with(namespace, &pods)
+}
+
+/// Like [`start`], with another workload.
+pub(super) fn start_with(namespace: &Namespace, pods: &Value) -> Result<Client> {
+    namespace.apply_counter_group(ENGINE, VOTERS, pods)?;
     namespace.wait_agents(ENGINE, VOTERS, WHOLE)?;
     whole(namespace, VOTERS, &BTreeSet::new())?;
-    Ok(Client::new(format!("http://{}", namespace.service_address(ENGINE)?)))
+    namespace.service_client(ENGINE)
 }
 
 /// Waits until the group has `pods` members and the desired number of voters, with no member from `gone`.
@@ -180,12 +183,11 @@ pub(super) fn leader(namespace: &Namespace) -> Result<Agent> {
 }
 
 fn post(service: &Client, token: &str, patience: Duration) -> (ClientResult, Duration) {
-    post_to(service, "/increment".to_owned(), token, patience)
+    post_to(service, "/increment", token, patience)
 }
 
-fn post_to(service: &Client, path: String, token: &str, patience: Duration) -> (ClientResult, Duration) {
-    let (method, id) = ("POST", Some(token.to_owned()));
-    let request = Request { method, path, id, body: token.to_owned(), ..Request::default() };
+fn post_to(service: &Client, path: &str, token: &str, patience: Duration) -> (ClientResult, Duration) {
+    let request = Request::post_token(path, token);
     let start = Instant::now();
     (service.send_until_answered(&request, patience).fate(), start.elapsed())
 }

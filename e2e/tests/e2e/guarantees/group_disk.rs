@@ -57,14 +57,8 @@ fn a_leader_whose_disk_stands_still_keeps_nobody_waiting() -> Result<()> {
 fn posts_at(others: &[Agent]) -> Result<History> {
     let (mut history, mut slowest) = (History::default(), Duration::ZERO);
     for (number, agent) in (0..POSTS).zip(others.iter().cycle()) {
-        let (path, token, begun) = ("/increment".to_owned(), format!("meanwhile-{number}"), Instant::now());
-        let request = Request {
-            method: "POST",
-            path,
-            id: Some(token.clone()),
-            body: token.clone(),
-            ..Request::default()
-        };
+        let (token, begun) = (format!("meanwhile-{number}"), Instant::now());
+        let request = Request::post_token("/increment", &token);
         let door = Client::patient(agent.replicated_base(), ATTEMPT);
         let outcome = door.send_until_answered(&request, ANSWERED);
         ensure!(outcome.fate() == ClientResult::Acknowledged, "{token} at {}: {:?}", agent.pod, outcome.last);

@@ -204,7 +204,7 @@ fn start_kept(namespace: &Namespace) -> Result<Client> {
     open_volumes(namespace)?;
     namespace.wait_agents(ENGINE, VOTERS, WHOLE)?;
     whole(namespace, VOTERS, &BTreeSet::new())?;
-    Ok(Client::new(format!("http://{}", namespace.service_address(ENGINE)?)))
+    namespace.service_client(ENGINE)
 }
 
 fn ids(group: &Value) -> BTreeSet<String> {

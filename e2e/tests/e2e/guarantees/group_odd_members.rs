@@ -20,6 +20,7 @@ use decree_e2e::client::{Client, Request};
 use decree_e2e::cluster::images;
 use decree_e2e::fixtures::agents::Agent;
 use decree_e2e::fixtures::manifests;
+use decree_e2e::test_run::short_or_long;
 use decree_e2e::util::usage::most_resident_kib;
 use decree_e2e::{Image, Namespace, TestCluster, install};
 use decree_wire::pod::{CONTAINER, port};
@@ -51,13 +52,7 @@ fn clocks_strangers_and_garbage_cost_a_group_nothing() -> Result<()> {
     let ahead = an_hour_ahead(&cluster)?;
     images::load(&cluster, &ahead)?;
     cluster.in_namespace("odd", |namespace| {
-        for manifest in [
-            manifests::group(OTHER, 1),
-            manifests::grouped_counter_engine(&cluster, OTHER),
-            manifests::counters(OTHER, 1),
-        ] {
-            namespace.apply(&manifest.to_string())?;
-        }
+        namespace.apply_counter_group(OTHER, 1, &manifests::counters(OTHER, 1))?;
         let service = std::thread::scope(|scope| {
             let full = scope.spawn(|| refuses_until_there_is_room(namespace, OTHER));
             let service = start(namespace);
@@ -145,7 +140,7 @@ fn tells(namespace: &Namespace, member: &Agent, reason: &str, whose: &str) -> Re
 }
 
 fn garbage() -> usize {
-    if std::env::var_os("DECREE_LONG").is_some() { LONG } else { SHORT }
+    short_or_long(SHORT, LONG)
 }
 
 /// Half of the garbage is not TLS. The other half starts a handshake with a maximum-length first message.

@@ -5,13 +5,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use decree_e2e::client::Client;
 use decree_e2e::client::history::ClientResult;
 use decree_e2e::fixtures::manifests;
 use decree_e2e::{Namespace, TestCluster};
 use serde_json::Value;
 
-use super::group::{ENGINE, VOTERS, WHOLE, judge, leader, posts, whole};
+use super::group::{ENGINE, VOTERS, WHOLE, judge, leader, posts, start_with, whole};
 
 const LIMIT: Duration = Duration::from_secs(60);
 /// Maximum number of leaders to evict until a leadership transfer is observed.
@@ -22,7 +21,7 @@ const LEADERS: usize = 3;
 fn a_leader_hands_over_before_its_eviction_and_all_at_once_are_evicted_one_by_one() -> Result<()> {
     TestCluster::of_test()?.in_namespace("heir", |namespace| {
         // The application's files outlive its container, so a crash requires a new pod.
-        let service = start(namespace, &manifests::counters_on_disk(ENGINE, VOTERS))?;
+        let service = start_with(namespace, &manifests::counters_on_disk(ENGINE, VOTERS))?;
         let history = posts(&service, "before", 20);
         ensure!(history.count(ClientResult::Acknowledged) == 20, "some posts were not answered: {history:?}");
         for agent in namespace.wait_agents(ENGINE, VOTERS, WHOLE)? {
@@ -48,7 +47,7 @@ fn a_leader_hands_over_before_its_eviction_and_all_at_once_are_evicted_one_by_on
 #[ignore = "needs a cluster: cargo verify"]
 fn pods_with_other_timings_are_named_and_peers_are_told_to_refuse_one_that_was_deleted() -> Result<()> {
     TestCluster::of_test()?.in_namespace("gone", |namespace| {
-        start(namespace, &manifests::counters(ENGINE, VOTERS))?;
+        start_with(namespace, &manifests::counters(ENGINE, VOTERS))?;
         let pods = namespace.list_json("pods", &format!("app={ENGINE}"))?;
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let first = pods.first().context("find a pod")?;
@@ -98,13 +97,4 @@ pub(super) fn gone(namespace: &Namespace) -> Result<Vec<String>> {
     let document: Value = serde_json::from_str(&document).context("read the document")?;
     let gone = document["group"]["gone"].as_array().cloned().unwrap_or_default();
     Ok(gone.iter().filter_map(|uid| uid.as_str().map(str::to_owned)).collect())
-}
-
-fn start(namespace: &Namespace, pods: &Value) -> Result<Client> {
-    namespace.apply(&manifests::group(ENGINE, VOTERS).to_string())?;
-    namespace.apply(&manifests::grouped_counter_engine(namespace.cluster(), ENGINE).to_string())?;
-    namespace.apply(&pods.to_string())?;
-    namespace.wait_agents(ENGINE, VOTERS, WHOLE)?;
-    whole(namespace, VOTERS, &BTreeSet::new())?;
-    Ok(Client::new(format!("http://{}", namespace.service_address(ENGINE)?)))
 }

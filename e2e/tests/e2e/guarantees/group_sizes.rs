@@ -87,11 +87,7 @@ fn autoscaler(pods: usize) -> Value {
 
 /// Creates the engine, group and pods, waits for all voters, and returns a client for the engine's Service.
 fn start(namespace: &Namespace, pods: &Value) -> Result<Client> {
-    let (group, engine) =
-        (manifests::group(ENGINE, VOTERS), manifests::grouped_counter_engine(namespace.cluster(), ENGINE));
-    for manifest in [&group, &engine, pods] {
-        namespace.apply(&manifest.to_string())?;
-    }
+    namespace.apply_counter_group(ENGINE, VOTERS, pods)?;
     namespace.wait_group(ENGINE, VOTERS, VOTERS, WHOLE)?;
     Ok(Client::patient(format!("http://{}", namespace.service_address(ENGINE)?), Duration::from_secs(5)))
 }
@@ -103,9 +99,8 @@ fn uids(namespace: &Namespace) -> Result<Vec<String>> {
 
 fn post(service: &Client, posted: &mut Vec<String>) -> Result<()> {
     for _ in 0..POSTS {
-        let (method, path, token) = ("POST", "/increment".to_owned(), format!("token-{}", posted.len()));
-        let request =
-            Request { method, path, id: Some(token.clone()), body: token.clone(), ..Request::default() };
+        let token = format!("token-{}", posted.len());
+        let request = Request::post_token("/increment", &token);
         let outcome = service.send_until_answered(&request, LIMIT);
         ensure!(outcome.fate() == ClientResult::Acknowledged, "{token}: {:?}", outcome.last);
         posted.push(token);

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use decree_e2e::TestCluster;
-use decree_e2e::fixtures::agents::status_of;
+use decree_e2e::fixtures::agents::{message_of, status_of};
 use decree_e2e::fixtures::manifests;
-use serde_json::{Value, json};
+use serde_json::json;
 
 const ENGINE: &str = "ledger";
 const LIMIT: Duration = Duration::from_secs(60);
@@ -22,7 +22,7 @@ fn an_unreachable_kafka_is_named_and_heals() -> Result<()> {
         namespace.apply(&wrong.to_string())?;
         let condition = namespace.wait_engine_reason(ENGINE, "KafkaUnreachable", LIMIT)?;
         println!("{condition}");
-        ensure!(said(&condition).contains("10.77.0.11:9999"), "the servers are not named: {condition}");
+        ensure!(message_of(&condition).contains("10.77.0.11:9999"), "the servers are not named: {condition}");
         let engine = namespace.get_json("decisionengine", ENGINE)?;
         ensure!(status_of(&engine, "Ready") == Some("False"), "{}", engine["status"]);
 
@@ -37,7 +37,7 @@ fn an_unreachable_kafka_is_named_and_heals() -> Result<()> {
 #[ignore = "needs a cluster: cargo verify"]
 fn a_topic_with_two_partitions_is_named_and_heals() -> Result<()> {
     TestCluster::of_test()?.in_namespace("conflict", |namespace| {
-        let topic = format!("decree.{}.{ENGINE}", namespace.name());
+        let topic = namespace.log_topic(ENGINE);
         let topics = |arguments: &[&str]| {
             namespace.cluster().kafka_tool("kafka-topics", &[arguments, &["--topic", &topic]].concat(), None)
         };
@@ -45,7 +45,7 @@ fn a_topic_with_two_partitions_is_named_and_heals() -> Result<()> {
         namespace.apply(&manifests::recorder_engine(namespace.cluster(), ENGINE).to_string())?;
         let condition = namespace.wait_engine_reason(ENGINE, "TopicConflict", LIMIT)?;
         println!("{condition}");
-        ensure!(said(&condition).contains("partition"), "partitions are not named: {condition}");
+        ensure!(message_of(&condition).contains("partition"), "partitions are not named: {condition}");
 
         topics(&["--delete"])?;
         namespace.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
@@ -64,7 +64,7 @@ fn a_topics_settings_are_put_back() -> Result<()> {
     TestCluster::of_test()?.in_namespace("drift", |namespace| {
         namespace.apply(&manifests::recorder_engine(namespace.cluster(), ENGINE).to_string())?;
         namespace.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
-        let topic = format!("decree.{}.{ENGINE}", namespace.name());
+        let topic = namespace.log_topic(ENGINE);
         let configs = |arguments: &[&str]| {
             let about = ["--entity-type", "topics", "--entity-name", topic.as_str()];
             namespace.cluster().kafka_tool("kafka-configs", &[arguments, &about].concat(), None)
@@ -77,8 +77,4 @@ fn a_topics_settings_are_put_back() -> Result<()> {
             Ok(Some(()))
         })
     })
-}
-
-fn said(condition: &Value) -> &str {
-    condition["message"].as_str().unwrap_or_default()
 }

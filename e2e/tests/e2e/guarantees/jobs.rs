@@ -16,7 +16,7 @@ fn a_job_completes() -> Result<()> {
     TestCluster::of_test()?.in_namespace("jobs", |namespace| {
         namespace.apply(&manifests::recorder_engine(namespace.cluster(), ENGINE).to_string())?;
         namespace.wait_engine(ENGINE, "Ready", "True", Duration::from_secs(60))?;
-        let topic = format!("decree.{}.{ENGINE}", namespace.name());
+        let topic = namespace.log_topic(ENGINE);
         let lines: String = (0..COMMANDS).map(|number| format!("{{\"number\":{number}}}\n")).collect();
         namespace.cluster().kafka_tool("kafka-console-producer", &["--topic", &topic], Some(&lines))?;
 

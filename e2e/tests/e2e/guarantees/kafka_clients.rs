@@ -23,7 +23,7 @@ fn plain_kafka_clients_take_part() -> Result<()> {
         namespace.apply(&manifests::recorders(ENGINE, 1, &[]).to_string())?;
         let agents = namespace.wait_agents(ENGINE, 1, Duration::from_secs(120))?;
         let agent = &agents[0];
-        let topic = format!("decree.{}.{ENGINE}", namespace.name());
+        let topic = namespace.log_topic(ENGINE);
 
         let sent: Vec<String> = (0..PLAIN).map(|number| format!(r#"{{"plain":{number}}}"#)).collect();
         produce(namespace, &topic, &sent)?;
@@ -72,7 +72,7 @@ fn the_cloudevents_sdk_reads_every_record_that_decree_writes() -> Result<()> {
             let reply = api.client().send_until_answered(&request, LIMIT).last?;
             ensure!(reply.status < 300, "{reply:?}");
         }
-        let topic = format!("decree.{}.{ENGINE}", namespace.name());
+        let topic = namespace.log_topic(ENGINE);
         let mut types = event_types(namespace.cluster(), &topic)?;
         types.extend(event_types(namespace.cluster(), &format!("{topic}.heartbeats"))?);
         let expected = ["command", "control.barrier", "control.settings", "heartbeat"];

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use decree_e2e::checkers::fold::{self, Fold};
-use decree_e2e::fixtures::agents::Agent;
+use decree_e2e::fixtures::agents::{Agent, message_of};
 use decree_e2e::fixtures::manifests;
 use decree_e2e::{Namespace, TestCluster};
 use decree_wire::pod::CONTAINER;
@@ -26,7 +26,7 @@ fn a_deleted_topic_is_called_lost_and_not_made_again() -> Result<()> {
         log.delete()?;
         let condition = namespace.wait_engine_reason(ENGINE, "LogLost", NAMED)?;
         println!("{condition}");
-        ensure!(said(&condition).contains(&log.topic), "the topic is not named: {condition}");
+        ensure!(message_of(&condition).contains(&log.topic), "the topic is not named: {condition}");
 
         // Any spec change triggers a reconcile, which must not recreate the topic.
         let patch = r#"{"spec":{"failureDetection":{"suspectAfter":4}}}"#;
@@ -75,7 +75,7 @@ fn a_topic_made_again_is_not_followed() -> Result<()> {
         log.produce("strange", STRANGE)?;
         let condition = namespace.wait_engine_reason(ENGINE, "LogReplaced", NAMED)?;
         println!("{condition}");
-        ensure!(said(&condition).contains(&log.topic), "the topic is not named: {condition}");
+        ensure!(message_of(&condition).contains(&log.topic), "the topic is not named: {condition}");
         for agent in &agents {
             println!("{}: {}", agent.pod, wait_trouble(namespace, agent, "LogReplaced")?);
             ensure_prefix(agent, &log.commands, BEFORE)?;
@@ -111,7 +111,7 @@ fn a_log_trimmed_past_an_agent_halts_that_agent_alone() -> Result<()> {
         println!("{}: {}", behind.pod, wait_trouble(namespace, behind, "LogTrimmed")?);
         let condition = namespace.wait("the agent's name in LogTrimmed", NAMED, || {
             let condition = namespace.wait_engine_reason(ENGINE, "LogTrimmed", Duration::ZERO)?;
-            ensure!(said(&condition).contains(&behind.pod), "{condition}");
+            ensure!(message_of(&condition).contains(&behind.pod), "{condition}");
             Ok(Some(condition))
         })?;
         println!("{condition}");
@@ -140,11 +140,8 @@ fn start(namespace: &Namespace) -> Result<(Log<'_>, Vec<Agent>)> {
     namespace.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
     namespace.apply(&manifests::recorders(ENGINE, 2, &[]).to_string())?;
     let agents = namespace.wait_agents(ENGINE, 2, Duration::from_secs(120))?;
-    let mut log = Log {
-        cluster: namespace.cluster(),
-        topic: format!("decree.{}.{ENGINE}", namespace.name()),
-        commands: Vec::new(),
-    };
+    let mut log =
+        Log { cluster: namespace.cluster(), topic: namespace.log_topic(ENGINE), commands: Vec::new() };
     log.produce("before", BEFORE)?;
     agents.iter().try_for_each(|agent| agent.wait_recorded(BEFORE, LIMIT).map(drop))?;
     let fold = Fold::of_topic(log.cluster, &log.topic)?;
@@ -243,8 +240,4 @@ fn ensure_prefix(agent: &Agent, commands: &[String], count: usize) -> Result<()>
 
 fn body(recorded: &Value) -> String {
     recorded["body"].as_str().unwrap_or_default().to_owned()
-}
-
-fn said(condition: &Value) -> &str {
-    condition["message"].as_str().unwrap_or_default()
 }

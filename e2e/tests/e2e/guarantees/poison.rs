@@ -31,8 +31,8 @@ fn a_command_that_kills_halts_all_at_its_position() -> Result<()> {
         for number in 0..BEFORE {
             acknowledged(&service, &increment(&format!("before-{number}")))?;
         }
-        let topic = format!("decree.{}.{ENGINE}", namespace.name());
-        let poison = post("/die", "poison");
+        let topic = namespace.log_topic(ENGINE);
+        let poison = Request::post_token("/die", "poison");
         let address = namespace.service_address(ENGINE)?;
         let patient = Client::patient(format!("http://{address}"), LIMIT);
         let (seen, condition) = std::thread::scope(|scope| {
@@ -140,13 +140,13 @@ fn a_command_that_kills_one_pod_after_the_other_halts_all() -> Result<()> {
         for number in 0..BEFORE {
             acknowledged(&service, &increment(&format!("before-{number}")))?;
         }
-        let topic = format!("decree.{}.{ENGINE}", namespace.name());
+        let topic = namespace.log_topic(ENGINE);
         let address = namespace.service_address(ENGINE)?;
         let patient = Client::patient(format!("http://{address}"), LIMIT);
         let (seen, condition) = std::thread::scope(|scope| {
             let halted = scope.spawn(|| wait_all_halted(namespace));
             // The connection breaks if the agent that handles the request is evicted.
-            let reply = patient.send(&post("/die", "poison"));
+            let reply = patient.send(&Request::post_token("/die", "poison"));
             ensure!(reply.as_ref().map_or(true, is_not_now), "the poison command was answered {reply:?}");
             halted.join().map_err(|_| anyhow!("who looks at the engine panicked"))?
         })?;
@@ -180,7 +180,7 @@ fn a_500_halts_nobody() -> Result<()> {
     TestCluster::of_test()?.in_namespace("failing", |namespace| {
         let service = counters(namespace)?;
         for number in 0..2 * ATTEMPTS {
-            let request = post("/fail", &format!("failing-{number}"));
+            let request = Request::post_token("/fail", &format!("failing-{number}"));
             let reply = service.send_until_answered(&request, LIMIT).last?;
             ensure!(
                 reply.status == 500 && reply.body.contains("as you wish"),
@@ -209,16 +209,11 @@ fn agents(namespace: &Namespace, attempts: u64, deployment: &Value) -> Result<Cl
     namespace.apply(&engine.to_string())?;
     namespace.apply(&deployment.to_string())?;
     namespace.wait_agents(ENGINE, AGENTS, LIMIT)?;
-    Ok(Client::new(format!("http://{}", namespace.service_address(ENGINE)?)))
-}
-
-fn post(path: &str, id: &str) -> Request {
-    let (path, body) = (path.to_owned(), id.to_owned());
-    Request { method: "POST", path, id: Some(id.to_owned()), body, ..Request::default() }
+    namespace.service_client(ENGINE)
 }
 
 fn increment(token: &str) -> Request {
-    post("/increment", token)
+    Request::post_token("/increment", token)
 }
 
 fn behind(number: usize) -> String {

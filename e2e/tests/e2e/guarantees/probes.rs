@@ -32,7 +32,7 @@ fn a_users_own_service_with_a_named_port_leads_through_the_sidecar() -> Result<(
         namespace.apply(&own_service().to_string())?;
         let agents = namespace.wait_agents(ENGINE, 3, Duration::from_secs(120))?;
 
-        let client = Client::new(format!("http://{}", namespace.service_address(OWN_SERVICE)?));
+        let client = namespace.service_client(OWN_SERVICE)?;
         for number in 0..CHANGES {
             // OPA responds with 204 for a new document.
             let request = change("PUT", format!("/v1/data/named/k{number}"), number);
@@ -71,7 +71,7 @@ fn a_liveness_check_that_fails_restarts_the_application_and_the_log_rebuilds_it(
         });
         namespace.apply(&recorders.to_string())?;
         let agents = namespace.wait_agents(ENGINE, 2, Duration::from_secs(120))?;
-        let service = Client::new(format!("http://{}", namespace.service_address(ENGINE)?));
+        let service = namespace.service_client(ENGINE)?;
         for number in 0..CHANGES {
             let reply = service.send_until_answered(&change("POST", "/decisions".to_owned(), number), LIMIT);
             ensure!(reply.last?.status == 200, "change {number} was not applied");

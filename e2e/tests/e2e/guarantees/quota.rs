@@ -14,9 +14,7 @@ use decree_e2e::fixtures::manifests;
 use decree_e2e::{Namespace, TestCluster, install};
 use serde_json::{Value, json};
 
-use super::credentials::{
-    ENGINE, apply_engine_with_passwords, command, says, says_no_more, secret, set_password,
-};
+use super::credentials::{ENGINE, apply_engine_with_passwords, command, says, says_no_more, set_password};
 
 const LIMIT: Duration = Duration::from_secs(180);
 const CONDITION: &str = "BrokerQuotaNotSet";
@@ -60,7 +58,7 @@ fn missing_acls_are_reported_until_they_are_granted() -> Result<()> {
         let user = |role: &str| format!("{}-{role}", namespace.name());
         for role in ["agents", "operator"] {
             set_password(namespace, &user(role), "secret")?;
-            secret(namespace, role, &[("username", &user(role)), ("password", "secret")])?;
+            namespace.apply_secret(role, &[("username", &user(role)), ("password", "secret")])?;
         }
         let principal = format!("User:{}", user("operator"));
         let cluster_acls = |change: &str, operations: &[&str]| {

@@ -18,7 +18,7 @@ fn ready_only_when_caught_up() -> Result<()> {
     TestCluster::of_test()?.in_namespace("readiness", |namespace| {
         namespace.apply(&manifests::recorder_engine(namespace.cluster(), ENGINE).to_string())?;
         namespace.wait_engine(ENGINE, "Ready", "True", Duration::from_secs(60))?;
-        let topic = format!("decree.{}.{ENGINE}", namespace.name());
+        let topic = namespace.log_topic(ENGINE);
         let lines: String = (0..COMMANDS).map(|number| format!("{{\"number\":{number}}}\n")).collect();
         namespace.cluster().kafka_tool("kafka-console-producer", &["--topic", &topic], Some(&lines))?;
 

@@ -49,7 +49,7 @@ fn it_is_final_or_skipped_by_annotation_or_policy_while_reads_go_on() -> Result<
 
 fn request(path: &str, id: &str) -> Request {
     let headers = vec![("prefer", "wait=2".to_owned())];
-    Request { method: "POST", path: path.into(), id: Some(id.into()), headers, body: id.into() }
+    Request { headers, ..Request::post_token(path, id) }
 }
 
 fn post(proxy: &Client, path: &str, id: &str) -> Result<Reply> {

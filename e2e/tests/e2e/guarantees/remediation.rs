@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use decree_e2e::client::{Client, Request};
-use decree_e2e::fixtures::agents::status_of;
+use decree_e2e::client::Request;
+use decree_e2e::fixtures::agents::{message_of, status_of};
 use decree_e2e::fixtures::manifests;
 use decree_e2e::{Namespace, TestCluster};
 use serde_json::{Value, json};
@@ -49,7 +49,7 @@ fn one_budget_keeps_agents_from_being_evicted_at_once() -> Result<()> {
         namespace.apply(&own.to_string())?;
         let condition = namespace.wait_engine_reason(ENGINE, "OtherDisruptionBudget", LIMIT)?;
         println!("{}", condition["message"]);
-        ensure!(said(&condition).contains("PodDisruptionBudget own selects"), "{condition}");
+        ensure!(message_of(&condition).contains("PodDisruptionBudget own selects"), "{condition}");
         namespace.wait("Decree's budget to go", LIMIT, || {
             ensure!(names(namespace, "poddisruptionbudget")? == ["own"], "it is still there");
             Ok(Some(()))
@@ -84,8 +84,8 @@ fn what_leads_around_the_log_or_is_outdated_is_named() -> Result<()> {
         namespace.apply(&service("numbered", json!(manifests::OPA_PORT)).to_string())?;
         let condition = namespace.wait_engine_reason(ENGINE, "Bypassed", LIMIT)?;
         println!("{}", condition["message"]);
-        ensure!(said(&condition).contains("Service numbered"), "{condition}");
-        ensure!(!said(&condition).contains("Service named"), "{condition}");
+        ensure!(message_of(&condition).contains("Service numbered"), "{condition}");
+        ensure!(!message_of(&condition).contains("Service named"), "{condition}");
         namespace.kubectl(&["delete", "service", "numbered"])?;
         wait_no_condition(namespace, "Bypassed")?;
 
@@ -109,7 +109,7 @@ fn what_leads_around_the_log_or_is_outdated_is_named() -> Result<()> {
         let condition = namespace.wait_engine_reason(ENGINE, "PodsOutdated", LIMIT)?;
         println!("{}", condition["message"]);
         ensure!(
-            said(&condition).contains(&agents[0].pod) && said(&condition).contains("app.port"),
+            message_of(&condition).contains(&agents[0].pod) && message_of(&condition).contains("app.port"),
             "{condition}"
         );
         engine["spec"]["agents"][0]["app"]["port"] = json!(manifests::OPA_PORT);
@@ -139,7 +139,7 @@ fn pods_without_a_sidecar_are_found_and_replaced() -> Result<()> {
         namespace.kubectl(&["label", "pod", "lone", &label])?;
         let condition = namespace.wait_engine_reason(ENGINE, "BareAgents", LIMIT)?;
         println!("{}", condition["message"]);
-        ensure!(said(&condition).contains("lone"), "{condition}");
+        ensure!(message_of(&condition).contains("lone"), "{condition}");
         let engine = namespace.get_json("decisionengine", ENGINE)?;
         ensure!(engine["status"]["agents"]["summary"] == "0/1", "{}", engine["status"]["agents"]);
 
@@ -188,15 +188,9 @@ fn what_outlives_its_container_is_evicted_and_a_lone_pod_is_reported() -> Result
         })?;
 
         // Apply some commands first. Until then, a restart leaves no state behind and needs no eviction.
-        let client = Client::new(format!("http://{}", namespace.service_address(ENGINE)?));
+        let client = namespace.service_client(ENGINE)?;
         for number in 0..3 {
-            let request = Request {
-                method: "POST",
-                path: "/increment".to_owned(),
-                id: Some(format!("one-{number}")),
-                body: format!("one-{number}"),
-                ..Request::default()
-            };
+            let request = Request::post_token("/increment", &format!("one-{number}"));
             client.send_until_answered(&request, LIMIT).last?;
         }
         for agent in &agents {
@@ -227,7 +221,7 @@ fn what_outlives_its_container_is_evicted_and_a_lone_pod_is_reported() -> Result
         let condition = namespace.wait_engine_reason(ENGINE, "EvictionCalledFor", LIMIT)?;
         println!("{}", condition["message"]);
         ensure!(
-            said(&condition).contains("lone") && said(&condition).contains("no controller"),
+            message_of(&condition).contains("lone") && message_of(&condition).contains("no controller"),
             "{condition}"
         );
         namespace.wait_event("lone", "no controller owns the pod", LIMIT)?;
@@ -270,8 +264,4 @@ fn unlabelled(template: &mut Value) {
     if let Some(labels) = template["metadata"]["labels"].as_object_mut() {
         labels.remove(manifests::ENGINE_LABEL);
     }
-}
-
-fn said(condition: &Value) -> &str {
-    condition["message"].as_str().unwrap_or_default()
 }

@@ -4,7 +4,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, bail, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use decree_e2e::client::history::{ClientResult, History};
 use decree_e2e::client::{Client, Request};
 use decree_e2e::fixtures::agents::Agent;
@@ -33,7 +33,7 @@ fn every_acknowledged_change_is_in_every_pod() -> Result<()> {
         namespace.apply(&manifests::opa_engine(namespace.cluster(), ENGINE).to_string())?;
         namespace.apply(&manifests::opa(ENGINE, 3).to_string())?;
         let agents = namespace.wait_agents(ENGINE, 3, Duration::from_secs(120))?;
-        let service = Client::new(format!("http://{}", namespace.service_address(ENGINE)?));
+        let service = namespace.service_client(ENGINE)?;
         load::prepare(&service)?;
 
         let seed = seed();
@@ -46,10 +46,7 @@ fn every_acknowledged_change_is_in_every_pod() -> Result<()> {
         compare_answers(&agents, seed)?;
         let digest = namespace.wait_equal_digests(&agents, Duration::from_secs(30))?;
         println!("all three: {digest}");
-        namespace.wait("digests: equal", Duration::from_secs(60), || {
-            let status = namespace.get_json("decisionengine", ENGINE)?["status"].clone();
-            if status["digests"] == "equal" { Ok(Some(())) } else { bail!("{status}") }
-        })
+        namespace.wait_reported_digests_equal(ENGINE, Duration::from_secs(60))
     })
 }
 

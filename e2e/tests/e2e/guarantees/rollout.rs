@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, ensure};
 use decree_e2e::TestCluster;
-use decree_e2e::client::Client;
 use decree_e2e::client::history::{ClientResult, History};
 use decree_e2e::fixtures::manifests;
 
@@ -22,7 +21,7 @@ fn a_rollout_under_load_loses_nothing() -> Result<()> {
         namespace.apply(&manifests::opa_engine(namespace.cluster(), ENGINE).to_string())?;
         namespace.apply(&manifests::opa(ENGINE, 3).to_string())?;
         let before = namespace.wait_agents(ENGINE, 3, Duration::from_secs(120))?;
-        let service = Client::new(format!("http://{}", namespace.service_address(ENGINE)?));
+        let service = namespace.service_client(ENGINE)?;
         load::prepare(&service)?;
 
         let over = AtomicBool::new(false);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use decree_e2e::client::{Client, Request};
+use decree_e2e::client::Request;
 use decree_e2e::fixtures::manifests;
 use decree_e2e::{Namespace, TestCluster};
 use decree_wire::position::EngineName;
@@ -53,11 +53,9 @@ fn an_idempotent_rule_has_a_command_in_doubt_delivered_again() -> Result<()> {
         namespace.apply(&manifests::counters(ENGINE, 2).to_string())?;
         let agents = namespace.wait_agents(ENGINE, 2, Duration::from_secs(120))?;
         let begun = lives(namespace)?;
-        let service = Client::new(format!("http://{}", namespace.service_address(ENGINE)?));
+        let service = namespace.service_client(ENGINE)?;
         for (path, token) in [("/increment", "before"), ("/garble", "doubtful"), ("/increment", "behind")] {
-            let (path, body) = (path.to_owned(), token.to_owned());
-            let request =
-                Request { method: "POST", path, id: Some(body.clone()), body, ..Request::default() };
+            let request = Request::post_token(path, token);
             let reply = service.send_until_answered(&request, LIMIT).last?;
             ensure!(reply.status == 200, "{token} was answered {reply:?}");
         }
@@ -102,7 +100,7 @@ fn somebodys_topic_becomes_the_log_where_the_spec_says_so() -> Result<()> {
 /// Creates a topic with these records and an engine that uses it only after `topic.adopt` is set.
 fn adopt(namespace: &Namespace, name: &str, records: &str) -> Result<()> {
     let cluster = namespace.cluster();
-    let topic = format!("decree.{}.{name}", namespace.name());
+    let topic = namespace.log_topic(name);
     let create = ["--create", "--partitions", "1", "--replication-factor", "3", "--topic", &topic];
     cluster.kafka_tool("kafka-topics", &create, None)?;
     let arguments = ["--topic", &topic, "--property", "parse.headers=true"];

@@ -51,7 +51,7 @@ fn a_delivery_in_doubt_is_never_repeated_to_the_same_life() -> Result<()> {
     TestCluster::of_test()?.in_namespace("doubt", |namespace| {
         let agents = two_agents(namespace)?;
         let killed = &agents[0];
-        let topic = format!("decree.{}.{ENGINE}", namespace.name());
+        let topic = namespace.log_topic(ENGINE);
         let lines = "{\"hold_ms\":30000}\n{\"after\":\"it\"}\n";
         namespace.cluster().kafka_tool("kafka-console-producer", &["--topic", &topic], Some(lines))?;
 

@@ -30,7 +30,7 @@ fn a_raised_version_leaves_old_agents_behind_and_loses_nothing() -> Result<()> {
         namespace.apply(&recorders("new", 2, 1).to_string())?;
         let agents = namespace.wait_agents(ENGINE, 3, Duration::from_secs(120))?;
         let old = agents.iter().find(|agent| agent.pod.starts_with("old-")).context("find the old agent")?;
-        let service = Client::new(format!("http://{}", namespace.service_address(ENGINE)?));
+        let service = namespace.service_client(ENGINE)?;
         record(&service, "before")?;
 
         say(2)?;
@@ -67,9 +67,7 @@ fn recorders(name: &str, replicas: usize, version: u32) -> Value {
 
 fn record(service: &Client, when: &str) -> Result<()> {
     for number in 0..COMMANDS {
-        let id = format!("{when}-{number}");
-        let (path, body) = ("/decisions".to_owned(), id.clone());
-        let request = Request { method: "POST", path, id: Some(id), body, ..Request::default() };
+        let request = Request::post_token("/decisions", &format!("{when}-{number}"));
         let reply = service.send_until_answered(&request, LIMIT).last?;
         ensure!(reply.status == 200, "{request:?} was answered {reply:?}");
     }

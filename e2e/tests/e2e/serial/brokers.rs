@@ -75,7 +75,7 @@ fn brokers_come_and_go_and_nothing_is_lost_or_twice() -> Result<()> {
         posted.ensure_all_acknowledged()?;
         posted.acknowledged.extend(refused);
         posted.acknowledged.extend((0..PROBES).filter_map(|number| probe(number).id));
-        let topic = format!("decree.{}.{ENGINE}", namespace.name());
+        let topic = namespace.log_topic(ENGINE);
         let fold = Fold::of_topic(namespace.cluster(), &topic)?;
         println!("{}", posted.summary(&fold));
         namespace.wait_equal_digests(&agents, LIMIT)?;
@@ -90,7 +90,7 @@ fn brokers_come_and_go_and_nothing_is_lost_or_twice() -> Result<()> {
 fn one_is_lost(namespace: &Namespace, tally: &Tally) -> Result<usize> {
     let cluster = namespace.cluster();
     let runtime = Runtime::new()?;
-    let (brokers, topic) = (cluster.kafka_bootstrap(), format!("decree.{}.{ENGINE}", namespace.name()));
+    let (brokers, topic) = (cluster.kafka_bootstrap(), namespace.log_topic(ENGINE));
     let connection = Connection::plain(brokers.split(','), "test");
     let admins = {
         let _entered = runtime.enter();

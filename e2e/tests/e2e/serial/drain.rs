@@ -7,12 +7,10 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, ensure};
 use decree_e2e::Namespace;
 use decree_e2e::checkers::fold::Fold;
-use decree_e2e::client::Client;
 use decree_e2e::cluster::NODES;
+use decree_e2e::fixtures::agents::is_serving;
 use decree_e2e::fixtures::manifests;
-use decree_e2e::fixtures::namespace::is_ready;
 use decree_e2e::workload::posting::Posting;
-use serde_json::Value;
 
 use super::repair;
 
@@ -28,7 +26,7 @@ fn a_drained_node_loses_nothing_and_never_all_agents() -> Result<()> {
     repair::in_namespace("drain", |namespace| {
         let agents = all_on_one_node(namespace)?;
         println!("on {DRAINED}: {agents:?}");
-        let service = Client::new(format!("http://{}", namespace.service_address(ENGINE)?));
+        let service = namespace.service_client(ENGINE)?;
         let posting = Posting {
             service: &service,
             path: "/decisions",
@@ -44,7 +42,7 @@ fn a_drained_node_loses_nothing_and_never_all_agents() -> Result<()> {
             Ok(fewest)
         })?;
 
-        let topic = format!("decree.{}.{ENGINE}", namespace.name());
+        let topic = namespace.log_topic(ENGINE);
         let fold = Fold::of_topic(namespace.cluster(), &topic)?;
         println!("{}; never fewer than {fewest} ready agents", posted.summary(&fold));
         posted.ensure_all_acknowledged()?;
@@ -98,13 +96,8 @@ fn fewest_ready(namespace: &Namespace, over: &AtomicBool) -> Result<usize> {
     let mut fewest = usize::MAX;
     while !over.load(Ordering::SeqCst) {
         let pods = namespace.list_json("pods", &format!("app={ENGINE}"))?;
-        fewest = fewest.min(pods.iter().filter(|pod| serves(pod)).count());
+        fewest = fewest.min(pods.iter().filter(|pod| is_serving(pod)).count());
         std::thread::sleep(Duration::from_millis(200));
     }
     Ok(fewest)
-}
-
-/// Ready and not terminating.
-fn serves(pod: &Value) -> bool {
-    is_ready(pod) && pod["metadata"]["deletionTimestamp"].is_null()
 }

@@ -7,7 +7,6 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use decree_e2e::Namespace;
 use decree_e2e::checkers::cloud_events;
-use decree_e2e::client::Client;
 use decree_e2e::fixtures::guides::{self, Backend};
 use decree_e2e::fixtures::manifests;
 use decree_e2e::workload::posting::{Posting, Tally};
@@ -51,7 +50,7 @@ fn check(namespace: &Namespace, backend: Backend) -> Result<()> {
     namespace.wait_agents(ENGINE, AGENTS, TIMEOUT)?;
     namespace.wait_engine(ENGINE, "Ready", "True", TIMEOUT)?;
 
-    let service = Client::new(format!("http://{}", namespace.service_address(ENGINE)?));
+    let service = namespace.service_client(ENGINE)?;
     let pace = Duration::from_millis(50);
     let posting =
         Posting { service: &service, path: "/increment", name: "id", clients: 2, pace, patience: TIMEOUT };

@@ -19,13 +19,7 @@ const GENEROUS: Duration = Duration::from_secs(15);
 #[ignore = "needs a cluster: cargo verify"]
 fn another_pod_leads_within_seconds() -> Result<()> {
     repair::in_namespace("failover", |namespace| {
-        for manifest in [
-            manifests::group(ENGINE, AGENTS),
-            manifests::grouped_counter_engine(namespace.cluster(), ENGINE),
-            manifests::counters(ENGINE, AGENTS),
-        ] {
-            namespace.apply(&manifest.to_string())?;
-        }
+        namespace.apply_counter_group(ENGINE, AGENTS, &manifests::counters(ENGINE, AGENTS))?;
         for how in [How::Killed, How::CutOff, How::Killed, How::CutOff] {
             namespace.wait_group(ENGINE, AGENTS, AGENTS, WHOLE)?;
             let gone = namespace.fail_over(ENGINE, how)?;

@@ -8,6 +8,7 @@ mod commands;
 use std::thread::ScopedJoinHandle;
 
 use anyhow::{Result, anyhow};
+use decree_e2e::test_run::short_or_long;
 use decree_e2e::util::random::{SeededRng, seed};
 use decree_e2e::workload::kafka_pipeline::Mirrored;
 
@@ -26,7 +27,7 @@ const ANSWERS: usize = 5;
 #[ignore = "needs a cluster: cargo verify"]
 fn whatever_fails_no_proposal_is_lost_and_no_decision_repeated() -> Result<()> {
     repair::in_namespace("group-brokers", |namespace| {
-        let (seed, count) = (seed(), if std::env::var_os("DECREE_LONG").is_some() { LONG } else { SHORT });
+        let (seed, count) = (seed(), short_or_long(SHORT, LONG));
         println!("seed {seed}: {count} proposals on Kafka");
         let mirrored = Mirrored::start(namespace, TARGET.name, AGENTS, count)?;
         let mut injector = Injector::new(namespace, &[TARGET], SeededRng::new(seed)).with_brokers();

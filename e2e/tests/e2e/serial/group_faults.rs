@@ -11,6 +11,7 @@ mod replicated;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow};
+use decree_e2e::test_run::short_or_long;
 use decree_e2e::util::random::{SeededRng, seed};
 
 use super::repair;
@@ -29,7 +30,7 @@ const LIMIT: Duration = Duration::from_secs(60);
 #[ignore = "needs a cluster: cargo verify"]
 fn groups_survive_random_faults_and_stay_linearizable() -> Result<()> {
     repair::in_namespace("faults", |namespace| {
-        let (seed, time) = (seed(), if std::env::var_os("DECREE_LONG").is_some() { LONG } else { SHORT });
+        let (seed, time) = (seed(), short_or_long(SHORT, LONG));
         println!("seed {seed}: {} s of faults", time.as_secs());
         let services = Replicated::start_all(&BOTH, namespace)?;
         let loads = BOTH.iter().zip(&services).map(|(which, service)| Load::new(*which, service, seed));

@@ -24,16 +24,14 @@ const LIMIT: Duration = Duration::from_secs(180);
 #[ignore = "needs a cluster: cargo verify"]
 fn there_is_no_second_history_of_a_group_that_was_lost_unseen() -> Result<()> {
     repair::in_namespace("unseen", |namespace| {
-        namespace.apply(&manifests::group(ENGINE, 3).to_string())?;
-        namespace.apply(&manifests::grouped_counter_engine(namespace.cluster(), ENGINE).to_string())?;
-        namespace.apply(&manifests::counters(ENGINE, 3).to_string())?;
+        namespace.apply_counter_group(ENGINE, 3, &manifests::counters(ENGINE, 3))?;
         let life = begun(namespace)?;
         operator::kill(namespace.cluster())?;
         for agent in namespace.wait_agents(ENGINE, 3, LIMIT)? {
             let group = agent.status()?["group"].take();
             ensure!(group["incarnation"] == life.as_str(), "{life} had begun, {} has {group}", agent.pod);
         }
-        let service = Client::new(format!("http://{}", namespace.service_address(ENGINE)?));
+        let service = namespace.service_client(ENGINE)?;
         increment(&service, "a")?;
 
         let cluster = namespace.cluster();
@@ -90,13 +88,7 @@ fn begun(namespace: &Namespace) -> Result<String> {
 
 /// Sends an increment and returns its position.
 fn increment(service: &Client, id: &str) -> Result<u64> {
-    let request = Request {
-        method: "POST",
-        path: "/increment".into(),
-        id: Some(id.into()),
-        body: id.into(),
-        ..Request::default()
-    };
+    let request = Request::post_token("/increment", id);
     let answer = service.send_until_answered(&request, LIMIT);
     ensure!(answer.fate() == ClientResult::Acknowledged, "{id} was not acknowledged: {:?}", answer.last);
     let position = answer.last?.header("decree-position").and_then(|text| text.parse().ok());

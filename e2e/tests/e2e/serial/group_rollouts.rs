@@ -16,6 +16,7 @@ use decree_e2e::client::Client;
 use decree_e2e::client::history::{Change, ClientResult, Found, History};
 use decree_e2e::fixtures::agents::Agent;
 use decree_e2e::fixtures::manifests;
+use decree_e2e::test_run::short_or_long;
 use decree_e2e::util::random::{SeededRng, seed};
 use decree_e2e::workload::posting::{Posted, Posting, Tally};
 use decree_e2e::{Namespace, install};
@@ -40,7 +41,7 @@ const MIDDLE_MS: u64 = 15_000;
 #[ignore = "needs a cluster: cargo verify"]
 fn rollouts_and_a_drain_without_a_hand_while_operators_die() -> Result<()> {
     repair::in_namespace("rollouts", |namespace| {
-        let (seed, times) = (seed(), if std::env::var_os("DECREE_LONG").is_some() { LONG } else { SHORT });
+        let (seed, times) = (seed(), short_or_long(SHORT, LONG));
         println!("seed {seed}: {times} rollouts");
         let next = Next::announce(namespace.cluster())?;
         let service = start(namespace)?;
@@ -79,11 +80,7 @@ fn rollouts_and_a_drain_without_a_hand_while_operators_die() -> Result<()> {
 fn start(namespace: &Namespace) -> Result<Client> {
     let mut pods = manifests::counters(ENGINE, AGENTS);
     pods["spec"]["strategy"]["rollingUpdate"] = json!({"maxSurge": 1, "maxUnavailable": 0});
-    let (group, engine) =
-        (manifests::group(ENGINE, AGENTS), manifests::grouped_counter_engine(namespace.cluster(), ENGINE));
-    for manifest in [group, engine, pods] {
-        namespace.apply(&manifest.to_string())?;
-    }
+    namespace.apply_counter_group(ENGINE, AGENTS, &pods)?;
     namespace.wait_group(ENGINE, AGENTS, AGENTS, WHOLE)?;
     let service = format!("http://{}", namespace.service_address(ENGINE)?);
     // A short timeout makes requests to a deleted pod retry quickly.

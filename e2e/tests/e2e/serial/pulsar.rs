@@ -9,7 +9,7 @@ use decree_e2e::client::{Client, Request};
 use decree_e2e::cluster::pulsar::{ADMIN_URL, TLS_ADMIN_URL, TLS_SERVICE_URL, TOKEN, Tuning};
 use decree_e2e::fixtures::{guides, manifests, s3};
 use decree_e2e::workload::posting::Posting;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::repair;
 
@@ -29,12 +29,6 @@ fn an_engine_survives_a_broker_kill_and_reports_a_truncated_topic() -> Result<()
     })
 }
 
-fn secret(namespace: &Namespace, name: &str, data: &Value) -> Result<()> {
-    let secret =
-        json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "stringData": data});
-    namespace.apply(&secret.to_string()).map(drop)
-}
-
 /// Creates the engine with a wrong CA and a wrong token, and corrects one after the other.
 fn start(namespace: &Namespace) -> Result<()> {
     let cluster = namespace.cluster();
@@ -48,15 +42,15 @@ fn start(namespace: &Namespace) -> Result<()> {
     ensure!(refusal.contains("pulsar cannot be combined with kafka"), "{refusal}");
     engine["spec"].as_object_mut().map(|spec| spec.remove("kafka"));
 
-    let ca = |file| Ok::<_, anyhow::Error>(json!({"ca.crt": std::fs::read_to_string(file)?}));
-    secret(namespace, "pulsar-ca", &ca(cluster.kafka_certificates().join("ca.crt"))?)?;
-    secret(namespace, "pulsar-agents", &json!({"token": TOKEN}))?;
-    secret(namespace, "pulsar-operator", &json!({"token": "not.a.token"}))?;
+    let trust = |ca| namespace.apply_secret("pulsar-ca", &[("ca.crt", &std::fs::read_to_string(ca)?)]);
+    trust(cluster.kafka_certificates().join("ca.crt"))?;
+    namespace.apply_secret("pulsar-agents", &[("token", TOKEN)])?;
+    namespace.apply_secret("pulsar-operator", &[("token", "not.a.token")])?;
     namespace.apply(&engine.to_string())?;
     namespace.wait_engine_reason(ENGINE, "UntrustedCertificate", TIMEOUT)?;
-    secret(namespace, "pulsar-ca", &ca(cluster.pulsar_ca())?)?;
+    trust(cluster.pulsar_ca())?;
     namespace.wait_engine_reason(ENGINE, "PulsarUnauthorized", TIMEOUT)?;
-    secret(namespace, "pulsar-operator", &json!({"token": TOKEN}))?;
+    namespace.apply_secret("pulsar-operator", &[("token", TOKEN)])?;
     let ready = namespace.wait_engine(ENGINE, "Ready", "True", TIMEOUT)?;
     ensure!(ready["status"]["order"] == "pulsar", "{}", ready["status"]);
     let retention =
@@ -67,7 +61,7 @@ fn start(namespace: &Namespace) -> Result<()> {
 
 fn write_and_kill(namespace: &Namespace) -> Result<()> {
     let first = namespace.wait_agents(ENGINE, AGENTS, TIMEOUT)?;
-    let service = Client::new(format!("http://{}", namespace.service_address(ENGINE)?));
+    let service = namespace.service_client(ENGINE)?;
     let pace = Duration::from_millis(20);
     let posting =
         Posting { service: &service, path: "/increment", name: "id", clients: 3, pace, patience: TIMEOUT };

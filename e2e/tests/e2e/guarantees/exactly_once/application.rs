@@ -76,7 +76,7 @@ impl Application {
                     .then_some(()))
             })?;
         }
-        let service = Client::new(format!("http://{}", namespace.service_address(engine)?));
+        let service = namespace.service_client(engine)?;
         if self == Self::Opa {
             let path = "/v1/data/tokens".to_owned();
             let request =

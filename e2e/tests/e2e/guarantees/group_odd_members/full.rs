@@ -34,19 +34,14 @@ pub(super) fn refuses_until_there_is_room(namespace: &Namespace, engine: &str) -
     is_taken(&member, "nearly-full")?;
     disk.leave(FULL)?;
     namespace.wait_group_condition(engine, reason::VOLUME_FULL, LIMIT)?;
-    let refused = member.replicated().send(&increment("full"))?;
+    let refused = member.replicated().send(&Request::post_token("/increment", "full"))?;
     ensure!(refused.status == 503 && refused.body.contains("MiB left"), "{refused:?}");
     disk.free()?;
     is_taken(&member, "full")
 }
 
 fn is_taken(member: &Agent, token: &str) -> Result<()> {
-    let outcome = member.replicated().send_until_answered(&increment(token), LIMIT);
+    let outcome = member.replicated().send_until_answered(&Request::post_token("/increment", token), LIMIT);
     ensure!(outcome.fate() == ClientResult::Acknowledged, "{token}: {:?}", outcome.last);
     Ok(())
-}
-
-fn increment(token: &str) -> Request {
-    let (method, path, id) = ("POST", "/increment".to_owned(), Some(token.to_owned()));
-    Request { method, path, id, body: token.to_owned(), ..Request::default() }
 }

@@ -100,7 +100,7 @@ impl<'a> Engine<'a> {
     ) -> Result<Self> {
         namespace.apply(&application.pods().to_string())?;
         namespace.wait_agents(ENGINE, 3, TIMEOUT)?;
-        let service = Client::new(format!("http://{}", namespace.service_address(ENGINE)?));
+        let service = namespace.service_client(ENGINE)?;
         let engine = Self { namespace, application, backend, service, written: 0 };
         engine.agents().map(|_| engine)
     }

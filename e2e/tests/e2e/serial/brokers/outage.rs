@@ -11,6 +11,7 @@ use decree_e2e::client::history::ClientResult;
 use decree_e2e::client::{Client, Request};
 use decree_e2e::cluster::BROKERS;
 use decree_e2e::fixtures::agents::Agent;
+use decree_e2e::test_run::short_or_long;
 use decree_e2e::util::usage::resident_kib;
 use decree_e2e::workload::posting::Tally;
 use decree_wire::pod::CONTAINER;
@@ -29,7 +30,7 @@ const CLIENTS: usize = 32;
 const PACE: Duration = Duration::from_millis(100);
 
 pub(super) fn length() -> Duration {
-    if std::env::var_os("DECREE_LONG").is_some() { LONG } else { SHORT }
+    short_or_long(SHORT, LONG)
 }
 
 /// Returns the IDs of the commands sent during the outage, all of which are acknowledged afterward.

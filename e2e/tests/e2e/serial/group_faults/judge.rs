@@ -36,11 +36,7 @@ pub(crate) fn judge(namespace: &Namespace, load: &Load<'_>, heard: Vec<Heard>) -
     };
     let checked = checked.with_context(|| format!("judge what {name} answered"))?;
     println!("{name}: linearizable, {checked:?}");
-    namespace.wait("digests: equal", LIMIT, || {
-        let status = namespace.get_json("decisionengine", name)?["status"].clone();
-        ensure!(status["digests"] == "equal", "{status}");
-        Ok(Some(()))
-    })
+    namespace.wait_reported_digests_equal(name, LIMIT)
 }
 
 fn is_read(heard: &Heard) -> bool {
