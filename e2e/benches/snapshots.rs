@@ -86,7 +86,7 @@ fn join_times(name: &str, mut agents: Agents<'_>, writes: &[usize]) -> Result<()
             let follower = agents.follower()?;
             times.push(agents.replace(follower, |_| {})?);
             let state = |n| proxy_client(&agents, n).get_json("/v1/data/keys");
-            ensure!(state(follower)? == state((follower + 1) % 3)?, "the new agent has another state");
+            ensure!(state(follower)? == state((follower + 1) % 3)?, "the new agent has a different state");
         }
         times.sort();
         println!("| {name} | {to} | {:.2?} | {rate:.0} |", times[JOINS / 2]);

@@ -156,7 +156,7 @@ impl Counter {
             (Method::Get, "/largest-batch") => (200, json!(self.largest_batch.load(Ordering::SeqCst))),
             (Method::Get, "/tokens") => (200, json!(self.tokens())),
             (Method::Get, "/health") => (200, json!({"holding": self.holding.load(Ordering::SeqCst)})),
-            (method, path) => (404, json!({"error": format!("nothing here for {method} {path}")})),
+            (method, path) => (404, json!({"error": format!("no route for {method} {path}")})),
         };
         let mut response = Response::from_string(body.to_string()).with_status_code(status);
         if let Ok(json) = Header::from_bytes("content-type", "application/json") {

@@ -131,7 +131,7 @@ impl Recorder {
                 let sick = self.sick.load(Ordering::SeqCst);
                 (if sick { 500 } else { 200 }, json!({"sick": sick}))
             }
-            (method, path) => (404, json!({"error": format!("nothing here for {method} {path}")})),
+            (method, path) => (404, json!({"error": format!("no route for {method} {path}")})),
         };
         let mut response = Response::from_string(body.to_string()).with_status_code(status);
         if let Ok(json) = Header::from_bytes("content-type", "application/json") {

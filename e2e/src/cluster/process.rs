@@ -185,7 +185,8 @@ mod tests {
         assert_eq!(Record::of(child.id()).unwrap(), record);
         assert_ne!(Record { pid: record.pid, started: record.started - 1 }, record);
         child.kill().unwrap();
-        wait::until("the end", Duration::from_secs(5), || Ok(Record::of(record.pid).err())).unwrap();
+        wait::until("the process to exit", Duration::from_secs(5), || Ok(Record::of(record.pid).err()))
+            .unwrap();
         child.wait().unwrap();
     }
 }

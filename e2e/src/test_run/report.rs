@@ -14,7 +14,7 @@ pub(super) struct Report {
     /// Lines between `failures:` and the result line.
     failures: VecDeque<String>,
     in_failures: bool,
-    /// Inside a stack backtrace, which is omitted because it would crowd out the error.
+    /// Inside a stack backtrace, which is omitted because it would push the error out.
     in_backtrace: bool,
     /// Passed and failed tests in the last result line. Earlier ones come from child processes of tests.
     counts: (usize, usize),

@@ -68,13 +68,13 @@ fn pods_run_on_every_node_behind_a_service_with_a_name() -> Result<()> {
         let url = format!("http://{}/health", ns.service_address("opa")?);
         let asked = || ns.cluster().inside(|| Ok(ureq::get(&url).call()?.status().as_u16()));
         let status = ns.wait("the Service from the switch", Duration::from_secs(60), || asked().map(Some))?;
-        ensure!(status == 200, "the Service answered {status}");
+        ensure!(status == 200, "the Service returned {status}");
 
         let names = r#"[http.send({"method": "GET", "url": "http://opa/health"}).status_code,
                         net.lookup_ip_addr("kafka-1.kafka")[_]]"#;
         for pod in pods.iter().filter_map(|pod| pod["metadata"]["name"].as_str()) {
             // If either lookup fails, OPA prints nothing and still exits successfully.
-            ns.wait("names in a pod", Duration::from_secs(60), || {
+            ns.wait("DNS lookups in a pod", Duration::from_secs(60), || {
                 let seen = ns.exec(pod, "opa", &["/opa", "eval", "--format=raw", names])?;
                 let expected = r#"[200,"10.77.0.11"]"#;
                 ensure!(seen.split_whitespace().collect::<String>() == expected, "{pod} sees {seen:?}");
@@ -85,13 +85,11 @@ fn pods_run_on_every_node_behind_a_service_with_a_name() -> Result<()> {
         let first = pods.first().and_then(|pod| pod["metadata"]["name"].as_str()).context("find a pod")?;
         let restarts = || -> Result<u64> {
             let pod = ns.get_json("pod", first)?;
-            pod["status"]["containerStatuses"][0]["restartCount"]
-                .as_u64()
-                .context("read the count of restarts")
+            pod["status"]["containerStatuses"][0]["restartCount"].as_u64().context("read the restart count")
         };
         for kill in 1..=3 {
             ns.kill_container(first, "opa", "SIGKILL")?;
-            ns.wait("a killed container to be back", Duration::from_secs(60), || {
+            ns.wait("the killed container to restart", Duration::from_secs(60), || {
                 Ok((restarts()? >= kill).then_some(()))
             })?;
             ns.wait_ready_pods("app=opa", 3, Duration::from_secs(60))?;

@@ -68,7 +68,7 @@ fn charts_are_well_formed() -> Result<()> {
     ensure!(rendered.contains(named), "no {named} in {rendered}");
     let rendered = template(&["--api-versions", "security.openshift.io/v1"])?;
     ensure!(!rendered.contains(named), "a {named} in {rendered}");
-    ensure!(template(&["--set", "replicas=many"]).is_err(), "a value of the wrong kind was taken");
+    ensure!(template(&["--set", "replicas=many"]).is_err(), "a value of the wrong type was accepted");
     let nameless = template(&["--set", "sidecar.image.repository="]).map_err(|error| format!("{error:#}"));
     ensure!(
         nameless.as_ref().is_err_and(|message| message.contains("set sidecar.image.repository to")),
@@ -151,14 +151,14 @@ fn upgraded_uninstalled_and_installed_again_it_harms_nothing_that_runs() -> Resu
         admitting(namespace, || {
             cluster.helm(&upgrade)?;
             let operators = format!("app.kubernetes.io/instance={RELEASE}");
-            namespace.wait("the operators from before to be gone", LIMIT, || {
+            namespace.wait("the old operator pods to terminate", LIMIT, || {
                 Ok((cluster.list(NAMESPACE, "pods", &operators)?.len() == 1).then_some(()))
             })
         })?;
         works(&cluster, "upgraded")?;
         ensure!(lives(namespace)? == before, "an upgrade restarted an agent");
 
-        let authority = namespace.wait("the peers' authority", LIMIT, || {
+        let authority = namespace.wait("the peer CA", LIMIT, || {
             Ok(Some(peers_authority(&cluster)?).filter(|authority| !authority.is_empty()))
         })?;
         let restored = without_an_operator(&cluster, namespace);
@@ -166,11 +166,11 @@ fn upgraded_uninstalled_and_installed_again_it_harms_nothing_that_runs() -> Resu
         restored?;
         ensure!(
             peers_authority(&cluster)? == authority,
-            "members of groups would not know the next operator"
+            "the peer CA changed, so group members would not trust the new operator"
         );
         let after = namespace.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
-        ensure!(first["metadata"]["uid"] == after["metadata"]["uid"], "another engine");
-        ensure!(first["status"]["topic"]["id"] == after["status"]["topic"]["id"], "another log");
+        ensure!(first["metadata"]["uid"] == after["metadata"]["uid"], "the engine was recreated");
+        ensure!(first["status"]["topic"]["id"] == after["status"]["topic"]["id"], "the topic was recreated");
         ensure!(lives(namespace)? == before, "an agent was restarted");
         // The pod that started without a sidecar is detected and replaced.
         namespace.wait_agents(ENGINE, 2, Duration::from_secs(240)).map(drop)
@@ -211,7 +211,11 @@ fn without_an_operator(cluster: &TestCluster, namespace: &Namespace) -> Result<(
     other.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
     cluster.helm(&["uninstall", RELEASE, "--namespace", NAMESPACE, "--wait", "--timeout", "180s"])?;
     let held = other.get_json("decisionengine", ENGINE)?;
-    ensure!(held["metadata"]["finalizers"].is_null(), "it is still held: {}", held["metadata"]);
+    ensure!(
+        held["metadata"]["finalizers"].is_null(),
+        "the engine still has a finalizer: {}",
+        held["metadata"]
+    );
     cluster.kubectl(&["delete", "namespace", other.name(), "--timeout=60s"])?;
     namespace.get_json("decisionengine", ENGINE)?;
     namespace.get_json("secret", &format!("decree-{ENGINE}"))?;
@@ -226,7 +230,7 @@ fn without_an_operator(cluster: &TestCluster, namespace: &Namespace) -> Result<(
 fn install_plainly(cluster: &TestCluster) -> Result<()> {
     for chart in CHARTS {
         let manifests = rendered(cluster, chart)?;
-        ensure!(!manifests.contains("helm.sh/hook"), "what is for Helm alone would be applied");
+        ensure!(!manifests.contains("helm.sh/hook"), "the rendered manifests contain Helm hooks");
         apply_server_side(cluster, NAMESPACE, &manifests)?;
         if chart == "decree" {
             let deployment = format!("--selector=app.kubernetes.io/instance={RELEASE}");
@@ -273,7 +277,7 @@ fn remove_plainly_and_let_go(cluster: &TestCluster) -> Result<()> {
         namespace.kubectl(&["patch", "decisionengine", ENGINE, "--type=merge", "-p", patch])?;
         let left = finalizers(&result?);
         ensure!(finalizers(&held) == json!(["example.com/other", "decree.dev/topics"]), "{held}");
-        ensure!(left == json!(["example.com/other"]), "left are {left}");
+        ensure!(left == json!(["example.com/other"]), "remaining finalizers: {left}");
         Ok(())
     })
 }

@@ -62,7 +62,7 @@ fn main() -> ExitCode {
 
 fn on_this_machine(arguments: &Arguments, progress: &Progress, tally: &Tally) -> Result<()> {
     let Arguments { selection, list, .. } = arguments;
-    // Fail before the long build if it is already certain that a cluster is needed.
+    // Fail before the long build if it is already known that a cluster is needed.
     if !(selection.only_local || selection.filter.is_some() || *list) {
         TestCluster::ensure_possible()?;
     }

@@ -32,7 +32,7 @@ fn kafka_keeps_records_while_a_broker_is_away() -> Result<()> {
     ];
     let consumed = cluster.kafka_tool("kafka-console-consumer", &consume, None);
     cluster.start_broker(2)?;
-    ensure!(consumed? == "one\ntwo\n", "other records came back");
+    ensure!(consumed? == "one\ntwo\n", "the consumed records differ");
     cluster.kafka_tool("kafka-topics", &["--delete", "--topic", &topic], None)?;
     Ok(())
 }
@@ -71,7 +71,7 @@ fn every_listener_of_kafka_takes_its_clients_and_no_others() -> Result<()> {
     ask(kafka::MUTUAL_TLS, "SSL", &format!("{tls}{key}"))?;
     ask(kafka::SASL, "SASL_PLAINTEXT", &scram(kafka::USER.1))?;
     ask(kafka::SASL_TLS, "SASL_SSL", &format!("{tls}{plain}"))?;
-    ensure!(ask(kafka::MUTUAL_TLS, "SSL", &tls).is_err(), "a client without a certificate was taken");
-    ensure!(ask(kafka::SASL, "SASL_PLAINTEXT", &scram("wrong")).is_err(), "a wrong password was taken");
+    ensure!(ask(kafka::MUTUAL_TLS, "SSL", &tls).is_err(), "a client without a certificate was accepted");
+    ensure!(ask(kafka::SASL, "SASL_PLAINTEXT", &scram("wrong")).is_err(), "a wrong password was accepted");
     Ok(())
 }

@@ -78,10 +78,10 @@ fn each_missing_right_is_named() -> Result<()> {
         for pod in &pods {
             let read = pod.read_after_barrier("/log")?;
             let recorded = read.as_array().map_or(0, Vec::len);
-            anyhow::ensure!(recorded == 10, "{} has {recorded} behind a barrier", pod.pod);
+            anyhow::ensure!(recorded == 10, "{} has {recorded} commands after a barrier", pod.pod);
         }
         untroubled(namespace, &pods)?;
-        namespace.wait("the engine's status to have heard of it all", LIMIT, || {
+        namespace.wait("the engine's status to show both agents and all commands", LIMIT, || {
             let status = namespace.get_json("decisionengine", ENGINE)?["status"].clone();
             let heard = status["agents"]["summary"] == "2/2" && status["digests"] == "equal";
             anyhow::ensure!(heard && status["head"].as_u64() >= Some(10), "{status}");
@@ -107,7 +107,7 @@ fn each_missing_right_is_named() -> Result<()> {
         agents("--add", &["READ"], &group)?;
         // Offsets are only committed when they advance, so keep proposing.
         let mut numbers = 100..;
-        namespace.wait("positions are committed again", LIMIT, || {
+        namespace.wait("offsets to be committed again", LIMIT, || {
             let number = numbers.next().unwrap_or_default();
             propose(&pods, number..number + 1)?;
             Ok(is_untroubled(&pods)?.then_some(()))
@@ -118,7 +118,7 @@ fn each_missing_right_is_named() -> Result<()> {
         // Use a new ID each time: a command that gets through is deduplicated later without asking the
         // brokers.
         let mut numbers = 10_000..;
-        let answer = namespace.wait("a proposal is refused", LIMIT, || {
+        let answer = namespace.wait("a proposal to be rejected", LIMIT, || {
             let answer = pods[0].replicated().send(&command(numbers.next().unwrap_or_default()))?;
             anyhow::ensure!(answer.status == 503 && answer.body.contains("WRITE on topic"), "{answer:?}");
             Ok(Some(answer.body))
@@ -127,7 +127,7 @@ fn each_missing_right_is_named() -> Result<()> {
         agents("--add", &["WRITE"], &topic)?;
         propose(&pods, 30..40)?;
         namespace.cluster().kafka_tool("kafka-acls", &[&["--remove"][..], &deny_create].concat(), None)?;
-        anyhow::ensure!(lives(namespace)? == begun, "a pod was made anew, or a container restarted");
+        anyhow::ensure!(lives(namespace)? == begun, "a pod was recreated, or a container restarted");
         Ok(())
     })
 }

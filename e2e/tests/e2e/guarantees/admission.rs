@@ -36,7 +36,7 @@ fn a_restricted_namespace_admits_what_was_injected() -> Result<()> {
         }
         ensure!(first["startupProbe"].is_object(), "no startup probe: {first}");
         let status = &pod["metadata"]["annotations"]["decree.dev/status"];
-        ensure!(status.is_string(), "nothing says what the injection did");
+        ensure!(status.is_string(), "the pod has no injection status annotation");
         println!("{status}");
         Ok(())
     })
@@ -52,7 +52,7 @@ fn a_pod_without_the_label_is_left_alone() -> Result<()> {
         namespace.apply(&pod.to_string())?;
         namespace.wait_ready_pods("app=other", 1, Duration::from_secs(60))?;
         let pod = namespace.get_json("pod", "lone")?;
-        ensure!(pod["spec"]["initContainers"].is_null(), "something was injected: {}", pod["spec"]);
+        ensure!(pod["spec"]["initContainers"].is_null(), "the pod was injected: {}", pod["spec"]);
         Ok(())
     })
 }

@@ -39,7 +39,7 @@ fn every_command_once_in_one_order() -> Result<()> {
 
         for api in &apis {
             let barrier = api.send_until_answered(&post("/v1/barrier", None, ""), LIMIT).last?;
-            ensure!(barrier.status == 204, "a barrier was answered {}: {}", barrier.status, barrier.body);
+            ensure!(barrier.status == 204, "a barrier returned {}: {}", barrier.status, barrier.body);
         }
         let recorded = ensure_once_and_alike(&agents)?;
         let expected = 2 * apis.len() * COMMANDS + SHARED;
@@ -64,7 +64,7 @@ fn propose_from_all(apis: &[Client]) -> Result<()> {
             let id = format!("p{proposer}-{number}");
             let body = format!(r#"{{"by":{proposer},"number":{number}}}"#);
             let reply = apis[proposer % apis.len()].send_until_answered(&command(&id, &body), LIMIT).last?;
-            ensure!(reply.json()?["applied"].is_u64(), "{id} was answered {}", reply.body);
+            ensure!(reply.json()?["applied"].is_u64(), "{id} returned {}", reply.body);
             ensure!(reply.header("decree-id") == Some(&id), "{id}: {:?}", reply.headers);
             position(&reply)?;
         }
@@ -95,11 +95,11 @@ fn one_id_from_two_pods(apis: &[Client]) -> Result<()> {
         let (one, other) = (one?, other.map_err(|_| anyhow!("a proposer panicked"))??);
         ensure!(
             one.json()? == other.json()? && position(&one)? == position(&other)?,
-            "one id, two answers: {one:?} and {other:?}"
+            "one ID got two different responses: {one:?} and {other:?}"
         );
         let again = apis[2].send_until_answered(&request, LIMIT).last?;
         ensure!(again.json()? == one.json()?, "repeated: {again:?}, at first: {one:?}");
-        ensure!(again.header("decree-duplicate") == Some("true"), "not called a duplicate: {again:?}");
+        ensure!(again.header("decree-duplicate") == Some("true"), "not marked as a duplicate: {again:?}");
     }
     println!("{SHARED} ids were proposed from two pods at once and applied once");
     Ok(())
@@ -109,7 +109,7 @@ fn another_payload_is_refused(apis: &[Client]) -> Result<()> {
     for api in apis {
         let reply = api.send_until_answered(&command("shared-0", r#"{"another":"payload"}"#), LIMIT).last?;
         let problem: Value = serde_json::from_str(&reply.body)?;
-        ensure!(reply.status == 409, "another payload under an id: {reply:?}");
+        ensure!(reply.status == 409, "a reused ID with a different payload was not rejected: {reply:?}");
         ensure!(reply.header("content-type") == Some("application/problem+json"), "{reply:?}");
         let kind = problem["type"].as_str().unwrap_or_default();
         ensure!(kind.ends_with("id-reused"), "the problem's type is {kind:?}");
@@ -119,7 +119,7 @@ fn another_payload_is_refused(apis: &[Client]) -> Result<()> {
 
 fn api_is_on_localhost_only(address: &str) -> Result<()> {
     let outside = Client::new(format!("http://{address}:{}", port::API)).send(&post("/v1/barrier", None, ""));
-    ensure!(outside.is_err(), "the local API answers other pods: {outside:?}");
+    ensure!(outside.is_err(), "the local API is reachable from other pods: {outside:?}");
     Ok(())
 }
 

@@ -40,9 +40,12 @@ fn passwords_are_named_healed_and_rotated() -> Result<()> {
         let written = namespace.get_json("secret", &format!("decree-{ENGINE}"))?;
         ensure!(
             written["data"]["kafka-password"].is_string(),
-            "the agents' password is not with the document"
+            "the sidecar configuration Secret lacks the agents' password"
         );
-        ensure!(written["data"].as_object().is_some_and(|data| data.len() == 3), "more than theirs is there");
+        ensure!(
+            written["data"].as_object().is_some_and(|data| data.len() == 3),
+            "the Secret has unexpected keys"
+        );
 
         namespace.apply(&manifests::recorders(ENGINE, AGENTS, &[]).to_string())?;
         let agents = namespace.wait_agents(ENGINE, AGENTS, LIMIT)?;
@@ -75,7 +78,7 @@ fn passwords_are_named_healed_and_rotated() -> Result<()> {
         namespace.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
 
         settle(namespace, &agents, 70, None)?;
-        ensure!(self::lives(namespace)? == lives, "a pod was made anew, or a container restarted");
+        ensure!(self::lives(namespace)? == lives, "a pod was recreated, or a container restarted");
         Ok(())
     })
 }
@@ -123,7 +126,7 @@ fn certificates_are_named_healed_and_renewed() -> Result<()> {
         went_over(namespace, &agents, 2)?;
         propose(&agents, 40..50)?;
         settle(namespace, &agents, 50, Some(token))?;
-        ensure!(self::lives(namespace)? == lives, "a pod was made anew, or a container restarted");
+        ensure!(self::lives(namespace)? == lives, "a pod was recreated, or a container restarted");
         Ok(())
     })
 }
@@ -179,7 +182,7 @@ pub(crate) fn set_password(namespace: &Namespace, user: &str, password: &str) ->
 
 /// Waits for a condition with this reason whose message contains all of `words`.
 pub(crate) fn says(namespace: &Namespace, reason: &str, words: &[&str]) -> Result<()> {
-    namespace.wait(&format!("{reason} that says {words:?}"), LIMIT, || {
+    namespace.wait(&format!("{reason} with a message that contains {words:?}"), LIMIT, || {
         let engine = namespace.get_json("decisionengine", ENGINE)?;
         let conditions = engine["status"]["conditions"].as_array().cloned().unwrap_or_default();
         let says = |condition: &Value| {
@@ -239,26 +242,26 @@ pub(crate) fn propose(agents: &[Agent], numbers: std::ops::Range<usize>) -> Resu
         let agent = &agents[number % agents.len()];
         let outcome = agent.replicated().send_until_answered(&command(number), LIMIT);
         let reply = outcome.last.with_context(|| format!("propose {number} to {}", agent.pod))?;
-        ensure!(reply.status == 200, "{number} was answered {}: {}", reply.status, reply.body);
+        ensure!(reply.status == 200, "command {number} returned {}: {}", reply.status, reply.body);
     }
     Ok(())
 }
 
 pub(crate) fn troubled(namespace: &Namespace, agents: &[Agent], words: &str) -> Result<()> {
     for agent in agents {
-        namespace.wait(&format!("{} says {words:?}", agent.pod), LIMIT, || {
+        namespace.wait(&format!("{} to report {words:?}", agent.pod), LIMIT, || {
             let troubles = agent.status()?["troubles"].to_string();
             ensure!(troubles.contains(words), "{troubles}");
             Ok(Some(()))
         })?;
     }
-    println!("agents say {words:?}");
+    println!("agents report {words:?}");
     Ok(())
 }
 
 pub(crate) fn untroubled(namespace: &Namespace, agents: &[Agent]) -> Result<()> {
     for agent in agents {
-        namespace.wait(&format!("{} has no trouble", agent.pod), LIMIT, || {
+        namespace.wait(&format!("{} to report no problems", agent.pod), LIMIT, || {
             let troubles = agent.status()?["troubles"].clone();
             ensure!(troubles.as_array().is_none_or(Vec::is_empty), "{troubles}");
             Ok(Some(()))
@@ -275,7 +278,7 @@ pub(crate) fn is_untroubled(agents: &[Agent]) -> Result<bool> {
 
 fn went_over(namespace: &Namespace, agents: &[Agent], times: usize) -> Result<()> {
     for agent in agents {
-        namespace.wait(&format!("{} goes over to the new credentials", agent.pod), LIMIT, || {
+        namespace.wait(&format!("{} to switch to the new credentials", agent.pod), LIMIT, || {
             let log = namespace.logs(&agent.pod, "decree")?;
             let seen = log.matches("switched to the new broker connection").count();
             ensure!(seen >= times, "{seen} of {times} times");

@@ -25,12 +25,12 @@ fn retain_keeps_the_topic_and_an_engine_of_that_name_goes_on_with_it() -> Result
         let first = namespace.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
         ensure!(first["metadata"]["finalizers"].is_null(), "{}", first["metadata"]);
         namespace.kubectl(&["delete", "decisionengine", ENGINE, "--timeout=60s"])?;
-        ensure!(topic_exists(namespace)?, "the topic went with its engine");
+        ensure!(topic_exists(namespace)?, "the topic was deleted with its engine");
         namespace.apply(&engine)?;
         let second = namespace.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
         ensure!(
             first["status"]["topic"]["id"] == second["status"]["topic"]["id"],
-            "another log: {}, then {}",
+            "the topic ID changed: {}, then {}",
             first["status"],
             second["status"]
         );
@@ -39,7 +39,7 @@ fn retain_keeps_the_topic_and_an_engine_of_that_name_goes_on_with_it() -> Result
         change_policy_to_delete(namespace)?;
         namespace.kubectl(&["delete", "decisionengine", ENGINE, "--timeout=60s"])?;
         println!("{}", namespace.wait_event(ENGINE, "existed before this engine", LIMIT)?["message"]);
-        ensure!(topic_exists(namespace)?, "the topic went with an engine that had not made it");
+        ensure!(topic_exists(namespace)?, "an engine deleted a topic that it had not created");
         Ok(())
     })
 }
@@ -59,7 +59,7 @@ fn delete_takes_what_the_engine_made_with_it() -> Result<()> {
         })?;
         change_policy_to_delete(namespace)?;
         namespace.kubectl(&["delete", "decisionengine", ENGINE, "--timeout=60s"])?;
-        namespace.wait("the topic to be gone", LIMIT, || Ok((!topic_exists(namespace)?).then_some(())))
+        namespace.wait("the topic to be deleted", LIMIT, || Ok((!topic_exists(namespace)?).then_some(())))
     })
 }
 
@@ -67,7 +67,7 @@ fn delete_takes_what_the_engine_made_with_it() -> Result<()> {
 #[ignore = "needs a cluster: cargo verify"]
 fn a_namespace_terminates_though_kafka_is_away() -> Result<()> {
     let cluster = TestCluster::of_test()?;
-    let name = cluster.in_namespace("away", |namespace| {
+    let name = cluster.in_namespace("kafka-down", |namespace| {
         namespace.apply(&engine(&cluster, "Delete").to_string())?;
         namespace.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
         let patch = json!({"spec": {"kafka": {"bootstrapServers": [AWAY]}}}).to_string();
@@ -100,12 +100,12 @@ fn a_paused_engine_is_left_as_it_is_and_says_so() -> Result<()> {
         namespace.kubectl(&["patch", "decisionengine", ENGINE, "--type=merge", "-p", patch])?;
         std::thread::sleep(Duration::from_secs(5));
         let secrets = namespace.list_json("secret", "app.kubernetes.io/managed-by=decree")?;
-        ensure!(secrets.is_empty(), "it was reconciled");
+        ensure!(secrets.is_empty(), "the paused engine was reconciled");
         namespace.kubectl(&["annotate", "decisionengine", ENGINE, "decree.dev/paused-"])?;
-        namespace.wait("the Secret to be back", LIMIT, || {
+        namespace.wait("the Secret to be recreated", LIMIT, || {
             namespace.get_json("secret", &format!("decree-{ENGINE}")).map(Some)
         })?;
-        namespace.wait("the pause to be over", LIMIT, || {
+        namespace.wait("the Paused condition to clear", LIMIT, || {
             let engine = namespace.get_json("decisionengine", ENGINE)?;
             Ok(decree_e2e::fixtures::agents::status_of(&engine, "Paused").is_none().then_some(()))
         })

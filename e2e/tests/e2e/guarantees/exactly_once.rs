@@ -34,7 +34,7 @@ const RECOVERY: Duration = Duration::from_secs(300);
 #[ignore = "needs a cluster: cargo verify"]
 fn a_counter_in_memory() -> Result<()> {
     let doubts = survives(Application::CounterInMemory, false)?;
-    ensure!(!doubts.is_empty(), "no delivery was in doubt: nothing was shown");
+    ensure!(!doubts.is_empty(), "no delivery was in doubt, so nothing was tested");
     Ok(())
 }
 
@@ -42,7 +42,7 @@ fn a_counter_in_memory() -> Result<()> {
 #[ignore = "needs a cluster: cargo verify"]
 fn a_counter_with_files_in_an_empty_dir() -> Result<()> {
     let doubts = survives(Application::CounterOnDisk, false)?;
-    ensure!(!doubts.is_empty(), "no delivery was in doubt: nothing was shown");
+    ensure!(!doubts.is_empty(), "no delivery was in doubt, so nothing was tested");
     Ok(())
 }
 
@@ -68,7 +68,7 @@ fn an_open_policy_agent_with_snapshots_of_its_commands() -> Result<()> {
 #[ignore = "needs a cluster: cargo verify"]
 fn a_counter_with_batches_from_kafka() -> Result<()> {
     let doubts = survives(Application::BatchingCounter(Backend::Kafka), false)?;
-    ensure!(!doubts.is_empty(), "no delivery was in doubt: nothing was shown");
+    ensure!(!doubts.is_empty(), "no delivery was in doubt, so nothing was tested");
     Ok(())
 }
 
@@ -76,7 +76,7 @@ fn a_counter_with_batches_from_kafka() -> Result<()> {
 #[ignore = "needs a cluster: cargo verify"]
 fn a_counter_with_batches_from_raft() -> Result<()> {
     let doubts = survives(Application::BatchingCounter(Backend::Raft), false)?;
-    ensure!(!doubts.is_empty(), "no delivery was in doubt: nothing was shown");
+    ensure!(!doubts.is_empty(), "no delivery was in doubt, so nothing was tested");
     Ok(())
 }
 
@@ -156,7 +156,7 @@ fn judge(namespace: &Namespace, application: Application, posted: &[Posted]) -> 
             tokens.len(),
             expected.len()
         );
-        println!("{}: {} tokens, as the log has them", agent.pod, tokens.len());
+        println!("{}: {} tokens, equal to the log", agent.pod, tokens.len());
     }
     namespace.wait_reported_digests_equal(ENGINE, Duration::from_secs(60))
 }
@@ -168,13 +168,13 @@ fn once(expected: &[String], posted: &[Posted]) -> Result<()> {
         let times = times.remove(post.token.as_str()).unwrap_or(0);
         match post.fate {
             ClientResult::Acknowledged => {
-                ensure!(times == 1, "{} was acknowledged and is there {times} times", post.token)
+                ensure!(times == 1, "{} was acknowledged and appears {times} times", post.token)
             }
             ClientResult::Refused => bail!("{} was refused: {}", post.token, post.last),
-            ClientResult::Unknown => bail!("{} was not answered: {}", post.token, post.last),
+            ClientResult::Unknown => bail!("{} got no response: {}", post.token, post.last),
         }
     }
-    ensure!(times.is_empty(), "nobody posted {times:?}");
+    ensure!(times.is_empty(), "tokens that no client posted: {times:?}");
     ensure!(posted.len() == POSTS, "{} of {POSTS} were posted", posted.len());
     Ok(())
 }
@@ -194,7 +194,7 @@ fn report(faults: &[Fault], posted: &[Posted], watch: &Watch<'_>, start: Instant
     let mut kinds: BTreeMap<Resolution, Vec<&Doubt>> = BTreeMap::new();
     doubts.iter().for_each(|doubt| kinds.entry(doubt.resolution).or_default().push(doubt));
     for (resolution, doubts) in kinds {
-        let longest = doubts.iter().max_by_key(|doubt| doubt.took).context("find a doubt")?;
+        let longest = doubts.iter().max_by_key(|doubt| doubt.took).context("find an in-doubt delivery")?;
         println!(
             "  {}: {resolution}; the longest took {:.1} s, in {}",
             doubts.len(),

@@ -35,7 +35,7 @@ fn three_pods_become_three_voters_and_count_the_same() -> Result<()> {
         let mut history = posts(&service, "first", 20);
         history.append(ordered_behind_slow_applications(namespace, &service)?);
         let unanswered = history.count(ClientResult::Refused) + history.count(ClientResult::Unknown);
-        ensure!(unanswered == 0, "not all were answered: {history:?}");
+        ensure!(unanswered == 0, "some posts were not acknowledged: {history:?}");
         let agents = namespace.wait_agents(ENGINE, VOTERS, WHOLE)?;
         judge(namespace, &agents, &history)
     })
@@ -94,10 +94,10 @@ fn ordered_behind_slow_applications(namespace: &Namespace, service: &Client) -> 
         history.append(posted);
         match shown {
             Ok(()) => return Ok(history),
-            Err(why) => println!("round {round} shows nothing: {why:#}"),
+            Err(why) => println!("round {round} was inconclusive: {why:#}"),
         }
     }
-    bail!("in {ROUNDS} rounds no leader was seen to order behind slow applications")
+    bail!("in {ROUNDS} rounds no leader committed commands while the applications were blocked")
 }
 
 /// Runs one attempt. Returns the posts and whether the behavior was observed.
@@ -118,19 +118,19 @@ fn behind_slow_applications(
             (token, scope.spawn(move || post_to(service, &path, &sent, PATIENCE).0))
         };
         let mut posted = vec![send(&held, format!("held-{round}"))];
-        let before = namespace.wait("an application that takes its time", HELD, || {
+        let before = namespace.wait("the application to delay a response", HELD, || {
             if holds()? { group().map(Some) } else { Ok(None) }
         });
         posted.extend((0..BEHIND).map(|n| send("/increment", format!("behind-{round}-{n}"))));
         let shown = before.and_then(|before| {
-            let wanted = before["committed"].as_u64().context("find what is committed")? + BEHIND as u64;
-            let after = namespace.wait("others to be ordered behind it", HELD, || {
+            let wanted = before["committed"].as_u64().context("find the commit position")? + BEHIND as u64;
+            let after = namespace.wait("later commands to be committed", HELD, || {
                 let now = group()?;
                 ensure!(now["committed"].as_u64() >= Some(wanted), "{now}");
                 Ok(Some(now))
             })?;
-            ensure!(holds()?, "the application had answered by then");
-            ensure!(after["term"] == before["term"], "another one leads: {before}, {after}");
+            ensure!(holds()?, "the application had already responded");
+            ensure!(after["term"] == before["term"], "the term changed: {before}, {after}");
             Ok(())
         });
         let mut history = History::default();
@@ -168,8 +168,8 @@ pub(super) fn whole(namespace: &Namespace, pods: usize, gone: &BTreeSet<String>)
         let voters = members.iter().filter(|member| member["role"] == "Voter").count();
         let ids: BTreeSet<&str> = members.iter().filter_map(|member| member["id"].as_str()).collect();
         let stale = members.iter().any(|member| gone.contains(member["pod"].as_str().unwrap_or_default()));
-        ensure!(ids.len() == members.len(), "an id is there twice: {status}");
-        ensure!(voters <= VOTERS, "{voters} vote: {status}");
+        ensure!(ids.len() == members.len(), "duplicate member ID: {status}");
+        ensure!(voters <= VOTERS, "{voters} voters: {status}");
         let is = |condition, value| status_of(&group, condition) == Some(value);
         let rests = is("Ready", "True") && is("Quorum", "True") && status_of(&group, "Reconciling").is_none();
         ensure!(members.len() == pods && voters == wanted && !stale && rests, "{status}");
@@ -224,7 +224,7 @@ pub(super) fn under_load(
 ) -> Result<History> {
     let history = loaded(service, name, PATIENCE, happens)?;
     let unanswered = history.count(ClientResult::Refused) + history.count(ClientResult::Unknown);
-    ensure!(unanswered == 0, "some posts were not answered");
+    ensure!(unanswered == 0, "some posts were not acknowledged");
     Ok(history)
 }
 
@@ -292,7 +292,7 @@ pub(super) fn judge(namespace: &Namespace, agents: &[Agent], history: &History) 
         ensure!(contradictions.is_empty(), "{}: {}", agent.pod, contradictions.join("\n"));
         println!("{}: {} tokens", agent.pod, tokens.len());
         let first = first.get_or_insert_with(|| tokens.clone());
-        ensure!(*first == tokens, "{} has another order than the first agent", agent.pod);
+        ensure!(*first == tokens, "{} has a different order than the first agent", agent.pod);
     }
     Ok(())
 }

@@ -42,13 +42,13 @@ fn a_leader_whose_disk_stands_still_keeps_nobody_waiting() -> Result<()> {
         // A leader that cannot persist entries cannot commit them, so another member must lead by now.
         others.iter().try_for_each(|agent| agent.read_after_barrier("/count").map(drop))?;
         let now = others[0].status()?["group"]["leader"].take();
-        println!("{before} led with a disk that stood still, and {now} after it");
-        ensure!(now.is_u64() && now != before, "{} still leads", leads.pod);
+        println!("the leader was {before} before the disk froze, and is {now} now");
+        ensure!(now.is_u64() && now != before, "{} is still the leader", leads.pod);
         drop(stands);
         history.append(posts(&service, "after", POSTS));
         ensure!(
             history.count(ClientResult::Acknowledged) == 3 * POSTS,
-            "some were not answered: {history:?}"
+            "some posts were not acknowledged: {history:?}"
         );
         judge(namespace, &namespace.wait_agents(ENGINE, VOTERS, WHOLE)?, &history)
     })
@@ -66,6 +66,6 @@ fn posts_at(others: &[Agent]) -> Result<History> {
         history.record(Change::Append { token }, outcome.fate());
         std::thread::sleep(PACE);
     }
-    println!("the slowest answer of the others took {slowest:?}");
+    println!("the slowest response from the other members took {slowest:?}");
     Ok(history)
 }

@@ -20,10 +20,7 @@ fn a_python_client_proposes_and_reads_while_leaders_are_killed() -> Result<()> {
     TestCluster::of_test()?.in_namespace("group-kafka", |namespace| {
         let mirrored = Mirrored::start(namespace, ENGINE, AGENTS, PROPOSALS)?;
         let durability = &mirrored.genesis()?["durability"];
-        ensure!(
-            durability == "Published",
-            "the disks end with their pods, and the group began with {durability}"
-        );
+        ensure!(durability == "Published", "a group on ephemeral disks started with durability {durability}");
         std::thread::scope(|scope| {
             let producer = scope.spawn(|| mirrored.propose());
             for _ in 0..2 {

@@ -37,7 +37,7 @@ fn all_pods_on_ephemeral_disks_at_once_are_a_loss_that_a_person_accepts() -> Res
         })?;
         ensure!(
             history.count(ClientResult::Acknowledged) >= 20,
-            "nothing was acknowledged that could be lost"
+            "too few posts were acknowledged before the loss"
         );
         let lost = namespace.wait_group_condition(ENGINE, "QuorumLost", SEEN)?;
         println!("lost: {}", message(&lost, "QuorumLost")?);
@@ -45,7 +45,7 @@ fn all_pods_on_ephemeral_disks_at_once_are_a_loss_that_a_person_accepts() -> Res
         let incarnation = incarnation(&lost)?;
         annotate(namespace, "another")?;
         println!(
-            "another: {}",
+            "unknown incarnation: {}",
             message(&namespace.wait_group_condition(ENGINE, "RecoverUnknown", SEEN)?, "RecoverUnknown")?
         );
         stands_still(namespace, &incarnation)?;
@@ -57,10 +57,16 @@ fn all_pods_on_ephemeral_disks_at_once_are_a_loss_that_a_person_accepts() -> Res
         namespace.wait_engine(ENGINE, "Recovered", "True", SEEN)?;
         let genesis = &recovered["status"]["genesis"];
         ensure!(genesis["ancestors"][0]["incarnation"] == json!(incarnation), "{genesis}");
-        ensure!(genesis["ancestors"][0]["fork"].is_null(), "nothing was left: {genesis}");
+        ensure!(
+            genesis["ancestors"][0]["fork"].is_null(),
+            "the epoch has a fork position, but no log survived: {genesis}"
+        );
         let agents = namespace.wait_agents(ENGINE, VOTERS, WHOLE)?;
         let history = posts(&service, "after", 20);
-        ensure!(history.count(ClientResult::Acknowledged) == 20, "some posts were not answered: {history:?}");
+        ensure!(
+            history.count(ClientResult::Acknowledged) == 20,
+            "some posts were not acknowledged: {history:?}"
+        );
         judge(namespace, &agents, &history)?;
         // The leftover annotation does not approve recovery of the new epoch.
         kill(namespace, &pods(namespace)?)?;
@@ -89,8 +95,12 @@ fn the_pod_that_is_left_goes_on_with_all_that_it_has() -> Result<()> {
         let lost = namespace.wait_group_condition(ENGINE, "QuorumLost", SEEN)?;
         println!("lost: {}", message(&lost, "QuorumLost")?);
         let held = tokens(&Agent::of_pod(&namespace.get_json("pod", &survivor)?)?)?;
-        println!("{} of {} acknowledged are held", held.len(), history.count(ClientResult::Acknowledged));
-        ensure!(held.len() >= 40, "the survivor followed");
+        println!(
+            "{} of {} acknowledged posts survived",
+            held.len(),
+            history.count(ClientResult::Acknowledged)
+        );
+        ensure!(held.len() >= 40, "the survivor has too few tokens");
         annotate(namespace, &incarnation(&lost)?)?;
         whole(namespace, VOTERS, &victims.into_iter().collect())?;
         println!(
@@ -99,12 +109,12 @@ fn the_pod_that_is_left_goes_on_with_all_that_it_has() -> Result<()> {
         );
         let agents = namespace.wait_agents(ENGINE, VOTERS, WHOLE)?;
         let after = posts(&service, "after", 20);
-        ensure!(after.count(ClientResult::Acknowledged) == 20, "some posts were not answered: {after:?}");
+        ensure!(after.count(ClientResult::Acknowledged) == 20, "some posts were not acknowledged: {after:?}");
         history.lost_beyond(&held);
         history.append(after);
         judge(namespace, &agents, &history)?;
         let now = tokens(&agents[0])?;
-        ensure!(now.starts_with(&held), "what the survivor had is the beginning of what all have");
+        ensure!(now.starts_with(&held), "the survivor's tokens are not a prefix of the recovered state");
         Ok(())
     })
 }
@@ -117,7 +127,7 @@ fn with_volumes_all_pods_at_once_come_back_whole() -> Result<()> {
         let group = namespace.get_json("consensusgroup", ENGINE)?;
         ensure!(
             status_of(&group, "LogEphemeral").is_none(),
-            "its disks outlive its pods: {}",
+            "LogEphemeral is reported despite persistent volumes: {}",
             group["status"]
         );
         let (members, life) = (ids(&group), incarnation(&group)?);
@@ -139,13 +149,13 @@ fn with_volumes_all_pods_at_once_come_back_whole() -> Result<()> {
         let agents = namespace.wait_agents(ENGINE, VOTERS, WHOLE)?;
         whole(namespace, VOTERS, &BTreeSet::new())?;
         let after = posts(&service, "after", 5);
-        ensure!(after.count(ClientResult::Acknowledged) == 5, "some posts were not answered: {after:?}");
+        ensure!(after.count(ClientResult::Acknowledged) == 5, "some posts were not acknowledged: {after:?}");
         history.append(after);
         judge(namespace, &agents, &history)?;
         let group = namespace.get_json("consensusgroup", ENGINE)?;
         ensure!(
             (ids(&group), incarnation(&group)?) == (members, life),
-            "the same members: {}",
+            "the members or the epoch changed: {}",
             group["status"]
         );
         Ok(())
@@ -162,7 +172,7 @@ fn with_volumes_a_restart_takes_no_vote_and_any_two_disks_go_on() -> Result<()> 
         let mut history = under_load(&service, "restarted", |progress| {
             progress.wait(20)?;
             let pods = pods(namespace)?;
-            println!("deleted with grace: {}", pods.join(", "));
+            println!("deleted gracefully: {}", pods.join(", "));
             let names: Vec<&str> = pods.iter().map(String::as_str).collect();
             namespace.kubectl(&[&["delete", "pod"][..], &names].concat())?;
             progress.wait(20)?;
@@ -177,7 +187,8 @@ fn with_volumes_a_restart_takes_no_vote_and_any_two_disks_go_on() -> Result<()> 
         history.append(under_load(&service, "scaled", |progress| {
             progress.wait(20)?;
             scale(namespace, 0)?;
-            namespace.wait("the pods to be gone", WHOLE, || Ok(pods(namespace)?.is_empty().then_some(())))?;
+            namespace
+                .wait("the pods to terminate", WHOLE, || Ok(pods(namespace)?.is_empty().then_some(())))?;
             no_vote_was_taken(namespace)?;
             println!("lost: {claim}");
             namespace.kubectl(&["delete", "persistentvolumeclaim", &claim])?;
@@ -189,7 +200,11 @@ fn with_volumes_a_restart_takes_no_vote_and_any_two_disks_go_on() -> Result<()> 
         judge(namespace, &namespace.wait_agents(ENGINE, VOTERS, WHOLE)?, &history)?;
         let group = namespace.get_json("consensusgroup", ENGINE)?;
         let kept = ids(&group).intersection(&members).count();
-        ensure!((kept, incarnation(&group)?) == (VOTERS - 1, life), "two went on: {}", group["status"]);
+        ensure!(
+            (kept, incarnation(&group)?) == (VOTERS - 1, life),
+            "expected two original members in the same epoch: {}",
+            group["status"]
+        );
         Ok(())
     })
 }
@@ -268,7 +283,7 @@ fn annotate(namespace: &Namespace, incarnation: &str) -> Result<()> {
 fn stands_still(namespace: &Namespace, life: &str) -> Result<()> {
     std::thread::sleep(RESTS);
     let group = namespace.wait_group_condition(ENGINE, "QuorumLost", SEEN)?;
-    ensure!(incarnation(&group)? == life, "another one has begun: {}", group["status"]["genesis"]);
+    ensure!(incarnation(&group)? == life, "a new epoch has started: {}", group["status"]["genesis"]);
     let ready = namespace.list_json("pods", &format!("{}={ENGINE}", manifests::ENGINE_LABEL))?;
     let ready = ready.iter().filter(|pod| decree_e2e::fixtures::agents::is_serving(pod)).count();
     ensure!(ready == 0, "{ready} pods are ready");

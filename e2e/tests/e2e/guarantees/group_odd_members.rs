@@ -90,7 +90,9 @@ fn replace_another(namespace: &Namespace, member: &Agent, image: &str) -> Result
     let before = namespace.wait_agents(ENGINE, VOTERS, WHOLE)?;
     let going = before.iter().find(|agent| agent.pod != member.pod).context("find another member")?;
     let caller = Caller::with_key_of(namespace, going)?;
-    namespace.wait("a member to be let in", LIMIT, || Ok(caller.is_let_in(member)?.then_some(())))?;
+    namespace.wait("the member's certificate to be accepted", LIMIT, || {
+        Ok(caller.is_let_in(member)?.then_some(()))
+    })?;
 
     let patch = json!({"spec": {"sidecar": {"image": image}}}).to_string();
     namespace.kubectl(&["patch", "decisionengine", ENGINE, "--type=merge", "-p", &patch])?;
@@ -101,16 +103,16 @@ fn replace_another(namespace: &Namespace, member: &Agent, image: &str) -> Result
 
     let after = namespace.wait_agents(ENGINE, VOTERS, WHOLE)?;
     let new = after.iter().find(|agent| before.iter().all(|old| old.pod != agent.pod));
-    let clock = Caller::with_key_of(namespace, new.context("find the pod in its place")?)?.issued_at;
+    let clock = Caller::with_key_of(namespace, new.context("find the replacement pod")?)?.issued_at;
     let now = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs();
-    ensure!(clock > now + FIFTY_MINUTES, "its clock is not ahead: {clock}, and here it is {now}");
+    ensure!(clock > now + FIFTY_MINUTES, "its clock is not ahead: {clock}, against {now} locally");
     Ok(caller)
 }
 
 /// Speeds up delivery of the list of deleted pods. The kubelet syncs Secrets once a minute, or when the pod
 /// changes.
 fn bring_document(namespace: &Namespace, member: &Agent) -> Result<()> {
-    namespace.wait("the document to name who is gone", LIMIT, || {
+    namespace.wait("the sidecar configuration to list the deleted pod", LIMIT, || {
         Ok((!gone(namespace)?.is_empty()).then_some(()))
     })?;
     namespace.kubectl(&["annotate", "pod", &member.pod, "example.com/changed=true"]).map(drop)
@@ -119,7 +121,7 @@ fn bring_document(namespace: &Namespace, member: &Agent) -> Result<()> {
 /// Waits until the member rejects the caller and logs its identity.
 fn is_refused(namespace: &Namespace, member: &Agent, caller: &Caller, reason: &str) -> Result<()> {
     namespace.wait(&format!("{} to be refused", caller.pod), LIMIT, || {
-        ensure!(!caller.is_let_in(member)?, "it is let in");
+        ensure!(!caller.is_let_in(member)?, "the connection was accepted");
         tells(namespace, member, reason, &caller.pod).map(Some)
     })
 }
@@ -165,7 +167,7 @@ fn flood(member: &Agent, piece: &[u8], bytes: usize) -> Result<()> {
     let mut sent = 0;
     while sent < bytes {
         let mut stream =
-            TcpStream::connect((member.address.as_str(), port::PEERS)).context("call a member")?;
+            TcpStream::connect((member.address.as_str(), port::PEERS)).context("connect to a member")?;
         stream.set_write_timeout(Some(LIMIT))?;
         while sent < bytes
             && let Ok(taken @ 1..) = stream.write(piece)

@@ -19,11 +19,14 @@ const LEADERS: usize = 3;
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn a_leader_hands_over_before_its_eviction_and_all_at_once_are_evicted_one_by_one() -> Result<()> {
-    TestCluster::of_test()?.in_namespace("heir", |namespace| {
+    TestCluster::of_test()?.in_namespace("transfer", |namespace| {
         // The application's files outlive its container, so a crash requires a new pod.
         let service = start_with(namespace, &manifests::counters_on_disk(ENGINE, VOTERS))?;
         let history = posts(&service, "before", 20);
-        ensure!(history.count(ClientResult::Acknowledged) == 20, "some posts were not answered: {history:?}");
+        ensure!(
+            history.count(ClientResult::Acknowledged) == 20,
+            "some posts were not acknowledged: {history:?}"
+        );
         for agent in namespace.wait_agents(ENGINE, VOTERS, WHOLE)? {
             agent.read_after_barrier("/count")?;
         }
@@ -31,7 +34,7 @@ fn a_leader_hands_over_before_its_eviction_and_all_at_once_are_evicted_one_by_on
         while !evicted_leader(namespace)?.contains("after a leadership transfer to member") {
             // The leader had changed or the transfer timed out. The pod is evicted either way.
             evicted += 1;
-            ensure!(evicted <= LEADERS, "none of {LEADERS} leaders handed over");
+            ensure!(evicted <= LEADERS, "none of {LEADERS} leaders transferred leadership");
         }
         // No pod is ready now, which would normally block evictions. The group can still spare one member.
         let before = namespace.wait_agents(ENGINE, VOTERS, WHOLE)?;
@@ -53,11 +56,11 @@ fn pods_with_other_timings_are_named_and_peers_are_told_to_refuse_one_that_was_d
         let first = pods.first().context("find a pod")?;
         let (pod, uid) = (text(&first["metadata"]["name"]), text(&first["metadata"]["uid"]));
         named_with_other_timings(namespace, &pod)?;
-        ensure!(!gone(namespace)?.contains(&uid), "{pod} is there");
+        ensure!(!gone(namespace)?.contains(&uid), "{pod} is revoked before its deletion");
         namespace.delete_pod(&pod)?;
-        namespace.wait("the document to name it", LIMIT, || {
+        namespace.wait("the sidecar configuration to list the deleted pod", LIMIT, || {
             let gone = gone(namespace)?;
-            ensure!(gone == [uid.clone()], "{uid} is not all of {gone:?}");
+            ensure!(gone == [uid.clone()], "expected only {uid}, found {gone:?}");
             Ok(Some(()))
         })?;
         whole(namespace, VOTERS, &BTreeSet::from([pod]))
@@ -80,7 +83,7 @@ fn evicted_leader(namespace: &Namespace) -> Result<String> {
 fn named_with_other_timings(namespace: &Namespace, pod: &str) -> Result<()> {
     let patch = r#"{"spec":{"electionTimeout":"2s"}}"#;
     namespace.kubectl(&["patch", "consensusgroup", ENGINE, "--type=merge", "-p", patch])?;
-    namespace.wait("the group to name its pods", LIMIT, || {
+    namespace.wait("PodsOutdated to name the pod", LIMIT, || {
         let group = namespace.get_json("consensusgroup", ENGINE)?;
         let conditions = group["status"]["conditions"].as_array().into_iter().flatten();
         let mut outdated = conditions.filter(|condition| condition["type"] == "PodsOutdated");
@@ -94,7 +97,7 @@ pub(super) fn gone(namespace: &Namespace) -> Result<Vec<String>> {
     let file = decree_wire::document::FILE;
     let template = format!("go-template={{{{index .data \"{file}\" | base64decode}}}}");
     let document = namespace.kubectl(&["get", "secret", &format!("decree-{ENGINE}"), "-o", &template])?;
-    let document: Value = serde_json::from_str(&document).context("read the document")?;
+    let document: Value = serde_json::from_str(&document).context("parse the sidecar configuration")?;
     let gone = document["group"]["gone"].as_array().cloned().unwrap_or_default();
     Ok(gone.iter().filter_map(|uid| uid.as_str().map(str::to_owned)).collect())
 }

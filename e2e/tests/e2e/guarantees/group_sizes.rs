@@ -37,7 +37,7 @@ fn a_stateful_set_starts_and_restarts_in_its_order() -> Result<()> {
         let after = uids(namespace)?;
         ensure!(
             after.iter().all(|uid| !before.contains(uid)),
-            "pods of before are there: {before:?} {after:?}"
+            "some pods were not replaced: {before:?} {after:?}"
         );
         post(&service, &mut posted)?;
         have_all(namespace, VOTERS, &posted)
@@ -63,7 +63,7 @@ fn an_autoscaler_wants_five_three_one_and_three_again() -> Result<()> {
 
 /// Waits until `DrainsBlocked` matches `blocked`. Evicting a group's only pod would lose the log.
 fn drains_are_blocked(namespace: &Namespace, blocked: bool) -> Result<()> {
-    namespace.wait("the engine to say whether its pods can be drained", LIMIT, || {
+    namespace.wait("DrainsBlocked to match the group's size", LIMIT, || {
         let engine = namespace.get_json("decisionengine", ENGINE)?;
         let said = status_of(&engine, "DrainsBlocked") == Some("True");
         ensure!(said == blocked, "{}", engine["status"]);

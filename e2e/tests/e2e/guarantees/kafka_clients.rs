@@ -50,7 +50,7 @@ fn plain_kafka_clients_take_part() -> Result<()> {
         let read = consume(namespace, &topic, &position)?;
         for part in [r#"{"by":"sidecar"}"#, "ce_id:from-a-sidecar", "ce_type:test.sale", "ce_specversion:1.0"]
         {
-            ensure!(read.contains(part), "{part} is not in what the console consumer read: {read}");
+            ensure!(read.contains(part), "{part} is not in the console consumer's output: {read}");
         }
         println!("the console consumer read: {}", read.trim());
 

@@ -31,12 +31,12 @@ fn a_deleted_topic_is_called_lost_and_not_made_again() -> Result<()> {
         // Any spec change triggers a reconcile, which must not recreate the topic.
         let patch = r#"{"spec":{"failureDetection":{"suspectAfter":4}}}"#;
         namespace.kubectl(&["patch", "decisionengine", ENGINE, "--type=merge", "-p", patch])?;
-        namespace.wait("the change to be seen", LIMIT, || {
+        namespace.wait("the change to be observed", LIMIT, || {
             let engine = namespace.get_json("decisionengine", ENGINE)?;
             Ok((engine["status"]["observedGeneration"] == engine["metadata"]["generation"]).then_some(()))
         })?;
         namespace.wait_engine_reason(ENGINE, "LogLost", LIMIT)?;
-        ensure!(!log.exists()?, "{} was made again", log.topic);
+        ensure!(!log.exists()?, "{} was recreated", log.topic);
         agents.iter().try_for_each(|agent| ensure_prefix(agent, &log.commands, BEFORE))?;
         give_up(namespace, &log, &agents, 0)
     })
@@ -50,11 +50,11 @@ fn give_up(namespace: &Namespace, log: &Log<'_>, before: &[Agent], there: usize)
     let accept = format!("decree.dev/accept-new-log={id}");
     namespace.kubectl(&["annotate", "decisionengine", ENGINE, &accept])?;
     namespace.wait_engine(ENGINE, "Ready", "True", NAMED)?;
-    ensure!(log.exists()?, "{} was not made", log.topic);
+    ensure!(log.exists()?, "{} was not created", log.topic);
     let fresh = namespace.wait("two agents of the new log", 2 * NAMED, || {
         let agents = namespace.wait_agents(ENGINE, 2, Duration::ZERO)?;
         let old = agents.iter().find(|agent| before.iter().any(|old| old.pod == agent.pod));
-        ensure!(old.is_none(), "{old:?} is still there");
+        ensure!(old.is_none(), "{old:?} still exists");
         Ok(Some(agents))
     })?;
     log.produce("new", BEFORE)?;
@@ -87,8 +87,8 @@ fn a_topic_made_again_is_not_followed() -> Result<()> {
         namespace.kill_pod(&agents[0].pod)?;
         let fresh = fresh_agent(namespace, &agents)?;
         println!("{}: {}", fresh.pod, wait_trouble(namespace, &fresh, "LogReplaced")?);
-        ensure!(fresh.status()?["ready"] == false, "{} is ready and knows nothing", fresh.pod);
-        ensure!(fresh.recorded()?.is_empty(), "{} applied what is in the new topic", fresh.pod);
+        ensure!(fresh.status()?["ready"] == false, "{} is ready without any state", fresh.pod);
+        ensure!(fresh.recorded()?.is_empty(), "{} applied records of the new topic", fresh.pod);
         ensure_prefix(&agents[1], &log.commands, BEFORE)?;
         give_up(namespace, &log, &agents, STRANGE)
     })
@@ -121,15 +121,15 @@ fn a_log_trimmed_past_an_agent_halts_that_agent_alone() -> Result<()> {
         let whole: Vec<String> = whole.iter().map(body).collect();
         ensure!(whole[..BEFORE] == log.commands[..], "{whole:?}");
         // The application may have restarted, because its probes failed while the sidecar was stopped.
-        let kept = namespace.wait("the recorder to answer", LIMIT, || behind.recorded().map(Some))?.len();
-        ensure!(kept <= BEFORE + 1, "{} has {kept} commands, some from behind the gap", behind.pod);
+        let kept = namespace.wait("the recorder to respond", LIMIT, || behind.recorded().map(Some))?.len();
+        ensure!(kept <= BEFORE + 1, "{} has {kept} commands, some from after the gap", behind.pod);
         ensure_prefix(behind, &whole, kept)?;
 
         // A new pod needs the start of the log.
         namespace.kubectl(&["scale", &format!("deployment/{ENGINE}"), "--replicas=3"])?;
         let fresh = fresh_agent(namespace, &agents)?;
         println!("{}: {}", fresh.pod, wait_trouble(namespace, &fresh, "LogTrimmed")?);
-        ensure!(fresh.recorded()?.is_empty(), "{} began in the middle of the log", fresh.pod);
+        ensure!(fresh.recorded()?.is_empty(), "{} started in the middle of the log", fresh.pod);
         Ok(())
     })
 }
@@ -188,7 +188,7 @@ impl Log<'_> {
 
     /// Deletes all records before `offset`.
     fn trim_to(&self, offset: u64) -> Result<()> {
-        let file = tempfile::NamedTempFile::new().context("make a file for kafka-delete-records")?;
+        let file = tempfile::NamedTempFile::new().context("create a file for kafka-delete-records")?;
         let wanted = json!({
             "version": 1,
             "partitions": [{"topic": self.topic, "partition": 0, "offset": offset}],
@@ -204,7 +204,7 @@ impl Log<'_> {
 
 /// Waits for an agent that is not in `before`.
 fn fresh_agent(namespace: &Namespace, before: &[Agent]) -> Result<Agent> {
-    namespace.wait("a new pod whose sidecar answers", LIMIT, || {
+    namespace.wait("a new pod whose sidecar responds", LIMIT, || {
         let pods = namespace.list_json("pods", &format!("app={ENGINE}"))?;
         let is_new = |pod: &&Value| before.iter().all(|agent| pod["metadata"]["name"] != agent.pod.as_str());
         let Some(pod) = pods.iter().find(is_new) else { return Ok(None) };
@@ -231,7 +231,7 @@ fn ensure_prefix(agent: &Agent, commands: &[String], count: usize) -> Result<()>
     let recorded: Vec<String> = agent.recorded()?.iter().map(body).collect();
     ensure!(
         recorded[..] == commands[..count],
-        "{} was given {recorded:?}, not {:?}",
+        "{} received {recorded:?}, not {:?}",
         agent.pod,
         &commands[..count]
     );

@@ -44,8 +44,8 @@ fn a_command_that_kills_halts_all_at_its_position() -> Result<()> {
             })?;
             produce_behind(namespace, &topic)?;
             let reply = asked.join().map_err(|_| anyhow!("a client panicked"))?;
-            ensure!(reply.as_ref().is_ok_and(is_not_now), "the poison command was answered {reply:?}");
-            halted.join().map_err(|_| anyhow!("who looks at the engine panicked"))?
+            ensure!(reply.as_ref().is_ok_and(is_not_now), "the poison command returned {reply:?}");
+            halted.join().map_err(|_| anyhow!("the thread that polls the engine panicked"))?
         })?;
         let (pods, last) = wait_all_died(namespace, ATTEMPTS)?;
         ensure_said_soon(&condition, seen, last)?;
@@ -56,27 +56,30 @@ fn a_command_that_kills_halts_all_at_its_position() -> Result<()> {
         for pod in &pods {
             let agent = Agent::of_pod(pod)?;
             // After the last crash, the application is rebuilt up to the poison command and no further.
-            namespace.wait(&format!("{} to stand before position {position}", agent.pod), LIMIT, || {
+            namespace.wait(&format!("{} to halt before position {position}", agent.pod), LIMIT, || {
                 let replica = agent.replica()?;
                 let stands = replica["state"] == "Halted" && replica["position"] == position - 1;
                 if stands { Ok(Some(())) } else { bail!("{replica}") }
             })?;
             let deaths = deaths(&namespace.get_json("pod", &agent.pod)?);
-            ensure!(deaths == ATTEMPTS, "{}: the application died {deaths} times", agent.pod);
+            ensure!(deaths == ATTEMPTS, "{}: the application crashed {deaths} times", agent.pod);
         }
-        ensure!(position_of(&fold, &behind(0))? > position, "what was produced behind it stands before it");
+        ensure!(position_of(&fold, &behind(0))? > position, "a later command precedes the poison command");
         for number in 0..BEHIND {
             ensure!(fold.times(&behind(number)) == 1, "{} is lost", behind(number));
         }
         for agent in pods.iter().map(Agent::of_pod) {
             let reply = agent?.replicated().send(&increment("after"))?;
-            ensure!(is_not_now(&reply), "a proposal to a halted agent was answered {reply:?}");
+            ensure!(is_not_now(&reply), "a proposal to a halted agent returned {reply:?}");
         }
         give_up(namespace, &condition, position)?;
         // The Service refuses connections until kube-proxy has seen that the pods are ready again.
         let reply =
             namespace.wait("a reply through the Service", LIMIT, || service.send(&poison).map(Some))?;
-        ensure!(reply.status == 422 && reply.body.contains("was skipped"), "its proposer was told {reply:?}");
+        ensure!(
+            reply.status == 422 && reply.body.contains("was skipped"),
+            "a retry of the skipped command returned {reply:?}"
+        );
         Ok(())
     })
 }
@@ -85,13 +88,13 @@ fn a_command_that_kills_halts_all_at_its_position() -> Result<()> {
 fn give_up(namespace: &Namespace, condition: &str, position: u64) -> Result<()> {
     let start = Instant::now();
     let word = format!("decree.dev/skip={position}");
-    ensure!(condition.contains(&word), "how to give it up is not said: {condition}");
+    ensure!(condition.contains(&word), "the condition does not explain how to skip: {condition}");
     namespace.kubectl(&["annotate", "decisionengine", ENGINE, "--overwrite", &word])?;
     let agents = all_go_on(namespace, BEHIND)?;
     namespace.wait_equal_digests(&agents, LIMIT)?;
     let skipped = namespace.get_json("decisionengine", ENGINE)?["status"]["skipped"].clone();
-    ensure!(skipped[0]["position"] == position, "the engine does not remember it: {skipped}");
-    println!("given up {:.1} s later", start.elapsed().as_secs_f64());
+    ensure!(skipped[0]["position"] == position, "the status does not list the skipped command: {skipped}");
+    println!("skipped {:.1} s later", start.elapsed().as_secs_f64());
     Ok(())
 }
 
@@ -104,7 +107,7 @@ fn mend(namespace: &Namespace, mut counters: Value) -> Result<()> {
     counters["spec"]["strategy"] = json!({"rollingUpdate": {"maxSurge": "100%", "maxUnavailable": "100%"}});
     namespace.apply(&counters.to_string())?;
     all_go_on(namespace, 0)?;
-    println!("mended and applied {:.1} s later", start.elapsed().as_secs_f64());
+    println!("fixed and applied {:.1} s later", start.elapsed().as_secs_f64());
     Ok(())
 }
 
@@ -120,7 +123,7 @@ fn all_go_on(namespace: &Namespace, behind_it: usize) -> Result<Vec<Agent>> {
         let applied = tokens.as_array().context("read a list of tokens")?;
         ensure!(applied.starts_with(&expected), "{} has applied {tokens}", agent.pod);
     }
-    namespace.wait("no word of halted agents", LIMIT, || {
+    namespace.wait("AgentHalted to clear", LIMIT, || {
         let engine = namespace.get_json("decisionengine", ENGINE)?;
         if status_of(&engine, "AgentHalted").is_none() { Ok(Some(())) } else { bail!("{}", engine["status"]) }
     })?;
@@ -147,8 +150,8 @@ fn a_command_that_kills_one_pod_after_the_other_halts_all() -> Result<()> {
             let halted = scope.spawn(|| wait_all_halted(namespace));
             // The connection breaks if the agent that handles the request is evicted.
             let reply = patient.send(&Request::post_token("/die", "poison"));
-            ensure!(reply.as_ref().map_or(true, is_not_now), "the poison command was answered {reply:?}");
-            halted.join().map_err(|_| anyhow!("who looks at the engine panicked"))?
+            ensure!(reply.as_ref().map_or(true, is_not_now), "the poison command returned {reply:?}");
+            halted.join().map_err(|_| anyhow!("the thread that polls the engine panicked"))?
         })?;
         let (_, died) = wait_all_died(namespace, 1)?;
         ensure_said_soon(&condition, seen, died)?;
@@ -163,7 +166,7 @@ fn a_command_that_kills_one_pod_after_the_other_halts_all() -> Result<()> {
         };
         let before = uids()?;
         std::thread::sleep(QUIET);
-        ensure!(uids()? == before, "pods went on being evicted");
+        ensure!(uids()? == before, "pods are still being evicted");
         let engine = namespace.get_json("decisionengine", ENGINE)?;
         ensure!(engine["status"]["agents"]["halted"] == AGENTS, "{}", engine["status"]);
         let events = namespace.list_json("events", "")?;
@@ -184,7 +187,7 @@ fn a_500_halts_nobody() -> Result<()> {
             let reply = service.send_until_answered(&request, LIMIT).last?;
             ensure!(
                 reply.status == 500 && reply.body.contains("as you wish"),
-                "not its own answer: {reply:?}"
+                "not the application's response: {reply:?}"
             );
             acknowledged(&service, &increment(&format!("between-{number}")))?;
         }
@@ -222,7 +225,7 @@ fn behind(number: usize) -> String {
 
 fn acknowledged(service: &Client, request: &Request) -> Result<()> {
     let reply = service.send_until_answered(request, LIMIT).last?;
-    ensure!(reply.status == 200, "{request:?} was answered {reply:?}");
+    ensure!(reply.status == 200, "{request:?} returned {reply:?}");
     Ok(())
 }
 
@@ -278,22 +281,22 @@ fn agents_there(namespace: &Namespace) -> Result<Vec<Value>> {
 
 fn ensure_said_soon(condition: &str, seen: Timestamp, last: Option<Timestamp>) -> Result<()> {
     let Some(last) = last else {
-        println!("{condition}\nnobody knows when the last attempt was");
+        println!("{condition}\nthe time of the last attempt is unknown");
         return Ok(());
     };
     let said_after = seen.duration_since(last);
-    println!("{condition}\nsaid {:.1} s after the last attempt", said_after.as_secs_f64());
-    ensure!(said_after <= SAID_WITHIN, "it took longer than {SAID_WITHIN}");
+    println!("{condition}\nreported {:.1} s after the last attempt", said_after.as_secs_f64());
+    ensure!(said_after <= SAID_WITHIN, "reporting the halt took longer than {SAID_WITHIN}");
     Ok(())
 }
 
 /// Waits until the kubelet reports at least `times` application crashes for each pod. Returns the pods and
 /// the time of the last crash, if known.
 fn wait_all_died(namespace: &Namespace, times: u64) -> Result<(Vec<Value>, Option<Timestamp>)> {
-    let pods = namespace.wait("each pod to show its application's last death", LIMIT, || {
+    let pods = namespace.wait("each pod to show its application's last crash", LIMIT, || {
         let pods = agents_there(namespace)?;
         let died: Vec<u64> = pods.iter().map(deaths).collect();
-        ensure!(died.iter().all(|died| *died >= times), "they have died {died:?} times");
+        ensure!(died.iter().all(|died| *died >= times), "restart counts: {died:?}");
         Ok(Some(pods))
     })?;
     // The kubelet reports no finish time for a container that it removed before inspecting it, and that crash

@@ -38,7 +38,7 @@ fn a_users_own_service_with_a_named_port_leads_through_the_sidecar() -> Result<(
             let request = change("PUT", format!("/v1/data/named/k{number}"), number);
             let reply = client.send_until_answered(&request, LIMIT).last?;
             ensure!(reply.status < 300, "{request:?}: {reply:?}");
-            ensure!(reply.header("decree-position").is_some(), "it went around the log: {reply:?}");
+            ensure!(reply.header("decree-position").is_some(), "the request bypassed the log: {reply:?}");
         }
         let expected: Value = (0..CHANGES).map(|number| (format!("k{number}"), json!(number))).collect();
         for agent in &agents {
@@ -52,7 +52,7 @@ fn a_users_own_service_with_a_named_port_leads_through_the_sidecar() -> Result<(
                 let asked = [&container[probe]["httpGet"]["port"], &container[probe]["tcpSocket"]["port"]];
                 ensure!(asked.contains(&&json!(manifests::OPA_PORT)), "{probe}: {}", container[probe]);
             }
-            ensure!(restarts(&pod, "opa")? == 0, "a check failed: {}", pod["status"]);
+            ensure!(restarts(&pod, "opa")? == 0, "a probe failed: {}", pod["status"]);
         }
         println!("{CHANGES} changes through a Service with targetPort http are in every pod");
         Ok(())
@@ -91,7 +91,7 @@ fn a_liveness_check_that_fails_restarts_the_application_and_the_log_rebuilds_it(
             agent.wait_recorded(CHANGES, LIMIT)?;
         }
         let recorded = ensure_once_and_alike(&agents)?;
-        ensure!(recorded.len() == CHANGES, "{} are there", recorded.len());
+        ensure!(recorded.len() == CHANGES, "{} commands were recorded", recorded.len());
         let pod = namespace.get_json("pod", &sick.pod)?;
         ensure!(restarts(&pod, CONTAINER)? == 0, "the sidecar was restarted as well: {}", pod["status"]);
         Ok(())

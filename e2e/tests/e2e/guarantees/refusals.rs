@@ -1,4 +1,4 @@
-//! A request that the application always answers with 429 does not block the engine for good.
+//! A request that the application always rejects with 429 does not block the engine permanently.
 
 use std::time::Duration;
 

@@ -38,7 +38,7 @@ fn one_budget_keeps_agents_from_being_evicted_at_once() -> Result<()> {
             Err(refusal) => format!("{refusal:#}"),
         };
         ensure!(refusal.contains("disruption budget"), "{refusal}");
-        println!("the second at once: {}", refusal.lines().last().unwrap_or_default());
+        println!("the second eviction: {}", refusal.lines().last().unwrap_or_default());
         namespace.wait_agents(ENGINE, 2, START)?;
 
         // Decree must remove its budget, because evictions fail for a pod that two budgets select.
@@ -50,8 +50,8 @@ fn one_budget_keeps_agents_from_being_evicted_at_once() -> Result<()> {
         let condition = namespace.wait_engine_reason(ENGINE, "OtherDisruptionBudget", LIMIT)?;
         println!("{}", condition["message"]);
         ensure!(message_of(&condition).contains("PodDisruptionBudget own selects"), "{condition}");
-        namespace.wait("Decree's budget to go", LIMIT, || {
-            ensure!(names(namespace, "poddisruptionbudget")? == ["own"], "it is still there");
+        namespace.wait("Decree's budget to be deleted", LIMIT, || {
+            ensure!(names(namespace, "poddisruptionbudget")? == ["own"], "it still exists");
             Ok(Some(()))
         })?;
         let agents = namespace.wait_agents(ENGINE, 2, START)?;
@@ -59,8 +59,8 @@ fn one_budget_keeps_agents_from_being_evicted_at_once() -> Result<()> {
         evict(namespace, &agents[0].pod).context("evict a pod that one budget selects")?;
         namespace.kubectl(&["delete", "poddisruptionbudget", "own"])?;
         wait_no_condition(namespace, "OtherDisruptionBudget")?;
-        namespace.wait("Decree's budget to be back", LIMIT, || {
-            ensure!(names(namespace, "poddisruptionbudget")? == [budget.as_str()], "it is not");
+        namespace.wait("Decree's budget to be recreated", LIMIT, || {
+            ensure!(names(namespace, "poddisruptionbudget")? == [budget.as_str()], "it does not exist");
             Ok(Some(()))
         })
     })
@@ -100,7 +100,7 @@ fn what_leads_around_the_log_or_is_outdated_is_named() -> Result<()> {
         engine["spec"]["agents"][0]["replicate"]["isolate"] = json!(false);
         namespace.apply(&engine.to_string())?;
         namespace.wait("no NetworkPolicy", LIMIT, || {
-            ensure!(names(namespace, "networkpolicy")?.is_empty(), "it is still there");
+            ensure!(names(namespace, "networkpolicy")?.is_empty(), "it still exists");
             Ok(Some(()))
         })?;
 
@@ -121,7 +121,7 @@ fn what_leads_around_the_log_or_is_outdated_is_named() -> Result<()> {
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn pods_without_a_sidecar_are_found_and_replaced() -> Result<()> {
-    TestCluster::of_test()?.in_namespace("bare", |namespace| {
+    TestCluster::of_test()?.in_namespace("uninjected", |namespace| {
         let label = format!("{}={ENGINE}", manifests::ENGINE_LABEL);
         namespace.apply(&manifests::recorder_engine(namespace.cluster(), ENGINE).to_string())?;
         namespace.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
@@ -146,17 +146,14 @@ fn pods_without_a_sidecar_are_found_and_replaced() -> Result<()> {
         namespace.kubectl(&["label", "pod", &owned, &label])?;
         let event = namespace.wait_event(&owned, "evicted by Decree", LIMIT)?;
         println!("{}: {}", event["reason"], event["message"]);
-        namespace.wait("a successor", START, || {
+        namespace.wait("a replacement pod", START, || {
             let pods = namespace.list_json("pods", &format!("app={ENGINE}"))?;
-            ensure!(
-                pods.iter().all(|pod| pod["metadata"]["name"] != owned.as_str()),
-                "{owned} is still there"
-            );
+            ensure!(pods.iter().all(|pod| pod["metadata"]["name"] != owned.as_str()), "{owned} still exists");
             Ok(Some(()))
         })?;
         ensure!(
             namespace.get_json("pod", "lone")?["metadata"]["deletionTimestamp"].is_null(),
-            "lone is ending"
+            "the pod without an owner is terminating"
         );
         namespace.delete_pod("lone")?;
         wait_no_condition(namespace, "BareAgents")
@@ -181,7 +178,7 @@ fn what_outlives_its_container_is_evicted_and_a_lone_pod_is_reported() -> Result
             agents.iter().map(|agent| agent.pod.as_str()).filter(|pod| *pod != "lone").collect();
         let group = |pod: &str| format!("decree.{}.{ENGINE}.{pod}", namespace.name());
         let groups = || namespace.cluster().kafka_tool("kafka-consumer-groups", &["--list"], None);
-        namespace.wait("a consumer group for each", LIMIT, || {
+        namespace.wait("a consumer group for each agent", LIMIT, || {
             let there = groups()?;
             ensure!(agents.iter().all(|agent| there.contains(&group(&agent.pod))), "{there}");
             Ok(Some(()))
@@ -203,14 +200,14 @@ fn what_outlives_its_container_is_evicted_and_a_lone_pod_is_reported() -> Result
             let event = namespace.wait_event(pod, "evicted by Decree", START)?;
             println!("{}: {}", event["reason"], event["message"]);
         }
-        namespace.wait("successors of both", START, || {
+        namespace.wait("replacements for both pods", START, || {
             let engine = namespace.get_json("decisionengine", ENGINE)?;
             ensure!(engine["status"]["agents"]["summary"] == "3/3", "{}", engine["status"]);
             let pods = names(namespace, "pods")?;
             ensure!(owned.iter().all(|pod| !pods.contains(&(*pod).to_owned())), "{pods:?}");
             Ok(Some(()))
         })?;
-        namespace.wait("their consumer groups to go", LIMIT, || {
+        namespace.wait("their consumer groups to be deleted", LIMIT, || {
             let there = groups()?;
             ensure!(owned.iter().all(|pod| !there.contains(&group(pod))), "{there}");
             ensure!(there.contains(&group("lone")), "{there}");
@@ -227,7 +224,7 @@ fn what_outlives_its_container_is_evicted_and_a_lone_pod_is_reported() -> Result
         namespace.wait_event("lone", "no controller owns the pod", LIMIT)?;
         ensure!(
             namespace.get_json("pod", "lone")?["metadata"]["deletionTimestamp"].is_null(),
-            "lone is ending"
+            "the pod without an owner is terminating"
         );
         Ok(())
     })

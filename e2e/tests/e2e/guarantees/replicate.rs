@@ -39,7 +39,7 @@ fn every_acknowledged_change_is_in_every_pod() -> Result<()> {
         let seed = seed();
         println!("seed {seed}");
         let history = change_while_a_pod_is_deleted(namespace, &service, &agents[0].pod, seed)?;
-        ensure!(history.count(ClientResult::Unknown) == 0, "changes were not answered within a minute");
+        ensure!(history.count(ClientResult::Unknown) == 0, "changes got no response within a minute");
 
         let agents = namespace.wait_agents(ENGINE, 3, Duration::from_secs(120))?;
         compare_with_history(&agents, &history)?;
@@ -111,10 +111,10 @@ fn compare_answers(agents: &[Agent], seed: u64) -> Result<()> {
             .iter()
             .map(|agent| agent.replicated().send_until_answered(&query, ANSWERED).last?.json())
             .collect::<Result<Vec<Value>>>()
-            .with_context(|| format!("ask {query:?}"))?;
+            .with_context(|| format!("send {query:?}"))?;
         ensure!(answers.iter().all(|answer| *answer == answers[0]), "{query:?}: {answers:?}");
     }
-    println!("{QUERIES} queries answered identically");
+    println!("{QUERIES} queries returned identical responses");
     Ok(())
 }
 

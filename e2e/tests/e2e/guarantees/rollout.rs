@@ -62,8 +62,8 @@ fn a_rollout_under_load_loses_nothing() -> Result<()> {
         let acknowledged = history.count(ClientResult::Acknowledged);
         println!("{acknowledged} acknowledged, {repeated} sent more than once, the slowest took {slowest:?}");
         let refused = history.count(ClientResult::Refused);
-        ensure!(refused == 0, "{refused} changes were refused for good");
-        ensure!(history.count(ClientResult::Unknown) == 0, "changes were not answered within a minute");
+        ensure!(refused == 0, "{refused} changes were rejected permanently");
+        ensure!(history.count(ClientResult::Unknown) == 0, "changes got no response within a minute");
         ensure!(acknowledged > 0, "nothing was changed");
 
         let after = namespace.wait_agents(ENGINE, 3, Duration::from_secs(120))?;

@@ -57,7 +57,7 @@ fn an_idempotent_rule_has_a_command_in_doubt_delivered_again() -> Result<()> {
         for (path, token) in [("/increment", "before"), ("/garble", "doubtful"), ("/increment", "behind")] {
             let request = Request::post_token(path, token);
             let reply = service.send_until_answered(&request, LIMIT).last?;
-            ensure!(reply.status == 200, "{token} was answered {reply:?}");
+            ensure!(reply.status == 200, "{token} returned {reply:?}");
         }
         for agent in &agents {
             let tokens = agent.read_after_barrier("/tokens")?;
@@ -67,7 +67,7 @@ fn an_idempotent_rule_has_a_command_in_doubt_delivered_again() -> Result<()> {
             ensure!(tally["doubts"] == 1 && tally["redelivered"] == 1 && tally["rebuilds"] == 0, "{tally}");
         }
         namespace.wait_equal_digests(&agents, LIMIT)?;
-        ensure!(lives(namespace)? == begun, "a pod was made anew, or a container restarted");
+        ensure!(lives(namespace)? == begun, "a pod was recreated, or a container restarted");
         Ok(())
     })
 }
@@ -132,7 +132,7 @@ fn settings_of(namespace: &str, engine: &str, uid: &str) -> Result<String> {
 
 /// Waits until the active settings entry is past `after`, and returns its position.
 fn in_force(namespace: &Namespace, after: i64) -> Result<i64> {
-    namespace.wait("the settings entry in force", LIMIT, || {
+    namespace.wait("the active settings entry", LIMIT, || {
         let engine = namespace.get_json("decisionengine", ENGINE)?;
         let position = engine["status"]["topic"]["settings"]["position"].as_i64();
         Ok(position.filter(|position| *position > after))

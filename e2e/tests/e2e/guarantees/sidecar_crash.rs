@@ -39,8 +39,8 @@ fn a_killed_sidecar_goes_on() -> Result<()> {
         let (resumed, proposed) = (kills?, proposed??);
         agents.iter().try_for_each(|agent| agent.wait_recorded(proposed, LIMIT).map(drop))?;
         ensure_once_and_alike(&agents)?;
-        ensure!(resumed > 0, "each kill met a delivery in flight");
-        println!("{proposed} commands; the sidecar was killed and went on {resumed} times");
+        ensure!(resumed > 0, "every kill interrupted a delivery");
+        println!("{proposed} commands; the sidecar was killed and resumed {resumed} times");
         Ok(())
     })
 }
@@ -57,19 +57,19 @@ fn a_delivery_in_doubt_is_never_repeated_to_the_same_life() -> Result<()> {
 
         let application = Client::new(format!("http://{}:{}", killed.address, manifests::RECORDER_PORT));
         let begun = || application.get_json("/healthz");
-        namespace.wait("a delivery at work", LIMIT, || {
+        namespace.wait("a delivery in flight", LIMIT, || {
             let health = begun()?;
             ensure!(health["begun"] == 1 && health["recorded"] == 0, "{health}");
             Ok(Some(()))
         })?;
         namespace.kill_container(&killed.pod, CONTAINER, "SIGKILL")?;
-        let replica = namespace.wait("the agent to call for a restart", LIMIT, || {
+        let replica = namespace.wait("the agent to request a restart", LIMIT, || {
             let replica = killed.replica()?;
             ensure!(replica["callsFor"] == "ContainerRestart", "{replica}");
             Ok(Some(replica))
         })?;
         println!("{}: {}", killed.pod, replica["trouble"]["message"]);
-        ensure!(replica["trouble"]["reason"] == "ApplicationStateUnknown", "for another reason: {replica}");
+        ensure!(replica["trouble"]["reason"] == "ApplicationStateUnknown", "unexpected reason: {replica}");
 
         // Until its restart, this instance must receive neither the second command nor the first one again.
         let mut most = 0;
@@ -81,7 +81,7 @@ fn a_delivery_in_doubt_is_never_repeated_to_the_same_life() -> Result<()> {
             most = most.max(health?["begun"].as_u64().unwrap_or(u64::MAX));
             Ok(None)
         })?;
-        ensure!(most == 1, "in doubt, it was given something more: {most} deliveries");
+        ensure!(most == 1, "the application received more commands while in doubt: {most} deliveries");
         for agent in &agents {
             agent.wait_recorded(2, Duration::from_secs(180))?;
         }
@@ -109,7 +109,7 @@ fn propose_until(over: &AtomicBool, api: &Client) -> Result<usize> {
             ..Request::default()
         };
         let reply = api.send_until_answered(&request, LIMIT).last?;
-        ensure!(reply.status == 200, "{request:?} was answered {reply:?}");
+        ensure!(reply.status == 200, "{request:?} returned {reply:?}");
         proposed += 1;
         std::thread::sleep(PACE);
     }
@@ -129,7 +129,7 @@ fn kill_repeatedly(namespace: &Namespace, agent: &Agent) -> Result<usize> {
         if goes_on_after_kill(namespace, agent)? {
             resumed += 1;
         } else {
-            println!("kill {kill} met a delivery: the application was restarted and built anew");
+            println!("kill {kill} interrupted a delivery: the application was restarted and rebuilt");
         }
     }
     Ok(resumed)
@@ -140,7 +140,7 @@ fn goes_on_after_kill(namespace: &Namespace, agent: &Agent) -> Result<bool> {
     let (before, rebuilds) = (sidecar_restarts(namespace, agent)?, rebuilds(agent)?);
     namespace.kill_container(&agent.pod, CONTAINER, "SIGKILL")?;
     let at_kill = agent.recorded()?.len();
-    namespace.wait("the sidecar to go on", Duration::from_secs(180), || {
+    namespace.wait("the sidecar to resume", Duration::from_secs(180), || {
         ensure!(sidecar_restarts(namespace, agent)? > before, "not restarted yet");
         let replica = agent.replica()?;
         ensure!(agent.recorded()?.len() > at_kill, "{replica}");

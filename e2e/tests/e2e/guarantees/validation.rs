@@ -14,21 +14,25 @@ type Fault = (&'static str, fn(&mut Value), &'static [&'static str]);
 
 const ENGINE_FAULTS: [Fault; 24] = [
     (
-        "both ways to apply",
+        "both replicate and apply",
         |e| class(e)["apply"] = json!({"path": "/x"}),
         &["spec.agents[0]", "exactly one of replicate and apply"],
     ),
     (
-        "no way to apply",
+        "neither replicate nor apply",
         |e| drop(class(e).as_object_mut().and_then(|c| c.remove("replicate"))),
         &["spec.agents[0]", "exactly one of replicate and apply"],
     ),
     (
-        "a port of the sidecar's",
+        "a port that the sidecar uses",
         |e| class(e)["app"]["port"] = json!(7072),
         &["spec.agents[0].app.port", "Run the application on a different port"],
     ),
-    ("no port at all", |e| class(e)["app"]["port"] = json!(70000), &["spec.agents[0].app.port", "65535"]),
+    (
+        "a port out of range",
+        |e| class(e)["app"]["port"] = json!(70000),
+        &["spec.agents[0].app.port", "65535"],
+    ),
     (
         "a health path without a slash",
         |e| class(e)["app"]["health"]["path"] = json!("health"),
@@ -61,7 +65,7 @@ const ENGINE_FAULTS: [Fault; 24] = [
     ),
     ("no rules", |e| class(e)["replicate"]["rules"] = json!([]), &["replicate.rules", "at least 1"]),
     (
-        "a way of reading that nobody knows",
+        "an unknown read mode",
         |e| class(e)["replicate"]["reads"] = json!("Sometimes"),
         &["replicate.reads", "Barrier"],
     ),
@@ -86,17 +90,17 @@ const ENGINE_FAULTS: [Fault; 24] = [
         &["spec.kafka.bootstrapServers", "at least 1"],
     ),
     (
-        "a setting that is Decree's",
+        "a topic setting that Decree manages",
         |e| kafka(e)["topic"] = json!({"config": {"retention.ms": "1"}}),
         &["spec.kafka.topic.config", "Remove them from topic.config"],
     ),
     (
-        "nothing that orders",
+        "no backend",
         |e| drop(e["spec"].as_object_mut().and_then(|s| s.remove("kafka"))),
         &["spec", "one of kafka and consensusGroup is required"],
     ),
     (
-        "two things that order",
+        "two backends",
         |e| {
             e["spec"]["consensusGroup"] = json!({"name": "policy"});
             kafka(e)["topic"] = json!({"name": "log"});
@@ -124,7 +128,7 @@ const ENGINE_FAULTS: [Fault; 24] = [
         &["spec.failureDetection.heartbeat", "from 100ms to 1m"],
     ),
     (
-        "a field that is not there",
+        "an unknown field",
         |e| e["spec"]["consensusGruop"] = json!({}),
         &["unknown field", "spec.consensusGruop"],
     ),
@@ -132,7 +136,7 @@ const ENGINE_FAULTS: [Fault; 24] = [
 
 const POD_FAULTS: [Fault; 5] = [
     (
-        "an engine that is not there",
+        "an unknown engine",
         |p| p["metadata"]["labels"]["decree.dev/engine"] = json!("polices"),
         &["polices", ENGINE, "two-classes"],
     ),
@@ -143,7 +147,7 @@ const POD_FAULTS: [Fault; 5] = [
     ),
     ("the host's network", |p| p["spec"]["hostNetwork"] = json!(true), &["hostNetwork"]),
     (
-        "a port of the sidecar's",
+        "a port that the sidecar uses",
         |p| p["spec"]["containers"][0]["ports"] = json!([{"containerPort": 7071}]),
         &["7071"],
     ),
@@ -177,7 +181,7 @@ fn an_invalid_engine_is_refused() -> Result<()> {
                 &["agent classes cannot be added, removed or renamed", "Create a new DecisionEngine"],
             ),
             (
-                "a group that orders from now on",
+                "an added group",
                 |e| e["spec"]["consensusGroup"] = json!({"name": "one"}),
                 &["consensusGroup cannot be added, removed or changed", "Create a new DecisionEngine"],
             ),
@@ -189,7 +193,7 @@ fn an_invalid_engine_is_refused() -> Result<()> {
         namespace.apply(&grouped.to_string())?;
         let changes: [Fault; 2] = [
             (
-                "a group that orders no more",
+                "a removed group",
                 |e| drop(e["spec"].as_object_mut().and_then(|s| s.remove("consensusGroup"))),
                 &["consensusGroup cannot be added, removed or changed", "Create a new DecisionEngine"],
             ),
@@ -216,7 +220,7 @@ fn a_pod_that_cannot_be_an_agent_is_refused() -> Result<()> {
         namespace.apply(&engine.to_string())?;
         namespace.apply(&two.to_string())?;
         let pod = manifests::recorder_pod(ENGINE);
-        namespace.wait("the injection to know the engine", Duration::from_secs(30), || {
+        namespace.wait("the webhook to know the engine", Duration::from_secs(30), || {
             namespace
                 .cluster()
                 .kubectl_with_input(
@@ -239,7 +243,7 @@ fn refuse_each(namespace: &Namespace, good: &Value, faults: &[Fault]) -> Result<
         spoil(&mut bad);
         refuse(namespace, &bad, fault, words)?;
     }
-    println!("{} refused with their remedies", faults.len());
+    println!("{} invalid manifests were rejected with advice", faults.len());
     Ok(())
 }
 

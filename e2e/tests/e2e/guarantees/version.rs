@@ -69,7 +69,7 @@ fn record(service: &Client, when: &str) -> Result<()> {
     for number in 0..COMMANDS {
         let request = Request::post_token("/decisions", &format!("{when}-{number}"));
         let reply = service.send_until_answered(&request, LIMIT).last?;
-        ensure!(reply.status == 200, "{request:?} was answered {reply:?}");
+        ensure!(reply.status == 200, "{request:?} returned {reply:?}");
     }
     Ok(())
 }
@@ -83,7 +83,7 @@ fn wait_version(namespace: &Namespace, version: u32) -> Result<()> {
 
 /// Checks that the old agent applied only the earlier commands, reports why it halted, and rejects proposals.
 fn stands_behind(namespace: &Namespace, old: &Agent) -> Result<()> {
-    namespace.wait("the old agent to stand still", LIMIT, || {
+    namespace.wait("the old agent to halt", LIMIT, || {
         let replica = old.replica()?;
         ensure!(replica["state"] == "Halted" && replica["trouble"]["reason"] == "VersionBehind", "{replica}");
         Ok(Some(()))

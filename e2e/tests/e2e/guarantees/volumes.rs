@@ -28,10 +28,13 @@ fn a_volume_that_outlives_the_pod_is_refused_with_the_remedy() -> Result<()> {
         }
         ensure!(
             restart(namespace, &keeper(&claim, true))? == "Container",
-            "read-only, nothing is kept there"
+            "a read-only volume must not require a pod restart"
         );
         let empty = json!({"name": "data", "emptyDir": {}});
-        ensure!(restart(namespace, &keeper(&empty, false))? == "Pod", "an emptyDir outlives the container");
+        ensure!(
+            restart(namespace, &keeper(&empty, false))? == "Pod",
+            "a writable emptyDir must require a pod restart"
+        );
         Ok(())
     })
 }
@@ -45,7 +48,7 @@ fn a_stateful_set_runs_once_its_claim_is_called_scratch() -> Result<()> {
         namespace.apply(&stateful_set().to_string())?;
         let event = namespace.wait_event(ENGINE, "agents[].app.scratch", Duration::from_secs(60))?;
         println!("{}", event["message"]);
-        ensure!(namespace.list_json("pods", "")?.is_empty(), "a pod was made all the same");
+        ensure!(namespace.list_json("pods", "")?.is_empty(), "a pod was created despite the rejection");
 
         engine["spec"]["agents"][0]["app"]["scratch"] = json!(["data"]);
         namespace.apply(&engine.to_string())?;
@@ -84,7 +87,7 @@ fn restart(namespace: &Namespace, pod: &Value) -> Result<String> {
     let admitted = namespace.cluster().kubectl_with_input(&arguments, &pod.to_string())?;
     let admitted: Value = serde_json::from_str(&admitted).context("read the pod")?;
     let status = admitted["metadata"]["annotations"]["decree.dev/status"].as_str();
-    let status: Value = serde_json::from_str(status.context("find what the injection did")?)?;
+    let status: Value = serde_json::from_str(status.context("find the injection status")?)?;
     println!("restart: {}, because {}", status["restart"], status["because"]);
-    status["restart"].as_str().map(str::to_owned).context("find what a restart takes")
+    status["restart"].as_str().map(str::to_owned).context("find the restart scope")
 }

@@ -25,7 +25,7 @@ fn a_new_authority_signs_and_no_admission_fails() -> Result<()> {
         namespace.apply(&manifests::recorder_engine(cluster, ENGINE).to_string())?;
         namespace.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
         let before = authority(cluster, "webhook-tls")?;
-        ensure!(webhook_bundle(cluster)?.contains(&before), "the API server does not trust what signs");
+        ensure!(webhook_bundle(cluster)?.contains(&before), "the API server does not trust the active CA");
 
         let (over, admitted) = (AtomicBool::new(false), AtomicUsize::new(0));
         std::thread::scope(|scope| {
@@ -38,7 +38,7 @@ fn a_new_authority_signs_and_no_admission_fails() -> Result<()> {
             }
             let (announced, signed) = rotated?;
             println!(
-                "announced after {announced:?}, signs after {signed:?}; {} admissions, none failed",
+                "announced after {announced:?}, active after {signed:?}; {} admissions, none failed",
                 admitted.load(Ordering::Relaxed)
             );
             Ok(())
@@ -59,30 +59,36 @@ fn rotate(namespace: &Namespace, before: &str) -> Result<(Duration, Duration)> {
         &secret,
         "decree.dev/rotate-ca=now",
     ])?;
-    let next = namespace.wait("the next authority", LIMIT, || {
+    let next = namespace.wait("the next CA", LIMIT, || {
         // Read both in one request, because the next CA could become active between two.
         let both = "go-template={{index .data \"ca.crt\" | base64decode}}{{index .data \"next-ca.crt\" | base64decode}}";
         let both = cluster.kubectl(&["--namespace", NAMESPACE, "get", "secret", &secret, "-o", both])?;
-        let next = both.strip_prefix(before.trim()).context("it signs, and was never announced")?;
-        ensure!(next.contains("BEGIN CERTIFICATE"), "none is announced");
+        let next = both.strip_prefix(before.trim()).context("the next CA became active without being announced")?;
+        ensure!(next.contains("BEGIN CERTIFICATE"), "no CA is announced");
         Ok(Some(next.trim().to_owned()))
     })?;
     let announced = begun.elapsed();
-    namespace.wait("the next authority to sign", LIMIT, || {
+    namespace.wait("the next CA to become active", LIMIT, || {
         let bundle = webhook_bundle(cluster)?;
         let signs = authority(cluster, "webhook-tls")?.trim() == next;
-        ensure!(!signs || (bundle.contains(&next) && bundle.contains(before)), "it signs and is not trusted");
+        ensure!(
+            !signs || (bundle.contains(&next) && bundle.contains(before)),
+            "the next CA is active, but the bundle lacks one of the two CAs"
+        );
         Ok(signs.then_some(()))
     })?;
     let signed = begun.elapsed();
     std::thread::sleep(AFTER);
     ensure!(
         webhook_bundle(cluster)?.contains(before),
-        "the old one is trusted no more, and may still be served"
+        "the old CA is no longer trusted, but its certificate may still be served"
     );
     let annotations = cluster.get(NAMESPACE, "secret", &secret)?;
     let annotations = &annotations["metadata"]["annotations"];
-    ensure!(annotations["decree.dev/rotate-ca"].is_null(), "the wish is still there: {annotations}");
+    ensure!(
+        annotations["decree.dev/rotate-ca"].is_null(),
+        "the rotation annotation was not removed: {annotations}"
+    );
     Ok((announced, signed))
 }
 

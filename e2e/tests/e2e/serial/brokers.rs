@@ -103,7 +103,7 @@ fn one_is_lost(namespace: &Namespace, tally: &Tally) -> Result<usize> {
     let start = Instant::now();
     runtime.block_on(ask(&admins, &topic))?;
     println!(
-        "broker {leader}, which led the log, is away: {ADMINS} clients were answered by others within {:.1?}",
+        "broker {leader}, the log's leader, is down: {ADMINS} clients got responses from other brokers within {:.1?}",
         start.elapsed()
     );
     tally.wait_more(MORE, LIMIT)?;
@@ -165,8 +165,8 @@ fn is_put_off(service: &Client, number: usize) -> Result<()> {
     let mut hasty = probe(number);
     hasty.headers.push(("prefer", "wait=10".to_owned()));
     let reply = service.send(&hasty)?;
-    println!("two brokers are away: {} after {:.1?}: {}", reply.status, start.elapsed(), reply.body);
-    ensure!(matches!(reply.status, 503 | 504), "answered {reply:?}");
+    println!("two brokers are down: {} after {:.1?}: {}", reply.status, start.elapsed(), reply.body);
+    ensure!(matches!(reply.status, 503 | 504), "unexpected response {reply:?}");
     Ok(())
 }
 

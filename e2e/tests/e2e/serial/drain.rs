@@ -46,7 +46,7 @@ fn a_drained_node_loses_nothing_and_never_all_agents() -> Result<()> {
         let fold = Fold::of_topic(namespace.cluster(), &topic)?;
         println!("{}; never fewer than {fewest} ready agents", posted.summary(&fold));
         posted.ensure_all_acknowledged()?;
-        ensure!(fewest > 0, "all agents were away at once");
+        ensure!(fewest > 0, "all agents were unavailable at once");
         let after = namespace.wait_agents(ENGINE, AGENTS, 2 * LIMIT)?;
         let pods = namespace.list_json("pods", &format!("app={ENGINE}"))?;
         ensure!(pods.iter().all(|pod| pod["spec"]["nodeName"] != DRAINED), "a pod is still on {DRAINED}");
@@ -86,7 +86,7 @@ fn drain_and_watch(namespace: &Namespace) -> Result<usize> {
             "--timeout=180s",
         ]);
         over.store(true, Ordering::SeqCst);
-        let fewest = watch.join().map_err(|_| anyhow!("the watch of the pods panicked"))?;
+        let fewest = watch.join().map_err(|_| anyhow!("the thread that polls the pods panicked"))?;
         println!("{}", drained.with_context(|| format!("drain {DRAINED}"))?.trim());
         fewest
     })

@@ -23,8 +23,8 @@ fn another_pod_leads_within_seconds() -> Result<()> {
         for how in [How::Killed, How::CutOff, How::Killed, How::CutOff] {
             namespace.wait_group(ENGINE, AGENTS, AGENTS, WHOLE)?;
             let gone = namespace.fail_over(ENGINE, how)?;
-            println!("{how:?}: {} led, the next answer came after {:?}", gone.pod, gone.took);
-            ensure!(gone.took < GENEROUS, "nobody else answered for {:?}", gone.took);
+            println!("{how:?}: {} was the leader, the next response came after {:?}", gone.pod, gone.took);
+            ensure!(gone.took < GENEROUS, "no other pod responded for {:?}", gone.took);
         }
         namespace.wait_group(ENGINE, AGENTS, AGENTS, WHOLE)?;
         let agents = namespace.wait_agents(ENGINE, AGENTS, WHOLE)?;

@@ -29,7 +29,11 @@ fn there_is_no_second_history_of_a_group_that_was_lost_unseen() -> Result<()> {
         operator::kill(namespace.cluster())?;
         for agent in namespace.wait_agents(ENGINE, 3, LIMIT)? {
             let group = agent.status()?["group"].take();
-            ensure!(group["incarnation"] == life.as_str(), "{life} had begun, {} has {group}", agent.pod);
+            ensure!(
+                group["incarnation"] == life.as_str(),
+                "expected epoch {life}, but {} has {group}",
+                agent.pod
+            );
         }
         let service = namespace.service_client(ENGINE)?;
         increment(&service, "a")?;
@@ -44,18 +48,18 @@ fn there_is_no_second_history_of_a_group_that_was_lost_unseen() -> Result<()> {
         let delete = ["delete", "pod", "--grace-period=0", "--force"];
         let deleted = namespace.kubectl(&[&delete[..], &names].concat());
         scaled(cluster, replicas)?;
-        let unheard = restarted
-            .context("order with sidecars that were all restarted while nobody issued certificates")?;
+        let unheard =
+            restarted.context("commit a command after restarting all sidecars without an operator")?;
         deleted?;
         let lost = namespace.wait("QuorumLost of the group", LIMIT, || {
             let group = namespace.get_json("consensusgroup", ENGINE)?;
             ensure!(status_of(&group, "QuorumLost") == Some("True"), "{}", group["status"]);
             Ok(Some(group))
         })?;
-        namespace.wait("pods that could begin another", LIMIT, || {
+        namespace.wait("the replacement pods to run", LIMIT, || {
             let pods = namespace.list_json("pods", &format!("{}={ENGINE}", manifests::ENGINE_LABEL))?;
             let running = pods.iter().filter(|pod| pod["status"]["phase"] == "Running").count();
-            ensure!(running == 3, "{running} run");
+            ensure!(running == 3, "{running} are running");
             Ok(Some(()))
         })?;
         std::thread::sleep(Duration::from_secs(20));
@@ -66,19 +70,22 @@ fn there_is_no_second_history_of_a_group_that_was_lost_unseen() -> Result<()> {
 
         let accepted = format!("decree.dev/recover={life}");
         namespace.kubectl(&["annotate", "consensusgroup", ENGINE, &accepted])?;
-        let next = namespace.wait("the next life of the group", LIMIT, || {
+        let next = namespace.wait("the group's next epoch", LIMIT, || {
             let genesis = namespace.get_json("consensusgroup", ENGINE)?["status"]["genesis"].take();
             Ok((genesis["incarnation"] != life.as_str()).then_some(genesis))
         })?;
         let base = next["base"].as_u64();
-        ensure!(base > Some(unheard), "position {unheard} was acknowledged, and is given again: {next}");
+        ensure!(
+            base > Some(unheard),
+            "position {unheard} was acknowledged, but the next epoch reuses it: {next}"
+        );
         Ok(())
     })
 }
 
 /// Waits until the first member is, or is about to be, asked to bootstrap. Returns the incarnation.
 fn begun(namespace: &Namespace) -> Result<String> {
-    namespace.wait("the group's beginning", LIMIT, || {
+    namespace.wait("the group's bootstrap", LIMIT, || {
         let group = namespace.get_json("consensusgroup", ENGINE)?;
         let genesis = &group["status"]["genesis"];
         ensure!(genesis["asked"].as_i64() >= Some(1), "{}", group["status"]);

@@ -39,10 +39,10 @@ fn a_restore_ends_whoever_began_it() -> Result<()> {
 fn step(group: &Value, life: &Value) -> Option<&'static str> {
     let genesis = &group["status"]["genesis"];
     if genesis["incarnation"] != *life {
-        Some("the next life is decided")
+        Some("the next epoch is chosen")
     } else if !genesis["ending"].is_null() {
-        Some("the life's end is written down")
+        Some("the epoch's end is recorded")
     } else {
-        (status_of(group, "QuorumLost") == Some("True")).then_some("the loss is seen")
+        (status_of(group, "QuorumLost") == Some("True")).then_some("the loss is detected")
     }
 }

@@ -125,7 +125,7 @@ fn drain(namespace: &Namespace, tally: &Tally) -> Result<()> {
     namespace.wait_group(ENGINE, AGENTS, AGENTS, WHOLE)?;
     let left = namespace.agent_pods(ENGINE)?;
     ensure!(left.iter().all(|pod| pod["spec"]["nodeName"] != node), "an agent is still on {node}");
-    println!("{node} was drained and the group whole again after {:.1?}", begun.elapsed());
+    println!("{node} was drained and the group recovered after {:.1?}", begun.elapsed());
     cluster.kubectl(&["uncordon", node])?;
     tally.wait_more(MORE, Duration::from_secs(60))
 }

@@ -16,7 +16,7 @@ pub(crate) fn processes(cluster: &TestCluster) -> Result<Vec<ContainerProcess>> 
     let pods = cluster.list(NAMESPACE, "pods", &selector)?;
     let processes: Vec<_> =
         pods.iter().filter_map(|pod| cluster.container_process(pod, "operator").ok()).collect();
-    ensure!(!processes.is_empty(), "no operator runs");
+    ensure!(!processes.is_empty(), "no operator is running");
     Ok(processes)
 }
 

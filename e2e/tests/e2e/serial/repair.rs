@@ -26,7 +26,7 @@ impl Drop for Mend<'_> {
         if std::thread::panicking()
             && let Err(error) = mend(self.0)
         {
-            eprintln!("the bed is not whole: {error:#}");
+            eprintln!("failed to repair the test cluster: {error:#}");
         }
     }
 }

@@ -33,12 +33,14 @@ fn no_labelled_pod_runs_without_a_sidecar() -> Result<()> {
             let name = format!("{ENGINE}-{attempt}");
             start_while_the_operator_dies(namespace, &name)?;
             if let Some(refusal) = refusal(namespace, &name)? {
-                println!("refused meanwhile: {refusal}");
+                println!("rejected during the outage: {refusal}");
                 return Ok(());
             }
             namespace.kubectl(&["delete", "deployment", &name, "--cascade=foreground"])?;
         }
-        bail!("{ATTEMPTS} times all pods were there before the operator died, so nothing was tested")
+        bail!(
+            "in {ATTEMPTS} attempts all pods were created before the operator was killed, so nothing was tested"
+        )
     })
 }
 
@@ -60,7 +62,7 @@ fn start_while_the_operator_dies(namespace: &Namespace, name: &str) -> Result<()
         Ok((there > BEFORE).then_some(there))
     })?;
     lose(namespace.cluster(), &operators)?;
-    println!("the operator was killed when {there} of {PODS} pods were there");
+    println!("the operator was killed when {there} of {PODS} pods existed");
     wait_injected(namespace, &selector, PODS)?;
     println!("{PODS} pods, each with a sidecar");
     // Pods created during the outage must become normal agents. Checking the first is enough.
@@ -78,7 +80,7 @@ fn wait_injected(namespace: &Namespace, selector: &str, count: usize) -> Result<
         if let Some(bare) = pods.iter().find(|pod| !has_sidecar(pod)) {
             return Ok(Some(Some(bare.clone())));
         }
-        ensure!(pods.len() == count, "{} are there", pods.len());
+        ensure!(pods.len() == count, "{} pods exist", pods.len());
         Ok(Some(None))
     })?;
     match bare {

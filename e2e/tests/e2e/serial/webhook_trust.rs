@@ -16,9 +16,12 @@ fn a_bundle_that_somebody_removed_is_back_at_once() -> Result<()> {
     cluster.kubectl(&["patch", "mutatingwebhookconfiguration", RELEASE, "--type=json", "-p", patch])?;
     let authority = authority(&cluster, "webhook-tls")?;
     wait::until("the caBundle", Duration::from_secs(60), || {
-        ensure!(webhook_bundle(&cluster)?.contains(&authority), "the API server does not trust what signs");
+        ensure!(
+            webhook_bundle(&cluster)?.contains(&authority),
+            "the API server does not trust the active CA"
+        );
         Ok(Some(()))
     })?;
-    println!("back after {:?}", begun.elapsed());
+    println!("restored after {:?}", begun.elapsed());
     Ok(())
 }

@@ -84,7 +84,7 @@ impl Application {
             let outcome = service.send_until_answered(&request, LIMIT);
             ensure!(
                 outcome.fate() == ClientResult::Acknowledged,
-                "lay the list of tokens: {:?}",
+                "create the token list: {:?}",
                 outcome.last
             );
         }
@@ -131,7 +131,9 @@ impl Application {
     /// The number of increments whose response is being delayed.
     pub(crate) fn holding(self, address: &str) -> Result<u64> {
         let health = self.own_port(address).get_json("/health")?;
-        health["holding"].as_u64().with_context(|| format!("find what is held in {health}"))
+        health["holding"]
+            .as_u64()
+            .with_context(|| format!("find the number of delayed responses in {health}"))
     }
 
     /// Reads all tokens in order, directly from the application.

@@ -146,7 +146,7 @@ impl<'a> Watch<'a> {
             }
         }
         let open: Vec<&Doubt> = doubts.iter().filter(|doubt| doubt.resolution == Resolution::Open).collect();
-        ensure!(open.is_empty(), "in doubt to the end: {open:?}");
+        ensure!(open.is_empty(), "unresolved in-doubt deliveries: {open:?}");
         Ok(doubts)
     }
 }
@@ -176,11 +176,11 @@ fn resolved(
 impl fmt::Display for Resolution {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Rebuilt => "application had died, its next life was rebuilt from the log",
+            Self::Rebuilt => "application had exited, its next instance was rebuilt from the log",
             Self::RestartedAndRebuilt => "application was alive, restarted by its liveness probe and rebuilt",
             Self::Evicted => "pod was evicted",
             Self::PodDeleted => "pod was deleted by this test before anything else",
-            Self::PodGone => "pod went away",
+            Self::PodGone => "pod disappeared",
             Self::Open => "never resolved",
         })
     }

@@ -43,7 +43,8 @@ impl Caller {
 
     /// Whether the member accepts the connection, in which case it sends the first HTTP/2 frame.
     pub(super) fn is_let_in(&self, member: &Agent) -> Result<bool> {
-        let stream = TcpStream::connect((member.address.as_str(), port::PEERS)).context("call a member")?;
+        let stream =
+            TcpStream::connect((member.address.as_str(), port::PEERS)).context("connect to a member")?;
         stream.set_read_timeout(Some(LIMIT))?;
         let name = ServerName::from(stream.peer_addr()?.ip());
         let connection = ClientConnection::new(self.config.clone(), name)?;

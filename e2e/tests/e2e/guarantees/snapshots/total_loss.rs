@@ -30,7 +30,7 @@ fn crash_all(namespace: &Namespace, engine: &Engine<'_>) -> Result<()> {
     let stopped = agents.iter().map(|agent| namespace.stop_container(&agent.pod, CONTAINER));
     let stopped = stopped.collect::<Result<Vec<_>>>()?;
     agents.iter().try_for_each(|agent| namespace.kill_pod(&agent.pod))?;
-    namespace.wait("the old sidecars to die", TIMEOUT, || {
+    namespace.wait("the old sidecars to exit", TIMEOUT, || {
         Ok(stopped.iter().all(|process| !process.exists()).then_some(()))
     })
 }
@@ -75,7 +75,7 @@ fn scaling_to_zero_and_back_under_load_loses_nothing_acknowledged() -> Result<()
         namespace.kubectl(&["delete", "decisionengine,consensusgroup", ENGINE])?;
         let engine = Engine::start(namespace, Application::Counter, Backend::Raft)?;
         engine.repeat_first_command(&engine.agents()?[0])?;
-        ensure!(engine.ensure_agreement()? == state, "the recreated group has another state");
+        ensure!(engine.ensure_agreement()? == state, "the recreated group has a different state");
         Ok(())
     })
 }

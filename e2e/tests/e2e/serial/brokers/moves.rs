@@ -21,7 +21,7 @@ pub(super) fn each_is_restarted(namespace: &Namespace, tally: &Tally) -> Result<
     tally.wait_more(MORE / 2, LIMIT)?;
     namespace.apply(&manifests::replicated_recorder_engine(cluster, LATER).to_string())?;
     namespace.wait_engine(LATER, "Ready", "True", LIMIT)?;
-    println!("brokers {MOVED:?} were found where they had moved to");
+    println!("brokers {MOVED:?} were found at their new port");
     for broker in MOVED {
         cluster.bring_broker_home(broker)?;
         tally.wait_more(MORE / 2, LIMIT)?;

@@ -55,7 +55,7 @@ pub(super) fn all_are_lost(namespace: &Namespace, agents: &[Agent], tally: &Tall
         }
         stayed.map(|()| refused)
     })?;
-    println!("no broker for {} s: answers by status {refused:?}", length().as_secs());
+    println!("no broker for {} s: responses by status {refused:?}", length().as_secs());
 
     MOVED.into_iter().try_for_each(|broker| cluster.move_broker(broker))?;
     cluster.start_brokers()?;
@@ -85,7 +85,7 @@ fn is_put_off_until(over: &AtomicBool, agent: &Agent, client: usize) -> Result<B
     let mut heard = BTreeMap::new();
     while !over.load(Ordering::SeqCst) {
         let reply = service.send(&command)?;
-        ensure!(matches!(reply.status, 503 | 504), "{} answered {reply:?}", agent.pod);
+        ensure!(matches!(reply.status, 503 | 504), "{} returned {reply:?}", agent.pod);
         *heard.entry(reply.status).or_default() += 1;
         std::thread::sleep(PACE);
     }
@@ -103,8 +103,8 @@ fn stay_small(namespace: &Namespace, agents: &[Agent]) -> Result<()> {
     let before = resident()?;
     std::thread::sleep(length() - SETTLED);
     let after = resident()?;
-    println!("the sidecars hold {before:?} KiB, and {after:?} KiB in the end");
+    println!("sidecar memory: {before:?} KiB at first, {after:?} KiB at the end");
     let grew = before.iter().zip(&after).any(|(before, after)| *after > before + SLACK_KIB);
-    ensure!(!grew, "they grow while Kafka is away: {before:?} KiB, then {after:?} KiB");
+    ensure!(!grew, "sidecar memory grew during the outage: {before:?} KiB, then {after:?} KiB");
     Ok(())
 }

@@ -34,7 +34,7 @@ impl<'a> Commands<'a> {
             if self.over.load(Ordering::SeqCst) {
                 break;
             }
-            wait::until(format!("an answer to command {number}"), PATIENCE, || {
+            wait::until(format!("a response to command {number}"), PATIENCE, || {
                 if pods.is_empty() {
                     pods = self.namespace.agent_pods(self.engine)?;
                 }

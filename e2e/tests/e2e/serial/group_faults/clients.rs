@@ -78,7 +78,7 @@ impl<'a> Load<'a> {
     pub(crate) fn wait_more(&self, count: usize, limit: Duration) -> Result<()> {
         let done = || self.acknowledged.load(Ordering::SeqCst);
         let goal = done() + count;
-        wait::until(format!("{count} more answers from {}", self.which.name()), limit, || {
+        wait::until(format!("{count} more responses from {}", self.which.name()), limit, || {
             if done() >= goal { Ok(Some(())) } else { Err(anyhow!("{} of {goal}", done())) }
         })
     }

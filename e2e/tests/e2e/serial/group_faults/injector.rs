@@ -97,9 +97,9 @@ impl fmt::Display for Kind {
             Self::Pod => "pod deleted",
             Self::PodWithoutGrace => "pod deleted without grace",
             Self::NodeUnplugged => "node cut off",
-            Self::NodeSilent => "node speaks to nobody",
-            Self::NodeDeaf => "node hears nobody",
-            Self::LeaderStopped => "leader's sidecar stands still",
+            Self::NodeSilent => "node's outgoing traffic dropped",
+            Self::NodeDeaf => "node's incoming traffic dropped",
+            Self::LeaderStopped => "leader's sidecar suspended",
             Self::DiskFull => "sidecar's disk full",
             Self::Rollout => "all pods restarted one after the other",
             Self::BrokerKilled => "broker killed",
@@ -198,7 +198,7 @@ impl<'a> Injector<'a> {
             Kind::Rollout => {
                 let deployment = format!("deployment/{}", which.name);
                 self.namespace.kubectl(&["rollout", "restart", &deployment])?;
-                Ok("begun".to_owned())
+                Ok("started".to_owned())
             }
             Kind::BrokerKilled | Kind::BrokerRestarted => self.restart_broker(kind),
         }
@@ -284,7 +284,7 @@ impl<'a> Injector<'a> {
         }
         std::thread::sleep(time);
         cluster.start_broker(broker)?;
-        Ok(format!("number {broker}, away for {time:.1?}"))
+        Ok(format!("broker {broker}, down for {time:.1?}"))
     }
 
     fn time(&mut self) -> Duration {

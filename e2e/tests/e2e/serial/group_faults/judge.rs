@@ -34,7 +34,7 @@ pub(crate) fn judge(namespace: &Namespace, load: &Load<'_>, heard: Vec<Heard>) -
         Replicated::Opa => register::ensure(registers(heard, kept, now)),
         Replicated::Counter => linearizable::ensure(counts_of(heard, &tokens, now)?),
     };
-    let checked = checked.with_context(|| format!("judge what {name} answered"))?;
+    let checked = checked.with_context(|| format!("check the responses of {name}"))?;
     println!("{name}: linearizable, {checked:?}");
     namespace.wait_reported_digests_equal(name, LIMIT)
 }
@@ -49,7 +49,7 @@ fn counts(heard: &[Heard]) -> String {
         |of: &[&Heard]| of.iter().filter(|each| each.fate == ClientResult::Acknowledged).count();
     let slowest = writes.iter().map(|each| each.ended - each.begun).max().unwrap_or_default();
     format!(
-        "{} of {} writes acknowledged, {} sent more than once, the slowest took {:.1} s; {} of {} reads answered",
+        "{} of {} writes acknowledged, {} sent more than once, the slowest took {:.1} s; {} of {} reads completed",
         acknowledged(&writes),
         writes.len(),
         writes.iter().filter(|each| each.attempts > 1).count(),
@@ -65,7 +65,7 @@ fn every_write_was_answered(heard: &[Heard]) -> Result<()> {
         .filter(|each| !is_read(each) && each.fate != ClientResult::Acknowledged)
         .map(|Heard { deed, fate, last, .. }| format!("{deed:?} {fate:?}: {last}"))
         .collect();
-    ensure!(lost.is_empty(), "{} writes were refused or not answered, such as {}", lost.len(), lost[0]);
+    ensure!(lost.is_empty(), "{} writes were rejected or got no response, such as {}", lost.len(), lost[0]);
     ensure!(heard.iter().any(|each| each.fate == ClientResult::Acknowledged), "nothing was written");
     Ok(())
 }
@@ -78,8 +78,12 @@ fn agree(which: Replicated, agents: &[Agent]) -> Result<(Vec<String>, BTreeMap<S
     for (agent, (other, others)) in agents.iter().zip(&all) {
         let differs = other.iter().zip(&tokens).position(|(one, other)| one != other);
         let (here, there) = (other.len(), tokens.len());
-        ensure!(differs.is_none() && here == there, "{} has {here} of {there}, and {differs:?}", agent.pod);
-        ensure!(*others == kept, "{} keeps {others:?} and not {kept:?}", agent.pod);
+        ensure!(
+            differs.is_none() && here == there,
+            "{} has {here} of {there} tokens; the first difference is at {differs:?}",
+            agent.pod
+        );
+        ensure!(*others == kept, "{} has {others:?} instead of {kept:?}", agent.pod);
     }
     Ok((tokens, kept))
 }
@@ -141,7 +145,7 @@ fn counts_of(
             Deed::Append { token } => {
                 let Some(place) = places.get(token.as_str()) else { continue };
                 let said = each.number.unwrap_or(*place);
-                ensure!(said == *place, "{token} was answered {said} and stands at {place}");
+                ensure!(said == *place, "{token} returned {said}, but is at index {place}");
                 Counter::Add(Some(*place))
             }
             Deed::Count if answered => Counter::Count(each.number.context("a count without a number")?),

@@ -48,7 +48,7 @@ impl Replicated {
                 let outcome = service.send_until_answered(&request, LIMIT);
                 ensure!(
                     outcome.fate() == ClientResult::Acknowledged,
-                    "lay the list of tokens: {:?}",
+                    "create the token list: {:?}",
                     outcome.last
                 );
             }
@@ -148,7 +148,7 @@ impl Replicated {
             return Ok(BTreeMap::new());
         }
         let kept = self.own_door(agent).get_json("/v1/data/kept")?["result"].take();
-        serde_json::from_value(kept).with_context(|| format!("read what {} keeps", agent.pod))
+        serde_json::from_value(kept).with_context(|| format!("read the values of {}", agent.pod))
     }
 
     fn own_door(self, agent: &Agent) -> Client {

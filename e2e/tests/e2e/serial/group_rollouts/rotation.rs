@@ -23,7 +23,7 @@ impl Next {
     /// trust it.
     pub(super) fn announce(cluster: &TestCluster) -> Result<Self> {
         // Wait for the initial CA, whose creation would overwrite this one.
-        wait::until("the first authority", LIMIT, || authority(cluster, "peers").map(Some))?;
+        wait::until("the initial CA", LIMIT, || authority(cluster, "peers").map(Some))?;
         let next = Self(KeyPair::generate()?);
         next.write(cluster, SystemTime::now())?;
         Ok(next)
@@ -32,12 +32,12 @@ impl Next {
     /// Backdates the announcement and waits until the operator activates this CA.
     pub(super) fn take_over(&self, cluster: &TestCluster) -> Result<()> {
         let (begun, next) = (Instant::now(), self.write(cluster, SystemTime::now() - LONG_AGO)?);
-        wait::until("the next authority to sign", LIMIT, || {
+        wait::until("the next CA to become active", LIMIT, || {
             let signs = authority(cluster, "peers")?;
-            ensure!(signs == next, "another one signs: {signs}");
+            ensure!(signs == next, "a different CA is active: {signs}");
             Ok(Some(()))
         })?;
-        println!("another authority signs after {:.1?}", begun.elapsed());
+        println!("the next CA became active after {:.1?}", begun.elapsed());
         Ok(())
     }
 

@@ -45,10 +45,7 @@ impl fmt::Display for Seen {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { looks, most_voters, leaders, pods, .. } = self;
         let members = pods.len();
-        write!(
-            f,
-            "in {looks} looks at most {most_voters} voters, {members} members, {leaders} times another leader"
-        )
+        write!(f, "{looks} polls: at most {most_voters} voters, {members} members, {leaders} leader changes")
     }
 }
 
@@ -76,7 +73,7 @@ impl<'a> Watch<'a> {
     pub(crate) fn seen(&self) -> Result<Seen> {
         let seen = self.seen.lock().clone();
         ensure!(seen.wrong.is_empty(), "{}", seen.wrong.join("\n"));
-        ensure!(seen.looks > 0, "no leader ever said what the others hold");
+        ensure!(seen.looks > 0, "no leader ever reported its followers' progress");
         Ok(seen)
     }
 
@@ -105,14 +102,14 @@ fn judge(seen: &mut Seen, group: &Value, most: usize) -> Result<()> {
         let id = member["id"].as_u64().context("find an id")?;
         let pod = member["pod"].as_str().context("find a pod")?;
         let of = seen.pods.entry(id).or_insert_with(|| pod.to_owned());
-        ensure!(of == pod, "id {id} was {of}'s and is {pod}'s");
+        ensure!(of == pod, "member ID {id} of {of} was reused by {pod}");
         if member["voter"] == true {
             voters += 1;
             hold += usize::from(id == leader || member["matched"].as_u64() >= Some(seen.certain));
         }
     }
     seen.most_voters = seen.most_voters.max(voters);
-    ensure!(voters <= most, "{voters} vote");
+    ensure!(voters <= most, "{voters} voters");
     ensure_held(seen, group, (hold, voters))
 }
 
@@ -120,7 +117,7 @@ fn judge(seen: &mut Seen, group: &Value, most: usize) -> Result<()> {
 /// in flight: during a membership change only voters of both configurations are reported, and a departing
 /// voter may have helped commit them.
 fn ensure_held(seen: &mut Seen, group: &Value, (hold, voters): (usize, usize)) -> Result<()> {
-    let committed = group["committed"].as_u64().context("find what is committed")?;
+    let committed = group["committed"].as_u64().context("find the commit position")?;
     let term = group["term"].as_u64().context("find the term")?;
     if seen.term != term {
         (seen.term, seen.elected_at, seen.too_few) = (term, committed, false);
