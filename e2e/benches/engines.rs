@@ -7,10 +7,10 @@
 
 #[path = "engines/admission.rs"]
 mod admission;
+#[path = "engines/idle.rs"]
+mod idle;
 #[path = "engines/isolation.rs"]
 mod isolation;
-#[path = "engines/rest.rs"]
-mod rest;
 
 use std::time::Duration;
 
@@ -49,16 +49,16 @@ fn main() -> Result<()> {
     if !arguments.installed {
         install::prepare(&cluster, &progress)?;
         // Compile before the cluster starts competing for CPU.
-        install::build_for_users(&cluster, &["decree-operator"], &progress)?;
+        install::build_release(&cluster, &["decree-operator"], &progress)?;
     }
     let cluster = TestCluster::up(cluster.name(), &progress)?;
     if !arguments.installed {
-        install::operator_for_users(&cluster, &progress)?;
+        install::release_operator(&cluster, &progress)?;
     }
-    let watched = Duration::from_secs(arguments.seconds);
+    let duration = Duration::from_secs(arguments.seconds);
     let measured = isolation::run(&cluster)
         .and_then(|()| admission::run(&cluster))
-        .and_then(|()| rest::run(&cluster, arguments.engines, watched, &progress));
+        .and_then(|()| idle::run(&cluster, arguments.engines, duration, &progress));
     match arguments.bed {
         Some(_) => measured,
         None => measured.and(cluster.down()),

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::Parser;
-use decree_e2e::faults::failover::How;
+use decree_e2e::faults::failover::FailoverFault;
 use decree_e2e::fixtures::manifests;
 use decree_e2e::parts::progress::Progress;
 use decree_e2e::{Namespace, TestCluster, install};
@@ -68,20 +68,20 @@ fn run(namespace: &Namespace, times: usize) -> Result<()> {
     namespace.apply_counter_group(ENGINE, AGENTS, &manifests::counters(ENGINE, AGENTS))?;
     println!("\nTime to the next response through another pod; election timeout 1 s, {times} runs each\n");
     println!("{:48} {:>9} {:>9} {:>9} {:>9}   goal", "fault", "min", "p50", "p90", "max");
-    for (what, how, goal) in [
-        ("leader sidecar killed with SIGKILL", How::Killed, "p50 < 2 s"),
-        ("leader node disconnected", How::CutOff, "p50 < 2 s"),
-        ("leader pod deleted (longest pause)", How::Deleted, "p50 < 100 ms"),
-        ("follower pod deleted (longest pause)", How::OtherDeleted, "baseline"),
+    for (what, fault, goal) in [
+        ("leader sidecar killed with SIGKILL", FailoverFault::Killed, "p50 < 2 s"),
+        ("leader node disconnected", FailoverFault::Disconnected, "p50 < 2 s"),
+        ("leader pod deleted (longest pause)", FailoverFault::Deleted, "p50 < 100 ms"),
+        ("follower pod deleted (longest pause)", FailoverFault::FollowerDeleted, "baseline"),
     ] {
         let mut took = Vec::new();
         for _ in 0..times {
             namespace.wait_group(ENGINE, AGENTS, AGENTS, READY_TIMEOUT)?;
-            took.push(namespace.fail_over(ENGINE, how)?.took);
+            took.push(namespace.fail_over(ENGINE, fault)?.took);
         }
         took.sort_unstable();
-        let [least, p50, p90, most] = [0.0, 0.5, 0.9, 1.0].map(|part| ms(percentile(&mut took, part)));
-        println!("{what:48} {least:>7}ms {p50:>7}ms {p90:>7}ms {most:>7}ms   {goal}");
+        let [min, p50, p90, max] = [0.0, 0.5, 0.9, 1.0].map(|part| ms(percentile(&mut took, part)));
+        println!("{what:48} {min:>7}ms {p50:>7}ms {p90:>7}ms {max:>7}ms   {goal}");
         println!("  samples: {took:.2?}");
     }
     Ok(())

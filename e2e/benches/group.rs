@@ -16,8 +16,8 @@ mod applied;
 mod baseline;
 #[path = "group/ca.rs"]
 mod ca;
-#[path = "group/document.rs"]
-mod document;
+#[path = "group/config.rs"]
+mod config;
 #[path = "group/etcd.rs"]
 mod etcd;
 #[path = "group/features.rs"]
@@ -90,7 +90,7 @@ fn main() -> Result<()> {
     let cluster = TestCluster::named(CLUSTER_NAME)?;
     let sidecar = match arguments.sidecar {
         Some(sidecar) => sidecar,
-        None => install::build_for_users(&cluster, &["decree-sidecar"], &progress)?.join("decree-sidecar"),
+        None => install::build_release(&cluster, &["decree-sidecar"], &progress)?.join("decree-sidecar"),
     };
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
@@ -120,19 +120,19 @@ fn main() -> Result<()> {
 }
 
 /// Rejects a tmpfs data directory, where fdatasync is free and the results would be meaningless.
-fn ensure_on_disk(folder: &Path) -> Result<()> {
-    let found = rustix::fs::statfs(folder).with_context(|| format!("statfs {}", folder.display()))?;
+fn ensure_on_disk(directory: &Path) -> Result<()> {
+    let found = rustix::fs::statfs(directory).with_context(|| format!("statfs {}", directory.display()))?;
     let in_memory = found.f_type == 0x0102_1994; // TMPFS_MAGIC of statfs(2)
     ensure!(
         !in_memory,
         "{} is a tmpfs, but this benchmark measures disk writes: set TMPDIR to a directory on a disk",
-        folder.display()
+        directory.display()
     );
     Ok(())
 }
 
 /// Result of one round for one system.
-struct Turn {
+struct Round {
     latencies: Vec<Duration>,
     seconds: f64,
     /// Memory of the largest process in MB, and total CPU in cores.
@@ -142,7 +142,7 @@ struct Turn {
 }
 
 #[derive(Debug, Default)]
-struct Side {
+struct Samples {
     p50: Vec<f64>,
     p99: Vec<f64>,
     rate: Vec<f64>,
@@ -151,25 +151,25 @@ struct Side {
     applied: Vec<f64>,
 }
 
-impl Side {
-    fn add(&mut self, mut turn: Turn) {
-        self.p50.push(percentile(&mut turn.latencies, 0.5).as_secs_f64());
-        self.p99.push(percentile(&mut turn.latencies, 0.99).as_secs_f64());
-        self.rate.push(turn.latencies.len() as f64 / turn.seconds);
-        self.mb.push(turn.usage.0);
-        self.cores.push(turn.usage.1);
-        self.applied.push(turn.latencies.len() as f64 / (turn.seconds + turn.settled.as_secs_f64()));
+impl Samples {
+    fn add(&mut self, mut round: Round) {
+        self.p50.push(percentile(&mut round.latencies, 0.5).as_secs_f64());
+        self.p99.push(percentile(&mut round.latencies, 0.99).as_secs_f64());
+        self.rate.push(round.latencies.len() as f64 / round.seconds);
+        self.mb.push(round.usage.0);
+        self.cores.push(round.usage.1);
+        self.applied.push(round.latencies.len() as f64 / (round.seconds + round.settled.as_secs_f64()));
     }
 
-    fn print(self, clients: usize, who: &str, base: f64) {
+    fn print(self, clients: usize, system: &str, base: f64) {
         let [p50, p99, rate, mb, cores, applied] =
             [self.p50, self.p99, self.rate, self.mb, self.cores, self.applied].map(median);
         let t = |seconds| ms(Duration::from_secs_f64(seconds));
         // The in-process baselines have no memory figure of their own.
-        let held =
+        let usage =
             if mb > 0.0 { format!("{mb:>5.1} {cores:>6.2}") } else { format!("{:>5} {:>6}", "-", "-") };
         println!(
-            "{clients:>7} | {who:<26} | {:>5}ms {:>6}ms {rate:>11.0} {:>7.2} {applied:>9.0} | {held}",
+            "{clients:>7} | {system:<26} | {:>5}ms {:>6}ms {rate:>11.0} {:>7.2} {applied:>9.0} | {usage}",
             t(p50),
             t(p99),
             rate / base,
@@ -180,9 +180,9 @@ impl Side {
 async fn run(parts: &Parts, sidecar: &Path, seconds: Duration, clients: &[usize]) -> Result<()> {
     let etcd = etcd::Cluster::start(&parts.etcd.join("etcd")).await?;
     let group = sidecars::Group::start(sidecar, &serde_json::Value::Null).await?;
-    let least = baseline::Least::start().await?;
+    let minimal = baseline::Baseline::start().await?;
     let http_only = receiver::start(Busy::default()).await?.0;
-    let turn = seconds / ROUNDS;
+    let round = seconds / ROUNDS;
     println!(
         "\n{MEMBERS} members each, {PAYLOAD} bytes, fdatasync before each response; medians of {ROUNDS} rounds"
     );
@@ -191,23 +191,29 @@ async fn run(parts: &Parts, sidecar: &Path, seconds: Duration, clients: &[usize]
     );
     println!("clients | {:<26} |     p50      p99  per second  × etcd   applied |    MB  cores", "system");
     for &clients in clients {
-        let [mut theirs, mut ours, mut alone, mut http, mut none, mut both] =
-            [(); 6].map(|()| Side::default());
+        let [
+            mut etcd_samples,
+            mut group_samples,
+            mut unapplied_samples,
+            mut http_samples,
+            mut tcp_samples,
+            mut http_tcp_samples,
+        ] = [(); 6].map(|()| Samples::default());
         for _ in 0..ROUNDS {
-            theirs.add(etcd.turn(clients, turn).await?);
-            ours.add(group.turn(clients, turn).await?);
-            alone.add(group.turn_unapplied(clients, turn).await?);
-            http.add(sidecars::proposed(&[http_only], &[], 200, clients, turn).await?);
-            none.add(least.turn(clients, turn).await?);
-            both.add(sidecars::proposed(&[least.http], &[], 202, clients, turn).await?);
+            etcd_samples.add(etcd.round(clients, round).await?);
+            group_samples.add(group.round(clients, round).await?);
+            unapplied_samples.add(group.round_unapplied(clients, round).await?);
+            http_samples.add(sidecars::proposed(&[http_only], &[], 200, clients, round).await?);
+            tcp_samples.add(minimal.round(clients, round).await?);
+            http_tcp_samples.add(sidecars::proposed(&[minimal.http], &[], 202, clients, round).await?);
         }
-        let base = median(theirs.rate.clone());
-        theirs.print(clients, "etcd", base);
-        ours.print(clients, "group", base);
-        alone.print(clients, "group, applications busy", base);
-        http.print(clients, "HTTP only", base);
-        none.print(clients, "TCP + disk", base);
-        both.print(clients, "HTTP + TCP + disk", base);
+        let base = median(etcd_samples.rate.clone());
+        etcd_samples.print(clients, "etcd", base);
+        group_samples.print(clients, "group", base);
+        unapplied_samples.print(clients, "group, applications busy", base);
+        http_samples.print(clients, "HTTP only", base);
+        tcp_samples.print(clients, "TCP + disk", base);
+        http_tcp_samples.print(clients, "HTTP + TCP + disk", base);
     }
     println!(
         "applied: commands per second applied by all three applications, one HTTP request at a time\n\
@@ -220,35 +226,35 @@ async fn run(parts: &Parts, sidecar: &Path, seconds: Duration, clients: &[usize]
 }
 
 /// Runs all clients concurrently and measures the members' resource usage.
-async fn side_by_side<F>(pids: &[u32], turn: Duration, clients: Vec<F>) -> Result<Turn>
+async fn run_clients<F>(pids: &[u32], round: Duration, clients: Vec<F>) -> Result<Round>
 where
     F: Future<Output = Result<Vec<Duration>>> + Send + 'static,
 {
-    let watched = pids.iter().map(|pid| Usage::of(*pid)).collect::<Result<Vec<_>>>()?;
+    let monitors = pids.iter().map(|pid| Usage::of(*pid)).collect::<Result<Vec<_>>>()?;
     let running: Vec<_> = clients.into_iter().map(tokio::spawn).collect();
     let mut latencies = Vec::new();
     for each in running {
         latencies.extend(each.await.context("a client panicked")??);
     }
-    let read = watched.iter().map(Usage::read).collect::<Result<Vec<_>>>()?;
+    let read = monitors.iter().map(Usage::read).collect::<Result<Vec<_>>>()?;
     let usage = read.into_iter().fold((0.0, 0.0), |sum, each| (f64::max(sum.0, each.0), sum.1 + each.1));
-    Ok(Turn { latencies, seconds: turn.as_secs_f64(), usage, settled: Duration::ZERO })
+    Ok(Round { latencies, seconds: round.as_secs_f64(), usage, settled: Duration::ZERO })
 }
 
 /// Repeats a request until the round ends, and returns the latencies.
-async fn again<F>(turn: Duration, mut ask: impl FnMut() -> F) -> Result<Vec<Duration>>
+async fn repeat_for<F>(round: Duration, mut request: impl FnMut() -> F) -> Result<Vec<Duration>>
 where
     F: Future<Output = Result<()>>,
 {
-    let (mut latencies, begun) = (Vec::new(), Instant::now());
-    while begun.elapsed() < turn {
+    let (mut latencies, started) = (Vec::new(), Instant::now());
+    while started.elapsed() < round {
         let sent = Instant::now();
-        ask().await?;
+        request().await?;
         latencies.push(sent.elapsed());
     }
     Ok(latencies)
 }
 
-fn free() -> Result<SocketAddr> {
+fn free_address() -> Result<SocketAddr> {
     Ok(TcpListener::bind("127.0.0.1:0")?.local_addr()?)
 }

@@ -74,7 +74,7 @@ fn main() -> Result<()> {
     // Compile before the brokers start competing for CPU.
     let sidecar = match arguments.sidecar.clone() {
         Some(sidecar) => sidecar,
-        None => install::build_for_users(&TestCluster::named(CLUSTER_NAME)?, &["decree-sidecar"], &progress)?
+        None => install::build_release(&TestCluster::named(CLUSTER_NAME)?, &["decree-sidecar"], &progress)?
             .join("decree-sidecar"),
     };
     let cluster = TestCluster::brokers_up(CLUSTER_NAME, &progress)?;

@@ -8,8 +8,8 @@
 mod agents;
 #[path = "group/ca.rs"]
 mod ca;
-#[path = "group/document.rs"]
-mod document;
+#[path = "group/config.rs"]
+mod config;
 #[path = "snapshots/s3.rs"]
 mod s3;
 
@@ -57,7 +57,7 @@ fn main() -> Result<()> {
     let (arguments, progress, cluster) = (Arguments::parse(), Progress::new(), TestCluster::named("bench")?);
     let sidecar = match arguments.sidecar {
         Some(sidecar) => sidecar,
-        None => install::build_for_users(&cluster, &["decree-sidecar"], &progress)?.join("decree-sidecar"),
+        None => install::build_release(&cluster, &["decree-sidecar"], &progress)?.join("decree-sidecar"),
     };
     cluster.parts().ensure_opa(&progress)?;
     cluster.parts().ensure_seaweedfs(&progress)?;
@@ -108,8 +108,8 @@ fn write(agents: &Agents<'_>, numbers: Range<usize>) -> Result<Duration> {
                 (format!("/v1/data/keys/k{}", number % KEYS), json!({"number": number}).to_string());
             let request =
                 Request { method: "PUT", path, id: Some(number.to_string()), body, ..Request::default() };
-            let outcome = proxy.send_until_answered(&request, TIMEOUT);
-            ensure!(outcome.fate() == ClientResult::Acknowledged, "{:?}", outcome.last);
+            let outcome = proxy.send_with_retries(&request, TIMEOUT);
+            ensure!(outcome.result() == ClientResult::Acknowledged, "{:?}", outcome.last);
             Ok(())
         })
     };
@@ -129,7 +129,7 @@ fn memory(mut agent: Agents<'_>, mebibytes: u64) -> Result<()> {
     agent.wait(0, "a snapshot", |status| {
         status["snapshots"]["newest"]["bytes"].as_u64() >= Some(mebibytes << 20)
     })?;
-    let peak = |agent: &Agents<'_>| usage::most_resident_kib(agent.sidecar_pid(0)).map(usage::mb);
+    let peak = |agent: &Agents<'_>| usage::peak_resident_kib(agent.sidecar_pid(0)).map(usage::mb);
     println!("\nSaving {mebibytes} MiB: {:.1?}, peak memory {:.1} MB", started.elapsed(), peak(&agent)?);
     std::fs::remove_file(&file)?;
     let took = agent.replace(0, |_| {})?;

@@ -13,7 +13,7 @@ use crate::client::history::ClientResult;
 pub mod history;
 
 /// Timeout per attempt. A deleted pod never responds.
-const ATTEMPT_LIMIT: Duration = Duration::from_secs(10);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Environment variable with the address of the in-cluster proxy, for processes outside the cluster.
@@ -22,17 +22,17 @@ pub const TUNNEL_VARIABLE: &str = "DECREE_DOOR";
 static TUNNEL: OnceLock<Option<ureq::Proxy>> = OnceLock::new();
 
 /// Routes all clients that this process creates from now on through a proxy.
-pub fn go_through(address: &str) -> Result<()> {
+pub fn use_proxy(address: &str) -> Result<()> {
     let proxy = ureq::Proxy::new(address).with_context(|| format!("read {address} as a proxy"))?;
     ensure!(TUNNEL.set(Some(proxy)).is_ok(), "the cluster proxy is already configured");
     Ok(())
 }
 
 /// Creates an HTTP agent. It uses the tunnel if there is one, except for loopback addresses.
-pub fn http(base: &str, limit: Duration) -> ureq::Agent {
+pub fn http(base: &str, timeout: Duration) -> ureq::Agent {
     let tunnel = TUNNEL.get_or_init(|| ureq::Proxy::new(&std::env::var(TUNNEL_VARIABLE).ok()?).ok());
     let proxy = tunnel.clone().filter(|_| !base.starts_with("http://127.0.0.1:"));
-    let config = ureq::Agent::config_builder().timeout_global(Some(limit)).http_status_as_error(false);
+    let config = ureq::Agent::config_builder().timeout_global(Some(timeout)).http_status_as_error(false);
     config.proxy(proxy).build().new_agent()
 }
 
@@ -73,13 +73,13 @@ pub struct Outcome {
 impl Client {
     /// `base` is `http://address:port`.
     pub fn new(base: impl Into<String>) -> Self {
-        Self::patient(base, ATTEMPT_LIMIT)
+        Self::with_timeout(base, ATTEMPT_TIMEOUT)
     }
 
     /// Creates a client with a custom timeout per attempt.
-    pub fn patient(base: impl Into<String>, limit: Duration) -> Self {
+    pub fn with_timeout(base: impl Into<String>, timeout: Duration) -> Self {
         let base = base.into();
-        Self { http: http(&base, limit), base }
+        Self { http: http(&base, timeout), base }
     }
 
     /// Sends a request once.
@@ -103,15 +103,15 @@ impl Client {
         Ok(Reply { status: response.status().as_u16(), headers: response.headers().clone(), body })
     }
 
-    /// Retries a request until it gets a final response or `limit` elapses.
-    pub fn send_until_answered(&self, request: &Request, limit: Duration) -> Outcome {
+    /// Retries a request until it gets a final response or `timeout` elapses.
+    pub fn send_with_retries(&self, request: &Request, timeout: Duration) -> Outcome {
         let start = Instant::now();
         let mut attempts = 0;
         loop {
             attempts += 1;
             let last = self.send(request);
             let is_final = last.as_ref().is_ok_and(Reply::is_final);
-            if is_final || start.elapsed() >= limit {
+            if is_final || start.elapsed() >= timeout {
                 return Outcome { last, attempts };
             }
             std::thread::sleep(RETRY_DELAY);
@@ -157,7 +157,7 @@ impl Reply {
 impl Outcome {
     /// What the client can conclude. A retryable response does not reveal whether an earlier attempt took
     /// effect.
-    pub fn fate(&self) -> ClientResult {
+    pub fn result(&self) -> ClientResult {
         match &self.last {
             Ok(reply) if reply.status < 400 => ClientResult::Acknowledged,
             Ok(reply) if reply.is_final() && reply.status < 500 && reply.status != 410 => {
@@ -175,12 +175,12 @@ mod tests {
     use super::*;
 
     /// Serves these status codes in order, and reports the idempotency keys that it receives.
-    fn server(answers: &'static [u16]) -> (Client, mpsc::Receiver<String>) {
+    fn server(statuses: &'static [u16]) -> (Client, mpsc::Receiver<String>) {
         let server = tiny_http::Server::http("127.0.0.1:0").unwrap();
         let client = Client::new(format!("http://{}", server.server_addr().to_ip().unwrap()));
         let (seen, ids) = mpsc::channel();
         std::thread::spawn(move || {
-            for status in answers {
+            for status in statuses {
                 let request = server.recv().unwrap();
                 let id = request.headers().iter().find(|header| header.field.equiv("idempotency-key"));
                 seen.send(id.map(|header| header.value.to_string()).unwrap_or_default()).unwrap();
@@ -191,24 +191,24 @@ mod tests {
     }
 
     #[test]
-    fn what_was_not_answered_is_repeated_under_its_id() {
+    fn retryable_statuses_are_retried_with_the_same_idempotency_key() {
         for method in ["POST", "DELETE"] {
             let (client, ids) = server(&[503, 504, 429, 200]);
             let request = Request { method, path: "/".into(), id: Some("a".into()), ..Request::default() };
-            let outcome = client.send_until_answered(&request, Duration::from_secs(30));
-            assert_eq!((outcome.fate(), outcome.attempts), (ClientResult::Acknowledged, 4));
+            let outcome = client.send_with_retries(&request, Duration::from_secs(30));
+            assert_eq!((outcome.result(), outcome.attempts), (ClientResult::Acknowledged, 4));
             assert_eq!(ids.iter().collect::<Vec<_>>(), ["a"; 4]);
         }
     }
 
     #[test]
-    fn a_refusal_is_final_and_silence_says_nothing() {
+    fn a_404_is_a_refusal_and_a_503_or_connection_error_has_an_unknown_result() {
         let request = Request { method: "PUT", path: "/".into(), body: "b".into(), ..Request::default() };
         let (client, _ids) = server(&[404]);
-        assert_eq!(client.send_until_answered(&request, Duration::ZERO).fate(), ClientResult::Refused);
+        assert_eq!(client.send_with_retries(&request, Duration::ZERO).result(), ClientResult::Refused);
         let (client, _ids) = server(&[503]);
-        assert_eq!(client.send_until_answered(&request, Duration::ZERO).fate(), ClientResult::Unknown);
-        let nobody = Client::new("http://127.0.0.1:1");
-        assert_eq!(nobody.send_until_answered(&request, Duration::ZERO).fate(), ClientResult::Unknown);
+        assert_eq!(client.send_with_retries(&request, Duration::ZERO).result(), ClientResult::Unknown);
+        let unreachable = Client::new("http://127.0.0.1:1");
+        assert_eq!(unreachable.send_with_retries(&request, Duration::ZERO).result(), ClientResult::Unknown);
     }
 }

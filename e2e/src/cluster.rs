@@ -36,7 +36,7 @@ pub const NODES: usize = 3;
 pub const BROKERS: usize = 3;
 
 /// Where Helm installs the operator.
-pub const OPERATORS_NAMESPACE: &str = "decree-system";
+pub const OPERATOR_NAMESPACE: &str = "decree-system";
 /// Name of the operator's Helm release and service account.
 pub const OPERATOR: &str = "decree";
 
@@ -60,7 +60,7 @@ const ROOT: &str = "/var/lib/decree-bed";
 pub struct TestCluster {
     name: String,
     pub(crate) parts: Parts,
-    foreign: Option<ExternalCluster>,
+    external: Option<ExternalCluster>,
     /// Client for the API server proxy.
     pub(crate) api: Arc<OnceLock<Client>>,
 }
@@ -80,27 +80,27 @@ impl TestCluster {
                 && name.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-'),
             "invalid test cluster name {name:?}: use 1 to 20 characters from a-z, 0-9 and -"
         );
-        Ok(Self { name: name.to_owned(), parts: Parts::locate()?, foreign: None, api: Arc::default() })
+        Ok(Self { name: name.to_owned(), parts: Parts::locate()?, external: None, api: Arc::default() })
     }
 
     /// Returns a handle to an external cluster.
-    pub fn foreign(cluster: ExternalCluster) -> Result<Self> {
-        Ok(Self { foreign: Some(cluster), ..Self::named("foreign")? })
+    pub fn external(cluster: ExternalCluster) -> Result<Self> {
+        Ok(Self { external: Some(cluster), ..Self::named("foreign")? })
     }
 
     /// The external cluster, or `None` for a test cluster.
-    pub(crate) fn as_foreign(&self) -> Option<&ExternalCluster> {
-        self.foreign.as_ref()
+    pub(crate) fn as_external(&self) -> Option<&ExternalCluster> {
+        self.external.as_ref()
     }
 
     /// Whether this is a local test cluster, where faults may be injected.
-    pub fn is_own(&self) -> bool {
-        self.foreign.is_none()
+    pub fn is_local(&self) -> bool {
+        self.external.is_none()
     }
 
     /// Fails on an external cluster. `cargo verify` lists the tests that need this as skipped there.
-    pub(crate) fn ensure_own(&self, what: &str) -> Result<()> {
-        ensure!(self.is_own(), "cannot {what} on an external cluster: this needs a local test cluster");
+    pub(crate) fn ensure_local(&self, what: &str) -> Result<()> {
+        ensure!(self.is_local(), "cannot {what} on an external cluster: this needs a local test cluster");
         Ok(())
     }
 
@@ -126,7 +126,7 @@ impl TestCluster {
 
     /// Directory for the state, logs and volumes of all processes.
     pub fn dir(&self) -> PathBuf {
-        match self.foreign {
+        match self.external {
             None => Path::new(ROOT).join(&self.name),
             Some(_) => std::env::temp_dir().join("decree-foreign"),
         }
@@ -138,7 +138,7 @@ impl TestCluster {
     }
 
     /// Kubernetes audit log of the operator's API requests, in JSON Lines format.
-    pub fn operators_requests(&self) -> PathBuf {
+    pub fn operator_audit_log(&self) -> PathBuf {
         self.logs().join("operators-requests.log")
     }
 
@@ -149,12 +149,12 @@ impl TestCluster {
 
     /// Makes a bound volume world-writable. This stands in for `fsGroup`, which does not apply to hostPath
     /// volumes.
-    pub fn open_volume(&self, name: &str) -> Result<()> {
+    pub fn make_volume_writable(&self, name: &str) -> Result<()> {
         let volume = self.kubectl_json(&["get", "persistentvolume", name])?;
         let path = volume["spec"]["hostPath"]["path"].as_str().context("find the volume's folder")?;
-        let folder = self.volumes().join(Path::new(path).file_name().context("find the folder's name")?);
-        fs::set_permissions(&folder, Permissions::from_mode(0o777))
-            .with_context(|| format!("open {}", folder.display()))
+        let directory = self.volumes().join(Path::new(path).file_name().context("find the folder's name")?);
+        fs::set_permissions(&directory, Permissions::from_mode(0o777))
+            .with_context(|| format!("open {}", directory.display()))
     }
 
     /// Path of the administrator's kubeconfig.
@@ -178,7 +178,7 @@ impl TestCluster {
     /// Builds a command that runs in the switch namespace, where Services, pods and brokers are reachable.
     /// The test cluster's kubectl and Helm come first in its `PATH`.
     pub fn command_inside(&self, program: impl AsRef<std::ffi::OsStr>) -> Command {
-        let mut command = if self.foreign.is_some() {
+        let mut command = if self.external.is_some() {
             Command::new(program)
         } else {
             let mut command = Command::new("nsenter");
@@ -198,7 +198,7 @@ impl TestCluster {
     /// Builds a kubectl or Helm command: from `directory` for a test cluster, from `PATH` for an external
     /// cluster.
     pub(crate) fn tool(&self, directory: &Path, name: &str) -> Command {
-        match self.foreign {
+        match self.external {
             None => self.command_inside(directory.join(name)),
             Some(_) => self.command_inside(name),
         }
@@ -206,7 +206,7 @@ impl TestCluster {
 
     /// Full image reference for a short name such as `operator`, `sidecar` or `opa`.
     pub fn image(&self, name: &str) -> String {
-        match &self.foreign {
+        match &self.external {
             None => external::image(name),
             Some(cluster) => external::image_of(&cluster.images, name),
         }
@@ -214,7 +214,7 @@ impl TestCluster {
 
     /// The brokers' plaintext listeners. Empty for an external cluster without Kafka.
     pub fn kafka_bootstrap(&self) -> String {
-        match &self.foreign {
+        match &self.external {
             None => self.kafka_listeners(9092),
             Some(cluster) => cluster.kafka.clone().unwrap_or_default(),
         }
@@ -235,7 +235,7 @@ impl TestCluster {
 
     /// Environment variables for a process that uses this cluster.
     pub fn environment(&self) -> Vec<(&'static str, String)> {
-        if let Some(cluster) = &self.foreign {
+        if let Some(cluster) = &self.external {
             return cluster.environment();
         }
         let path = format!(
@@ -244,7 +244,7 @@ impl TestCluster {
             self.parts.helm.display(),
             std::env::var("PATH").unwrap_or_default()
         );
-        let own = [
+        let common = [
             (CLUSTER_VARIABLE, self.name.clone()),
             ("KUBECONFIG", self.kubeconfig().display().to_string()),
             ("PATH", path),
@@ -255,7 +255,7 @@ impl TestCluster {
             ("DECREE_KAFKA_CERTIFICATES", self.kafka_certificates().display().to_string()),
         ];
         let has_kafka = self.kafka_certificates().exists();
-        own.into_iter().chain(kafka.into_iter().filter(|_| has_kafka)).collect()
+        common.into_iter().chain(kafka.into_iter().filter(|_| has_kafka)).collect()
     }
 
     /// Moves the calling thread into the switch namespace. Threads and processes that it starts later inherit
@@ -275,7 +275,7 @@ impl TestCluster {
         work: impl FnOnce() -> Result<T> + Send,
     ) -> Result<T> {
         let enter_and_work = || {
-            if self.foreign.is_none() {
+            if self.external.is_none() {
                 self.enter_host(host)?;
             }
             work()

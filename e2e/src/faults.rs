@@ -18,7 +18,7 @@ pub mod failover;
 
 /// Direction of the traffic to drop.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Lost {
+pub enum Direction {
     /// The node can send but not receive.
     Incoming,
     /// The node can receive but not send.
@@ -28,10 +28,10 @@ pub enum Lost {
 
 /// The peers whose traffic with a node is dropped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum With {
+pub enum Peers {
     /// Other nodes and their pods. The API server and clients still reach the node.
     OtherNodes,
-    Everybody,
+    All,
 }
 
 impl TestCluster {
@@ -41,23 +41,23 @@ impl TestCluster {
     }
 
     /// Silently drops part of a node's traffic. Connections are not reset.
-    pub fn lose_traffic(&self, node: usize, lost: Lost, with: With) -> Result<()> {
+    pub fn drop_traffic(&self, node: usize, direction: Direction, scope: Peers) -> Result<()> {
         let name = checked_node(self, node)?;
-        let others = (1..=NODES).filter(|other| *other != node && with == With::OtherNodes);
+        let others = (1..=NODES).filter(|other| *other != node && scope == Peers::OtherNodes);
         let peers: Vec<String> =
             others.flat_map(|other| [node_address(other), node_pod_range(other)]).collect();
-        let directions: &[bool] = match lost {
-            Lost::Incoming => &[true],
-            Lost::Outgoing => &[false],
-            Lost::Both => &[true, false],
+        let directions: &[bool] = match direction {
+            Direction::Incoming => &[true],
+            Direction::Outgoing => &[false],
+            Direction::Both => &[true, false],
         };
-        directions.iter().try_for_each(|incoming| network::lose(self, &name, *incoming, &peers))
+        directions.iter().try_for_each(|incoming| network::drop_packets(self, &name, *incoming, &peers))
     }
 
     /// Removes all network faults from a node.
     pub fn heal_node(&self, node: usize) -> Result<()> {
         let name = checked_node(self, node)?;
-        network::lose_nothing(self, &name)?;
+        network::stop_dropping_packets(self, &name)?;
         network::set_link(self, &name, true)
     }
 
@@ -97,31 +97,31 @@ impl TestCluster {
     /// Stops a broker and moves its plaintext listener to another port for its next start.
     pub fn move_broker(&self, broker: usize) -> Result<()> {
         checked_broker(self, broker)?;
-        kafka::place(self, broker, kafka::ELSEWHERE)
+        kafka::set_port(self, broker, kafka::MOVED_PORT)
     }
 
     /// Reverts [`Self::move_broker`], which also stops the broker. A broker that was not moved keeps running.
-    pub fn bring_broker_home(&self, broker: usize) -> Result<()> {
+    pub fn restore_broker_port(&self, broker: usize) -> Result<()> {
         checked_broker(self, broker)?;
-        kafka::place(self, broker, kafka::PLAINTEXT)
+        kafka::set_port(self, broker, kafka::PLAINTEXT)
     }
 
     /// Starts a broker and waits until it has joined the cluster.
     pub fn start_broker(&self, broker: usize) -> Result<()> {
         checked_broker(self, broker)?;
-        kafka::start(self, kafka::Compiled::Quickly, [broker])
+        kafka::start(self, kafka::JitMode::ClientOnly, [broker])
     }
 
     /// Starts all stopped brokers together. After a full outage, a single broker cannot form a quorum.
     pub fn start_brokers(&self) -> Result<()> {
-        self.ensure_own("start brokers")?;
-        kafka::start(self, kafka::Compiled::Quickly, 1..=BROKERS)
+        self.ensure_local("start brokers")?;
+        kafka::start(self, kafka::JitMode::ClientOnly, 1..=BROKERS)
     }
 
     /// Sends a signal to the first process of a container, native sidecars included: `SIGKILL`, `SIGSTOP`, ….
     pub fn kill_container(&self, namespace: &str, pod: &str, container: &str, signal: &str) -> Result<()> {
-        self.ensure_own("kill a container's process")?;
-        let (node, id) = place(&self.get(namespace, "pod", pod)?, container)?;
+        self.ensure_local("kill a container's process")?;
+        let (node, id) = locate(&self.get(namespace, "pod", pod)?, container)?;
         node::runtime_client(self, node)
             .args(["tasks", "kill", "--signal", signal, &id])
             .run(self)
@@ -130,8 +130,8 @@ impl TestCluster {
 
     /// Looks up the process of a running container, so that a test can signal it at a precise moment.
     pub fn container_process(&self, pod: &Value, container: &str) -> Result<ContainerProcess> {
-        self.ensure_own("kill a container's process")?;
-        let (node, id) = place(pod, container)?;
+        self.ensure_local("kill a container's process")?;
+        let (node, id) = locate(pod, container)?;
         let file = node::container_pid(self, node, &id);
         let text = fs::read_to_string(&file).with_context(|| format!("read {}", file.display()))?;
         let pid = text.trim().parse().ok().and_then(Pid::from_raw);
@@ -206,7 +206,7 @@ pub fn node_of(pod: &Value) -> Result<usize> {
 }
 
 /// The node that a pod is on, and the id of its started container.
-fn place(pod: &Value, container: &str) -> Result<(usize, String)> {
+fn locate(pod: &Value, container: &str) -> Result<(usize, String)> {
     let name = &pod["metadata"]["name"];
     let statuses = ["containerStatuses", "initContainerStatuses"]
         .into_iter()
@@ -232,24 +232,24 @@ impl Namespace {
 
     /// Waits until Kubernetes reports a new container in place of the one in `pod`. Until then it may still
     /// report the killed container as ready.
-    pub fn wait_restarted(&self, pod: &Value, container: &str, limit: Duration) -> Result<()> {
+    pub fn wait_restarted(&self, pod: &Value, container: &str, timeout: Duration) -> Result<()> {
         let name = pod["metadata"]["name"].as_str().context("find a pod's name")?;
-        let (_, killed) = place(pod, container)?;
-        self.wait(&format!("{container} in {name} to restart"), limit, || {
-            let (_, now) = place(&self.get_json("pod", name)?, container)?;
+        let (_, killed) = locate(pod, container)?;
+        self.wait(&format!("{container} in {name} to restart"), timeout, || {
+            let (_, now) = locate(&self.get_json("pod", name)?, container)?;
             Ok((now != killed).then_some(()))
         })
     }
 }
 
 fn checked_node(cluster: &TestCluster, node: usize) -> Result<String> {
-    cluster.ensure_own("inject node faults")?;
+    cluster.ensure_local("inject node faults")?;
     ensure!((1..=NODES).contains(&node), "there is no node {node}, only 1 to {NODES}");
     Ok(node_name(node))
 }
 
 fn checked_broker(cluster: &TestCluster, broker: usize) -> Result<String> {
-    cluster.ensure_own("inject broker faults")?;
+    cluster.ensure_local("inject broker faults")?;
     ensure!((1..=BROKERS).contains(&broker), "there is no broker {broker}, only 1 to {BROKERS}");
     Ok(broker_name(broker))
 }

@@ -8,16 +8,16 @@ use anyhow::{Context, Result, ensure};
 
 use crate::cluster::TestCluster;
 use crate::cluster::images::{self, Image};
-pub use crate::cluster::{OPERATOR as RELEASE, OPERATORS_NAMESPACE as NAMESPACE};
+pub use crate::cluster::{OPERATOR as RELEASE, OPERATOR_NAMESPACE as NAMESPACE};
 use crate::parts::progress::Progress;
-use crate::util::command::finish_silently;
+use crate::util::command::run_uncaptured;
 
 /// Output directory of the Cargo profile that tests use.
 const TEST_PROFILE: &str = "debug";
 /// Cargo profile of released images.
 const RELEASE_PROFILE: &str = "dist";
 /// Long enough for the whole test suite on a busy machine.
-const RUN_LIMIT: Duration = Duration::from_secs(3 * 3600);
+const RUN_TIMEOUT: Duration = Duration::from_secs(3 * 3600);
 
 /// The root of the checkout that this program was built from.
 pub fn workspace() -> PathBuf {
@@ -41,8 +41,8 @@ pub fn cargo(cluster: &TestCluster, arguments: &[&str]) -> Result<Command> {
     let target = target_directory(cluster)?;
     let copy = decree_start::prepare(&mut cargo, &workspace(), &target).context("prepare cargo")?;
     let copy = copy.with_context(|| {
-        let folder = target.display();
-        format!("another checkout is being compiled in {folder}; wait for it, or set CARGO_TARGET_DIR to another directory")
+        let directory = target.display();
+        format!("another checkout is being compiled in {directory}; wait for it, or set CARGO_TARGET_DIR to another directory")
     })?;
     cargo.args(arguments).current_dir(copy);
     Ok(cargo)
@@ -50,7 +50,7 @@ pub fn cargo(cluster: &TestCluster, arguments: &[&str]) -> Result<Command> {
 
 /// Runs a command to completion with its output visible.
 pub fn check(command: &mut Command, what: &str) -> Result<()> {
-    let status = finish_silently(what, command, RUN_LIMIT)?;
+    let status = run_uncaptured(what, command, RUN_TIMEOUT)?;
     ensure!(status.success(), "{what} failed ({status}); see its output above");
     Ok(())
 }
@@ -69,7 +69,7 @@ pub fn build(cluster: &TestCluster, progress: &Progress) -> Result<()> {
 
 /// Compiles packages with the release image profile and returns the binary directory. Benchmarks need this
 /// profile, and an optimized build can fail where a debug build succeeds.
-pub fn build_for_users(cluster: &TestCluster, packages: &[&str], progress: &Progress) -> Result<PathBuf> {
+pub fn build_release(cluster: &TestCluster, packages: &[&str], progress: &Progress) -> Result<PathBuf> {
     progress.step(&format!("compiling {} with the dist profile", packages.join(" and ")), None, || {
         let mut build = cargo(cluster, &["build", "--locked", "--quiet", "--profile", RELEASE_PROFILE])?;
         packages.iter().for_each(|package| _ = build.args(["--package", package]));
@@ -151,8 +151,8 @@ pub fn helm(cluster: &TestCluster, progress: &Progress) -> Result<()> {
 }
 
 /// Builds, loads and installs only the operator, with the release image profile.
-pub fn operator_for_users(cluster: &TestCluster, progress: &Progress) -> Result<()> {
-    build_for_users(cluster, &["decree-operator"], progress)?;
+pub fn release_operator(cluster: &TestCluster, progress: &Progress) -> Result<()> {
+    build_release(cluster, &["decree-operator"], progress)?;
     progress.step("loading the operator image onto the nodes", None, || {
         images::load(cluster, &operator_image(cluster, RELEASE_PROFILE)?)
     })?;
@@ -184,7 +184,7 @@ fn install_release(cluster: &TestCluster, release: &Path, progress: &Progress) -
 fn helm_of(cluster: &TestCluster, profile: &str, progress: &Progress) -> Result<()> {
     progress.step("installing Decree with Helm", None, || {
         let mut values = values(cluster);
-        if cluster.as_foreign().is_none() {
+        if cluster.as_external().is_none() {
             // The tag is reused across builds, so annotate the pods with the digest to trigger a rollout.
             let image = operator_image(cluster, profile)?.digest();
             values.push(format!("podAnnotations.image=sha256-{image}"));
@@ -195,8 +195,8 @@ fn helm_of(cluster: &TestCluster, profile: &str, progress: &Progress) -> Result<
 
 fn install_charts(cluster: &TestCluster, charts: &Path, values: &[String]) -> Result<()> {
     let [crds, decree] = ["decree-crds", "decree"].map(|name| charts.join(name).display().to_string());
-    let place = ["--namespace", NAMESPACE, "--create-namespace", "--wait", "--timeout", "180s"];
-    cluster.helm(&[&["upgrade", "--install", "decree-crds", &crds][..], &place].concat())?;
+    let options = ["--namespace", NAMESPACE, "--create-namespace", "--wait", "--timeout", "180s"];
+    cluster.helm(&[&["upgrade", "--install", "decree-crds", &crds][..], &options].concat())?;
     let set: Vec<&str> = values.iter().flat_map(|value| ["--set", value.as_str()]).collect();
-    cluster.helm(&[&["upgrade", "--install", RELEASE, &decree][..], &place, &set].concat()).map(drop)
+    cluster.helm(&[&["upgrade", "--install", RELEASE, &decree][..], &options, &set].concat()).map(drop)
 }

@@ -10,7 +10,7 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::util::command::until_ended_or;
+use crate::util::command::wait_or_kill_with;
 
 mod report;
 
@@ -18,11 +18,11 @@ use report::Report;
 
 /// When test output is displayed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Shown {
+pub enum OutputMode {
     /// Streamed as it arrives.
-    AtOnce,
+    Streamed,
     /// Buffered until the end, because other output is being displayed.
-    AtTheEnd,
+    Buffered,
 }
 
 /// Numbers of passed and failed tests, summed over test binaries.
@@ -51,7 +51,13 @@ pub fn short_or_long<T>(short: T, long: T) -> T {
 ///
 /// # Errors
 /// If a test fails, with its output. On timeout, after killing the binary and all of its descendants.
-pub fn check(what: &str, command: &mut Command, limit: Duration, shown: Shown, tally: &Tally) -> Result<()> {
+pub fn check(
+    what: &str,
+    command: &mut Command,
+    timeout: Duration,
+    mode: OutputMode,
+    tally: &Tally,
+) -> Result<()> {
     let mut child = command
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
@@ -60,7 +66,7 @@ pub fn check(what: &str, command: &mut Command, limit: Duration, shown: Shown, t
     let mut output = child.stdout.take().with_context(|| format!("open the output of {what}"))?;
     let captured = Arc::<Mutex<Captured>>::default();
     let shared = Arc::clone(&captured);
-    let passing = std::thread::spawn(move || -> std::io::Result<()> {
+    let forwarder = std::thread::spawn(move || -> std::io::Result<()> {
         let mut buffer = [0; 8192];
         loop {
             let read = output.read(&mut buffer)?;
@@ -68,15 +74,15 @@ pub fn check(what: &str, command: &mut Command, limit: Duration, shown: Shown, t
                 return Ok(());
             }
             let mut captured = shared.lock();
-            captured.report.see(&buffer[..read]);
+            captured.report.feed(&buffer[..read]);
             captured.pending.extend(&buffer[..read]);
-            if shown == Shown::AtOnce {
+            if mode == OutputMode::Streamed {
                 captured.flush()?;
             }
         }
     });
-    let status = until_ended_or(what, &mut child, limit, kill_tree)?;
-    let passed = status.map(|_| passing.join());
+    let status = wait_or_kill_with(what, &mut child, timeout, kill_tree)?;
+    let passed = status.map(|_| forwarder.join());
     let mut captured = captured.lock();
     let (passed_tests, failed_tests) = captured.report.counts();
     let succeeded = status.is_some_and(|status| status.success());
@@ -84,8 +90,8 @@ pub fn check(what: &str, command: &mut Command, limit: Duration, shown: Shown, t
     tally.failed.fetch_add(failed_tests.max((!succeeded).into()), Ordering::Relaxed);
     captured.flush().with_context(|| format!("forward the output of {what}"))?;
     let Some((status, passed)) = status.zip(passed) else {
-        let hung = captured.report.under_way();
-        bail!("{what} timed out after {} s; tests still running: {hung}", limit.as_secs());
+        let hung = captured.report.running();
+        bail!("{what} timed out after {} s; tests still running: {hung}", timeout.as_secs());
     };
     passed
         .map_err(|_| anyhow!("the thread that forwards the output of {what} panicked"))?
@@ -103,9 +109,9 @@ struct Captured {
 
 impl Captured {
     fn flush(&mut self) -> std::io::Result<()> {
-        let mut own = std::io::stdout().lock();
-        own.write_all(&std::mem::take(&mut self.pending))?;
-        own.flush()
+        let mut stdout = std::io::stdout().lock();
+        stdout.write_all(&std::mem::take(&mut self.pending))?;
+        stdout.flush()
     }
 }
 
@@ -137,16 +143,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_hangs_is_killed_with_what_it_started() {
-        let begun = Instant::now();
-        let mut hangs = Command::new("sh");
-        hangs.args(["-c", "echo 'test hung ... '; sleep 600; echo never"]);
+    fn a_hung_test_binary_is_killed_with_its_descendants() {
+        let started = Instant::now();
+        let mut command = Command::new("sh");
+        command.args(["-c", "echo 'test hung ... '; sleep 600; echo never"]);
         let tally = Tally::default();
-        let error = check("tests", &mut hangs, Duration::from_secs(2), Shown::AtTheEnd, &tally)
+        let error = check("tests", &mut command, Duration::from_secs(2), OutputMode::Buffered, &tally)
             .unwrap_err()
             .to_string();
         assert!(error.contains("timed out after 2 s") && error.contains("hung"), "{error}");
-        assert!(begun.elapsed() < Duration::from_secs(60), "a descendant kept the output pipe open");
+        assert!(started.elapsed() < Duration::from_secs(60), "a descendant kept the output pipe open");
         assert_eq!((tally.passed(), tally.failed()), (0, 1));
     }
 }

@@ -23,7 +23,7 @@ pub(crate) fn run(cluster: &TestCluster) -> Result<()> {
         other["metadata"]["labels"] = json!({"app": "other"});
         let api = cluster.api_server()?;
         let path = format!("/api/v1/namespaces/{}/pods?dryRun=All", namespace.name());
-        let (asked, not) = cluster.inside(|| {
+        let (injected, uninjected) = cluster.inside(|| {
             let client = api.client();
             let mut times = (Vec::new(), Vec::new());
             for number in 0..PODS + WARMUP_PODS {
@@ -38,11 +38,11 @@ pub(crate) fn run(cluster: &TestCluster) -> Result<()> {
         })?;
         println!("\nDry-run pod creation, {PODS} of each kind, sequential\n");
         println!("{:44} {:>9} {:>9}", "", "p50", "p99");
-        let (asked, not) = (
-            print_row("agent pod, injected by the webhook", asked),
-            print_row("other pod, webhook not called", not),
+        let (injected, uninjected) = (
+            print_row("agent pod, injected by the webhook", injected),
+            print_row("other pod, webhook not called", uninjected),
         );
-        println!("{:44} {:>9} {:>6.1} ms   goal 50", "p99 added by the webhook", "", asked - not);
+        println!("{:44} {:>9} {:>6.1} ms   goal 50", "p99 added by the webhook", "", injected - uninjected);
         Ok(())
     })
 }
@@ -57,12 +57,13 @@ fn time_creation(client: &Client, path: &str, pod: &Value, containers: usize) ->
         body: pod.to_string(),
         ..Request::default()
     };
-    let begun = Instant::now();
+    let started = Instant::now();
     let reply = client.send(&request)?;
-    let took = begun.elapsed();
+    let took = started.elapsed();
     ensure!(reply.status == 201, "{}: {}", reply.status, reply.body);
-    let made: Value = serde_json::from_str(&reply.body).with_context(|| format!("read {:?}", reply.body))?;
-    let spec = &made["spec"];
+    let created: Value =
+        serde_json::from_str(&reply.body).with_context(|| format!("read {:?}", reply.body))?;
+    let spec = &created["spec"];
     let count = |field: &str| spec[field].as_array().map_or(0, Vec::len);
     ensure!(count("containers") + count("initContainers") == containers, "{spec}");
     Ok(took)

@@ -19,11 +19,11 @@ use tokio::sync::Mutex;
 use tokio::task::block_in_place;
 
 use crate::agents::{Agents, Programs};
-use crate::http::Caller;
+use crate::http::HttpConnection;
 use crate::numbers::{median, percentile};
 use crate::servers::Server;
 use crate::sidecars::Group;
-use crate::{MEMBERS, PAYLOAD, ROUNDS, Turn, again, etcd, side_by_side};
+use crate::{MEMBERS, PAYLOAD, ROUNDS, Round, etcd, repeat_for, run_clients};
 
 /// Writes overwrite this many keys in turn, so that the state does not grow.
 const KEYS: usize = 1000;
@@ -47,20 +47,20 @@ impl Work {
     }
 
     /// Runs one round, with the clients spread over `servers`.
-    async fn turn(self, servers: &[SocketAddr], clients: usize, turn: Duration) -> Result<Turn> {
+    async fn round(self, servers: &[SocketAddr], clients: usize, round: Duration) -> Result<Round> {
         let mut running = Vec::new();
         for server in servers.iter().cycle().take(clients) {
-            let caller = Arc::new(Mutex::new(Caller::connect(*server).await?));
-            running.push(again(turn, move || {
-                let caller = caller.clone();
+            let client = Arc::new(Mutex::new(HttpConnection::connect(*server).await?));
+            running.push(repeat_for(round, move || {
+                let client = client.clone();
                 async move {
-                    let status = caller.lock().await.send(self.request()?).await?;
+                    let status = client.lock().await.send(self.request()?).await?;
                     ensure!(matches!(status, 200 | 204), "{self:?} returned status {status}");
                     Ok(())
                 }
             }));
         }
-        side_by_side(&[], turn, running).await
+        run_clients(&[], round, running).await
     }
 }
 
@@ -88,68 +88,68 @@ pub(crate) async fn run(
     clients: &[usize],
     selected: &[Part],
 ) -> Result<()> {
-    let (etcd, turn) = (etcd::Cluster::start(&parts.etcd.join("etcd")).await?, seconds / ROUNDS);
+    let (etcd, round) = (etcd::Cluster::start(&parts.etcd.join("etcd")).await?, seconds / ROUNDS);
     println!("\nMedians of {ROUNDS} alternating rounds\n");
     println!("| Work | Clients | System | Per second | p50 |\n| --- | --- | --- | --- | --- |");
     for part in selected {
         match part {
-            Part::Queries => queries(programs, clients, turn).await?,
-            Part::Writes => writes(programs, &etcd, clients, turn).await?,
-            Part::Batches => batches(&programs.sidecar, &etcd, clients, turn).await?,
+            Part::Queries => queries(programs, clients, round).await?,
+            Part::Writes => writes(programs, &etcd, clients, round).await?,
+            Part::Batches => batches(&programs.sidecar, &etcd, clients, round).await?,
         }
     }
     Ok(())
 }
 
-async fn queries(programs: &Programs, clients: &[usize], turn: Duration) -> Result<()> {
+async fn queries(programs: &Programs, clients: &[usize], round: Duration) -> Result<()> {
     let agents = block_in_place(|| Agents::start(programs, MEMBERS, Value::Null))?;
     let (proxy, opa) = (agents.proxy_address(0), block_in_place(|| Server::opa(&programs.opa))?);
     let nginx = block_in_place(|| Server::nginx(opa.address))?;
     for server in [proxy, opa.address] {
-        let mut caller = Caller::connect(server).await?;
+        let mut client = HttpConnection::connect(server).await?;
         for key in 0..KEYS {
-            ensure!(caller.send(put(key)?).await? == 204, "cannot write key {key}");
+            ensure!(client.send(put(key)?).await? == 204, "cannot write key {key}");
         }
     }
     for &clients in clients {
         let mut systems = [("Decree", proxy), ("nginx", nginx.address), ("OPA alone", opa.address)]
             .map(|(name, server)| (name, server, Vec::new()));
         for _ in 0..ROUNDS {
-            for (_, server, turns) in &mut systems {
-                turns.push(Work::Query.turn(&[*server], clients, turn).await?);
+            for (_, server, rounds) in &mut systems {
+                rounds.push(Work::Query.round(&[*server], clients, round).await?);
             }
         }
-        systems.into_iter().for_each(|(name, _, turns)| print_row("Query", clients, name, turns));
+        systems.into_iter().for_each(|(name, _, rounds)| print_row("Query", clients, name, rounds));
     }
     Ok(())
 }
 
-async fn writes(programs: &Programs, etcd: &etcd::Cluster, clients: &[usize], turn: Duration) -> Result<()> {
+async fn writes(programs: &Programs, etcd: &etcd::Cluster, clients: &[usize], round: Duration) -> Result<()> {
     let mut agents = block_in_place(|| Agents::start(programs, MEMBERS, Value::Null))?;
     let proxies: Vec<_> = (0..MEMBERS).map(|n| agents.proxy_address(n)).collect();
-    let mut commands = Work::Write.turn(&proxies, 1, turn).await?.latencies.len();
+    let mut commands = Work::Write.round(&proxies, 1, round).await?.latencies.len();
     for &clients in clients {
-        let (mut ours, mut theirs, mut costs) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut decree_rounds, mut etcd_rounds, mut costs) = (Vec::new(), Vec::new(), Vec::new());
         for _ in 0..ROUNDS {
-            theirs.push(etcd.turn(clients, turn).await?);
-            let (writes, cost) = write(&agents, &proxies, clients, turn).await?;
+            etcd_rounds.push(etcd.round(clients, round).await?);
+            let (writes, cost) = write(&agents, &proxies, clients, round).await?;
             commands += writes.latencies.len();
-            ours.push(writes);
+            decree_rounds.push(writes);
             costs.push(cost);
         }
         let [leader, follower] = [0, 1].map(|role| median(costs.iter().map(|cost| cost[role]).collect()));
         let system = format!("Decree (CPU: leader {leader:.0} µs, follower {follower:.0} µs)");
-        print_row("Applied PUT", clients, &system, ours);
-        print_row("Applied PUT", clients, "etcd", theirs);
+        print_row("Applied PUT", clients, &system, decree_rounds);
+        print_row("Applied PUT", clients, "etcd", etcd_rounds);
     }
     let opa = block_in_place(|| Server::opa(&programs.opa))?;
-    let (mut bare, mut replays) = (Vec::new(), Vec::new());
+    let (mut direct, mut replays) = (Vec::new(), Vec::new());
     for _ in 0..ROUNDS {
-        bare.push(Work::Write.turn(&[opa.address], 1, turn).await?);
+        direct.push(Work::Write.round(&[opa.address], 1, round).await?);
         replays.push(block_in_place(|| replay_rate(&mut agents))?);
     }
     println!("| Replay of {commands} PUTs | | Decree | {:.0} | |", median(replays));
-    print_row("PUT", 1, "OPA alone", bare);
+    print_row("PUT", 1, "OPA alone", direct);
     Ok(())
 }
 
@@ -171,10 +171,10 @@ fn replay_rate(agents: &mut Agents<'_>) -> Result<f64> {
 }
 
 /// OPA has no batch endpoint, so this uses applications that respond immediately.
-async fn batches(sidecar: &Path, etcd: &etcd::Cluster, clients: &[usize], turn: Duration) -> Result<()> {
-    let with_batches = |mut document: Value| {
-        document["classes"][0]["batch"] = json!({});
-        document
+async fn batches(sidecar: &Path, etcd: &etcd::Cluster, clients: &[usize], round: Duration) -> Result<()> {
+    let with_batches = |mut config: Value| {
+        config["classes"][0]["batch"] = json!({});
+        config
     };
     let single = Group::start(sidecar, &Value::Null).await?;
     let batched = Group::start_with(sidecar, MEMBERS, with_batches).await?;
@@ -182,11 +182,11 @@ async fn batches(sidecar: &Path, etcd: &etcd::Cluster, clients: &[usize], turn: 
     for &clients in clients {
         let mut rows = ["Decree, one by one", "Decree, in batches", "etcd"].map(|name| (name, Vec::new()));
         for _ in 0..ROUNDS {
-            rows[0].1.push(single.turn_posting(request, clients, turn).await?);
-            rows[1].1.push(batched.turn_posting(request, clients, turn).await?);
-            rows[2].1.push(etcd.turn(clients, turn).await?);
+            rows[0].1.push(single.round_posting(request, clients, round).await?);
+            rows[1].1.push(batched.round_posting(request, clients, round).await?);
+            rows[2].1.push(etcd.round(clients, round).await?);
         }
-        rows.into_iter().for_each(|(name, turns)| print_row("Applied command", clients, name, turns));
+        rows.into_iter().for_each(|(name, rounds)| print_row("Applied command", clients, name, rounds));
     }
     Ok(())
 }
@@ -201,24 +201,24 @@ async fn write(
     agents: &Agents<'_>,
     proxies: &[SocketAddr],
     clients: usize,
-    turn: Duration,
-) -> Result<(Turn, [f64; 2])> {
+    round: Duration,
+) -> Result<(Round, [f64; 2])> {
     let (leader, follower) =
         block_in_place(|| anyhow::Ok((agents.with_role("Leader")?, agents.follower()?)))?;
     let (leader, follower) =
         (Usage::of(agents.sidecar_pid(leader))?, Usage::of(agents.sidecar_pid(follower))?);
-    let writes = Work::Write.turn(proxies, clients, turn).await?;
+    let writes = Work::Write.round(proxies, clients, round).await?;
     let cost = [leader.read()?, follower.read()?].map(|(_, cores)| cores * 1e6 / rate(&writes));
     Ok((writes, cost))
 }
 
-pub(crate) fn rate(turn: &Turn) -> f64 {
-    turn.latencies.len() as f64 / turn.seconds
+pub(crate) fn rate(round: &Round) -> f64 {
+    round.latencies.len() as f64 / round.seconds
 }
 
-fn print_row(work: &str, clients: usize, system: &str, mut turns: Vec<Turn>) {
+fn print_row(work: &str, clients: usize, system: &str, mut rounds: Vec<Round>) {
     let p50 =
-        median(turns.iter_mut().map(|turn| percentile(&mut turn.latencies, 0.5).as_secs_f64()).collect());
-    let rate = median(turns.iter().map(rate).collect());
+        median(rounds.iter_mut().map(|round| percentile(&mut round.latencies, 0.5).as_secs_f64()).collect());
+    let rate = median(rounds.iter().map(rate).collect());
     println!("| {work} | {clients} | {system} | {rate:.0} | {:.2} ms |", p50 * 1000.0);
 }

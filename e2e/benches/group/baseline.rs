@@ -19,7 +19,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Mutex, mpsc, oneshot, watch};
 
-use crate::{MEMBERS, PAYLOAD, Turn, again, side_by_side};
+use crate::{MEMBERS, PAYLOAD, Round, repeat_for, run_clients};
 
 /// Maximum batch size, larger than any client count.
 const MAX_BATCH: usize = 1024;
@@ -27,56 +27,56 @@ const MAX_BATCH: usize = 1024;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A payload, and the channel to notify once a quorum has it on disk.
-type Waiting = (Vec<u8>, oneshot::Sender<()>);
-type Queue = mpsc::Sender<Waiting>;
+type Pending = (Vec<u8>, oneshot::Sender<()>);
+type Queue = mpsc::Sender<Pending>;
 
 /// The baseline cluster. Its members are threads that run until the process exits.
-pub(crate) struct Least {
+pub(crate) struct Baseline {
     leader: SocketAddr,
     /// HTTP endpoint that accepts the same proposals as a sidecar.
     pub(crate) http: SocketAddr,
-    _folder: tempfile::TempDir,
+    _directory: tempfile::TempDir,
 }
 
-impl Least {
+impl Baseline {
     pub(crate) async fn start() -> Result<Self> {
-        let folder = tempfile::tempdir()?;
-        let file = |n: usize| File::create(folder.path().join(n.to_string()));
+        let directory = tempfile::tempdir()?;
+        let file = |n: usize| File::create(directory.path().join(n.to_string()));
         let mut followers = Vec::new();
         for n in 1..MEMBERS {
             let (listener, log) = (std::net::TcpListener::bind("127.0.0.1:0")?, file(n)?);
             followers.push(listener.local_addr()?);
             member(move || follow(&listener, log));
         }
-        let (log, (leads, leader)) = (file(0)?, oneshot::channel());
+        let (log, (started_sender, leader)) = (file(0)?, oneshot::channel());
         member(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-            runtime.block_on(lead(log, &followers, leads))
+            runtime.block_on(lead(log, &followers, started_sender))
         });
         let (leader, queue) = leader.await.context("the leader did not start")?;
         // Serve HTTP off the leader's thread, so that requests are read while it blocks on the disk.
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let http = listener.local_addr()?;
         tokio::spawn(accept(listener, queue, serve_http));
-        Ok(Self { leader, http, _folder: folder })
+        Ok(Self { leader, http, _directory: directory })
     }
 
-    pub(crate) async fn turn(&self, clients: usize, turn: Duration) -> Result<Turn> {
+    pub(crate) async fn round(&self, clients: usize, round: Duration) -> Result<Round> {
         let mut running = Vec::new();
         for _ in 0..clients {
             let stream = Arc::new(Mutex::new(connect(self.leader).await?));
-            running.push(again(turn, move || {
+            running.push(repeat_for(round, move || {
                 let stream = stream.clone();
                 async move {
                     let mut stream = stream.lock().await;
                     stream.write_all(&[7; PAYLOAD]).await?;
-                    let answered = tokio::time::timeout(REQUEST_TIMEOUT, stream.read_exact(&mut [0])).await;
-                    answered.context("request timed out")?.context("the leader exited")?;
+                    let responded = tokio::time::timeout(REQUEST_TIMEOUT, stream.read_exact(&mut [0])).await;
+                    responded.context("request timed out")?.context("the leader exited")?;
                     Ok(())
                 }
             }));
         }
-        side_by_side(&[], turn, running).await
+        run_clients(&[], round, running).await
     }
 }
 
@@ -94,47 +94,47 @@ async fn connect(to: SocketAddr) -> Result<TcpStream> {
 async fn lead(
     mut log: File,
     followers: &[SocketAddr],
-    leads: oneshot::Sender<(SocketAddr, Queue)>,
+    started_sender: oneshot::Sender<(SocketAddr, Queue)>,
 ) -> Result<()> {
-    let (has, mut had) = watch::channel(0_u64);
-    let has = Arc::new(has);
-    let mut ways = Vec::new();
+    let (acked_sender, mut acked) = watch::channel(0_u64);
+    let acked_sender = Arc::new(acked_sender);
+    let mut writers = Vec::new();
     for follower in followers {
-        let (mut answers, way) = connect(*follower).await?.into_split();
-        let has = has.clone();
+        let (mut responses, writer) = connect(*follower).await?.into_split();
+        let acked_sender = acked_sender.clone();
         tokio::spawn(async move {
             for number in 1.. {
-                if answers.read_exact(&mut [0]).await.is_err() {
+                if responses.read_exact(&mut [0]).await.is_err() {
                     return;
                 }
                 // One of the two followers completes the quorum.
-                has.send_if_modified(|had| std::mem::replace(had, number.max(*had)) < number);
+                acked_sender.send_if_modified(|acked| std::mem::replace(acked, number.max(*acked)) < number);
             }
         });
-        ways.push(way);
+        writers.push(writer);
     }
     // Drop this sender so that waiting fails once both followers are gone.
-    drop(has);
+    drop(acked_sender);
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let (queue, mut waiting) = mpsc::channel(MAX_BATCH);
-    let _ = leads.send((listener.local_addr()?, queue.clone()));
+    let _ = started_sender.send((listener.local_addr()?, queue.clone()));
     tokio::spawn(accept(listener, queue, serve));
     for number in 1.. {
-        let mut batch: Vec<Waiting> = Vec::new();
+        let mut batch: Vec<Pending> = Vec::new();
         if waiting.recv_many(&mut batch, MAX_BATCH).await == 0 {
             break;
         }
         let bytes: Vec<u8> = batch.iter().flat_map(|(payload, _)| payload).copied().collect();
         let framed = [&u32::try_from(bytes.len())?.to_be_bytes(), &bytes[..]].concat();
-        for way in &mut ways {
-            way.write_all(&framed).await?;
+        for writer in &mut writers {
+            writer.write_all(&framed).await?;
         }
         // Blocking is fine here, because the leader has no other work.
         log.write_all(&bytes)?;
         log.sync_data()?;
-        had.wait_for(|had| *had >= number).await?;
-        for (_, answer) in batch {
-            let _ = answer.send(());
+        acked.wait_for(|acked| *acked >= number).await?;
+        for (_, response) in batch {
+            let _ = response.send(());
         }
     }
     Ok(())
@@ -160,7 +160,7 @@ async fn serve(mut client: TcpStream, queue: Queue) -> Result<()> {
 }
 
 async fn serve_http(client: TcpStream, queue: Queue) -> Result<()> {
-    let take = async |request: Request<Incoming>| {
+    let handle = async |request: Request<Incoming>| {
         let ordered = async { order(request.into_body().collect().await?.to_bytes().to_vec(), &queue).await };
         let status = if ordered.await.is_ok() { StatusCode::ACCEPTED } else { StatusCode::BAD_GATEWAY };
         let mut response = Response::new(Empty::<Bytes>::new());
@@ -168,14 +168,14 @@ async fn serve_http(client: TcpStream, queue: Queue) -> Result<()> {
         Ok::<_, Infallible>(response)
     };
     Ok(hyper::server::conn::http1::Builder::new()
-        .serve_connection(TokioIo::new(client), service_fn(take))
+        .serve_connection(TokioIo::new(client), service_fn(handle))
         .await?)
 }
 
 async fn order(payload: Vec<u8>, queue: &Queue) -> Result<()> {
-    let (answer, answered) = oneshot::channel();
-    queue.send((payload, answer)).await?;
-    Ok(answered.await?)
+    let (response, responded) = oneshot::channel();
+    queue.send((payload, response)).await?;
+    Ok(responded.await?)
 }
 
 fn follow(listener: &std::net::TcpListener, mut log: File) -> Result<()> {

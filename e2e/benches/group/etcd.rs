@@ -13,15 +13,15 @@ use hyper::client::conn::http2::{SendRequest, handshake};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::net::TcpStream;
 
-use crate::{MEMBERS, PAYLOAD, Turn, again, free, side_by_side};
+use crate::{MEMBERS, PAYLOAD, Round, free_address, repeat_for, run_clients};
 
-const READY_LIMIT: Duration = Duration::from_secs(30);
-const PUT_LIMIT: Duration = Duration::from_secs(20);
+const READY_TIMEOUT: Duration = Duration::from_secs(30);
+const PUT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The etcd processes, killed on drop.
 pub(crate) struct Cluster {
     children: Vec<Child>,
-    _folder: tempfile::TempDir,
+    _directory: tempfile::TempDir,
     /// Client addresses, leader first.
     clients: Vec<SocketAddr>,
 }
@@ -37,9 +37,9 @@ impl Drop for Cluster {
 
 impl Cluster {
     pub(crate) async fn start(etcd: &Path) -> Result<Self> {
-        let folder = tempfile::tempdir()?;
-        let peers = (0..MEMBERS).map(|_| free()).collect::<Result<Vec<_>>>()?;
-        let clients = (0..MEMBERS).map(|_| free()).collect::<Result<Vec<_>>>()?;
+        let directory = tempfile::tempdir()?;
+        let peers = (0..MEMBERS).map(|_| free_address()).collect::<Result<Vec<_>>>()?;
+        let clients = (0..MEMBERS).map(|_| free_address()).collect::<Result<Vec<_>>>()?;
         let all: Vec<_> = peers.iter().enumerate().map(|(n, peer)| format!("m{n}=http://{peer}")).collect();
         let mut children = Vec::new();
         for n in 0..MEMBERS {
@@ -47,7 +47,7 @@ impl Cluster {
             let mut command = Command::new(etcd);
             command
                 .arg(format!("--name=m{n}"))
-                .arg(format!("--data-dir={}", folder.path().join(n.to_string()).display()));
+                .arg(format!("--data-dir={}", directory.path().join(n.to_string()).display()));
             command
                 .arg(format!("--listen-peer-urls={peer}"))
                 .arg(format!("--initial-advertise-peer-urls={peer}"));
@@ -58,45 +58,45 @@ impl Cluster {
             command.stdout(Stdio::null()).stderr(Stdio::null());
             children.push(command.spawn().with_context(|| format!("start {}", etcd.display()))?);
         }
-        let mut cluster = Self { children, _folder: folder, clients };
+        let mut cluster = Self { children, _directory: directory, clients };
         cluster.leader_first().await?;
         Ok(cluster)
     }
 
     async fn leader_first(&mut self) -> Result<()> {
-        let begun = Instant::now();
+        let started = Instant::now();
         loop {
             for n in 0..MEMBERS {
                 let url = format!("http://{}/v3/maintenance/status", self.clients[n]);
-                let leads = tokio::task::spawn_blocking(move || leads(&url)).await?;
-                if leads.unwrap_or(false) {
+                let is_leader = tokio::task::spawn_blocking(move || is_leader(&url)).await?;
+                if is_leader.unwrap_or(false) {
                     self.children.swap(0, n);
                     self.clients.swap(0, n);
                     return Ok(());
                 }
             }
-            ensure!(begun.elapsed() < READY_LIMIT, "etcd has no leader after {READY_LIMIT:?}");
+            ensure!(started.elapsed() < READY_TIMEOUT, "etcd has no leader after {READY_TIMEOUT:?}");
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     }
 
-    pub(crate) async fn turn(&self, clients: usize, turn: Duration) -> Result<Turn> {
+    pub(crate) async fn round(&self, clients: usize, round: Duration) -> Result<Round> {
         static KEYS: AtomicU64 = AtomicU64::new(0);
         let mut running = Vec::new();
         for n in 0..clients {
             let connection = connect(self.clients[n % MEMBERS]).await?;
-            running.push(again(turn, move || {
+            running.push(repeat_for(round, move || {
                 let key = format!("key-{}", KEYS.fetch_add(1, Ordering::Relaxed));
                 put(connection.clone(), key)
             }));
         }
         let pids: Vec<_> = self.children.iter().map(Child::id).collect();
-        side_by_side(&pids, turn, running).await
+        run_clients(&pids, round, running).await
     }
 }
 
 /// Whether the member at this URL is the leader.
-fn leads(url: &str) -> Result<bool> {
+fn is_leader(url: &str) -> Result<bool> {
     let status: serde_json::Value =
         ureq::post(url).send_json(serde_json::json!({}))?.body_mut().read_json()?;
     Ok(status["leader"].is_string() && status["leader"] == status["header"]["member_id"])
@@ -133,7 +133,7 @@ async fn put(mut connection: SendRequest<Full<Bytes>>, key: String) -> Result<()
         .header("content-type", "application/grpc")
         .header("te", "trailers")
         .body(Full::new(body.freeze()))?;
-    let answer = async {
+    let exchange = async {
         let response = connection.send_request(request).await?;
         ensure!(response.status() == 200, "put returned HTTP status {}", response.status());
         let body = response.into_body().collect().await?;
@@ -142,5 +142,5 @@ async fn put(mut connection: SendRequest<Full<Bytes>>, key: String) -> Result<()
             other => bail!("put returned gRPC status {other:?}"),
         }
     };
-    tokio::time::timeout(PUT_LIMIT, answer).await.context("request timed out")?
+    tokio::time::timeout(PUT_TIMEOUT, exchange).await.context("request timed out")?
 }

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use crate::numbers::{median, ms, percentile};
 use crate::receiver::{self, Busy};
 use crate::sidecars::Group;
-use crate::{MEMBERS, Turn, free};
+use crate::{MEMBERS, Round, free_address};
 
 /// More rounds than the other tables, because the cost of tracing is close to the noise.
 const ROUNDS: u32 = 9;
@@ -36,7 +36,7 @@ fn start_redis(at: SocketAddr) -> Result<Redis> {
 }
 
 pub(crate) async fn run(sidecar: &Path, seconds: Duration, clients: &[usize]) -> Result<()> {
-    let redis = free()?;
+    let redis = free_address()?;
     let _server = start_redis(redis)?;
     let (sink, _) = receiver::start(Busy::default()).await?;
     let telemetry = json!({"otlp": {"endpoint": format!("http://{sink}/v1/traces")}, "sampleRatio": 0.01});
@@ -56,22 +56,22 @@ pub(crate) async fn run(sidecar: &Path, seconds: Duration, clients: &[usize]) ->
     println!("\nmedians of {ROUNDS} alternating rounds; a proposal's response waits until it is applied");
     println!("clients | {:<24} |     p50  per second  × proposals", "work");
     // As a command, an increment is an ordinary payload.
-    let (turn, increment) = (seconds / crate::ROUNDS, Bytes::from_static(br#"{"add":1}"#));
+    let (round, increment) = (seconds / crate::ROUNDS, Bytes::from_static(br#"{"add":1}"#));
     for &clients in clients {
         let mut rows =
             ["proposals", "proposals, 1% traced", "counter increments"].map(|name| (name, Vec::new()));
         for _ in 0..ROUNDS {
-            rows[0].1.push(plain.turn_posting(("/v1/commands", &increment), clients, turn).await?);
-            rows[1].1.push(traced.turn_posting(("/v1/commands", &increment), clients, turn).await?);
-            rows[2].1.push(full.turn_posting(("/v1/counters/n", &increment), clients, turn).await?);
+            rows[0].1.push(plain.round_posting(("/v1/commands", &increment), clients, round).await?);
+            rows[1].1.push(traced.round_posting(("/v1/commands", &increment), clients, round).await?);
+            rows[2].1.push(full.round_posting(("/v1/counters/n", &increment), clients, round).await?);
         }
         let rate =
-            |turns: &[Turn]| median(turns.iter().map(|t| t.latencies.len() as f64 / t.seconds).collect());
+            |rounds: &[Round]| median(rounds.iter().map(|t| t.latencies.len() as f64 / t.seconds).collect());
         let base = rate(&rows[0].1);
-        for (name, turns) in &mut rows {
+        for (name, rounds) in &mut rows {
             let p50 =
-                median(turns.iter_mut().map(|t| percentile(&mut t.latencies, 0.5).as_secs_f64()).collect());
-            let (p50, rate) = (ms(Duration::from_secs_f64(p50)), rate(turns));
+                median(rounds.iter_mut().map(|t| percentile(&mut t.latencies, 0.5).as_secs_f64()).collect());
+            let (p50, rate) = (ms(Duration::from_secs_f64(p50)), rate(rounds));
             println!("{clients:>7} | {name:<24} | {p50:>5}ms {rate:>11.0} {:>12.2}", rate / base);
         }
     }

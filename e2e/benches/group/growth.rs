@@ -18,11 +18,11 @@ pub(crate) async fn run(sidecar: &Path, seconds: Duration) -> Result<()> {
     println!("| Agents | Payload | Per second | Leader's CPU | A follower's CPU | Largest sidecar |");
     println!("| --- | --- | --- | --- | --- | --- |");
     for (agents, bytes) in [(MEMBERS, PAYLOAD), (MEMBERS, 10 * PAYLOAD), (10 * MEMBERS, PAYLOAD)] {
-        let group = Group::start_with(sidecar, agents, |document| document).await?;
+        let group = Group::start_with(sidecar, agents, |config| config).await?;
         let (payload, mut rounds) = (json_payload(bytes), Vec::new());
         for _ in 0..ROUNDS {
             let [leader, follower] = group.leader_and_follower().map(Usage::of);
-            let writes = group.turn_posting(("/v1/commands", &payload), CLIENTS, seconds / ROUNDS).await?;
+            let writes = group.round_posting(("/v1/commands", &payload), CLIENTS, seconds / ROUNDS).await?;
             let commands = writes.latencies.len() as f64;
             let [leader, follower] = [leader?.cpu_time()?, follower?.cpu_time()?];
             rounds.push([

@@ -10,7 +10,7 @@ use decree_e2e::util::wait;
 use tempfile::TempDir;
 
 use crate::agents::{Process, opa_command};
-use crate::free;
+use crate::free_address;
 
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -18,18 +18,18 @@ const START_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) struct Server {
     pub(crate) address: SocketAddr,
     _process: Process,
-    _folder: Option<TempDir>,
+    _directory: Option<TempDir>,
 }
 
 impl Server {
     pub(crate) fn opa(program: &Path) -> Result<Self> {
-        let address = free()?;
+        let address = free_address()?;
         Self::start(opa_command(program, address.port()), address, None)
     }
 
     /// Starts a single nginx process that keeps its connections to `upstream` open.
     pub(crate) fn nginx(upstream: SocketAddr) -> Result<Self> {
-        let (address, folder) = (free()?, tempfile::tempdir()?);
+        let (address, directory) = (free_address()?, tempfile::tempdir()?);
         let temporary = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
             .map(|kind| format!("{kind}_temp_path {kind};"))
             .concat();
@@ -44,16 +44,16 @@ impl Server {
                 }}
             }}"#
         );
-        std::fs::write(folder.path().join("nginx.conf"), config)?;
+        std::fs::write(directory.path().join("nginx.conf"), config)?;
         let mut nginx = Command::new("nginx");
-        nginx.args(["-e", "stderr", "-c", "nginx.conf", "-p"]).arg(folder.path()).stdout(Stdio::null());
-        Self::start(nginx, address, Some(folder))
+        nginx.args(["-e", "stderr", "-c", "nginx.conf", "-p"]).arg(directory.path()).stdout(Stdio::null());
+        Self::start(nginx, address, Some(directory))
     }
 
-    fn start(mut command: Command, address: SocketAddr, folder: Option<TempDir>) -> Result<Self> {
+    fn start(mut command: Command, address: SocketAddr, directory: Option<TempDir>) -> Result<Self> {
         let name = command.get_program().display().to_string();
         let process = Process(command.spawn().with_context(|| format!("start {name}"))?);
         wait::until(&name, START_TIMEOUT, || Ok(TcpStream::connect(address).ok()))?;
-        Ok(Self { address, _process: process, _folder: folder })
+        Ok(Self { address, _process: process, _directory: directory })
     }
 }

@@ -13,19 +13,19 @@ use decree_e2e::util::usage;
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
 
-use crate::ca::Authority;
-use crate::document::{document, install, peer, pod};
-use crate::http::Caller;
+use crate::ca::CertificateAuthority;
+use crate::config::{config, install, peer, pod};
+use crate::http::HttpConnection;
 use crate::receiver::{self, Busy};
-use crate::{MEMBERS, PAYLOAD, Turn, again, free, side_by_side};
+use crate::{MEMBERS, PAYLOAD, Round, free_address, repeat_for, run_clients};
 
-const READY_LIMIT: Duration = Duration::from_secs(60);
-const SETTLE_LIMIT: Duration = Duration::from_secs(120);
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The sidecar processes, killed on drop.
 pub(crate) struct Group {
     children: Vec<Child>,
-    _folder: tempfile::TempDir,
+    _directory: tempfile::TempDir,
     /// Listener addresses, leader first.
     endpoints: Vec<Endpoints>,
     busy: Busy,
@@ -51,7 +51,7 @@ impl Drop for Group {
 impl Group {
     /// `features` has the optional features of the sidecar configuration, or is null.
     pub(crate) async fn start(sidecar: &Path, features: &Value) -> Result<Self> {
-        Self::start_with(sidecar, MEMBERS, |document| with_features(document, features)).await
+        Self::start_with(sidecar, MEMBERS, |config| with_features(config, features)).await
     }
 
     /// Starts `count` members, whose sidecar configuration is changed by `edit`.
@@ -60,21 +60,29 @@ impl Group {
         count: usize,
         edit: impl Fn(Value) -> Value,
     ) -> Result<Self> {
-        let (folder, authority) = (tempfile::tempdir()?, Authority::new()?);
-        let endpoint =
-            |_| Ok(Endpoints { api: free()?, health: free()?, replicate: free()?, peers: free()? });
+        let (directory, authority) = (tempfile::tempdir()?, CertificateAuthority::new()?);
+        let endpoint = |_| {
+            Ok(Endpoints {
+                api: free_address()?,
+                health: free_address()?,
+                replicate: free_address()?,
+                peers: free_address()?,
+            })
+        };
         let endpoints = (0..count).map(endpoint).collect::<Result<Vec<_>>>()?;
         let members: Vec<_> = endpoints
             .iter()
             .enumerate()
-            .map(|(n, own)| json!({"pod": pod(n), "address": own.peers.to_string()}))
+            .map(
+                |(n, member_endpoints)| json!({"pod": pod(n), "address": member_endpoints.peers.to_string()}),
+            )
             .collect();
         let (mut children, busy) = (Vec::new(), Busy::default());
-        for (n, own) in endpoints.iter().enumerate() {
+        for (n, member_endpoints) in endpoints.iter().enumerate() {
             let (application, _) = receiver::start(busy.clone()).await?;
-            let at = folder.path().join(n.to_string());
-            let document = edit(document(&members, application));
-            install(&at, &document, &authority, &peer(n))?;
+            let at = directory.path().join(n.to_string());
+            let config = edit(config(&members, application));
+            install(&at, &config, &authority, &peer(n))?;
             let mut command = Command::new(sidecar);
             command
                 .env_clear()
@@ -85,21 +93,21 @@ impl Group {
             for flag in ["document", "state", "run"] {
                 command.arg(format!("--{flag}")).arg(at.join(flag));
             }
-            let Endpoints { api, health, replicate, peers } = own;
+            let Endpoints { api, health, replicate, peers } = member_endpoints;
             for (flag, at) in [("api", api), ("health", health), ("replicate", replicate), ("peers", peers)] {
                 command.arg(format!("--{flag}")).arg(at.to_string());
             }
             command.stdout(Stdio::null());
             children.push(command.spawn().with_context(|| format!("start {}", sidecar.display()))?);
         }
-        let mut group = Self { children, _folder: folder, endpoints, busy };
+        let mut group = Self { children, _directory: directory, endpoints, busy };
         group.leader_first().await?;
         Ok(group)
     }
 
     /// Waits until all members are voters, then moves the leader to the front.
     async fn leader_first(&mut self) -> Result<()> {
-        let (begun, count) = (Instant::now(), self.endpoints.len());
+        let (started, count) = (Instant::now(), self.endpoints.len());
         loop {
             for n in 0..count {
                 let url = format!("http://{}/status", self.endpoints[n].health);
@@ -110,21 +118,21 @@ impl Group {
                 if group["leader"].is_number() && group["leader"] == group["member"] && voters == count {
                     self.children.swap(0, n);
                     self.endpoints.swap(0, n);
-                    return self.all_ready(begun).await;
+                    return self.all_ready(started).await;
                 }
             }
             ensure!(
-                begun.elapsed() < READY_LIMIT,
-                "the group lacks a leader or voters after {READY_LIMIT:?}"
+                started.elapsed() < READY_TIMEOUT,
+                "the group lacks a leader or voters after {READY_TIMEOUT:?}"
             );
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     }
 
-    async fn all_ready(&self, begun: Instant) -> Result<()> {
-        for own in &self.endpoints {
-            while Caller::connect(own.health).await?.get("/readyz").await? != 200 {
-                ensure!(begun.elapsed() < READY_LIMIT, "a sidecar is not ready after {READY_LIMIT:?}");
+    async fn all_ready(&self, started: Instant) -> Result<()> {
+        for member_endpoints in &self.endpoints {
+            while HttpConnection::connect(member_endpoints.health).await?.get("/readyz").await? != 200 {
+                ensure!(started.elapsed() < READY_TIMEOUT, "a sidecar is not ready after {READY_TIMEOUT:?}");
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
         }
@@ -132,41 +140,41 @@ impl Group {
     }
 
     /// Runs a round with the applications blocked on their first command, so that delivery uses no CPU.
-    pub(crate) async fn turn_unapplied(&self, clients: usize, turn: Duration) -> Result<Turn> {
+    pub(crate) async fn round_unapplied(&self, clients: usize, round: Duration) -> Result<Round> {
         let busy = self.busy.write().await;
-        let turn = self.ordered(clients, turn).await?;
+        let round = self.ordered(clients, round).await?;
         drop(busy);
-        Ok(Turn { settled: self.settle().await?, ..turn })
+        Ok(Round { settled: self.settle().await?, ..round })
     }
 
-    pub(crate) async fn turn(&self, clients: usize, turn: Duration) -> Result<Turn> {
-        let turn = self.ordered(clients, turn).await?;
-        Ok(Turn { settled: self.settle().await?, ..turn })
+    pub(crate) async fn round(&self, clients: usize, round: Duration) -> Result<Round> {
+        let round = self.ordered(clients, round).await?;
+        Ok(Round { settled: self.settle().await?, ..round })
     }
 
     /// Posts `body` to `path` and waits for status 200.
-    pub(crate) async fn turn_posting(
+    pub(crate) async fn round_posting(
         &self,
         (path, body): (&'static str, &Bytes),
         clients: usize,
-        turn: Duration,
-    ) -> Result<Turn> {
+        round: Duration,
+    ) -> Result<Round> {
         let mut running = Vec::new();
-        for own in self.endpoints.iter().cycle().take(clients) {
-            let caller = Arc::new(Mutex::new(Caller::connect(own.api).await?));
+        for member_endpoints in self.endpoints.iter().cycle().take(clients) {
+            let client = Arc::new(Mutex::new(HttpConnection::connect(member_endpoints.api).await?));
             let body = body.clone();
-            running.push(again(turn, move || {
-                let (caller, body) = (caller.clone(), body.clone());
+            running.push(repeat_for(round, move || {
+                let (client, body) = (client.clone(), body.clone());
                 async move {
                     let request = hyper::Request::post(path).header("host", "bench").body(body.into())?;
-                    let status = caller.lock().await.send(request).await?;
+                    let status = client.lock().await.send(request).await?;
                     ensure!(status == 200, "{path} returned status {status}");
                     Ok(())
                 }
             }));
         }
-        let turn = side_by_side(&[], turn, running).await?;
-        Ok(Turn { settled: self.settle().await?, ..turn })
+        let round = run_clients(&[], round, running).await?;
+        Ok(Round { settled: self.settle().await?, ..round })
     }
 
     /// The process IDs of the leader and of a follower.
@@ -179,31 +187,31 @@ impl Group {
         let largest = self
             .children
             .iter()
-            .try_fold(0, |most, child| usage::resident_kib(child.id()).map(|kib| kib.max(most)));
+            .try_fold(0, |max, child| usage::resident_kib(child.id()).map(|kib| kib.max(max)));
         largest.map(usage::mb)
     }
 
-    async fn ordered(&self, clients: usize, turn: Duration) -> Result<Turn> {
-        let endpoints: Vec<_> = self.endpoints.iter().map(|own| own.api).collect();
+    async fn ordered(&self, clients: usize, round: Duration) -> Result<Round> {
+        let endpoints: Vec<_> = self.endpoints.iter().map(|member_endpoints| member_endpoints.api).collect();
         let pids: Vec<_> = self.children.iter().map(Child::id).collect();
-        proposed(&endpoints, &pids, 202, clients, turn).await
+        proposed(&endpoints, &pids, 202, clients, round).await
     }
 
     /// Waits until all replicas have caught up, so that the backlog does not affect the next round.
     async fn settle(&self) -> Result<Duration> {
-        let begun = Instant::now();
-        for own in &self.endpoints {
+        let started = Instant::now();
+        for member_endpoints in &self.endpoints {
             loop {
-                let url = format!("http://{}/status", own.health);
+                let url = format!("http://{}/status", member_endpoints.health);
                 let status = tokio::task::spawn_blocking(move || status(&url)).await??;
                 if status["replica"]["lag"] == 0 {
                     break;
                 }
-                ensure!(begun.elapsed() < SETTLE_LIMIT, "replicas still lag after {SETTLE_LIMIT:?}");
+                ensure!(started.elapsed() < SETTLE_TIMEOUT, "replicas still lag after {SETTLE_TIMEOUT:?}");
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
         }
-        Ok(begun.elapsed())
+        Ok(started.elapsed())
     }
 }
 
@@ -213,39 +221,39 @@ pub(crate) async fn proposed(
     pids: &[u32],
     expected: u16,
     clients: usize,
-    turn: Duration,
-) -> Result<Turn> {
+    round: Duration,
+) -> Result<Round> {
     static IDS: AtomicU64 = AtomicU64::new(0);
     let payload = Bytes::from(vec![7_u8; PAYLOAD]);
     let mut running = Vec::new();
     for endpoint in endpoints.iter().cycle().take(clients) {
-        let caller = Arc::new(Mutex::new(Caller::connect(*endpoint).await?));
+        let client = Arc::new(Mutex::new(HttpConnection::connect(*endpoint).await?));
         let payload = payload.clone();
-        running.push(again(turn, move || {
-            let (caller, payload) = (caller.clone(), payload.clone());
+        running.push(repeat_for(round, move || {
+            let (client, payload) = (client.clone(), payload.clone());
             async move {
                 let id = format!("p-{}", IDS.fetch_add(1, Ordering::Relaxed));
                 // The lock is uncontended: one client sends one request at a time.
-                let status = caller.lock().await.propose(&id, payload).await?;
+                let status = client.lock().await.propose(&id, payload).await?;
                 ensure!(status == expected, "a proposal returned status {status}");
                 Ok(())
             }
         }));
     }
-    side_by_side(pids, turn, running).await
+    run_clients(pids, round, running).await
 }
 
 fn status(url: &str) -> Result<Value> {
     Ok(ureq::get(url).call()?.body_mut().read_json()?)
 }
 
-fn with_features(mut document: Value, features: &Value) -> Value {
+fn with_features(mut config: Value, features: &Value) -> Value {
     for (name, settings) in features.as_object().into_iter().flatten() {
-        document[name] = settings.clone();
+        config[name] = settings.clone();
     }
     if features.get("conflictFree").is_some() {
-        let settings = &mut document["group"]["fixed"]["settings"];
+        let settings = &mut config["group"]["fixed"]["settings"];
         (settings["level"], settings["totals"]) = (json!(3), json!({}));
     }
-    document
+    config
 }

@@ -17,9 +17,9 @@ use decree_wire::record::{Record, encode_control};
 use decree_wire::settings::EVENTS_LEVEL;
 use serde_json::{Value, json};
 
-use crate::http::Caller;
+use crate::http::HttpConnection;
 
-const READY_LIMIT: Duration = Duration::from_secs(60);
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Name of the log file in the sidecar's directory.
 const LOG: &str = "log";
 
@@ -55,9 +55,9 @@ impl Engine {
         let headers = record.headers.into_iter().map(|(name, value)| Header { name, value }).collect();
         let record = NewRecord { value: record.value, headers, ..NewRecord::default() };
         let producer = Producer::open(&connection, &ProducerSettings::default())?;
-        let begun = Instant::now();
+        let started = Instant::now();
         while let Err(error) = producer.send(&topic, &record).await {
-            if begun.elapsed() > READY_LIMIT {
+            if started.elapsed() > READY_TIMEOUT {
                 return Err(error).context("append the settings");
             }
         }
@@ -89,19 +89,19 @@ impl Engine {
         Ok(Self { topic, backend: json!({"pulsar": pulsar}) })
     }
 
-    fn document(&self, application: SocketAddr) -> Value {
-        let mut document = self.backend.clone();
-        document["level"] = json!(1);
-        document["engine"] = json!({"namespace": "bench", "name": "bench"});
-        document["cluster"] = json!("bench");
-        document["heartbeatMs"] = json!(1000);
-        document["classes"] = json!([{
+    fn config(&self, application: SocketAddr) -> Value {
+        let mut config = self.backend.clone();
+        config["level"] = json!(1);
+        config["engine"] = json!({"namespace": "bench", "name": "bench"});
+        config["cluster"] = json!("bench");
+        config["heartbeatMs"] = json!(1000);
+        config["classes"] = json!([{
             "name": "bench",
             "port": application.port(),
             "overdueAfterMs": 30_000,
             "mode": {"apply": {"path": "/"}},
         }]);
-        document
+        config
     }
 }
 
@@ -122,7 +122,7 @@ fn settings(events: bool) -> Result<Record> {
 #[derive(Debug)]
 pub(crate) struct Agent {
     child: Child,
-    folder: tempfile::TempDir,
+    directory: tempfile::TempDir,
     pub(crate) api: SocketAddr,
     pub(crate) health: SocketAddr,
 }
@@ -142,24 +142,24 @@ impl Agent {
         name: &str,
         application: SocketAddr,
     ) -> Result<Self> {
-        let folder = tempfile::tempdir()?;
+        let directory = tempfile::tempdir()?;
         for name in ["document", "state", "run"] {
-            std::fs::create_dir(folder.path().join(name))?;
+            std::fs::create_dir(directory.path().join(name))?;
         }
-        let document = folder.path().join("document").join(decree_wire::document::FILE);
-        std::fs::write(document, engine.document(application).to_string())?;
-        let addresses = [free()?, free()?, free()?];
+        let config = directory.path().join("document").join(decree_wire::document::FILE);
+        std::fs::write(config, engine.config(application).to_string())?;
+        let addresses = [free_address()?, free_address()?, free_address()?];
         let mut command = Command::new(sidecar);
         command.env_clear().env("DECREE_POD", name).env("DECREE_CLASS", "bench").env("DECREE_LOG", "warn");
-        command.stdout(File::create(folder.path().join(LOG))?);
+        command.stdout(File::create(directory.path().join(LOG))?);
         for flag in ["document", "state", "run"] {
-            command.arg(format!("--{flag}")).arg(folder.path().join(flag));
+            command.arg(format!("--{flag}")).arg(directory.path().join(flag));
         }
         for (flag, address) in ["--api", "--health", "--replicate"].iter().zip(addresses) {
             command.arg(flag).arg(address.to_string());
         }
         let child = command.spawn().with_context(|| format!("start {}", sidecar.display()))?;
-        let mut agent = Self { child, folder, api: addresses[0], health: addresses[1] };
+        let mut agent = Self { child, directory, api: addresses[0], health: addresses[1] };
         agent.until_ready().await?;
         Ok(agent)
     }
@@ -169,24 +169,24 @@ impl Agent {
     }
 
     async fn until_ready(&mut self) -> Result<()> {
-        let begun = Instant::now();
+        let started = Instant::now();
         loop {
-            if let Ok(mut caller) = Caller::connect(self.health).await
-                && matches!(caller.get("/readyz").await, Ok(200))
+            if let Ok(mut client) = HttpConnection::connect(self.health).await
+                && matches!(client.get("/readyz").await, Ok(200))
             {
                 return Ok(());
             }
             let ended = self.child.try_wait()?;
-            if ended.is_some() || begun.elapsed() > READY_LIMIT {
+            if ended.is_some() || started.elapsed() > READY_TIMEOUT {
                 let state = ended.map_or("is not ready".to_owned(), |status| format!("exited with {status}"));
-                let said = std::fs::read_to_string(self.folder.path().join(LOG))?;
-                bail!("the sidecar at {} {state} after {:?}; log: {said}", self.health, begun.elapsed());
+                let log = std::fs::read_to_string(self.directory.path().join(LOG))?;
+                bail!("the sidecar at {} {state} after {:?}; log: {log}", self.health, started.elapsed());
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     }
 }
 
-fn free() -> Result<SocketAddr> {
+fn free_address() -> Result<SocketAddr> {
     Ok(TcpListener::bind("127.0.0.1:0")?.local_addr()?)
 }

@@ -12,7 +12,7 @@ use rdkafka::producer::FutureProducer;
 use tokio::sync::mpsc;
 
 use crate::agent::{Agent, Engine};
-use crate::http::Caller;
+use crate::http::HttpConnection;
 use crate::kafka_baseline;
 use crate::load::{PAYLOAD, Row, Tally, offer};
 use crate::numbers::ms;
@@ -56,7 +56,7 @@ pub(crate) async fn run(brokers: &str, sidecar: &Path, seconds: Duration) -> Res
     tokio::time::sleep(Duration::from_secs(3)).await;
     let idle = watch(&agents.all)?;
     tokio::time::sleep(seconds).await;
-    let (mb, core) = worst(&idle)?;
+    let (mb, core) = peak(&idle)?;
     println!(
         "{:>9} {:>10} {:>10} | {:>16} {:>8} {:>16} | {:>16} {:>10} | {mb:>10.1} {core:>6.3}",
         0, "-", "-", "-", "-", "-", "-", "-"
@@ -68,7 +68,7 @@ pub(crate) async fn run(brokers: &str, sidecar: &Path, seconds: Duration) -> Res
     first += RATES[1] * WARMUP_SECONDS;
     for rate in RATES {
         let seconds = usize::try_from(seconds.as_secs())?;
-        let beside = baseline.at(first, rate, seconds).await?;
+        let baseline_row = baseline.at(first, rate, seconds).await?;
         let (row, (mb, core)) = agents.at(first, rate, seconds).await?;
         first += rate * seconds;
         println!(
@@ -76,10 +76,10 @@ pub(crate) async fn run(brokers: &str, sidecar: &Path, seconds: Duration) -> Res
             row.ordered,
             row.applied,
             ms(row.p50),
-            ms(beside.p50),
+            ms(baseline_row.p50),
             ms(row.p50_ordered),
             ms(row.p99),
-            ms(beside.p99),
+            ms(baseline_row.p99),
             if row.behind { "  behind" } else { "" },
         );
         if row.behind {
@@ -128,7 +128,7 @@ impl Agents {
             queues.push(queue);
         }
         let usage = watch(&self.all)?;
-        offer(&tally, queues, &self.arrivals, offered, rate, || worst(&usage)).await
+        offer(&tally, queues, &self.arrivals, offered, rate, || peak(&usage)).await
     }
 }
 
@@ -137,13 +137,13 @@ async fn publish(agent: &Agent, work: mpsc::Receiver<usize>, tally: &Tally) -> R
     let work = Arc::new(tokio::sync::Mutex::new(work));
     let payload = Bytes::from(vec![7_u8; PAYLOAD]);
     for _ in 0..CONNECTIONS {
-        let mut caller = Caller::connect(agent.api).await?;
+        let mut client = HttpConnection::connect(agent.api).await?;
         let (work, tally, payload) = (Arc::clone(&work), tally.clone(), payload.clone());
         tokio::spawn(async move {
             loop {
                 let next = work.lock().await.recv().await;
                 let Some(n) = next else { return };
-                match caller.propose(&tally.id(n), payload.clone()).await {
+                match client.propose(&tally.id(n), payload.clone()).await {
                     Ok(202) => tally.ordered(n),
                     _ => tally.refused(),
                 }
@@ -158,9 +158,7 @@ fn watch(agents: &[Agent]) -> Result<Vec<Usage>> {
 }
 
 /// The highest memory and CPU usage.
-fn worst(watched: &[Usage]) -> Result<(f64, f64)> {
-    let read = watched.iter().map(Usage::read).collect::<Result<Vec<_>>>()?;
-    Ok(read
-        .into_iter()
-        .fold((0.0, 0.0), |worst, each| (f64::max(worst.0, each.0), f64::max(worst.1, each.1))))
+fn peak(monitors: &[Usage]) -> Result<(f64, f64)> {
+    let read = monitors.iter().map(Usage::read).collect::<Result<Vec<_>>>()?;
+    Ok(read.into_iter().fold((0.0, 0.0), |peak, each| (f64::max(peak.0, each.0), f64::max(peak.1, each.1))))
 }

@@ -9,8 +9,8 @@ use decree_e2e::client::Client;
 use http_body_util::Full;
 
 use crate::agent::{Agent, Engine};
-use crate::http::Caller;
-use crate::propose::{PAYLOAD, ROUNDS, Side, Turn, side_by_side};
+use crate::http::HttpConnection;
+use crate::propose::{PAYLOAD, ROUNDS, Round, Samples, run_clients};
 use crate::receiver::{self, Busy};
 
 const AGENTS: usize = 3;
@@ -28,35 +28,36 @@ pub(crate) async fn run(brokers: &str, sidecar: &Path, seconds: Duration) -> Res
             agents.push(Agent::start(&engine, sidecar, &format!("bench-{n}"), application).await?);
         }
         apply(&agents, WARMUP).await?;
-        engines.push((agents, Side::default()));
+        engines.push((agents, Samples::default()));
     }
     for _ in 0..ROUNDS {
-        for (agents, side) in &mut engines {
-            side.add(apply(agents, seconds).await?);
+        for (agents, samples) in &mut engines {
+            samples.add(apply(agents, seconds).await?);
         }
     }
     println!(
         "\n{AGENTS} agents on Kafka, {CLIENTS} clients that wait for the outcome; medians of {ROUNDS} rounds"
     );
     println!("events  applied/s       p50 | emitted in total");
-    for ((agents, side), label) in engines.into_iter().zip(["off", "on"]) {
-        let [p50, _, rate] = side.medians();
+    for ((agents, samples), label) in engines.into_iter().zip(["off", "on"]) {
+        let [p50, _, rate] = samples.medians();
         println!("{label:>6} {rate:>10.0} {:>7.2}ms | {}", p50 * 1000.0, emitted(&agents)?);
     }
     println!("goal: events cost less than 20% of the applied rate");
     Ok(())
 }
 
-async fn apply(agents: &[Agent], turn: Duration) -> Result<Turn> {
-    side_by_side(CLIENTS, turn, |n| {
+async fn apply(agents: &[Agent], round: Duration) -> Result<Round> {
+    run_clients(CLIENTS, round, |n| {
         let api = agents[n % agents.len()].api;
         async move {
-            let (mut caller, payload) = (Caller::connect(api).await?, Bytes::from(vec![7_u8; PAYLOAD]));
-            let (mut latencies, begun) = (Vec::new(), Instant::now());
-            while begun.elapsed() < turn {
+            let (mut client, payload) =
+                (HttpConnection::connect(api).await?, Bytes::from(vec![7_u8; PAYLOAD]));
+            let (mut latencies, started) = (Vec::new(), Instant::now());
+            while started.elapsed() < round {
                 let sent = Instant::now();
                 let request = hyper::Request::post("/v1/commands").header(hyper::header::HOST, "bench");
-                let status = caller.send(request.body(Full::new(payload.clone()))?).await?;
+                let status = client.send(request.body(Full::new(payload.clone()))?).await?;
                 ensure!(status == 200, "a proposal returned status {status}");
                 latencies.push(sent.elapsed());
             }

@@ -15,11 +15,11 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A persistent connection.
 #[derive(Debug)]
-pub(crate) struct Caller {
+pub(crate) struct HttpConnection {
     connection: SendRequest<Full<Bytes>>,
 }
 
-impl Caller {
+impl HttpConnection {
     pub(crate) async fn connect(to: SocketAddr) -> Result<Self> {
         let stream = TcpStream::connect(to).await.with_context(|| format!("connect to {to}"))?;
         stream.set_nodelay(true)?;
@@ -44,13 +44,13 @@ impl Caller {
     }
 
     pub(crate) async fn send(&mut self, request: hyper::Request<Full<Bytes>>) -> Result<u16> {
-        let answer = async {
+        let exchange = async {
             self.connection.ready().await?;
             let response = self.connection.send_request(request).await?;
             let status = response.status().as_u16();
             response.into_body().collect().await?;
             anyhow::Ok(status)
         };
-        tokio::time::timeout(REQUEST_TIMEOUT, answer).await.context("request timed out")?
+        tokio::time::timeout(REQUEST_TIMEOUT, exchange).await.context("request timed out")?
     }
 }

@@ -9,7 +9,7 @@ use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
 use tokio::sync::mpsc;
 
 use crate::load::{PAYLOAD, Tally};
-use crate::receiver::{Arrivals, note};
+use crate::receiver::{Arrivals, record_arrival};
 
 /// A librdkafka producer with the sidecar's settings.
 pub(crate) fn producer(brokers: &str) -> Result<FutureProducer> {
@@ -65,7 +65,7 @@ pub(crate) fn consume(brokers: &str, topic: &str) -> Result<Arrivals> {
                 let now = Instant::now();
                 let key = message.key().and_then(|key| std::str::from_utf8(key).ok()?.parse().ok());
                 if let Some(id) = key {
-                    note(&shared, id, now);
+                    record_arrival(&shared, id, now);
                 }
             }
         }

@@ -66,9 +66,9 @@ pub(crate) async fn offer<T>(
     rate: usize,
     done: impl FnOnce() -> Result<T>,
 ) -> Result<(Row, T)> {
-    let begun = Instant::now();
+    let started = Instant::now();
     for n in 0..offered {
-        let due = begun + Duration::from_secs_f64(n as f64 / rate as f64);
+        let due = started + Duration::from_secs_f64(n as f64 / rate as f64);
         tokio::time::sleep_until(due.into()).await;
         tally.times.lock().push((due, None));
         queues[n % queues.len()].try_send(n).context("queue a command")?;
@@ -79,14 +79,14 @@ pub(crate) async fn offer<T>(
     let end = Instant::now() + DRAIN;
     let missing = || {
         offered.saturating_sub(tally.refused.load(Ordering::Relaxed))
-            > everywhere(arrivals, first, offered).len()
+            > applied_by_all(arrivals, first, offered).len()
     };
     while missing() && Instant::now() < end {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    let applied = everywhere(arrivals, first, offered);
+    let applied = applied_by_all(arrivals, first, offered);
     let times = tally.times.lock().clone();
-    let span = |last: Option<Instant>| last.map_or(f64::INFINITY, |last| (last - begun).as_secs_f64());
+    let span = |last: Option<Instant>| last.map_or(f64::INFINITY, |last| (last - started).as_secs_f64());
     let ordered: Vec<Instant> = times.iter().filter_map(|(_, ordered)| *ordered).collect();
     let since_due = |&(n, at): &(usize, Instant)| at.saturating_duration_since(times[n].0);
     let since_ordered = |&(n, at): &(usize, Instant)| Some(at.saturating_duration_since(times[n].1?));
@@ -106,9 +106,10 @@ pub(crate) async fn offer<T>(
 }
 
 /// The commands that all replicas have received, with the latest arrival time of each.
-fn everywhere(arrivals: &[Arrivals], first: usize, count: usize) -> Vec<(usize, Instant)> {
+fn applied_by_all(arrivals: &[Arrivals], first: usize, count: usize) -> Vec<(usize, Instant)> {
     let all: Vec<_> = arrivals.iter().map(|replica| replica.lock()).collect();
-    let by_all =
-        |n: usize| all.iter().map(|own| own.get(first + n).copied().flatten()).collect::<Option<Vec<_>>>();
+    let by_all = |n: usize| {
+        all.iter().map(|replica| replica.get(first + n).copied().flatten()).collect::<Option<Vec<_>>>()
+    };
     (0..count).filter_map(|n| Some((n, by_all(n)?.into_iter().max()?))).collect()
 }

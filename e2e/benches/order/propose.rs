@@ -11,7 +11,7 @@ use bytes::Bytes;
 use rdkafka::producer::{FutureProducer, FutureRecord};
 
 use crate::agent::{Agent, Engine};
-use crate::http::Caller;
+use crate::http::HttpConnection;
 use crate::numbers::{median, ms, percentile};
 use crate::receiver::{self, Busy};
 use crate::{http_baseline, kafka_baseline};
@@ -23,23 +23,23 @@ pub(crate) const PAYLOAD: usize = 200;
 
 /// Result of one round for one system.
 #[derive(Debug, Default)]
-pub(crate) struct Turn {
+pub(crate) struct Round {
     latencies: Vec<Duration>,
     seconds: f64,
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Side {
+pub(crate) struct Samples {
     p50: Vec<f64>,
     p99: Vec<f64>,
     rate: Vec<f64>,
 }
 
-impl Side {
-    pub(crate) fn add(&mut self, mut turn: Turn) {
-        self.p50.push(percentile(&mut turn.latencies, 0.5).as_secs_f64());
-        self.p99.push(percentile(&mut turn.latencies, 0.99).as_secs_f64());
-        self.rate.push(turn.latencies.len() as f64 / turn.seconds);
+impl Samples {
+    pub(crate) fn add(&mut self, mut round: Round) {
+        self.p50.push(percentile(&mut round.latencies, 0.5).as_secs_f64());
+        self.p99.push(percentile(&mut round.latencies, 0.99).as_secs_f64());
+        self.rate.push(round.latencies.len() as f64 / round.seconds);
     }
 
     /// The p50 and p99 in seconds, and the rate.
@@ -52,10 +52,10 @@ pub(crate) async fn run(brokers: &str, sidecar: &Path, seconds: Duration) -> Res
     let (application, _) = receiver::start(Busy::default()).await?;
     let engine = Engine::create(brokers, "propose").await?;
     let agent = Agent::start(&engine, sidecar, "bench-0", application).await?;
-    let beside = Engine::create(brokers, "bare").await?;
-    let bare = kafka_baseline::producer(brokers)?;
-    let proxy = http_baseline::start(kafka_baseline::producer(brokers)?, &beside.topic).await?;
-    let turn = seconds / u32::try_from(ROUNDS)?;
+    let baseline_engine = Engine::create(brokers, "bare").await?;
+    let direct = kafka_baseline::producer(brokers)?;
+    let proxy = http_baseline::start(kafka_baseline::producer(brokers)?, &baseline_engine.topic).await?;
+    let round = seconds / u32::try_from(ROUNDS)?;
     println!("\nProposal latency, {PAYLOAD} bytes, acks=all, three brokers; medians of {ROUNDS} rounds");
     println!(
         "  bare: librdkafka only; http: librdkafka behind a minimal HTTP/1.1 server in the client process"
@@ -64,14 +64,15 @@ pub(crate) async fn run(brokers: &str, sidecar: &Path, seconds: Duration) -> Res
         "clients   p50 bare      http   sidecar    added |  p99 bare      http   sidecar | per second bare    http sidecar  vs bare vs http"
     );
     for clients in CLIENTS {
-        let (mut alone, mut least, mut through) = (Side::default(), Side::default(), Side::default());
+        let (mut direct_samples, mut proxy_samples, mut sidecar_samples) =
+            (Samples::default(), Samples::default(), Samples::default());
         for _ in 0..ROUNDS {
-            alone.add(produce(&bare, &beside.topic, clients, turn).await?);
-            least.add(propose(proxy, clients, turn).await?);
-            through.add(propose(agent.api, clients, turn).await?);
+            direct_samples.add(produce(&direct, &baseline_engine.topic, clients, round).await?);
+            proxy_samples.add(propose(proxy, clients, round).await?);
+            sidecar_samples.add(propose(agent.api, clients, round).await?);
         }
         let ([a50, a99, a_rate], [l50, l99, l_rate], [s50, s99, s_rate]) =
-            (alone.medians(), least.medians(), through.medians());
+            (direct_samples.medians(), proxy_samples.medians(), sidecar_samples.medians());
         let t = |seconds| ms(Duration::from_secs_f64(seconds));
         println!(
             "{clients:>7} {:>8}ms {:>7}ms {:>7}ms {:>6.2}ms | {:>7}ms {:>7}ms {:>7}ms | {a_rate:>15.0} {l_rate:>7.0} {s_rate:>7.0} {:>8.2} {:>7.2}",
@@ -90,14 +91,14 @@ pub(crate) async fn run(brokers: &str, sidecar: &Path, seconds: Duration) -> Res
     Ok(())
 }
 
-async fn produce(producer: &FutureProducer, topic: &str, clients: usize, turn: Duration) -> Result<Turn> {
+async fn produce(producer: &FutureProducer, topic: &str, clients: usize, round: Duration) -> Result<Round> {
     let payload = vec![7_u8; PAYLOAD];
-    side_by_side(clients, turn, |_| {
+    run_clients(clients, round, |_| {
         let (producer, topic, payload) = (producer.clone(), topic.to_owned(), payload.clone());
         async move {
             let mut latencies = Vec::new();
-            let begun = Instant::now();
-            while begun.elapsed() < turn {
+            let started = Instant::now();
+            while started.elapsed() < round {
                 let sent = Instant::now();
                 let record = FutureRecord::<(), _>::to(&topic).partition(0).payload(&payload);
                 producer.send(record, Duration::from_secs(5)).await.map_err(|(error, _)| error)?;
@@ -109,25 +110,25 @@ async fn produce(producer: &FutureProducer, topic: &str, clients: usize, turn: D
     .await
 }
 
-pub(crate) async fn propose(to: SocketAddr, clients: usize, turn: Duration) -> Result<Turn> {
+pub(crate) async fn propose(to: SocketAddr, clients: usize, round: Duration) -> Result<Round> {
     static IDS: AtomicU64 = AtomicU64::new(0);
     let payload = Bytes::from(vec![7_u8; PAYLOAD]);
-    let mut callers = Vec::new();
+    let mut connections = Vec::new();
     for _ in 0..clients {
-        callers.push(Caller::connect(to).await?);
+        connections.push(HttpConnection::connect(to).await?);
     }
 
-    side_by_side(clients, turn, |_| {
-        let caller = callers.pop();
+    run_clients(clients, round, |_| {
+        let client = connections.pop();
         let payload = payload.clone();
         async move {
-            let mut caller = caller.context("find a connection")?;
+            let mut client = client.context("find a connection")?;
             let mut latencies = Vec::new();
-            let begun = Instant::now();
-            while begun.elapsed() < turn {
+            let started = Instant::now();
+            while started.elapsed() < round {
                 let id = format!("p-{}", IDS.fetch_add(1, Ordering::Relaxed));
                 let sent = Instant::now();
-                let status = caller.propose(&id, payload.clone()).await?;
+                let status = client.propose(&id, payload.clone()).await?;
                 ensure!(status == 202, "a proposal returned status {status}");
                 latencies.push(sent.elapsed());
             }
@@ -137,16 +138,16 @@ pub(crate) async fn propose(to: SocketAddr, clients: usize, turn: Duration) -> R
     .await
 }
 
-pub(crate) async fn side_by_side<F>(
+pub(crate) async fn run_clients<F>(
     clients: usize,
-    turn: Duration,
+    round: Duration,
     mut client: impl FnMut(usize) -> F,
-) -> Result<Turn>
+) -> Result<Round>
 where
     F: Future<Output = Result<Vec<Duration>>> + Send + 'static,
 {
     let running: Vec<_> = (0..clients).map(|n| tokio::spawn(client(n))).collect();
-    let mut all = Turn { latencies: Vec::new(), seconds: turn.as_secs_f64() };
+    let mut all = Round { latencies: Vec::new(), seconds: round.as_secs_f64() };
     for each in running {
         all.latencies.extend(each.await.context("a client panicked")??);
     }

@@ -10,7 +10,7 @@ use pulsar::{Producer, ProducerOptions, Pulsar, TokioExecutor};
 use tokio::sync::Mutex;
 
 use crate::agent::{Agent, Engine};
-use crate::propose::{CLIENTS, PAYLOAD, ROUNDS, Side, Turn, propose, side_by_side};
+use crate::propose::{CLIENTS, PAYLOAD, ROUNDS, Round, Samples, propose, run_clients};
 use crate::receiver::{self, Busy};
 
 /// Time for the broker's JIT compiler, for each of the two systems.
@@ -23,20 +23,20 @@ pub(crate) async fn run(sidecar: &Path, seconds: Duration) -> Result<()> {
     let agent = Agent::start(&Engine::on_pulsar("propose").await?, sidecar, "bench-0", application).await?;
     let client = Box::pin(Pulsar::builder(SERVICE_URL, TokioExecutor).build()).await?;
     let options = ProducerOptions { block_queue_if_full: true, ..ProducerOptions::default() };
-    let bare = client.producer().with_topic(Engine::on_pulsar("bare").await?.topic).with_options(options);
-    let bare = Arc::new(Mutex::new(Box::pin(bare.build()).await?));
-    produce(&bare, 8, WARMUP).await?;
+    let direct = client.producer().with_topic(Engine::on_pulsar("bare").await?.topic).with_options(options);
+    let direct = Arc::new(Mutex::new(Box::pin(direct.build()).await?));
+    produce(&direct, 8, WARMUP).await?;
     propose(agent.api, 2, WARMUP).await?;
-    let turn = seconds / u32::try_from(ROUNDS)?;
+    let round = seconds / u32::try_from(ROUNDS)?;
     println!("\nProposal latency, {PAYLOAD} bytes, standalone Pulsar; medians of {ROUNDS} rounds");
     println!("clients   p50 bare   sidecar     added |  p99 bare   sidecar | per second bare sidecar");
     for clients in CLIENTS {
-        let (mut alone, mut through) = (Side::default(), Side::default());
+        let (mut direct_samples, mut sidecar_samples) = (Samples::default(), Samples::default());
         for _ in 0..ROUNDS {
-            alone.add(produce(&bare, clients, turn).await?);
-            through.add(propose(agent.api, clients, turn).await?);
+            direct_samples.add(produce(&direct, clients, round).await?);
+            sidecar_samples.add(propose(agent.api, clients, round).await?);
         }
-        let ([a50, a99, a_rate], [s50, s99, s_rate]) = (alone.medians(), through.medians());
+        let ([a50, a99, a_rate], [s50, s99, s_rate]) = (direct_samples.medians(), sidecar_samples.medians());
         let [a50, a99, s50, s99] = [a50, a99, s50, s99].map(|seconds| seconds * 1000.0);
         println!(
             "{clients:>7} {a50:>8.2}ms {s50:>7.2}ms {:>7.2}ms | {a99:>7.2}ms {s99:>7.2}ms | {a_rate:>15.0} {s_rate:>7.0}",
@@ -47,12 +47,12 @@ pub(crate) async fn run(sidecar: &Path, seconds: Duration) -> Result<()> {
     Ok(())
 }
 
-async fn produce(producer: &Shared, clients: usize, turn: Duration) -> Result<Turn> {
-    side_by_side(clients, turn, |_| {
+async fn produce(producer: &Shared, clients: usize, round: Duration) -> Result<Round> {
+    run_clients(clients, round, |_| {
         let producer = producer.clone();
         async move {
-            let (mut latencies, begun) = (Vec::new(), Instant::now());
-            while begun.elapsed() < turn {
+            let (mut latencies, started) = (Vec::new(), Instant::now());
+            while started.elapsed() < round {
                 let sent = Instant::now();
                 let receipt = Box::pin(producer.lock().await.send_non_blocking(vec![7_u8; PAYLOAD])).await?;
                 receipt.await?;

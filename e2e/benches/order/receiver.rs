@@ -36,7 +36,7 @@ pub(crate) async fn start(busy: Busy) -> Result<(SocketAddr, Arrivals)> {
             let _ = stream.set_nodelay(true);
             let (shared, busy) = (Arc::clone(&shared), Arc::clone(&busy));
             tokio::spawn(async move {
-                let service = service_fn(|request| take(request, &shared, &busy));
+                let service = service_fn(|request| handle(request, &shared, &busy));
                 hyper::server::conn::http1::Builder::new()
                     .serve_connection(TokioIo::new(stream), service)
                     .await
@@ -46,7 +46,7 @@ pub(crate) async fn start(busy: Busy) -> Result<(SocketAddr, Arrivals)> {
     Ok((address, arrivals))
 }
 
-async fn take(
+async fn handle(
     request: Request<Incoming>,
     arrivals: &Arrivals,
     busy: &Busy,
@@ -56,7 +56,7 @@ async fn take(
     let is_batch = request.headers().get(CONTENT_TYPE).is_some_and(|media| media == BATCH);
     let body = request.into_body().collect().await.map(Collected::to_bytes).unwrap_or_default();
     if let Some(id) = id {
-        note(arrivals, id, now);
+        record_arrival(arrivals, id, now);
     }
     drop(busy.read().await);
     if !is_batch {
@@ -68,7 +68,7 @@ async fn take(
 }
 
 /// Records the arrival of command `id`.
-pub(crate) fn note(arrivals: &Arrivals, id: usize, now: Instant) {
+pub(crate) fn record_arrival(arrivals: &Arrivals, id: usize, now: Instant) {
     let mut arrivals = arrivals.lock();
     if arrivals.len() <= id {
         arrivals.resize(id + 1, None);

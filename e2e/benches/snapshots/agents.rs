@@ -12,8 +12,8 @@ use decree_e2e::util::wait;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::ca::Authority;
-use crate::document::{document, install, peer, pod};
+use crate::ca::CertificateAuthority;
+use crate::config::{config, install, peer, pod};
 
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(600);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -38,7 +38,7 @@ pub(crate) struct Agents<'a> {
     programs: &'a Programs,
     all: Vec<Agent>,
     has_volume: bool,
-    folder: TempDir,
+    directory: TempDir,
     /// The number of pods started so far, which serves as the next pod's UID.
     pods: usize,
 }
@@ -71,15 +71,17 @@ impl<'a> Agents<'a> {
         let member = |(n, agent): (usize, &Agent)| json!({"pod": pod(n), "address": format!("127.0.0.1:{}", agent.ports[3])});
         let members: Vec<Value> = all.iter().enumerate().map(member).collect();
         let has_volume = snapshots["sources"]["bench"]["volume"].is_object();
-        let (mut agents, authority) =
-            (Self { programs, all, has_volume, folder: tempfile::tempdir()?, pods: 0 }, Authority::new()?);
+        let (mut agents, authority) = (
+            Self { programs, all, has_volume, directory: tempfile::tempdir()?, pods: 0 },
+            CertificateAuthority::new()?,
+        );
         for n in 0..count {
-            let mut document = document(&members, SocketAddr::from(([127, 0, 0, 1], agents.all[n].ports[4])));
+            let mut config = config(&members, SocketAddr::from(([127, 0, 0, 1], agents.all[n].ports[4])));
             let rule = json!({"methods": ["PUT"], "pathPrefix": "/v1/data/"});
-            document["classes"][0]["mode"] = json!({"replicate": {"rules": [rule], "reads": "Barrier"}});
-            (document["snapshots"], document["group"]["fixed"]["settings"]["level"]) =
+            config["classes"][0]["mode"] = json!({"replicate": {"rules": [rule], "reads": "Barrier"}});
+            (config["snapshots"], config["group"]["fixed"]["settings"]["level"]) =
                 (snapshots.clone(), json!(4));
-            install(&agents.folder(n), &document, &authority, &peer(n))?;
+            install(&agents.directory(n), &config, &authority, &peer(n))?;
             std::fs::create_dir(agents.volume(n))?;
             agents.spawn(n)?;
         }
@@ -95,7 +97,7 @@ impl<'a> Agents<'a> {
             .env("DECREE_POD", pod(n))
             .env("DECREE_POD_UID", self.pods.to_string());
         for flag in ["document", "state", "run"].into_iter().chain(self.has_volume.then_some("volume")) {
-            sidecar.arg(format!("--{flag}")).arg(self.folder(n).join(flag));
+            sidecar.arg(format!("--{flag}")).arg(self.directory(n).join(flag));
         }
         sidecar.args(LISTENERS.iter().zip(ports).map(|(flag, port)| format!("--{flag}=127.0.0.1:{port}")));
         let mut opa = opa_command(&self.programs.opa, ports[4]);
@@ -109,8 +111,8 @@ impl<'a> Agents<'a> {
     pub(crate) fn replace(&mut self, n: usize, observe: impl Fn(&Value)) -> Result<Duration> {
         self.all[n].processes.clear();
         if self.count() > 1 {
-            std::fs::remove_dir_all(self.folder(n).join("state"))?;
-            std::fs::create_dir(self.folder(n).join("state"))?;
+            std::fs::remove_dir_all(self.directory(n).join("state"))?;
+            std::fs::create_dir(self.directory(n).join("state"))?;
         }
         let started = Instant::now();
         self.spawn(n)?;
@@ -160,11 +162,11 @@ impl<'a> Agents<'a> {
         self.all[n].processes[0].0.id()
     }
 
-    fn folder(&self, n: usize) -> PathBuf {
-        self.folder.path().join(n.to_string())
+    fn directory(&self, n: usize) -> PathBuf {
+        self.directory.path().join(n.to_string())
     }
 
     pub(crate) fn volume(&self, n: usize) -> PathBuf {
-        self.folder(n).join("volume")
+        self.directory(n).join("volume")
     }
 }

@@ -15,14 +15,14 @@ use crate::agents::{Process, TIMEOUT, free_port};
 
 pub(crate) struct S3Server {
     _process: Process,
-    _folder: TempDir,
+    _directory: TempDir,
     port: u16,
 }
 
 impl S3Server {
     pub(crate) fn start(weed: &Path) -> Result<Self> {
-        let (folder, mut command) = (tempfile::tempdir()?, Command::new(weed));
-        command.args(SERVER_ARGUMENTS).arg("-ip.bind=127.0.0.1").arg("-dir").arg(folder.path());
+        let (directory, mut command) = (tempfile::tempdir()?, Command::new(weed));
+        command.args(SERVER_ARGUMENTS).arg("-ip.bind=127.0.0.1").arg("-dir").arg(directory.path());
         let mut ports = Vec::new();
         for server in ["s3", "filer", "master", "volume"] {
             let port = free_port()?;
@@ -34,7 +34,7 @@ impl S3Server {
         let create = Request { method: "POST", path: "/buckets/bench/".into(), ..Request::default() };
         let reply = Client::new(format!("http://127.0.0.1:{}", ports[1])).send(&create)?;
         ensure!(reply.status == 201, "create the bucket: {reply:?}");
-        Ok(Self { _process: process, _folder: folder, port: ports[0] })
+        Ok(Self { _process: process, _directory: directory, port: ports[0] })
     }
 
     /// The `s3` section of the sidecar configuration. The access key comes from the environment.

@@ -129,8 +129,8 @@ fn env(cluster: &TestCluster) -> Result<()> {
     for (name, value) in cluster.environment() {
         println!("export {name}='{value}'");
     }
-    let inside = cluster.command_inside("");
-    let words: Vec<_> = std::iter::once(inside.get_program()).chain(inside.get_args()).collect();
+    let command = cluster.command_inside("");
+    let words: Vec<_> = std::iter::once(command.get_program()).chain(command.get_args()).collect();
     let words: Vec<_> = words.iter().map(|word| word.to_string_lossy()).collect();
     println!("# inside: {}", words.join(" ").trim_end());
     Ok(())

@@ -33,7 +33,7 @@ use tiny_http::{Header, Method, Request, Response, Server};
 
 /// Several workers, so that a delayed response does not block health checks.
 const WORKERS: usize = 8;
-const BODY_LIMIT: u64 = 1 << 20;
+const MAX_BODY_BYTES: u64 = 1 << 20;
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// Counts POST requests.
@@ -45,19 +45,19 @@ struct Arguments {
     #[arg(long)]
     state: Option<PathBuf>,
     /// Respond to `POST /die` instead of exiting
-    #[arg(long)]
-    mended: bool,
+    #[arg(long = "mended")]
+    fixed: bool,
 }
 
 #[derive(Debug)]
 struct Counter {
     tokens: Mutex<Tokens>,
     /// Increments that are applied but whose response is still delayed.
-    holding: AtomicUsize,
+    delayed: AtomicUsize,
     largest_batch: AtomicUsize,
     /// Whether the malformed response has been sent.
     garbled: AtomicBool,
-    mended: bool,
+    fixed: bool,
 }
 
 #[derive(Debug, Deserialize)]
@@ -81,11 +81,11 @@ fn main() -> Result<()> {
     signal_hook::flag::register_conditional_shutdown(signal_hook::consts::SIGTERM, 0, always)
         .context("listen for SIGTERM")?;
 
-    let Arguments { port, state, mended } = Arguments::parse();
+    let Arguments { port, state, fixed } = Arguments::parse();
     let tokens = Tokens::open(state.as_deref())?;
-    let (holding, garbled) = (AtomicUsize::new(0), AtomicBool::new(false));
+    let (delayed, garbled) = (AtomicUsize::new(0), AtomicBool::new(false));
     let counter =
-        Counter { tokens: Mutex::new(tokens), holding, largest_batch: AtomicUsize::new(0), garbled, mended };
+        Counter { tokens: Mutex::new(tokens), delayed, largest_batch: AtomicUsize::new(0), garbled, fixed };
     let server = Server::http(SocketAddr::from(([0, 0, 0, 0], port)))
         .map_err(|error| anyhow!("listen on {port}: {error}"))?;
     std::thread::scope(|scope| {
@@ -94,9 +94,9 @@ fn main() -> Result<()> {
                 for request in server.incoming_requests() {
                     if request.url().starts_with("/propose") {
                         // It waits for a delivery, which needs a free worker.
-                        scope.spawn(|| counter.answer(request));
+                        scope.spawn(|| counter.respond(request));
                     } else {
-                        counter.answer(request);
+                        counter.respond(request);
                     }
                 }
             });
@@ -106,13 +106,13 @@ fn main() -> Result<()> {
 }
 
 impl Tokens {
-    fn open(folder: Option<&Path>) -> Result<Self> {
-        let Some(folder) = folder else { return Ok(Self { all: Vec::new(), file: None }) };
-        let path = folder.join("tokens");
+    fn open(directory: Option<&Path>) -> Result<Self> {
+        let Some(directory) = directory else { return Ok(Self { all: Vec::new(), file: None }) };
+        let path = directory.join("tokens");
         let file = File::options().create(true).append(true).open(&path);
         let file = file.with_context(|| format!("open {}", path.display()))?;
-        let kept = fs::read_to_string(&path).with_context(|| format!("read {}", path.display()))?;
-        Ok(Self { all: kept.lines().map(str::to_owned).collect(), file: Some(file) })
+        let stored = fs::read_to_string(&path).with_context(|| format!("read {}", path.display()))?;
+        Ok(Self { all: stored.lines().map(str::to_owned).collect(), file: Some(file) })
     }
 
     /// Appends a token and returns the new count.
@@ -126,7 +126,7 @@ impl Tokens {
 }
 
 impl Counter {
-    fn answer(&self, mut request: Request) {
+    fn respond(&self, mut request: Request) {
         let url = request.url().to_owned();
         let (path, query) = url.split_once('?').unwrap_or((url.as_str(), ""));
         let (status, body) = match (request.method(), path) {
@@ -150,12 +150,12 @@ impl Counter {
             },
             (Method::Post, "/fail") => (500, json!({"error": "as you wish"})),
             (Method::Post, path) if path.starts_with("/refuse") => (429, json!({"error": "no quota"})),
-            (Method::Post, "/die") if self.mended => (200, json!({"lives": true})),
+            (Method::Post, "/die") if self.fixed => (200, json!({"lives": true})),
             (Method::Post, "/die") => std::process::exit(1),
             (Method::Get, "/count") => (200, json!({"count": self.tokens().len()})),
             (Method::Get, "/largest-batch") => (200, json!(self.largest_batch.load(Ordering::SeqCst))),
             (Method::Get, "/tokens") => (200, json!(self.tokens())),
-            (Method::Get, "/health") => (200, json!({"holding": self.holding.load(Ordering::SeqCst)})),
+            (Method::Get, "/health") => (200, json!({"holding": self.delayed.load(Ordering::SeqCst)})),
             (method, path) => (404, json!({"error": format!("no route for {method} {path}")})),
         };
         let mut response = Response::from_string(body.to_string()).with_status_code(status);
@@ -169,14 +169,14 @@ impl Counter {
 
     fn increment(&self, request: &mut Request, query: &str) -> (u16, Value) {
         let mut token = String::new();
-        if let Err(error) = request.as_reader().take(BODY_LIMIT).read_to_string(&mut token) {
+        if let Err(error) = request.as_reader().take(MAX_BODY_BYTES).read_to_string(&mut token) {
             return (400, json!({"error": format!("read the body: {error}")}));
         }
         if token.contains(['\n', '\r']) {
             return (400, json!({"error": "a token is one line"}));
         }
         let count = self.tokens.lock().add(token);
-        self.hold(query);
+        self.delay(query);
         match count {
             Ok(count) => (200, json!({"count": count})),
             Err(error) => (500, json!({"error": format!("store the token: {error}")})),
@@ -189,16 +189,16 @@ impl Counter {
         let mut outcomes = Vec::new();
         for Event { data, query } in events {
             let count = self.tokens.lock().add(data)?;
-            self.hold(&query);
+            self.delay(&query);
             outcomes.push(json!({"status": 200, "data": {"count": count}}));
         }
         Ok((200, outcomes.into()))
     }
 
-    fn hold(&self, query: &str) {
-        self.holding.fetch_add(1, Ordering::SeqCst);
-        std::thread::sleep(hold(query));
-        self.holding.fetch_sub(1, Ordering::SeqCst);
+    fn delay(&self, query: &str) {
+        self.delayed.fetch_add(1, Ordering::SeqCst);
+        std::thread::sleep(delay(query));
+        self.delayed.fetch_sub(1, Ordering::SeqCst);
     }
 
     fn restore(&self, request: &mut Request) -> Result<()> {
@@ -214,7 +214,7 @@ impl Counter {
 
 /// Proposes the request's token under its idempotency key, and returns the sidecar's response.
 fn propose(request: &mut Request, query: &str) -> Result<(u16, Value)> {
-    let token = std::io::read_to_string(request.as_reader().take(BODY_LIMIT))?;
+    let token = std::io::read_to_string(request.as_reader().take(MAX_BODY_BYTES))?;
     let id = request.headers().iter().find(|header| header.field.equiv("idempotency-key"));
     let mut response = ureq::post(format!("http://127.0.0.1:{}/v1/commands", port::API))
         .config()
@@ -229,7 +229,7 @@ fn propose(request: &mut Request, query: &str) -> Result<(u16, Value)> {
 }
 
 /// Remaining response delay. Zero once the requested time has passed, so that replay is fast.
-fn hold(query: &str) -> Duration {
+fn delay(query: &str) -> Duration {
     let until = query.strip_prefix("hold-until=").and_then(|text| text.parse().ok()).unwrap_or(0);
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     Duration::from_millis(until).saturating_sub(now)

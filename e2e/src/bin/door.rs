@@ -10,8 +10,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 
 const PORT: u16 = 3128;
-const CONNECT_LIMIT: Duration = Duration::from_secs(5);
-const HEAD_LIMIT: usize = 8 << 10;
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+const MAX_HEAD_BYTES: usize = 8 << 10;
 
 fn main() -> Result<()> {
     // PID 1 in a container has no default SIGTERM action, so it needs a handler to exit.
@@ -49,10 +49,10 @@ fn serve(mut client: TcpStream) -> Result<()> {
 
 /// Reads the `CONNECT` target. Returns `None` if the client closes first, as a TCP probe does.
 fn target(client: &mut TcpStream) -> Result<Option<String>> {
-    client.set_read_timeout(Some(CONNECT_LIMIT))?;
+    client.set_read_timeout(Some(CONNECT_TIMEOUT))?;
     let (mut head, mut byte) = (Vec::new(), [0]);
     while !head.ends_with(b"\r\n\r\n") {
-        ensure!(head.len() < HEAD_LIMIT, "request headers are too long");
+        ensure!(head.len() < MAX_HEAD_BYTES, "request headers are too long");
         if client.read(&mut byte).context("read request headers")? == 0 {
             return Ok(None);
         }
@@ -68,7 +68,7 @@ fn target(client: &mut TcpStream) -> Result<Option<String>> {
 fn connect(target: &str) -> Result<TcpStream> {
     let mut addresses = target.to_socket_addrs().with_context(|| format!("look up {target}"))?;
     let address = addresses.next().with_context(|| format!("find an address of {target}"))?;
-    TcpStream::connect_timeout(&address, CONNECT_LIMIT).with_context(|| format!("connect to {target}"))
+    TcpStream::connect_timeout(&address, CONNECT_TIMEOUT).with_context(|| format!("connect to {target}"))
 }
 
 /// Copies one direction until EOF, then half-closes. An error closes both directions.

@@ -20,7 +20,7 @@ use tiny_http::{Header, Method, Request, Response, Server};
 
 /// Several workers, so that a slow delivery does not block health checks.
 const WORKERS: usize = 4;
-const BODY_LIMIT: u64 = 8 << 20;
+const MAX_BODY_BYTES: u64 = 8 << 20;
 
 /// Settings from environment variables.
 #[derive(Debug)]
@@ -53,7 +53,8 @@ struct Recorded {
 #[serde(default)]
 struct Behavior {
     hold_ms: u64,
-    answer: Option<u16>,
+    #[serde(rename = "answer")]
+    status: Option<u16>,
 }
 
 #[derive(Debug)]
@@ -61,8 +62,8 @@ struct Recorder {
     settings: Settings,
     log: Mutex<Vec<Recorded>>,
     /// Deliveries started, including those in progress.
-    begun: AtomicUsize,
-    sick: AtomicBool,
+    started: AtomicUsize,
+    unhealthy: AtomicBool,
 }
 
 fn main() -> Result<()> {
@@ -78,15 +79,15 @@ fn main() -> Result<()> {
     let recorder = Recorder {
         settings,
         log: Mutex::new(Vec::new()),
-        begun: AtomicUsize::new(0),
-        sick: AtomicBool::new(false),
+        started: AtomicUsize::new(0),
+        unhealthy: AtomicBool::new(false),
     };
     let full = AtomicBool::new(false);
     std::thread::scope(|scope| {
         for _ in 0..WORKERS {
             scope.spawn(|| {
                 for request in server.incoming_requests() {
-                    recorder.answer(request);
+                    recorder.respond(request);
                     if recorder.is_full() && !full.swap(true, Ordering::SeqCst) {
                         // Let the last response reach the client before exiting.
                         std::thread::sleep(Duration::from_millis(200));
@@ -115,21 +116,21 @@ impl Settings {
 }
 
 impl Recorder {
-    fn answer(&self, mut request: Request) {
+    fn respond(&self, mut request: Request) {
         let path = request.url().split('?').next().unwrap_or_default().to_owned();
         let (status, body) = match (request.method(), path.as_str()) {
             (Method::Post, "/decisions") => self.record(&mut request),
             (Method::Get, "/log") => (200, json!(self.recorded())),
             (Method::Get, "/healthz") => {
-                (200, json!({"begun": self.begun.load(Ordering::SeqCst), "recorded": self.count()}))
+                (200, json!({"begun": self.started.load(Ordering::SeqCst), "recorded": self.count()}))
             }
             (Method::Post, "/sicken") => {
-                self.sick.store(true, Ordering::SeqCst);
+                self.unhealthy.store(true, Ordering::SeqCst);
                 (200, json!({}))
             }
             (Method::Get, "/livez") => {
-                let sick = self.sick.load(Ordering::SeqCst);
-                (if sick { 500 } else { 200 }, json!({"sick": sick}))
+                let unhealthy = self.unhealthy.load(Ordering::SeqCst);
+                (if unhealthy { 500 } else { 200 }, json!({"sick": unhealthy}))
             }
             (method, path) => (404, json!({"error": format!("no route for {method} {path}")})),
         };
@@ -144,13 +145,13 @@ impl Recorder {
 
     fn record(&self, request: &mut Request) -> (u16, Value) {
         let mut body = String::new();
-        if let Err(error) = request.as_reader().take(BODY_LIMIT).read_to_string(&mut body) {
+        if let Err(error) = request.as_reader().take(MAX_BODY_BYTES).read_to_string(&mut body) {
             return (400, json!({"error": format!("read the body: {error}")}));
         }
-        self.begun.fetch_add(1, Ordering::SeqCst);
+        self.started.fetch_add(1, Ordering::SeqCst);
         let behavior: Behavior = serde_json::from_str(&body).unwrap_or_default();
         std::thread::sleep(self.settings.apply_delay + Duration::from_millis(behavior.hold_ms));
-        if let Some(status) = behavior.answer {
+        if let Some(status) = behavior.status {
             return (status, json!({"answered": status}));
         }
         let recorded = Recorded {

@@ -14,12 +14,12 @@ use crate::cluster::TestCluster;
 use crate::fixtures::agents::Agent;
 
 /// Field and header separators passed to the console consumer.
-const PART: &str = "<|>";
-const HEADER: &str = "<,>";
+const FIELD_SEPARATOR: &str = "<|>";
+const HEADER_SEPARATOR: &str = "<,>";
 
 /// A command record from the topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Folded {
+pub struct LoggedCommand {
     pub position: u64,
     pub source: Option<String>,
     /// `None` for a plain record, which is never deduplicated.
@@ -31,9 +31,9 @@ pub struct Folded {
 #[derive(Debug)]
 pub struct Fold {
     /// Deduplicated commands in log order.
-    pub commands: Vec<Folded>,
+    pub commands: Vec<LoggedCommand>,
     /// Number of duplicate records.
-    pub repeats: usize,
+    pub duplicates: usize,
 }
 
 impl Fold {
@@ -44,7 +44,8 @@ impl Fold {
             return Ok(Self::of_records(Vec::new()));
         }
         let count = (end - start).to_string();
-        let (part, header) = (format!("key.separator={PART}"), format!("headers.separator={HEADER}"));
+        let (part, header) =
+            (format!("key.separator={FIELD_SEPARATOR}"), format!("headers.separator={HEADER_SEPARATOR}"));
         let arguments = [
             ["--topic", topic],
             ["--partition", "0"],
@@ -57,8 +58,11 @@ impl Fold {
             ["--property", &header],
         ];
         let text = cluster.kafka_tool("kafka-console-consumer", arguments.as_flattened(), None)?;
-        let records =
-            text.lines().map(read).collect::<Result<Vec<_>>>().with_context(|| format!("read {topic}"))?;
+        let records = text
+            .lines()
+            .map(parse_record)
+            .collect::<Result<Vec<_>>>()
+            .with_context(|| format!("read {topic}"))?;
         ensure!(
             records.len() as u64 == end - start,
             "{topic} has {count} records, {} were read",
@@ -67,13 +71,13 @@ impl Fold {
         Ok(Self::of_records(records.into_iter().flatten().collect()))
     }
 
-    fn of_records(records: Vec<Folded>) -> Self {
+    fn of_records(records: Vec<LoggedCommand>) -> Self {
         let (mut seen, all) = (BTreeSet::new(), records.len());
-        let commands: Vec<Folded> = records
+        let commands: Vec<LoggedCommand> = records
             .into_iter()
             .filter(|record| record.id.is_none() || seen.insert((record.source.clone(), record.id.clone())))
             .collect();
-        Self { repeats: all - commands.len(), commands }
+        Self { duplicates: all - commands.len(), commands }
     }
 
     /// Number of deduplicated commands with this id: one regardless of retries, or zero.
@@ -87,39 +91,39 @@ impl Fold {
     }
 
     fn ensure_matches(&self, recorded: &[Value]) -> Result<()> {
-        for (number, (command, given)) in self.commands.iter().zip(recorded).enumerate() {
-            let same = given["position"] == command.position
-                && command.id.as_deref().is_none_or(|id| given["id"] == id)
-                && given["body"] == command.body.as_str();
-            ensure!(same, "command {number}: expected {command:?}, found {given}");
+        for (number, (command, applied)) in self.commands.iter().zip(recorded).enumerate() {
+            let same = applied["position"] == command.position
+                && command.id.as_deref().is_none_or(|id| applied["id"] == id)
+                && applied["body"] == command.body.as_str();
+            ensure!(same, "command {number}: expected {command:?}, found {applied}");
         }
-        let (ordered, given) = (self.commands.len(), recorded.len());
-        ensure!(ordered == given, "the log has {ordered} commands, {given} were applied");
+        let (ordered, applied) = (self.commands.len(), recorded.len());
+        ensure!(ordered == applied, "the log has {ordered} commands, {applied} were applied");
         Ok(())
     }
 }
 
 /// The offset that `kafka-get-offsets` gives for `earliest` or `latest`.
-pub fn offset(cluster: &TestCluster, topic: &str, which: &str) -> Result<u64> {
-    let text = cluster.kafka_tool("kafka-get-offsets", &["--topic", topic, "--time", which], None)?;
+pub fn offset(cluster: &TestCluster, topic: &str, time: &str) -> Result<u64> {
+    let text = cluster.kafka_tool("kafka-get-offsets", &["--topic", topic, "--time", time], None)?;
     let number = text.trim().rsplit(':').next().unwrap_or_default();
-    number.parse().with_context(|| format!("read the {which} offset of {topic} in {text:?}"))
+    number.parse().with_context(|| format!("read the {time} offset of {topic} in {text:?}"))
 }
 
 /// Parses one line of console consumer output. Returns `None` for a control entry.
-fn read(line: &str) -> Result<Option<Folded>> {
-    let mut parts = line.splitn(3, PART);
+fn parse_record(line: &str) -> Result<Option<LoggedCommand>> {
+    let mut parts = line.splitn(3, FIELD_SEPARATOR);
     let mut part = || parts.next().with_context(|| format!("find three parts in {line:?}"));
     let (offset, headers, body) = (part()?, part()?, part()?);
     let position = offset.trim_start_matches("Offset:").parse();
     let header = |wanted: &str| {
         let wanted = format!("{RECORD_PREFIX}{wanted}:");
-        headers.split(HEADER).find_map(|header| header.strip_prefix(&wanted)).map(str::to_owned)
+        headers.split(HEADER_SEPARATOR).find_map(|header| header.strip_prefix(&wanted)).map(str::to_owned)
     };
     if header(name::TYPE).is_some_and(|kind| kind.starts_with(TYPE_CONTROL_PREFIX)) {
         return Ok(None);
     }
-    Ok(Some(Folded {
+    Ok(Some(LoggedCommand {
         position: position.with_context(|| format!("read an offset in {line:?}"))?,
         source: header(name::SOURCE),
         id: header(name::ID),
@@ -134,7 +138,7 @@ mod tests {
     use super::*;
 
     fn fold(lines: &[&str]) -> Fold {
-        Fold::of_records(lines.iter().filter_map(|line| read(line).unwrap()).collect())
+        Fold::of_records(lines.iter().filter_map(|line| parse_record(line).unwrap()).collect())
     }
 
     const LOG: [&str; 5] = [
@@ -146,17 +150,20 @@ mod tests {
     ];
 
     #[test]
-    fn an_identity_counts_once_and_a_plain_record_always() {
+    fn records_with_an_id_are_deduplicated_and_plain_records_are_not() {
         let fold = fold(&LOG);
         assert_eq!(fold.commands.iter().map(|each| each.position).collect::<Vec<_>>(), [1, 2, 4]);
-        assert_eq!((fold.repeats, fold.times("a"), fold.times("b")), (1, 1, 0));
+        assert_eq!((fold.duplicates, fold.times("a"), fold.times("b")), (1, 1, 0));
     }
 
     #[test]
-    fn what_was_applied_must_be_the_log_and_nothing_else() {
-        let given = |position: u64, id: Option<&str>, body: &str| json!({"position": position, "id": id, "body": body});
-        let (one, two, three) =
-            (given(1, Some("a"), "{\"n\":1}"), given(2, None, "{\"n\":2}"), given(4, None, "{\"n\":2}"));
+    fn missing_or_reordered_commands_do_not_match_the_log() {
+        let applied = |position: u64, id: Option<&str>, body: &str| json!({"position": position, "id": id, "body": body});
+        let (one, two, three) = (
+            applied(1, Some("a"), "{\"n\":1}"),
+            applied(2, None, "{\"n\":2}"),
+            applied(4, None, "{\"n\":2}"),
+        );
         let fold = fold(&LOG);
         fold.ensure_matches(&[one.clone(), two.clone(), three.clone()]).unwrap();
         for wrong in [vec![one.clone(), two.clone()], vec![two, one.clone(), three.clone()], vec![one, three]]

@@ -23,7 +23,7 @@ const MAX_STATES: usize = 1_000_000;
 const MAX_REPORTED_CALLS: usize = 8;
 
 /// An operation together with its observed response.
-pub trait Act: Debug {
+pub trait Operation: Debug {
     type State: Clone + Eq + Hash + Debug + Default;
 
     /// The next state, or `None` if the response is impossible in `state`. A call without a response is
@@ -31,14 +31,14 @@ pub trait Act: Debug {
     fn after(&self, state: &Self::State) -> Option<Self::State>;
 
     /// Whether the response is impossible in every state reachable from `state`. Used to prune the search.
-    fn is_too_late(&self, state: &Self::State) -> bool;
+    fn is_unreachable(&self, state: &Self::State) -> bool;
 }
 
 /// One call, from its first attempt to its response. All clients share one clock.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Call<A> {
-    pub act: A,
-    pub begun: Duration,
+    pub operation: A,
+    pub started: Duration,
     /// `None` if the result is unknown.
     pub ended: Option<Duration>,
 }
@@ -49,9 +49,9 @@ pub enum Verdict {
     Linearizable {
         states: usize,
     },
-    /// `why` lists the calls that could not be linearized.
+    /// `reason` lists the calls that could not be linearized.
     Not {
-        why: String,
+        reason: String,
         states: usize,
     },
     /// The search reached its bound.
@@ -69,7 +69,9 @@ pub struct Checked {
 }
 
 /// Fails unless the calls to each object are linearizable. An undecided search also fails.
-pub fn ensure<K: Debug + Ord, A: Act>(calls: impl IntoIterator<Item = (K, Call<A>)>) -> Result<Checked> {
+pub fn ensure<K: Debug + Ord, A: Operation>(
+    calls: impl IntoIterator<Item = (K, Call<A>)>,
+) -> Result<Checked> {
     let mut objects: BTreeMap<K, Vec<Call<A>>> = BTreeMap::new();
     calls.into_iter().for_each(|(key, call)| objects.entry(key).or_default().push(call));
     let mut checked = Checked { objects: objects.len(), ..Checked::default() };
@@ -87,109 +89,109 @@ pub fn ensure<K: Debug + Ord, A: Act>(calls: impl IntoIterator<Item = (K, Call<A
 }
 
 /// Searches for a linearization of the calls to one object, visiting at most `bound` states.
-pub fn check<A: Act>(calls: Vec<Call<A>>, bound: usize) -> Verdict {
+pub fn check<A: Operation>(calls: Vec<Call<A>>, bound: usize) -> Verdict {
     let history = History::new(calls);
-    let mut seen: HashSet<Chosen<A::State>> = HashSet::new();
-    let mut open = vec![Chosen::<A::State>::default()];
-    let mut furthest = Chosen::<A::State>::default();
-    while let Some(chosen) = open.pop() {
-        if chosen.front == history.answered.len() {
+    let mut seen: HashSet<SearchNode<A::State>> = HashSet::new();
+    let mut open = vec![SearchNode::<A::State>::default()];
+    let mut furthest = SearchNode::<A::State>::default();
+    while let Some(node) = open.pop() {
+        if node.front == history.completed.len() {
             return Verdict::Linearizable { states: seen.len() };
         }
         if seen.len() >= bound {
             return Verdict::Undecided { states: seen.len() };
         }
-        if chosen.count() > furthest.count() {
-            furthest = chosen.clone();
+        if node.count() > furthest.count() {
+            furthest = node.clone();
         }
-        for next in history.next(&chosen) {
+        for next in history.next(&node) {
             if seen.insert(next.clone()) {
                 open.push(next);
             }
         }
     }
-    Verdict::Not { why: history.stuck(&furthest), states: seen.len() }
+    Verdict::Not { reason: history.describe_violation(&furthest), states: seen.len() }
 }
 
 /// Calls sorted by invocation time.
 struct History<A> {
-    answered: Vec<(Call<A>, Duration)>,
-    unanswered: Vec<Call<A>>,
+    completed: Vec<(Call<A>, Duration)>,
+    pending: Vec<Call<A>>,
 }
 
 /// The set of linearized calls and the resulting state.
 #[derive(Debug, Default, Clone, PartialEq, Eq, Hash)]
-struct Chosen<S> {
+struct SearchNode<S> {
     /// All completed calls before this index are linearized.
     front: usize,
     /// Linearized completed calls after `front`, ascending.
     beyond: Vec<usize>,
     /// Linearized calls that had no response, ascending.
-    unanswered: Vec<usize>,
+    pending: Vec<usize>,
     state: S,
 }
 
-impl<S> Chosen<S> {
+impl<S> SearchNode<S> {
     fn count(&self) -> usize {
         self.front + self.beyond.len()
     }
 }
 
-impl<A: Act> History<A> {
+impl<A: Operation> History<A> {
     fn new(calls: Vec<Call<A>>) -> Self {
-        let (mut answered, mut unanswered) = (Vec::new(), Vec::new());
+        let (mut completed, mut pending) = (Vec::new(), Vec::new());
         for call in calls {
             match call.ended {
-                Some(ended) => answered.push((call, ended)),
-                None => unanswered.push(call),
+                Some(ended) => completed.push((call, ended)),
+                None => pending.push(call),
             }
         }
-        answered.sort_by_key(|(call, _)| call.begun);
-        unanswered.sort_by_key(|call| call.begun);
-        Self { answered, unanswered }
+        completed.sort_by_key(|(call, _)| call.started);
+        pending.sort_by_key(|call| call.started);
+        Self { completed, pending }
     }
 
     /// Completed calls that may be linearized next: those invoked before any remaining call ended.
-    fn candidates(&self, chosen: &Chosen<A::State>) -> (Vec<usize>, Duration) {
+    fn candidates(&self, node: &SearchNode<A::State>) -> (Vec<usize>, Duration) {
         let (mut candidates, mut first_end) = (Vec::new(), Duration::MAX);
-        for (index, (call, ended)) in self.answered.iter().enumerate().skip(chosen.front) {
-            if call.begun > first_end {
+        for (index, (call, ended)) in self.completed.iter().enumerate().skip(node.front) {
+            if call.started > first_end {
                 break;
             }
-            if chosen.beyond.binary_search(&index).is_err() {
+            if node.beyond.binary_search(&index).is_err() {
                 candidates.push(index);
                 first_end = first_end.min(*ended);
             }
         }
         // `first_end` may have decreased after a candidate was added.
-        candidates.retain(|index| self.answered[*index].0.begun <= first_end);
+        candidates.retain(|index| self.completed[*index].0.started <= first_end);
         (candidates, first_end)
     }
 
     /// Successor states, most promising last. The call that ended first is tried first, and calls without a
     /// response last.
-    fn next(&self, chosen: &Chosen<A::State>) -> Vec<Chosen<A::State>> {
-        let (mut candidates, first_end) = self.candidates(chosen);
-        if candidates.iter().any(|index| self.answered[*index].0.act.is_too_late(&chosen.state)) {
+    fn next(&self, node: &SearchNode<A::State>) -> Vec<SearchNode<A::State>> {
+        let (mut candidates, first_end) = self.candidates(node);
+        if candidates.iter().any(|index| self.completed[*index].0.operation.is_unreachable(&node.state)) {
             return Vec::new();
         }
-        candidates.sort_by_key(|index| std::cmp::Reverse(self.answered[*index].1));
-        let late = self.unanswered.iter().enumerate().take_while(|(_, call)| call.begun <= first_end);
+        candidates.sort_by_key(|index| std::cmp::Reverse(self.completed[*index].1));
+        let late = self.pending.iter().enumerate().take_while(|(_, call)| call.started <= first_end);
         let late = late.filter_map(|(index, call)| {
-            let at = chosen.unanswered.binary_search(&index).err()?;
-            let mut next = Chosen { state: call.act.after(&chosen.state)?, ..chosen.clone() };
-            next.unanswered.insert(at, index);
+            let at = node.pending.binary_search(&index).err()?;
+            let mut next = SearchNode { state: call.operation.after(&node.state)?, ..node.clone() };
+            next.pending.insert(at, index);
             Some(next)
         });
-        let answered = candidates.into_iter().filter_map(|index| {
-            let state = self.answered[index].0.act.after(&chosen.state)?;
-            Some(self.with(chosen, index, state))
+        let completed = candidates.into_iter().filter_map(|index| {
+            let state = self.completed[index].0.operation.after(&node.state)?;
+            Some(self.with(node, index, state))
         });
-        late.chain(answered).collect()
+        late.chain(completed).collect()
     }
 
-    fn with(&self, chosen: &Chosen<A::State>, index: usize, state: A::State) -> Chosen<A::State> {
-        let mut next = Chosen { state, ..chosen.clone() };
+    fn with(&self, node: &SearchNode<A::State>, index: usize, state: A::State) -> SearchNode<A::State> {
+        let mut next = SearchNode { state, ..node.clone() };
         if let Err(at) = next.beyond.binary_search(&index) {
             next.beyond.insert(at, index);
         }
@@ -200,14 +202,14 @@ impl<A: Act> History<A> {
         next
     }
 
-    fn stuck(&self, furthest: &Chosen<A::State>) -> String {
+    fn describe_violation(&self, furthest: &SearchNode<A::State>) -> String {
         let (candidates, _) = self.candidates(furthest);
         let named: Vec<&Call<A>> =
-            candidates.iter().take(MAX_REPORTED_CALLS).map(|index| &self.answered[*index].0).collect();
+            candidates.iter().take(MAX_REPORTED_CALLS).map(|index| &self.completed[*index].0).collect();
         format!(
             "linearized {} of {} completed calls, reaching state {:?}; none of these can follow: {named:?}",
             furthest.count(),
-            self.answered.len(),
+            self.completed.len(),
             furthest.state
         )
     }

@@ -25,7 +25,7 @@ pub enum ClientResult {
 
 /// The observed state of an agent.
 #[derive(Debug, Default)]
-pub struct Found {
+pub struct ObservedState {
     pub values: BTreeMap<String, String>,
     pub tokens: Vec<String>,
 }
@@ -37,30 +37,30 @@ pub struct History {
 }
 
 impl History {
-    pub fn record(&mut self, change: Change, fate: ClientResult) {
-        self.attempts.push((change, fate));
+    pub fn record(&mut self, change: Change, result: ClientResult) {
+        self.attempts.push((change, result));
     }
 
     pub fn append(&mut self, other: Self) {
         self.attempts.extend(other.attempts);
     }
 
-    /// Marks all tokens not in `held` as possibly lost, even acknowledged ones. Use after data loss was
+    /// Marks all tokens not in `surviving` as possibly lost, even acknowledged ones. Use after data loss was
     /// approved.
-    pub fn lost_beyond(&mut self, held: &[String]) {
-        for (change, fate) in &mut self.attempts {
-            if matches!(change, Change::Append { token } if !held.contains(token)) {
-                *fate = ClientResult::Unknown;
+    pub fn mark_lost_except(&mut self, surviving: &[String]) {
+        for (change, result) in &mut self.attempts {
+            if matches!(change, Change::Append { token } if !surviving.contains(token)) {
+                *result = ClientResult::Unknown;
             }
         }
     }
 
-    pub fn count(&self, fate: ClientResult) -> usize {
-        self.attempts.iter().filter(|(_, each)| *each == fate).count()
+    pub fn count(&self, result: ClientResult) -> usize {
+        self.attempts.iter().filter(|(_, each)| *each == result).count()
     }
 
     /// Every way in which the state contradicts the history; empty if it does not.
-    pub fn contradictions(&self, found: &Found) -> Vec<String> {
+    pub fn contradictions(&self, found: &ObservedState) -> Vec<String> {
         let mut wrong = self.wrong_tokens(&found.tokens);
         let possible = self.possible_values();
         for (key, values) in &possible {
@@ -69,8 +69,8 @@ impl History {
                 wrong.push(format!("{key} is {value:?}, not one of {values:?}"));
             }
         }
-        let strange = found.values.keys().filter(|key| !possible.contains_key(*key));
-        wrong.extend(strange.map(|key| format!("{key} was never set")));
+        let unexpected = found.values.keys().filter(|key| !possible.contains_key(*key));
+        wrong.extend(unexpected.map(|key| format!("{key} was never set")));
         wrong
     }
 
@@ -78,12 +78,12 @@ impl History {
         let mut times: BTreeMap<&str, usize> = BTreeMap::new();
         found.iter().for_each(|token| *times.entry(token).or_default() += 1);
         let mut wrong = Vec::new();
-        for (change, fate) in &self.attempts {
+        for (change, result) in &self.attempts {
             let Change::Append { token } = change else { continue };
-            match (fate, times.remove(token.as_str()).unwrap_or(0)) {
+            match (result, times.remove(token.as_str()).unwrap_or(0)) {
                 (ClientResult::Acknowledged | ClientResult::Unknown, 1)
                 | (ClientResult::Refused | ClientResult::Unknown, 0) => {}
-                (fate, times) => wrong.push(format!("{token} ({fate:?}) appears {times} times")),
+                (result, times) => wrong.push(format!("{token} ({result:?}) appears {times} times")),
             }
         }
         wrong.extend(times.keys().map(|token| format!("{token} was never appended")));
@@ -92,17 +92,17 @@ impl History {
 
     fn possible_values(&self) -> BTreeMap<String, BTreeSet<Option<String>>> {
         let mut keys: BTreeMap<String, Possible> = BTreeMap::new();
-        for (change, fate) in &self.attempts {
+        for (change, result) in &self.attempts {
             let (key, value) = match change {
                 Change::Set { key, value } => (key, Some(value.clone())),
                 Change::Remove { key } => (key, None),
                 Change::Append { .. } => continue,
             };
             let possible = keys.entry(key.clone()).or_default();
-            match fate {
+            match result {
                 ClientResult::Acknowledged => possible.last = value,
                 ClientResult::Refused => {}
-                ClientResult::Unknown => drop(possible.late.insert(value)),
+                ClientResult::Unknown => drop(possible.unknown.insert(value)),
             }
         }
         keys.into_iter().map(|(key, possible)| (key, possible.all())).collect()
@@ -113,13 +113,13 @@ impl History {
 #[derive(Debug, Default)]
 struct Possible {
     last: Option<String>,
-    late: BTreeSet<Option<String>>,
+    unknown: BTreeSet<Option<String>>,
 }
 
 impl Possible {
     fn all(mut self) -> BTreeSet<Option<String>> {
-        self.late.insert(self.last);
-        self.late
+        self.unknown.insert(self.last);
+        self.unknown
     }
 }
 
@@ -135,13 +135,13 @@ mod tests {
         History { attempts: attempts.to_vec() }
     }
 
-    fn found(value: Option<&str>, tokens: &[&str]) -> Found {
+    fn found(value: Option<&str>, tokens: &[&str]) -> ObservedState {
         let values = value.map(|value| ("k".to_owned(), value.to_owned())).into_iter().collect();
-        Found { values, tokens: tokens.iter().map(|token| (*token).to_owned()).collect() }
+        ObservedState { values, tokens: tokens.iter().map(|token| (*token).to_owned()).collect() }
     }
 
     #[test]
-    fn an_acknowledged_change_must_be_there() {
+    fn an_acknowledged_change_must_be_visible_and_a_refused_one_must_not() {
         let history = history(&[(set("1"), ClientResult::Acknowledged), (set("2"), ClientResult::Refused)]);
         assert!(history.contradictions(&found(Some("1"), &[])).is_empty());
         assert_eq!(history.contradictions(&found(Some("2"), &[])).len(), 1);
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_change_may_be_there_also_late() {
+    fn a_change_with_an_unknown_result_may_take_effect_after_later_changes() {
         let history = history(&[
             (set("1"), ClientResult::Acknowledged),
             (Change::Remove { key: "k".into() }, ClientResult::Unknown),
@@ -161,8 +161,8 @@ mod tests {
     }
 
     #[test]
-    fn a_token_is_there_once_or_if_unknown_not_at_all() {
-        let append = |token: &str, fate| (Change::Append { token: token.into() }, fate);
+    fn a_token_appears_once_if_acknowledged_and_at_most_once_if_unknown() {
+        let append = |token: &str, result| (Change::Append { token: token.into() }, result);
         let history = history(&[
             append("a", ClientResult::Acknowledged),
             append("b", ClientResult::Unknown),
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_set_is_strange() {
+    fn a_key_that_no_client_set_is_a_contradiction() {
         assert_eq!(history(&[]).contradictions(&found(Some("1"), &[])), ["k was never set"]);
     }
 }

@@ -57,7 +57,7 @@ impl TestCluster {
 
     /// Whether a namespace exists, even if it is terminating.
     pub fn has_namespace(&self, name: &str) -> Result<bool> {
-        let found = match self.as_foreign() {
+        let found = match self.as_external() {
             None => self.read(&format!("/api/v1/namespaces/{name}")),
             Some(_) => self.kubectl_json(&["get", "namespace", name]),
         };
@@ -68,32 +68,34 @@ impl TestCluster {
     }
 
     /// Returns a container's log.
-    pub(crate) fn printed(&self, namespace: &str, pod: &str, container: &str) -> Result<String> {
-        if self.as_foreign().is_some() {
+    pub(crate) fn container_log(&self, namespace: &str, pod: &str, container: &str) -> Result<String> {
+        if self.as_external().is_some() {
             return self.kubectl(&["--namespace", namespace, "logs", pod, "--container", container]);
         }
-        self.ask(&format!("/api/v1/namespaces/{namespace}/pods/{pod}/log?container={container}"))
+        self.get_text(&format!("/api/v1/namespaces/{namespace}/pods/{pod}/log?container={container}"))
     }
 
     /// API path of a kind. `None` for other kinds and for external clusters, which are read with kubectl.
     fn path(&self, namespace: &str, kind: &str) -> Option<String> {
         let (_, group, plural) = KINDS.iter().find(|(names, ..)| names.contains(&kind))?;
-        self.as_foreign().is_none().then(|| format!("/{group}/namespaces/{namespace}/{plural}"))
+        self.as_external().is_none().then(|| format!("/{group}/namespaces/{namespace}/{plural}"))
     }
 
     fn read(&self, path: &str) -> Result<Value> {
-        serde_json::from_str(&self.ask(path)?).with_context(|| format!("parse the response to GET {path}"))
+        serde_json::from_str(&self.get_text(path)?)
+            .with_context(|| format!("parse the response to GET {path}"))
     }
 
-    fn ask(&self, path: &str) -> Result<String> {
-        let client = self.api.get_or_init(|| Client::patient(format!("http://127.0.0.1:{PORT}"), TIMEOUT));
+    fn get_text(&self, path: &str) -> Result<String> {
+        let client =
+            self.api.get_or_init(|| Client::with_timeout(format!("http://127.0.0.1:{PORT}"), TIMEOUT));
         let request = Request { method: "GET", path: path.to_owned(), ..Request::default() };
         let reply = self.inside(|| client.send(&request))?;
         if reply.status != 200 {
-            let said: Value = serde_json::from_str(&reply.body).unwrap_or_default();
+            let status: Value = serde_json::from_str(&reply.body).unwrap_or_default();
             // Same format as kubectl.
-            let reason = said["reason"].as_str().unwrap_or("Unknown");
-            bail!("Error from server ({reason}): {}", said["message"].as_str().unwrap_or(&reply.body));
+            let reason = status["reason"].as_str().unwrap_or("Unknown");
+            bail!("Error from server ({reason}): {}", status["message"].as_str().unwrap_or(&reply.body));
         }
         Ok(reply.body)
     }
@@ -113,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_selector_passes_as_it_is() {
+    fn a_label_selector_is_percent_encoded() {
         assert_eq!(encoded("app=a,decree.dev/b in (c)"), "app%3Da%2Cdecree.dev%2Fb%20in%20%28c%29");
     }
 }

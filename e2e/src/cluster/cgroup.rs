@@ -24,9 +24,9 @@ pub(crate) fn create(cluster: &TestCluster, host: &str) -> Result<Vec<PathBuf>> 
         fs::create_dir_all(&group).with_context(|| format!("create {}", group.display()))?;
         if top.starts_with(ROOT) && is_unified() {
             [Path::new(ROOT), &top, &group].into_iter().try_for_each(delegate_controllers)?;
-            let own = group.join("bed");
-            fs::create_dir_all(&own).with_context(|| format!("create {}", own.display()))?;
-            members.push(own.join("cgroup.procs"));
+            let leaf = group.join("bed");
+            fs::create_dir_all(&leaf).with_context(|| format!("create {}", leaf.display()))?;
+            members.push(leaf.join("cgroup.procs"));
             continue;
         }
         // A new cpuset is empty and accepts no processes until it is configured.
@@ -63,9 +63,9 @@ fn delegate_controllers(group: &Path) -> Result<()> {
 }
 
 fn inherit(group: &Path, file: &str) -> Result<()> {
-    let (own, above) = (group.join(file), group.with_file_name(file));
-    if own.exists() && fs::read_to_string(&own)?.trim().is_empty() && above.exists() {
-        fs::write(&own, fs::read_to_string(above)?).with_context(|| format!("write {}", own.display()))?;
+    let (path, parent) = (group.join(file), group.with_file_name(file));
+    if path.exists() && fs::read_to_string(&path)?.trim().is_empty() && parent.exists() {
+        fs::write(&path, fs::read_to_string(parent)?).with_context(|| format!("write {}", path.display()))?;
     }
     Ok(())
 }
@@ -111,8 +111,8 @@ pub(crate) fn kill(cluster: &TestCluster) -> Result<()> {
 }
 
 fn processes_below(group: &Path) -> Vec<i32> {
-    let own = fs::read_to_string(group.join("cgroup.procs")).unwrap_or_default();
-    let mut found: Vec<i32> = own.lines().filter_map(|line| line.parse().ok()).collect();
+    let procs = fs::read_to_string(group.join("cgroup.procs")).unwrap_or_default();
+    let mut found: Vec<i32> = procs.lines().filter_map(|line| line.parse().ok()).collect();
     for child in children(group) {
         found.extend(processes_below(&child));
     }

@@ -8,18 +8,18 @@ use anyhow::{Context, Result};
 use rcgen::KeyPair;
 use serde_json::{Value, json};
 
-use crate::cluster::pki::{Authority, Subject};
+use crate::cluster::pki::{CertificateAuthority, Subject};
 use crate::cluster::process::{self, Program};
 use crate::cluster::{
-    KUBERNETES_SERVICE, OPERATOR, OPERATORS_NAMESPACE, POD_RANGE, SERVICE_RANGE, SWITCH, TestCluster,
+    KUBERNETES_SERVICE, OPERATOR, OPERATOR_NAMESPACE, POD_RANGE, SERVICE_RANGE, SWITCH, TestCluster,
     node_name,
 };
 
-const START_LIMIT: Duration = Duration::from_secs(90);
+const START_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Creates the cluster's certificates and keys.
 pub(crate) fn create_credentials(cluster: &TestCluster) -> Result<()> {
-    let authority = Authority::create(cluster, "pki")?;
+    let authority = CertificateAuthority::create(cluster, "pki")?;
     let names = ["kubernetes", "kubernetes.default", "kubernetes.default.svc", "localhost"];
     let hosts = names.into_iter().chain([
         "kubernetes.default.svc.cluster.local",
@@ -45,10 +45,10 @@ pub(crate) fn create_credentials(cluster: &TestCluster) -> Result<()> {
 /// Starts etcd and the API server, and waits until it serves.
 pub(crate) fn start_api_server(cluster: &TestCluster) -> Result<()> {
     let policy = audit_policy(cluster);
-    fs::write(&policy, audited().to_string()).with_context(|| format!("write {}", policy.display()))?;
+    fs::write(&policy, audit_rules().to_string()).with_context(|| format!("write {}", policy.display()))?;
     etcd(cluster).start(cluster)?;
     api_server(cluster).start(cluster)?;
-    process::wait_ready(cluster, &["etcd", "kube-apiserver"], START_LIMIT, || {
+    process::wait_ready(cluster, &["etcd", "kube-apiserver"], START_TIMEOUT, || {
         cluster.kubectl(&["get", "--raw", "/readyz"]).map(drop)
     })
 }
@@ -78,8 +78,8 @@ fn audit_policy(cluster: &TestCluster) -> PathBuf {
 }
 
 /// Audit policy that logs each operator request once, and nothing else.
-fn audited() -> Value {
-    let operator = format!("system:serviceaccount:{}:{}", OPERATORS_NAMESPACE, OPERATOR);
+fn audit_rules() -> Value {
+    let operator = format!("system:serviceaccount:{}:{}", OPERATOR_NAMESPACE, OPERATOR);
     json!({
         "apiVersion": "audit.k8s.io/v1", "kind": "Policy", "omitStages": ["RequestReceived", "ResponseStarted"],
         "rules": [{"level": "Metadata", "users": [operator]}, {"level": "None"}],
@@ -98,7 +98,7 @@ fn api_server(cluster: &TestCluster) -> Program {
         .arg(format!("--kubelet-client-key={}", pki(cluster, "admin.key")))
         .arg("--kubelet-preferred-address-types=InternalIP")
         .arg(format!("--audit-policy-file={}", audit_policy(cluster).display()))
-        .arg(format!("--audit-log-path={}", cluster.operators_requests().display()))
+        .arg(format!("--audit-log-path={}", cluster.operator_audit_log().display()))
         .arg("--service-account-issuer=https://kubernetes.default.svc")
         .arg(format!("--service-account-key-file={}", pki(cluster, "service-accounts.pub")))
         .arg(format!("--service-account-signing-key-file={}", pki(cluster, "service-accounts.key")))
@@ -129,11 +129,11 @@ fn controller_manager(cluster: &TestCluster) -> Result<Program> {
 
 /// Shell command that mounts the test cluster's volumes at the hostPath provisioner's fixed directory.
 pub(crate) fn volumes(cluster: &TestCluster) -> Result<String> {
-    let (own, fixed) = (cluster.volumes(), "/tmp/hostpath_pv");
-    for directory in [own.as_path(), fixed.as_ref()] {
+    let (source, fixed) = (cluster.volumes(), "/tmp/hostpath_pv");
+    for directory in [source.as_path(), fixed.as_ref()] {
         fs::create_dir_all(directory).with_context(|| format!("create {}", directory.display()))?;
     }
-    Ok(format!("mount --bind {} {fixed}", own.display()))
+    Ok(format!("mount --bind {} {fixed}", source.display()))
 }
 
 fn scheduler(cluster: &TestCluster) -> Program {

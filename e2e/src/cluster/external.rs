@@ -63,9 +63,9 @@ impl ExternalCluster {
 
     pub(crate) fn environment(&self) -> Vec<(&'static str, String)> {
         let kubeconfig = path(&self.kubeconfig);
-        let own =
+        let common =
             [(KUBECONFIG, kubeconfig.clone()), ("KUBECONFIG", kubeconfig), (IMAGES, self.images.clone())];
-        own.into_iter().chain(self.kafka.clone().map(|kafka| (KAFKA, kafka))).collect()
+        common.into_iter().chain(self.kafka.clone().map(|kafka| (KAFKA, kafka))).collect()
     }
 }
 
@@ -100,19 +100,19 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_is_named_whole_or_not_at_all_and_may_have_no_kafka() {
-        let whole = ["--kubeconfig", "k", "--kafka", "a:1,b:2", "--images", "registry.example/decree"];
+    fn kubeconfig_and_images_are_required_together_and_kafka_is_optional() {
+        let complete = ["--kubeconfig", "k", "--kafka", "a:1,b:2", "--images", "registry.example/decree"];
         assert_eq!(cluster(&[]).unwrap(), None);
-        assert_eq!(cluster(&whole).unwrap().unwrap().kafka.as_deref(), Some("a:1,b:2"));
-        let without = [&whole[..2], &whole[4..]].concat();
+        assert_eq!(cluster(&complete).unwrap().unwrap().kafka.as_deref(), Some("a:1,b:2"));
+        let without = [&complete[..2], &complete[4..]].concat();
         assert!(!cluster(&without).unwrap().unwrap().has_kafka());
-        for part in [&whole[..2], &whole[..4], &whole[2..], &whole[2..4], &whole[4..]] {
+        for part in [&complete[..2], &complete[..4], &complete[2..], &complete[2..4], &complete[4..]] {
             cluster(part).unwrap_err();
         }
     }
 
     #[test]
-    fn images_have_the_users_prefix() {
+    fn image_names_start_with_the_registry_prefix() {
         for prefix in ["registry.example:5000/decree", "registry.example:5000/decree/"] {
             assert_eq!(image_of(prefix, "operator"), "registry.example:5000/decree/operator:dev");
         }

@@ -116,10 +116,10 @@ pub fn load(cluster: &TestCluster, image: &Image) -> Result<()> {
 /// Like [`load`], for the given nodes.
 pub(crate) fn load_on(cluster: &TestCluster, image: &Image, nodes: &[usize]) -> Result<()> {
     let digest = image.digest();
-    let seen = |node: usize| {
+    let marker = |node: usize| {
         cluster.dir().join(node_name(node)).join("images").join(image.name.replace(['/', ':'], "_"))
     };
-    let missing = |node: &usize| fs::read_to_string(seen(*node)).ok().as_deref() != Some(digest.as_str());
+    let missing = |node: &usize| fs::read_to_string(marker(*node)).ok().as_deref() != Some(digest.as_str());
     let nodes: Vec<usize> = nodes.iter().copied().filter(missing).collect();
     if nodes.is_empty() {
         return Ok(());
@@ -134,9 +134,9 @@ pub(crate) fn load_on(cluster: &TestCluster, image: &Image, nodes: &[usize]) -> 
             .map(|node| {
                 scope.spawn(|| {
                     import(cluster, *node, archive.path())?;
-                    let seen = seen(*node);
-                    fs::create_dir_all(seen.parent().unwrap_or(&seen))?;
-                    fs::write(&seen, &digest).with_context(|| format!("write {}", seen.display()))
+                    let marker = marker(*node);
+                    fs::create_dir_all(marker.parent().unwrap_or(&marker))?;
+                    fs::write(&marker, &digest).with_context(|| format!("write {}", marker.display()))
                 })
             })
             .collect();

@@ -10,7 +10,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use rustix::process::Signal;
 
-use crate::cluster::pki::{Authority, Subject};
+use crate::cluster::pki::{CertificateAuthority, Subject};
 use crate::cluster::process::{self, Program};
 use crate::cluster::{BROKERS, TestCluster, broker_address, broker_name};
 use crate::util::log_file;
@@ -22,7 +22,7 @@ pub const MUTUAL_TLS: u16 = 9094;
 pub const SASL: u16 = 9095;
 pub const SASL_TLS: u16 = 9096;
 /// Plaintext port of a broker that a test has moved.
-pub(crate) const ELSEWHERE: u16 = 9192;
+pub(crate) const MOVED_PORT: u16 = 9192;
 
 /// SASL user names and passwords. `ADMIN` is a superuser, and `USER` is subject to ACLs.
 pub const ADMIN: (&str, &str) = ("admin", "admin-secret");
@@ -33,7 +33,7 @@ pub const OAUTH_SCOPE: &str = "kafka";
 
 const CLUSTER_ID: &str = "DecreeBedKafka00000001";
 /// Starting three brokers during a compilation on two cores has taken more than 90 s.
-const START_LIMIT: Duration = Duration::from_secs(300);
+const START_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Whether [`create`] has completed.
 pub(crate) fn is_created(cluster: &TestCluster) -> bool {
@@ -42,7 +42,7 @@ pub(crate) fn is_created(cluster: &TestCluster) -> bool {
 }
 
 /// Whether all brokers are running.
-pub(crate) fn all_run(cluster: &TestCluster) -> bool {
+pub(crate) fn all_running(cluster: &TestCluster) -> bool {
     (1..=BROKERS).all(|broker| process::is_alive(cluster, &process_name(broker)))
 }
 
@@ -52,11 +52,11 @@ pub(crate) fn create(cluster: &TestCluster) -> Result<()> {
         return Ok(());
     }
     // Remove leftovers of an interrupted start, because a disk can be formatted only once.
-    let folder = cluster.dir().join("kafka");
-    if folder.exists() {
-        fs::remove_dir_all(&folder).with_context(|| format!("remove {}", folder.display()))?;
+    let directory = cluster.dir().join("kafka");
+    if directory.exists() {
+        fs::remove_dir_all(&directory).with_context(|| format!("remove {}", directory.display()))?;
     }
-    let authority = Authority::create(cluster, "kafka/pki")?;
+    let authority = CertificateAuthority::create(cluster, "kafka/pki")?;
     let client = Subject { name: USER.0, ..Subject::default() };
     authority.sign("client", &client)?;
     for broker in 1..=BROKERS {
@@ -64,7 +64,7 @@ pub(crate) fn create(cluster: &TestCluster) -> Result<()> {
         let domains = ["", ".svc", ".svc.cluster.local"].map(|domain| format!("{name}{domain}"));
         let hosts = domains.into_iter().chain([broker_address(broker)]).collect();
         authority.sign(&broker_name(broker), &Subject { name: &name, hosts, ..Subject::default() })?;
-        place(cluster, broker, PLAINTEXT)?;
+        set_port(cluster, broker, PLAINTEXT)?;
     }
     format_disks(cluster)
 }
@@ -72,9 +72,9 @@ pub(crate) fn create(cluster: &TestCluster) -> Result<()> {
 /// Writes a hosts file with every name that a broker resolves: the host's and the brokers'.
 fn write_hosts(cluster: &TestCluster) -> Result<PathBuf> {
     let file = cluster.dir().join("kafka/hosts");
-    let own = fs::read_to_string("/proc/sys/kernel/hostname").context("read the machine's name")?;
+    let hostname = fs::read_to_string("/proc/sys/kernel/hostname").context("read the machine's name")?;
     let brokers = (1..=BROKERS).map(|broker| format!("{} kafka-{broker}.kafka\n", broker_address(broker)));
-    let text = format!("127.0.0.1 localhost {own}{}", brokers.collect::<String>());
+    let text = format!("127.0.0.1 localhost {hostname}{}", brokers.collect::<String>());
     fs::write(&file, text).with_context(|| format!("write {}", file.display()))?;
     Ok(file)
 }
@@ -82,7 +82,8 @@ fn write_hosts(cluster: &TestCluster) -> Result<PathBuf> {
 impl TestCluster {
     /// Issues another TLS client certificate, like `client.crt` and `client.key` but named `file`.
     pub fn sign_kafka_client(&self, file: &str) -> Result<()> {
-        Authority::open(self, "kafka/pki")?.sign(file, &Subject { name: USER.0, ..Subject::default() })
+        CertificateAuthority::open(self, "kafka/pki")?
+            .sign(file, &Subject { name: USER.0, ..Subject::default() })
     }
 }
 
@@ -117,7 +118,7 @@ fn format_disks(cluster: &TestCluster) -> Result<()> {
 /// Derives a distinct directory id by changing the first base64 character.
 fn sibling_id(id: &str, broker: usize) -> String {
     let replacement =
-        ["Q", "R", "S", "T", "U"].into_iter().filter(|letter| !id.starts_with(letter)).nth(broker % 4);
+        ["Q", "R", "S", "T", "U"].into_iter().filter(|prefix| !id.starts_with(prefix)).nth(broker % 4);
     format!("{}{}", replacement.unwrap_or("V"), id.get(1..).unwrap_or_default())
 }
 
@@ -131,14 +132,14 @@ fn settings_file(cluster: &TestCluster, broker: usize) -> PathBuf {
 
 /// Restores the default port of brokers that an interrupted test moved. Those brokers stop and must be
 /// restarted.
-pub(crate) fn bring_home(cluster: &TestCluster) -> Result<()> {
-    let there = (1..=BROKERS).filter(|broker| settings_file(cluster, *broker).exists());
-    there.into_iter().try_for_each(|broker| place(cluster, broker, PLAINTEXT))
+pub(crate) fn restore_default_ports(cluster: &TestCluster) -> Result<()> {
+    let configured = (1..=BROKERS).filter(|broker| settings_file(cluster, *broker).exists());
+    configured.into_iter().try_for_each(|broker| set_port(cluster, broker, PLAINTEXT))
 }
 
 /// Sets the port of a broker's plaintext listener. If the configuration changes, the broker stops and must be
 /// restarted.
-pub(crate) fn place(cluster: &TestCluster, broker: usize, port: u16) -> Result<()> {
+pub(crate) fn set_port(cluster: &TestCluster, broker: usize, port: u16) -> Result<()> {
     let (file, settings) = (settings_file(cluster, broker), settings(cluster, broker, port));
     if fs::read_to_string(&file).is_ok_and(|found| found == settings) {
         return Ok(());
@@ -193,7 +194,7 @@ ssl.truststore.location={ca}
 listener.name.mutual.ssl.client.auth=required
 authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
 allow.everyone.if.no.acl.found=true
-# Nobody in particular is the brokers themselves, on the plain listener.
+# The brokers connect to each other anonymously, on the plaintext listener.
 super.users=User:ANONYMOUS;User:{admin}
 
 log.dirs={disk}
@@ -228,26 +229,25 @@ fn process_name(broker: usize) -> String {
 
 /// JIT compilation mode of a broker's JVM.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Compiled {
+pub(crate) enum JitMode {
     /// C1 only. C2 costs a minute of CPU time, which tests are too short to recoup.
-    Quickly,
+    ClientOnly,
     /// The JVM's default, as in production.
-    Well,
+    Tiered,
 }
 
 /// Starts brokers and waits until each has joined the cluster.
 pub(crate) fn start(
     cluster: &TestCluster,
-    compiled: Compiled,
+    jit: JitMode,
     brokers: impl IntoIterator<Item = usize>,
 ) -> Result<()> {
-    let started: Result<Vec<_>> =
-        brokers.into_iter().map(|broker| start_one(cluster, compiled, broker)).collect();
+    let started: Result<Vec<_>> = brokers.into_iter().map(|broker| start_one(cluster, jit, broker)).collect();
     for (name, before) in started? {
         let log = cluster.logs().join(format!("{name}.log"));
-        process::wait_ready(cluster, &[&name], START_LIMIT, || {
-            let said = log_file::read_from(&log, before);
-            ensure!(said.contains("Kafka Server started"), "the broker has not joined the cluster yet");
+        process::wait_ready(cluster, &[&name], START_TIMEOUT, || {
+            let output = log_file::read_from(&log, before);
+            ensure!(output.contains("Kafka Server started"), "the broker has not joined the cluster yet");
             Ok(())
         })?;
     }
@@ -255,7 +255,7 @@ pub(crate) fn start(
 }
 
 /// Starts a broker. Returns its process name and the previous length of its log.
-fn start_one(cluster: &TestCluster, compiled: Compiled, broker: usize) -> Result<(String, usize)> {
+fn start_one(cluster: &TestCluster, jit: JitMode, broker: usize) -> Result<(String, usize)> {
     let name = process_name(broker);
     let before = log_file::length(&cluster.logs().join(format!("{name}.log")));
     if process::is_alive(cluster, &name) {
@@ -266,7 +266,7 @@ fn start_one(cluster: &TestCluster, compiled: Compiled, broker: usize) -> Result
         // server is reachable here, so each lookup could block for five seconds.
         .arg(format!("-Djdk.net.hosts.file={}", write_hosts(cluster)?.display()))
         .args(["-Xms96m", "-Xmx384m", "-XX:+UseSerialGC", "-XX:-UsePerfData"])
-        .args((compiled == Compiled::Quickly).then_some("-XX:TieredStopAtLevel=1"))
+        .args((jit == JitMode::ClientOnly).then_some("-XX:TieredStopAtLevel=1"))
         .args(["-cp".to_owned(), format!("{}/*", cluster.parts.kafka.display()), "kafka.Kafka".to_owned()])
         .arg(settings_file(cluster, broker).display().to_string())
         .start(cluster)?;

@@ -8,7 +8,7 @@ use anyhow::{Result, ensure};
 use crate::cluster::{
     NODES, SERVICE_RANGE, SWITCH, TestCluster, hosts, node_address, node_name, node_pod_range,
 };
-use crate::util::command::{finish, finish_silently};
+use crate::util::command::{finish, run_uncaptured};
 
 /// These commands normally return immediately. The margin is for busy machines.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
@@ -40,10 +40,10 @@ pub(crate) fn create(cluster: &TestCluster) -> Result<()> {
 
     for (host, address) in hosts() {
         let routes = pod_routes(&host);
-        let own = format!(
+        let commands = format!(
             "link set lo up\naddr add {address}/24 dev eth0\nlink set eth0 up\nroute add default via {SWITCH}\n{routes}"
         );
-        ip(&["-netns", &cluster.namespace_name(&host), "-batch", "-"], &own)?;
+        ip(&["-netns", &cluster.namespace_name(&host), "-batch", "-"], &commands)?;
         settings(cluster, &host, true)?;
     }
     Ok(())
@@ -55,7 +55,7 @@ fn modules() -> Result<()> {
     let script = "cd /proc/sys/net; [ -e netfilter/nf_conntrack_max ] || modprobe nf_conntrack; \
                   [ -e bridge ] || { modprobe br_netfilter; \
                   for each in iptables ip6tables arptables; do echo 0 > bridge/bridge-nf-call-$each; done; }";
-    let status = finish_silently("sh", Command::new("sh").args(["-ec", script]), COMMAND_TIMEOUT)?;
+    let status = run_uncaptured("sh", Command::new("sh").args(["-ec", script]), COMMAND_TIMEOUT)?;
     ensure!(status.success(), "load the kernel modules br_netfilter and nf_conntrack");
     Ok(())
 }
@@ -82,7 +82,7 @@ fn settings(cluster: &TestCluster, host: &str, bridged_traffic_filtered: bool) -
     command
         .arg(format!("--net={}", cluster.network_namespace(host).display()))
         .args(["--", "sh", "-ec", &script]);
-    let status = finish_silently("nsenter", &mut command, COMMAND_TIMEOUT)?;
+    let status = run_uncaptured("nsenter", &mut command, COMMAND_TIMEOUT)?;
     ensure!(status.success(), "set the kernel settings of {host}");
     Ok(())
 }
@@ -95,22 +95,27 @@ pub(crate) fn set_link(cluster: &TestCluster, host: &str, up: bool) -> Result<()
 
 /// Silently drops a host's incoming or outgoing packets: those exchanged with `peers`, or all if it is empty.
 /// Connections are neither closed nor refused.
-pub(crate) fn lose(cluster: &TestCluster, host: &str, incoming: bool, peers: &[String]) -> Result<()> {
+pub(crate) fn drop_packets(
+    cluster: &TestCluster,
+    host: &str,
+    incoming: bool,
+    peers: &[String],
+) -> Result<()> {
     // The first and last netfilter hooks, so that the rule covers both the host and its pods.
-    let (place, link, end) = if incoming {
+    let (chain, link, end) = if incoming {
         (["-t", "raw", "-A", "PREROUTING"], "-i", "-s")
     } else {
         (["-t", "mangle", "-A", "POSTROUTING"], "-o", "-d")
     };
     let all = [String::from("0.0.0.0/0")];
     for peer in if peers.is_empty() { &all[..] } else { peers } {
-        iptables(cluster, host, &[&place[..], &[link, "eth0", end, peer, "-j", "DROP"]].concat())?;
+        iptables(cluster, host, &[&chain[..], &[link, "eth0", end, peer, "-j", "DROP"]].concat())?;
     }
     Ok(())
 }
 
-/// Removes the rules that [`lose`] added. Nothing else uses these chains.
-pub(crate) fn lose_nothing(cluster: &TestCluster, host: &str) -> Result<()> {
+/// Removes the rules that [`drop_packets`] added. Nothing else uses these chains.
+pub(crate) fn stop_dropping_packets(cluster: &TestCluster, host: &str) -> Result<()> {
     iptables(cluster, host, &["-t", "raw", "-F", "PREROUTING"])?;
     iptables(cluster, host, &["-t", "mangle", "-F", "POSTROUTING"])
 }
@@ -121,7 +126,7 @@ fn iptables(cluster: &TestCluster, host: &str, arguments: &[&str]) -> Result<()>
         .arg(format!("--net={}", cluster.network_namespace(host).display()))
         .args(["--", "iptables", "-w"])
         .args(arguments);
-    let status = finish_silently("iptables", &mut command, COMMAND_TIMEOUT)?;
+    let status = run_uncaptured("iptables", &mut command, COMMAND_TIMEOUT)?;
     ensure!(status.success(), "iptables {} on {host}", arguments.join(" "));
     Ok(())
 }

@@ -14,7 +14,7 @@ use crate::cluster::process::{self, Program};
 use crate::cluster::{DNS_SERVICE, TestCluster, node_address, node_name, node_pod_range};
 use crate::cluster::{cgroup, kube_proxy};
 
-const START_LIMIT: Duration = Duration::from_secs(30);
+const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) const PAUSE_IMAGE: &str = "decree-pause:1";
 
@@ -43,46 +43,46 @@ pub(crate) fn start_runtime(cluster: &TestCluster, node: usize) -> Result<()> {
     fs::write(&config, runtime_config(&directory))?;
 
     let mut mounts = vec!["mount --make-rshared /".to_owned(), control_plane::volumes(cluster)?];
-    let mut spaces = vec!["--mount"];
+    let mut namespaces = vec!["--mount"];
     if !cgroup::is_unified() {
         // Without QoS cgroups, containerd places containers directly below the cgroup root. Make the node's
         // cgroup the root for both containerd and the kubelet.
-        for (own, root) in cgroup::roots(cluster, &node_name(node))? {
-            mounts.push(format!("mount --bind {} {}", own.display(), root.display()));
+        for (source, root) in cgroup::roots(cluster, &node_name(node))? {
+            mounts.push(format!("mount --bind {} {}", source.display(), root.display()));
         }
-        spaces.push("--cgroup");
+        namespaces.push("--cgroup");
     }
-    for place in HARD_CODED_PATHS {
-        fs::create_dir_all(place).with_context(|| format!("create {place}"))?;
-        mounts.push(format!("mount -t tmpfs -o mode=755 {} {place}", node_name(node)));
+    for path in HARD_CODED_PATHS {
+        fs::create_dir_all(path).with_context(|| format!("create {path}"))?;
+        mounts.push(format!("mount -t tmpfs -o mode=755 {} {path}", node_name(node)));
     }
     for setting in KERNEL_SETTINGS {
-        let own = directory.join(setting.replace('/', "-"));
-        let (own, machines) = (own.display(), format!("/proc/sys/{setting}"));
-        mounts.push(format!("cat {machines} > {own}; mount --bind {own} {machines}"));
+        let source = directory.join(setting.replace('/', "-"));
+        let (source, host_path) = (source.display(), format!("/proc/sys/{setting}"));
+        mounts.push(format!("cat {host_path} > {source}; mount --bind {source} {host_path}"));
     }
     let name = runtime_name(node);
     Program::new(&name, node_name(node), "unshare")
-        .args(spaces)
+        .args(namespaces)
         .args(["--propagation", "slave", "sh", "-ec"])
         .arg(format!("{}; exec \"$@\"", mounts.join("; ")))
         .args([&name, "containerd", "--config", &config.display().to_string()])
         .start(cluster)?;
-    process::wait_ready(cluster, &[&name], START_LIMIT, || {
+    process::wait_ready(cluster, &[&name], START_TIMEOUT, || {
         UnixStream::connect(runtime_socket(cluster, node)).map(drop).context("connect to containerd")
     })
 }
 
 /// Starts the kubelet and kube-proxy beside the runtime.
 pub(crate) fn start_kubelet(cluster: &TestCluster, node: usize) -> Result<()> {
-    start_kubelet_alone(cluster, node)?;
+    start_kubelet_process(cluster, node)?;
     kube_proxy::start(cluster, &node_name(node), &node_name(node))
 }
 
 /// Restarts the kubelet with the current configuration. Containers keep running.
 pub(crate) fn restart_kubelet(cluster: &TestCluster, node: usize) -> Result<()> {
-    process::stop(cluster, &kubelet_name(node), Signal::TERM, START_LIMIT)?;
-    start_kubelet_alone(cluster, node)
+    process::stop(cluster, &kubelet_name(node), Signal::TERM, START_TIMEOUT)?;
+    start_kubelet_process(cluster, node)
 }
 
 /// Marker file that selects the kubelet's default restart back-off.
@@ -90,14 +90,14 @@ pub(crate) fn default_back_off(cluster: &TestCluster) -> PathBuf {
     cluster.dir().join("default-back-off")
 }
 
-fn start_kubelet_alone(cluster: &TestCluster, node: usize) -> Result<()> {
+fn start_kubelet_process(cluster: &TestCluster, node: usize) -> Result<()> {
     let name = node_name(node);
     let config = directory(cluster, node).join("kubelet.json");
     fs::write(&config, kubelet_config(cluster, node))
         .with_context(|| format!("write {}", config.display()))?;
     let runtime = process::pid(cluster, &runtime_name(node)).context("find the node's containerd")?;
     Program::new(kubelet_name(node), &name, cluster.parts.kubernetes.join("kubelet"))
-        .with_view_of(runtime)
+        .in_namespaces_of(runtime)
         .arg(format!("--config={}", config.display()))
         .arg(format!("--kubeconfig={}", cluster.dir().join(format!("pki/{name}.kubeconfig")).display()))
         .arg(format!("--root-dir={}", directory(cluster, node).join("kubelet").display()))

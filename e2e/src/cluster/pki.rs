@@ -13,7 +13,7 @@ use crate::cluster::{SWITCH, TestCluster};
 
 /// A CA whose files are in the test cluster's directory.
 #[derive(Debug)]
-pub(crate) struct Authority {
+pub(crate) struct CertificateAuthority {
     directory: PathBuf,
     issuer: Issuer<'static, KeyPair>,
 }
@@ -26,7 +26,7 @@ pub(crate) struct Subject<'a> {
     pub(crate) hosts: Vec<String>,
 }
 
-impl Authority {
+impl CertificateAuthority {
     /// Creates a CA and writes `ca.crt` and `ca.key` to a subdirectory of the test cluster.
     pub(crate) fn create(cluster: &TestCluster, directory: &str) -> Result<Self> {
         let directory = cluster.dir().join(directory);

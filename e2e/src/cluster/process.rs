@@ -10,26 +10,26 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::cluster::cgroup;
 use crate::cluster::{self, TestCluster};
-use crate::util::command::finish_silently;
+use crate::util::command::run_uncaptured;
 use crate::util::log_file;
 use crate::util::wait;
 
 /// Timeout for setup commands. They normally take seconds, and the margin is for busy machines.
-const RUN_LIMIT: Duration = Duration::from_secs(300);
+const RUN_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// A program to run on one host of the test cluster.
 #[derive(Debug)]
 pub(crate) struct Program {
     name: String,
     host: String,
-    beside: Option<u32>,
+    namespaces_of: Option<u32>,
     command: Vec<String>,
 }
 
 impl Program {
     pub(crate) fn new(name: impl Into<String>, host: impl Into<String>, program: impl Into<PathBuf>) -> Self {
         let command = vec![program.into().display().to_string()];
-        Self { name: name.into(), host: host.into(), beside: None, command }
+        Self { name: name.into(), host: host.into(), namespaces_of: None, command }
     }
 
     pub(crate) fn arg(mut self, argument: impl Into<String>) -> Self {
@@ -43,8 +43,8 @@ impl Program {
     }
 
     /// Runs the program in the mount and cgroup namespaces of process `pid`.
-    pub(crate) fn with_view_of(mut self, pid: u32) -> Self {
-        self.beside = Some(pid);
+    pub(crate) fn in_namespaces_of(mut self, pid: u32) -> Self {
+        self.namespaces_of = Some(pid);
         self
     }
 
@@ -57,8 +57,8 @@ impl Program {
 
     /// Runs the program to completion.
     pub(crate) fn run(&self, cluster: &TestCluster) -> Result<()> {
-        let status = finish_silently(&self.name, &mut self.command(cluster)?, RUN_LIMIT)?;
-        if status.success() { Ok(()) } else { Err(ended(cluster, &self.name)) }
+        let status = run_uncaptured(&self.name, &mut self.command(cluster)?, RUN_TIMEOUT)?;
+        if status.success() { Ok(()) } else { Err(exit_error(cluster, &self.name)) }
     }
 
     /// Builds a command that runs in a new session, in the host's network namespace and cgroup.
@@ -76,7 +76,7 @@ impl Program {
         // Join the cgroup first: the host's hierarchies are not visible from another mount namespace.
         command.args(["sh", "-c", &format!("{join}exec \"$@\""), &self.name]);
         command.arg("nsenter").arg(format!("--net={}", cluster.network_namespace(&self.host).display()));
-        if let Some(pid) = self.beside {
+        if let Some(pid) = self.namespaces_of {
             command.args([format!("--mount=/proc/{pid}/ns/mnt"), format!("--cgroup=/proc/{pid}/ns/cgroup")]);
         }
         command
@@ -145,10 +145,10 @@ pub(crate) fn all(cluster: &TestCluster) -> Vec<(String, bool)> {
 }
 
 /// Sends a signal and waits until the process exits.
-pub(crate) fn stop(cluster: &TestCluster, name: &str, signal: Signal, limit: Duration) -> Result<()> {
+pub(crate) fn stop(cluster: &TestCluster, name: &str, signal: Signal, timeout: Duration) -> Result<()> {
     if let Some(pid) = pid(cluster, name).and_then(|pid| Pid::from_raw(pid.cast_signed())) {
         kill_process(pid, signal).with_context(|| format!("send a signal to {name}"))?;
-        wait::until(format!("{name} to exit"), limit, || Ok((!is_alive(cluster, name)).then_some(())))?;
+        wait::until(format!("{name} to exit"), timeout, || Ok((!is_alive(cluster, name)).then_some(())))?;
     }
     let _ = fs::remove_file(cluster.dir().join("processes").join(name));
     Ok(())
@@ -158,18 +158,18 @@ pub(crate) fn stop(cluster: &TestCluster, name: &str, signal: Signal, limit: Dur
 pub(crate) fn wait_ready(
     cluster: &TestCluster,
     names: &[&str],
-    limit: Duration,
+    timeout: Duration,
     mut check: impl FnMut() -> Result<()>,
 ) -> Result<()> {
-    wait::until_every(Duration::from_millis(100), names.join(" and "), limit, || {
+    wait::until_every(Duration::from_millis(100), names.join(" and "), timeout, || {
         match names.iter().find(|name| !is_alive(cluster, name)) {
-            Some(name) => Ok(Some(Err(ended(cluster, name)))),
+            Some(name) => Ok(Some(Err(exit_error(cluster, name)))),
             None => check().map(|()| Some(Ok(()))),
         }
     })?
 }
 
-fn ended(cluster: &TestCluster, name: &str) -> Error {
+fn exit_error(cluster: &TestCluster, name: &str) -> Error {
     let log = cluster.logs().join(format!("{name}.log"));
     anyhow!("{name} exited; last lines of {}:\n{}", log.display(), log_file::tail(&log, 40))
 }
@@ -179,7 +179,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pid_that_has_passed_on_is_not_taken_for_the_process() {
+    fn a_process_is_identified_by_pid_and_start_time_until_it_exits() {
         let mut child = Command::new("sleep").arg("60").spawn().unwrap();
         let record = Record::of(child.id()).unwrap();
         assert_eq!(Record::of(child.id()).unwrap(), record);

@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use rustix::process::Signal;
 
 use crate::client::Client;
-use crate::cluster::pki::{Authority, Subject};
+use crate::cluster::pki::{CertificateAuthority, Subject};
 use crate::cluster::process::{self, Program};
 use crate::cluster::{SWITCH, TestCluster};
 
@@ -37,7 +37,7 @@ pub enum Tuning {
 impl TestCluster {
     /// Starts Pulsar unless it runs, and waits until it is ready. It keeps its data from an earlier start.
     pub fn start_pulsar(&self, tuning: Tuning) -> Result<()> {
-        self.ensure_own("start Pulsar")?;
+        self.ensure_local("start Pulsar")?;
         let (part, data) = (&self.parts.pulsar, self.dir().join(NAME));
         if !process::is_alive(self, NAME) {
             Program::new(NAME, "switch", "java")
@@ -72,14 +72,14 @@ impl TestCluster {
 
 /// No name server knows the machine's own name here, and each lookup would wait for a timeout.
 fn write_hosts(cluster: &TestCluster) -> Result<PathBuf> {
-    let own = fs::read_to_string("/proc/sys/kernel/hostname").context("read the machine's name")?;
-    write(cluster, "hosts", &format!("127.0.0.1 localhost {own}"))
+    let hostname = fs::read_to_string("/proc/sys/kernel/hostname").context("read the machine's name")?;
+    write(cluster, "hosts", &format!("127.0.0.1 localhost {hostname}"))
 }
 
 fn write_settings(cluster: &TestCluster, tuning: Tuning) -> Result<PathBuf> {
     if !cluster.pulsar_ca().exists() {
         let subject = Subject { name: NAME, hosts: vec![SWITCH.to_owned()], ..Subject::default() };
-        Authority::create(cluster, "pulsar/pki")?.sign("broker", &subject)?;
+        CertificateAuthority::create(cluster, "pulsar/pki")?.sign("broker", &subject)?;
     }
     let shared =
         fs::read_to_string(cluster.parts.pulsar.join("standalone.conf")).context("read Pulsar's settings")?;
@@ -106,9 +106,9 @@ tlsKeyFilePath={certificate}.key
 }
 
 fn write(cluster: &TestCluster, name: &str, text: &str) -> Result<PathBuf> {
-    let folder = cluster.dir().join(NAME);
-    let file = folder.join(name);
-    fs::create_dir_all(&folder)
+    let directory = cluster.dir().join(NAME);
+    let file = directory.join(name);
+    fs::create_dir_all(&directory)
         .and_then(|()| fs::write(&file, text))
         .with_context(|| format!("write {}", file.display()))?;
     Ok(file)

@@ -17,16 +17,16 @@ use crate::cluster::{
 use crate::cluster::{api, control_plane, dns, kafka, kube_proxy, network, node, process, teardown};
 use crate::parts::progress::Progress;
 
-const READY_LIMIT: Duration = Duration::from_secs(120);
+const READY_TIMEOUT: Duration = Duration::from_secs(120);
 
 impl TestCluster {
     /// Starts the named test cluster if necessary. If it is already running, starts any missing brokers.
     pub fn up(name: &str, progress: &Progress) -> Result<Self> {
         let cluster = Self::named(name)?;
         let _lock = cluster.lock_to_start()?;
-        kafka::bring_home(&cluster)?;
-        if cluster.is_up() && kafka::all_run(&cluster) {
-            progress.say(&format!("test cluster {name:?} is already running"));
+        kafka::restore_default_ports(&cluster)?;
+        if cluster.is_up() && kafka::all_running(&cluster) {
+            progress.print_line(&format!("test cluster {name:?} is already running"));
             return Ok(cluster);
         }
         cluster.parts.ensure(progress)?;
@@ -44,7 +44,7 @@ impl TestCluster {
         let cluster = Self::named(name)?;
         let _lock = cluster.lock_to_start()?;
         if cluster.is_up() {
-            progress.say(&format!("test cluster {name:?} is already running"));
+            progress.print_line(&format!("test cluster {name:?} is already running"));
             return Ok(cluster);
         }
         cluster.parts.ensure_without_kafka(progress)?;
@@ -59,7 +59,7 @@ impl TestCluster {
         let _lock = cluster.lock()?;
         cluster.parts.ensure_brokers(progress)?;
         progress.step(&format!("starting the brokers of test cluster {name:?}"), None, || {
-            cluster.start_only_brokers(kafka::Compiled::Well)
+            cluster.start_only_brokers(kafka::JitMode::Tiered)
         })?;
         Ok(cluster)
     }
@@ -69,9 +69,9 @@ impl TestCluster {
     pub fn up_without_kubernetes(name: &str, progress: &Progress) -> Result<Self> {
         let cluster = Self::named(name)?;
         let _lock = cluster.lock_to_start()?;
-        kafka::bring_home(&cluster)?;
-        if kafka::all_run(&cluster) {
-            progress.say(&format!("the brokers of test cluster {name:?} are already running"));
+        kafka::restore_default_ports(&cluster)?;
+        if kafka::all_running(&cluster) {
+            progress.print_line(&format!("the brokers of test cluster {name:?} are already running"));
             return Ok(cluster);
         }
         cluster.parts.ensure_brokers(progress)?;
@@ -79,7 +79,7 @@ impl TestCluster {
             if cluster.is_up() {
                 cluster.add_kafka()
             } else {
-                cluster.start_only_brokers(kafka::Compiled::Quickly)
+                cluster.start_only_brokers(kafka::JitMode::ClientOnly)
             }
         })?;
         Ok(cluster)
@@ -87,7 +87,7 @@ impl TestCluster {
 
     /// Whether all brokers run, with or without Kubernetes.
     pub fn brokers_are_up(&self) -> bool {
-        kafka::all_run(self)
+        kafka::all_running(self)
     }
 
     /// Returns the named test cluster, which must be running.
@@ -104,7 +104,7 @@ impl TestCluster {
     /// first.
     pub fn of_test() -> Result<Self> {
         if let Some(external) = ExternalCluster::of_environment()? {
-            return Self::foreign(external);
+            return Self::external(external);
         }
         match std::env::var(CLUSTER_VARIABLE) {
             Ok(name) => Self::attach(&name),
@@ -184,18 +184,18 @@ impl TestCluster {
         started
     }
 
-    fn start_only_brokers(&self, compiled: kafka::Compiled) -> Result<()> {
+    fn start_only_brokers(&self, jit: kafka::JitMode) -> Result<()> {
         teardown::everything(self)?;
         fs::create_dir_all(self.dir()).with_context(|| format!("create {}", self.dir().display()))?;
         network::create(self)?;
         kafka::create(self)?;
-        kafka::start(self, compiled, 1..=BROKERS)
+        kafka::start(self, jit, 1..=BROKERS)
     }
 
     /// Adds brokers and their Services to a running test cluster.
     fn add_kafka(&self) -> Result<()> {
         kafka::create(self)?;
-        kafka::start(self, kafka::Compiled::Quickly, 1..=BROKERS)?;
+        kafka::start(self, kafka::JitMode::ClientOnly, 1..=BROKERS)?;
         self.apply(&broker_services()).map(drop)
     }
 
@@ -206,7 +206,7 @@ impl TestCluster {
             let brokers = brokers.then(|| {
                 scope.spawn(|| {
                     kafka::create(self)?;
-                    kafka::start(self, kafka::Compiled::Quickly, 1..=BROKERS)
+                    kafka::start(self, kafka::JitMode::ClientOnly, 1..=BROKERS)
                 })
             });
             let runtimes: Vec<_> =
@@ -222,7 +222,7 @@ impl TestCluster {
             kube_proxy::start(self, "switch", &node_name(1))?;
             // The first apply makes the API server build its OpenAPI document. On a busy machine that outlasts
             // kubectl's 32-second timeout, so retry.
-            process::wait_ready(self, &["kube-apiserver"], READY_LIMIT, || {
+            process::wait_ready(self, &["kube-apiserver"], READY_TIMEOUT, || {
                 self.apply(&manifests()).map(drop)
             })?;
             wait_until_ready(scope, self)?;
@@ -249,18 +249,18 @@ fn wait_until_ready<'scope>(scope: &'scope Scope<'scope, '_>, cluster: &'scope T
     let nodes = scope.spawn(|| {
         let kubelets: Vec<String> = (1..=NODES).map(node::kubelet_name).collect();
         let kubelets: Vec<&str> = kubelets.iter().map(String::as_str).collect();
-        process::wait_ready(cluster, &kubelets, READY_LIMIT, || {
+        process::wait_ready(cluster, &kubelets, READY_TIMEOUT, || {
             let ready = ready_nodes(&cluster.kubectl_json(&["get", "nodes"])?);
             ensure!(ready == NODES, "{ready} of {NODES} nodes are ready");
             Ok(())
         })
     });
     for host in std::iter::once("switch".to_owned()).chain((1..=NODES).map(node_name)) {
-        process::wait_ready(cluster, &[&kube_proxy::process_name(&host)], READY_LIMIT, || {
+        process::wait_ready(cluster, &[&kube_proxy::process_name(&host)], READY_TIMEOUT, || {
             kube_proxy::is_ready(cluster, &host)
         })?;
     }
-    process::wait_ready(cluster, &["coredns"], READY_LIMIT, || dns::is_ready(cluster))?;
+    process::wait_ready(cluster, &["coredns"], READY_TIMEOUT, || dns::is_ready(cluster))?;
     joined(nodes)
 }
 

@@ -9,10 +9,10 @@ use anyhow::{Context, Result, ensure};
 
 use crate::cluster::TestCluster;
 use crate::cluster::{cgroup, network};
-use crate::util::command::finish_silently;
+use crate::util::command::run_uncaptured;
 
 /// A lazy unmount does not block.
-const UNMOUNT_LIMIT: Duration = Duration::from_secs(60);
+const UNMOUNT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Removes all processes, cgroups, network namespaces, mounts and files.
 pub(crate) fn everything(cluster: &TestCluster) -> Result<()> {
@@ -34,11 +34,11 @@ pub(crate) fn all_but_logs(cluster: &TestCluster) -> Result<()> {
     cgroup::remove(cluster)?;
     network::remove(cluster)?;
     unmount_below(&directory)?;
-    let left = processes_with_mounts_below(&directory)?;
+    let remaining = processes_with_mounts_below(&directory)?;
     ensure!(
-        left.is_empty(),
+        remaining.is_empty(),
         "test cluster processes are still running outside its cgroups: {}",
-        left.join(", ")
+        remaining.join(", ")
     );
     let Ok(entries) = fs::read_dir(&directory) else { return Ok(()) };
     for entry in entries {
@@ -78,7 +78,7 @@ fn unmount_below(directory: &Path) -> Result<()> {
         .filter(|at| Path::new(at).starts_with(directory));
     for target in targets.collect::<Vec<_>>().into_iter().rev() {
         let status =
-            finish_silently("umount", Command::new("umount").args(["--lazy", target]), UNMOUNT_LIMIT)?;
+            run_uncaptured("umount", Command::new("umount").args(["--lazy", target]), UNMOUNT_TIMEOUT)?;
         ensure!(status.success(), "unmount {target}");
     }
     Ok(())

@@ -11,11 +11,11 @@ use rustix::fs::{FlockOperation, flock};
 use sha2::{Digest, Sha256};
 
 use super::progress::Progress;
-use crate::util::command::finish_silently;
+use crate::util::command::run_uncaptured;
 use crate::util::log_file::tail;
 
 /// Ten times the longest build, to allow for a slow network and a busy machine.
-const BUILD_LIMIT: Duration = Duration::from_secs(90 * 60);
+const BUILD_TIMEOUT: Duration = Duration::from_secs(90 * 60);
 
 /// The inputs of a part. Changing any of them changes the cache key.
 #[derive(Debug)]
@@ -116,13 +116,13 @@ impl BuildContext<'_> {
 
 /// Runs a command and appends its output to `log`. On failure, the error includes the last log lines.
 pub(super) fn run_logged(command: &mut Command, log: &Path) -> Result<()> {
-    run_within(command, log, BUILD_LIMIT)
+    run_within(command, log, BUILD_TIMEOUT)
 }
 
-fn run_within(command: &mut Command, log: &Path, limit: Duration) -> Result<()> {
+fn run_within(command: &mut Command, log: &Path, timeout: Duration) -> Result<()> {
     let program = command.get_program().to_string_lossy().into_owned();
     let output = File::options().create(true).append(true).open(log)?;
-    let status = finish_silently(&program, command.stdout(output.try_clone()?).stderr(output), limit)
+    let status = run_uncaptured(&program, command.stdout(output.try_clone()?).stderr(output), timeout)
         .with_context(|| {
             format!("build with {program}; last lines of {}:\n{}", log.display(), tail(log, 40))
         })?;
@@ -156,14 +156,14 @@ mod tests {
     }
 
     #[test]
-    fn other_input_or_flags_are_another_part() {
+    fn different_inputs_or_flags_change_the_cache_key() {
         let one = recipe("one", "-a").directory();
         assert_ne!(one, recipe("two", "-a").directory());
         assert_ne!(one, recipe("one", "-b").directory());
     }
 
     #[test]
-    fn a_failed_build_is_no_part_and_shows_the_end_of_its_log() {
+    fn a_failed_build_is_not_cached_and_reports_the_end_of_its_log() {
         let (cache, progress) = (tempfile::tempdir().unwrap(), Progress::new());
         let recipe = recipe("one", "");
         let fail =
@@ -174,22 +174,22 @@ mod tests {
     }
 
     #[test]
-    fn a_build_that_hangs_is_ended_and_shows_how_far_it_came() {
+    fn a_hung_build_times_out_and_reports_its_output() {
         let directory = tempfile::tempdir().unwrap();
-        let mut hangs = Command::new("sh");
-        hangs.args(["-c", "echo so far; exec sleep 600"]);
+        let mut command = Command::new("sh");
+        command.args(["-c", "echo so far; exec sleep 600"]);
         let error =
-            run_within(&mut hangs, &directory.path().join("log"), Duration::from_secs(5)).unwrap_err();
-        let said = format!("{error:#}");
-        assert!(said.contains("so far") && said.contains("timed out after 5 s"), "{said}");
+            run_within(&mut command, &directory.path().join("log"), Duration::from_secs(5)).unwrap_err();
+        let message = format!("{error:#}");
+        assert!(message.contains("so far") && message.contains("timed out after 5 s"), "{message}");
     }
 
     #[test]
-    fn what_a_killed_build_left_is_removed() {
+    fn leftovers_of_an_interrupted_build_are_removed() {
         let (cache, progress) = (tempfile::tempdir().unwrap(), Progress::new());
-        let left = cache.path().join("parts/building-thing-left/output");
-        fs::create_dir_all(&left).unwrap();
+        let leftover = cache.path().join("parts/building-thing-left/output");
+        fs::create_dir_all(&leftover).unwrap();
         ensure(cache.path(), &recipe("one", ""), &progress, built).unwrap();
-        assert!(!left.exists());
+        assert!(!leftover.exists());
     }
 }

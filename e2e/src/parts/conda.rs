@@ -63,16 +63,16 @@ impl CondaPart {
     }
 
     /// Installs the packages into a temporary environment and keeps only the programs.
-    pub(super) fn install(&self, order: &BuildContext<'_>) -> Result<()> {
-        let environment = order.source.join("environment");
+    pub(super) fn install(&self, context: &BuildContext<'_>) -> Result<()> {
+        let environment = context.source.join("environment");
         let mut create = Command::new(MICROMAMBA);
         // The programs link against glibc at most, so the packages' unpinned dependencies are not needed.
         create.args(["create", "--yes", "--no-deps", "--override-channels", "--channel", "conda-forge"]);
-        order.run(create.arg("--prefix").arg(&environment).args(self.specs())).with_context(|| {
+        context.run(create.arg("--prefix").arg(&environment).args(self.specs())).with_context(|| {
             format!("install {}; to build it with Go instead, remove {MICROMAMBA} from PATH", self.name)
         })?;
         self.programs.iter().try_for_each(|program| {
-            fs::copy(environment.join("bin").join(program), order.output.join(program))
+            fs::copy(environment.join("bin").join(program), context.output.join(program))
                 .map(drop)
                 .with_context(|| format!("copy {program} out of its conda package"))
         })

@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_another_package_provides_is_there() {
+    fn a_name_that_an_installed_package_provides_counts_as_installed() {
         let listing =
             "installed containerd.io, containerd, runc (= 1.2)\nconfig-files maven, \ninstalled make, \n";
         assert_eq!(provided(listing), ["containerd.io", "containerd", "runc", "make"].into());

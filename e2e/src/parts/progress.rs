@@ -32,21 +32,21 @@ impl Progress {
     }
 
     /// Prints a line outside any step.
-    pub fn say(&self, line: &str) {
+    pub fn print_line(&self, line: &str) {
         eprintln!("[{:>7}] {line}", pretty(self.start.elapsed()));
     }
 
     /// Runs a step, and prints a line at its start, at its end, and periodically in between.
     pub fn step<T>(&self, what: &str, log: Option<&Path>, work: impl FnOnce() -> Result<T>) -> Result<T> {
         let start = Instant::now();
-        self.say(what);
+        self.print_line(what);
         let (done, wait) = channel::<()>();
         let result = std::thread::scope(|scope| {
             let ticker = scope.spawn(move || {
                 let next = || if start.elapsed() < LONG { HEARTBEAT } else { SLOW_HEARTBEAT };
                 while wait.recv_timeout(next()) == Err(RecvTimeoutError::Timeout) {
                     let lines = log.map(lines_of).unwrap_or_default();
-                    self.say(&format!("{what}: {} so far{lines}", pretty(start.elapsed())));
+                    self.print_line(&format!("{what}: {} so far{lines}", pretty(start.elapsed())));
                 }
             });
             let result = work();
@@ -55,7 +55,7 @@ impl Progress {
             result
         });
         let end = if result.is_ok() { "done" } else { "failed" };
-        self.say(&format!("{what}: {end} after {}", pretty(start.elapsed())));
+        self.print_line(&format!("{what}: {end} after {}", pretty(start.elapsed())));
         let line = format!(
             "{:>8}  {what}{}",
             pretty(start.elapsed()),

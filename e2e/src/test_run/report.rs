@@ -10,7 +10,7 @@ const MAX_FAILURE_LINES: usize = 80;
 pub(super) struct Report {
     /// libtest names a test when it starts if tests run serially, and otherwise after it has run for a
     /// minute.
-    under_way: Vec<String>,
+    running: Vec<String>,
     /// Lines between `failures:` and the result line.
     failures: VecDeque<String>,
     in_failures: bool,
@@ -23,19 +23,19 @@ pub(super) struct Report {
 }
 
 impl Report {
-    pub(super) fn see(&mut self, output: &[u8]) {
+    pub(super) fn feed(&mut self, output: &[u8]) {
         for byte in output {
             match byte {
                 b'\n' => {
                     let line = String::from_utf8_lossy(&std::mem::take(&mut self.line)).into_owned();
-                    self.see_line(&line);
+                    self.feed_line(&line);
                 }
                 byte => self.line.push(*byte),
             }
         }
     }
 
-    fn see_line(&mut self, line: &str) {
+    fn feed_line(&mut self, line: &str) {
         self.counts = counts(line).unwrap_or(self.counts);
         let ends = |text: &str| text == "ok" || text == "FAILED";
         self.in_failures = (self.in_failures || line == "failures:") && !line.starts_with("test result: ");
@@ -48,14 +48,14 @@ impl Report {
             if self.failures.len() > MAX_FAILURE_LINES {
                 self.failures.pop_front();
             }
-        } else if let Some((name, rest)) = begun(line) {
-            self.under_way.retain(|other| other != name);
+        } else if let Some((name, rest)) = parse_status_line(line) {
+            self.running.retain(|other| other != name);
             if !ends(rest) && !rest.starts_with("ignored") {
-                self.under_way.push(name.to_owned());
+                self.running.push(name.to_owned());
             }
         } else if ends(line) {
             // A serial test printed output, so its result is on a separate line.
-            self.under_way.pop();
+            self.running.pop();
         }
     }
 
@@ -65,10 +65,10 @@ impl Report {
     }
 
     /// Names of the running tests.
-    pub(super) fn under_way(&self) -> String {
+    pub(super) fn running(&self) -> String {
         let line = String::from_utf8_lossy(&self.line);
-        let mut names = self.under_way.clone();
-        names.extend(begun(&line).map(|(name, _)| name.to_owned()));
+        let mut names = self.running.clone();
+        names.extend(parse_status_line(&line).map(|(name, _)| name.to_owned()));
         if names.is_empty() { "none that has run for a minute".into() } else { names.join(", ") }
     }
 
@@ -87,7 +87,7 @@ fn counts(line: &str) -> Option<(usize, usize)> {
 }
 
 /// Splits a test's status line into its name and the remainder.
-fn begun(line: &str) -> Option<(&str, &str)> {
+fn parse_status_line(line: &str) -> Option<(&str, &str)> {
     let line = line.strip_prefix("test ")?;
     line.split_once(" ... ").or_else(|| line.split_once(" has been running for "))
 }
@@ -98,18 +98,18 @@ mod tests {
 
     fn report(output: &str) -> Report {
         let mut report = Report::default();
-        report.see(output.as_bytes());
+        report.feed(output.as_bytes());
         report
     }
 
     #[test]
-    fn what_began_and_did_not_end_is_under_way() {
-        let names = |output: &str| report(output).under_way();
+    fn a_test_without_a_result_is_reported_as_running() {
+        let names = |output: &str| report(output).running();
         assert_eq!(names("\nrunning 2 tests\ntest a::b ... ok\n"), "none that has run for a minute");
-        let beside =
+        let parallel =
             "test a has been running for over 60 seconds\ntest b has been running for over 60 seconds\n";
-        assert_eq!(names(beside), "a, b");
-        assert_eq!(names(&format!("{beside}test a ... ok\n")), "b");
+        assert_eq!(names(parallel), "a, b");
+        assert_eq!(names(&format!("{parallel}test a ... ok\n")), "b");
         assert_eq!(names("test a ... seed 7\nok\ntest b ... FAILED\ntest c ... "), "c");
         assert_eq!(names("test a ... seed 7: ok\nmore\n"), "a");
     }
@@ -119,12 +119,12 @@ mod tests {
         assert_eq!(report("running 2 tests\n").counts(), (0, 0));
         let child = "test result: ok. 1 passed; 0 failed; 0 ignored\n";
         assert_eq!(report(child).counts(), (1, 0));
-        let own = "test result: FAILED. 4 passed; 2 failed; 9 ignored\n";
-        assert_eq!(report(&format!("{child}{own}")).counts(), (4, 2));
+        let parent = "test result: FAILED. 4 passed; 2 failed; 9 ignored\n";
+        assert_eq!(report(&format!("{child}{parent}")).counts(), (4, 2));
     }
 
     #[test]
-    fn what_failed_tests_printed_is_told_again() {
+    fn the_end_of_the_failure_output_is_kept_without_backtraces() {
         let failed = |lines: usize| {
             let before = "successes:\n\n---- a stdout ----\nwell\n\nfailures:\n\n---- b stdout ----\n";
             let calls = "Stack backtrace:\n   0: main\n             at main.rs\n";
@@ -132,12 +132,12 @@ mod tests {
             let after = "\nfailures:\n    b\n\ntest result: FAILED. 1 passed; 1 failed\nafter\n";
             format!("{before}{}{error}{after}", "more\n".repeat(lines))
         };
-        let said = "Error: torn\n\nCaused by:\n    0: why\n\n\nfailures:\n    b\n";
-        let told = report(&failed(1)).failures();
-        assert_eq!(told, format!("\nfailures:\n\n---- b stdout ----\nmore\n{said}"));
-        let told = report(&failed(1000)).failures();
-        assert!(told.ends_with(said), "{told}");
-        assert_eq!(told.matches('\n').count(), MAX_FAILURE_LINES);
+        let expected = "Error: torn\n\nCaused by:\n    0: why\n\n\nfailures:\n    b\n";
+        let output = report(&failed(1)).failures();
+        assert_eq!(output, format!("\nfailures:\n\n---- b stdout ----\nmore\n{expected}"));
+        let output = report(&failed(1000)).failures();
+        assert!(output.ends_with(expected), "{output}");
+        assert_eq!(output.matches('\n').count(), MAX_FAILURE_LINES);
         assert_eq!(report("test a ... ok\n\ntest result: ok. 1 passed\n").failures(), "");
     }
 }

@@ -14,7 +14,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const MAX_SHOWN_BYTES: usize = 4000;
 
 /// Runs `command` with `input` on stdin and returns its output.
-pub(crate) fn finish(what: &str, command: &mut Command, input: &str, limit: Duration) -> Result<Output> {
+pub(crate) fn finish(what: &str, command: &mut Command, input: &str, timeout: Duration) -> Result<Output> {
     let mut child = command
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
@@ -25,10 +25,10 @@ pub(crate) fn finish(what: &str, command: &mut Command, input: &str, limit: Dura
     let mut stdin = child.stdin.take().with_context(|| format!("open the input of {what}"))?;
     let input = input.as_bytes().to_vec();
     let writer = std::thread::spawn(move || stdin.write_all(&input));
-    let stdout = Printed::of(child.stdout.take().with_context(|| format!("open the output of {what}"))?);
-    let stderr = Printed::of(child.stderr.take().with_context(|| format!("open the errors of {what}"))?);
-    let Some(status) = until_ended(what, &mut child, limit)? else {
-        bail!("{what} timed out after {} s; output: {}{}", limit.as_secs(), stdout.end(), stderr.end());
+    let stdout = PipeReader::of(child.stdout.take().with_context(|| format!("open the output of {what}"))?);
+    let stderr = PipeReader::of(child.stderr.take().with_context(|| format!("open the errors of {what}"))?);
+    let Some(status) = wait_or_kill(what, &mut child, timeout)? else {
+        bail!("{what} timed out after {} s; output: {}{}", timeout.as_secs(), stdout.end(), stderr.end());
     };
     let written = writer.join().map_err(|_| anyhow!("the thread that feeds {what} panicked"))?;
     // A program that fails early may not read all of its input.
@@ -39,27 +39,27 @@ pub(crate) fn finish(what: &str, command: &mut Command, input: &str, limit: Dura
 }
 
 /// Runs `command` without capturing its output.
-pub(crate) fn finish_silently(what: &str, command: &mut Command, limit: Duration) -> Result<ExitStatus> {
+pub(crate) fn run_uncaptured(what: &str, command: &mut Command, timeout: Duration) -> Result<ExitStatus> {
     let mut child = command.stdin(Stdio::null()).spawn().with_context(|| format!("start {what}"))?;
-    match until_ended(what, &mut child, limit)? {
+    match wait_or_kill(what, &mut child, timeout)? {
         Some(status) => Ok(status),
-        None => bail!("{what} timed out after {} s", limit.as_secs()),
+        None => bail!("{what} timed out after {} s", timeout.as_secs()),
     }
 }
 
 /// Waits for the exit status. Returns `None` if the child was killed on timeout.
-fn until_ended(what: &str, child: &mut Child, limit: Duration) -> Result<Option<ExitStatus>> {
-    until_ended_or(what, child, limit, |child| child.kill().and_then(|()| child.wait()).map(drop))
+fn wait_or_kill(what: &str, child: &mut Child, timeout: Duration) -> Result<Option<ExitStatus>> {
+    wait_or_kill_with(what, child, timeout, |child| child.kill().and_then(|()| child.wait()).map(drop))
 }
 
 /// Waits for the exit status. On timeout, calls `kill` and returns `None`.
-pub(crate) fn until_ended_or(
+pub(crate) fn wait_or_kill_with(
     what: &str,
     child: &mut Child,
-    limit: Duration,
+    timeout: Duration,
     kill: impl FnOnce(&mut Child) -> std::io::Result<()>,
 ) -> Result<Option<ExitStatus>> {
-    let deadline = Instant::now() + limit;
+    let deadline = Instant::now() + timeout;
     loop {
         if let Some(status) = child.try_wait().with_context(|| format!("wait for {what}"))? {
             return Ok(Some(status));
@@ -73,12 +73,12 @@ pub(crate) fn until_ended_or(
 }
 
 /// Output read from a pipe so far.
-struct Printed {
+struct PipeReader {
     bytes: Arc<Mutex<Vec<u8>>>,
     reader: JoinHandle<std::io::Result<()>>,
 }
 
-impl Printed {
+impl PipeReader {
     fn of(mut pipe: impl Read + Send + 'static) -> Self {
         let bytes = Arc::new(Mutex::new(Vec::new()));
         let read = Arc::clone(&bytes);
@@ -111,13 +111,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_ends_is_read_whole_and_what_hangs_is_killed() {
+    fn output_is_read_completely_and_a_hung_command_is_killed() {
         let input = "x".repeat(1 << 20);
         let copied = finish("cat", &mut Command::new("cat"), &input, Duration::from_secs(60)).unwrap();
         assert_eq!((copied.status.success(), copied.stdout.len()), (true, input.len()));
-        let mut hangs = Command::new("sh");
-        hangs.args(["-c", "echo so far; exec sleep 600"]);
-        let error = finish("sh", &mut hangs, "", Duration::from_secs(5)).unwrap_err().to_string();
+        let mut command = Command::new("sh");
+        command.args(["-c", "echo so far; exec sleep 600"]);
+        let error = finish("sh", &mut command, "", Duration::from_secs(5)).unwrap_err().to_string();
         assert!(error.contains("timed out after 5 s") && error.contains("so far"), "{error}");
     }
 }

@@ -43,7 +43,7 @@ pub fn resident_kib(pid: u32) -> Result<u64> {
 }
 
 /// Peak resident set size.
-pub fn most_resident_kib(pid: u32) -> Result<u64> {
+pub fn peak_resident_kib(pid: u32) -> Result<u64> {
     status_kib(pid, "VmHWM:")
 }
 
@@ -73,10 +73,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_process_holds_is_more_than_its_program() {
+    fn resident_memory_exceeds_its_file_backed_part() {
         let (all, program) =
             (resident_kib(std::process::id()).unwrap(), program_kib(std::process::id()).unwrap());
         assert!(program > 0 && all > program, "{all} {program}");
-        assert!(most_resident_kib(std::process::id()).unwrap() > program);
+        assert!(peak_resident_kib(std::process::id()).unwrap() > program);
     }
 }

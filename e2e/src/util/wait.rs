@@ -14,26 +14,26 @@ const SLOW_WAIT: Duration = Duration::from_secs(60);
 /// Polls until `condition` returns a value. Errors are retried, and the last one is reported on timeout.
 pub fn until<T>(
     what: impl Display,
-    limit: Duration,
+    timeout: Duration,
     condition: impl FnMut() -> Result<Option<T>>,
 ) -> Result<T> {
-    poll(|waited| (waited / 16).clamp(INTERVAL, MAX_INTERVAL), what, limit, condition)
+    poll(|waited| (waited / 16).clamp(INTERVAL, MAX_INTERVAL), what, timeout, condition)
 }
 
 /// Like [`until`], with a fixed interval, for conditions that are cheap to check.
 pub fn until_every<T>(
     interval: Duration,
     what: impl Display,
-    limit: Duration,
+    timeout: Duration,
     condition: impl FnMut() -> Result<Option<T>>,
 ) -> Result<T> {
-    poll(|_| interval, what, limit, condition)
+    poll(|_| interval, what, timeout, condition)
 }
 
 fn poll<T>(
     pause: impl Fn(Duration) -> Duration,
     what: impl Display,
-    limit: Duration,
+    timeout: Duration,
     mut condition: impl FnMut() -> Result<Option<T>>,
 ) -> Result<T> {
     let (start, mut seen) = (Instant::now(), String::new());
@@ -48,8 +48,8 @@ fn poll<T>(
             Ok(None) => "not yet".to_owned(),
             Err(error) => format!("{error:#}"),
         };
-        if start.elapsed() >= limit {
-            bail!("waited {} s for {what}; last seen: {seen}", limit.as_secs());
+        if start.elapsed() >= timeout {
+            bail!("waited {} s for {what}; last seen: {seen}", timeout.as_secs());
         }
         std::thread::sleep(pause(start.elapsed()));
     }
@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_end_of_waiting_says_what_was_seen_last() {
+    fn a_timeout_reports_the_last_observation() {
         let mut seen = 0;
         let error =
             until_every(Duration::ZERO, "a third", Duration::from_millis(5), || -> Result<Option<()>> {

@@ -40,7 +40,7 @@ end = consumer.end_offsets([topic])[topic]
 while consumer.position(topic) < end:
     for record in consumer.poll(1000).get(topic, []):
         headers = {name: value.decode() for name, value in record.headers}
-        print(json.dumps({"position": headers.get("decree-position"), "life": headers.get("decree-incarnation"), "proposal": headers.get("decree-proposal"), "ended": headers.get("decree-ended"), "value": json.loads(record.value)}))
+        print(json.dumps({"position": headers.get("decree-position"), "epoch": headers.get("decree-incarnation"), "proposal": headers.get("decree-proposal"), "ended": headers.get("decree-ended"), "value": json.loads(record.value)}))
 "#;
 
 /// Timeout for a Python client: a base time, plus a time per value.
@@ -68,14 +68,14 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A recorder engine whose group ingests from and publishes to Kafka, and its workload.
 #[derive(Debug)]
-pub struct Mirrored<'a> {
+pub struct KafkaPipeline<'a> {
     namespace: &'a Namespace,
     engine: &'static str,
     agents: usize,
     proposals: usize,
 }
 
-impl<'a> Mirrored<'a> {
+impl<'a> KafkaPipeline<'a> {
     /// Creates the resources and waits until the agents are ready.
     pub fn start(
         namespace: &'a Namespace,
@@ -88,41 +88,41 @@ impl<'a> Mirrored<'a> {
         Ok(this)
     }
 
-    fn apply(&self, limit: Duration) -> Result<()> {
+    fn apply(&self, timeout: Duration) -> Result<()> {
         let Self { namespace, engine, agents, .. } = *self;
-        namespace.apply(&manifests::mirrored_group(engine, agents).to_string())?;
-        let mut recorders = manifests::mirrored_recorder_engine(namespace.cluster(), engine);
+        namespace.apply(&manifests::kafka_pipeline_group(engine, agents).to_string())?;
+        let mut recorders = manifests::kafka_pipeline_engine(namespace.cluster(), engine);
         // Disk-full tests use a tmpfs, which counts against the sidecar's memory limit.
         recorders["spec"]["sidecar"] = json!({"resources": {"limits": {"memory": "512Mi"}}});
         namespace.apply(&recorders.to_string())?;
         namespace.apply(&manifests::recorders(engine, agents, &[]).to_string())?;
-        namespace.wait_agents(engine, agents, limit).map(drop)
+        namespace.wait_agents(engine, agents, timeout).map(drop)
     }
 
     /// Proposes all values, at least 50 ms apart, with the Python client's default settings.
     pub fn propose(&self) -> Result<()> {
-        self.propose_as(self.proposals, &[])
+        self.propose_values(self.proposals, &[])
     }
 
     /// Proposes all values with `acks=all`, so that they survive the loss of a broker.
-    pub fn propose_to_all(&self) -> Result<()> {
-        self.propose_as(self.proposals, &["all"])
+    pub fn propose_with_acks_all(&self) -> Result<()> {
+        self.propose_values(self.proposals, &["all"])
     }
 
-    fn propose_as(&self, count: usize, acks: &[&str]) -> Result<()> {
-        let limit = CLIENT_TIMEOUT + TIMEOUT_PER_VALUE * u32::try_from(count)?;
+    fn propose_values(&self, count: usize, acks: &[&str]) -> Result<()> {
+        let timeout = CLIENT_TIMEOUT + TIMEOUT_PER_VALUE * u32::try_from(count)?;
         let (topic, count) = (self.topic("proposals"), count.to_string());
         self.cluster()
-            .kafka_python(PROPOSE, &[&[topic.as_str(), count.as_str()], acks].concat(), limit)
+            .kafka_python(PROPOSE, &[&[topic.as_str(), count.as_str()], acks].concat(), timeout)
             .map(drop)
     }
 
     /// Deletes all pods at once under load, and waits until the group recovers automatically into a child
-    /// epoch without data loss. Calls `meanwhile` with the group on every poll.
+    /// epoch without data loss. Calls `on_poll` with the group on every poll.
     ///
     /// Returns the values acknowledged over HTTP before the deletion. Unlike Kafka proposals, these cannot be
     /// ingested again.
-    pub fn lose_all_pods(&self, mut meanwhile: impl FnMut(&Value) -> Result<()>) -> Result<Vec<u64>> {
+    pub fn lose_all_pods(&self, mut on_poll: impl FnMut(&Value) -> Result<()>) -> Result<Vec<u64>> {
         let epoch = self.genesis()?["incarnation"].clone();
         let acknowledged: Vec<u64> = (OVER_HTTP..OVER_HTTP + HTTP_VALUES).collect();
         std::thread::scope(|scope| {
@@ -140,46 +140,47 @@ impl<'a> Mirrored<'a> {
             println!("deleted at once: {}", pods.join(", "));
             wait::until("the group's next epoch", READY_TIMEOUT, || {
                 let group = self.namespace.get_json("consensusgroup", self.engine)?;
-                meanwhile(&group)?;
+                on_poll(&group)?;
                 let now = &group["status"]["genesis"];
                 Ok((now["incarnation"] != epoch && now["asked"] != 0).then_some(()))
             })?;
             producer.join().map_err(|_| anyhow!("the producer panicked"))?
         })?;
-        self.ensure_goes_on(&epoch)?;
+        self.ensure_descends_from(&epoch)?;
         Ok(acknowledged)
     }
 
     /// Deletes the engine, group and pods, as an uninstall does, and recreates them. Checks that the group
     /// restores from its decisions topic, then proposes more values.
-    pub fn make_again(&self) -> Result<()> {
+    pub fn recreate(&self) -> Result<()> {
         let epoch = self.genesis()?["incarnation"].clone();
         for kind in ["deployment", "decisionengine", "consensusgroup"] {
             self.namespace.kubectl(&["delete", kind, self.engine])?;
         }
         self.namespace.wait("all pods to terminate", READY_TIMEOUT, || {
             let pods = self.namespace.agent_pods(self.engine)?;
-            let left: Vec<&str> = pods.iter().filter_map(|pod| pod["metadata"]["name"].as_str()).collect();
-            if !left.is_empty() {
+            let remaining: Vec<&str> =
+                pods.iter().filter_map(|pod| pod["metadata"]["name"].as_str()).collect();
+            if !remaining.is_empty() {
                 // The last members would otherwise spend their whole grace period waiting for replacement
                 // voters.
                 let delete = ["delete", "pod", "--grace-period=0", "--force", "--ignore-not-found"];
-                self.namespace.kubectl(&[&delete[..], &left].concat())?;
+                self.namespace.kubectl(&[&delete[..], &remaining].concat())?;
             }
-            Ok(left.is_empty().then_some(()))
+            Ok(remaining.is_empty().then_some(()))
         })?;
         self.apply(RESTORE_TIMEOUT)?;
-        self.ensure_goes_on(&epoch)?;
-        self.propose_as(EXTRA_VALUES, &[])
+        self.ensure_descends_from(&epoch)?;
+        self.propose_values(EXTRA_VALUES, &[])
     }
 
     /// Fails unless the group's current epoch descends from `epoch` without data loss.
-    fn ensure_goes_on(&self, epoch: &Value) -> Result<()> {
+    fn ensure_descends_from(&self, epoch: &Value) -> Result<()> {
         let genesis = self.genesis()?;
         println!("{genesis}");
-        let mut before = genesis["ancestors"].as_array().into_iter().flatten();
+        let mut ancestor = genesis["ancestors"].as_array().into_iter().flatten();
         ensure!(
-            before.any(|before| before["incarnation"] == *epoch && before["fork"].is_number()),
+            ancestor.any(|ancestor| ancestor["incarnation"] == *epoch && ancestor["fork"].is_number()),
             "not a child of {epoch}: {genesis}"
         );
         ensure!(genesis["lost"].is_null(), "nothing that was acknowledged may be lost: {genesis}");
@@ -197,7 +198,7 @@ impl<'a> Mirrored<'a> {
     ///   order.
     /// - Every agent applied exactly the published decisions, in order.
     /// - The only other decisions are the values in `over_http`, once each.
-    pub fn judge(&self, over_http: &[u64]) -> Result<()> {
+    pub fn verify(&self, over_http: &[u64]) -> Result<()> {
         let proposed = numbers(&self.read("proposals", &[])?);
         let missing = (0..self.proposals as u64).filter(|n| !proposed.contains(n)).count();
         ensure!(missing == 0, "the proposals topic itself lost {missing} values");
@@ -208,8 +209,8 @@ impl<'a> Mirrored<'a> {
         let (decisions, published, applied) =
             wait::until("all proposals to be decided and published", READY_TIMEOUT, || {
                 let decisions = self.decisions(&["read_committed"])?;
-                let fed = decisions.iter().filter(|each| each["proposal"].is_string()).count();
-                ensure!(fed >= proposed.len(), "{fed} of {} proposals are decided", proposed.len());
+                let ingested = decisions.iter().filter(|each| each["proposal"].is_string()).count();
+                ensure!(ingested >= proposed.len(), "{ingested} of {} proposals are decided", proposed.len());
                 let published = numbers_applied(&decisions);
                 let applied = agents.iter().map(values_applied).collect::<Result<Vec<_>>>()?;
                 let counts: Vec<usize> = applied.iter().map(Vec::len).collect();
@@ -219,15 +220,15 @@ impl<'a> Mirrored<'a> {
             })?;
 
         let positions: Vec<u64> = decisions.iter().filter_map(position).collect();
-        let grow = positions.windows(2).all(|pair| pair[0] < pair[1]);
-        ensure!(grow && positions.len() == decisions.len(), "positions do not increase: {positions:?}");
-        self.ensure_alike_by_default(&decisions)?;
-        for own in &applied {
-            ensure!(*own == published, "published {published:?}, but an agent applied {own:?}");
+        let increasing = positions.windows(2).all(|pair| pair[0] < pair[1]);
+        ensure!(increasing && positions.len() == decisions.len(), "positions do not increase: {positions:?}");
+        self.ensure_same_at_default_isolation(&decisions)?;
+        for values in &applied {
+            ensure!(*values == published, "published {published:?}, but an agent applied {values:?}");
         }
-        let (fed, others): (Vec<Value>, Vec<Value>) =
+        let (ingested, others): (Vec<Value>, Vec<Value>) =
             decisions.into_iter().partition(|each| each["proposal"].is_string());
-        let decided = numbers(&fed);
+        let decided = numbers(&ingested);
         ensure!(decided == proposed, "proposed {proposed:?}, but decided {decided:?}");
         let mut others = numbers_applied(&others);
         others.sort_unstable();
@@ -245,11 +246,11 @@ impl<'a> Mirrored<'a> {
     /// Checks that a consumer with the default isolation level sees the same decisions, plus aborted records
     /// that are repeated at the same positions. Covers only the current epoch, because aborted records of an
     /// earlier one may not be in the log.
-    fn ensure_alike_by_default(&self, decisions: &[Value]) -> Result<()> {
-        let epoch = &decisions.last().context("find a decision")?["life"];
-        let committed: Vec<&Value> = decisions.iter().filter(|each| each["life"] == *epoch).collect();
+    fn ensure_same_at_default_isolation(&self, decisions: &[Value]) -> Result<()> {
+        let epoch = &decisions.last().context("find a decision")?["epoch"];
+        let committed: Vec<&Value> = decisions.iter().filter(|each| each["epoch"] == *epoch).collect();
         let all = self.decisions(&[])?;
-        let all: Vec<&Value> = all.iter().filter(|each| each["life"] == *epoch).collect();
+        let all: Vec<&Value> = all.iter().filter(|each| each["epoch"] == *epoch).collect();
         let (mut once, mut highest) = (all.clone(), None::<u64>);
         once.retain(|each| {
             let is_new = position(each) > highest;
@@ -275,16 +276,16 @@ impl<'a> Mirrored<'a> {
     }
 
     /// Reads a topic at the given isolation level, or at the default level if `isolation` is empty.
-    fn read(&self, of: &str, isolation: &[&str]) -> Result<Vec<Value>> {
-        let topic = self.topic(of);
-        let printed =
+    fn read(&self, suffix: &str, isolation: &[&str]) -> Result<Vec<Value>> {
+        let topic = self.topic(suffix);
+        let output =
             self.cluster().kafka_python(READ, &[&[topic.as_str()], isolation].concat(), CLIENT_TIMEOUT)?;
-        let lines = printed.lines();
+        let lines = output.lines();
         lines.map(|line| serde_json::from_str(line).with_context(|| format!("read {line}"))).collect()
     }
 
-    fn topic(&self, of: &str) -> String {
-        format!("decree.{}.{}.{of}", self.namespace.name(), self.engine)
+    fn topic(&self, suffix: &str) -> String {
+        format!("decree.{}.{}.{suffix}", self.namespace.name(), self.engine)
     }
 
     fn cluster(&self) -> &TestCluster {
@@ -304,7 +305,7 @@ pub fn propose_at(namespace: &Namespace, pod: &Value, value: u64) -> Result<()> 
     };
     let sidecar = namespace.cluster().container_process(pod, CONTAINER)?;
     let api = format!("http://127.0.0.1:{}", port::API);
-    let reply = sidecar.inside(|| Client::patient(api, ATTEMPT_TIMEOUT).send(&request))?;
+    let reply = sidecar.inside(|| Client::with_timeout(api, ATTEMPT_TIMEOUT).send(&request))?;
     ensure!(reply.status == 200, "{reply:?}");
     Ok(())
 }
@@ -321,10 +322,10 @@ fn numbers(values: &[Value]) -> Vec<u64> {
 /// proposals have no id and are never deduplicated.
 fn numbers_applied(decisions: &[Value]) -> Vec<u64> {
     let mut seen = BTreeSet::new();
-    let own = |each: &&Value| {
+    let is_applied = |each: &&Value| {
         each["proposal"].is_string() || each["value"]["n"].as_u64().is_none_or(|n| seen.insert(n))
     };
-    numbers(&decisions.iter().filter(own).cloned().collect::<Vec<_>>())
+    numbers(&decisions.iter().filter(is_applied).cloned().collect::<Vec<_>>())
 }
 
 /// The values that an agent's recorder received.

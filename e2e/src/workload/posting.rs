@@ -25,7 +25,7 @@ pub struct Posting<'a> {
     /// Delay between a response and the next command.
     pub pace: Duration,
     /// How long a client retries one command.
-    pub patience: Duration,
+    pub retry_timeout: Duration,
 }
 
 /// Live count of acknowledged commands.
@@ -50,14 +50,14 @@ pub struct Posted {
 impl Posting<'_> {
     /// Posts until `work` returns, then lets each client finish its current command.
     pub fn during<T>(&self, work: impl FnOnce(&Tally) -> Result<T>) -> Result<(T, Posted)> {
-        let (over, tally) = (AtomicBool::new(false), Tally::default());
+        let (stop, tally) = (AtomicBool::new(false), Tally::default());
         std::thread::scope(|scope| {
-            let (over, tally) = (&over, &tally);
+            let (stop, tally) = (&stop, &tally);
             let clients: Vec<_> = (0..self.clients)
-                .map(|client| scope.spawn(move || self.post_until(over, client, tally)))
+                .map(|client| scope.spawn(move || self.post_until(stop, client, tally)))
                 .collect();
             let done = work(tally);
-            over.store(true, Ordering::SeqCst);
+            stop.store(true, Ordering::SeqCst);
             let mut all = Posted::default();
             for client in clients {
                 all.append(client.join().map_err(|_| anyhow!("a client panicked"))?);
@@ -66,10 +66,10 @@ impl Posting<'_> {
         })
     }
 
-    fn post_until(&self, over: &AtomicBool, client: usize, tally: &Tally) -> Posted {
+    fn post_until(&self, stop: &AtomicBool, client: usize, tally: &Tally) -> Posted {
         let mut posted = Posted::default();
         for number in 0_usize.. {
-            if over.load(Ordering::SeqCst) {
+            if stop.load(Ordering::SeqCst) {
                 break;
             }
             let id = format!("{}-{client}-{number}", self.name);
@@ -90,16 +90,16 @@ impl Posting<'_> {
             id: Some(id.clone()),
         };
         let start = Instant::now();
-        let outcome = self.service.send_until_answered(&request, self.patience);
+        let outcome = self.service.send_with_retries(&request, self.retry_timeout);
         posted.slowest = posted.slowest.max(start.elapsed());
         posted.repeated += usize::from(outcome.attempts > 1);
-        let (fate, last) = (outcome.fate(), format!("{:?}", outcome.last));
-        match fate {
+        let (result, last) = (outcome.result(), format!("{:?}", outcome.last));
+        match result {
             ClientResult::Acknowledged => drop(posted.acknowledged.insert(id)),
             ClientResult::Refused => drop(posted.refused.insert(id, last)),
             ClientResult::Unknown => drop(posted.unknown.insert(id, last)),
         }
-        fate
+        result
     }
 }
 
@@ -109,9 +109,9 @@ impl Tally {
     }
 
     /// Waits for `count` more acknowledgments.
-    pub fn wait_more(&self, count: usize, limit: Duration) -> Result<()> {
+    pub fn wait_more(&self, count: usize, timeout: Duration) -> Result<()> {
         let goal = self.acknowledged() + count;
-        wait::until(format!("{count} more acknowledged commands"), limit, || {
+        wait::until(format!("{count} more acknowledged commands"), timeout, || {
             Ok((self.acknowledged() >= goal).then_some(()))
         })
     }
@@ -157,7 +157,7 @@ impl Posted {
             "{} acknowledged, {} sent more than once, {} more than once in the log; the slowest took {:.1} s",
             self.acknowledged.len(),
             self.repeated,
-            fold.repeats,
+            fold.duplicates,
             self.slowest.as_secs_f64()
         )
     }

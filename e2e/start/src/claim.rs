@@ -6,7 +6,7 @@ use std::io::{Read, Result, Seek, Write};
 use std::path::Path;
 use std::process;
 
-use crate::copy::{about, bring};
+use crate::copy::{sync, with_path};
 
 /// Lock file. It holds the checkout's path, followed by the processes that use its build.
 const NAME: &str = "decree-checkout";
@@ -17,27 +17,27 @@ const NAME: &str = "decree-checkout";
 /// # Errors
 /// If a file cannot be read, or `target` is not writable.
 pub(crate) fn claim(target: &Path, checkout: &Path, copy: &Path) -> Result<bool> {
-    fs::create_dir_all(target).map_err(|error| about(target, &error))?;
+    fs::create_dir_all(target).map_err(|error| with_path(target, &error))?;
     let path = target.join(NAME);
-    let mark = File::options().read(true).write(true).create(true).truncate(false).open(&path);
-    let mut mark = mark.map_err(|error| about(&path, &error))?;
-    mark.lock()?;
+    let lock_file = File::options().read(true).write(true).create(true).truncate(false).open(&path);
+    let mut lock_file = lock_file.map_err(|error| with_path(&path, &error))?;
+    lock_file.lock()?;
     let mut text = String::new();
-    mark.read_to_string(&mut text)?;
+    lock_file.read_to_string(&mut text)?;
     let (last, users) = text.split_once('\n').unwrap_or((&text, ""));
-    let (own, this) = (checkout.display().to_string(), user(process::id()));
+    let (checkout_path, this) = (checkout.display().to_string(), user(process::id()));
     let mut users: Vec<&str> = users.lines().filter(|known| is_alive(known)).collect();
-    if last != own {
+    if last != checkout_path {
         if users.iter().any(|user| Some(*user) != this.as_deref()) {
             return Ok(false);
         }
         users.clear();
     }
-    bring(checkout, copy, target)?;
+    sync(checkout, copy, target)?;
     users.extend(this.as_deref().filter(|this| !users.contains(this)));
-    mark.set_len(0)?;
-    mark.rewind()?;
-    mark.write_all(format!("{own}\n{}", users.join("\n")).as_bytes())?;
+    lock_file.set_len(0)?;
+    lock_file.rewind()?;
+    lock_file.write_all(format!("{checkout_path}\n{}", users.join("\n")).as_bytes())?;
     Ok(true)
 }
 
@@ -48,8 +48,8 @@ fn user(id: u32) -> Option<String> {
     let (_, fields) = stat.rsplit_once(')')?;
     let fields: Vec<&str> = fields.split_whitespace().collect();
     // An exited process remains as a zombie until its parent reaps it.
-    let runs = fields.first().is_some_and(|state| !matches!(*state, "Z" | "X"));
-    fields.get(19).filter(|_| runs).map(|began| format!("{id} {began}"))
+    let is_running = fields.first().is_some_and(|state| !matches!(*state, "Z" | "X"));
+    fields.get(19).filter(|_| is_running).map(|start_time| format!("{id} {start_time}"))
 }
 
 fn is_alive(known: &str) -> bool {
@@ -62,11 +62,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_clone_at_a_time_is_compiled() {
-        let folder = tempfile::tempdir().unwrap();
-        let target = folder.path().join("target");
+    fn only_one_checkout_can_claim_the_target_directory_at_a_time() {
+        let directory = tempfile::tempdir().unwrap();
+        let target = directory.path().join("target");
         let copy = target.join("copy");
-        let clones = ["a", "b"].map(|name| folder.path().join(name));
+        let clones = ["a", "b"].map(|name| directory.path().join(name));
         for (clone, text) in clones.iter().zip(["a", "b"]) {
             fs::create_dir_all(clone).unwrap();
             fs::write(clone.join("lib.rs"), text).unwrap();
@@ -76,11 +76,11 @@ mod tests {
         assert!(claims(0) && compiled() == "a");
         assert!(claims(1) && compiled() == "b", "the only user may switch checkouts");
         let mut other = process::Command::new("sleep").arg("60").spawn().unwrap();
-        let mark =
+        let lock_file =
             |user: &str| fs::write(target.join(NAME), format!("{}\n{user}", clones[1].display())).unwrap();
-        mark(&user(other.id()).unwrap());
+        lock_file(&user(other.id()).unwrap());
         assert!(!claims(0) && compiled() == "b" && claims(1), "another process holds the claim");
-        mark(&format!("{} 1", other.id()));
+        lock_file(&format!("{} 1", other.id()));
         assert!(claims(0), "the PID was reused");
         other.kill().and_then(|()| other.wait()).unwrap();
     }

@@ -15,29 +15,29 @@ const EXCLUDED: [&str; 4] = ["target", "dist", ".git", ".decree"];
 ///
 /// # Errors
 /// If a file cannot be read or written. The error names the file.
-pub(crate) fn bring(original: &Path, copy: &Path, except: &Path) -> Result<()> {
-    fs::create_dir_all(copy).map_err(|error| about(copy, &error))?;
+pub(crate) fn sync(original: &Path, copy: &Path, except: &Path) -> Result<()> {
+    fs::create_dir_all(copy).map_err(|error| with_path(copy, &error))?;
     let mut names = BTreeSet::new();
-    for entry in fs::read_dir(original).map_err(|error| about(original, &error))? {
+    for entry in fs::read_dir(original).map_err(|error| with_path(original, &error))? {
         let entry = entry?;
         let (from, name) = (entry.path(), entry.file_name());
-        if from == except || EXCLUDED.iter().any(|left_out| name == *left_out) {
+        if from == except || EXCLUDED.iter().any(|excluded| name == *excluded) {
             continue;
         }
         let to = copy.join(&name);
         // Follow symbolic links.
-        let is_folder = fs::metadata(&from).map_err(|error| about(&from, &error))?.is_dir();
-        if to.exists() && to.is_dir() != is_folder {
+        let is_directory = fs::metadata(&from).map_err(|error| with_path(&from, &error))?.is_dir();
+        if to.exists() && to.is_dir() != is_directory {
             remove(&to)?;
         }
-        if is_folder {
-            bring(&from, &to, except)?;
+        if is_directory {
+            sync(&from, &to, except)?;
         } else if !is_same(&from, &to) {
-            fs::copy(&from, &to).map_err(|error| about(&from, &error))?;
+            fs::copy(&from, &to).map_err(|error| with_path(&from, &error))?;
         }
         names.insert(name);
     }
-    for entry in fs::read_dir(copy).map_err(|error| about(copy, &error))? {
+    for entry in fs::read_dir(copy).map_err(|error| with_path(copy, &error))? {
         let entry = entry?;
         if !names.contains(&entry.file_name()) {
             remove(&entry.path())?;
@@ -55,10 +55,10 @@ fn is_same(from: &Path, to: &Path) -> bool {
 
 fn remove(path: &Path) -> Result<()> {
     let removed = if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
-    removed.map_err(|error| about(path, &error))
+    removed.map_err(|error| with_path(path, &error))
 }
 
-pub(crate) fn about(path: &Path, error: &Error) -> Error {
+pub(crate) fn with_path(path: &Path, error: &Error) -> Error {
     Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
 
@@ -69,21 +69,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_the_same_keeps_its_time_and_what_is_gone_goes() {
-        let folder = tempfile::tempdir().unwrap();
-        let (original, copy) = (folder.path().join("a"), folder.path().join("b"));
+    fn unchanged_files_keep_their_modification_time_and_deleted_files_are_removed() {
+        let directory = tempfile::tempdir().unwrap();
+        let (original, copy) = (directory.path().join("a"), directory.path().join("b"));
         let write = |name: &str, text: &str| {
             let file = original.join(name);
             fs::create_dir_all(file.parent().unwrap()).unwrap();
             fs::write(file, text).unwrap();
         };
         let out = original.join("out");
-        let bring = || bring(&original, &copy, &out).unwrap();
+        let sync = || sync(&original, &copy, &out).unwrap();
         for name in ["src/same.rs", "src/other.rs", "src/gone.rs", "was/file", "target/x", "out/x", ".git/x"]
         {
             write(name, "1");
         }
-        bring();
+        sync();
         let old = SystemTime::now() - Duration::from_secs(3600);
         let time = |name: &str| fs::metadata(copy.join(name)).unwrap().modified().unwrap();
         for name in ["src/same.rs", "src/other.rs"] {
@@ -95,11 +95,11 @@ mod tests {
         fs::remove_file(original.join("src/gone.rs")).unwrap();
         fs::remove_dir_all(original.join("was")).unwrap();
         write("was", "a folder");
-        bring();
+        sync();
         assert_eq!((time("src/same.rs"), time("src/other.rs") > old), (old, true));
         assert_eq!(fs::read_to_string(copy.join("src/other.rs")).unwrap(), "2");
         assert_eq!(fs::read_to_string(copy.join("was")).unwrap(), "a folder");
-        let there = |name: &str| copy.join(name).exists();
-        assert_eq!(["src/gone.rs", "target", "out", ".git"].map(there), [false; 4]);
+        let exists = |name: &str| copy.join(name).exists();
+        assert_eq!(["src/gone.rs", "target", "out", ".git"].map(exists), [false; 4]);
     }
 }

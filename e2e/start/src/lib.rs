@@ -38,8 +38,8 @@ pub fn target(checkout: &Path, cache: &Path) -> Result<PathBuf> {
     if !output.status.success() {
         return Err(Error::other("rustc -V failed"));
     }
-    let said = String::from_utf8_lossy(&output.stdout);
-    Ok(cache.join("target").join(said.split_whitespace().nth(1).unwrap_or("unknown")))
+    let version = String::from_utf8_lossy(&output.stdout);
+    Ok(cache.join("target").join(version.split_whitespace().nth(1).unwrap_or("unknown")))
 }
 
 /// Configures a Cargo command to build `checkout` in `target`. Returns the directory to run it in, which is

@@ -29,13 +29,13 @@ fn start() -> Result<std::convert::Infallible> {
     let copy = match decree_start::prepare(&mut cargo, checkout, &target)? {
         Some(copy) => copy,
         None => {
-            let own = checkout.join("target");
+            let fallback = checkout.join("target");
             eprintln!(
                 "another checkout is using {}; building in {} instead",
                 target.display(),
-                own.display()
+                fallback.display()
             );
-            target = own;
+            target = fallback;
             let copy = decree_start::prepare(&mut cargo, checkout, &target)?;
             copy.ok_or_else(|| Error::other("another checkout is using that directory too"))?
         }

@@ -44,7 +44,7 @@ fn send(
 }
 
 /// The reasons of the problems that an agent reports.
-fn troubles(agent: &Agent) -> Result<Vec<String>> {
+fn problems(agent: &Agent) -> Result<Vec<String>> {
     let status = agent.status()?;
     let reasons =
         status["troubles"].as_array().into_iter().flatten().filter_map(|trouble| trouble["reason"].as_str());
@@ -66,10 +66,10 @@ fn state_hashes(session: &Session) -> Result<Vec<String>> {
 
 /// Waits until `damaged`, and no other agent, reports that its state changed, and `decree dev` says so.
 fn expect_state_changed(session: &Session, damaged: &Agent) -> Result<()> {
-    until("StateChanged", || Ok(troubles(damaged)?.contains(&"StateChanged".into()).then_some(())))?;
+    until("StateChanged", || Ok(problems(damaged)?.contains(&"StateChanged".into()).then_some(())))?;
     until("the report", || Ok(session.output().contains("respond differently to GET").then_some(())))?;
     for other in session.agents()?.iter().filter(|other| other.name != damaged.name) {
-        anyhow::ensure!(troubles(other)?.is_empty(), "{}: {:?}", other.name, troubles(other)?);
+        anyhow::ensure!(problems(other)?.is_empty(), "{}: {:?}", other.name, problems(other)?);
     }
     Ok(())
 }

@@ -50,7 +50,7 @@ spec: {selector: {app: opa}, ports: [{port: 80, targetPort: 8181}]}
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn pods_run_on_every_node_behind_a_service_with_a_name() -> Result<()> {
+fn pods_run_on_every_node_reach_services_by_dns_and_restart_when_killed() -> Result<()> {
     let cluster = TestCluster::of_test()?;
     let image = Image::of_binary("decree-e2e-opa:1", &cluster.parts().opa_binary())?.with_command(&[
         "run",
@@ -66,8 +66,9 @@ fn pods_run_on_every_node_behind_a_service_with_a_name() -> Result<()> {
         ensure!(nodes.len() == NODES, "the pods are on {nodes:?} only");
 
         let url = format!("http://{}/health", ns.service_address("opa")?);
-        let asked = || ns.cluster().inside(|| Ok(ureq::get(&url).call()?.status().as_u16()));
-        let status = ns.wait("the Service from the switch", Duration::from_secs(60), || asked().map(Some))?;
+        let get_status = || ns.cluster().inside(|| Ok(ureq::get(&url).call()?.status().as_u16()));
+        let status =
+            ns.wait("the Service from the switch", Duration::from_secs(60), || get_status().map(Some))?;
         ensure!(status == 200, "the Service returned {status}");
 
         let names = r#"[http.send({"method": "GET", "url": "http://opa/health"}).status_code,
@@ -75,9 +76,9 @@ fn pods_run_on_every_node_behind_a_service_with_a_name() -> Result<()> {
         for pod in pods.iter().filter_map(|pod| pod["metadata"]["name"].as_str()) {
             // If either lookup fails, OPA prints nothing and still exits successfully.
             ns.wait("DNS lookups in a pod", Duration::from_secs(60), || {
-                let seen = ns.exec(pod, "opa", &["/opa", "eval", "--format=raw", names])?;
+                let output = ns.exec(pod, "opa", &["/opa", "eval", "--format=raw", names])?;
                 let expected = r#"[200,"10.77.0.11"]"#;
-                ensure!(seen.split_whitespace().collect::<String>() == expected, "{pod} sees {seen:?}");
+                ensure!(output.split_whitespace().collect::<String>() == expected, "{pod} sees {output:?}");
                 Ok(Some(()))
             })?;
         }

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 const ENGINE: &str = "ledger";
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const CHARTS: [&str; 2] = ["decree-crds", "decree"];
 
 /// Serializes the tests that use the cluster's only installation.
@@ -21,7 +21,7 @@ static INSTALLATION: Mutex<()> = Mutex::new(());
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn charts_are_well_formed() -> Result<()> {
+fn the_charts_pass_lint_and_render_their_values() -> Result<()> {
     let cluster = TestCluster::of_test()?;
     for chart in CHARTS {
         cluster.helm(&["lint", "--strict", &path(chart)])?;
@@ -79,12 +79,12 @@ fn charts_are_well_formed() -> Result<()> {
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn applied_twice_an_engine_changes_nothing() -> Result<()> {
-    let _alone = INSTALLATION.lock();
+fn applying_an_engine_twice_changes_nothing() -> Result<()> {
+    let _guard = INSTALLATION.lock();
     TestCluster::of_test()?.in_namespace("twice", |namespace| {
         let engine = manifests::recorder_engine(namespace.cluster(), ENGINE).to_string();
         apply_server_side(namespace.cluster(), namespace.name(), &engine)?;
-        let before = namespace.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
+        let before = namespace.wait_engine(ENGINE, "Ready", "True", TIMEOUT)?;
         let objects = ["secret", "decisionengine"];
         let versions = owned(namespace, &objects)?;
         apply_server_side(namespace.cluster(), namespace.name(), &engine)?;
@@ -99,11 +99,11 @@ fn applied_twice_an_engine_changes_nothing() -> Result<()> {
         // stay the same.
         let patch = r#"{"spec":{"failureDetection":{"suspectAfter":4}}}"#;
         namespace.kubectl(&["patch", "decisionengine", ENGINE, "--type=merge", "-p", patch])?;
-        namespace.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
-        let again = owned(namespace, &objects[..1])?;
+        namespace.wait_engine(ENGINE, "Ready", "True", TIMEOUT)?;
+        let reconciled = owned(namespace, &objects[..1])?;
         ensure!(
-            again.iter().all(|(object, version)| versions.get(object) == Some(version)),
-            "{versions:?}, {again:?}"
+            reconciled.iter().all(|(object, version)| versions.get(object) == Some(version)),
+            "{versions:?}, {reconciled:?}"
         );
         Ok(())
     })
@@ -111,54 +111,54 @@ fn applied_twice_an_engine_changes_nothing() -> Result<()> {
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn plain_kubectl_apply_installs_it_as_helm_does() -> Result<()> {
-    let _alone = INSTALLATION.lock();
+fn decree_installs_with_plain_kubectl_apply_as_well_as_with_helm() -> Result<()> {
+    let _guard = INSTALLATION.lock();
     let cluster = TestCluster::of_test()?;
-    works(&cluster, "by-helm")?;
+    ensure_working(&cluster, "by-helm")?;
     cluster.helm(&["uninstall", RELEASE, "--namespace", NAMESPACE, "--wait", "--timeout", "120s"])?;
     let result = install_plainly(&cluster)
-        .and_then(|()| works(&cluster, "by-kubectl"))
-        .and_then(|()| remove_plainly_and_let_go(&cluster));
+        .and_then(|()| ensure_working(&cluster, "by-kubectl"))
+        .and_then(|()| remove_plainly_and_release_finalizers(&cluster));
     // Helm cannot install over objects that it does not own.
     let removed = remove_plainly(&cluster);
     let restored = install::helm(&cluster, &Progress::new());
     result.and(removed).and(restored)?;
-    works(&cluster, "by-helm-again")
+    ensure_working(&cluster, "by-helm-again")
 }
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn upgraded_uninstalled_and_installed_again_it_harms_nothing_that_runs() -> Result<()> {
-    let _alone = INSTALLATION.lock();
+fn running_agents_survive_an_upgrade_an_uninstall_and_a_reinstall() -> Result<()> {
+    let _guard = INSTALLATION.lock();
     let cluster = TestCluster::of_test()?;
     cluster.in_namespace("kept", |namespace| {
         namespace.apply(&manifests::recorder_engine(&cluster, ENGINE).to_string())?;
-        let first = namespace.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
+        let first = namespace.wait_engine(ENGINE, "Ready", "True", TIMEOUT)?;
         namespace.apply(&manifests::recorders(ENGINE, 1, &[]).to_string())?;
         let agents = namespace.wait_agents(ENGINE, 1, Duration::from_secs(120))?;
-        let lives = |namespace: &Namespace| -> Result<Value> {
+        let restart_counts = |namespace: &Namespace| -> Result<Value> {
             let pod = namespace.get_json("pod", &agents[0].pod)?;
-            let starts = |kind: &str| pod["status"][kind][0]["restartCount"].clone();
+            let restarts = |kind: &str| pod["status"][kind][0]["restartCount"].clone();
             let uid = pod["metadata"]["uid"].clone();
-            Ok(json!([uid, starts("containerStatuses"), starts("initContainerStatuses")]))
+            Ok(json!([uid, restarts("containerStatuses"), restarts("initContainerStatuses")]))
         };
-        let before = lives(namespace)?;
+        let before = restart_counts(namespace)?;
 
         let chart = path("decree");
         let values = ["--set", "logLevel=debug", "--set", "replicas=1", "--set", "webhook.timeoutSeconds=15"];
-        let place = ["--namespace", NAMESPACE, "--reuse-values", "--wait", "--timeout", "180s"];
-        let upgrade = [&["upgrade", RELEASE, &chart][..], &place, &values].concat();
-        admitting(namespace, || {
+        let options = ["--namespace", NAMESPACE, "--reuse-values", "--wait", "--timeout", "180s"];
+        let upgrade = [&["upgrade", RELEASE, &chart][..], &options, &values].concat();
+        with_admission_load(namespace, || {
             cluster.helm(&upgrade)?;
             let operators = format!("app.kubernetes.io/instance={RELEASE}");
-            namespace.wait("the old operator pods to terminate", LIMIT, || {
+            namespace.wait("the old operator pods to terminate", TIMEOUT, || {
                 Ok((cluster.list(NAMESPACE, "pods", &operators)?.len() == 1).then_some(()))
             })
         })?;
-        works(&cluster, "upgraded")?;
-        ensure!(lives(namespace)? == before, "an upgrade restarted an agent");
+        ensure_working(&cluster, "upgraded")?;
+        ensure!(restart_counts(namespace)? == before, "an upgrade restarted an agent");
 
-        let authority = namespace.wait("the peer CA", LIMIT, || {
+        let authority = namespace.wait("the peer CA", TIMEOUT, || {
             Ok(Some(peers_authority(&cluster)?).filter(|authority| !authority.is_empty()))
         })?;
         let restored = without_an_operator(&cluster, namespace);
@@ -168,28 +168,28 @@ fn upgraded_uninstalled_and_installed_again_it_harms_nothing_that_runs() -> Resu
             peers_authority(&cluster)? == authority,
             "the peer CA changed, so group members would not trust the new operator"
         );
-        let after = namespace.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
+        let after = namespace.wait_engine(ENGINE, "Ready", "True", TIMEOUT)?;
         ensure!(first["metadata"]["uid"] == after["metadata"]["uid"], "the engine was recreated");
         ensure!(first["status"]["topic"]["id"] == after["status"]["topic"]["id"], "the topic was recreated");
-        ensure!(lives(namespace)? == before, "an agent was restarted");
+        ensure!(restart_counts(namespace)? == before, "an agent was restarted");
         // The pod that started without a sidecar is detected and replaced.
         namespace.wait_agents(ENGINE, 2, Duration::from_secs(240)).map(drop)
     })
 }
 
 /// Runs `work` while continuously creating labeled pods as dry runs, and fails if any is rejected.
-fn admitting<T>(namespace: &Namespace, work: impl FnOnce() -> Result<T>) -> Result<T> {
-    let (pod, over) = (manifests::recorder_pod(ENGINE).to_string(), AtomicBool::new(false));
+fn with_admission_load<T>(namespace: &Namespace, work: impl FnOnce() -> Result<T>) -> Result<T> {
+    let (pod, stop) = (manifests::recorder_pod(ENGINE).to_string(), AtomicBool::new(false));
     let create = ["--namespace", namespace.name(), "create", "--dry-run=server", "-f", "-"];
     std::thread::scope(|scope| {
         let client = scope.spawn(|| -> Result<()> {
-            while !over.load(Ordering::Relaxed) {
+            while !stop.load(Ordering::Relaxed) {
                 namespace.cluster().kubectl_with_input(&create, &pod).context("create a pod meanwhile")?;
             }
             Ok(())
         });
         let done = work();
-        over.store(true, Ordering::Relaxed);
+        stop.store(true, Ordering::Relaxed);
         client.join().map_err(|_| anyhow!("a client panicked"))??;
         done
     })
@@ -208,19 +208,19 @@ fn without_an_operator(cluster: &TestCluster, namespace: &Namespace) -> Result<(
     let mut engine = manifests::recorder_engine(cluster, ENGINE);
     engine["spec"]["kafka"]["deletionPolicy"] = json!("Delete");
     other.apply(&engine.to_string())?;
-    other.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
+    other.wait_engine(ENGINE, "Ready", "True", TIMEOUT)?;
     cluster.helm(&["uninstall", RELEASE, "--namespace", NAMESPACE, "--wait", "--timeout", "180s"])?;
-    let held = other.get_json("decisionengine", ENGINE)?;
+    let with_finalizer = other.get_json("decisionengine", ENGINE)?;
     ensure!(
-        held["metadata"]["finalizers"].is_null(),
+        with_finalizer["metadata"]["finalizers"].is_null(),
         "the engine still has a finalizer: {}",
-        held["metadata"]
+        with_finalizer["metadata"]
     );
     cluster.kubectl(&["delete", "namespace", other.name(), "--timeout=60s"])?;
     namespace.get_json("decisionengine", ENGINE)?;
     namespace.get_json("secret", &format!("decree-{ENGINE}"))?;
     namespace.kubectl(&["scale", &format!("deployment/{ENGINE}"), "--replicas=2"])?;
-    namespace.wait("a pod without a sidecar", LIMIT, || {
+    namespace.wait("a pod without a sidecar", TIMEOUT, || {
         let pods = namespace.list_json("pods", &format!("decree.dev/engine={ENGINE}"))?;
         Ok((pods.len() == 2).then_some(()))
     })
@@ -260,13 +260,13 @@ fn remove_plainly(cluster: &TestCluster) -> Result<()> {
 }
 
 /// Checks that the cleanup command in docs/how-to/install.md removes Decree's finalizer and keeps others.
-fn remove_plainly_and_let_go(cluster: &TestCluster) -> Result<()> {
+fn remove_plainly_and_release_finalizers(cluster: &TestCluster) -> Result<()> {
     cluster.in_namespace("held", |namespace| {
         let mut engine = manifests::recorder_engine(cluster, ENGINE);
         engine["metadata"]["finalizers"] = json!(["example.com/other"]);
         engine["spec"]["kafka"]["deletionPolicy"] = json!("Delete");
         namespace.apply(&engine.to_string())?;
-        let held = namespace.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
+        let with_finalizer = namespace.wait_engine(ENGINE, "Ready", "True", TIMEOUT)?;
         let finalizers = |engine: &Value| engine["metadata"]["finalizers"].clone();
         let result = remove_plainly(cluster).and_then(|()| {
             cluster.shell(&documented("kubectl get decisionengines -A")?)?;
@@ -275,18 +275,21 @@ fn remove_plainly_and_let_go(cluster: &TestCluster) -> Result<()> {
         // Otherwise the namespace would never terminate.
         let patch = r#"{"metadata":{"finalizers":null}}"#;
         namespace.kubectl(&["patch", "decisionengine", ENGINE, "--type=merge", "-p", patch])?;
-        let left = finalizers(&result?);
-        ensure!(finalizers(&held) == json!(["example.com/other", "decree.dev/topics"]), "{held}");
-        ensure!(left == json!(["example.com/other"]), "remaining finalizers: {left}");
+        let remaining = finalizers(&result?);
+        ensure!(
+            finalizers(&with_finalizer) == json!(["example.com/other", "decree.dev/topics"]),
+            "{with_finalizer}"
+        );
+        ensure!(remaining == json!(["example.com/other"]), "remaining finalizers: {remaining}");
         Ok(())
     })
 }
 
 /// Checks that an engine is provisioned and a pod becomes its agent.
-fn works(cluster: &TestCluster, prefix: &str) -> Result<()> {
+fn ensure_working(cluster: &TestCluster, prefix: &str) -> Result<()> {
     cluster.in_namespace(prefix, |namespace| {
         namespace.apply(&manifests::recorder_engine(cluster, ENGINE).to_string())?;
-        namespace.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
+        namespace.wait_engine(ENGINE, "Ready", "True", TIMEOUT)?;
         namespace.apply(&manifests::recorders(ENGINE, 1, &[]).to_string())?;
         namespace.wait_agents(ENGINE, 1, Duration::from_secs(120)).map(drop)
     })
@@ -311,12 +314,12 @@ fn rendered(cluster: &TestCluster, chart: &str) -> Result<String> {
 }
 
 /// Finds the command with this prefix in docs/how-to/install.md, so that the test runs what users copy.
-fn documented(beginning: &str) -> Result<String> {
+fn documented(prefix: &str) -> Result<String> {
     let page = install::workspace().join("docs/how-to/install.md");
     let page = std::fs::read_to_string(page).context("read docs/how-to/install.md")?;
-    let whole = page.replace("\\\n", "");
-    let command = whole.lines().map(str::trim).find(|line| line.starts_with(beginning));
-    command.map(str::to_owned).with_context(|| format!("find {beginning:?} in docs/how-to/install.md"))
+    let joined = page.replace("\\\n", "");
+    let command = joined.lines().map(str::trim).find(|line| line.starts_with(prefix));
+    command.map(str::to_owned).with_context(|| format!("find {prefix:?} in docs/how-to/install.md"))
 }
 
 fn apply_server_side(cluster: &TestCluster, namespace: &str, manifests: &str) -> Result<()> {

@@ -66,7 +66,7 @@ fn run(Arguments { out, cli, images }: &Arguments, progress: &Progress) -> Resul
 fn build_cli(progress: &Progress) -> Result<PathBuf> {
     // The cluster only locates the build cache, and is never started.
     let cluster = TestCluster::named("artifacts")?;
-    Ok(install::build_for_users(&cluster, &["decree-cli"], progress)?.join("decree"))
+    Ok(install::build_release(&cluster, &["decree-cli"], progress)?.join("decree"))
 }
 
 fn publish(staging: &Path, name: &str, out: &Path) -> Result<PathBuf> {

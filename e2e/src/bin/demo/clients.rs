@@ -18,34 +18,34 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Statistics of the writes.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Changed {
+pub(crate) struct WriteStats {
     /// Number of writes.
     pub(crate) count: usize,
     /// Latency of the slowest write, including retries.
     pub(crate) longest: Duration,
 }
 
-/// Uploads the policy, then writes data from [`CLIENTS`] clients. Calls `half_way` midway, keeps writing
+/// Uploads the policy, then writes data from [`CLIENTS`] clients. Calls `midway` midway, keeps writing
 /// until it returns, and returns its result with the statistics.
 ///
 /// Clients need no knowledge of Decree beyond retrying with the same idempotency key.
-pub(crate) fn change<T>(service: &str, half_way: impl FnOnce() -> Result<T>) -> Result<(Changed, T)> {
+pub(crate) fn write<T>(service: &str, midway: impl FnOnce() -> Result<T>) -> Result<(WriteStats, T)> {
     // Keys are unique per run, so that a second demo on the same log is not deduplicated against the first.
     let run = SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis();
     send(&format!("{run}-policy"), "PUT", &format!("{service}/v1/policies/discount"), "text/plain", POLICY)?;
     let data = format!("{service}/v1/data/discounts");
     send(&format!("{run}-data"), "PUT", &data, "application/json", "{}")?;
-    let (sent, over) = (AtomicUsize::new(0), AtomicBool::new(false));
+    let (sent, stop) = (AtomicUsize::new(0), AtomicBool::new(false));
     let client = |client: usize| {
         let mut longest = Duration::ZERO;
-        for change in (client..).step_by(CLIENTS) {
-            if change >= CUSTOMERS && over.load(Ordering::Relaxed) {
+        for number in (client..).step_by(CLIENTS) {
+            if number >= CUSTOMERS && stop.load(Ordering::Relaxed) {
                 break;
             }
-            let customer = change % CUSTOMERS;
+            let customer = number % CUSTOMERS;
             let patch =
                 json!([{"op": "add", "path": format!("/customer-{customer}"), "value": customer % 7}]);
-            let (id, patch) = (format!("{run}-{change}"), patch.to_string());
+            let (id, patch) = (format!("{run}-{number}"), patch.to_string());
             longest = longest.max(send(&id, "PATCH", &data, "application/json-patch+json", &patch)?);
             sent.fetch_add(1, Ordering::Relaxed);
             std::thread::sleep(PACE);
@@ -56,13 +56,13 @@ pub(crate) fn change<T>(service: &str, half_way: impl FnOnce() -> Result<T>) -> 
         let client = &client;
         let clients: Vec<_> = (0..CLIENTS).map(|n| scope.spawn(move || client(n))).collect();
         let half = || Ok((sent.load(Ordering::Relaxed) * 2 >= CUSTOMERS).then_some(()));
-        let happened = wait::until("half of the writes", RETRY_TIMEOUT, half).and_then(|()| half_way());
-        over.store(true, Ordering::Relaxed);
+        let work_result = wait::until("half of the writes", RETRY_TIMEOUT, half).and_then(|()| midway());
+        stop.store(true, Ordering::Relaxed);
         let mut longest = Duration::ZERO;
         for client in clients {
             longest = longest.max(client.join().map_err(|_| anyhow!("a client panicked"))??);
         }
-        Ok((Changed { count: sent.load(Ordering::Relaxed), longest }, happened?))
+        Ok((WriteStats { count: sent.load(Ordering::Relaxed), longest }, work_result?))
     })
 }
 
@@ -78,12 +78,12 @@ fn send(id: &str, method: &str, url: &str, content_type: &str, body: &str) -> Re
             .body(body)?;
         let outcome = client::http(url, Duration::from_secs(10)).run(request);
         match outcome {
-            Ok(answer) if answer.status().is_success() => return Ok(start.elapsed()),
-            Ok(mut answer) if !matches!(answer.status().as_u16(), 429 | 502..=504) => {
-                bail!("{method} {url}: {} {}", answer.status(), answer.body_mut().read_to_string()?)
+            Ok(response) if response.status().is_success() => return Ok(start.elapsed()),
+            Ok(mut response) if !matches!(response.status().as_u16(), 429 | 502..=504) => {
+                bail!("{method} {url}: {} {}", response.status(), response.body_mut().read_to_string()?)
             }
             _ if start.elapsed() < RETRY_TIMEOUT => std::thread::sleep(Duration::from_millis(100)),
-            Ok(answer) => bail!("{method} {url}: still {} after retrying for a minute", answer.status()),
+            Ok(response) => bail!("{method} {url}: still {} after retrying for a minute", response.status()),
             Err(error) => return Err(error).with_context(|| format!("{method} {url}")),
         }
     }

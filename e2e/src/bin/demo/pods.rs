@@ -7,7 +7,7 @@ use decree_e2e::util::wait;
 use decree_e2e::{TestCluster, client};
 use serde_json::{Value, json};
 
-use crate::order::Order;
+use crate::backend::Backend;
 
 /// Name of both the engine and its group.
 pub(crate) const ENGINE: &str = "policy";
@@ -28,28 +28,28 @@ pub(crate) struct Row {
 /// A pod that was killed.
 pub(crate) struct Killed {
     pub(crate) pod: String,
-    pub(crate) led: bool,
+    pub(crate) was_leader: bool,
 }
 
 /// Kills the leader, or any pod with the Kafka backend, and force-deletes it. On a test cluster the sidecar
 /// gets SIGKILL first, so that it cannot transfer leadership.
-pub(crate) fn kill(cluster: &TestCluster, order: Order) -> Result<Killed> {
-    let pods = wait::until("a pod to kill", Duration::from_secs(30), || {
-        let pods = list(cluster, order)?;
-        let found = match order {
-            Order::Kafka | Order::Pulsar => {
-                pods.into_iter().next().map(|(pod, _)| Killed { pod, led: false })
+pub(crate) fn kill(cluster: &TestCluster, backend: Backend) -> Result<Killed> {
+    let victim = wait::until("a pod to kill", Duration::from_secs(30), || {
+        let pods = list(cluster, backend)?;
+        let found = match backend {
+            Backend::Kafka | Backend::Pulsar => {
+                pods.into_iter().next().map(|(pod, _)| Killed { pod, was_leader: false })
             }
-            Order::Group => leader(&pods)?.map(|pod| Killed { pod, led: true }),
+            Backend::Group => leader(&pods)?.map(|pod| Killed { pod, was_leader: true }),
         };
         Ok(found)
     })?;
-    let namespace = order.namespace();
-    if cluster.is_own() {
-        cluster.kill_container(namespace, &pods.pod, "decree", "SIGKILL")?;
+    let namespace = backend.namespace();
+    if cluster.is_local() {
+        cluster.kill_container(namespace, &victim.pod, "decree", "SIGKILL")?;
     }
-    cluster.kubectl(&["-n", namespace, "delete", "pod", &pods.pod, "--grace-period=0", "--force"])?;
-    Ok(pods)
+    cluster.kubectl(&["-n", namespace, "delete", "pod", &victim.pod, "--grace-period=0", "--force"])?;
+    Ok(victim)
 }
 
 /// The pod that reports itself as the leader.
@@ -63,21 +63,21 @@ fn leader(pods: &[(String, String)]) -> Result<Option<String>> {
 }
 
 /// Names and addresses of the pods that are not terminating.
-fn list(cluster: &TestCluster, order: Order) -> Result<Vec<(String, String)>> {
+fn list(cluster: &TestCluster, backend: Backend) -> Result<Vec<(String, String)>> {
     let selector = format!("decree.dev/engine={ENGINE}");
-    let list = cluster.kubectl_json(&["-n", order.namespace(), "get", "pods", "-l", &selector])?;
+    let list = cluster.kubectl_json(&["-n", backend.namespace(), "get", "pods", "-l", &selector])?;
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let pods = list["items"].as_array().into_iter().flatten();
-    let living = pods.filter(|pod| pod["metadata"]["deletionTimestamp"].is_null());
-    Ok(living.map(|pod| (text(&pod["metadata"]["name"]), text(&pod["status"]["podIP"]))).collect())
+    let running = pods.filter(|pod| pod["metadata"]["deletionTimestamp"].is_null());
+    Ok(running.map(|pod| (text(&pod["metadata"]["name"]), text(&pod["status"]["podIP"]))).collect())
 }
 
 /// Polls all pods until the killed one is replaced, also as a group member, and all are at the same position.
-pub(crate) fn compare(cluster: &TestCluster, order: Order) -> Result<Vec<Row>> {
+pub(crate) fn compare(cluster: &TestCluster, backend: Backend) -> Result<Vec<Row>> {
     wait::until(format!("{PODS} pods at the same position"), REPLACEMENT_TIMEOUT, || {
-        let pods = list(cluster, order)?;
+        let pods = list(cluster, backend)?;
         ensure!(pods.len() == PODS, "{} pods", pods.len());
-        let rows = pods.iter().map(|(pod, address)| ask(pod, address)).collect::<Result<Vec<_>>>()?;
+        let rows = pods.iter().map(|(pod, address)| query(pod, address)).collect::<Result<Vec<_>>>()?;
         ensure!(
             rows.iter().all(|row| row.position == rows[0].position),
             "at different positions: {}",
@@ -85,20 +85,20 @@ pub(crate) fn compare(cluster: &TestCluster, order: Order) -> Result<Vec<Row>> {
         );
         let roles: Vec<&str> = rows.iter().filter_map(|row| row.role.as_deref()).collect();
         let has = |role: &str| roles.iter().filter(|each| **each == role).count();
-        if order == Order::Group && (has("Leader"), has("Follower")) != (1, PODS - 1) {
+        if backend == Backend::Group && (has("Leader"), has("Follower")) != (1, PODS - 1) {
             bail!("expected one leader and two followers, found: {}", roles.join(", "))
         }
         Ok(Some(rows))
     })
 }
 
-fn ask(pod: &str, address: &str) -> Result<Row> {
-    let question = json!({"input": {"customer": "customer-41"}}).to_string();
+fn query(pod: &str, address: &str) -> Result<Row> {
+    let input = json!({"input": {"customer": "customer-41"}}).to_string();
     let url = format!("http://{address}:7072/v1/data/shop/discount");
     let decision = agent(&url)
         .post(&url)
         .header("content-type", "application/json")
-        .send(question)?
+        .send(input)?
         .body_mut()
         .read_to_string()?;
     let decision: Value = serde_json::from_str(&decision)

@@ -3,31 +3,31 @@
 use anyhow::{Result, ensure};
 use decree_e2e::{TestCluster, install};
 
-use crate::clients::{CLIENTS, Changed};
-use crate::order::Order;
+use crate::backend::Backend;
+use crate::clients::{CLIENTS, WriteStats};
 use crate::pods::{ENGINE, Killed, PODS, Row};
 
 /// Results of one demo run.
 pub(crate) struct Report<'a> {
-    pub(crate) order: Order,
+    pub(crate) backend: Backend,
     pub(crate) killed: &'a Killed,
-    pub(crate) changed: Changed,
+    pub(crate) stats: WriteStats,
     pub(crate) rows: &'a [Row],
     /// Command prefix that gives access to the cluster.
-    pub(crate) inside: &'a str,
+    pub(crate) command_prefix: &'a str,
 }
 
 impl Report<'_> {
     /// Prints the workload summary and the state of each pod. Fails if the pods have diverged.
     pub(crate) fn pods(&self) -> Result<()> {
-        let Report { order, killed, changed: Changed { count, longest }, rows, inside: _ } = self;
+        let Report { backend, killed, stats: WriteStats { count, longest }, rows, command_prefix: _ } = self;
         println!(
             "\n{CLIENTS} clients sent {count} writes through Service \"{ENGINE}\", ordered by {}.",
-            by(*order)
+            description(*backend)
         );
-        let who = if killed.led { " (the leader)" } else { "" };
+        let role = if killed.was_leader { " (the leader)" } else { "" };
         println!(
-            "Pod {}{who} was killed midway. The slowest write took {:.1} s.",
+            "Pod {}{role} was killed midway. The slowest write took {:.1} s.",
             killed.pod,
             longest.as_secs_f64()
         );
@@ -44,27 +44,27 @@ impl Report<'_> {
     /// Prints the Decree resources and suggests next steps.
     pub(crate) fn resources(&self, cluster: &TestCluster) -> Result<()> {
         println!();
-        for kind in self.order.kinds() {
-            println!("$ kubectl -n {} get {kind}", self.order.namespace());
-            println!("{}", cluster.kubectl(&["-n", self.order.namespace(), "get", kind])?);
+        for kind in self.backend.kinds() {
+            println!("$ kubectl -n {} get {kind}", self.backend.namespace());
+            println!("{}", cluster.kubectl(&["-n", self.backend.namespace(), "get", kind])?);
         }
         self.next(cluster);
         Ok(())
     }
 
     fn next(&self, cluster: &TestCluster) {
-        let (inside, namespace) = (self.inside, self.order.namespace());
+        let (command_prefix, namespace) = (self.command_prefix, self.backend.namespace());
         println!("What to try next:");
-        println!("  {inside}kubectl -n {namespace} scale deployment opa --replicas=5");
-        println!("  {inside}kubectl -n {namespace} rollout restart deployment opa");
-        println!("  {inside}kubectl explain decisionengine.spec");
-        if inside.is_empty() {
+        println!("  {command_prefix}kubectl -n {namespace} scale deployment opa --replicas=5");
+        println!("  {command_prefix}kubectl -n {namespace} rollout restart deployment opa");
+        println!("  {command_prefix}kubectl explain decisionengine.spec");
+        if command_prefix.is_empty() {
             println!("Clean up:");
             println!("  kubectl delete namespace {namespace}");
             println!("  helm uninstall {} -n {}", install::RELEASE, install::NAMESPACE);
             return;
         }
-        if self.order == Order::Group {
+        if self.backend == Backend::Group {
             println!("  cargo demo kafka      run this demo with the Kafka backend");
         }
         let name = cluster.name();
@@ -74,11 +74,11 @@ impl Report<'_> {
     }
 }
 
-fn by(order: Order) -> &'static str {
-    match order {
-        Order::Group => "Raft among the pods' sidecars",
-        Order::Kafka => "Kafka",
-        Order::Pulsar => "Pulsar",
+fn description(backend: Backend) -> &'static str {
+    match backend {
+        Backend::Group => "Raft among the pods' sidecars",
+        Backend::Kafka => "Kafka",
+        Backend::Pulsar => "Pulsar",
     }
 }
 

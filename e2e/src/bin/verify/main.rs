@@ -15,7 +15,7 @@ use decree_e2e::cluster::external;
 use decree_e2e::fixtures::tunnel::Tunnel;
 use decree_e2e::parts::Parts;
 use decree_e2e::parts::progress::Progress;
-use decree_e2e::test_run::{Shown, Tally};
+use decree_e2e::test_run::{OutputMode, Tally};
 use decree_e2e::{TestCluster, client, install};
 
 use binaries::Binary;
@@ -35,7 +35,7 @@ struct Arguments {
     #[arg(long, conflicts_with = "kubeconfig")]
     bed: Option<String>,
     #[command(flatten)]
-    foreign: external::Options,
+    external: external::Options,
 }
 
 /// The test cluster that a run without `--bed` creates and removes.
@@ -44,12 +44,12 @@ const TEMPORARY_CLUSTER: &str = "verify";
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let (progress, tally) = (Progress::new(), Tally::default());
-    let result = match arguments.foreign.clone().cluster() {
-        Some(external) => on_users_cluster(external, &arguments, &progress, &tally),
+    let result = match arguments.external.clone().cluster() {
+        Some(external) => on_external_cluster(external, &arguments, &progress, &tally),
         None => on_this_machine(&arguments, &progress, &tally),
     };
     if let Err(error) = &result {
-        progress.say(&format!("verify: FAILED: {error:#}"));
+        progress.print_line(&format!("verify: FAILED: {error:#}"));
     }
     if !arguments.list {
         eprintln!("\n{}", progress.summary());
@@ -86,7 +86,7 @@ fn on_this_machine(arguments: &Arguments, progress: &Progress, tally: &Tally) ->
 
     let runner = Runner { cluster: &cluster, binaries: &binaries, environment: Vec::new(), progress, tally };
     if !runner.has(|stage| stage != Stage::Local) {
-        return runner.run(Stage::Local, Shown::AtOnce);
+        return runner.run(Stage::Local, OutputMode::Streamed);
     }
     TestCluster::ensure_possible()?;
     fetch_parts(&runner)?;
@@ -105,8 +105,8 @@ fn static_checks(cluster: &TestCluster, progress: &Progress) -> Result<()> {
     let clippy = ["clippy", "--locked", "--quiet", "--workspace", "--all-targets", "--", "-D", "warnings"];
     cargo(cluster, progress, "clippy", &clippy)?;
     // Alone, the command's crate gets the sidecar and the operator without Kafka.
-    let alone = ["clippy", "--locked", "--quiet", "--package", "decree-cli", "--", "-D", "warnings"];
-    cargo(cluster, progress, "clippy without Kafka", &alone)?;
+    let without_kafka = ["clippy", "--locked", "--quiet", "--package", "decree-cli", "--", "-D", "warnings"];
+    cargo(cluster, progress, "clippy without Kafka", &without_kafka)?;
     progress.step("documentation", None, || {
         let mut doc = install::cargo(cluster, &["doc", "--locked", "--quiet", "--workspace", "--no-deps"])?;
         install::check(doc.env("RUSTDOCFLAGS", "-D warnings"), "cargo doc")
@@ -150,15 +150,17 @@ fn fetch_parts(runner: &Runner<'_>) -> Result<()> {
 /// Runs every stage. The local tests overlap with the cluster's start and the installation tests, which mostly wait.
 fn on_test_cluster(runner: &Runner<'_>) -> Result<()> {
     let (local, installed) = std::thread::scope(|scope| {
-        let local = scope.spawn(|| runner.run(Stage::Local, Shown::AtTheEnd));
-        let installed = start_cluster(runner).and_then(|()| runner.run(Stage::Installation, Shown::AtOnce));
+        let local = scope.spawn(|| runner.run(Stage::Local, OutputMode::Buffered));
+        let installed =
+            start_cluster(runner).and_then(|()| runner.run(Stage::Installation, OutputMode::Streamed));
         (local.join().unwrap_or_else(|_| Err(anyhow!("the local tests' thread panicked"))), installed)
     });
     // The remaining stages rely on a working installation.
     if installed.is_err() {
         return all([local, installed]);
     }
-    let stages = [Stage::Kafka, Stage::Parallel, Stage::Serial].map(|stage| runner.run(stage, Shown::AtOnce));
+    let stages =
+        [Stage::Kafka, Stage::Parallel, Stage::Serial].map(|stage| runner.run(stage, OutputMode::Streamed));
     all([local].into_iter().chain(stages))
 }
 
@@ -174,21 +176,21 @@ fn start_cluster(runner: &Runner<'_>) -> Result<()> {
 }
 
 /// Runs the selected guarantees that inject no faults on the cluster that `--kubeconfig` names.
-fn on_users_cluster(
+fn on_external_cluster(
     external: external::ExternalCluster,
     arguments: &Arguments,
     progress: &Progress,
     tally: &Tally,
 ) -> Result<()> {
     ensure!(external.has_kafka(), "the tests also need Kafka: pass --kafka HOST:PORT,…");
-    let cluster = TestCluster::foreign(external)?;
+    let cluster = TestCluster::external(external)?;
     let targets = ["--package", "decree-e2e", "--test", E2E_BINARY];
     let mut binaries = progress.step("compiling", None, || binaries::compile(&cluster, &targets))?;
     for binary in &mut binaries {
         binary.tests.retain(|test| {
             let reason = test.needs_a_test_cluster();
             if let Some(reason) = reason.filter(|_| arguments.selection.includes(test)) {
-                progress.say(&format!("skipping {}: it {reason}", test.name));
+                progress.print_line(&format!("skipping {}: it {reason}", test.name));
             }
             reason.is_none()
         });
@@ -202,7 +204,7 @@ fn on_users_cluster(
     let proxy = Tunnel::open(&cluster)?;
     let environment = vec![(client::TUNNEL_VARIABLE, proxy.address())];
     Runner { cluster: &cluster, binaries: &binaries, environment, progress, tally }
-        .run(Stage::Parallel, Shown::AtOnce)
+        .run(Stage::Parallel, OutputMode::Streamed)
 }
 
 fn tests(binaries: &[Binary]) -> Vec<&Test> {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use decree_e2e::parts::progress::Progress;
-use decree_e2e::test_run::{self, Shown, Tally};
+use decree_e2e::test_run::{self, OutputMode, Tally};
 use decree_e2e::{TestCluster, install};
 
 use crate::binaries::Binary;
@@ -17,7 +17,7 @@ const TIMEOUT: Duration = Duration::from_secs(45 * 60);
 const LONG_TIMEOUT: Duration = Duration::from_secs(3 * 60 * 60);
 /// Tests that run at once, even on fewer cores: most of their time is spent waiting.
 const THREADS: usize = 4;
-const THREADS_ON_A_USERS_CLUSTER: usize = 3;
+const EXTERNAL_CLUSTER_THREADS: usize = 3;
 
 /// The selected tests and what they run on.
 #[derive(Debug)]
@@ -38,23 +38,23 @@ impl Runner<'_> {
     }
 
     /// Runs a stage's tests in every binary, even after a failure, and reports all failures.
-    pub(crate) fn run(&self, stage: Stage, shown: Shown) -> Result<()> {
+    pub(crate) fn run(&self, stage: Stage, mode: OutputMode) -> Result<()> {
         if !self.has(|other| other == stage) {
             return Ok(());
         }
         self.progress.step(stage.title(), None, || {
-            all(self.binaries.iter().map(|binary| self.run_binary(binary, stage, shown)))
+            all(self.binaries.iter().map(|binary| self.run_binary(binary, stage, mode)))
         })
     }
 
-    fn run_binary(&self, binary: &Binary, stage: Stage, shown: Shown) -> Result<()> {
+    fn run_binary(&self, binary: &Binary, stage: Stage, mode: OutputMode) -> Result<()> {
         let names: Vec<&str> =
             binary.tests.iter().filter(|test| test.stage == stage).map(|test| test.name.as_str()).collect();
         // Given no names, the binary would run all of its tests.
         if names.is_empty() {
             return Ok(());
         }
-        let threads = if self.cluster.is_own() { THREADS } else { THREADS_ON_A_USERS_CLUSTER };
+        let threads = if self.cluster.is_local() { THREADS } else { EXTERNAL_CLUSTER_THREADS };
         let (threads, output) = match stage {
             Stage::Local => (threads, "--quiet"),
             Stage::Installation => (threads, "--nocapture"),
@@ -74,7 +74,7 @@ impl Runner<'_> {
             .envs(self.environment.iter().cloned());
         let timeout = test_run::short_or_long(TIMEOUT, LONG_TIMEOUT);
         let what = format!("{} of {}", stage.title(), binary.source);
-        test_run::check(&what, &mut command, timeout, shown, self.tally)
+        test_run::check(&what, &mut command, timeout, mode, self.tally)
     }
 }
 

@@ -18,9 +18,9 @@ const DEFAULT_TIER: &[&str] = &[
     // Downstream events
     "events::each_event_is_emitted_once",
     // Exactly-once delivery across a crash
-    "guarantees::sidecar_crash::a_killed_sidecar_goes_on",
+    "guarantees::sidecar_crash::a_killed_sidecar_resumes",
     // A poison command halts the agents and is skipped
-    "guarantees::poison::a_command_that_kills_halts_all_at_its_position",
+    "guarantees::poison::a_poison_command_halts_all_agents",
     // Raft backend: formation, Kafka ingest and publishing, failover
     "guarantees::group::three_pods_become_three_voters",
     "guarantees::group_kafka::a_python_client_proposes_and_reads",
@@ -30,7 +30,7 @@ const DEFAULT_TIER: &[&str] = &[
     // Counters and sets. Circuit breakers, tracing and quotas have local tests with real processes.
     "guarantees::conflict_free::policies_decide_on_totals_with_raft",
     // Divergence is located, cleared and repaired
-    "guarantees::divergence::with_raft",
+    "guarantees::divergence::a_divergence_is_located_cleared_and_repaired_with_raft",
     // The `decree` command
     "guarantees::cli::a_group_is_inspected",
 ];
@@ -52,7 +52,7 @@ const NEED_A_TEST_CLUSTER: &[(&str, &str)] = &[
     ("guarantees::group_remediation::a_leader", "kills container processes"),
     ("guarantees::lost_logs::a_log_trimmed", "stops container processes"),
     ("guarantees::quota::", "changes Kafka quotas, users and ACLs"),
-    ("guarantees::remediation::what_outlives_its_container", "kills container processes"),
+    ("guarantees::remediation::a_pod_with_leftover_state", "kills container processes"),
     ("guarantees::sidecar_crash::", "kills container processes"),
     ("guarantees::snapshots::", "loads an image onto the nodes"),
     ("guarantees::suspect::", "stops container processes"),

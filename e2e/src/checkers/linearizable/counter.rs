@@ -1,6 +1,6 @@
 //! Model of a counter with increment and read operations.
 
-use super::Act;
+use super::Operation;
 
 /// An operation and its response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -10,23 +10,23 @@ pub enum Counter {
     Count(u64),
 }
 
-impl Act for Counter {
+impl Operation for Counter {
     type State = u64;
 
     fn after(&self, state: &Self::State) -> Option<Self::State> {
         match self {
-            Self::Add(heard) => {
+            Self::Add(response) => {
                 let next = state + 1;
-                heard.is_none_or(|heard| heard == next).then_some(next)
+                response.is_none_or(|response| response == next).then_some(next)
             }
             Self::Count(found) => (found == state).then_some(*state),
         }
     }
 
     /// The counter never decreases.
-    fn is_too_late(&self, state: &Self::State) -> bool {
+    fn is_unreachable(&self, state: &Self::State) -> bool {
         match self {
-            Self::Add(heard) => heard.is_some_and(|heard| heard <= *state),
+            Self::Add(response) => response.is_some_and(|response| response <= *state),
             Self::Count(found) => found < state,
         }
     }
@@ -39,12 +39,13 @@ mod tests {
     use super::super::{Call, Verdict, check, ensure};
     use super::*;
 
-    fn call(act: Counter, begun: u64, ended: Option<u64>) -> Call<Counter> {
-        Call { act, begun: Duration::from_millis(begun), ended: ended.map(Duration::from_millis) }
+    fn call(operation: Counter, started: u64, ended: Option<u64>) -> Call<Counter> {
+        Call { operation, started: Duration::from_millis(started), ended: ended.map(Duration::from_millis) }
     }
 
-    fn holds(calls: &[(Counter, u64, Option<u64>)]) -> bool {
-        let calls = calls.iter().map(|(act, begun, ended)| call(*act, *begun, *ended)).collect();
+    fn is_linearizable(calls: &[(Counter, u64, Option<u64>)]) -> bool {
+        let calls =
+            calls.iter().map(|(operation, started, ended)| call(*operation, *started, *ended)).collect();
         match check(calls, 100_000) {
             Verdict::Linearizable { .. } => true,
             Verdict::Not { .. } => false,
@@ -53,21 +54,21 @@ mod tests {
     }
 
     #[test]
-    fn each_adds_one_in_some_order() {
+    fn valid_concurrent_increments_and_reads_are_linearizable() {
         use Counter::{Add, Count};
-        assert!(holds(&[
+        assert!(is_linearizable(&[
             (Add(Some(2)), 1, Some(9)),
             (Add(Some(1)), 2, Some(8)),
             (Count(1), 3, Some(7)),
             (Count(2), 10, Some(11)),
         ]));
-        assert!(holds(&[(Add(None), 1, None), (Count(0), 2, Some(3)), (Count(1), 4, Some(5))]));
-        assert!(holds(&[(Add(None), 1, None), (Add(Some(1)), 2, Some(3)), (Count(1), 4, Some(5))]));
-        assert!(holds(&[(Add(None), 1, Some(2)), (Count(1), 3, Some(4))]));
+        assert!(is_linearizable(&[(Add(None), 1, None), (Count(0), 2, Some(3)), (Count(1), 4, Some(5))]));
+        assert!(is_linearizable(&[(Add(None), 1, None), (Add(Some(1)), 2, Some(3)), (Count(1), 4, Some(5))]));
+        assert!(is_linearizable(&[(Add(None), 1, Some(2)), (Count(1), 3, Some(4))]));
     }
 
     #[test]
-    fn what_was_lost_counted_twice_or_read_late_is_seen() {
+    fn lost_increments_double_increments_and_stale_reads_are_detected() {
         use Counter::{Add, Count};
         for wrong in [
             &[(Add(Some(1)), 1, Some(2)), (Count(0), 3, Some(4))][..],
@@ -76,29 +77,29 @@ mod tests {
             &[(Add(Some(2)), 1, Some(2)), (Add(Some(1)), 3, Some(4))],
             &[(Add(None), 1, None), (Count(1), 2, Some(3)), (Count(0), 4, Some(5))],
         ] {
-            assert!(!holds(wrong), "{wrong:?}");
+            assert!(!is_linearizable(wrong), "{wrong:?}");
         }
     }
 
     #[test]
-    fn a_long_history_is_decided_and_one_wrong_answer_is_found() {
+    fn one_wrong_count_in_a_long_history_is_found() {
         let mut calls = Vec::new();
         for round in 0..1000 {
             for client in 0..16 {
-                let (begun, count) = (100 * round + client, 16 * round + client + 1);
-                calls.push(call(Counter::Add(Some(count)), begun, Some(begun + 50)));
-                calls.push(call(Counter::Count(count), begun + 50, Some(begun + 51)));
+                let (started, count) = (100 * round + client, 16 * round + client + 1);
+                calls.push(call(Counter::Add(Some(count)), started, Some(started + 50)));
+                calls.push(call(Counter::Count(count), started + 50, Some(started + 51)));
             }
         }
         let verdict = check(calls.clone(), 100_000);
         assert!(matches!(verdict, Verdict::Linearizable { .. }), "{verdict:?}");
         calls.push(call(Counter::Count(8_000), 60_000, Some(60_001)));
-        let Verdict::Not { why, .. } = check(calls, 100_000) else { panic!("expected a violation") };
-        assert!(why.contains("Count(8000)"), "{why}");
+        let Verdict::Not { reason, .. } = check(calls, 100_000) else { panic!("expected a violation") };
+        assert!(reason.contains("Count(8000)"), "{reason}");
     }
 
     #[test]
-    fn what_takes_too_long_is_undecided_and_not_passed() {
+    fn a_search_that_reaches_its_bound_is_undecided() {
         let mut calls: Vec<_> = (1..40).map(|_| call(Counter::Add(None), 1, None)).collect();
         calls.push(call(Counter::Count(100), 2, Some(3)));
         let verdict = check(calls, 1000);
@@ -106,8 +107,8 @@ mod tests {
     }
 
     #[test]
-    fn objects_are_judged_each_by_itself() {
-        let at = |key: &'static str, act, begun, ended| (key, call(act, begun, Some(ended)));
+    fn each_object_is_checked_separately() {
+        let at = |key: &'static str, operation, started, ended| (key, call(operation, started, Some(ended)));
         let calls = [
             at("a", Counter::Add(Some(1)), 1, 2),
             at("b", Counter::Count(0), 3, 4),

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 
-use super::{Act, Call, Checked};
+use super::{Call, Checked, Operation};
 
 /// An operation and its response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -23,7 +23,7 @@ pub enum Register {
     Get(Option<u64>),
 }
 
-impl Act for Register {
+impl Operation for Register {
     type State = Option<u64>;
 
     fn after(&self, state: &Self::State) -> Option<Self::State> {
@@ -33,7 +33,7 @@ impl Act for Register {
         }
     }
 
-    fn is_too_late(&self, _: &Self::State) -> bool {
+    fn is_unreachable(&self, _: &Self::State) -> bool {
         false
     }
 }
@@ -44,8 +44,8 @@ pub fn ensure<K: Debug + Ord>(calls: impl IntoIterator<Item = (K, Call<Register>
     calls.into_iter().for_each(|(key, call)| objects.entry(key).or_default().push(call));
     let mut checked = Checked { objects: objects.len(), ..Checked::default() };
     for (key, calls) in &objects {
-        if let Some(why) = contradiction(calls) {
-            bail!("{} calls to {key:?} are not linearizable: {why}", calls.len());
+        if let Some(reason) = contradiction(calls) {
+            bail!("{} calls to {key:?} are not linearizable: {reason}", calls.len());
         }
         checked.calls += calls.len();
     }
@@ -56,21 +56,21 @@ pub fn ensure<K: Debug + Ord>(calls: impl IntoIterator<Item = (K, Call<Register>
 pub fn contradiction(calls: &[Call<Register>]) -> Option<String> {
     let values = match values(calls) {
         Ok(values) => values,
-        Err(why) => return Some(why),
+        Err(reason) => return Some(reason),
     };
-    let (mut stretches, mut moments): (Vec<&Value<'_>>, Vec<&Value<'_>>) =
+    let (mut intervals, mut instants): (Vec<&Value<'_>>, Vec<&Value<'_>>) =
         values.values().partition(|value| value.first_end < value.last_begin);
-    stretches.sort_by_key(|value| value.first_end);
-    let overlap = stretches.windows(2).find(|pair| pair[1].first_end < pair[0].last_begin);
+    intervals.sort_by_key(|value| value.first_end);
+    let overlap = intervals.windows(2).find(|pair| pair[1].first_end < pair[0].last_begin);
     if let Some([one, other]) = overlap {
         return Some(format!("two values must have been current at the same time: {one:?} and {other:?}"));
     }
-    moments.retain(|value| {
-        let before = stretches.partition_point(|stretch| stretch.first_end < value.last_begin);
-        before.checked_sub(1).is_some_and(|last| value.first_end < stretches[last].last_begin)
+    instants.retain(|value| {
+        let before = intervals.partition_point(|interval| interval.first_end < value.last_begin);
+        before.checked_sub(1).is_some_and(|last| value.first_end < intervals[last].last_begin)
     });
-    let value = moments.first()?;
-    let around = stretches.iter().rfind(|stretch| stretch.first_end < value.last_begin)?;
+    let value = instants.first()?;
+    let around = intervals.iter().rfind(|interval| interval.first_end < value.last_begin)?;
     Some(format!("{value:?} cannot have been current, because this value was current throughout: {around:?}"))
 }
 
@@ -98,26 +98,26 @@ fn values(calls: &[Call<Register>]) -> Result<BTreeMap<Option<u64>, Value<'_>>, 
     };
     let mut values = BTreeMap::from([(None, before)]);
     for call in calls {
-        let Register::Put(number) = call.act else { continue };
+        let Register::Put(number) = call.operation else { continue };
         let first_end = call.ended.unwrap_or(Duration::MAX);
         let (ends_first, begins_last) = (None, None);
-        let value = Value { put: Some(call), first_end, last_begin: call.begun, ends_first, begins_last };
+        let value = Value { put: Some(call), first_end, last_begin: call.started, ends_first, begins_last };
         if values.insert(Some(number), value).is_some() {
             return Err(format!("{number} was put more than once"));
         }
     }
     for call in calls {
-        let (Register::Get(found), Some(ended)) = (call.act, call.ended) else { continue };
+        let (Register::Get(found), Some(ended)) = (call.operation, call.ended) else { continue };
         let value =
             values.get_mut(&found).ok_or_else(|| format!("read a value that was never put: {call:?}"))?;
-        if value.put.is_some_and(|put| ended < put.begun) {
+        if value.put.is_some_and(|put| ended < put.started) {
             return Err(format!("{call:?} read a value that was put later: {:?}", value.put));
         }
         if ended < value.first_end {
             (value.first_end, value.ends_first) = (ended, Some(call));
         }
-        if call.begun > value.last_begin {
-            (value.last_begin, value.begins_last) = (call.begun, Some(call));
+        if call.started > value.last_begin {
+            (value.last_begin, value.begins_last) = (call.started, Some(call));
         }
     }
     values.retain(|_, value| value.first_end < Duration::MAX);
@@ -130,37 +130,37 @@ mod tests {
     use super::*;
     use crate::util::random::SeededRng;
 
-    fn call(act: Register, begun: u64, ended: u64) -> Call<Register> {
+    fn call(operation: Register, started: u64, ended: u64) -> Call<Register> {
         let ended = (ended > 0).then(|| Duration::from_millis(ended));
-        Call { act, begun: Duration::from_millis(begun), ended }
+        Call { operation, started: Duration::from_millis(started), ended }
     }
 
     /// `(value, begun, ended)`, where `ended == 0` means no response.
-    fn put((value, begun, ended): (u64, u64, u64)) -> Call<Register> {
-        call(Register::Put(value), begun, ended)
+    fn put((value, started, ended): (u64, u64, u64)) -> Call<Register> {
+        call(Register::Put(value), started, ended)
     }
 
-    fn get((value, begun, ended): (u64, u64, u64)) -> Call<Register> {
-        call(Register::Get((value > 0).then_some(value)), begun, ended)
+    fn get((value, started, ended): (u64, u64, u64)) -> Call<Register> {
+        call(Register::Get((value > 0).then_some(value)), started, ended)
     }
 
     /// Returns the verdict, and asserts that the general search agrees.
-    fn holds(calls: &[Call<Register>]) -> bool {
-        let (why, searched) = (contradiction(calls), check(calls.to_vec(), 1_000_000));
+    fn is_linearizable(calls: &[Call<Register>]) -> bool {
+        let (reason, searched) = (contradiction(calls), check(calls.to_vec(), 1_000_000));
         match &searched {
-            Verdict::Linearizable { .. } => assert_eq!(why, None, "{calls:?}"),
-            Verdict::Not { .. } => assert!(why.is_some(), "{calls:?} {searched:?}"),
+            Verdict::Linearizable { .. } => assert_eq!(reason, None, "{calls:?}"),
+            Verdict::Not { .. } => assert!(reason.is_some(), "{calls:?} {searched:?}"),
             Verdict::Undecided { .. } => panic!("{searched:?}"),
         }
-        why.is_none()
+        reason.is_none()
     }
 
-    fn both(puts: &[(u64, u64, u64)], gets: &[(u64, u64, u64)]) -> Vec<Call<Register>> {
+    fn history(puts: &[(u64, u64, u64)], gets: &[(u64, u64, u64)]) -> Vec<Call<Register>> {
         puts.iter().copied().map(put).chain(gets.iter().copied().map(get)).collect()
     }
 
     #[test]
-    fn what_one_object_could_have_answered() {
+    fn linearizable_histories_are_accepted() {
         for (puts, gets) in [
             (&[(1, 1, 2)][..], &[(1, 3, 4)][..]),
             (&[], &[(0, 1, 2)]),
@@ -176,12 +176,12 @@ mod tests {
             // Calls that share an endpoint are concurrent.
             (&[(1, 1, 2)], &[(0, 2, 3)]),
         ] {
-            assert!(holds(&both(puts, gets)), "{puts:?} {gets:?}");
+            assert!(is_linearizable(&history(puts, gets)), "{puts:?} {gets:?}");
         }
     }
 
     #[test]
-    fn what_no_object_could_have_answered() {
+    fn non_linearizable_histories_are_rejected() {
         for (puts, gets) in [
             // Lost, stale, never put, read before it was put.
             (&[(1, 1, 2)][..], &[(0, 3, 4)][..]),
@@ -197,30 +197,30 @@ mod tests {
             // A read precedes the invocation of a put that has no response.
             (&[(1, 5, 0)], &[(1, 2, 3)]),
         ] {
-            assert!(!holds(&both(puts, gets)), "{puts:?} {gets:?}");
+            assert!(!is_linearizable(&history(puts, gets)), "{puts:?} {gets:?}");
         }
     }
 
     #[test]
-    fn the_search_comes_to_the_same() {
-        let (mut dice, mut right) = (SeededRng::new(7), 0);
+    fn the_register_check_agrees_with_the_exhaustive_search_on_random_histories() {
+        let (mut rng, mut linearizable) = (SeededRng::new(7), 0);
         for _ in 0..20_000 {
-            let (puts, gets) = (dice.throw(4), dice.throw(5));
+            let (puts, gets) = (rng.below(4), rng.below(5));
             let mut span = |end: u64| {
-                let begun = 1 + dice.throw(12);
-                (begun, if dice.throw(end) == 0 { 0 } else { begun + dice.throw(6) })
+                let started = 1 + rng.below(12);
+                (started, if rng.below(end) == 0 { 0 } else { started + rng.below(6) })
             };
             let puts: Vec<_> = (1..=puts).map(|value| (value, span(5))).collect();
             let spans: Vec<_> = (0..gets).map(|_| span(8)).collect();
             let puts: Vec<_> =
-                puts.into_iter().map(|(value, (begun, ended))| (value, begun, ended)).collect();
+                puts.into_iter().map(|(value, (started, ended))| (value, started, ended)).collect();
             let gets: Vec<_> = spans
                 .into_iter()
-                .map(|(begun, ended)| (dice.throw(puts.len() as u64 + 1), begun, ended))
+                .map(|(started, ended)| (rng.below(puts.len() as u64 + 1), started, ended))
                 .collect();
-            right += u64::from(holds(&both(&puts, &gets)));
+            linearizable += u64::from(is_linearizable(&history(&puts, &gets)));
         }
-        assert!((5_000..15_000).contains(&right), "{right} of 20,000 are linearizable");
+        assert!((5_000..15_000).contains(&linearizable), "{linearizable} of 20,000 are linearizable");
     }
 
     #[test]
@@ -228,16 +228,16 @@ mod tests {
         let mut calls = Vec::new();
         for round in 0..1000 {
             for client in 1..=16 {
-                let (begun, value) = (100 * round + client, 16 * round + client);
-                calls.push(put((value, begun, begun + 50)));
-                calls.push(get((value, begun + 49, begun + 50)));
+                let (started, value) = (100 * round + client, 16 * round + client);
+                calls.push(put((value, started, started + 50)));
+                calls.push(get((value, started + 49, started + 50)));
             }
             // One put per round has no response and is never read.
             calls.push(put((1_000_000 + round, 100 * round + 1, 0)));
         }
         assert_eq!(contradiction(&calls), None);
         calls.push(get((17, 20_000, 20_001)));
-        let why = contradiction(&calls).unwrap();
-        assert!(why.contains("Get(Some(17))"), "{why}");
+        let reason = contradiction(&calls).unwrap();
+        assert!(reason.contains("Get(Some(17))"), "{reason}");
     }
 }

@@ -38,8 +38,8 @@ impl Containerfile {
         ensure!(copied, "nothing is copied into the image");
         let entrypoint = entrypoint.context("find ENTRYPOINT")?;
         let program = entrypoint.first().map(|path| path.trim_start_matches('/')).unwrap_or_default();
-        let made = format!("RUN sh e2e/src/cluster/images/root.sh target/dist/{program} /root-of-image");
-        ensure!(build.lines().any(|line| line == made), "the build stage has no line {made:?}");
+        let expected = format!("RUN sh e2e/src/cluster/images/root.sh target/dist/{program} /root-of-image");
+        ensure!(build.lines().any(|line| line == expected), "the build stage has no line {expected:?}");
         Ok(Self { user: user.context("find USER")?, entrypoint })
     }
 }
@@ -60,14 +60,14 @@ ENTRYPOINT [\"/decree-x\"]
 ";
 
     #[test]
-    fn the_last_stage_says_how_the_image_runs() {
+    fn the_user_and_entrypoint_come_from_the_last_stage() {
         let read = Containerfile::parse(GOOD).unwrap();
         assert_eq!(read, Containerfile { user: "65532:65532".into(), entrypoint: vec!["/decree-x".into()] });
     }
 
     #[test]
-    fn what_would_make_another_image_is_refused() {
-        for (part, instead) in [
+    fn a_containerfile_that_differs_from_the_test_image_is_rejected() {
+        for (part, replacement) in [
             ("COPY --from=build /root-of-image/ /", "COPY . /"),
             ("USER 65532:65532\n", ""),
             ("USER 65532:65532\n", "USER 65532:65532\nENV A=b\n"),
@@ -75,7 +75,7 @@ ENTRYPOINT [\"/decree-x\"]
             ("FROM scratch", "FROM debian"),
         ] {
             assert!(GOOD.contains(part));
-            Containerfile::parse(&GOOD.replace(part, instead)).unwrap_err();
+            Containerfile::parse(&GOOD.replace(part, replacement)).unwrap_err();
         }
     }
 }

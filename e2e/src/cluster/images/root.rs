@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn directories_come_before_what_is_in_them() {
+    fn parent_directories_are_listed_before_their_children() {
         let mut root = RootFiles::default();
         root.add("/usr/lib/a.so", 0o644, Vec::new());
         let names: Vec<_> = root.directories().into_iter().map(|(path, _)| path).collect();
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn a_program_comes_with_its_libraries_and_their_loader() {
+    fn the_root_file_system_includes_shared_libraries_and_the_loader() {
         let root = RootFiles::of_program(Path::new("/bin/sh")).unwrap();
         let mode = |wanted: &str| {
             let found = root.files().find(|(path, ..)| *path == wanted || path.contains(wanted));
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_program_is_refused() {
+    fn a_missing_program_is_an_error() {
         RootFiles::of_program(Path::new("/nowhere")).unwrap_err();
     }
 }

@@ -12,13 +12,13 @@ use crate::util::command::finish;
 impl TestCluster {
     /// Runs a Python program to completion and returns its output. The program can `import kafka`, and its
     /// first argument is the list of bootstrap servers.
-    pub fn kafka_python(&self, program: &str, arguments: &[&str], limit: Duration) -> Result<String> {
+    pub fn kafka_python(&self, program: &str, arguments: &[&str], timeout: Duration) -> Result<String> {
         let parts = Parts::locate()?;
         parts.ensure_kafka_python(&Progress::new())?;
         let mut command = self.command_inside("python3");
         command.env("PYTHONPATH", &parts.kafka_python).args(["-c", program]);
         command.arg(self.kafka_bootstrap()).args(arguments);
-        let output = finish("the Python Kafka client", &mut command, "", limit)?;
+        let output = finish("the Python Kafka client", &mut command, "", timeout)?;
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         ensure!(
             output.status.success(),

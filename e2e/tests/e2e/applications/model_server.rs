@@ -9,7 +9,7 @@ use decree_e2e::parts::progress::Progress;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::session::{Session, until};
-use super::{expect_state_changed, save, send, start, state_hashes, troubles};
+use super::{expect_state_changed, problems, save, send, start, state_hashes};
 
 const HEADING: &str = "## Example: a Python model server";
 const SAMPLE: &str = r#"{"customer": "a", "features": {"late": 1}, "label": 1}"#;
@@ -30,7 +30,7 @@ fn serve(directory: &Path, options: &[&str]) -> Result<Session> {
 
 #[test]
 #[ignore = "needs gunicorn: cargo verify"]
-fn an_exhausted_quota_blocks_nobody_and_a_lost_worker_is_noticed() -> Result<()> {
+fn an_exhausted_quota_does_not_block_other_customers_and_a_killed_worker_is_detected() -> Result<()> {
     let directory = tempfile::tempdir()?;
     let options = ["-f", &save(directory.path(), HEADING, "yaml")?];
     let mut session = serve(directory.path(), &options)?;
@@ -60,11 +60,11 @@ fn an_exhausted_quota_blocks_nobody_and_a_lost_worker_is_noticed() -> Result<()>
 
 #[test]
 #[ignore = "needs gunicorn: cargo verify"]
-fn gunicorn_without_a_state_check_is_warned_about() -> Result<()> {
+fn gunicorn_without_a_state_check_gets_a_warning() -> Result<()> {
     let directory = tempfile::tempdir()?;
     let session = serve(directory.path(), &["--agents=1", "--replicate", "post /train"])?;
     session.write("POST", "/train", "first", SAMPLE)?;
-    let found = troubles(&session.agents()?[0])?;
+    let found = problems(&session.agents()?[0])?;
     ensure!(found == ["PreForkServer"], "{found:?}");
     Ok(())
 }

@@ -13,7 +13,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 use super::session::{Agent, Session, until};
-use super::{send, start, troubles};
+use super::{problems, send, start};
 
 const SEQUENCES_PER_RESTORE: u64 = 25;
 
@@ -51,8 +51,8 @@ fn opa_command() -> Result<Vec<String>> {
 }
 
 fn random_request(rng: &mut SeededRng) -> Request {
-    let kind = rng.throw(20);
-    let mut pick = |choices: &[&str]| choices[rng.throw(choices.len() as u64) as usize].to_owned();
+    let kind = rng.below(20);
+    let mut pick = |choices: &[&str]| choices[rng.below(choices.len() as u64) as usize].to_owned();
     let path = pick(&[
         "", "/a", "/a", "/a", "/b", "/b", "/a/a", "/a/b", "/a/b", "/b/a", "/a/0", "/a/-", "/a/0/a", "/a/b/a",
     ]);
@@ -80,8 +80,11 @@ fn random_request(rng: &mut SeededRng) -> Request {
 /// The documents, and the source of each policy.
 fn state(agent: &Agent) -> Result<Value> {
     let policies = agent.get("/v1/policies")?["result"].take();
-    let policies =
-        policies.as_array().into_iter().flatten().map(|own| (own["id"].to_string(), own["raw"].clone()));
+    let policies = policies
+        .as_array()
+        .into_iter()
+        .flatten()
+        .map(|policy| (policy["id"].to_string(), policy["raw"].clone()));
     Ok(json!([agent.get("/v1/data")?, policies.collect::<serde_json::Map<_, _>>()]))
 }
 
@@ -114,7 +117,7 @@ fn restore_and_compare(session: &Session) -> Result<()> {
     session.settled()?;
     let (expected, found) = (state(&live)?, state(&victim)?);
     ensure!(found == expected, "restored: {found}\nlive: {expected}");
-    ensure!(troubles(&victim)?.is_empty(), "{}", victim.status()?["troubles"]);
+    ensure!(problems(&victim)?.is_empty(), "{}", victim.status()?["troubles"]);
     ensure!(puts(&victim)? < puts(&live)?, "nothing was compacted");
     Ok(())
 }
@@ -181,6 +184,6 @@ fn a_replay_that_loses_a_write_halts_decree_dev_until_it_is_accepted() -> Result
     let position = line.rsplit_once("--accept-replay ").context("find the advice")?.1.trim_end_matches('.');
     drop(start(directory.path(), &[&["--accept-replay", position], &arguments[..]].concat())?);
     let session = start(directory.path(), &arguments)?;
-    ensure!(troubles(&session.agents()?[0])?.is_empty(), "the acceptance is kept");
+    ensure!(problems(&session.agents()?[0])?.is_empty(), "the acceptance is kept");
     Ok(())
 }

@@ -8,7 +8,7 @@ use decree_e2e::cluster::kafka;
 
 #[test]
 #[ignore = "needs Kafka: cargo verify"]
-fn kafka_keeps_records_while_a_broker_is_away() -> Result<()> {
+fn records_stay_readable_while_a_broker_is_down() -> Result<()> {
     let cluster = TestCluster::brokers_of_test()?;
     let topic = format!("bed-{}", std::process::id());
     let create = ["--create", "--topic", &topic, "--partitions", "1", "--replication-factor", "3"];
@@ -39,7 +39,7 @@ fn kafka_keeps_records_while_a_broker_is_away() -> Result<()> {
 
 #[test]
 #[ignore = "needs Kafka: cargo verify"]
-fn every_listener_of_kafka_takes_its_clients_and_no_others() -> Result<()> {
+fn each_listener_accepts_valid_credentials_and_rejects_invalid_ones() -> Result<()> {
     let cluster = TestCluster::brokers_of_test()?;
     let at = |file: &str| cluster.kafka_certificates().join(file).display().to_string();
     let tls = format!("ssl.truststore.type=PEM\nssl.truststore.location={}\n", at("ca.crt"));
@@ -55,7 +55,7 @@ fn every_listener_of_kafka_takes_its_clients_and_no_others() -> Result<()> {
     };
     let plain = format!("sasl.mechanism=PLAIN\n{}", login("plain.PlainLoginModule", kafka::USER.1));
 
-    let ask = |port: u16, protocol: &str, settings: &str| {
+    let list_topics = |port: u16, protocol: &str, settings: &str| {
         let file = tempfile::NamedTempFile::new()?;
         let limits = "default.api.timeout.ms=40000\nrequest.timeout.ms=10000\n";
         std::fs::write(file.path(), format!("security.protocol={protocol}\n{limits}{settings}"))?;
@@ -67,11 +67,17 @@ fn every_listener_of_kafka_takes_its_clients_and_no_others() -> Result<()> {
             None,
         )
     };
-    ask(kafka::TLS, "SSL", &tls)?;
-    ask(kafka::MUTUAL_TLS, "SSL", &format!("{tls}{key}"))?;
-    ask(kafka::SASL, "SASL_PLAINTEXT", &scram(kafka::USER.1))?;
-    ask(kafka::SASL_TLS, "SASL_SSL", &format!("{tls}{plain}"))?;
-    ensure!(ask(kafka::MUTUAL_TLS, "SSL", &tls).is_err(), "a client without a certificate was accepted");
-    ensure!(ask(kafka::SASL, "SASL_PLAINTEXT", &scram("wrong")).is_err(), "a wrong password was accepted");
+    list_topics(kafka::TLS, "SSL", &tls)?;
+    list_topics(kafka::MUTUAL_TLS, "SSL", &format!("{tls}{key}"))?;
+    list_topics(kafka::SASL, "SASL_PLAINTEXT", &scram(kafka::USER.1))?;
+    list_topics(kafka::SASL_TLS, "SASL_SSL", &format!("{tls}{plain}"))?;
+    ensure!(
+        list_topics(kafka::MUTUAL_TLS, "SSL", &tls).is_err(),
+        "a client without a certificate was accepted"
+    );
+    ensure!(
+        list_topics(kafka::SASL, "SASL_PLAINTEXT", &scram("wrong")).is_err(),
+        "a wrong password was accepted"
+    );
     Ok(())
 }

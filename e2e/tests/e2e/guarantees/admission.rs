@@ -12,7 +12,7 @@ const ENGINE: &str = "ledger";
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn a_restricted_namespace_admits_what_was_injected() -> Result<()> {
+fn a_restricted_namespace_admits_an_injected_pod() -> Result<()> {
     TestCluster::of_test()?.in_namespace("restricted", |namespace| {
         let label = "pod-security.kubernetes.io/enforce=restricted";
         namespace.cluster().kubectl(&["label", "namespace", namespace.name(), label])?;
@@ -45,7 +45,7 @@ fn a_restricted_namespace_admits_what_was_injected() -> Result<()> {
 /// Pods without the engine label are never modified, whatever state Decree is in.
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn a_pod_without_the_label_is_left_alone() -> Result<()> {
+fn a_pod_without_the_engine_label_is_not_injected() -> Result<()> {
     TestCluster::of_test()?.in_namespace("unlabelled", |namespace| {
         let mut pod = manifests::recorder_pod(ENGINE);
         pod["metadata"]["labels"] = serde_json::json!({"app": "other"});

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow, ensure};
 use decree_e2e::client::{Client, Reply, Request};
-use decree_e2e::fixtures::agents::ensure_once_and_alike;
+use decree_e2e::fixtures::agents::ensure_same_commands_once;
 use decree_e2e::fixtures::manifests;
 use decree_e2e::fixtures::port_forward::Forward;
 use decree_e2e::{Namespace, TestCluster};
@@ -14,14 +14,14 @@ use decree_wire::pod::port;
 use serde_json::Value;
 
 const ENGINE: &str = "ledger";
-const LIMIT: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// Commands per proposer. Each pod has two proposers.
 const COMMANDS: usize = 50;
 const SHARED: usize = 20;
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn every_command_once_in_one_order() -> Result<()> {
+fn every_pod_applies_each_command_once_in_the_same_order() -> Result<()> {
     TestCluster::of_test()?.in_namespace("apply", |namespace| {
         namespace.apply(&manifests::recorder_engine(namespace.cluster(), ENGINE).to_string())?;
         namespace.apply(&manifests::recorders(ENGINE, 3, &[]).to_string())?;
@@ -38,10 +38,10 @@ fn every_command_once_in_one_order() -> Result<()> {
         api_is_on_localhost_only(&agents[0].address)?;
 
         for api in &apis {
-            let barrier = api.send_until_answered(&post("/v1/barrier", None, ""), LIMIT).last?;
+            let barrier = api.send_with_retries(&post("/v1/barrier", None, ""), TIMEOUT).last?;
             ensure!(barrier.status == 204, "a barrier returned {}: {}", barrier.status, barrier.body);
         }
-        let recorded = ensure_once_and_alike(&agents)?;
+        let recorded = ensure_same_commands_once(&agents)?;
         let expected = 2 * apis.len() * COMMANDS + SHARED;
         ensure!(recorded.len() == expected, "{} recorded, {expected} proposed", recorded.len());
         ensure!(
@@ -54,7 +54,7 @@ fn every_command_once_in_one_order() -> Result<()> {
 }
 
 fn equal_digests(namespace: &Namespace, agents: &[decree_e2e::fixtures::agents::Agent]) -> Result<()> {
-    namespace.wait_equal_digests(agents, LIMIT).map(|digest| println!("all: {digest}"))
+    namespace.wait_equal_digests(agents, TIMEOUT).map(|digest| println!("all: {digest}"))
 }
 
 /// Runs two proposers per pod with distinct IDs, and checks that every response comes from the application.
@@ -63,7 +63,7 @@ fn propose_from_all(apis: &[Client]) -> Result<()> {
         for number in 0..COMMANDS {
             let id = format!("p{proposer}-{number}");
             let body = format!(r#"{{"by":{proposer},"number":{number}}}"#);
-            let reply = apis[proposer % apis.len()].send_until_answered(&command(&id, &body), LIMIT).last?;
+            let reply = apis[proposer % apis.len()].send_with_retries(&command(&id, &body), TIMEOUT).last?;
             ensure!(reply.json()?["applied"].is_u64(), "{id} returned {}", reply.body);
             ensure!(reply.header("decree-id") == Some(&id), "{id}: {:?}", reply.headers);
             position(&reply)?;
@@ -83,10 +83,10 @@ fn propose_from_all(apis: &[Client]) -> Result<()> {
 fn one_id_from_two_pods(apis: &[Client]) -> Result<()> {
     for number in 0..SHARED {
         let request = command(&format!("shared-{number}"), r#"{"from":"two pods"}"#);
-        let together = Barrier::new(2);
+        let barrier = Barrier::new(2);
         let propose = |api: &Client| {
-            together.wait();
-            api.send_until_answered(&request, LIMIT).last
+            barrier.wait();
+            api.send_with_retries(&request, TIMEOUT).last
         };
         let (one, other) = std::thread::scope(|scope| {
             let one = scope.spawn(|| propose(&apis[0]));
@@ -97,9 +97,12 @@ fn one_id_from_two_pods(apis: &[Client]) -> Result<()> {
             one.json()? == other.json()? && position(&one)? == position(&other)?,
             "one ID got two different responses: {one:?} and {other:?}"
         );
-        let again = apis[2].send_until_answered(&request, LIMIT).last?;
-        ensure!(again.json()? == one.json()?, "repeated: {again:?}, at first: {one:?}");
-        ensure!(again.header("decree-duplicate") == Some("true"), "not marked as a duplicate: {again:?}");
+        let repeated = apis[2].send_with_retries(&request, TIMEOUT).last?;
+        ensure!(repeated.json()? == one.json()?, "repeated: {repeated:?}, at first: {one:?}");
+        ensure!(
+            repeated.header("decree-duplicate") == Some("true"),
+            "not marked as a duplicate: {repeated:?}"
+        );
     }
     println!("{SHARED} ids were proposed from two pods at once and applied once");
     Ok(())
@@ -107,7 +110,7 @@ fn one_id_from_two_pods(apis: &[Client]) -> Result<()> {
 
 fn another_payload_is_refused(apis: &[Client]) -> Result<()> {
     for api in apis {
-        let reply = api.send_until_answered(&command("shared-0", r#"{"another":"payload"}"#), LIMIT).last?;
+        let reply = api.send_with_retries(&command("shared-0", r#"{"another":"payload"}"#), TIMEOUT).last?;
         let problem: Value = serde_json::from_str(&reply.body)?;
         ensure!(reply.status == 409, "a reused ID with a different payload was not rejected: {reply:?}");
         ensure!(reply.header("content-type") == Some("application/problem+json"), "{reply:?}");
@@ -118,8 +121,9 @@ fn another_payload_is_refused(apis: &[Client]) -> Result<()> {
 }
 
 fn api_is_on_localhost_only(address: &str) -> Result<()> {
-    let outside = Client::new(format!("http://{address}:{}", port::API)).send(&post("/v1/barrier", None, ""));
-    ensure!(outside.is_err(), "the local API is reachable from other pods: {outside:?}");
+    let response =
+        Client::new(format!("http://{address}:{}", port::API)).send(&post("/v1/barrier", None, ""));
+    ensure!(response.is_err(), "the local API is reachable from other pods: {response:?}");
     Ok(())
 }
 

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 const ENGINE: &str = "tally";
 const AGENTS: usize = 3;
-const LIMIT: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
@@ -21,7 +21,8 @@ fn a_group_is_inspected_and_mistakes_are_diagnosed() -> Result<()> {
         engine["spec"]["snapshots"] = json!({});
         let (cli, service) = start(namespace, &engine)?;
         inspect(namespace, &cli, &service)?;
-        let snapshot = namespace.wait("a snapshot", LIMIT, || Ok(cli.json(&["snapshot", ENGINE])?.pop()))?;
+        let snapshot =
+            namespace.wait("a snapshot", TIMEOUT, || Ok(cli.json(&["snapshot", ENGINE])?.pop()))?;
         let status = cli.json(&["status", ENGINE])?.remove(0);
         ensure!(status["snapshots"][0]["position"] == snapshot["position"], "{status}");
         let roles =
@@ -41,10 +42,10 @@ fn a_group_is_inspected_and_mistakes_are_diagnosed() -> Result<()> {
             "labeled-later",
             &format!("{}={ENGINE}", manifests::ENGINE_LABEL),
         ])?;
-        ensure!(cli.wait_failure("BareAgents", LIMIT)?.contains("delete pod labeled-later"));
+        ensure!(cli.wait_failure("BareAgents", TIMEOUT)?.contains("delete pod labeled-later"));
         engine["spec"]["agents"][0]["app"]["deliverHeaders"] = json!({"secret": {"name": "token"}});
         namespace.apply(&engine.to_string())?;
-        ensure!(cli.wait_failure("SecretMissing", LIMIT)?.contains("token"));
+        ensure!(cli.wait_failure("SecretMissing", TIMEOUT)?.contains("token"));
         Ok(())
     })
 }
@@ -59,10 +60,10 @@ fn a_poison_command_on_kafka_is_diagnosed_and_skipped() -> Result<()> {
         inspect(namespace, &cli, &service)?;
         // The client gets no outcome, because every application crashes.
         drop(service.send(&Request::post_token("/die", "poison")));
-        ensure!(cli.wait_failure("AgentHalted", LIMIT)?.contains(&format!("decree skip {ENGINE}")));
-        ensure_asks(namespace, &cli, ("skip", "decisionengine"), "POST /die poison")?;
+        ensure!(cli.wait_failure("AgentHalted", TIMEOUT)?.contains(&format!("decree skip {ENGINE}")));
+        ensure_prompts(namespace, &cli, ("skip", "decisionengine"), "POST /die poison")?;
         ensure!(cli.run(&["skip", ENGINE], "y\n")?.code == Some(0));
-        cli.wait_healthy(2 * LIMIT)?;
+        cli.wait_healthy(2 * TIMEOUT)?;
         ensure!(cli.run(&["log", ENGINE], "")?.stdout.ends_with("poison  (skipped) POST /die poison\n"));
         Ok(())
     })
@@ -75,15 +76,15 @@ fn a_lost_quorum_is_diagnosed_and_recovered() -> Result<()> {
         let (cli, service) =
             start(namespace, &manifests::grouped_counter_engine(namespace.cluster(), ENGINE))?;
         namespace.kubectl(&["delete", "pod", "--all", "--grace-period=0", "--force", "--wait=false"])?;
-        ensure!(cli.wait_failure("QuorumLost", LIMIT)?.contains(&format!("decree recover {ENGINE}")));
+        ensure!(cli.wait_failure("QuorumLost", TIMEOUT)?.contains(&format!("decree recover {ENGINE}")));
         // The consequence is known only once the new pods have responded.
-        namespace.wait("the consequence of recovery", LIMIT, || {
-            Ok(cli.wait_failure("QuorumLost", LIMIT)?.contains("empty log").then_some(()))
+        namespace.wait("the consequence of recovery", TIMEOUT, || {
+            Ok(cli.wait_failure("QuorumLost", TIMEOUT)?.contains("empty log").then_some(()))
         })?;
-        ensure_asks(namespace, &cli, ("recover", "consensusgroup"), "empty log")?;
+        ensure_prompts(namespace, &cli, ("recover", "consensusgroup"), "empty log")?;
         let recovered = cli.json(&["recover", ENGINE, "--yes"])?.remove(0);
         ensure!(recovered["message"].to_string().contains("The entire log was lost"), "{recovered}");
-        cli.wait_healthy(LIMIT)?;
+        cli.wait_healthy(TIMEOUT)?;
         increment(&service, "after")
     })
 }
@@ -94,12 +95,12 @@ fn start<'a>(namespace: &'a Namespace, engine: &Value) -> Result<(Cli<'a>, Clien
     for object in group.iter().chain([engine, &manifests::counters(ENGINE, AGENTS)]) {
         namespace.apply(&object.to_string())?;
     }
-    namespace.wait_agents(ENGINE, AGENTS, LIMIT)?;
+    namespace.wait_agents(ENGINE, AGENTS, TIMEOUT)?;
     if is_raft {
-        namespace.wait_group(ENGINE, AGENTS, AGENTS, LIMIT)?;
+        namespace.wait_group(ENGINE, AGENTS, AGENTS, TIMEOUT)?;
     }
     let cli = Cli::new(namespace)?;
-    cli.wait_healthy(LIMIT)?;
+    cli.wait_healthy(TIMEOUT)?;
     Ok((cli, namespace.service_client(ENGINE)?))
 }
 
@@ -121,7 +122,7 @@ fn inspect(namespace: &Namespace, cli: &Cli<'_>, service: &Client) -> Result<()>
         let output = tempfile::NamedTempFile::new()?;
         let mut process = cli.command(&arguments).stdout(output.reopen()?).spawn()?;
         let printed = |text: &str| {
-            namespace.wait(text, LIMIT, || {
+            namespace.wait(text, TIMEOUT, || {
                 Ok(std::fs::read_to_string(output.path())?.contains(text).then_some(()))
             })
         };
@@ -130,14 +131,14 @@ fn inspect(namespace: &Namespace, cli: &Cli<'_>, service: &Client) -> Result<()>
         process.kill().and_then(|()| process.wait())?;
         followed?;
     }
-    let digest = namespace.wait_equal_digests(&namespace.wait_agents(ENGINE, AGENTS, LIMIT)?, LIMIT)?;
+    let digest = namespace.wait_equal_digests(&namespace.wait_agents(ENGINE, AGENTS, TIMEOUT)?, TIMEOUT)?;
     let digest = digest["hash"].as_str().context("read the digest")?;
     ensure!(cli.run(&["status", ENGINE], "")?.stdout.matches(&digest[..12]).count() == AGENTS);
     Ok(())
 }
 
 /// Without consent, the command shows the consequence and sets no annotation.
-fn ensure_asks(
+fn ensure_prompts(
     namespace: &Namespace,
     cli: &Cli<'_>,
     (command, kind): (&str, &str),
@@ -156,7 +157,7 @@ fn ensure_asks(
 }
 
 fn increment(service: &Client, id: &str) -> Result<()> {
-    let outcome = service.send_until_answered(&Request::post_token("/increment", id), LIMIT);
+    let outcome = service.send_with_retries(&Request::post_token("/increment", id), TIMEOUT);
     ensure!(outcome.last.as_ref().is_ok_and(|reply| reply.status == 200), "{:?}", outcome.last);
     Ok(())
 }

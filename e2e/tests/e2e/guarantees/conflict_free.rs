@@ -67,7 +67,7 @@ fn set_limit(service: &Client, limit: u64) -> Result<()> {
     let id = Some(format!("limit-{limit}"));
     let request =
         Request { method: "PUT", path: "/v1/policies/limit".into(), id, body, ..Request::default() };
-    service.send_until_answered(&request, TIMEOUT).last?.json().map(drop)
+    service.send_with_retries(&request, TIMEOUT).last?.json().map(drop)
 }
 
 fn increment(api: &Client) -> Result<u16> {

@@ -12,19 +12,19 @@ use decree_e2e::{Namespace, TestCluster};
 use serde_json::json;
 
 const ENGINE: &str = "policy";
-const LIMIT: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 const FORM: &str = "application/x-www-form-urlencoded";
 const JSON: &str = "application/json";
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn with_raft() -> Result<()> {
+fn a_divergence_is_located_cleared_and_repaired_with_raft() -> Result<()> {
     TestCluster::of_test()?.in_namespace("divergence-raft", |namespace| run(namespace, Backend::Raft))
 }
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn with_kafka() -> Result<()> {
+fn a_divergence_is_located_cleared_and_repaired_with_kafka() -> Result<()> {
     TestCluster::of_test()?.in_namespace("divergence-kafka", |namespace| run(namespace, Backend::Kafka))
 }
 
@@ -39,7 +39,7 @@ fn run(namespace: &Namespace, backend: Backend) -> Result<()> {
     class["app"]["onDivergence"] = json!("Rebuild");
     namespace.apply_on(engine, backend)?;
     namespace.apply(&manifests::opa(ENGINE, 3).to_string())?;
-    let agents = namespace.wait_agents(ENGINE, 3, LIMIT)?;
+    let agents = namespace.wait_agents(ENGINE, 3, TIMEOUT)?;
     let proxy = agents[0].replicated();
     ordered(&proxy, "PUT", "/v1/data/shop/open", JSON)?;
 
@@ -49,15 +49,15 @@ fn run(namespace: &Namespace, backend: Backend) -> Result<()> {
     let position = ordered(&proxy, "POST", "/v1/data/shop/timed?metrics=true", JSON)?;
     let command =
         format!("different bodies for the command at position {position} (POST /v1/data/shop/timed)");
-    let message = namespace.wait_engine_message(ENGINE, "Diverged", &[&command, "kubectl"], LIMIT)?;
+    let message = namespace.wait_engine_message(ENGINE, "Diverged", &[&command, "kubectl"], TIMEOUT)?;
     println!("{message}");
     namespace.cluster().shell(message.split('`').nth(1).context("find the command")?)?;
     expect_agreement(namespace, &agents)?;
 
     let direct = Client::new(format!("http://{}:{OPA_PORT}", agents[1].address));
     ensure!(direct.send(&request("PUT", "/v1/data/stray", JSON))?.status == 204);
-    let rebuilt = namespace.wait("the replacement of the damaged pod", LIMIT, || {
-        let now = namespace.wait_agents(ENGINE, 3, LIMIT)?;
+    let rebuilt = namespace.wait("the replacement of the damaged pod", TIMEOUT, || {
+        let now = namespace.wait_agents(ENGINE, 3, TIMEOUT)?;
         Ok(now.iter().all(|agent| agent.pod != agents[1].pod).then_some(now))
     })?;
     ensure!(
@@ -77,7 +77,7 @@ fn run(namespace: &Namespace, backend: Backend) -> Result<()> {
     let patch = Request { body: "[]".into(), ..request("PATCH", "/v1/data/shop/open", JSON) };
     ensure!(proxy.send(&patch)?.status == 204);
     namespace
-        .wait_engine_message(ENGINE, "UnreplicatedWrites", &["PATCH /v1/data/shop/open"], LIMIT)
+        .wait_engine_message(ENGINE, "UnreplicatedWrites", &["PATCH /v1/data/shop/open"], TIMEOUT)
         .map(drop)
 }
 
@@ -89,14 +89,14 @@ fn request(method: &'static str, path: &str, content_type: &str) -> Request {
 /// Sends a request that must succeed through the log, and returns its position.
 fn ordered(proxy: &Client, method: &'static str, path: &str, content_type: &str) -> Result<String> {
     let request = Request { id: Some(path.into()), ..request(method, path, content_type) };
-    let reply: Reply = proxy.send_until_answered(&request, LIMIT).last?;
+    let reply: Reply = proxy.send_with_retries(&request, TIMEOUT).last?;
     let position = reply.header("decree-position").filter(|_| reply.status < 300);
     position.map(str::to_owned).with_context(|| format!("{reply:?}"))
 }
 
 fn expect_agreement(namespace: &Namespace, agents: &[Agent]) -> Result<()> {
-    namespace.wait_equal_digests(agents, LIMIT)?;
-    namespace.wait("digests: equal", LIMIT, || {
+    namespace.wait_equal_digests(agents, TIMEOUT)?;
+    namespace.wait("digests: equal", TIMEOUT, || {
         let engine = namespace.get_json("decisionengine", ENGINE)?;
         let agrees = engine["status"]["digests"] == "equal" && status_of(&engine, "Diverged").is_none();
         if agrees { Ok(Some(())) } else { bail!("{}", engine["status"]) }

@@ -20,109 +20,109 @@ use decree_e2e::{Namespace, TestCluster};
 
 use application::{AGENTS, Application, Backend};
 use clients::{Load, Posted};
-use faults::{Fault, Form, Injector};
-use watch::{Doubt, Resolution, Watch};
+use faults::{Fault, FaultCounts, Injector};
+use watch::{InDoubtDelivery, Resolution, Watch};
 
 const ENGINE: &str = "tally";
 const POSTS: usize = 2000;
-const SHORT: Form = Form { containers: 6, sidecars: 6, pods: 2 };
-const LONG: Form = Form { containers: 50, sidecars: 50, pods: 10 };
+const SHORT: FaultCounts = FaultCounts { containers: 6, sidecars: 6, pods: 2 };
+const LONG: FaultCounts = FaultCounts { containers: 50, sidecars: 50, pods: 10 };
 /// Time allowed after the last fault for all agents to serve again.
-const RECOVERY: Duration = Duration::from_secs(300);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(300);
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn a_counter_in_memory() -> Result<()> {
-    let doubts = survives(Application::CounterInMemory, false)?;
-    ensure!(!doubts.is_empty(), "no delivery was in doubt, so nothing was tested");
+fn an_in_memory_counter_applies_each_command_once_despite_kills() -> Result<()> {
+    let in_doubt = run_with_faults(Application::CounterInMemory, false)?;
+    ensure!(!in_doubt.is_empty(), "no delivery was in doubt, so nothing was tested");
     Ok(())
 }
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn a_counter_with_files_in_an_empty_dir() -> Result<()> {
-    let doubts = survives(Application::CounterOnDisk, false)?;
-    ensure!(!doubts.is_empty(), "no delivery was in doubt, so nothing was tested");
+fn an_on_disk_counter_applies_each_command_once_despite_kills() -> Result<()> {
+    let in_doubt = run_with_faults(Application::CounterOnDisk, false)?;
+    ensure!(!in_doubt.is_empty(), "no delivery was in doubt, so nothing was tested");
     Ok(())
 }
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn a_counter_with_snapshots_through_its_endpoints() -> Result<()> {
-    survives(Application::CounterInMemory, true).map(drop)
+fn a_counter_with_http_snapshots_applies_each_command_once_despite_kills() -> Result<()> {
+    run_with_faults(Application::CounterInMemory, true).map(drop)
 }
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn a_counter_with_snapshots_of_its_volume() -> Result<()> {
-    survives(Application::CounterOnDisk, true).map(drop)
+fn a_counter_with_volume_snapshots_applies_each_command_once_despite_kills() -> Result<()> {
+    run_with_faults(Application::CounterOnDisk, true).map(drop)
 }
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn an_open_policy_agent_with_snapshots_of_its_commands() -> Result<()> {
-    survives(Application::Opa, true).map(drop)
+fn opa_with_command_snapshots_applies_each_command_once_despite_kills() -> Result<()> {
+    run_with_faults(Application::Opa, true).map(drop)
 }
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn a_counter_with_batches_from_kafka() -> Result<()> {
-    let doubts = survives(Application::BatchingCounter(Backend::Kafka), false)?;
-    ensure!(!doubts.is_empty(), "no delivery was in doubt, so nothing was tested");
+fn batches_from_kafka_apply_each_command_once_despite_kills() -> Result<()> {
+    let in_doubt = run_with_faults(Application::BatchingCounter(Backend::Kafka), false)?;
+    ensure!(!in_doubt.is_empty(), "no delivery was in doubt, so nothing was tested");
     Ok(())
 }
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn a_counter_with_batches_from_raft() -> Result<()> {
-    let doubts = survives(Application::BatchingCounter(Backend::Raft), false)?;
-    ensure!(!doubts.is_empty(), "no delivery was in doubt, so nothing was tested");
+fn batches_from_raft_apply_each_command_once_despite_kills() -> Result<()> {
+    let in_doubt = run_with_faults(Application::BatchingCounter(Backend::Raft), false)?;
+    ensure!(!in_doubt.is_empty(), "no delivery was in doubt, so nothing was tested");
     Ok(())
 }
 
-fn form(application: Application) -> Form {
-    let form = short_or_long(SHORT, LONG);
+fn fault_counts(application: Application) -> FaultCounts {
+    let fault_counts = short_or_long(SHORT, LONG);
     // Two pods in quick succession would take the group's majority with them.
-    if application.uses_raft() { Form { pods: 1, ..form } } else { form }
+    if application.uses_raft() { FaultCounts { pods: 1, ..fault_counts } } else { fault_counts }
 }
 
-fn survives(application: Application, snapshots: bool) -> Result<Vec<Doubt>> {
+fn run_with_faults(application: Application, snapshots: bool) -> Result<Vec<InDoubtDelivery>> {
     TestCluster::of_test()?.in_namespace("once", |namespace| {
         let service = application.start(namespace, ENGINE, snapshots)?;
-        let (seed, form, start) = (seed(), form(application), Instant::now());
-        println!("{application:?}: seed {seed}, {form:?}");
+        let (seed, fault_counts, start) = (seed(), fault_counts(application), Instant::now());
+        println!("{application:?}: seed {seed}, {fault_counts:?}");
         let load = Load::new(application, &service, seed, POSTS);
         let watch = Watch::new(namespace, ENGINE);
-        let mut injector = Injector { namespace, engine: ENGINE, application, dice: SeededRng::new(seed) };
+        let mut injector = Injector { namespace, engine: ENGINE, application, rng: SeededRng::new(seed) };
 
-        let (run, judged) = std::thread::scope(|scope| {
+        let (run, verified) = std::thread::scope(|scope| {
             scope.spawn(|| watch.run());
             let clients = load.start(scope);
-            let faults = injector.run(form, &load, POSTS);
+            let faults = injector.run(fault_counts, &load, POSTS);
             load.stop();
             let posted =
                 clients.into_iter().map(|client| client.join().map_err(|_| anyhow!("a client panicked")));
             let posted = posted.collect::<Result<Vec<_>>>();
             let run =
                 faults.and_then(|faults| Ok((faults, posted?.into_iter().flatten().collect::<Vec<_>>())));
-            let judged = run.as_ref().map(|(_, posted)| judge(namespace, application, posted));
-            let judged = judged.unwrap_or(Ok(()));
+            let verified = run.as_ref().map(|(_, posted)| verify(namespace, application, posted));
+            let verified = verified.unwrap_or(Ok(()));
             watch.stop();
-            (run, judged)
+            (run, verified)
         });
         let (faults, posted) = run?;
-        let doubts = report(&faults, &posted, &watch, start)?;
-        judged?;
+        let in_doubt = report(&faults, &posted, &watch, start)?;
+        verified?;
         let status = namespace.get_json("decisionengine", ENGINE)?["status"].take();
         ensure!(status["snapshots"].is_array() == snapshots, "{status}");
         watch.ensure_never_diverged()?;
-        Ok(doubts)
+        Ok(in_doubt)
     })
 }
 
 /// Checks that every agent's state equals a fold over the log, which contains each acknowledged post once.
-fn judge(namespace: &Namespace, application: Application, posted: &[Posted]) -> Result<()> {
-    let agents = namespace.wait_agents(ENGINE, AGENTS, RECOVERY)?;
+fn verify(namespace: &Namespace, application: Application, posted: &[Posted]) -> Result<()> {
+    let agents = namespace.wait_agents(ENGINE, AGENTS, RECOVERY_TIMEOUT)?;
     let digest = namespace.wait_equal_digests(&agents, Duration::from_secs(60))?;
     let expected: Vec<String> = if application.uses_raft() {
         // No independent tool reads that log, so one agent's order is the reference.
@@ -132,7 +132,7 @@ fn judge(namespace: &Namespace, application: Application, posted: &[Posted]) -> 
         println!(
             "the log has {} commands and {} repeats; digest {digest}",
             fold.commands.len(),
-            fold.repeats
+            fold.duplicates
         );
         fold.commands.iter().filter_map(|command| application.token(command)).collect()
     };
@@ -145,7 +145,7 @@ fn judge(namespace: &Namespace, application: Application, posted: &[Posted]) -> 
         );
     }
 
-    once(&expected, posted)?;
+    ensure_posted_once(&expected, posted)?;
     for agent in &agents {
         let tokens = application.tokens(agent)?;
         let differ = tokens.iter().zip(&expected).position(|(one, other)| one != other);
@@ -161,12 +161,12 @@ fn judge(namespace: &Namespace, application: Application, posted: &[Posted]) -> 
     namespace.wait_reported_digests_equal(ENGINE, Duration::from_secs(60))
 }
 
-fn once(expected: &[String], posted: &[Posted]) -> Result<()> {
+fn ensure_posted_once(expected: &[String], posted: &[Posted]) -> Result<()> {
     let mut times: BTreeMap<&str, usize> = BTreeMap::new();
     expected.iter().for_each(|token| *times.entry(token).or_default() += 1);
     for post in posted {
         let times = times.remove(post.token.as_str()).unwrap_or(0);
-        match post.fate {
+        match post.result {
             ClientResult::Acknowledged => {
                 ensure!(times == 1, "{} was acknowledged and appears {times} times", post.token)
             }
@@ -179,7 +179,12 @@ fn once(expected: &[String], posted: &[Posted]) -> Result<()> {
     Ok(())
 }
 
-fn report(faults: &[Fault], posted: &[Posted], watch: &Watch<'_>, start: Instant) -> Result<Vec<Doubt>> {
+fn report(
+    faults: &[Fault],
+    posted: &[Posted],
+    watch: &Watch<'_>,
+    start: Instant,
+) -> Result<Vec<InDoubtDelivery>> {
     let repeated = posted.iter().filter(|post| post.attempts > 1).count();
     let slowest = posted.iter().map(|post| post.took).max().context("find a post")?;
     println!(
@@ -189,18 +194,19 @@ fn report(faults: &[Fault], posted: &[Posted], watch: &Watch<'_>, start: Instant
         start.elapsed().as_secs_f64(),
         slowest.as_secs_f64()
     );
-    let doubts = watch.doubts(faults)?;
-    println!("{} deliveries were in doubt:", doubts.len());
-    let mut kinds: BTreeMap<Resolution, Vec<&Doubt>> = BTreeMap::new();
-    doubts.iter().for_each(|doubt| kinds.entry(doubt.resolution).or_default().push(doubt));
-    for (resolution, doubts) in kinds {
-        let longest = doubts.iter().max_by_key(|doubt| doubt.took).context("find an in-doubt delivery")?;
+    let in_doubt = watch.in_doubt(faults)?;
+    println!("{} deliveries were in doubt:", in_doubt.len());
+    let mut kinds: BTreeMap<Resolution, Vec<&InDoubtDelivery>> = BTreeMap::new();
+    in_doubt.iter().for_each(|delivery| kinds.entry(delivery.resolution).or_default().push(delivery));
+    for (resolution, in_doubt) in kinds {
+        let longest =
+            in_doubt.iter().max_by_key(|delivery| delivery.took).context("find an in-doubt delivery")?;
         println!(
             "  {}: {resolution}; the longest took {:.1} s, in {}",
-            doubts.len(),
+            in_doubt.len(),
             longest.took.as_secs_f64(),
             longest.pod
         );
     }
-    Ok(doubts)
+    Ok(in_doubt)
 }

@@ -12,24 +12,26 @@ use decree_e2e::fixtures::manifests;
 use decree_e2e::{Namespace, TestCluster};
 use serde_json::{Value, json};
 
-use super::group::{ENGINE, VOTERS, WHOLE, judge, leader, loaded, posts, start, tokens, under_load, whole};
+use super::group::{
+    ENGINE, GROUP_TIMEOUT, VOTERS, leader, posts, start, tokens, under_load, verify, wait_healthy, with_load,
+};
 
 /// How long clients retry while the group has no quorum.
-const IMPATIENT: Duration = Duration::from_secs(2);
+const SHORT_RETRY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time allowed for detecting a loss.
-const SEEN: Duration = Duration::from_secs(60);
+const DETECTION_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long to check that a group without a quorum does not recover by itself.
-const RESTS: Duration = Duration::from_secs(15);
+const QUIET_PERIOD: Duration = Duration::from_secs(15);
 const VOLUME: &str = "decree";
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn all_pods_on_ephemeral_disks_at_once_are_a_loss_that_a_person_accepts() -> Result<()> {
+fn losing_all_pods_on_ephemeral_disks_requires_approval_to_recover() -> Result<()> {
     TestCluster::of_test()?.in_namespace("loss", |namespace| {
         let service = start(namespace)?;
-        let before = namespace.wait_engine(ENGINE, "LogEphemeral", "True", SEEN)?;
+        let before = namespace.wait_engine(ENGINE, "LogEphemeral", "True", DETECTION_TIMEOUT)?;
         println!("before: {}", message(&before, "LogEphemeral")?);
-        let history = loaded(&service, "lost", IMPATIENT, |progress| {
+        let history = with_load(&service, "lost", SHORT_RETRY_TIMEOUT, |progress| {
             progress.wait(20)?;
             kill(namespace, &pods(namespace)?)?;
             std::thread::sleep(Duration::from_secs(5));
@@ -39,52 +41,55 @@ fn all_pods_on_ephemeral_disks_at_once_are_a_loss_that_a_person_accepts() -> Res
             history.count(ClientResult::Acknowledged) >= 20,
             "too few posts were acknowledged before the loss"
         );
-        let lost = namespace.wait_group_condition(ENGINE, "QuorumLost", SEEN)?;
+        let lost = namespace.wait_group_condition(ENGINE, "QuorumLost", DETECTION_TIMEOUT)?;
         println!("lost: {}", message(&lost, "QuorumLost")?);
-        namespace.wait_engine(ENGINE, "QuorumLost", "True", SEEN)?;
+        namespace.wait_engine(ENGINE, "QuorumLost", "True", DETECTION_TIMEOUT)?;
         let incarnation = incarnation(&lost)?;
         annotate(namespace, "another")?;
         println!(
             "unknown incarnation: {}",
-            message(&namespace.wait_group_condition(ENGINE, "RecoverUnknown", SEEN)?, "RecoverUnknown")?
+            message(
+                &namespace.wait_group_condition(ENGINE, "RecoverUnknown", DETECTION_TIMEOUT)?,
+                "RecoverUnknown"
+            )?
         );
-        stands_still(namespace, &incarnation)?;
+        ensure_no_recovery(namespace, &incarnation)?;
 
         annotate(namespace, &incarnation)?;
-        whole(namespace, VOTERS, &BTreeSet::new())?;
-        let recovered = namespace.wait_group_condition(ENGINE, "Recovered", SEEN)?;
+        wait_healthy(namespace, VOTERS, &BTreeSet::new())?;
+        let recovered = namespace.wait_group_condition(ENGINE, "Recovered", DETECTION_TIMEOUT)?;
         println!("after: {}", message(&recovered, "Recovered")?);
-        namespace.wait_engine(ENGINE, "Recovered", "True", SEEN)?;
+        namespace.wait_engine(ENGINE, "Recovered", "True", DETECTION_TIMEOUT)?;
         let genesis = &recovered["status"]["genesis"];
         ensure!(genesis["ancestors"][0]["incarnation"] == json!(incarnation), "{genesis}");
         ensure!(
             genesis["ancestors"][0]["fork"].is_null(),
             "the epoch has a fork position, but no log survived: {genesis}"
         );
-        let agents = namespace.wait_agents(ENGINE, VOTERS, WHOLE)?;
+        let agents = namespace.wait_agents(ENGINE, VOTERS, GROUP_TIMEOUT)?;
         let history = posts(&service, "after", 20);
         ensure!(
             history.count(ClientResult::Acknowledged) == 20,
             "some posts were not acknowledged: {history:?}"
         );
-        judge(namespace, &agents, &history)?;
+        verify(namespace, &agents, &history)?;
         // The leftover annotation does not approve recovery of the new epoch.
         kill(namespace, &pods(namespace)?)?;
-        let again = namespace.wait_group_condition(ENGINE, "QuorumLost", SEEN)?;
-        stands_still(namespace, &self::incarnation(&again)?)
+        let lost_again = namespace.wait_group_condition(ENGINE, "QuorumLost", DETECTION_TIMEOUT)?;
+        ensure_no_recovery(namespace, &self::incarnation(&lost_again)?)
     })
 }
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn the_pod_that_is_left_goes_on_with_all_that_it_has() -> Result<()> {
+fn recovery_keeps_the_log_of_the_surviving_member() -> Result<()> {
     TestCluster::of_test()?.in_namespace("survivor", |namespace| {
         let service = start(namespace)?;
         let leader = leader(namespace)?.pod;
         let mut victims = pods(namespace)?;
         let survivor = victims.iter().find(|pod| **pod != leader).context("find a follower")?.clone();
         victims.retain(|pod| *pod != survivor);
-        let mut history = loaded(&service, "before", IMPATIENT, |progress| {
+        let mut history = with_load(&service, "before", SHORT_RETRY_TIMEOUT, |progress| {
             progress.wait(40)?;
             // A force-deleted pod runs a moment longer, which could let the group remove it cleanly.
             victims.iter().try_for_each(|pod| namespace.kill_container(pod, "decree", "SIGSTOP"))?;
@@ -92,69 +97,69 @@ fn the_pod_that_is_left_goes_on_with_all_that_it_has() -> Result<()> {
             std::thread::sleep(Duration::from_secs(3));
             Ok(())
         })?;
-        let lost = namespace.wait_group_condition(ENGINE, "QuorumLost", SEEN)?;
+        let lost = namespace.wait_group_condition(ENGINE, "QuorumLost", DETECTION_TIMEOUT)?;
         println!("lost: {}", message(&lost, "QuorumLost")?);
-        let held = tokens(&Agent::of_pod(&namespace.get_json("pod", &survivor)?)?)?;
+        let surviving = tokens(&Agent::of_pod(&namespace.get_json("pod", &survivor)?)?)?;
         println!(
             "{} of {} acknowledged posts survived",
-            held.len(),
+            surviving.len(),
             history.count(ClientResult::Acknowledged)
         );
-        ensure!(held.len() >= 40, "the survivor has too few tokens");
+        ensure!(surviving.len() >= 40, "the survivor has too few tokens");
         annotate(namespace, &incarnation(&lost)?)?;
-        whole(namespace, VOTERS, &victims.into_iter().collect())?;
+        wait_healthy(namespace, VOTERS, &victims.into_iter().collect())?;
         println!(
             "after: {}",
-            message(&namespace.wait_group_condition(ENGINE, "Recovered", SEEN)?, "Recovered")?
+            message(&namespace.wait_group_condition(ENGINE, "Recovered", DETECTION_TIMEOUT)?, "Recovered")?
         );
-        let agents = namespace.wait_agents(ENGINE, VOTERS, WHOLE)?;
+        let agents = namespace.wait_agents(ENGINE, VOTERS, GROUP_TIMEOUT)?;
         let after = posts(&service, "after", 20);
         ensure!(after.count(ClientResult::Acknowledged) == 20, "some posts were not acknowledged: {after:?}");
-        history.lost_beyond(&held);
+        history.mark_lost_except(&surviving);
         history.append(after);
-        judge(namespace, &agents, &history)?;
+        verify(namespace, &agents, &history)?;
         let now = tokens(&agents[0])?;
-        ensure!(now.starts_with(&held), "the survivor's tokens are not a prefix of the recovered state");
+        ensure!(now.starts_with(&surviving), "the survivor's tokens are not a prefix of the recovered state");
         Ok(())
     })
 }
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn with_volumes_all_pods_at_once_come_back_whole() -> Result<()> {
+fn with_persistent_volumes_killing_all_pods_loses_nothing() -> Result<()> {
     TestCluster::of_test()?.in_namespace("kept", |namespace| {
-        let service = start_kept(namespace)?;
+        let service = start_persistent(namespace)?;
         let group = namespace.get_json("consensusgroup", ENGINE)?;
         ensure!(
             status_of(&group, "LogEphemeral").is_none(),
             "LogEphemeral is reported despite persistent volumes: {}",
             group["status"]
         );
-        let (members, life) = (ids(&group), incarnation(&group)?);
+        let (members, epoch) = (ids(&group), incarnation(&group)?);
         let mut history = under_load(&service, "kept", |progress| {
             for _ in 0..2 {
                 progress.wait(20)?;
                 kill(namespace, &pods(namespace)?)?;
                 progress.wait(20)?;
-                whole(namespace, VOTERS, &BTreeSet::new())?;
+                wait_healthy(namespace, VOTERS, &BTreeSet::new())?;
             }
             Ok(())
         })?;
         // `OrderedReady` starts one pod at a time, so the first must become ready without the others.
         namespace.kubectl(&["delete", "statefulset", ENGINE, "--cascade=orphan"])?;
         kill(namespace, &pods(namespace)?)?;
-        let mut ordered = manifests::kept_counters(ENGINE, VOTERS, VOLUME);
+        let mut ordered = manifests::persistent_counters(ENGINE, VOTERS, VOLUME);
         ordered["spec"]["podManagementPolicy"] = json!("OrderedReady");
         namespace.apply(&ordered.to_string())?;
-        let agents = namespace.wait_agents(ENGINE, VOTERS, WHOLE)?;
-        whole(namespace, VOTERS, &BTreeSet::new())?;
+        let agents = namespace.wait_agents(ENGINE, VOTERS, GROUP_TIMEOUT)?;
+        wait_healthy(namespace, VOTERS, &BTreeSet::new())?;
         let after = posts(&service, "after", 5);
         ensure!(after.count(ClientResult::Acknowledged) == 5, "some posts were not acknowledged: {after:?}");
         history.append(after);
-        judge(namespace, &agents, &history)?;
+        verify(namespace, &agents, &history)?;
         let group = namespace.get_json("consensusgroup", ENGINE)?;
         ensure!(
-            (ids(&group), incarnation(&group)?) == (members, life),
+            (ids(&group), incarnation(&group)?) == (members, epoch),
             "the members or the epoch changed: {}",
             group["status"]
         );
@@ -164,11 +169,11 @@ fn with_volumes_all_pods_at_once_come_back_whole() -> Result<()> {
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn with_volumes_a_restart_takes_no_vote_and_any_two_disks_go_on() -> Result<()> {
+fn with_persistent_volumes_a_restart_removes_no_voter_and_one_lost_disk_is_tolerated() -> Result<()> {
     TestCluster::of_test()?.in_namespace("votes", |namespace| {
-        let service = start_kept(namespace)?;
+        let service = start_persistent(namespace)?;
         let group = namespace.get_json("consensusgroup", ENGINE)?;
-        let (members, life) = (ids(&group), incarnation(&group)?);
+        let (members, epoch) = (ids(&group), incarnation(&group)?);
         let mut history = under_load(&service, "restarted", |progress| {
             progress.wait(20)?;
             let pods = pods(namespace)?;
@@ -176,9 +181,9 @@ fn with_volumes_a_restart_takes_no_vote_and_any_two_disks_go_on() -> Result<()> 
             let names: Vec<&str> = pods.iter().map(String::as_str).collect();
             namespace.kubectl(&[&["delete", "pod"][..], &names].concat())?;
             progress.wait(20)?;
-            whole(namespace, VOTERS, &BTreeSet::new())
+            wait_healthy(namespace, VOTERS, &BTreeSet::new())
         })?;
-        no_vote_was_taken(namespace)?;
+        ensure_no_voter_removed(namespace)?;
         // If voters were removed one by one, the member with the highest ID would be the last one left.
         let last = members.last().context("find a member")?;
         let all = group["status"]["members"].as_array().into_iter().flatten();
@@ -187,21 +192,22 @@ fn with_volumes_a_restart_takes_no_vote_and_any_two_disks_go_on() -> Result<()> 
         history.append(under_load(&service, "scaled", |progress| {
             progress.wait(20)?;
             scale(namespace, 0)?;
-            namespace
-                .wait("the pods to terminate", WHOLE, || Ok(pods(namespace)?.is_empty().then_some(())))?;
-            no_vote_was_taken(namespace)?;
+            namespace.wait("the pods to terminate", GROUP_TIMEOUT, || {
+                Ok(pods(namespace)?.is_empty().then_some(()))
+            })?;
+            ensure_no_voter_removed(namespace)?;
             println!("lost: {claim}");
             namespace.kubectl(&["delete", "persistentvolumeclaim", &claim])?;
             scale(namespace, VOTERS)?;
-            open_volumes(namespace)?;
+            make_volumes_writable(namespace)?;
             progress.wait(20)?;
-            whole(namespace, VOTERS, &BTreeSet::new())
+            wait_healthy(namespace, VOTERS, &BTreeSet::new())
         })?);
-        judge(namespace, &namespace.wait_agents(ENGINE, VOTERS, WHOLE)?, &history)?;
+        verify(namespace, &namespace.wait_agents(ENGINE, VOTERS, GROUP_TIMEOUT)?, &history)?;
         let group = namespace.get_json("consensusgroup", ENGINE)?;
         let kept = ids(&group).intersection(&members).count();
         ensure!(
-            (kept, incarnation(&group)?) == (VOTERS - 1, life),
+            (kept, incarnation(&group)?) == (VOTERS - 1, epoch),
             "expected two original members in the same epoch: {}",
             group["status"]
         );
@@ -210,15 +216,15 @@ fn with_volumes_a_restart_takes_no_vote_and_any_two_disks_go_on() -> Result<()> 
 }
 
 /// Starts a group of three with a persistent volume per sidecar, and returns a client for its Service.
-fn start_kept(namespace: &Namespace) -> Result<Client> {
+fn start_persistent(namespace: &Namespace) -> Result<Client> {
     namespace.apply(&manifests::group(ENGINE, VOTERS).to_string())?;
     let mut engine = manifests::grouped_counter_engine(namespace.cluster(), ENGINE);
     engine["spec"]["sidecar"] = json!({"volume": {"name": VOLUME}});
     namespace.apply(&engine.to_string())?;
-    namespace.apply(&manifests::kept_counters(ENGINE, VOTERS, VOLUME).to_string())?;
-    open_volumes(namespace)?;
-    namespace.wait_agents(ENGINE, VOTERS, WHOLE)?;
-    whole(namespace, VOTERS, &BTreeSet::new())?;
+    namespace.apply(&manifests::persistent_counters(ENGINE, VOTERS, VOLUME).to_string())?;
+    make_volumes_writable(namespace)?;
+    namespace.wait_agents(ENGINE, VOTERS, GROUP_TIMEOUT)?;
+    wait_healthy(namespace, VOTERS, &BTreeSet::new())?;
     namespace.service_client(ENGINE)
 }
 
@@ -232,23 +238,23 @@ fn scale(namespace: &Namespace, pods: usize) -> Result<()> {
     namespace.kubectl(&["scale", &format!("statefulset/{ENGINE}"), &replicas]).map(drop)
 }
 
-fn no_vote_was_taken(namespace: &Namespace) -> Result<()> {
+fn ensure_no_voter_removed(namespace: &Namespace) -> Result<()> {
     let events = namespace.list_json("events", "")?;
-    let taken =
+    let removal =
         events.iter().find(|event| event["reason"] == "MemberRemoved" || event["reason"] == "MemberDemoted");
-    ensure!(taken.is_none(), "{taken:?}");
+    ensure!(removal.is_none(), "{removal:?}");
     Ok(())
 }
 
 /// Makes the volumes writable, because Kubernetes does not apply `fsGroup` to host directories.
-fn open_volumes(namespace: &Namespace) -> Result<()> {
-    let volumes = namespace.wait("a volume for each pod", SEEN, || {
+fn make_volumes_writable(namespace: &Namespace) -> Result<()> {
+    let volumes = namespace.wait("a volume for each pod", DETECTION_TIMEOUT, || {
         let claims = namespace.list_json("persistentvolumeclaims", "")?;
         let volumes =
             claims.iter().filter_map(|claim| claim["spec"]["volumeName"].as_str().map(str::to_owned));
         Ok(Some(volumes.collect::<Vec<_>>()).filter(|volumes| volumes.len() == VOTERS))
     })?;
-    volumes.iter().try_for_each(|volume| namespace.cluster().open_volume(volume))
+    volumes.iter().try_for_each(|volume| namespace.cluster().make_volume_writable(volume))
 }
 
 fn pods(namespace: &Namespace) -> Result<Vec<String>> {
@@ -280,10 +286,10 @@ fn annotate(namespace: &Namespace, incarnation: &str) -> Result<()> {
 }
 
 /// Checks that no new epoch starts automatically and that no pod is ready.
-fn stands_still(namespace: &Namespace, life: &str) -> Result<()> {
-    std::thread::sleep(RESTS);
-    let group = namespace.wait_group_condition(ENGINE, "QuorumLost", SEEN)?;
-    ensure!(incarnation(&group)? == life, "a new epoch has started: {}", group["status"]["genesis"]);
+fn ensure_no_recovery(namespace: &Namespace, epoch: &str) -> Result<()> {
+    std::thread::sleep(QUIET_PERIOD);
+    let group = namespace.wait_group_condition(ENGINE, "QuorumLost", DETECTION_TIMEOUT)?;
+    ensure!(incarnation(&group)? == epoch, "a new epoch has started: {}", group["status"]["genesis"]);
     let ready = namespace.list_json("pods", &format!("{}={ENGINE}", manifests::ENGINE_LABEL))?;
     let ready = ready.iter().filter(|pod| decree_e2e::fixtures::agents::is_serving(pod)).count();
     ensure!(ready == 0, "{ready} pods are ready");

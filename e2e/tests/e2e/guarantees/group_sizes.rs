@@ -13,14 +13,14 @@ use serde_json::{Value, json};
 
 const ENGINE: &str = "tally";
 const VOTERS: usize = 3;
-const LIMIT: Duration = Duration::from_secs(60);
-const WHOLE: Duration = Duration::from_secs(300);
+const TIMEOUT: Duration = Duration::from_secs(60);
+const GROUP_TIMEOUT: Duration = Duration::from_secs(300);
 /// Posts after each change.
 const POSTS: usize = 20;
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn a_stateful_set_starts_and_restarts_in_its_order() -> Result<()> {
+fn an_ordered_stateful_set_forms_a_group_and_survives_a_rolling_restart() -> Result<()> {
     TestCluster::of_test()?.in_namespace("ordered", |namespace| {
         let mut pods = manifests::counters(ENGINE, VOTERS);
         pods["kind"] = json!("StatefulSet");
@@ -33,40 +33,40 @@ fn a_stateful_set_starts_and_restarts_in_its_order() -> Result<()> {
         let set = format!("statefulset/{ENGINE}");
         namespace.kubectl(&["rollout", "restart", &set])?;
         namespace.kubectl(&["rollout", "status", &set, "--timeout=300s"])?;
-        namespace.wait_group(ENGINE, VOTERS, VOTERS, WHOLE)?;
+        namespace.wait_group(ENGINE, VOTERS, VOTERS, GROUP_TIMEOUT)?;
         let after = uids(namespace)?;
         ensure!(
             after.iter().all(|uid| !before.contains(uid)),
             "some pods were not replaced: {before:?} {after:?}"
         );
         post(&service, &mut posted)?;
-        have_all(namespace, VOTERS, &posted)
+        ensure_all_applied(namespace, VOTERS, &posted)
     })
 }
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn an_autoscaler_wants_five_three_one_and_three_again() -> Result<()> {
+fn membership_follows_an_autoscaler_down_to_one_pod_and_back() -> Result<()> {
     TestCluster::of_test()?.in_namespace("sizes", |namespace| {
         let service = start(namespace, &manifests::counters(ENGINE, VOTERS))?;
         let mut posted = Vec::new();
         for pods in [5, VOTERS, 1, VOTERS] {
             namespace.apply(&autoscaler(pods).to_string())?;
-            namespace.wait_group(ENGINE, pods, VOTERS.min(pods), WHOLE)?;
+            namespace.wait_group(ENGINE, pods, VOTERS.min(pods), GROUP_TIMEOUT)?;
             post(&service, &mut posted)?;
-            have_all(namespace, pods, &posted)?;
-            drains_are_blocked(namespace, pods == 1)?;
+            ensure_all_applied(namespace, pods, &posted)?;
+            wait_drains_blocked(namespace, pods == 1)?;
         }
         Ok(())
     })
 }
 
 /// Waits until `DrainsBlocked` matches `blocked`. Evicting a group's only pod would lose the log.
-fn drains_are_blocked(namespace: &Namespace, blocked: bool) -> Result<()> {
-    namespace.wait("DrainsBlocked to match the group's size", LIMIT, || {
+fn wait_drains_blocked(namespace: &Namespace, blocked: bool) -> Result<()> {
+    namespace.wait("DrainsBlocked to match the group's size", TIMEOUT, || {
         let engine = namespace.get_json("decisionengine", ENGINE)?;
-        let said = status_of(&engine, "DrainsBlocked") == Some("True");
-        ensure!(said == blocked, "{}", engine["status"]);
+        let is_blocked = status_of(&engine, "DrainsBlocked") == Some("True");
+        ensure!(is_blocked == blocked, "{}", engine["status"]);
         Ok(Some(()))
     })
 }
@@ -88,8 +88,8 @@ fn autoscaler(pods: usize) -> Value {
 /// Creates the engine, group and pods, waits for all voters, and returns a client for the engine's Service.
 fn start(namespace: &Namespace, pods: &Value) -> Result<Client> {
     namespace.apply_counter_group(ENGINE, VOTERS, pods)?;
-    namespace.wait_group(ENGINE, VOTERS, VOTERS, WHOLE)?;
-    Ok(Client::patient(format!("http://{}", namespace.service_address(ENGINE)?), Duration::from_secs(5)))
+    namespace.wait_group(ENGINE, VOTERS, VOTERS, GROUP_TIMEOUT)?;
+    Ok(Client::with_timeout(format!("http://{}", namespace.service_address(ENGINE)?), Duration::from_secs(5)))
 }
 
 fn uids(namespace: &Namespace) -> Result<Vec<String>> {
@@ -101,20 +101,20 @@ fn post(service: &Client, posted: &mut Vec<String>) -> Result<()> {
     for _ in 0..POSTS {
         let token = format!("token-{}", posted.len());
         let request = Request::post_token("/increment", &token);
-        let outcome = service.send_until_answered(&request, LIMIT);
-        ensure!(outcome.fate() == ClientResult::Acknowledged, "{token}: {:?}", outcome.last);
+        let outcome = service.send_with_retries(&request, TIMEOUT);
+        ensure!(outcome.result() == ClientResult::Acknowledged, "{token}: {:?}", outcome.last);
         posted.push(token);
     }
     Ok(())
 }
 
 /// Checks that every pod has each token once, in the order posted.
-fn have_all(namespace: &Namespace, pods: usize, posted: &[String]) -> Result<()> {
-    let agents = namespace.wait_agents(ENGINE, pods, WHOLE)?;
-    namespace.wait_equal_digests(&agents, LIMIT)?;
+fn ensure_all_applied(namespace: &Namespace, pods: usize, posted: &[String]) -> Result<()> {
+    let agents = namespace.wait_agents(ENGINE, pods, GROUP_TIMEOUT)?;
+    namespace.wait_equal_digests(&agents, TIMEOUT)?;
     for Agent { pod, address } in &agents {
-        let own = Client::new(format!("http://{address}:{}", manifests::COUNTER_PORT));
-        let tokens: Vec<String> = serde_json::from_value(own.get_json("/tokens")?)?;
+        let application = Client::new(format!("http://{address}:{}", manifests::COUNTER_PORT));
+        let tokens: Vec<String> = serde_json::from_value(application.get_json("/tokens")?)?;
         ensure!(tokens == posted, "{pod} has {tokens:?}");
     }
     Ok(())

@@ -12,7 +12,7 @@ const COMMANDS: usize = 3;
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn a_job_completes() -> Result<()> {
+fn a_job_with_a_sidecar_completes() -> Result<()> {
     TestCluster::of_test()?.in_namespace("jobs", |namespace| {
         namespace.apply(&manifests::recorder_engine(namespace.cluster(), ENGINE).to_string())?;
         namespace.wait_engine(ENGINE, "Ready", "True", Duration::from_secs(60))?;

@@ -11,13 +11,13 @@ use decree_wire::pod::port;
 use serde_json::Value;
 
 const ENGINE: &str = "ledger";
-const LIMIT: Duration = Duration::from_secs(60);
-const PLAIN: usize = 25;
-const HELD: usize = 5;
+const TIMEOUT: Duration = Duration::from_secs(60);
+const PLAIN_RECORDS: usize = 25;
+const QUEUED_COMMANDS: usize = 5;
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn plain_kafka_clients_take_part() -> Result<()> {
+fn plain_kafka_clients_produce_commands_consume_the_log_and_see_the_lag() -> Result<()> {
     TestCluster::of_test()?.in_namespace("kafka", |namespace| {
         namespace.apply(&manifests::recorder_engine(namespace.cluster(), ENGINE).to_string())?;
         namespace.apply(&manifests::recorders(ENGINE, 1, &[]).to_string())?;
@@ -25,12 +25,12 @@ fn plain_kafka_clients_take_part() -> Result<()> {
         let agent = &agents[0];
         let topic = namespace.log_topic(ENGINE);
 
-        let sent: Vec<String> = (0..PLAIN).map(|number| format!(r#"{{"plain":{number}}}"#)).collect();
+        let sent: Vec<String> = (0..PLAIN_RECORDS).map(|number| format!(r#"{{"plain":{number}}}"#)).collect();
         produce(namespace, &topic, &sent)?;
-        let recorded = agent.wait_recorded(PLAIN, LIMIT)?;
+        let recorded = agent.wait_recorded(PLAIN_RECORDS, TIMEOUT)?;
         let bodies: Vec<&str> = recorded.iter().filter_map(|each| each["body"].as_str()).collect();
         ensure!(bodies == sent, "produced {sent:?}, applied {bodies:?}");
-        println!("{PLAIN} records of Kafka's console producer were applied in their order");
+        println!("{PLAIN_RECORDS} records of Kafka's console producer were applied in their order");
 
         let api = namespace.forward(&agent.pod, port::API)?;
         let request = Request {
@@ -44,7 +44,7 @@ fn plain_kafka_clients_take_part() -> Result<()> {
             body: r#"{"by":"sidecar"}"#.to_owned(),
             id: None,
         };
-        let reply = api.client().send_until_answered(&request, LIMIT).last?;
+        let reply = api.client().send_with_retries(&request, TIMEOUT).last?;
         ensure!(reply.status == 200, "{reply:?}");
         let position = reply.header("decree-position").context("find a position")?.to_owned();
         let read = consume(namespace, &topic, &position)?;
@@ -54,7 +54,7 @@ fn plain_kafka_clients_take_part() -> Result<()> {
         }
         println!("the console consumer read: {}", read.trim());
 
-        lag_is_seen(namespace, &topic, &agent.pod)
+        ensure_lag_is_visible(namespace, &topic, &agent.pod)
     })
 }
 
@@ -69,7 +69,7 @@ fn the_cloudevents_sdk_reads_every_record_that_decree_writes() -> Result<()> {
         for path in ["/v1/commands", "/v1/barrier"] {
             let request =
                 Request { method: "POST", path: path.into(), body: "{}".into(), ..Request::default() };
-            let reply = api.client().send_until_answered(&request, LIMIT).last?;
+            let reply = api.client().send_with_retries(&request, TIMEOUT).last?;
             ensure!(reply.status < 300, "{reply:?}");
         }
         let topic = namespace.log_topic(ENGINE);
@@ -81,13 +81,13 @@ fn the_cloudevents_sdk_reads_every_record_that_decree_writes() -> Result<()> {
     })
 }
 
-fn lag_is_seen(namespace: &Namespace, topic: &str, pod: &str) -> Result<()> {
+fn ensure_lag_is_visible(namespace: &Namespace, topic: &str, pod: &str) -> Result<()> {
     let group = format!("decree.{}.{ENGINE}.{pod}", namespace.name());
-    let mut held = vec![r#"{"hold_ms":45000}"#.to_owned()];
-    held.extend((0..HELD).map(|number| format!(r#"{{"behind":{number}}}"#)));
-    produce(namespace, topic, &held)?;
-    namespace.wait("a lag in kafka-consumer-groups", LIMIT, || match lag(namespace, &group)? {
-        lag if lag > HELD as u64 => {
+    let mut records = vec![r#"{"hold_ms":45000}"#.to_owned()];
+    records.extend((0..QUEUED_COMMANDS).map(|number| format!(r#"{{"behind":{number}}}"#)));
+    produce(namespace, topic, &records)?;
+    namespace.wait("a lag in kafka-consumer-groups", TIMEOUT, || match lag(namespace, &group)? {
+        lag if lag > QUEUED_COMMANDS as u64 => {
             println!("kafka-consumer-groups sees {group} lag by {lag}");
             Ok(Some(()))
         }

@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use decree_e2e::client::history::{Change, ClientResult, Found, History};
+use decree_e2e::client::history::{Change, ClientResult, History, ObservedState};
 use decree_e2e::client::{Client, Request};
 use decree_e2e::util::random::SeededRng;
 use serde_json::{Value, json};
 
 /// How long a client retries a request.
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Returns a token's index in the list, so that the result depends on order as well as content.
 const POLICY: &str =
@@ -21,8 +21,8 @@ const POLICY: &str =
 pub(crate) fn prepare(service: &Client) -> Result<()> {
     for (path, body) in [("/v1/data/tokens", "[]"), ("/v1/policies/decide", POLICY)] {
         let request = put(path, body, "prepare");
-        let outcome = service.send_until_answered(&request, LIMIT);
-        ensure!(outcome.fate() == ClientResult::Acknowledged, "PUT {path}: {:?}", outcome.last);
+        let outcome = service.send_with_retries(&request, TIMEOUT);
+        ensure!(outcome.result() == ClientResult::Acknowledged, "PUT {path}: {:?}", outcome.last);
     }
     Ok(())
 }
@@ -32,7 +32,7 @@ pub(crate) fn prepare(service: &Client) -> Result<()> {
 pub(crate) struct Writer {
     pub(crate) name: String,
     service: Client,
-    dice: SeededRng,
+    rng: SeededRng,
     sent: usize,
     pub(crate) history: History,
     /// Requests that had to be sent more than once.
@@ -44,7 +44,7 @@ impl Writer {
         Self {
             name: format!("c{number}"),
             service: service.clone(),
-            dice: SeededRng::new(seed.wrapping_add(number as u64)),
+            rng: SeededRng::new(seed.wrapping_add(number as u64)),
             sent: 0,
             history: History::default(),
             repeated: 0,
@@ -61,12 +61,12 @@ impl Writer {
     /// Makes a random change to the token list, a document or a policy.
     pub(crate) fn change(&mut self) {
         let (name, value) = (self.name.clone(), self.sent.to_string());
-        let document = format!("{name}/k{}", self.dice.throw(6));
-        let policy = format!("{name}_p{}", self.dice.throw(3));
+        let document = format!("{name}/k{}", self.rng.below(6));
+        let policy = format!("{name}_p{}", self.rng.below(3));
         let (data, module) = (format!("/v1/data/clients/{document}"), format!("/v1/policies/{policy}"));
         let (document, policy) = (format!("data {document}"), format!("policy {policy}"));
         let package = policy.trim_start_matches("policy ");
-        match self.dice.throw(100) {
+        match self.rng.below(100) {
             0..40 => self.append(),
             40..65 => {
                 let request = self.put(&data, &json!({"v": value}).to_string());
@@ -105,15 +105,15 @@ impl Writer {
 
     fn send(&mut self, request: Request, change: Change) {
         self.sent += 1;
-        let outcome = self.service.send_until_answered(&request, LIMIT);
+        let outcome = self.service.send_with_retries(&request, TIMEOUT);
         self.repeated += usize::from(outcome.attempts > 1);
-        let fate = outcome.fate();
+        let result = outcome.result();
         // Removing or replacing a missing document can fail, but appending a token never should.
         let is_token = matches!(change, Change::Append { .. });
-        if fate == ClientResult::Unknown || (fate == ClientResult::Refused && is_token) {
+        if result == ClientResult::Unknown || (result == ClientResult::Refused && is_token) {
             eprintln!("{} {:?} after {} attempts: {:?}", self.name, request, outcome.attempts, outcome.last);
         }
-        self.history.record(change, fate);
+        self.history.record(change, result);
     }
 }
 
@@ -126,7 +126,7 @@ fn put(path: &str, body: &str, id: &str) -> Request {
 }
 
 /// Extracts the clients' writes from the response to `GET /v1/data`.
-pub(crate) fn found(data: &Value) -> Result<Found> {
+pub(crate) fn found(data: &Value) -> Result<ObservedState> {
     let data = &data["result"];
     let text =
         |value: &Value| value.as_str().map(str::to_owned).with_context(|| format!("read text: {value}"));
@@ -143,5 +143,5 @@ pub(crate) fn found(data: &Value) -> Result<Found> {
             values.insert(format!("policy {package}"), text(&document["answer"])?);
         }
     }
-    Ok(Found { values, tokens })
+    Ok(ObservedState { values, tokens })
 }

@@ -11,74 +11,74 @@ use decree_wire::pod::CONTAINER;
 use serde_json::{Value, json};
 
 const ENGINE: &str = "ledger";
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// The operator checks a topic infrequently unless an agent reports a problem.
-const NAMED: Duration = Duration::from_secs(120);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(120);
 /// The number of commands in the original log, and in the topic that replaces it.
-const BEFORE: usize = 10;
-const STRANGE: usize = 40;
+const ORIGINAL_COMMANDS: usize = 10;
+const REPLACEMENT_COMMANDS: usize = 40;
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn a_deleted_topic_is_called_lost_and_not_made_again() -> Result<()> {
+fn a_deleted_topic_is_reported_as_lost_and_not_recreated_without_approval() -> Result<()> {
     TestCluster::of_test()?.in_namespace("lost", |namespace| {
         let (log, agents) = start(namespace)?;
         log.delete()?;
-        let condition = namespace.wait_engine_reason(ENGINE, "LogLost", NAMED)?;
+        let condition = namespace.wait_engine_reason(ENGINE, "LogLost", REPORT_TIMEOUT)?;
         println!("{condition}");
         ensure!(message_of(&condition).contains(&log.topic), "the topic is not named: {condition}");
 
         // Any spec change triggers a reconcile, which must not recreate the topic.
         let patch = r#"{"spec":{"failureDetection":{"suspectAfter":4}}}"#;
         namespace.kubectl(&["patch", "decisionengine", ENGINE, "--type=merge", "-p", patch])?;
-        namespace.wait("the change to be observed", LIMIT, || {
+        namespace.wait("the change to be observed", TIMEOUT, || {
             let engine = namespace.get_json("decisionengine", ENGINE)?;
             Ok((engine["status"]["observedGeneration"] == engine["metadata"]["generation"]).then_some(()))
         })?;
-        namespace.wait_engine_reason(ENGINE, "LogLost", LIMIT)?;
+        namespace.wait_engine_reason(ENGINE, "LogLost", TIMEOUT)?;
         ensure!(!log.exists()?, "{} was recreated", log.topic);
-        agents.iter().try_for_each(|agent| ensure_prefix(agent, &log.commands, BEFORE))?;
-        give_up(namespace, &log, &agents, 0)
+        agents.iter().try_for_each(|agent| ensure_prefix(agent, &log.commands, ORIGINAL_COMMANDS))?;
+        accept_new_log(namespace, &log, &agents, 0)
     })
 }
 
 /// Accepts the loss of the old log. Checks that every agent is replaced and replays the new log, which
-/// already holds `there` commands.
-fn give_up(namespace: &Namespace, log: &Log<'_>, before: &[Agent], there: usize) -> Result<()> {
+/// already holds `existing` commands.
+fn accept_new_log(namespace: &Namespace, log: &Log<'_>, before: &[Agent], existing: usize) -> Result<()> {
     let engine = namespace.get_json("decisionengine", ENGINE)?;
     let id = engine["status"]["topic"]["id"].as_str().context("find the lost topic's id")?;
     let accept = format!("decree.dev/accept-new-log={id}");
     namespace.kubectl(&["annotate", "decisionengine", ENGINE, &accept])?;
-    namespace.wait_engine(ENGINE, "Ready", "True", NAMED)?;
+    namespace.wait_engine(ENGINE, "Ready", "True", REPORT_TIMEOUT)?;
     ensure!(log.exists()?, "{} was not created", log.topic);
-    let fresh = namespace.wait("two agents of the new log", 2 * NAMED, || {
+    let fresh = namespace.wait("two agents of the new log", 2 * REPORT_TIMEOUT, || {
         let agents = namespace.wait_agents(ENGINE, 2, Duration::ZERO)?;
         let old = agents.iter().find(|agent| before.iter().any(|old| old.pod == agent.pod));
         ensure!(old.is_none(), "{old:?} still exists");
         Ok(Some(agents))
     })?;
-    log.produce("new", BEFORE)?;
+    log.produce("new", ORIGINAL_COMMANDS)?;
     let fold = Fold::of_topic(log.cluster, &log.topic)?;
     fresh.iter().try_for_each(|agent| {
-        agent.wait_recorded(there + BEFORE, LIMIT)?;
+        agent.wait_recorded(existing + ORIGINAL_COMMANDS, TIMEOUT)?;
         fold.ensure_recorded(agent)
     })
 }
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn a_topic_made_again_is_not_followed() -> Result<()> {
+fn a_recreated_topic_is_not_applied_without_approval() -> Result<()> {
     TestCluster::of_test()?.in_namespace("replaced", |namespace| {
         let (log, agents) = start(namespace)?;
         log.delete()?;
         log.create()?;
-        log.produce("strange", STRANGE)?;
-        let condition = namespace.wait_engine_reason(ENGINE, "LogReplaced", NAMED)?;
+        log.produce("replacement", REPLACEMENT_COMMANDS)?;
+        let condition = namespace.wait_engine_reason(ENGINE, "LogReplaced", REPORT_TIMEOUT)?;
         println!("{condition}");
         ensure!(message_of(&condition).contains(&log.topic), "the topic is not named: {condition}");
         for agent in &agents {
-            println!("{}: {}", agent.pod, wait_trouble(namespace, agent, "LogReplaced")?);
-            ensure_prefix(agent, &log.commands, BEFORE)?;
+            println!("{}: {}", agent.pod, wait_problem(namespace, agent, "LogReplaced")?);
+            ensure_prefix(agent, &log.commands, ORIGINAL_COMMANDS)?;
             // All agents have this problem. If it made them unready, reads would fail too.
             ensure!(agent.status()?["ready"] == true, "{} is not ready", agent.pod);
         }
@@ -86,30 +86,30 @@ fn a_topic_made_again_is_not_followed() -> Result<()> {
         // A new agent that never saw the old log must not follow the new one either.
         namespace.kill_pod(&agents[0].pod)?;
         let fresh = fresh_agent(namespace, &agents)?;
-        println!("{}: {}", fresh.pod, wait_trouble(namespace, &fresh, "LogReplaced")?);
+        println!("{}: {}", fresh.pod, wait_problem(namespace, &fresh, "LogReplaced")?);
         ensure!(fresh.status()?["ready"] == false, "{} is ready without any state", fresh.pod);
         ensure!(fresh.recorded()?.is_empty(), "{} applied records of the new topic", fresh.pod);
-        ensure_prefix(&agents[1], &log.commands, BEFORE)?;
-        give_up(namespace, &log, &agents, STRANGE)
+        ensure_prefix(&agents[1], &log.commands, ORIGINAL_COMMANDS)?;
+        accept_new_log(namespace, &log, &agents, REPLACEMENT_COMMANDS)
     })
 }
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn a_log_trimmed_past_an_agent_halts_that_agent_alone() -> Result<()> {
+fn a_log_trimmed_past_an_agent_halts_only_that_agent() -> Result<()> {
     TestCluster::of_test()?.in_namespace("trimmed", |namespace| {
         let (log, agents) = start(namespace)?;
         let (behind, ahead) = (&agents[0], &agents[1]);
         let stopped = namespace.stop_container(&behind.pod, CONTAINER)?;
         // Two batches, because a fetch that was already in flight may still deliver the first.
         log.produce("missed", 1)?;
-        log.produce("missed-too", BEFORE)?;
-        ahead.wait_recorded(2 * BEFORE + 1, LIMIT)?;
+        log.produce("missed-too", ORIGINAL_COMMANDS)?;
+        ahead.wait_recorded(2 * ORIGINAL_COMMANDS + 1, TIMEOUT)?;
         log.trim_to(log.end()? - 1)?;
         drop(stopped);
 
-        println!("{}: {}", behind.pod, wait_trouble(namespace, behind, "LogTrimmed")?);
-        let condition = namespace.wait("the agent's name in LogTrimmed", NAMED, || {
+        println!("{}: {}", behind.pod, wait_problem(namespace, behind, "LogTrimmed")?);
+        let condition = namespace.wait("the agent's name in LogTrimmed", REPORT_TIMEOUT, || {
             let condition = namespace.wait_engine_reason(ENGINE, "LogTrimmed", Duration::ZERO)?;
             ensure!(message_of(&condition).contains(&behind.pod), "{condition}");
             Ok(Some(condition))
@@ -117,18 +117,18 @@ fn a_log_trimmed_past_an_agent_halts_that_agent_alone() -> Result<()> {
         println!("{condition}");
 
         log.produce("after", 1)?;
-        let whole = ahead.wait_recorded(2 * BEFORE + 2, LIMIT)?;
-        let whole: Vec<String> = whole.iter().map(body).collect();
-        ensure!(whole[..BEFORE] == log.commands[..], "{whole:?}");
+        let complete = ahead.wait_recorded(2 * ORIGINAL_COMMANDS + 2, TIMEOUT)?;
+        let complete: Vec<String> = complete.iter().map(body).collect();
+        ensure!(complete[..ORIGINAL_COMMANDS] == log.commands[..], "{complete:?}");
         // The application may have restarted, because its probes failed while the sidecar was stopped.
-        let kept = namespace.wait("the recorder to respond", LIMIT, || behind.recorded().map(Some))?.len();
-        ensure!(kept <= BEFORE + 1, "{} has {kept} commands, some from after the gap", behind.pod);
-        ensure_prefix(behind, &whole, kept)?;
+        let kept = namespace.wait("the recorder to respond", TIMEOUT, || behind.recorded().map(Some))?.len();
+        ensure!(kept <= ORIGINAL_COMMANDS + 1, "{} has {kept} commands, some from after the gap", behind.pod);
+        ensure_prefix(behind, &complete, kept)?;
 
         // A new pod needs the start of the log.
         namespace.kubectl(&["scale", &format!("deployment/{ENGINE}"), "--replicas=3"])?;
         let fresh = fresh_agent(namespace, &agents)?;
-        println!("{}: {}", fresh.pod, wait_trouble(namespace, &fresh, "LogTrimmed")?);
+        println!("{}: {}", fresh.pod, wait_problem(namespace, &fresh, "LogTrimmed")?);
         ensure!(fresh.recorded()?.is_empty(), "{} started in the middle of the log", fresh.pod);
         Ok(())
     })
@@ -137,13 +137,13 @@ fn a_log_trimmed_past_an_agent_halts_that_agent_alone() -> Result<()> {
 /// Starts an engine with two recorders and waits until they have applied the first commands.
 fn start(namespace: &Namespace) -> Result<(Log<'_>, Vec<Agent>)> {
     namespace.apply(&manifests::recorder_engine(namespace.cluster(), ENGINE).to_string())?;
-    namespace.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
+    namespace.wait_engine(ENGINE, "Ready", "True", TIMEOUT)?;
     namespace.apply(&manifests::recorders(ENGINE, 2, &[]).to_string())?;
     let agents = namespace.wait_agents(ENGINE, 2, Duration::from_secs(120))?;
     let mut log =
         Log { cluster: namespace.cluster(), topic: namespace.log_topic(ENGINE), commands: Vec::new() };
-    log.produce("before", BEFORE)?;
-    agents.iter().try_for_each(|agent| agent.wait_recorded(BEFORE, LIMIT).map(drop))?;
+    log.produce("before", ORIGINAL_COMMANDS)?;
+    agents.iter().try_for_each(|agent| agent.wait_recorded(ORIGINAL_COMMANDS, TIMEOUT).map(drop))?;
     let fold = Fold::of_topic(log.cluster, &log.topic)?;
     agents.iter().try_for_each(|agent| fold.ensure_recorded(agent))?;
     log.commands = fold.commands.into_iter().map(|command| command.body).collect();
@@ -204,7 +204,7 @@ impl Log<'_> {
 
 /// Waits for an agent that is not in `before`.
 fn fresh_agent(namespace: &Namespace, before: &[Agent]) -> Result<Agent> {
-    namespace.wait("a new pod whose sidecar responds", LIMIT, || {
+    namespace.wait("a new pod whose sidecar responds", TIMEOUT, || {
         let pods = namespace.list_json("pods", &format!("app={ENGINE}"))?;
         let is_new = |pod: &&Value| before.iter().all(|agent| pod["metadata"]["name"] != agent.pod.as_str());
         let Some(pod) = pods.iter().find(is_new) else { return Ok(None) };
@@ -216,8 +216,8 @@ fn fresh_agent(namespace: &Namespace, before: &[Agent]) -> Result<Agent> {
 }
 
 /// Waits until the sidecar's status reports this reason.
-fn wait_trouble(namespace: &Namespace, agent: &Agent, reason: &str) -> Result<Value> {
-    namespace.wait(&format!("{reason} of {}", agent.pod), LIMIT, || {
+fn wait_problem(namespace: &Namespace, agent: &Agent, reason: &str) -> Result<Value> {
+    namespace.wait(&format!("{reason} of {}", agent.pod), TIMEOUT, || {
         let status = agent.status()?;
         if status.to_string().contains(reason) {
             return Ok(Some(status["replica"].clone()));

@@ -9,7 +9,7 @@ use decree_e2e::{Namespace, TestCluster};
 use serde_json::{Value, json};
 
 const ENGINE: &str = "policy";
-const LIMIT: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
@@ -20,7 +20,7 @@ fn unquoted_numbers_lower_case_methods_and_ordinary_pods_are_accepted() -> Resul
             json!({"config": {"segment.bytes": 268_435_456, "max.message.bytes": 2_097_152}});
         engine["spec"]["agents"][0]["replicate"]["rules"][0]["methods"] = json!(["put", "Patch"]);
         namespace.apply(&engine.to_string())?;
-        namespace.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
+        namespace.wait_engine(ENGINE, "Ready", "True", TIMEOUT)?;
 
         let template = manifests::opa(ENGINE, 1)["spec"]["template"].take();
         let metadata = json!({"name": "opa", "labels": template["metadata"]["labels"]});

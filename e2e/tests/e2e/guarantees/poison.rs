@@ -16,39 +16,39 @@ use serde_json::{Value, json};
 const ENGINE: &str = "tally";
 const AGENTS: usize = 3;
 const ATTEMPTS: u64 = 3;
-const LIMIT: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 /// The guaranteed time from the last attempt until the engine reports the halt.
-const SAID_WITHIN: SignedDuration = SignedDuration::from_secs(10);
+const REPORT_DEADLINE: SignedDuration = SignedDuration::from_secs(10);
 /// The number of commands before and after the poison command.
 const BEFORE: usize = 20;
-const BEHIND: usize = 5;
+const AFTER: usize = 5;
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn a_command_that_kills_halts_all_at_its_position() -> Result<()> {
+fn a_poison_command_halts_all_agents_until_it_is_skipped() -> Result<()> {
     TestCluster::of_test()?.in_namespace("poison", |namespace| {
         let service = counters(namespace)?;
         for number in 0..BEFORE {
-            acknowledged(&service, &increment(&format!("before-{number}")))?;
+            ensure_acknowledged(&service, &increment(&format!("before-{number}")))?;
         }
         let topic = namespace.log_topic(ENGINE);
         let poison = Request::post_token("/die", "poison");
         let address = namespace.service_address(ENGINE)?;
-        let patient = Client::patient(format!("http://{address}"), LIMIT);
-        let (seen, condition) = std::thread::scope(|scope| {
+        let slow_client = Client::with_timeout(format!("http://{address}"), TIMEOUT);
+        let (reported_at, condition) = std::thread::scope(|scope| {
             let halted = scope.spawn(|| wait_all_halted(namespace));
             // The proposer learns that the outcome is unknown and that a retry is safe.
-            let asked = scope.spawn(|| patient.send(&poison));
-            namespace.wait("the poison command in the log", LIMIT, || {
+            let proposer = scope.spawn(|| slow_client.send(&poison));
+            namespace.wait("the poison command in the log", TIMEOUT, || {
                 Ok((Fold::of_topic(namespace.cluster(), &topic)?.times("poison") == 1).then_some(()))
             })?;
-            produce_behind(namespace, &topic)?;
-            let reply = asked.join().map_err(|_| anyhow!("a client panicked"))?;
-            ensure!(reply.as_ref().is_ok_and(is_not_now), "the poison command returned {reply:?}");
+            produce_later_commands(namespace, &topic)?;
+            let reply = proposer.join().map_err(|_| anyhow!("a client panicked"))?;
+            ensure!(reply.as_ref().is_ok_and(is_retryable), "the poison command returned {reply:?}");
             halted.join().map_err(|_| anyhow!("the thread that polls the engine panicked"))?
         })?;
-        let (pods, last) = wait_all_died(namespace, ATTEMPTS)?;
-        ensure_said_soon(&condition, seen, last)?;
+        let (pods, last) = wait_all_crashed(namespace, ATTEMPTS)?;
+        ensure_reported_promptly(&condition, reported_at, last)?;
 
         let fold = Fold::of_topic(namespace.cluster(), &topic)?;
         let position = position_of(&fold, "poison")?;
@@ -56,26 +56,29 @@ fn a_command_that_kills_halts_all_at_its_position() -> Result<()> {
         for pod in &pods {
             let agent = Agent::of_pod(pod)?;
             // After the last crash, the application is rebuilt up to the poison command and no further.
-            namespace.wait(&format!("{} to halt before position {position}", agent.pod), LIMIT, || {
+            namespace.wait(&format!("{} to halt before position {position}", agent.pod), TIMEOUT, || {
                 let replica = agent.replica()?;
-                let stands = replica["state"] == "Halted" && replica["position"] == position - 1;
-                if stands { Ok(Some(())) } else { bail!("{replica}") }
+                let is_halted = replica["state"] == "Halted" && replica["position"] == position - 1;
+                if is_halted { Ok(Some(())) } else { bail!("{replica}") }
             })?;
-            let deaths = deaths(&namespace.get_json("pod", &agent.pod)?);
-            ensure!(deaths == ATTEMPTS, "{}: the application crashed {deaths} times", agent.pod);
+            let crashes = crashes(&namespace.get_json("pod", &agent.pod)?);
+            ensure!(crashes == ATTEMPTS, "{}: the application crashed {crashes} times", agent.pod);
         }
-        ensure!(position_of(&fold, &behind(0))? > position, "a later command precedes the poison command");
-        for number in 0..BEHIND {
-            ensure!(fold.times(&behind(number)) == 1, "{} is lost", behind(number));
+        ensure!(
+            position_of(&fold, &later_token(0))? > position,
+            "a later command precedes the poison command"
+        );
+        for number in 0..AFTER {
+            ensure!(fold.times(&later_token(number)) == 1, "{} is lost", later_token(number));
         }
         for agent in pods.iter().map(Agent::of_pod) {
             let reply = agent?.replicated().send(&increment("after"))?;
-            ensure!(is_not_now(&reply), "a proposal to a halted agent returned {reply:?}");
+            ensure!(is_retryable(&reply), "a proposal to a halted agent returned {reply:?}");
         }
-        give_up(namespace, &condition, position)?;
+        skip(namespace, &condition, position)?;
         // The Service refuses connections until kube-proxy has seen that the pods are ready again.
         let reply =
-            namespace.wait("a reply through the Service", LIMIT, || service.send(&poison).map(Some))?;
+            namespace.wait("a reply through the Service", TIMEOUT, || service.send(&poison).map(Some))?;
         ensure!(
             reply.status == 422 && reply.body.contains("was skipped"),
             "a retry of the skipped command returned {reply:?}"
@@ -85,13 +88,13 @@ fn a_command_that_kills_halts_all_at_its_position() -> Result<()> {
 }
 
 /// Skips the command, as the engine's condition advises if the application cannot be fixed.
-fn give_up(namespace: &Namespace, condition: &str, position: u64) -> Result<()> {
+fn skip(namespace: &Namespace, condition: &str, position: u64) -> Result<()> {
     let start = Instant::now();
-    let word = format!("decree.dev/skip={position}");
-    ensure!(condition.contains(&word), "the condition does not explain how to skip: {condition}");
-    namespace.kubectl(&["annotate", "decisionengine", ENGINE, "--overwrite", &word])?;
-    let agents = all_go_on(namespace, BEHIND)?;
-    namespace.wait_equal_digests(&agents, LIMIT)?;
+    let annotation = format!("decree.dev/skip={position}");
+    ensure!(condition.contains(&annotation), "the condition does not explain how to skip: {condition}");
+    namespace.kubectl(&["annotate", "decisionengine", ENGINE, "--overwrite", &annotation])?;
+    let agents = wait_all_resumed(namespace, AFTER)?;
+    namespace.wait_equal_digests(&agents, TIMEOUT)?;
     let skipped = namespace.get_json("decisionengine", ENGINE)?["status"]["skipped"].clone();
     ensure!(skipped[0]["position"] == position, "the status does not list the skipped command: {skipped}");
     println!("skipped {:.1} s later", start.elapsed().as_secs_f64());
@@ -99,31 +102,30 @@ fn give_up(namespace: &Namespace, condition: &str, position: u64) -> Result<()> 
 }
 
 /// Fixes the application and replaces its pods, as the engine's condition advises.
-fn mend(namespace: &Namespace, mut counters: Value) -> Result<()> {
+fn fix_application(namespace: &Namespace, mut counters: Value) -> Result<()> {
     let start = Instant::now();
     let arguments = &mut counters["spec"]["template"]["spec"]["containers"][0]["args"];
     arguments.as_array_mut().context("find the application's arguments")?.push(json!("--mended"));
     // No pod is ready, so all can be replaced at once.
     counters["spec"]["strategy"] = json!({"rollingUpdate": {"maxSurge": "100%", "maxUnavailable": "100%"}});
     namespace.apply(&counters.to_string())?;
-    all_go_on(namespace, 0)?;
+    wait_all_resumed(namespace, 0)?;
     println!("fixed and applied {:.1} s later", start.elapsed().as_secs_f64());
     Ok(())
 }
 
-/// Waits until all agents have applied the commands before the poison command and `behind_it` commands after
-/// it.
-fn all_go_on(namespace: &Namespace, behind_it: usize) -> Result<Vec<Agent>> {
+/// Waits until all agents have applied the commands before the poison command and `later` commands after it.
+fn wait_all_resumed(namespace: &Namespace, later: usize) -> Result<Vec<Agent>> {
     // Skipping takes two Secret updates, and the kubelet can delay each.
-    let agents = namespace.wait_agents(ENGINE, AGENTS, 2 * LIMIT)?;
+    let agents = namespace.wait_agents(ENGINE, AGENTS, 2 * TIMEOUT)?;
     let before = (0..BEFORE).map(|number| json!(format!("before-{number}")));
-    let expected: Vec<Value> = before.chain((0..behind_it).map(|number| json!(behind(number)))).collect();
+    let expected: Vec<Value> = before.chain((0..later).map(|number| json!(later_token(number)))).collect();
     for agent in &agents {
         let tokens = agent.read_after_barrier("/tokens")?;
         let applied = tokens.as_array().context("read a list of tokens")?;
         ensure!(applied.starts_with(&expected), "{} has applied {tokens}", agent.pod);
     }
-    namespace.wait("AgentHalted to clear", LIMIT, || {
+    namespace.wait("AgentHalted to clear", TIMEOUT, || {
         let engine = namespace.get_json("decisionengine", ENGINE)?;
         if status_of(&engine, "AgentHalted").is_none() { Ok(Some(())) } else { bail!("{}", engine["status"]) }
     })?;
@@ -134,33 +136,33 @@ fn all_go_on(namespace: &Namespace, behind_it: usize) -> Result<Vec<Agent>> {
 /// count.
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn a_command_that_kills_one_pod_after_the_other_halts_all() -> Result<()> {
+fn a_poison_command_that_causes_evictions_halts_all_agents_until_the_application_is_fixed() -> Result<()> {
     const PODS: u64 = 2;
     /// Longer than the backoff after the first evictions of an owner's pods.
     const QUIET: Duration = Duration::from_secs(30);
     TestCluster::of_test()?.in_namespace("poison", |namespace| {
         let service = agents(namespace, PODS, &manifests::counters_on_disk(ENGINE, AGENTS))?;
         for number in 0..BEFORE {
-            acknowledged(&service, &increment(&format!("before-{number}")))?;
+            ensure_acknowledged(&service, &increment(&format!("before-{number}")))?;
         }
         let topic = namespace.log_topic(ENGINE);
         let address = namespace.service_address(ENGINE)?;
-        let patient = Client::patient(format!("http://{address}"), LIMIT);
-        let (seen, condition) = std::thread::scope(|scope| {
+        let slow_client = Client::with_timeout(format!("http://{address}"), TIMEOUT);
+        let (reported_at, condition) = std::thread::scope(|scope| {
             let halted = scope.spawn(|| wait_all_halted(namespace));
             // The connection breaks if the agent that handles the request is evicted.
-            let reply = patient.send(&Request::post_token("/die", "poison"));
-            ensure!(reply.as_ref().map_or(true, is_not_now), "the poison command returned {reply:?}");
+            let reply = slow_client.send(&Request::post_token("/die", "poison"));
+            ensure!(reply.as_ref().map_or(true, is_retryable), "the poison command returned {reply:?}");
             halted.join().map_err(|_| anyhow!("the thread that polls the engine panicked"))?
         })?;
-        let (_, died) = wait_all_died(namespace, 1)?;
-        ensure_said_soon(&condition, seen, died)?;
+        let (_, crashed) = wait_all_crashed(namespace, 1)?;
+        ensure_reported_promptly(&condition, reported_at, crashed)?;
         let position = position_of(&Fold::of_topic(namespace.cluster(), &topic)?, "poison")?;
         ensure!(condition.contains(&format!("position {position} ")), "the position {position} is not named");
 
         let uids = || -> Result<Vec<String>> {
             let mut uids: Vec<String> =
-                agents_there(namespace)?.iter().map(|pod| pod["metadata"]["uid"].to_string()).collect();
+                running_pods(namespace)?.iter().map(|pod| pod["metadata"]["uid"].to_string()).collect();
             uids.sort();
             Ok(uids)
         };
@@ -173,26 +175,26 @@ fn a_command_that_kills_one_pod_after_the_other_halts_all() -> Result<()> {
         let evicted = events.iter().filter(|event| event["reason"] == "Evicted").count();
         println!("{evicted} pods were evicted");
         ensure!((1..=AGENTS).contains(&evicted), "{evicted} pods were evicted");
-        mend(namespace, manifests::counters_on_disk(ENGINE, AGENTS))
+        fix_application(namespace, manifests::counters_on_disk(ENGINE, AGENTS))
     })
 }
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn a_500_halts_nobody() -> Result<()> {
+fn a_500_response_halts_no_agent() -> Result<()> {
     TestCluster::of_test()?.in_namespace("failing", |namespace| {
         let service = counters(namespace)?;
         for number in 0..2 * ATTEMPTS {
             let request = Request::post_token("/fail", &format!("failing-{number}"));
-            let reply = service.send_until_answered(&request, LIMIT).last?;
+            let reply = service.send_with_retries(&request, TIMEOUT).last?;
             ensure!(
                 reply.status == 500 && reply.body.contains("as you wish"),
                 "not the application's response: {reply:?}"
             );
-            acknowledged(&service, &increment(&format!("between-{number}")))?;
+            ensure_acknowledged(&service, &increment(&format!("between-{number}")))?;
         }
-        let agents = namespace.wait_agents(ENGINE, AGENTS, LIMIT)?;
-        namespace.wait_equal_digests(&agents, LIMIT)?;
+        let agents = namespace.wait_agents(ENGINE, AGENTS, TIMEOUT)?;
+        namespace.wait_equal_digests(&agents, TIMEOUT)?;
         for agent in &agents {
             ensure!(agent.replica()?["state"] == "Running", "{:?}", agent.replica());
             let count = agent.read_after_barrier("/count")?;
@@ -211,7 +213,7 @@ fn agents(namespace: &Namespace, attempts: u64, deployment: &Value) -> Result<Cl
     engine["spec"]["agents"][0]["app"]["maxAttempts"] = json!(attempts);
     namespace.apply(&engine.to_string())?;
     namespace.apply(&deployment.to_string())?;
-    namespace.wait_agents(ENGINE, AGENTS, LIMIT)?;
+    namespace.wait_agents(ENGINE, AGENTS, TIMEOUT)?;
     namespace.service_client(ENGINE)
 }
 
@@ -219,26 +221,26 @@ fn increment(token: &str) -> Request {
     Request::post_token("/increment", token)
 }
 
-fn behind(number: usize) -> String {
+fn later_token(number: usize) -> String {
     format!("behind-{number}")
 }
 
-fn acknowledged(service: &Client, request: &Request) -> Result<()> {
-    let reply = service.send_until_answered(request, LIMIT).last?;
+fn ensure_acknowledged(service: &Client, request: &Request) -> Result<()> {
+    let reply = service.send_with_retries(request, TIMEOUT).last?;
     ensure!(reply.status == 200, "{request:?} returned {reply:?}");
     Ok(())
 }
 
 /// Whether the response is a temporary failure that is safe to retry.
-fn is_not_now(reply: &Reply) -> bool {
+fn is_retryable(reply: &Reply) -> bool {
     matches!(reply.status, 503 | 504)
 }
 
 /// Produces replicated requests directly to Kafka, because the agents no longer accept proposals.
-fn produce_behind(namespace: &Namespace, topic: &str) -> Result<()> {
-    let lines: String = (0..BEHIND)
+fn produce_later_commands(namespace: &Namespace, topic: &str) -> Result<()> {
+    let lines: String = (0..AFTER)
         .map(|number| {
-            let token = behind(number);
+            let token = later_token(number);
             let headers = [
                 "ce_specversion:1.0",
                 &format!("ce_id:{token}"),
@@ -256,47 +258,47 @@ fn produce_behind(namespace: &Namespace, topic: &str) -> Result<()> {
 /// Waits until the engine reports all agents as halted. Returns the time and the condition's message.
 fn wait_all_halted(namespace: &Namespace) -> Result<(Timestamp, String)> {
     let start = Instant::now();
-    let said = namespace.wait("all agents halted, in the engine's status", LIMIT, || {
+    let report = namespace.wait("all agents halted, in the engine's status", TIMEOUT, || {
         let status = namespace.get_json("decisionengine", ENGINE)?["status"].clone();
-        let seen = Timestamp::now();
+        let reported_at = Timestamp::now();
         let mut conditions = status["conditions"].as_array().into_iter().flatten();
         let halted = conditions.find(|condition| condition["type"] == "AgentHalted");
         match halted {
             Some(condition) if status["agents"]["halted"] == AGENTS && condition["status"] == "True" => {
-                Ok(Some((seen, condition["message"].as_str().unwrap_or_default().to_owned())))
+                Ok(Some((reported_at, condition["message"].as_str().unwrap_or_default().to_owned())))
             }
             _ => bail!("{status}"),
         }
     })?;
     println!("all halted {:.1} s after the command was sent", start.elapsed().as_secs_f64());
-    Ok(said)
+    Ok(report)
 }
 
 /// The agents' pods, excluding terminating ones, which can linger.
-fn agents_there(namespace: &Namespace) -> Result<Vec<Value>> {
+fn running_pods(namespace: &Namespace) -> Result<Vec<Value>> {
     let mut pods = namespace.agent_pods(ENGINE)?;
     pods.retain(|pod| pod["metadata"]["deletionTimestamp"].is_null());
     Ok(pods)
 }
 
-fn ensure_said_soon(condition: &str, seen: Timestamp, last: Option<Timestamp>) -> Result<()> {
+fn ensure_reported_promptly(condition: &str, reported_at: Timestamp, last: Option<Timestamp>) -> Result<()> {
     let Some(last) = last else {
         println!("{condition}\nthe time of the last attempt is unknown");
         return Ok(());
     };
-    let said_after = seen.duration_since(last);
-    println!("{condition}\nreported {:.1} s after the last attempt", said_after.as_secs_f64());
-    ensure!(said_after <= SAID_WITHIN, "reporting the halt took longer than {SAID_WITHIN}");
+    let delay = reported_at.duration_since(last);
+    println!("{condition}\nreported {:.1} s after the last attempt", delay.as_secs_f64());
+    ensure!(delay <= REPORT_DEADLINE, "reporting the halt took longer than {REPORT_DEADLINE}");
     Ok(())
 }
 
 /// Waits until the kubelet reports at least `times` application crashes for each pod. Returns the pods and
 /// the time of the last crash, if known.
-fn wait_all_died(namespace: &Namespace, times: u64) -> Result<(Vec<Value>, Option<Timestamp>)> {
-    let pods = namespace.wait("each pod to show its application's last crash", LIMIT, || {
-        let pods = agents_there(namespace)?;
-        let died: Vec<u64> = pods.iter().map(deaths).collect();
-        ensure!(died.iter().all(|died| *died >= times), "restart counts: {died:?}");
+fn wait_all_crashed(namespace: &Namespace, times: u64) -> Result<(Vec<Value>, Option<Timestamp>)> {
+    let pods = namespace.wait("each pod to show its application's last crash", TIMEOUT, || {
+        let pods = running_pods(namespace)?;
+        let counts: Vec<u64> = pods.iter().map(crashes).collect();
+        ensure!(counts.iter().all(|counts| *counts >= times), "restart counts: {counts:?}");
         Ok(Some(pods))
     })?;
     // The kubelet reports no finish time for a container that it removed before inspecting it, and that crash
@@ -311,7 +313,7 @@ fn wait_all_died(namespace: &Namespace, times: u64) -> Result<(Vec<Value>, Optio
     Ok((pods, last))
 }
 
-fn deaths(pod: &Value) -> u64 {
+fn crashes(pod: &Value) -> u64 {
     pod["status"]["containerStatuses"][0]["restartCount"].as_u64().unwrap_or(0)
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use decree_e2e::client::{Client, Request};
-use decree_e2e::fixtures::agents::ensure_once_and_alike;
+use decree_e2e::fixtures::agents::ensure_same_commands_once;
 use decree_e2e::fixtures::manifests;
 use decree_e2e::{Namespace, TestCluster};
 use decree_wire::pod::{CONTAINER, port};
@@ -13,13 +13,13 @@ use serde_json::{Value, json};
 
 const ENGINE: &str = "policy";
 /// A Service that the user had before installing Decree.
-const OWN_SERVICE: &str = "own";
+const USER_SERVICE: &str = "own";
 const CHANGES: usize = 12;
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn a_users_own_service_with_a_named_port_leads_through_the_sidecar() -> Result<()> {
+fn a_user_service_with_a_named_port_routes_through_the_sidecar() -> Result<()> {
     TestCluster::of_test()?.in_namespace("named", |namespace| {
         namespace.apply(&manifests::opa_engine(namespace.cluster(), ENGINE).to_string())?;
         let mut opa = manifests::opa(ENGINE, 3);
@@ -29,14 +29,14 @@ fn a_users_own_service_with_a_named_port_leads_through_the_sidecar() -> Result<(
         container["readinessProbe"] = health.clone();
         container["livenessProbe"] = health;
         namespace.apply(&opa.to_string())?;
-        namespace.apply(&own_service().to_string())?;
+        namespace.apply(&user_service().to_string())?;
         let agents = namespace.wait_agents(ENGINE, 3, Duration::from_secs(120))?;
 
-        let client = namespace.service_client(OWN_SERVICE)?;
+        let client = namespace.service_client(USER_SERVICE)?;
         for number in 0..CHANGES {
             // OPA responds with 204 for a new document.
             let request = change("PUT", format!("/v1/data/named/k{number}"), number);
-            let reply = client.send_until_answered(&request, LIMIT).last?;
+            let reply = client.send_with_retries(&request, TIMEOUT).last?;
             ensure!(reply.status < 300, "{request:?}: {reply:?}");
             ensure!(reply.header("decree-position").is_some(), "the request bypassed the log: {reply:?}");
         }
@@ -49,8 +49,8 @@ fn a_users_own_service_with_a_named_port_leads_through_the_sidecar() -> Result<(
             let entry = &container["ports"][0];
             ensure!(entry["name"] == "http" && entry["containerPort"] == port::REPLICATE, "{entry}");
             for probe in ["startupProbe", "readinessProbe"] {
-                let asked = [&container[probe]["httpGet"]["port"], &container[probe]["tcpSocket"]["port"]];
-                ensure!(asked.contains(&&json!(manifests::OPA_PORT)), "{probe}: {}", container[probe]);
+                let ports = [&container[probe]["httpGet"]["port"], &container[probe]["tcpSocket"]["port"]];
+                ensure!(ports.contains(&&json!(manifests::OPA_PORT)), "{probe}: {}", container[probe]);
             }
             ensure!(restarts(&pod, "opa")? == 0, "a probe failed: {}", pod["status"]);
         }
@@ -61,7 +61,7 @@ fn a_users_own_service_with_a_named_port_leads_through_the_sidecar() -> Result<(
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn a_liveness_check_that_fails_restarts_the_application_and_the_log_rebuilds_it() -> Result<()> {
+fn a_failing_liveness_probe_restarts_the_application_and_replay_rebuilds_it() -> Result<()> {
     TestCluster::of_test()?.in_namespace("liveness", |namespace| {
         namespace.apply(&manifests::replicated_recorder_engine(namespace.cluster(), ENGINE).to_string())?;
         let mut recorders = manifests::recorders(ENGINE, 2, &[]);
@@ -73,26 +73,26 @@ fn a_liveness_check_that_fails_restarts_the_application_and_the_log_rebuilds_it(
         let agents = namespace.wait_agents(ENGINE, 2, Duration::from_secs(120))?;
         let service = namespace.service_client(ENGINE)?;
         for number in 0..CHANGES {
-            let reply = service.send_until_answered(&change("POST", "/decisions".to_owned(), number), LIMIT);
+            let reply = service.send_with_retries(&change("POST", "/decisions".to_owned(), number), TIMEOUT);
             ensure!(reply.last?.status == 200, "change {number} was not applied");
         }
 
-        let sick = &agents[0];
-        let application = Client::new(format!("http://{}:{}", sick.address, manifests::RECORDER_PORT));
+        let unhealthy = &agents[0];
+        let application = Client::new(format!("http://{}:{}", unhealthy.address, manifests::RECORDER_PORT));
         let reply = application.send(&change("POST", "/sicken".to_owned(), 0))?;
         ensure!(reply.status == 200, "{reply:?}");
-        wait_restarted(namespace, &sick.pod)?;
-        let event = namespace.wait_event(&sick.pod, "failed liveness probe", LIMIT)?;
-        println!("{}: {}", sick.pod, event["message"]);
+        wait_restarted(namespace, &unhealthy.pod)?;
+        let event = namespace.wait_event(&unhealthy.pod, "failed liveness probe", TIMEOUT)?;
+        println!("{}: {}", unhealthy.pod, event["message"]);
 
         let agents = namespace.wait_agents(ENGINE, 2, Duration::from_secs(120))?;
-        ensure!(agents.iter().any(|agent| agent.pod == sick.pod), "the pod was replaced");
+        ensure!(agents.iter().any(|agent| agent.pod == unhealthy.pod), "the pod was replaced");
         for agent in &agents {
-            agent.wait_recorded(CHANGES, LIMIT)?;
+            agent.wait_recorded(CHANGES, TIMEOUT)?;
         }
-        let recorded = ensure_once_and_alike(&agents)?;
+        let recorded = ensure_same_commands_once(&agents)?;
         ensure!(recorded.len() == CHANGES, "{} commands were recorded", recorded.len());
-        let pod = namespace.get_json("pod", &sick.pod)?;
+        let pod = namespace.get_json("pod", &unhealthy.pod)?;
         ensure!(restarts(&pod, CONTAINER)? == 0, "the sidecar was restarted as well: {}", pod["status"]);
         Ok(())
     })
@@ -116,11 +116,11 @@ fn restarts(pod: &Value, container: &str) -> Result<u64> {
         .with_context(|| format!("find {container} in {status}"))
 }
 
-fn own_service() -> Value {
+fn user_service() -> Value {
     json!({
         "apiVersion": "v1",
         "kind": "Service",
-        "metadata": {"name": OWN_SERVICE},
+        "metadata": {"name": USER_SERVICE},
         "spec": {"selector": {"app": ENGINE}, "ports": [{"port": 80, "targetPort": "http"}]},
     })
 }

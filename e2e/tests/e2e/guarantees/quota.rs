@@ -14,9 +14,11 @@ use decree_e2e::fixtures::manifests;
 use decree_e2e::{Namespace, TestCluster, install};
 use serde_json::{Value, json};
 
-use super::credentials::{ENGINE, apply_engine_with_passwords, command, says, says_no_more, set_password};
+use super::credentials::{
+    ENGINE, apply_engine_with_passwords, command, set_password, wait_condition, wait_conditions_cleared,
+};
 
-const LIMIT: Duration = Duration::from_secs(180);
+const TIMEOUT: Duration = Duration::from_secs(180);
 const CONDITION: &str = "BrokerQuotaNotSet";
 /// `bytesPerSecond` in the guide's manifest.
 const RATE: u32 = 64 << 10;
@@ -34,18 +36,18 @@ fn a_flooding_agent_is_limited_and_none_turns_suspect() -> Result<()> {
     TestCluster::of_test()?.in_namespace("quota", |namespace| {
         namespace.apply(&engine_from_guide(namespace)?.to_string())?;
         namespace.apply(&manifests::recorders(ENGINE, 3, &[]).to_string())?;
-        let agents = namespace.wait_agents(ENGINE, 3, LIMIT)?;
+        let agents = namespace.wait_agents(ENGINE, 3, TIMEOUT)?;
         wait_quotas(namespace, &agents)?;
 
         flood_first_agent(namespace, &agents)?;
 
         // The deleted pod's quota is removed, and its replacement gets one.
         namespace.delete_pod(&agents[0].pod)?;
-        wait_quotas(namespace, &namespace.wait_agents(ENGINE, 3, LIMIT)?)?;
+        wait_quotas(namespace, &namespace.wait_agents(ENGINE, 3, TIMEOUT)?)?;
 
         set_quota(namespace, &Value::Null)?;
         wait_quotas(namespace, &[])?;
-        namespace.wait("the status to list no pods", LIMIT, || {
+        namespace.wait("the status to list no pods", TIMEOUT, || {
             Ok(status(namespace)?["brokerQuotaPods"].is_null().then_some(()))
         })
     })
@@ -71,17 +73,17 @@ fn missing_acls_are_reported_until_they_are_granted() -> Result<()> {
         let result = (|| {
             apply_engine_with_passwords(namespace)?;
             namespace.apply(&manifests::recorders(ENGINE, 1, &[]).to_string())?;
-            let agents = namespace.wait_agents(ENGINE, 1, LIMIT)?;
+            let agents = namespace.wait_agents(ENGINE, 1, TIMEOUT)?;
             let before = status(namespace)?;
             ensure!(!before.to_string().contains(CONDITION), "the engine has no quota yet: {before}");
 
             set_quota(namespace, &json!({"bytesPerSecond": RATE.to_string()}))?;
-            says(namespace, CONDITION, &["DescribeConfigs and AlterConfigs on the cluster"])?;
-            namespace.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
+            wait_condition(namespace, CONDITION, &["DescribeConfigs and AlterConfigs on the cluster"])?;
+            namespace.wait_engine(ENGINE, "Ready", "True", TIMEOUT)?;
 
             cluster_acls("--add", &["DescribeConfigs", "AlterConfigs"])?;
             wait_quotas(namespace, &agents)?;
-            says_no_more(namespace, &[CONDITION])?;
+            wait_conditions_cleared(namespace, &[CONDITION])?;
 
             namespace.kubectl(&["delete", "decisionengine", ENGINE])?;
             wait_quotas(namespace, &[])
@@ -132,14 +134,14 @@ fn flood_first_agent(namespace: &Namespace, agents: &[Agent]) -> Result<()> {
 }
 
 fn reject_then_throttle(namespace: &Namespace, agent: &Agent, flood: &Flood) -> Result<()> {
-    namespace.wait("429 responses", LIMIT, || Ok((flood.rejected.load(Relaxed) >= 50).then_some(())))?;
+    namespace.wait("429 responses", TIMEOUT, || Ok((flood.rejected.load(Relaxed) >= 50).then_some(())))?;
 
     // The sidecar still admits the full rate, so the broker must throttle the agent's producer.
     let (client, lower) = (client_id(namespace, &agent.pod), format!("producer_byte_rate={}", RATE / 8));
     let alter = ["--alter", "--entity-type", "clients", "--entity-name", &client, "--add-config", &lower];
     namespace.cluster().kafka_tool("kafka-configs", &alter, None)?;
     let before = flood.delayed.load(Relaxed);
-    namespace.wait("the broker to throttle the agent", LIMIT, || {
+    namespace.wait("the broker to throttle the agent", TIMEOUT, || {
         Ok((flood.delayed.load(Relaxed) > before).then_some(()))
     })?;
     thread::sleep(THROTTLED_FOR);
@@ -204,7 +206,7 @@ fn client_id(namespace: &Namespace, pod: &str) -> String {
 fn wait_quotas(namespace: &Namespace, agents: &[Agent]) -> Result<()> {
     let (prefix, config) = (client_id(namespace, ""), format!("producer_byte_rate={RATE}.0"));
     let expected: BTreeMap<&str, &str> = agents.iter().map(|agent| (&*agent.pod, &*config)).collect();
-    namespace.wait(&format!("the quotas {expected:?}"), LIMIT, || {
+    namespace.wait(&format!("the quotas {expected:?}"), TIMEOUT, || {
         let describe = ["--describe", "--entity-type", "clients"];
         let output = namespace.cluster().kafka_tool("kafka-configs", &describe, None)?;
         // Each line reads: Quota configs for client-id 'ID' are KEY=VALUE

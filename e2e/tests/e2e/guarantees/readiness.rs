@@ -14,7 +14,7 @@ const COMMANDS: usize = 2000;
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn ready_only_when_caught_up() -> Result<()> {
+fn a_pod_is_ready_only_after_catching_up() -> Result<()> {
     TestCluster::of_test()?.in_namespace("readiness", |namespace| {
         namespace.apply(&manifests::recorder_engine(namespace.cluster(), ENGINE).to_string())?;
         namespace.wait_engine(ENGINE, "Ready", "True", Duration::from_secs(60))?;
@@ -23,7 +23,7 @@ fn ready_only_when_caught_up() -> Result<()> {
         namespace.cluster().kafka_tool("kafka-console-producer", &["--topic", &topic], Some(&lines))?;
 
         namespace.apply(&manifests::recorders(ENGINE, 1, &[("APPLY_DELAY_MS", "2")]).to_string())?;
-        let (mut seen_behind, mut most) = (0, 0);
+        let (mut lagging_polls, mut max_recorded) = (0, 0);
         let agent = namespace.wait("a ready pod", Duration::from_secs(180), || {
             let selector = format!("app={ENGINE}");
             let Some(pod) = namespace.list_json("pods", &selector)?.pop() else { return Ok(None) };
@@ -32,8 +32,8 @@ fn ready_only_when_caught_up() -> Result<()> {
                 return Ok(Some(agent));
             }
             let recorded = agent.recorded()?.len();
-            seen_behind += usize::from((1..COMMANDS).contains(&recorded));
-            most = most.max(recorded);
+            lagging_polls += usize::from((1..COMMANDS).contains(&recorded));
+            max_recorded = max_recorded.max(recorded);
             bail!("{recorded} recorded, not ready")
         })?;
 
@@ -41,15 +41,17 @@ fn ready_only_when_caught_up() -> Result<()> {
         ensure!(recorded == COMMANDS, "ready with {recorded} of {COMMANDS} commands");
         let replica = agent.replica()?;
         ensure!(replica["position"].as_u64() >= Some(COMMANDS as u64 - 1), "ready at {replica}");
-        ensure!(seen_behind > 0, "the agent was never observed catching up, so nothing was tested");
-        println!("unready in {seen_behind} polls with up to {most} commands, ready with {recorded}");
+        ensure!(lagging_polls > 0, "the agent was never observed catching up, so nothing was tested");
+        println!(
+            "unready in {lagging_polls} polls with up to {max_recorded} commands, ready with {recorded}"
+        );
         Ok(())
     })
 }
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn a_wrong_port_is_explained_on_the_pod() -> Result<()> {
+fn a_wrong_application_port_is_explained_in_a_pod_event() -> Result<()> {
     TestCluster::of_test()?.in_namespace("wrong-port", |namespace| {
         let mut engine = manifests::recorder_engine(namespace.cluster(), ENGINE);
         engine["spec"]["agents"][0]["app"]["port"] = json!(8099);

@@ -10,11 +10,11 @@ use decree_e2e::fixtures::manifests;
 use serde_json::json;
 
 const ENGINE: &str = "tally";
-const LIMIT: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn it_is_final_or_skipped_by_annotation_or_policy_while_reads_go_on() -> Result<()> {
+fn a_permanent_429_is_final_or_skipped_by_annotation_or_policy_while_reads_continue() -> Result<()> {
     TestCluster::of_test()?.in_namespace("refusals", |namespace| {
         let mut engine = manifests::counter_engine(namespace.cluster(), ENGINE);
         let class = &mut engine["spec"]["agents"][0];
@@ -25,7 +25,7 @@ fn it_is_final_or_skipped_by_annotation_or_policy_while_reads_go_on() -> Result<
         ]);
         namespace.apply(&engine.to_string())?;
         namespace.apply(&manifests::counters(ENGINE, 3).to_string())?;
-        let agents = namespace.wait_agents(ENGINE, 3, LIMIT)?;
+        let agents = namespace.wait_agents(ENGINE, 3, TIMEOUT)?;
         let proxy = agents[0].replicated();
         let reply = post(&proxy, "/refuse/quota", "quota")?;
         ensure!(reply.status == 429 && reply.header("decree-position").is_some(), "{reply:?}");
@@ -33,7 +33,7 @@ fn it_is_final_or_skipped_by_annotation_or_policy_while_reads_go_on() -> Result<
         let reply = post(&proxy, "/refuse/forever", "first")?;
         ensure!(reply.status == 504, "{reply:?}");
         let words = ["(POST /refuse/forever)", "status 429", "finalStatuses", "kubectl"];
-        let message = namespace.wait_engine_message(ENGINE, "AgentOverdue", &words, LIMIT)?;
+        let message = namespace.wait_engine_message(ENGINE, "AgentOverdue", &words, TIMEOUT)?;
         println!("{message}");
         namespace.cluster().shell(message.split('`').nth(1).context("find the command")?)?;
         expect_skip(&agents, "first")?;
@@ -41,9 +41,9 @@ fn it_is_final_or_skipped_by_annotation_or_policy_while_reads_go_on() -> Result<
         engine["spec"]["agents"][0]["app"]["onPoison"] = json!("Skip");
         namespace.apply(&engine.to_string())?;
         expect_skip(&agents, "second")?;
-        let reply = proxy.send_until_answered(&request("/increment", "after"), LIMIT).last?;
+        let reply = proxy.send_with_retries(&request("/increment", "after"), TIMEOUT).last?;
         ensure!(reply.json()?["count"] == 1, "{reply:?}");
-        namespace.wait_equal_digests(&agents, LIMIT).map(drop)
+        namespace.wait_equal_digests(&agents, TIMEOUT).map(drop)
     })
 }
 
@@ -58,7 +58,7 @@ fn post(proxy: &Client, path: &str, id: &str) -> Result<Reply> {
 
 /// Repeats a refused command until it is reported as skipped. Every agent must serve reads all the while.
 fn expect_skip(agents: &[Agent], id: &str) -> Result<()> {
-    let deadline = std::time::Instant::now() + LIMIT;
+    let deadline = std::time::Instant::now() + TIMEOUT;
     loop {
         agents.iter().try_for_each(|agent| agent.replicated().get_json("/count").map(drop))?;
         let reply = post(&agents[0].replicated(), "/refuse/forever", id)?;

@@ -11,19 +11,19 @@ use decree_e2e::{Namespace, TestCluster};
 use serde_json::{Value, json};
 
 const ENGINE: &str = "policy";
-const LIMIT: Duration = Duration::from_secs(60);
-const START: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn one_budget_keeps_agents_from_being_evicted_at_once() -> Result<()> {
+fn exactly_one_disruption_budget_prevents_evicting_all_agents_at_once() -> Result<()> {
     TestCluster::of_test()?.in_namespace("budget", |namespace| {
         namespace.apply(&manifests::opa_engine(namespace.cluster(), ENGINE).to_string())?;
         namespace.apply(&manifests::opa(ENGINE, 2).to_string())?;
-        let agents = namespace.wait_agents(ENGINE, 2, START)?;
+        let agents = namespace.wait_agents(ENGINE, 2, START_TIMEOUT)?;
         let budget = format!("decree-{ENGINE}.opa");
         let counts_both = |budget: &str| {
-            namespace.wait(&format!("budget {budget} to count both"), LIMIT, || {
+            namespace.wait(&format!("budget {budget} to count both"), TIMEOUT, || {
                 let found = namespace.get_json("poddisruptionbudget", budget)?;
                 ensure!(found["status"]["currentHealthy"] == 2, "{}", found["status"]);
                 Ok(Some(found))
@@ -39,27 +39,27 @@ fn one_budget_keeps_agents_from_being_evicted_at_once() -> Result<()> {
         };
         ensure!(refusal.contains("disruption budget"), "{refusal}");
         println!("the second eviction: {}", refusal.lines().last().unwrap_or_default());
-        namespace.wait_agents(ENGINE, 2, START)?;
+        namespace.wait_agents(ENGINE, 2, START_TIMEOUT)?;
 
         // Decree must remove its budget, because evictions fail for a pod that two budgets select.
-        let own = json!({
+        let user_budget = json!({
             "apiVersion": "policy/v1", "kind": "PodDisruptionBudget", "metadata": {"name": "own"},
             "spec": {"minAvailable": 1, "selector": {"matchLabels": {"app": ENGINE}}},
         });
-        namespace.apply(&own.to_string())?;
-        let condition = namespace.wait_engine_reason(ENGINE, "OtherDisruptionBudget", LIMIT)?;
+        namespace.apply(&user_budget.to_string())?;
+        let condition = namespace.wait_engine_reason(ENGINE, "OtherDisruptionBudget", TIMEOUT)?;
         println!("{}", condition["message"]);
         ensure!(message_of(&condition).contains("PodDisruptionBudget own selects"), "{condition}");
-        namespace.wait("Decree's budget to be deleted", LIMIT, || {
+        namespace.wait("Decree's budget to be deleted", TIMEOUT, || {
             ensure!(names(namespace, "poddisruptionbudget")? == ["own"], "it still exists");
             Ok(Some(()))
         })?;
-        let agents = namespace.wait_agents(ENGINE, 2, START)?;
+        let agents = namespace.wait_agents(ENGINE, 2, START_TIMEOUT)?;
         counts_both("own")?;
         evict(namespace, &agents[0].pod).context("evict a pod that one budget selects")?;
         namespace.kubectl(&["delete", "poddisruptionbudget", "own"])?;
         wait_no_condition(namespace, "OtherDisruptionBudget")?;
-        namespace.wait("Decree's budget to be recreated", LIMIT, || {
+        namespace.wait("Decree's budget to be recreated", TIMEOUT, || {
             ensure!(names(namespace, "poddisruptionbudget")? == [budget.as_str()], "it does not exist");
             Ok(Some(()))
         })
@@ -68,12 +68,12 @@ fn one_budget_keeps_agents_from_being_evicted_at_once() -> Result<()> {
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn what_leads_around_the_log_or_is_outdated_is_named() -> Result<()> {
+fn services_that_bypass_the_log_and_outdated_pods_are_reported() -> Result<()> {
     TestCluster::of_test()?.in_namespace("around", |namespace| {
         let mut engine = manifests::opa_engine(namespace.cluster(), ENGINE);
         namespace.apply(&engine.to_string())?;
         namespace.apply(&manifests::opa(ENGINE, 1).to_string())?;
-        let agents = namespace.wait_agents(ENGINE, 1, START)?;
+        let agents = namespace.wait_agents(ENGINE, 1, START_TIMEOUT)?;
         let service = |name: &str, target: Value| {
             json!({
                 "apiVersion": "v1", "kind": "Service", "metadata": {"name": name},
@@ -82,7 +82,7 @@ fn what_leads_around_the_log_or_is_outdated_is_named() -> Result<()> {
         };
         namespace.apply(&service("named", json!("http")).to_string())?;
         namespace.apply(&service("numbered", json!(manifests::OPA_PORT)).to_string())?;
-        let condition = namespace.wait_engine_reason(ENGINE, "Bypassed", LIMIT)?;
+        let condition = namespace.wait_engine_reason(ENGINE, "Bypassed", TIMEOUT)?;
         println!("{}", condition["message"]);
         ensure!(message_of(&condition).contains("Service numbered"), "{condition}");
         ensure!(!message_of(&condition).contains("Service named"), "{condition}");
@@ -92,21 +92,21 @@ fn what_leads_around_the_log_or_is_outdated_is_named() -> Result<()> {
         // The test cluster does not enforce NetworkPolicies, so only the object can be checked.
         engine["spec"]["agents"][0]["replicate"]["isolate"] = json!(true);
         namespace.apply(&engine.to_string())?;
-        let policy = namespace.wait("a NetworkPolicy", LIMIT, || {
+        let policy = namespace.wait("a NetworkPolicy", TIMEOUT, || {
             namespace.get_json("networkpolicy", &format!("decree-{ENGINE}.opa")).map(Some)
         })?;
         let ports = policy["spec"]["ingress"][0]["ports"].to_string();
         ensure!(ports.contains("8180") && ports.contains("8182") && !ports.contains("8181"), "{ports}");
         engine["spec"]["agents"][0]["replicate"]["isolate"] = json!(false);
         namespace.apply(&engine.to_string())?;
-        namespace.wait("no NetworkPolicy", LIMIT, || {
+        namespace.wait("no NetworkPolicy", TIMEOUT, || {
             ensure!(names(namespace, "networkpolicy")?.is_empty(), "it still exists");
             Ok(Some(()))
         })?;
 
         engine["spec"]["agents"][0]["app"]["port"] = json!(manifests::OPA_PORT + 1);
         namespace.apply(&engine.to_string())?;
-        let condition = namespace.wait_engine_reason(ENGINE, "PodsOutdated", LIMIT)?;
+        let condition = namespace.wait_engine_reason(ENGINE, "PodsOutdated", TIMEOUT)?;
         println!("{}", condition["message"]);
         ensure!(
             message_of(&condition).contains(&agents[0].pod) && message_of(&condition).contains("app.port"),
@@ -124,29 +124,29 @@ fn pods_without_a_sidecar_are_found_and_replaced() -> Result<()> {
     TestCluster::of_test()?.in_namespace("uninjected", |namespace| {
         let label = format!("{}={ENGINE}", manifests::ENGINE_LABEL);
         namespace.apply(&manifests::recorder_engine(namespace.cluster(), ENGINE).to_string())?;
-        namespace.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
+        namespace.wait_engine(ENGINE, "Ready", "True", TIMEOUT)?;
         let mut deployment = manifests::recorders(ENGINE, 1, &[]);
         unlabelled(&mut deployment["spec"]["template"]);
-        let mut lone = manifests::recorder_pod(ENGINE);
-        unlabelled(&mut lone);
-        lone["metadata"]["labels"] = json!({"app": "lone"});
+        let mut ownerless = manifests::recorder_pod(ENGINE);
+        unlabelled(&mut ownerless);
+        ownerless["metadata"]["labels"] = json!({"app": "lone"});
         namespace.apply(&deployment.to_string())?;
-        namespace.apply(&lone.to_string())?;
-        let owned = pod_name(&namespace.wait_ready_pods(&format!("app={ENGINE}"), 1, START)?[0])?;
-        namespace.wait_ready_pods("app=lone", 1, START)?;
+        namespace.apply(&ownerless.to_string())?;
+        let owned = pod_name(&namespace.wait_ready_pods(&format!("app={ENGINE}"), 1, START_TIMEOUT)?[0])?;
+        namespace.wait_ready_pods("app=lone", 1, START_TIMEOUT)?;
 
         // Simulates a pod that started while the webhook was unavailable.
         namespace.kubectl(&["label", "pod", "lone", &label])?;
-        let condition = namespace.wait_engine_reason(ENGINE, "BareAgents", LIMIT)?;
+        let condition = namespace.wait_engine_reason(ENGINE, "BareAgents", TIMEOUT)?;
         println!("{}", condition["message"]);
         ensure!(message_of(&condition).contains("lone"), "{condition}");
         let engine = namespace.get_json("decisionengine", ENGINE)?;
         ensure!(engine["status"]["agents"]["summary"] == "0/1", "{}", engine["status"]["agents"]);
 
         namespace.kubectl(&["label", "pod", &owned, &label])?;
-        let event = namespace.wait_event(&owned, "evicted by Decree", LIMIT)?;
+        let event = namespace.wait_event(&owned, "evicted by Decree", TIMEOUT)?;
         println!("{}: {}", event["reason"], event["message"]);
-        namespace.wait("a replacement pod", START, || {
+        namespace.wait("a replacement pod", START_TIMEOUT, || {
             let pods = namespace.list_json("pods", &format!("app={ENGINE}"))?;
             ensure!(pods.iter().all(|pod| pod["metadata"]["name"] != owned.as_str()), "{owned} still exists");
             Ok(Some(()))
@@ -162,25 +162,25 @@ fn pods_without_a_sidecar_are_found_and_replaced() -> Result<()> {
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn what_outlives_its_container_is_evicted_and_a_lone_pod_is_reported() -> Result<()> {
+fn a_pod_with_leftover_state_is_evicted_or_reported_if_it_has_no_owner() -> Result<()> {
     TestCluster::of_test()?.in_namespace("evicted", |namespace| {
         namespace.apply(&manifests::counter_engine(namespace.cluster(), ENGINE).to_string())?;
         let deployment = manifests::counters_on_disk(ENGINE, 2);
-        let mut lone = deployment["spec"]["template"].clone();
-        lone["apiVersion"] = json!("v1");
-        lone["kind"] = json!("Pod");
-        lone["metadata"]["name"] = json!("lone");
-        lone["metadata"]["labels"]["app"] = json!("lone");
+        let mut ownerless = deployment["spec"]["template"].clone();
+        ownerless["apiVersion"] = json!("v1");
+        ownerless["kind"] = json!("Pod");
+        ownerless["metadata"]["name"] = json!("lone");
+        ownerless["metadata"]["labels"]["app"] = json!("lone");
         namespace.apply(&deployment.to_string())?;
-        namespace.apply(&lone.to_string())?;
-        let agents = namespace.wait_agents(ENGINE, 3, START)?;
+        namespace.apply(&ownerless.to_string())?;
+        let agents = namespace.wait_agents(ENGINE, 3, START_TIMEOUT)?;
         let owned: Vec<&str> =
             agents.iter().map(|agent| agent.pod.as_str()).filter(|pod| *pod != "lone").collect();
         let group = |pod: &str| format!("decree.{}.{ENGINE}.{pod}", namespace.name());
         let groups = || namespace.cluster().kafka_tool("kafka-consumer-groups", &["--list"], None);
-        namespace.wait("a consumer group for each agent", LIMIT, || {
-            let there = groups()?;
-            ensure!(agents.iter().all(|agent| there.contains(&group(&agent.pod))), "{there}");
+        namespace.wait("a consumer group for each agent", TIMEOUT, || {
+            let listed = groups()?;
+            ensure!(agents.iter().all(|agent| listed.contains(&group(&agent.pod))), "{listed}");
             Ok(Some(()))
         })?;
 
@@ -188,7 +188,7 @@ fn what_outlives_its_container_is_evicted_and_a_lone_pod_is_reported() -> Result
         let client = namespace.service_client(ENGINE)?;
         for number in 0..3 {
             let request = Request::post_token("/increment", &format!("one-{number}"));
-            client.send_until_answered(&request, LIMIT).last?;
+            client.send_with_retries(&request, TIMEOUT).last?;
         }
         for agent in &agents {
             agent.read_after_barrier("/count")?;
@@ -197,31 +197,31 @@ fn what_outlives_its_container_is_evicted_and_a_lone_pod_is_reported() -> Result
             namespace.kill_container(pod, "counter", "SIGKILL")?;
         }
         for pod in &owned {
-            let event = namespace.wait_event(pod, "evicted by Decree", START)?;
+            let event = namespace.wait_event(pod, "evicted by Decree", START_TIMEOUT)?;
             println!("{}: {}", event["reason"], event["message"]);
         }
-        namespace.wait("replacements for both pods", START, || {
+        namespace.wait("replacements for both pods", START_TIMEOUT, || {
             let engine = namespace.get_json("decisionengine", ENGINE)?;
             ensure!(engine["status"]["agents"]["summary"] == "3/3", "{}", engine["status"]);
             let pods = names(namespace, "pods")?;
             ensure!(owned.iter().all(|pod| !pods.contains(&(*pod).to_owned())), "{pods:?}");
             Ok(Some(()))
         })?;
-        namespace.wait("their consumer groups to be deleted", LIMIT, || {
-            let there = groups()?;
-            ensure!(owned.iter().all(|pod| !there.contains(&group(pod))), "{there}");
-            ensure!(there.contains(&group("lone")), "{there}");
+        namespace.wait("their consumer groups to be deleted", TIMEOUT, || {
+            let listed = groups()?;
+            ensure!(owned.iter().all(|pod| !listed.contains(&group(pod))), "{listed}");
+            ensure!(listed.contains(&group("lone")), "{listed}");
             Ok(Some(()))
         })?;
 
         namespace.kill_container("lone", "counter", "SIGKILL")?;
-        let condition = namespace.wait_engine_reason(ENGINE, "EvictionCalledFor", LIMIT)?;
+        let condition = namespace.wait_engine_reason(ENGINE, "EvictionCalledFor", TIMEOUT)?;
         println!("{}", condition["message"]);
         ensure!(
             message_of(&condition).contains("lone") && message_of(&condition).contains("no controller"),
             "{condition}"
         );
-        namespace.wait_event("lone", "no controller owns the pod", LIMIT)?;
+        namespace.wait_event("lone", "no controller owns the pod", TIMEOUT)?;
         ensure!(
             namespace.get_json("pod", "lone")?["metadata"]["deletionTimestamp"].is_null(),
             "the pod without an owner is terminating"
@@ -242,7 +242,7 @@ fn evict(namespace: &Namespace, pod: &str) -> Result<()> {
 }
 
 fn wait_no_condition(namespace: &Namespace, condition: &str) -> Result<()> {
-    namespace.wait(&format!("no condition {condition}"), LIMIT, || {
+    namespace.wait(&format!("no condition {condition}"), TIMEOUT, || {
         let engine = namespace.get_json("decisionengine", ENGINE)?;
         ensure!(status_of(&engine, condition).is_none(), "{}", engine["status"]["conditions"]);
         Ok(Some(()))

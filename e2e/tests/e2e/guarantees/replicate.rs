@@ -22,7 +22,7 @@ const CHANGES: usize = 500;
 const DELETE_AFTER: usize = 150;
 const QUERIES: u64 = 50;
 /// Retry limit for a query, which a sidecar may reject temporarily.
-const ANSWERED: Duration = Duration::from_secs(30);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Interval between a client's changes, so that the load outlasts the pod's deletion.
 const PACE: Duration = Duration::from_millis(150);
 
@@ -43,7 +43,7 @@ fn every_acknowledged_change_is_in_every_pod() -> Result<()> {
 
         let agents = namespace.wait_agents(ENGINE, 3, Duration::from_secs(120))?;
         compare_with_history(&agents, &history)?;
-        compare_answers(&agents, seed)?;
+        compare_responses(&agents, seed)?;
         let digest = namespace.wait_equal_digests(&agents, Duration::from_secs(30))?;
         println!("all three: {digest}");
         namespace.wait_reported_digests_equal(ENGINE, Duration::from_secs(60))
@@ -103,32 +103,32 @@ fn compare_with_history(agents: &[Agent], history: &History) -> Result<()> {
 }
 
 /// Sends the same policy queries and reads to every agent and compares the responses.
-fn compare_answers(agents: &[Agent], seed: u64) -> Result<()> {
-    let mut dice = SeededRng::new(seed);
+fn compare_responses(agents: &[Agent], seed: u64) -> Result<()> {
+    let mut rng = SeededRng::new(seed);
     for _ in 0..QUERIES {
-        let query = query(&mut dice);
-        let answers = agents
+        let query = query(&mut rng);
+        let responses = agents
             .iter()
-            .map(|agent| agent.replicated().send_until_answered(&query, ANSWERED).last?.json())
+            .map(|agent| agent.replicated().send_with_retries(&query, RESPONSE_TIMEOUT).last?.json())
             .collect::<Result<Vec<Value>>>()
             .with_context(|| format!("send {query:?}"))?;
-        ensure!(answers.iter().all(|answer| *answer == answers[0]), "{query:?}: {answers:?}");
+        ensure!(responses.iter().all(|response| *response == responses[0]), "{query:?}: {responses:?}");
     }
     println!("{QUERIES} queries returned identical responses");
     Ok(())
 }
 
-fn query(dice: &mut SeededRng) -> Request {
-    let client = dice.throw(CLIENTS as u64);
-    let path = match dice.throw(3) {
+fn query(rng: &mut SeededRng) -> Request {
+    let client = rng.below(CLIENTS as u64);
+    let path = match rng.below(3) {
         0 => {
-            let input = json!({"input": {"token": format!("c{client}-{}", dice.throw(60))}});
+            let input = json!({"input": {"token": format!("c{client}-{}", rng.below(60))}});
             let headers = vec![("content-type", "application/json".to_owned())];
             let path = "/v1/data/decide".to_owned();
             return Request { method: "POST", path, headers, body: input.to_string(), ..Request::default() };
         }
-        1 => format!("/v1/data/clients/c{client}/k{}", dice.throw(6)),
-        _ => format!("/v1/data/c{client}_p{}", dice.throw(3)),
+        1 => format!("/v1/data/clients/c{client}/k{}", rng.below(6)),
+        _ => format!("/v1/data/c{client}_p{}", rng.below(3)),
     };
     Request { method: "GET", path, ..Request::default() }
 }

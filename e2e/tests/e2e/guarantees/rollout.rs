@@ -24,11 +24,11 @@ fn a_rollout_under_load_loses_nothing() -> Result<()> {
         let service = namespace.service_client(ENGINE)?;
         load::prepare(&service)?;
 
-        let over = AtomicBool::new(false);
+        let stop = AtomicBool::new(false);
         let write = |number: usize| {
             let mut writer = Writer::new(&service, number, 0);
             let mut slowest = Duration::ZERO;
-            while !over.load(Ordering::SeqCst) {
+            while !stop.load(Ordering::SeqCst) {
                 let start = Instant::now();
                 writer.append();
                 slowest = slowest.max(start.elapsed());
@@ -43,7 +43,7 @@ fn a_rollout_under_load_loses_nothing() -> Result<()> {
             let rolled_out = namespace
                 .kubectl(&["rollout", "restart", &deployment])
                 .and_then(|_| namespace.kubectl(&["rollout", "status", &deployment, "--timeout=240s"]));
-            over.store(true, Ordering::SeqCst);
+            stop.store(true, Ordering::SeqCst);
             let writers: Result<Vec<_>> = threads
                 .into_iter()
                 .map(|thread| thread.join().map_err(|_| anyhow!("a client panicked")))

@@ -12,37 +12,37 @@ use decree_wire::position::EngineName;
 use decree_wire::settings::{Dedup, Settings};
 use serde_json::{Value, json};
 
-use super::credentials::lives;
+use super::credentials::restart_counts;
 
 const ENGINE: &str = "ledger";
 const REBUILT: &str = "rebuilt";
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn a_changed_digest_is_one_more_settings_entry() -> Result<()> {
+fn changing_the_digest_mode_appends_a_settings_entry() -> Result<()> {
     TestCluster::of_test()?.in_namespace("settings", |namespace| {
         let mut engine = manifests::recorder_engine(namespace.cluster(), ENGINE);
         namespace.apply(&engine.to_string())?;
-        namespace.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
-        let first = in_force(namespace, -1)?;
+        namespace.wait_engine(ENGINE, "Ready", "True", TIMEOUT)?;
+        let first = wait_settings_position(namespace, -1)?;
         namespace.apply(&manifests::recorders(ENGINE, 1, &[]).to_string())?;
         namespace.wait_agents(ENGINE, 1, Duration::from_secs(120))?;
         for digest in ["Status", "None"] {
-            let before = in_force(namespace, -1)?;
+            let before = wait_settings_position(namespace, -1)?;
             engine["spec"]["agents"][0]["digest"] = json!(digest);
             namespace.apply(&engine.to_string())?;
-            let after = in_force(namespace, before)?;
+            let after = wait_settings_position(namespace, before)?;
             println!("digest {digest}: settings at {before}, then at {after}");
         }
         ensure!(first == 0, "the log did not begin with its settings: {first}");
-        namespace.wait_agents(ENGINE, 1, LIMIT).map(drop)
+        namespace.wait_agents(ENGINE, 1, TIMEOUT).map(drop)
     })
 }
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn an_idempotent_rule_has_a_command_in_doubt_delivered_again() -> Result<()> {
+fn an_in_doubt_command_is_redelivered_if_its_rule_is_idempotent() -> Result<()> {
     TestCluster::of_test()?.in_namespace("idempotent", |namespace| {
         let mut engine = manifests::counter_engine(namespace.cluster(), ENGINE);
         engine["spec"]["agents"][0]["replicate"]["rules"] = json!([
@@ -52,11 +52,11 @@ fn an_idempotent_rule_has_a_command_in_doubt_delivered_again() -> Result<()> {
         namespace.apply(&engine.to_string())?;
         namespace.apply(&manifests::counters(ENGINE, 2).to_string())?;
         let agents = namespace.wait_agents(ENGINE, 2, Duration::from_secs(120))?;
-        let begun = lives(namespace)?;
+        let initial_restarts = restart_counts(namespace)?;
         let service = namespace.service_client(ENGINE)?;
         for (path, token) in [("/increment", "before"), ("/garble", "doubtful"), ("/increment", "behind")] {
             let request = Request::post_token(path, token);
-            let reply = service.send_until_answered(&request, LIMIT).last?;
+            let reply = service.send_with_retries(&request, TIMEOUT).last?;
             ensure!(reply.status == 200, "{token} returned {reply:?}");
         }
         for agent in &agents {
@@ -66,32 +66,35 @@ fn an_idempotent_rule_has_a_command_in_doubt_delivered_again() -> Result<()> {
             println!("{}: {tally}", agent.pod);
             ensure!(tally["doubts"] == 1 && tally["redelivered"] == 1 && tally["rebuilds"] == 0, "{tally}");
         }
-        namespace.wait_equal_digests(&agents, LIMIT)?;
-        ensure!(lives(namespace)? == begun, "a pod was recreated, or a container restarted");
+        namespace.wait_equal_digests(&agents, TIMEOUT)?;
+        ensure!(
+            restart_counts(namespace)? == initial_restarts,
+            "a pod was recreated, or a container restarted"
+        );
         Ok(())
     })
 }
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn somebodys_topic_becomes_the_log_where_the_spec_says_so() -> Result<()> {
+fn an_existing_topic_is_adopted_only_if_the_spec_allows_it() -> Result<()> {
     TestCluster::of_test()?.in_namespace("adopt", |namespace| {
         let commands = "ce_specversion:1.0\tone\nce_specversion:1.0\ttwo\n";
-        let begun = format!("{}\n{commands}", settings_of(namespace.name(), REBUILT, "lost")?);
+        let with_settings = format!("{}\n{commands}", settings_of(namespace.name(), REBUILT, "lost")?);
         // One topic that belongs to no engine, and one from an engine whose cluster was lost.
-        let logs = [(ENGINE, commands, Value::Null), (REBUILT, begun.as_str(), json!("lost"))];
+        let logs = [(ENGINE, commands, Value::Null), (REBUILT, with_settings.as_str(), json!("lost"))];
         for (name, records, _) in &logs {
             adopt(namespace, name, records)?;
         }
         for (name, _, uid) in &logs {
-            let adopted = namespace.wait_engine(name, "Ready", "True", LIMIT)?;
+            let adopted = namespace.wait_engine(name, "Ready", "True", TIMEOUT)?;
             let topic = &adopted["status"]["topic"];
             ensure!(topic["created"] == false && topic["cluster"] == *uid, "{topic}");
             namespace.apply(&manifests::recorders(name, 1, &[]).to_string())?;
         }
         for (name, ..) in &logs {
             let agents = namespace.wait_agents(name, 1, Duration::from_secs(120))?;
-            agents[0].wait_recorded(2, LIMIT)?;
+            agents[0].wait_recorded(2, TIMEOUT)?;
         }
         Ok(())
     })
@@ -107,7 +110,7 @@ fn adopt(namespace: &Namespace, name: &str, records: &str) -> Result<()> {
     cluster.kafka_tool("kafka-console-producer", &arguments, Some(records))?;
     let mut engine = manifests::recorder_engine(cluster, name);
     namespace.apply(&engine.to_string())?;
-    let condition = namespace.wait_engine_reason(name, "TopicConflict", LIMIT)?;
+    let condition = namespace.wait_engine_reason(name, "TopicConflict", TIMEOUT)?;
     ensure!(condition.to_string().contains("topic.adopt"), "{condition}");
     engine["spec"]["kafka"]["topic"] = json!({"adopt": true});
     engine["metadata"]["annotations"] = json!({"decree.dev/accept-new-log": "lost"});
@@ -131,8 +134,8 @@ fn settings_of(namespace: &str, engine: &str, uid: &str) -> Result<String> {
 }
 
 /// Waits until the active settings entry is past `after`, and returns its position.
-fn in_force(namespace: &Namespace, after: i64) -> Result<i64> {
-    namespace.wait("the active settings entry", LIMIT, || {
+fn wait_settings_position(namespace: &Namespace, after: i64) -> Result<i64> {
+    namespace.wait("the active settings entry", TIMEOUT, || {
         let engine = namespace.get_json("decisionengine", ENGINE)?;
         let position = engine["status"]["topic"]["settings"]["position"].as_i64();
         Ok(position.filter(|position| *position > after))

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use decree_e2e::client::{Client, Request};
-use decree_e2e::fixtures::agents::{Agent, ensure_once_and_alike};
+use decree_e2e::fixtures::agents::{Agent, ensure_same_commands_once};
 use decree_e2e::fixtures::manifests;
 use decree_e2e::{Namespace, TestCluster};
 use decree_wire::pod::{CONTAINER, port};
@@ -14,31 +14,31 @@ use serde_json::Value;
 
 const ENGINE: &str = "ledger";
 const RECORDER: &str = "recorder";
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Minimum number of kills. More follow until the sidecar resumes once, because any kill can interrupt a
 /// delivery.
 const KILLS: usize = 3;
-const MOST_KILLS: usize = 10;
+const MAX_KILLS: usize = 10;
 /// Interval between commands. Most kills then fall between deliveries, as under ordinary load.
 const PACE: Duration = Duration::from_millis(60);
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn a_killed_sidecar_goes_on() -> Result<()> {
+fn a_killed_sidecar_resumes_without_repeating_a_command() -> Result<()> {
     TestCluster::of_test()?.in_namespace("crash", |namespace| {
         let agents = two_agents(namespace)?;
         let proposer = &agents[1];
-        let way = namespace.forward(&proposer.pod, port::API)?;
-        let over = AtomicBool::new(false);
+        let forward = namespace.forward(&proposer.pod, port::API)?;
+        let stop = AtomicBool::new(false);
         let (kills, proposed) = std::thread::scope(|scope| {
-            let flow = scope.spawn(|| propose_until(&over, &way.client()));
+            let load = scope.spawn(|| propose_until(&stop, &forward.client()));
             let kills = kill_repeatedly(namespace, &agents[0]);
-            over.store(true, Ordering::SeqCst);
-            (kills, flow.join().map_err(|_| anyhow!("the proposer panicked")))
+            stop.store(true, Ordering::SeqCst);
+            (kills, load.join().map_err(|_| anyhow!("the proposer panicked")))
         });
         let (resumed, proposed) = (kills?, proposed??);
-        agents.iter().try_for_each(|agent| agent.wait_recorded(proposed, LIMIT).map(drop))?;
-        ensure_once_and_alike(&agents)?;
+        agents.iter().try_for_each(|agent| agent.wait_recorded(proposed, TIMEOUT).map(drop))?;
+        ensure_same_commands_once(&agents)?;
         ensure!(resumed > 0, "every kill interrupted a delivery");
         println!("{proposed} commands; the sidecar was killed and resumed {resumed} times");
         Ok(())
@@ -47,7 +47,7 @@ fn a_killed_sidecar_goes_on() -> Result<()> {
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn a_delivery_in_doubt_is_never_repeated_to_the_same_life() -> Result<()> {
+fn an_in_doubt_delivery_is_never_repeated_to_the_same_application_instance() -> Result<()> {
     TestCluster::of_test()?.in_namespace("doubt", |namespace| {
         let agents = two_agents(namespace)?;
         let killed = &agents[0];
@@ -56,14 +56,14 @@ fn a_delivery_in_doubt_is_never_repeated_to_the_same_life() -> Result<()> {
         namespace.cluster().kafka_tool("kafka-console-producer", &["--topic", &topic], Some(lines))?;
 
         let application = Client::new(format!("http://{}:{}", killed.address, manifests::RECORDER_PORT));
-        let begun = || application.get_json("/healthz");
-        namespace.wait("a delivery in flight", LIMIT, || {
-            let health = begun()?;
+        let get_health = || application.get_json("/healthz");
+        namespace.wait("a delivery in flight", TIMEOUT, || {
+            let health = get_health()?;
             ensure!(health["begun"] == 1 && health["recorded"] == 0, "{health}");
             Ok(Some(()))
         })?;
         namespace.kill_container(&killed.pod, CONTAINER, "SIGKILL")?;
-        let replica = namespace.wait("the agent to request a restart", LIMIT, || {
+        let replica = namespace.wait("the agent to request a restart", TIMEOUT, || {
             let replica = killed.replica()?;
             ensure!(replica["callsFor"] == "ContainerRestart", "{replica}");
             Ok(Some(replica))
@@ -72,23 +72,26 @@ fn a_delivery_in_doubt_is_never_repeated_to_the_same_life() -> Result<()> {
         ensure!(replica["trouble"]["reason"] == "ApplicationStateUnknown", "unexpected reason: {replica}");
 
         // Until its restart, this instance must receive neither the second command nor the first one again.
-        let mut most = 0;
+        let mut max_deliveries = 0;
         namespace.wait("the kubelet to restart the application", Duration::from_secs(120), || {
-            let health = begun();
+            let health = get_health();
             if restarts(namespace, &killed.pod, "containerStatuses", RECORDER)? > 0 {
                 return Ok(Some(()));
             }
-            most = most.max(health?["begun"].as_u64().unwrap_or(u64::MAX));
+            max_deliveries = max_deliveries.max(health?["begun"].as_u64().unwrap_or(u64::MAX));
             Ok(None)
         })?;
-        ensure!(most == 1, "the application received more commands while in doubt: {most} deliveries");
+        ensure!(
+            max_deliveries == 1,
+            "the application received more commands while in doubt: {max_deliveries} deliveries"
+        );
         for agent in &agents {
             agent.wait_recorded(2, Duration::from_secs(180))?;
         }
-        ensure_once_and_alike(&agents)?;
+        ensure_same_commands_once(&agents)?;
         let tally = &killed.replica()?["tally"];
         ensure!(tally["doubts"] == 1 && tally["rebuilds"] == 1, "{tally}");
-        namespace.wait_agents(ENGINE, 2, LIMIT).map(drop)
+        namespace.wait_agents(ENGINE, 2, TIMEOUT).map(drop)
     })
 }
 
@@ -98,9 +101,9 @@ fn two_agents(namespace: &Namespace) -> Result<Vec<Agent>> {
     namespace.wait_agents(ENGINE, 2, Duration::from_secs(120))
 }
 
-fn propose_until(over: &AtomicBool, api: &Client) -> Result<usize> {
+fn propose_until(stop: &AtomicBool, api: &Client) -> Result<usize> {
     let mut proposed = 0;
-    while !over.load(Ordering::SeqCst) {
+    while !stop.load(Ordering::SeqCst) {
         let request = Request {
             method: "POST",
             path: "/v1/commands".to_owned(),
@@ -108,7 +111,7 @@ fn propose_until(over: &AtomicBool, api: &Client) -> Result<usize> {
             body: format!("{{\"number\":{proposed}}}"),
             ..Request::default()
         };
-        let reply = api.send_until_answered(&request, LIMIT).last?;
+        let reply = api.send_with_retries(&request, TIMEOUT).last?;
         ensure!(reply.status == 200, "{request:?} returned {reply:?}");
         proposed += 1;
         std::thread::sleep(PACE);
@@ -119,14 +122,14 @@ fn propose_until(over: &AtomicBool, api: &Client) -> Result<usize> {
 /// Kills the sidecar repeatedly, and returns how often it resumed without a rebuild.
 fn kill_repeatedly(namespace: &Namespace, agent: &Agent) -> Result<usize> {
     let mut resumed = 0;
-    for kill in 1..=MOST_KILLS {
+    for kill in 1..=MAX_KILLS {
         if kill > KILLS && resumed > 0 {
             break;
         }
         let before = agent.recorded()?.len();
         namespace
-            .wait("commands to flow", LIMIT, || Ok((agent.recorded()?.len() > before + 5).then_some(())))?;
-        if goes_on_after_kill(namespace, agent)? {
+            .wait("commands to flow", TIMEOUT, || Ok((agent.recorded()?.len() > before + 5).then_some(())))?;
+        if resumes_after_kill(namespace, agent)? {
             resumed += 1;
         } else {
             println!("kill {kill} interrupted a delivery: the application was restarted and rebuilt");
@@ -136,7 +139,7 @@ fn kill_repeatedly(namespace: &Namespace, agent: &Agent) -> Result<usize> {
 }
 
 /// Returns whether the sidecar resumed with the same application instance.
-fn goes_on_after_kill(namespace: &Namespace, agent: &Agent) -> Result<bool> {
+fn resumes_after_kill(namespace: &Namespace, agent: &Agent) -> Result<bool> {
     let (before, rebuilds) = (sidecar_restarts(namespace, agent)?, rebuilds(agent)?);
     namespace.kill_container(&agent.pod, CONTAINER, "SIGKILL")?;
     let at_kill = agent.recorded()?.len();

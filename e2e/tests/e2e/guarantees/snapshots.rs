@@ -13,37 +13,37 @@ use fixture::{Application, ENGINE, Engine, TIMEOUT};
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn compacted_commands_with_raft() -> Result<()> {
+fn a_command_snapshot_restores_the_replayed_state_with_raft() -> Result<()> {
     restores(Application::OpaInMemory, Backend::Raft)
 }
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn compacted_commands_with_kafka() -> Result<()> {
+fn a_command_snapshot_restores_the_replayed_state_with_kafka() -> Result<()> {
     restores(Application::OpaInMemory, Backend::Kafka)
 }
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn a_volume_with_raft() -> Result<()> {
+fn a_volume_snapshot_restores_the_replayed_state_with_raft() -> Result<()> {
     restores(Application::OpaOnDisk, Backend::Raft)
 }
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn a_volume_with_kafka() -> Result<()> {
+fn a_volume_snapshot_restores_the_replayed_state_with_kafka() -> Result<()> {
     restores(Application::OpaOnDisk, Backend::Kafka)
 }
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn endpoints_with_raft() -> Result<()> {
+fn an_http_snapshot_restores_the_replayed_state_with_raft() -> Result<()> {
     restores(Application::Counter, Backend::Raft)
 }
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn endpoints_with_kafka() -> Result<()> {
+fn an_http_snapshot_restores_the_replayed_state_with_kafka() -> Result<()> {
     restores(Application::Counter, Backend::Kafka)
 }
 

@@ -12,11 +12,11 @@ use serde_json::Value;
 const ENGINE: &str = "ledger";
 /// Detection takes seconds, but starts over if the other agent's heartbeats also pause. The limit stays under
 /// the minute after which the kubelet restarts a stopped sidecar.
-const LIMIT: Duration = Duration::from_secs(45);
+const TIMEOUT: Duration = Duration::from_secs(45);
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn a_silent_agent_is_suspect_until_it_is_heard() -> Result<()> {
+fn an_agent_is_suspect_until_its_heartbeats_resume() -> Result<()> {
     TestCluster::of_test()?.in_namespace("suspect", |namespace| {
         namespace.apply(&manifests::recorder_engine(namespace.cluster(), ENGINE).to_string())?;
         namespace.apply(&manifests::recorders(ENGINE, 2, &[]).to_string())?;
@@ -26,17 +26,17 @@ fn a_silent_agent_is_suspect_until_it_is_heard() -> Result<()> {
         let silent = &agents[0].pod;
         let stopped = namespace.stop_container(silent, CONTAINER)?;
         let start = Instant::now();
-        let status = wait_suspects(namespace, 1, LIMIT)?;
+        let status = wait_suspects(namespace, 1, TIMEOUT)?;
         println!("{silent} was suspect after {:?}", start.elapsed());
-        named(namespace, &status, silent)?;
+        ensure_pod_is_named(namespace, &status, silent)?;
         drop(stopped);
-        wait_suspects(namespace, 0, LIMIT)?;
+        wait_suspects(namespace, 0, TIMEOUT)?;
         namespace.wait_agents(ENGINE, 2, Duration::from_secs(60)).map(drop)
     })
 }
 
-fn wait_suspects(namespace: &Namespace, count: u64, limit: Duration) -> Result<Value> {
-    namespace.wait(&format!("{count} suspects"), limit, || {
+fn wait_suspects(namespace: &Namespace, count: u64, timeout: Duration) -> Result<Value> {
+    namespace.wait(&format!("{count} suspects"), timeout, || {
         let status = namespace.get_json("decisionengine", ENGINE)?["status"].clone();
         if status["agents"]["suspect"] == count && status["agents"]["total"] == 2 {
             return Ok(Some(status));
@@ -46,14 +46,14 @@ fn wait_suspects(namespace: &Namespace, count: u64, limit: Duration) -> Result<V
 }
 
 /// Checks that a condition or Event of the engine names the pod.
-fn named(namespace: &Namespace, status: &Value, pod: &str) -> Result<()> {
+fn ensure_pod_is_named(namespace: &Namespace, status: &Value, pod: &str) -> Result<()> {
     if let Some(condition) =
         status["conditions"].as_array().into_iter().flatten().find(|each| each.to_string().contains(pod))
     {
         println!("{condition}");
         return Ok(());
     }
-    let event = namespace.wait_event(ENGINE, pod, LIMIT)?;
+    let event = namespace.wait_event(ENGINE, pod, TIMEOUT)?;
     println!("{}: {}", event["reason"], event["message"]);
     Ok(())
 }

@@ -40,7 +40,7 @@ fn trace_a_command(namespace: &Namespace, backend: Backend) -> Result<()> {
         headers: vec![("traceparent", format!("00-{TRACE}-b7ad6b7169203331-01"))],
         body: "{}".into(),
     };
-    agents[0].replicated().send_until_answered(&request("traced"), TIMEOUT).last?.json()?;
+    agents[0].replicated().send_with_retries(&request("traced"), TIMEOUT).last?.json()?;
 
     let pods: BTreeSet<&str> = agents.iter().map(|agent| agent.pod.as_str()).collect();
     namespace.wait("the whole trace", TIMEOUT, || {

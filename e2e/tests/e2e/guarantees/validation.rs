@@ -238,9 +238,9 @@ fn a_pod_that_cannot_be_an_agent_is_refused() -> Result<()> {
 }
 
 fn refuse_each(namespace: &Namespace, good: &Value, faults: &[Fault]) -> Result<()> {
-    for (fault, spoil, words) in faults {
+    for (fault, invalidate, words) in faults {
         let mut bad = good.clone();
-        spoil(&mut bad);
+        invalidate(&mut bad);
         refuse(namespace, &bad, fault, words)?;
     }
     println!("{} invalid manifests were rejected with advice", faults.len());

@@ -5,27 +5,27 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use decree_e2e::client::{Client, Request};
-use decree_e2e::fixtures::agents::{Agent, ensure_once_and_alike};
+use decree_e2e::fixtures::agents::{Agent, ensure_same_commands_once};
 use decree_e2e::fixtures::manifests;
 use decree_e2e::{Namespace, TestCluster};
 use decree_wire::pod::port;
 use serde_json::{Value, json};
 
 const ENGINE: &str = "ledger";
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// The number of commands before the version change, and again after it.
 const COMMANDS: usize = 10;
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn a_raised_version_leaves_old_agents_behind_and_loses_nothing() -> Result<()> {
+fn raising_the_version_halts_old_agents_and_loses_nothing() -> Result<()> {
     TestCluster::of_test()?.in_namespace("version", |namespace| {
         let mut engine = manifests::replicated_recorder_engine(namespace.cluster(), ENGINE);
-        let mut say = |version: u32| {
+        let mut set_version = |version: u32| {
             engine["spec"]["version"] = json!(version);
             namespace.apply(&engine.to_string())
         };
-        say(1)?;
+        set_version(1)?;
         namespace.apply(&recorders("old", 1, 1).to_string())?;
         namespace.apply(&recorders("new", 2, 1).to_string())?;
         let agents = namespace.wait_agents(ENGINE, 3, Duration::from_secs(120))?;
@@ -33,21 +33,21 @@ fn a_raised_version_leaves_old_agents_behind_and_loses_nothing() -> Result<()> {
         let service = namespace.service_client(ENGINE)?;
         record(&service, "before")?;
 
-        say(2)?;
-        let waits = namespace.wait_engine_reason(ENGINE, "VersionPending", LIMIT)?;
-        println!("{}", waits["message"]);
+        set_version(2)?;
+        let pending = namespace.wait_engine_reason(ENGINE, "VersionPending", TIMEOUT)?;
+        println!("{}", pending["message"]);
         namespace.apply(&recorders("new", 2, 2).to_string())?;
         wait_version(namespace, 2)?;
         record(&service, "behind")?;
-        let new = namespace.wait_ready_pods("app=new", 2, LIMIT)?;
+        let new = namespace.wait_ready_pods("app=new", 2, TIMEOUT)?;
         let new: Vec<Agent> = new.iter().map(Agent::of_pod).collect::<Result<_>>()?;
-        new.iter().try_for_each(|agent| agent.wait_recorded(2 * COMMANDS, LIMIT).map(drop))?;
-        let recorded = ensure_once_and_alike(&new)?;
+        new.iter().try_for_each(|agent| agent.wait_recorded(2 * COMMANDS, TIMEOUT).map(drop))?;
+        let recorded = ensure_same_commands_once(&new)?;
         ensure!(recorded.len() == 2 * COMMANDS, "{} were recorded", recorded.len());
-        stands_behind(namespace, old)?;
+        ensure_halted(namespace, old)?;
 
-        say(1)?;
-        let behind = namespace.wait_engine_reason(ENGINE, "VersionBehindLog", LIMIT)?;
+        set_version(1)?;
+        let behind = namespace.wait_engine_reason(ENGINE, "VersionBehindLog", TIMEOUT)?;
         println!("{}", behind["message"]);
         wait_version(namespace, 2)
     })
@@ -68,31 +68,31 @@ fn recorders(name: &str, replicas: usize, version: u32) -> Value {
 fn record(service: &Client, when: &str) -> Result<()> {
     for number in 0..COMMANDS {
         let request = Request::post_token("/decisions", &format!("{when}-{number}"));
-        let reply = service.send_until_answered(&request, LIMIT).last?;
+        let reply = service.send_with_retries(&request, TIMEOUT).last?;
         ensure!(reply.status == 200, "{request:?} returned {reply:?}");
     }
     Ok(())
 }
 
 fn wait_version(namespace: &Namespace, version: u32) -> Result<()> {
-    namespace.wait(&format!("version {version} of the log"), LIMIT, || {
+    namespace.wait(&format!("version {version} of the log"), TIMEOUT, || {
         let engine = namespace.get_json("decisionengine", ENGINE)?;
         if engine["status"]["version"] == version { Ok(Some(())) } else { bail!("{}", engine["status"]) }
     })
 }
 
 /// Checks that the old agent applied only the earlier commands, reports why it halted, and rejects proposals.
-fn stands_behind(namespace: &Namespace, old: &Agent) -> Result<()> {
-    namespace.wait("the old agent to halt", LIMIT, || {
+fn ensure_halted(namespace: &Namespace, old: &Agent) -> Result<()> {
+    namespace.wait("the old agent to halt", TIMEOUT, || {
         let replica = old.replica()?;
         ensure!(replica["state"] == "Halted" && replica["trouble"]["reason"] == "VersionBehind", "{replica}");
         Ok(Some(()))
     })?;
     let recorded = old.recorded()?.len();
     ensure!(recorded == COMMANDS, "{} has recorded {recorded}", old.pod);
-    let way = namespace.forward(&old.pod, port::API)?;
+    let forward = namespace.forward(&old.pod, port::API)?;
     let (path, body) = ("/v1/commands".to_owned(), "late".to_owned());
-    let reply = way.client().send(&Request { method: "POST", path, body, ..Request::default() })?;
+    let reply = forward.client().send(&Request { method: "POST", path, body, ..Request::default() })?;
     ensure!(reply.status == 409 && reply.body.contains("version-behind"), "{reply:?}");
     Ok(())
 }

@@ -12,14 +12,14 @@ const REMEDIES: [&str; 4] = ["readOnly: true", "agents[].app.scratch", ENGINE, "
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn a_volume_that_outlives_the_pod_is_refused_with_the_remedy() -> Result<()> {
+fn a_writable_volume_that_outlives_the_pod_is_rejected_with_advice() -> Result<()> {
     TestCluster::of_test()?.in_namespace("volumes", |namespace| {
         namespace.apply(&manifests::recorder_engine(namespace.cluster(), ENGINE).to_string())?;
         let claim = json!({"name": "data", "persistentVolumeClaim": {"claimName": "none"}});
         let share = json!({"name": "data", "nfs": {"server": "s", "path": "/p"}});
-        let folder = json!({"name": "data", "hostPath": {"path": "/var/empty"}});
-        for (volume, kind) in [(&claim, "persistentVolumeClaim"), (&share, "nfs"), (&folder, "hostPath")] {
-            let refusal = namespace.apply_expect_refused(&keeper(volume, false).to_string())?;
+        let host_path = json!({"name": "data", "hostPath": {"path": "/var/empty"}});
+        for (volume, kind) in [(&claim, "persistentVolumeClaim"), (&share, "nfs"), (&host_path, "hostPath")] {
+            let refusal = namespace.apply_expect_refused(&pod_with_volume(volume, false).to_string())?;
             let words = REMEDIES.iter().chain([&"volume data", &kind]);
             for word in words {
                 ensure!(refusal.contains(word), "{word:?} is not in the refusal: {refusal}");
@@ -27,12 +27,12 @@ fn a_volume_that_outlives_the_pod_is_refused_with_the_remedy() -> Result<()> {
             println!("{}", refusal.lines().last().unwrap_or_default());
         }
         ensure!(
-            restart(namespace, &keeper(&claim, true))? == "Container",
+            restart_scope(namespace, &pod_with_volume(&claim, true))? == "Container",
             "a read-only volume must not require a pod restart"
         );
         let empty = json!({"name": "data", "emptyDir": {}});
         ensure!(
-            restart(namespace, &keeper(&empty, false))? == "Pod",
+            restart_scope(namespace, &pod_with_volume(&empty, false))? == "Pod",
             "a writable emptyDir must require a pod restart"
         );
         Ok(())
@@ -41,7 +41,7 @@ fn a_volume_that_outlives_the_pod_is_refused_with_the_remedy() -> Result<()> {
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn a_stateful_set_runs_once_its_claim_is_called_scratch() -> Result<()> {
+fn a_stateful_set_runs_once_its_claim_is_declared_as_scratch() -> Result<()> {
     TestCluster::of_test()?.in_namespace("scratch", |namespace| {
         let mut engine = manifests::recorder_engine(namespace.cluster(), ENGINE);
         namespace.apply(&engine.to_string())?;
@@ -62,7 +62,7 @@ fn a_stateful_set_runs_once_its_claim_is_called_scratch() -> Result<()> {
 }
 
 /// A standalone recorder pod with a volume.
-fn keeper(volume: &Value, read_only: bool) -> Value {
+fn pod_with_volume(volume: &Value, read_only: bool) -> Value {
     let mut pod = manifests::recorder_pod(ENGINE);
     pod["spec"]["volumes"] = json!([volume]);
     let mount = json!({"name": "data", "mountPath": "/data", "readOnly": read_only});
@@ -82,7 +82,7 @@ fn stateful_set() -> Value {
 }
 
 /// Creates the pod as a dry run and returns the restart scope that the webhook chose.
-fn restart(namespace: &Namespace, pod: &Value) -> Result<String> {
+fn restart_scope(namespace: &Namespace, pod: &Value) -> Result<String> {
     let arguments = ["--namespace", namespace.name(), "apply", "--dry-run=server", "-o", "json", "-f", "-"];
     let admitted = namespace.cluster().kubectl_with_input(&arguments, &pod.to_string())?;
     let admitted: Value = serde_json::from_str(&admitted).context("read the pod")?;

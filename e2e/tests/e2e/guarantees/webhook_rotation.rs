@@ -11,7 +11,7 @@ use decree_wire::pod::CONTAINER;
 use serde_json::Value;
 
 const ENGINE: &str = "ledger";
-const LIMIT: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 /// The number of clients that create pods continuously.
 const CLIENTS: usize = 3;
 /// How long the clients continue after the new CA becomes active.
@@ -19,26 +19,26 @@ const AFTER: Duration = Duration::from_secs(10);
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn a_new_authority_signs_and_no_admission_fails() -> Result<()> {
+fn no_admission_fails_during_a_ca_rotation() -> Result<()> {
     TestCluster::of_test()?.in_namespace("rotation", |namespace| {
         let cluster = namespace.cluster();
         namespace.apply(&manifests::recorder_engine(cluster, ENGINE).to_string())?;
-        namespace.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
+        namespace.wait_engine(ENGINE, "Ready", "True", TIMEOUT)?;
         let before = authority(cluster, "webhook-tls")?;
         ensure!(webhook_bundle(cluster)?.contains(&before), "the API server does not trust the active CA");
 
-        let (over, admitted) = (AtomicBool::new(false), AtomicUsize::new(0));
+        let (stop, admitted) = (AtomicBool::new(false), AtomicUsize::new(0));
         std::thread::scope(|scope| {
             let clients: Vec<_> =
-                (0..CLIENTS).map(|_| scope.spawn(|| create_pods(namespace, &over, &admitted))).collect();
+                (0..CLIENTS).map(|_| scope.spawn(|| create_pods(namespace, &stop, &admitted))).collect();
             let rotated = rotate(namespace, &before);
-            over.store(true, Ordering::Relaxed);
+            stop.store(true, Ordering::Relaxed);
             for client in clients {
                 client.join().map_err(|_| anyhow::anyhow!("a client panicked"))??;
             }
-            let (announced, signed) = rotated?;
+            let (announced, activated) = rotated?;
             println!(
-                "announced after {announced:?}, active after {signed:?}; {} admissions, none failed",
+                "announced after {announced:?}, active after {activated:?}; {} admissions, none failed",
                 admitted.load(Ordering::Relaxed)
             );
             Ok(())
@@ -49,7 +49,7 @@ fn a_new_authority_signs_and_no_admission_fails() -> Result<()> {
 /// Requests a CA rotation. Returns how long it took until the new CA was announced, and until it was active.
 fn rotate(namespace: &Namespace, before: &str) -> Result<(Duration, Duration)> {
     let cluster = namespace.cluster();
-    let begun = Instant::now();
+    let started = Instant::now();
     let secret = format!("{RELEASE}-webhook-tls");
     cluster.kubectl(&[
         "--namespace",
@@ -59,7 +59,7 @@ fn rotate(namespace: &Namespace, before: &str) -> Result<(Duration, Duration)> {
         &secret,
         "decree.dev/rotate-ca=now",
     ])?;
-    let next = namespace.wait("the next CA", LIMIT, || {
+    let next = namespace.wait("the next CA", TIMEOUT, || {
         // Read both in one request, because the next CA could become active between two.
         let both = "go-template={{index .data \"ca.crt\" | base64decode}}{{index .data \"next-ca.crt\" | base64decode}}";
         let both = cluster.kubectl(&["--namespace", NAMESPACE, "get", "secret", &secret, "-o", both])?;
@@ -67,17 +67,17 @@ fn rotate(namespace: &Namespace, before: &str) -> Result<(Duration, Duration)> {
         ensure!(next.contains("BEGIN CERTIFICATE"), "no CA is announced");
         Ok(Some(next.trim().to_owned()))
     })?;
-    let announced = begun.elapsed();
-    namespace.wait("the next CA to become active", LIMIT, || {
+    let announced = started.elapsed();
+    namespace.wait("the next CA to become active", TIMEOUT, || {
         let bundle = webhook_bundle(cluster)?;
-        let signs = authority(cluster, "webhook-tls")?.trim() == next;
+        let is_active = authority(cluster, "webhook-tls")?.trim() == next;
         ensure!(
-            !signs || (bundle.contains(&next) && bundle.contains(before)),
+            !is_active || (bundle.contains(&next) && bundle.contains(before)),
             "the next CA is active, but the bundle lacks one of the two CAs"
         );
-        Ok(signs.then_some(()))
+        Ok(is_active.then_some(()))
     })?;
-    let signed = begun.elapsed();
+    let activated = started.elapsed();
     std::thread::sleep(AFTER);
     ensure!(
         webhook_bundle(cluster)?.contains(before),
@@ -89,13 +89,13 @@ fn rotate(namespace: &Namespace, before: &str) -> Result<(Duration, Duration)> {
         annotations["decree.dev/rotate-ca"].is_null(),
         "the rotation annotation was not removed: {annotations}"
     );
-    Ok((announced, signed))
+    Ok((announced, activated))
 }
 
-fn create_pods(namespace: &Namespace, over: &AtomicBool, admitted: &AtomicUsize) -> Result<()> {
+fn create_pods(namespace: &Namespace, stop: &AtomicBool, admitted: &AtomicUsize) -> Result<()> {
     let pod = manifests::recorder_pod(ENGINE).to_string();
     let create = ["--namespace", namespace.name(), "create", "--dry-run=server", "-o", "json", "-f", "-"];
-    while !over.load(Ordering::Relaxed) {
+    while !stop.load(Ordering::Relaxed) {
         let created = namespace.cluster().kubectl_with_input(&create, &pod).context("create a pod")?;
         let created: Value = serde_json::from_str(&created).context("parse what kubectl printed")?;
         let first = &created["spec"]["initContainers"][0]["name"];

@@ -24,36 +24,36 @@ use tokio::task::JoinSet;
 use super::repair;
 
 const ENGINE: &str = "ledger";
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// The default proposal timeout of 30 s, plus a margin for the response.
-const ANSWER_LIMIT: Duration = Duration::from_secs(40);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(40);
 /// Further acknowledgments that show progress.
-const MORE: usize = 40;
+const PROGRESS_COMMANDS: usize = 40;
 /// Commands sent while two brokers are down.
 const PROBES: usize = 2;
 /// Each admin client talks to the broker advertised to it as the controller. With this many, some use the one
 /// that is killed.
 const ADMINS: usize = 12;
-const ADMIN_LIMIT: Duration = Duration::from_secs(20);
-const AGAIN: Duration = Duration::from_millis(100);
+const ADMIN_TIMEOUT: Duration = Duration::from_secs(20);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Brokers that return on another port after the full outage. Clients can only discover them through the
 /// third.
 const MOVED: [usize; BROKERS - 1] = [1, 2];
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn brokers_come_and_go_and_nothing_is_lost_or_twice() -> Result<()> {
+fn broker_outages_lose_and_duplicate_no_command() -> Result<()> {
     repair::in_namespace("brokers", |namespace| {
         // Snapshots also turn on restarts for lag, which the outages must not trigger.
         namespace.start_s3()?;
         let mut engine = manifests::replicated_recorder_engine(namespace.cluster(), ENGINE);
         engine["spec"]["snapshots"] = s3::snapshots(100);
         namespace.apply(&engine.to_string())?;
-        namespace.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
+        namespace.wait_engine(ENGINE, "Ready", "True", TIMEOUT)?;
         namespace.apply(&manifests::recorders(ENGINE, 3, &[]).to_string())?;
         let agents = namespace.wait_agents(ENGINE, 3, Duration::from_secs(120))?;
         let service = format!("http://{}", namespace.service_address(ENGINE)?);
-        let service = Client::patient(service, ANSWER_LIMIT);
+        let service = Client::with_timeout(service, RESPONSE_TIMEOUT);
 
         let posting = Posting {
             service: &service,
@@ -61,14 +61,14 @@ fn brokers_come_and_go_and_nothing_is_lost_or_twice() -> Result<()> {
             name: "flow",
             clients: 4,
             pace: Duration::from_millis(20),
-            patience: Duration::from_secs(120) + outage::length(),
+            retry_timeout: Duration::from_secs(120) + outage::length(),
         };
         let (refused, mut posted) = posting.during(|tally| {
-            tally.wait_more(MORE, LIMIT)?;
-            let lost = one_is_lost(namespace, tally)?;
-            two_are_lost(namespace.cluster(), lost, &service, tally)?;
-            let refused = outage::all_are_lost(namespace, &agents, tally)?;
-            moves::each_is_restarted(namespace, tally)?;
+            tally.wait_more(PROGRESS_COMMANDS, TIMEOUT)?;
+            let lost = kill_log_leader(namespace, tally)?;
+            kill_second_broker(namespace.cluster(), lost, &service, tally)?;
+            let refused = outage::kill_all_brokers(namespace, &agents, tally)?;
+            moves::restart_each(namespace, tally)?;
             Ok(refused)
         })?;
 
@@ -78,36 +78,36 @@ fn brokers_come_and_go_and_nothing_is_lost_or_twice() -> Result<()> {
         let topic = namespace.log_topic(ENGINE);
         let fold = Fold::of_topic(namespace.cluster(), &topic)?;
         println!("{}", posted.summary(&fold));
-        namespace.wait_equal_digests(&agents, LIMIT)?;
+        namespace.wait_equal_digests(&agents, TIMEOUT)?;
         posted.ensure_once(&fold, &agents)?;
-        let now = namespace.wait_agents(ENGINE, 3, LIMIT)?;
+        let now = namespace.wait_agents(ENGINE, 3, TIMEOUT)?;
         ensure!(now.iter().all(|agent| agents.iter().any(|old| old.pod == agent.pod)), "pods were replaced");
         ensure_nothing_restarted(namespace)
     })
 }
 
 /// Kills the log's partition leader, since agents might not notice losing another broker. Returns its ID.
-fn one_is_lost(namespace: &Namespace, tally: &Tally) -> Result<usize> {
+fn kill_log_leader(namespace: &Namespace, tally: &Tally) -> Result<usize> {
     let cluster = namespace.cluster();
     let runtime = Runtime::new()?;
     let (brokers, topic) = (cluster.kafka_bootstrap(), namespace.log_topic(ENGINE));
     let connection = Connection::plain(brokers.split(','), "test");
     let admins = {
         let _entered = runtime.enter();
-        (0..ADMINS).map(|_| Admin::open(&connection, ADMIN_LIMIT)).collect::<Result<Vec<_>, _>>()?
+        (0..ADMINS).map(|_| Admin::open(&connection, ADMIN_TIMEOUT)).collect::<Result<Vec<_>, _>>()?
     };
-    runtime.block_on(ask(&admins, &topic))?;
+    runtime.block_on(describe_topic(&admins, &topic))?;
 
     let leader = leader(cluster, &topic)?;
     cluster.kill_broker(leader)?;
     let start = Instant::now();
-    runtime.block_on(ask(&admins, &topic))?;
+    runtime.block_on(describe_topic(&admins, &topic))?;
     println!(
         "broker {leader}, the log's leader, is down: {ADMINS} clients got responses from other brokers within {:.1?}",
         start.elapsed()
     );
-    tally.wait_more(MORE, LIMIT)?;
-    println!("{MORE} more were acknowledged after {:.1?}", start.elapsed());
+    tally.wait_more(PROGRESS_COMMANDS, TIMEOUT)?;
+    println!("{PROGRESS_COMMANDS} more were acknowledged after {:.1?}", start.elapsed());
     Ok(leader)
 }
 
@@ -119,52 +119,57 @@ fn leader(cluster: &TestCluster, topic: &str) -> Result<usize> {
 }
 
 /// Describes the topic from all clients concurrently, retrying if a broker is unreachable.
-async fn ask(admins: &[Admin], topic: &str) -> Result<()> {
-    let mut asked = JoinSet::new();
+async fn describe_topic(admins: &[Admin], topic: &str) -> Result<()> {
+    let mut requests = JoinSet::new();
     for admin in admins {
         let (admin, topic) = (admin.clone(), topic.to_owned());
-        asked.spawn(async move {
-            let end = Instant::now() + ADMIN_LIMIT;
+        requests.spawn(async move {
+            let end = Instant::now() + ADMIN_TIMEOUT;
             loop {
                 match admin.topic(&topic).await {
-                    Err(Error::Unreachable { .. }) if Instant::now() < end => tokio::time::sleep(AGAIN).await,
-                    answer => return answer,
+                    Err(Error::Unreachable { .. }) if Instant::now() < end => {
+                        tokio::time::sleep(RETRY_DELAY).await
+                    }
+                    response => return response,
                 }
             }
         });
     }
-    while let Some(answer) = asked.join_next().await {
-        ensure!(answer??.is_some(), "there is no topic {topic}");
+    while let Some(response) = requests.join_next().await {
+        ensure!(response??.is_some(), "there is no topic {topic}");
     }
     Ok(())
 }
 
 /// Two brokers down means no quorum and no second replica. Every request must get a response, and none may be
 /// acknowledged.
-fn two_are_lost(cluster: &TestCluster, lost: usize, service: &Client, tally: &Tally) -> Result<()> {
+fn kill_second_broker(cluster: &TestCluster, lost: usize, service: &Client, tally: &Tally) -> Result<()> {
     cluster.kill_broker(lost % BROKERS + 1)?;
     std::thread::scope(|scope| {
         let probes: Vec<_> =
-            (0..PROBES).map(|number| scope.spawn(move || is_put_off(service, number))).collect();
+            (0..PROBES).map(|number| scope.spawn(move || ensure_retryable_error(service, number))).collect();
         probes.into_iter().try_for_each(|probe| probe.join().map_err(|_| anyhow!("a client panicked"))?)
     })?;
     cluster.start_brokers()?;
     let start = Instant::now();
     for number in 0..PROBES {
-        let outcome = service.send_until_answered(&probe(number), LIMIT);
-        ensure!(outcome.fate() == ClientResult::Acknowledged, "repeated: {:?}", outcome.last);
+        let outcome = service.send_with_retries(&probe(number), TIMEOUT);
+        ensure!(outcome.result() == ClientResult::Acknowledged, "repeated: {:?}", outcome.last);
     }
-    tally.wait_more(MORE, LIMIT)?;
-    println!("all brokers are back: {MORE} more were acknowledged within {:.1?}", start.elapsed());
+    tally.wait_more(PROGRESS_COMMANDS, TIMEOUT)?;
+    println!(
+        "all brokers are back: {PROGRESS_COMMANDS} more were acknowledged within {:.1?}",
+        start.elapsed()
+    );
     Ok(())
 }
 
 /// Proposes with a timeout shorter than the default, and expects a retryable error.
-fn is_put_off(service: &Client, number: usize) -> Result<()> {
+fn ensure_retryable_error(service: &Client, number: usize) -> Result<()> {
     let start = Instant::now();
-    let mut hasty = probe(number);
-    hasty.headers.push(("prefer", "wait=10".to_owned()));
-    let reply = service.send(&hasty)?;
+    let mut request = probe(number);
+    request.headers.push(("prefer", "wait=10".to_owned()));
+    let reply = service.send(&request)?;
     println!("two brokers are down: {} after {:.1?}: {}", reply.status, start.elapsed(), reply.body);
     ensure!(matches!(reply.status, 503 | 504), "unexpected response {reply:?}");
     Ok(())

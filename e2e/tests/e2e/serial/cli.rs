@@ -10,11 +10,11 @@ use serde_json::json;
 
 use super::repair;
 
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn check_finds_a_stopped_operator_and_needs_none_to_find_a_missing_secret() -> Result<()> {
+fn check_reports_a_stopped_operator_and_still_finds_a_missing_secret() -> Result<()> {
     repair::in_namespace("cli-operator", |namespace| {
         let (cli, deployment) = (Cli::new(namespace)?, format!("deployment/{RELEASE}"));
         let kubectl =
@@ -22,7 +22,7 @@ fn check_finds_a_stopped_operator_and_needs_none_to_find_a_missing_secret() -> R
         let replicas = kubectl(&["get", &deployment, "-o", "jsonpath={.spec.replicas}"])?;
         kubectl(&["scale", &deployment, "--replicas=0"])?;
         let diagnose = || {
-            let stopped = cli.wait_failure("OperatorStopped", LIMIT)?;
+            let stopped = cli.wait_failure("OperatorStopped", TIMEOUT)?;
             ensure!(
                 stopped.contains(&format!("kubectl -n {NAMESPACE} scale deployment {RELEASE}")),
                 "{stopped}"
@@ -38,7 +38,7 @@ fn check_finds_a_stopped_operator_and_needs_none_to_find_a_missing_secret() -> R
             let mut engine = manifests::grouped_counter_engine(namespace.cluster(), "tally");
             engine["spec"]["agents"][0]["app"]["deliverHeaders"] = json!({"secret": {"name": "token"}});
             namespace.apply(&engine.to_string())?;
-            cli.wait_failure("SecretMissing", LIMIT).map(drop)
+            cli.wait_failure("SecretMissing", TIMEOUT).map(drop)
         };
         let diagnosed = diagnose();
         kubectl(&["scale", &deployment, &format!("--replicas={replicas}")])?;

@@ -15,14 +15,14 @@ use decree_e2e::workload::posting::Posting;
 use super::repair;
 
 const ENGINE: &str = "ledger";
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const AGENTS: usize = 3;
 const DRAINED: &str = "node1";
 
 /// All agents run on the drained node, so without a disruption budget they would be evicted together.
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn a_drained_node_loses_nothing_and_never_all_agents() -> Result<()> {
+fn draining_a_node_loses_nothing_and_keeps_an_agent_ready() -> Result<()> {
     repair::in_namespace("drain", |namespace| {
         let agents = all_on_one_node(namespace)?;
         println!("on {DRAINED}: {agents:?}");
@@ -33,12 +33,12 @@ fn a_drained_node_loses_nothing_and_never_all_agents() -> Result<()> {
             name: "flow",
             clients: 4,
             pace: Duration::from_millis(50),
-            patience: LIMIT,
+            retry_timeout: TIMEOUT,
         };
         let (fewest, posted) = posting.during(|tally| {
-            tally.wait_more(AGENTS, LIMIT)?;
+            tally.wait_more(AGENTS, TIMEOUT)?;
             let fewest = drain_and_watch(namespace)?;
-            tally.wait_more(AGENTS, LIMIT)?;
+            tally.wait_more(AGENTS, TIMEOUT)?;
             Ok(fewest)
         })?;
 
@@ -47,12 +47,12 @@ fn a_drained_node_loses_nothing_and_never_all_agents() -> Result<()> {
         println!("{}; never fewer than {fewest} ready agents", posted.summary(&fold));
         posted.ensure_all_acknowledged()?;
         ensure!(fewest > 0, "all agents were unavailable at once");
-        let after = namespace.wait_agents(ENGINE, AGENTS, 2 * LIMIT)?;
+        let after = namespace.wait_agents(ENGINE, AGENTS, 2 * TIMEOUT)?;
         let pods = namespace.list_json("pods", &format!("app={ENGINE}"))?;
         ensure!(pods.iter().all(|pod| pod["spec"]["nodeName"] != DRAINED), "a pod is still on {DRAINED}");
-        after.iter().try_for_each(|agent| agent.wait_recorded(fold.commands.len(), LIMIT).map(drop))?;
+        after.iter().try_for_each(|agent| agent.wait_recorded(fold.commands.len(), TIMEOUT).map(drop))?;
         posted.ensure_once(&fold, &after)?;
-        namespace.wait_equal_digests(&after, LIMIT).map(drop)
+        namespace.wait_equal_digests(&after, TIMEOUT).map(drop)
     })
 }
 
@@ -61,12 +61,12 @@ fn all_on_one_node(namespace: &Namespace) -> Result<Vec<String>> {
     let others: Vec<String> =
         (1..=NODES).map(|node| format!("node{node}")).filter(|node| node != DRAINED).collect();
     namespace.apply(&manifests::replicated_recorder_engine(namespace.cluster(), ENGINE).to_string())?;
-    namespace.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
+    namespace.wait_engine(ENGINE, "Ready", "True", TIMEOUT)?;
     for node in &others {
         namespace.cluster().kubectl(&["cordon", node])?;
     }
     namespace.apply(&manifests::recorders(ENGINE, AGENTS, &[]).to_string())?;
-    let agents = namespace.wait_agents(ENGINE, AGENTS, 2 * LIMIT)?;
+    let agents = namespace.wait_agents(ENGINE, AGENTS, 2 * TIMEOUT)?;
     for node in &others {
         namespace.cluster().kubectl(&["uncordon", node])?;
     }
@@ -75,9 +75,9 @@ fn all_on_one_node(namespace: &Namespace) -> Result<Vec<String>> {
 
 /// Drains the node and returns the lowest number of ready agents observed.
 fn drain_and_watch(namespace: &Namespace) -> Result<usize> {
-    let over = AtomicBool::new(false);
+    let stop = AtomicBool::new(false);
     std::thread::scope(|scope| {
-        let watch = scope.spawn(|| fewest_ready(namespace, &over));
+        let watch = scope.spawn(|| fewest_ready(namespace, &stop));
         let drained = namespace.cluster().kubectl(&[
             "drain",
             DRAINED,
@@ -85,16 +85,16 @@ fn drain_and_watch(namespace: &Namespace) -> Result<usize> {
             "--delete-emptydir-data",
             "--timeout=180s",
         ]);
-        over.store(true, Ordering::SeqCst);
+        stop.store(true, Ordering::SeqCst);
         let fewest = watch.join().map_err(|_| anyhow!("the thread that polls the pods panicked"))?;
         println!("{}", drained.with_context(|| format!("drain {DRAINED}"))?.trim());
         fewest
     })
 }
 
-fn fewest_ready(namespace: &Namespace, over: &AtomicBool) -> Result<usize> {
+fn fewest_ready(namespace: &Namespace, stop: &AtomicBool) -> Result<usize> {
     let mut fewest = usize::MAX;
-    while !over.load(Ordering::SeqCst) {
+    while !stop.load(Ordering::SeqCst) {
         let pods = namespace.list_json("pods", &format!("app={ENGINE}"))?;
         fewest = fewest.min(pods.iter().filter(|pod| is_serving(pod)).count());
         std::thread::sleep(Duration::from_millis(200));

@@ -20,7 +20,7 @@ const ENGINE: &str = "tally";
 const AGENTS: usize = 3;
 const TIMEOUT: Duration = Duration::from_secs(180);
 /// Further acknowledgments that show progress.
-const MORE: usize = 40;
+const PROGRESS_COMMANDS: usize = 40;
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
@@ -52,8 +52,14 @@ fn check(namespace: &Namespace, backend: Backend) -> Result<()> {
 
     let service = namespace.service_client(ENGINE)?;
     let pace = Duration::from_millis(50);
-    let posting =
-        Posting { service: &service, path: "/increment", name: "id", clients: 2, pace, patience: TIMEOUT };
+    let posting = Posting {
+        service: &service,
+        path: "/increment",
+        name: "id",
+        clients: 2,
+        pace,
+        retry_timeout: TIMEOUT,
+    };
     let ((), posted) = posting.during(|tally| {
         namespace.kill_container(&emitter(namespace, tally)?, CONTAINER, "KILL")?;
         emitter(namespace, tally)?;
@@ -91,7 +97,7 @@ fn check(namespace: &Namespace, backend: Backend) -> Result<()> {
 
 /// Waits for more commands, and for an agent that has emitted them. Returns its pod's name.
 fn emitter(namespace: &Namespace, tally: &Tally) -> Result<String> {
-    tally.wait_more(MORE, TIMEOUT)?;
+    tally.wait_more(PROGRESS_COMMANDS, TIMEOUT)?;
     let acknowledged = tally.acknowledged() as u64;
     namespace.wait("an emitter that has caught up", TIMEOUT, || {
         let agents = namespace.wait_agents(ENGINE, AGENTS, TIMEOUT)?;

@@ -10,7 +10,7 @@ use std::thread::ScopedJoinHandle;
 use anyhow::{Result, anyhow};
 use decree_e2e::test_run::short_or_long;
 use decree_e2e::util::random::{SeededRng, seed};
-use decree_e2e::workload::kafka_pipeline::Mirrored;
+use decree_e2e::workload::kafka_pipeline::KafkaPipeline;
 
 use super::group_faults::injector::{AGENTS, Injector, Target};
 use super::repair;
@@ -21,33 +21,33 @@ const TARGET: Target = Target { name: "mirrored", container: "recorder" };
 const SHORT: usize = 1500;
 const LONG: usize = 20_000;
 /// Responses required between the end of one fault and a fault that destroys a disk.
-const ANSWERS: usize = 5;
+const RESPONSES: usize = 5;
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn whatever_fails_no_proposal_is_lost_and_no_decision_repeated() -> Result<()> {
+fn random_faults_lose_no_proposal_and_repeat_no_decision() -> Result<()> {
     repair::in_namespace("group-brokers", |namespace| {
         let (seed, count) = (seed(), short_or_long(SHORT, LONG));
         println!("seed {seed}: {count} proposals on Kafka");
-        let mirrored = Mirrored::start(namespace, TARGET.name, AGENTS, count)?;
+        let pipeline = KafkaPipeline::start(namespace, TARGET.name, AGENTS, count)?;
         let mut injector = Injector::new(namespace, &[TARGET], SeededRng::new(seed)).with_brokers();
         let kinds = injector.kinds();
         let commands = Commands::new(namespace, TARGET.name);
         let acknowledged = std::thread::scope(|scope| {
-            let producer = scope.spawn(|| mirrored.propose_to_all());
-            let beside = scope.spawn(|| commands.propose());
+            let producer = scope.spawn(|| pipeline.propose_with_acks_all());
+            let http_client = scope.spawn(|| commands.propose());
             // Inject every kind of fault, even on a slow machine.
-            let goes_on = |faults: usize| faults < kinds || !producer.is_finished();
-            let faults = injector.run(goes_on, |_| commands.wait_more(ANSWERS));
+            let should_continue = |faults: usize| faults < kinds || !producer.is_finished();
+            let faults = injector.run(should_continue, |_| commands.wait_more(RESPONSES));
             let produced = joined(producer);
             commands.stop();
-            let acknowledged = joined(beside)?;
+            let acknowledged = joined(http_client)?;
             println!("{}", injector.summary());
             faults?;
             produced.map(|()| acknowledged)
         })?;
-        TARGET.recovered(namespace)?;
-        mirrored.judge(&acknowledged)
+        TARGET.wait_recovered(namespace)?;
+        pipeline.verify(&acknowledged)
     })
 }
 

@@ -3,10 +3,10 @@
 //!
 //! The test runs for three minutes, or thirty with `DECREE_LONG=1`.
 
+mod application;
 mod clients;
 pub(crate) mod injector;
-mod judge;
-mod replicated;
+mod invariants;
 
 use std::time::{Duration, Instant};
 
@@ -15,16 +15,16 @@ use decree_e2e::test_run::short_or_long;
 use decree_e2e::util::random::{SeededRng, seed};
 
 use super::repair;
-use clients::{Heard, Load};
+use application::Application;
+use clients::{Load, Observation};
 use injector::Injector;
-use replicated::Replicated;
 
-const BOTH: [Replicated; 2] = [Replicated::Opa, Replicated::Counter];
+const BOTH: [Application; 2] = [Application::Opa, Application::Counter];
 const SHORT: Duration = Duration::from_secs(180);
 const LONG: Duration = Duration::from_secs(1800);
 /// Responses required from an application between the end of one fault and a fault that destroys a disk.
-const ANSWERS: usize = 10;
-const LIMIT: Duration = Duration::from_secs(60);
+const RESPONSES: usize = 10;
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
@@ -32,43 +32,45 @@ fn groups_survive_random_faults_and_stay_linearizable() -> Result<()> {
     repair::in_namespace("faults", |namespace| {
         let (seed, time) = (seed(), short_or_long(SHORT, LONG));
         println!("seed {seed}: {} s of faults", time.as_secs());
-        let services = Replicated::start_all(&BOTH, namespace)?;
-        let loads = BOTH.iter().zip(&services).map(|(which, service)| Load::new(*which, service, seed));
+        let services = Application::start_all(&BOTH, namespace)?;
+        let loads =
+            BOTH.iter().zip(&services).map(|(application, service)| Load::new(*application, service, seed));
         let loads: Vec<Load<'_>> = loads.collect();
-        let targets = BOTH.map(Replicated::target);
+        let targets = BOTH.map(Application::target);
         let mut injector = Injector::new(namespace, &targets, SeededRng::new(seed));
         let kinds = injector.kinds();
 
-        let begun = Instant::now();
-        let answers = |which| {
-            let load = loads.iter().find(|load| load.which.target() == which).context("find its load")?;
-            load.wait_more(ANSWERS, LIMIT)
+        let started = Instant::now();
+        let wait_responses = |target| {
+            let load =
+                loads.iter().find(|load| load.application.target() == target).context("find its load")?;
+            load.wait_more(RESPONSES, TIMEOUT)
         };
         // Inject every kind of fault, even on a slow machine.
-        let goes_on = |faults: usize| faults < kinds || begun.elapsed() < time;
-        let ((), heard) = under_load(&loads, || injector.run(goes_on, answers))?;
+        let should_continue = |faults: usize| faults < kinds || started.elapsed() < time;
+        let ((), observations) = under_load(&loads, || injector.run(should_continue, wait_responses))?;
         println!("{}", injector.summary());
-        for (load, heard) in loads.iter().zip(heard) {
-            judge::judge(namespace, load, heard)?;
+        for (load, observations) in loads.iter().zip(observations) {
+            invariants::verify(namespace, load, observations)?;
         }
         Ok(())
     })
 }
 
-/// Runs `happens` under load. Returns its result and one client history per load.
-fn under_load<T>(loads: &[Load<'_>], happens: impl FnOnce() -> Result<T>) -> Result<(T, Vec<Vec<Heard>>)> {
+/// Runs `work` under load. Returns its result and one client history per load.
+fn under_load<T>(loads: &[Load<'_>], work: impl FnOnce() -> Result<T>) -> Result<(T, Vec<Vec<Observation>>)> {
     std::thread::scope(|scope| {
         let clients: Vec<Vec<_>> = loads.iter().map(|load| load.start(scope)).collect();
-        let happened = happens();
+        let work_result = work();
         loads.iter().for_each(Load::stop);
-        let mut heard = Vec::new();
+        let mut observations = Vec::new();
         for clients in clients {
             let mut all = Vec::new();
             for client in clients {
                 all.extend(client.join().map_err(|_| anyhow!("a client panicked"))?);
             }
-            heard.push(all);
+            observations.push(all);
         }
-        Ok((happened?, heard))
+        Ok((work_result?, observations))
     })
 }

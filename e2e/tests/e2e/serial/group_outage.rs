@@ -18,20 +18,20 @@ use decree_wire::pod::CONTAINER;
 use super::{operator, repair};
 
 const ENGINE: &str = "tally";
-const LIMIT: Duration = Duration::from_secs(180);
+const TIMEOUT: Duration = Duration::from_secs(180);
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn there_is_no_second_history_of_a_group_that_was_lost_unseen() -> Result<()> {
+fn a_group_lost_during_an_operator_outage_does_not_bootstrap_again() -> Result<()> {
     repair::in_namespace("unseen", |namespace| {
         namespace.apply_counter_group(ENGINE, 3, &manifests::counters(ENGINE, 3))?;
-        let life = begun(namespace)?;
+        let epoch = wait_bootstrap(namespace)?;
         operator::kill(namespace.cluster())?;
-        for agent in namespace.wait_agents(ENGINE, 3, LIMIT)? {
+        for agent in namespace.wait_agents(ENGINE, 3, TIMEOUT)? {
             let group = agent.status()?["group"].take();
             ensure!(
-                group["incarnation"] == life.as_str(),
-                "expected epoch {life}, but {} has {group}",
+                group["incarnation"] == epoch.as_str(),
+                "expected epoch {epoch}, but {} has {group}",
                 agent.pod
             );
         }
@@ -39,7 +39,7 @@ fn there_is_no_second_history_of_a_group_that_was_lost_unseen() -> Result<()> {
         increment(&service, "a")?;
 
         let cluster = namespace.cluster();
-        let replicas = scaled(cluster, 0)?;
+        let replicas = scale_operator(cluster, 0)?;
         let restarted = restart_sidecars(namespace).and_then(|()| increment(&service, "b"));
         let pods = namespace.list_json("pods", &format!("{}={ENGINE}", manifests::ENGINE_LABEL))?;
         let names: BTreeSet<String> =
@@ -47,16 +47,16 @@ fn there_is_no_second_history_of_a_group_that_was_lost_unseen() -> Result<()> {
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
         let delete = ["delete", "pod", "--grace-period=0", "--force"];
         let deleted = namespace.kubectl(&[&delete[..], &names].concat());
-        scaled(cluster, replicas)?;
-        let unheard =
+        scale_operator(cluster, replicas)?;
+        let last_position =
             restarted.context("commit a command after restarting all sidecars without an operator")?;
         deleted?;
-        let lost = namespace.wait("QuorumLost of the group", LIMIT, || {
+        let lost = namespace.wait("QuorumLost of the group", TIMEOUT, || {
             let group = namespace.get_json("consensusgroup", ENGINE)?;
             ensure!(status_of(&group, "QuorumLost") == Some("True"), "{}", group["status"]);
             Ok(Some(group))
         })?;
-        namespace.wait("the replacement pods to run", LIMIT, || {
+        namespace.wait("the replacement pods to run", TIMEOUT, || {
             let pods = namespace.list_json("pods", &format!("{}={ENGINE}", manifests::ENGINE_LABEL))?;
             let running = pods.iter().filter(|pod| pod["status"]["phase"] == "Running").count();
             ensure!(running == 3, "{running} are running");
@@ -64,41 +64,41 @@ fn there_is_no_second_history_of_a_group_that_was_lost_unseen() -> Result<()> {
         })?;
         std::thread::sleep(Duration::from_secs(20));
         let group = namespace.get_json("consensusgroup", ENGINE)?;
-        ensure!(group["status"]["genesis"]["incarnation"] == life.as_str(), "{}", group["status"]);
+        ensure!(group["status"]["genesis"]["incarnation"] == epoch.as_str(), "{}", group["status"]);
         ensure!(status_of(&group, "QuorumLost") == Some("True"), "{}", group["status"]);
         println!("{}", lost["status"]["conditions"]);
 
-        let accepted = format!("decree.dev/recover={life}");
+        let accepted = format!("decree.dev/recover={epoch}");
         namespace.kubectl(&["annotate", "consensusgroup", ENGINE, &accepted])?;
-        let next = namespace.wait("the group's next epoch", LIMIT, || {
+        let next = namespace.wait("the group's next epoch", TIMEOUT, || {
             let genesis = namespace.get_json("consensusgroup", ENGINE)?["status"]["genesis"].take();
-            Ok((genesis["incarnation"] != life.as_str()).then_some(genesis))
+            Ok((genesis["incarnation"] != epoch.as_str()).then_some(genesis))
         })?;
         let base = next["base"].as_u64();
         ensure!(
-            base > Some(unheard),
-            "position {unheard} was acknowledged, but the next epoch reuses it: {next}"
+            base > Some(last_position),
+            "position {last_position} was acknowledged, but the next epoch reuses it: {next}"
         );
         Ok(())
     })
 }
 
 /// Waits until the first member is, or is about to be, asked to bootstrap. Returns the incarnation.
-fn begun(namespace: &Namespace) -> Result<String> {
-    namespace.wait("the group's bootstrap", LIMIT, || {
+fn wait_bootstrap(namespace: &Namespace) -> Result<String> {
+    namespace.wait("the group's bootstrap", TIMEOUT, || {
         let group = namespace.get_json("consensusgroup", ENGINE)?;
         let genesis = &group["status"]["genesis"];
         ensure!(genesis["asked"].as_i64() >= Some(1), "{}", group["status"]);
-        genesis["incarnation"].as_str().map(|life| Some(life.to_owned())).context("find the incarnation")
+        genesis["incarnation"].as_str().map(|epoch| Some(epoch.to_owned())).context("find the incarnation")
     })
 }
 
 /// Sends an increment and returns its position.
 fn increment(service: &Client, id: &str) -> Result<u64> {
     let request = Request::post_token("/increment", id);
-    let answer = service.send_until_answered(&request, LIMIT);
-    ensure!(answer.fate() == ClientResult::Acknowledged, "{id} was not acknowledged: {:?}", answer.last);
-    let position = answer.last?.header("decree-position").and_then(|text| text.parse().ok());
+    let outcome = service.send_with_retries(&request, TIMEOUT);
+    ensure!(outcome.result() == ClientResult::Acknowledged, "{id} was not acknowledged: {:?}", outcome.last);
+    let position = outcome.last?.header("decree-position").and_then(|text| text.parse().ok());
     position.with_context(|| format!("find the position of {id}"))
 }
 
@@ -109,7 +109,7 @@ fn restart_sidecars(namespace: &Namespace) -> Result<()> {
 }
 
 /// Scales the operator and returns the previous replica count.
-fn scaled(cluster: &TestCluster, replicas: u64) -> Result<u64> {
+fn scale_operator(cluster: &TestCluster, replicas: u64) -> Result<u64> {
     let selector = format!("app.kubernetes.io/instance={}", install::RELEASE);
     let found =
         cluster.kubectl_json(&["-n", install::NAMESPACE, "get", "deployments", "--selector", &selector])?;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use anyhow::Result;
 use decree_e2e::fixtures::agents::status_of;
-use decree_e2e::workload::kafka_pipeline::Mirrored;
+use decree_e2e::workload::kafka_pipeline::KafkaPipeline;
 use serde_json::Value;
 
 use super::{operator, repair};
@@ -16,13 +16,13 @@ const PROPOSALS: usize = 400;
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn a_restore_ends_whoever_began_it() -> Result<()> {
+fn a_restore_completes_although_the_operator_is_killed_at_each_step() -> Result<()> {
     repair::in_namespace("group-restore", |namespace| {
-        let mirrored = Mirrored::start(namespace, ENGINE, AGENTS, PROPOSALS)?;
-        let life = mirrored.genesis()?["incarnation"].clone();
+        let pipeline = KafkaPipeline::start(namespace, ENGINE, AGENTS, PROPOSALS)?;
+        let epoch = pipeline.genesis()?["incarnation"].clone();
         let mut killed = BTreeSet::new();
-        let acknowledged = mirrored.lose_all_pods(|group| {
-            if let Some(step) = step(group, &life)
+        let acknowledged = pipeline.lose_all_pods(|group| {
+            if let Some(step) = step(group, &epoch)
                 && killed.insert(step)
             {
                 operator::kill(namespace.cluster())?;
@@ -31,14 +31,14 @@ fn a_restore_ends_whoever_began_it() -> Result<()> {
             Ok(())
         })?;
         anyhow::ensure!(!killed.is_empty(), "the operator was not killed, so nothing was tested");
-        mirrored.judge(&acknowledged)
+        pipeline.verify(&acknowledged)
     })
 }
 
 /// The latest restore step shown in the group's status.
-fn step(group: &Value, life: &Value) -> Option<&'static str> {
+fn step(group: &Value, epoch: &Value) -> Option<&'static str> {
     let genesis = &group["status"]["genesis"];
-    if genesis["incarnation"] != *life {
+    if genesis["incarnation"] != *epoch {
         Some("the next epoch is chosen")
     } else if !genesis["ending"].is_null() {
         Some("the epoch's end is recorded")

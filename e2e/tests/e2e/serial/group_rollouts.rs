@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use decree_e2e::client::Client;
-use decree_e2e::client::history::{Change, ClientResult, Found, History};
+use decree_e2e::client::history::{Change, ClientResult, History, ObservedState};
 use decree_e2e::fixtures::agents::Agent;
 use decree_e2e::fixtures::manifests;
 use decree_e2e::test_run::short_or_long;
@@ -23,27 +23,27 @@ use decree_e2e::{Namespace, install};
 use serde_json::{Value, json};
 
 use super::{operator, repair};
-use rotation::Next;
+use rotation::NextCa;
 use watch::Watch;
 
 const ENGINE: &str = "tally";
 const AGENTS: usize = 3;
 const SHORT: u64 = 2;
 const LONG: u64 = 10;
-const WHOLE: Duration = Duration::from_secs(300);
+const GROUP_TIMEOUT: Duration = Duration::from_secs(300);
 /// Maximum response time, even during an election or a pod's termination.
-const SLOWEST: Duration = Duration::from_secs(30);
-const MORE: usize = 20;
+const MAX_LATENCY: Duration = Duration::from_secs(30);
+const PROGRESS_COMMANDS: usize = 20;
 /// The operator is killed at a random time within this window after a rollout starts.
-const MIDDLE_MS: u64 = 15_000;
+const KILL_WINDOW_MS: u64 = 15_000;
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn rollouts_and_a_drain_without_a_hand_while_operators_die() -> Result<()> {
+fn rollouts_with_operator_kills_and_a_drain_lose_no_command() -> Result<()> {
     repair::in_namespace("rollouts", |namespace| {
         let (seed, times) = (seed(), short_or_long(SHORT, LONG));
         println!("seed {seed}: {times} rollouts");
-        let next = Next::announce(namespace.cluster())?;
+        let next = NextCa::announce(namespace.cluster())?;
         let service = start(namespace)?;
         let posting = Posting {
             service: &service,
@@ -51,28 +51,28 @@ fn rollouts_and_a_drain_without_a_hand_while_operators_die() -> Result<()> {
             name: "rollouts",
             clients: 4,
             pace: Duration::from_millis(50),
-            patience: Duration::from_secs(120),
+            retry_timeout: Duration::from_secs(120),
         };
         let watch = Watch::new(namespace, ENGINE, AGENTS);
-        let mut dice = SeededRng::new(seed);
+        let mut rng = SeededRng::new(seed);
         let (rolled, posted) = watch.during(|| {
             posting.during(|tally| {
-                next.take_over(namespace.cluster())?;
-                (1..=times).try_for_each(|n| roll(namespace, &mut dice, n, tally))?;
+                next.activate(namespace.cluster())?;
+                (1..=times).try_for_each(|n| roll(namespace, &mut rng, n, tally))?;
                 drain(namespace, tally)
             })
         })?;
-        let ((), seen) = (rolled, watch.seen()?);
+        let ((), observations) = (rolled, watch.observations()?);
         println!(
-            "{} acknowledged, the slowest took {:.1?}; {seen}",
+            "{} acknowledged, the slowest took {:.1?}; {observations}",
             posted.acknowledged.len(),
             posted.slowest
         );
         posted.ensure_all_acknowledged()?;
-        let agents = namespace.wait_agents(ENGINE, AGENTS, WHOLE)?;
+        let agents = namespace.wait_agents(ENGINE, AGENTS, GROUP_TIMEOUT)?;
         namespace.wait_equal_digests(&agents, Duration::from_secs(60))?;
-        agents.iter().try_for_each(|agent| has_all_once(agent, &posted))?;
-        ensure!(posted.slowest < SLOWEST, "a client waited for {:?}", posted.slowest);
+        agents.iter().try_for_each(|agent| ensure_applied_once(agent, &posted))?;
+        ensure!(posted.slowest < MAX_LATENCY, "a client waited for {:?}", posted.slowest);
         Ok(())
     })
 }
@@ -81,19 +81,19 @@ fn start(namespace: &Namespace) -> Result<Client> {
     let mut pods = manifests::counters(ENGINE, AGENTS);
     pods["spec"]["strategy"]["rollingUpdate"] = json!({"maxSurge": 1, "maxUnavailable": 0});
     namespace.apply_counter_group(ENGINE, AGENTS, &pods)?;
-    namespace.wait_group(ENGINE, AGENTS, AGENTS, WHOLE)?;
+    namespace.wait_group(ENGINE, AGENTS, AGENTS, GROUP_TIMEOUT)?;
     let service = format!("http://{}", namespace.service_address(ENGINE)?);
     // A short timeout makes requests to a deleted pod retry quickly.
-    Ok(Client::patient(service, Duration::from_secs(2)))
+    Ok(Client::with_timeout(service, Duration::from_secs(2)))
 }
 
 /// Runs one rollout, during which either all operator replicas are killed or the leading one is deleted.
-fn roll(namespace: &Namespace, dice: &mut SeededRng, number: u64, tally: &Tally) -> Result<()> {
+fn roll(namespace: &Namespace, rng: &mut SeededRng, number: u64, tally: &Tally) -> Result<()> {
     let (cluster, deployment) = (namespace.cluster(), format!("deployment/{ENGINE}"));
-    tally.wait_more(MORE, Duration::from_secs(60))?;
-    let begun = std::time::Instant::now();
+    tally.wait_more(PROGRESS_COMMANDS, Duration::from_secs(60))?;
+    let started = std::time::Instant::now();
     namespace.kubectl(&["rollout", "restart", &deployment])?;
-    std::thread::sleep(Duration::from_millis(dice.throw(MIDDLE_MS)));
+    std::thread::sleep(Duration::from_millis(rng.below(KILL_WINDOW_MS)));
     let lost = if number % 2 == 1 {
         operator::kill(cluster)?;
         None
@@ -101,38 +101,38 @@ fn roll(namespace: &Namespace, dice: &mut SeededRng, number: u64, tally: &Tally)
         Some(operator::lose_leader(cluster)?)
     };
     namespace.kubectl(&["rollout", "status", &deployment, "--timeout=300s"])?;
-    namespace.wait_group(ENGINE, AGENTS, AGENTS, WHOLE)?;
+    namespace.wait_group(ENGINE, AGENTS, AGENTS, GROUP_TIMEOUT)?;
     let what = match lost {
         None => "all operators were killed".to_owned(),
         Some(lost) => {
             // The group may recover first, because a Lease outlasts its holder.
-            let leads = namespace.wait("another operator to lead", Duration::from_secs(60), || {
-                Ok(Some(install::leader(cluster)?).filter(|leads| *leads != lost))
+            let leader = namespace.wait("another operator to lead", Duration::from_secs(60), || {
+                Ok(Some(install::leader(cluster)?).filter(|leader| *leader != lost))
             })?;
-            format!("{leads} took over from {lost}")
+            format!("{leader} took over from {lost}")
         }
     };
-    println!("rollout {number} took {:.1?}; {what}", begun.elapsed());
+    println!("rollout {number} took {:.1?}; {what}", started.elapsed());
     Ok(())
 }
 
 /// Drains the node of the group's leader, then uncordons it.
 fn drain(namespace: &Namespace, tally: &Tally) -> Result<()> {
-    let (cluster, begun) = (namespace.cluster(), std::time::Instant::now());
-    let leader = namespace.wait("a leader", WHOLE, || namespace.leading_pod(ENGINE).map(Some))?;
+    let (cluster, started) = (namespace.cluster(), std::time::Instant::now());
+    let leader = namespace.wait("a leader", GROUP_TIMEOUT, || namespace.leader_pod(ENGINE).map(Some))?;
     let node = leader["spec"]["nodeName"].as_str().context("find the leader's node")?;
     cluster.kubectl(&["drain", node, "--ignore-daemonsets", "--delete-emptydir-data", "--timeout=180s"])?;
-    namespace.wait_group(ENGINE, AGENTS, AGENTS, WHOLE)?;
-    let left = namespace.agent_pods(ENGINE)?;
-    ensure!(left.iter().all(|pod| pod["spec"]["nodeName"] != node), "an agent is still on {node}");
-    println!("{node} was drained and the group recovered after {:.1?}", begun.elapsed());
+    namespace.wait_group(ENGINE, AGENTS, AGENTS, GROUP_TIMEOUT)?;
+    let remaining = namespace.agent_pods(ENGINE)?;
+    ensure!(remaining.iter().all(|pod| pod["spec"]["nodeName"] != node), "an agent is still on {node}");
+    println!("{node} was drained and the group recovered after {:.1?}", started.elapsed());
     cluster.kubectl(&["uncordon", node])?;
-    tally.wait_more(MORE, Duration::from_secs(60))
+    tally.wait_more(PROGRESS_COMMANDS, Duration::from_secs(60))
 }
 
-fn has_all_once(agent: &Agent, posted: &Posted) -> Result<()> {
-    let own = Client::new(format!("http://{}:{}", agent.address, manifests::COUNTER_PORT));
-    let bodies: Vec<String> = serde_json::from_value(own.get_json("/tokens")?)?;
+fn ensure_applied_once(agent: &Agent, posted: &Posted) -> Result<()> {
+    let application = Client::new(format!("http://{}:{}", agent.address, manifests::COUNTER_PORT));
+    let bodies: Vec<String> = serde_json::from_value(application.get_json("/tokens")?)?;
     let token = |body: &String| {
         let body: Value = serde_json::from_str(body).with_context(|| format!("parse {body:?}"))?;
         body["token"].as_str().map(str::to_owned).with_context(|| format!("find a token in {body}"))
@@ -142,7 +142,7 @@ fn has_all_once(agent: &Agent, posted: &Posted) -> Result<()> {
     for id in &posted.acknowledged {
         history.record(Change::Append { token: id.clone() }, ClientResult::Acknowledged);
     }
-    let contradictions = history.contradictions(&Found { tokens, ..Found::default() });
+    let contradictions = history.contradictions(&ObservedState { tokens, ..ObservedState::default() });
     ensure!(contradictions.is_empty(), "{}: {}", agent.pod, contradictions.join("\n"));
     Ok(())
 }

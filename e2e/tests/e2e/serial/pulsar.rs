@@ -63,8 +63,14 @@ fn write_and_kill(namespace: &Namespace) -> Result<()> {
     let first = namespace.wait_agents(ENGINE, AGENTS, TIMEOUT)?;
     let service = namespace.service_client(ENGINE)?;
     let pace = Duration::from_millis(20);
-    let posting =
-        Posting { service: &service, path: "/increment", name: "id", clients: 3, pace, patience: TIMEOUT };
+    let posting = Posting {
+        service: &service,
+        path: "/increment",
+        name: "id",
+        clients: 3,
+        pace,
+        retry_timeout: TIMEOUT,
+    };
     let ((), posted) = posting.during(|tally| {
         tally.wait_more(150, TIMEOUT)?;
         namespace.cluster().kill_pulsar()?;

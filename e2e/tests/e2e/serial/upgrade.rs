@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use decree_e2e::client::{Client, Request};
-use decree_e2e::fixtures::agents::{Agent, ensure_once_and_alike, status_of};
+use decree_e2e::fixtures::agents::{Agent, ensure_same_commands_once, status_of};
 use decree_e2e::fixtures::{manifests, s3};
 use decree_e2e::parts::progress::Progress;
 use decree_e2e::workload::posting::{Posted, Posting, Tally};
@@ -72,7 +72,7 @@ fn upgrade_under_load(namespace: &Namespace, level: u32, upgrade: Steps) -> Resu
 
 fn load(service: &Client) -> Posting<'_> {
     let pace = Duration::from_millis(100);
-    Posting { service, path: "/decisions", name: "load", clients: 2, pace, patience: TIMEOUT }
+    Posting { service, path: "/decisions", name: "load", clients: 2, pace, retry_timeout: TIMEOUT }
 }
 
 fn upgrade(namespace: &Namespace, tallies: [&Tally; 2]) -> Result<()> {
@@ -229,7 +229,7 @@ fn check_nothing_lost(namespace: &Namespace, engine: &str, posted: &Posted) -> R
     posted.ensure_all_acknowledged()?;
     let agents = namespace.wait_agents(engine, 3, TIMEOUT)?;
     let digest = namespace.wait_equal_digests(&agents, TIMEOUT)?;
-    let recorded = ensure_once_and_alike(&agents)?;
+    let recorded = ensure_same_commands_once(&agents)?;
     let ids = recorded.iter().map(|command| command["id"].as_str().context("find a command's ID"));
     let ids: BTreeSet<&str> = ids.collect::<Result<_>>()?;
     let lost: Vec<_> = posted.acknowledged.iter().filter(|id| !ids.contains(id.as_str())).collect();

@@ -15,11 +15,11 @@ use serde_json::Value;
 use super::{operator, repair};
 
 const ENGINE: &str = "ledger";
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const BEFORE: usize = 5;
 const PODS: usize = 30;
 /// Poll interval for the first new pod.
-const LOOK: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Maximum attempts to get a pod rejected, because the kill races with pod creation.
 const ATTEMPTS: usize = 5;
 
@@ -28,10 +28,10 @@ const ATTEMPTS: usize = 5;
 fn no_labelled_pod_runs_without_a_sidecar() -> Result<()> {
     repair::in_namespace("outage", |namespace| {
         namespace.apply(&manifests::recorder_engine(namespace.cluster(), ENGINE).to_string())?;
-        namespace.wait_engine(ENGINE, "Ready", "True", LIMIT)?;
+        namespace.wait_engine(ENGINE, "Ready", "True", TIMEOUT)?;
         for attempt in 1..=ATTEMPTS {
             let name = format!("{ENGINE}-{attempt}");
-            start_while_the_operator_dies(namespace, &name)?;
+            scale_up_while_killing_the_operator(namespace, &name)?;
             if let Some(refusal) = refusal(namespace, &name)? {
                 println!("rejected during the outage: {refusal}");
                 return Ok(());
@@ -44,7 +44,7 @@ fn no_labelled_pod_runs_without_a_sidecar() -> Result<()> {
     })
 }
 
-fn start_while_the_operator_dies(namespace: &Namespace, name: &str) -> Result<()> {
+fn scale_up_while_killing_the_operator(namespace: &Namespace, name: &str) -> Result<()> {
     let mut workload = manifests::recorders(ENGINE, BEFORE, &[]);
     workload["metadata"]["name"] = name.into();
     workload["spec"]["selector"]["matchLabels"]["app"] = name.into();
@@ -57,16 +57,16 @@ fn start_while_the_operator_dies(namespace: &Namespace, name: &str) -> Result<()
     let operators = operator::processes(namespace.cluster())?;
     let replicas = format!("--replicas={PODS}");
     namespace.kubectl(&["scale", &format!("deployment/{name}"), &replicas])?;
-    let there = wait::until_every(LOOK, "the first of the new pods", LIMIT, || {
-        let there = namespace.list_json("pods", &selector)?.len();
-        Ok((there > BEFORE).then_some(there))
+    let created = wait::until_every(POLL_INTERVAL, "the first of the new pods", TIMEOUT, || {
+        let created = namespace.list_json("pods", &selector)?.len();
+        Ok((created > BEFORE).then_some(created))
     })?;
-    lose(namespace.cluster(), &operators)?;
-    println!("the operator was killed when {there} of {PODS} pods existed");
+    kill_and_delete(namespace.cluster(), &operators)?;
+    println!("the operator was killed when {created} of {PODS} pods existed");
     wait_injected(namespace, &selector, PODS)?;
     println!("{PODS} pods, each with a sidecar");
     // Pods created during the outage must become normal agents. Checking the first is enough.
-    namespace.wait("more ready agents than before the outage", 2 * LIMIT, || {
+    namespace.wait("more ready agents than before the outage", 2 * TIMEOUT, || {
         let ready = namespace.list_json("pods", &selector)?.iter().filter(|pod| is_serving(pod)).count();
         ensure!(ready > BEFORE, "{ready} are ready");
         Ok(Some(()))
@@ -75,17 +75,17 @@ fn start_while_the_operator_dies(namespace: &Namespace, name: &str) -> Result<()
 
 /// Waits for `count` pods, and fails if any pod is ever seen without a sidecar.
 fn wait_injected(namespace: &Namespace, selector: &str, count: usize) -> Result<()> {
-    let bare = namespace.wait(&format!("{count} pods"), 2 * LIMIT, || {
+    let uninjected = namespace.wait(&format!("{count} pods"), 2 * TIMEOUT, || {
         let pods = namespace.list_json("pods", selector)?;
-        if let Some(bare) = pods.iter().find(|pod| !has_sidecar(pod)) {
-            return Ok(Some(Some(bare.clone())));
+        if let Some(uninjected) = pods.iter().find(|pod| !has_sidecar(pod)) {
+            return Ok(Some(Some(uninjected.clone())));
         }
         ensure!(pods.len() == count, "{} pods exist", pods.len());
         Ok(Some(None))
     })?;
-    match bare {
+    match uninjected {
         None => Ok(()),
-        Some(bare) => bail!("a pod has no sidecar: {bare}"),
+        Some(uninjected) => bail!("a pod has no sidecar: {uninjected}"),
     }
 }
 
@@ -95,7 +95,7 @@ fn has_sidecar(pod: &Value) -> bool {
 }
 
 /// Deletes all replicas. Their processes are killed first to prevent a graceful shutdown.
-fn lose(cluster: &TestCluster, operators: &[ContainerProcess]) -> Result<()> {
+fn kill_and_delete(cluster: &TestCluster, operators: &[ContainerProcess]) -> Result<()> {
     operators.iter().try_for_each(ContainerProcess::kill)?;
     let selector = format!("--selector=app.kubernetes.io/instance={}", install::RELEASE);
     let delete = ["-n", install::NAMESPACE, "delete", "pod", &selector, "--grace-period=0", "--force"];

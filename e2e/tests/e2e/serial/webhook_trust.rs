@@ -9,10 +9,10 @@ use decree_e2e::util::wait;
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn a_bundle_that_somebody_removed_is_back_at_once() -> Result<()> {
+fn a_removed_ca_bundle_is_restored() -> Result<()> {
     let cluster = TestCluster::of_test()?;
     let patch = r#"[{"op": "remove", "path": "/webhooks/0/clientConfig/caBundle"}]"#;
-    let begun = Instant::now();
+    let started = Instant::now();
     cluster.kubectl(&["patch", "mutatingwebhookconfiguration", RELEASE, "--type=json", "-p", patch])?;
     let authority = authority(&cluster, "webhook-tls")?;
     wait::until("the caBundle", Duration::from_secs(60), || {
@@ -22,6 +22,6 @@ fn a_bundle_that_somebody_removed_is_back_at_once() -> Result<()> {
         );
         Ok(Some(()))
     })?;
-    println!("restored after {:?}", begun.elapsed());
+    println!("restored after {:?}", started.elapsed());
     Ok(())
 }

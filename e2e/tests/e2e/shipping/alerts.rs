@@ -18,8 +18,9 @@ fn each_alert_fires_and_stays_quiet_when_it_should() -> Result<()> {
     let checks: Vec<&Value> =
         items(&cases["tests"]).flat_map(|case| items(&case["alert_rule_test"])).collect();
     for rule in tools::rules(&file) {
-        let own = checks.iter().filter(|check| check["alertname"] == rule["alert"]);
-        let fires: Vec<bool> = own.map(|check| items(&check["exp_alerts"]).next().is_some()).collect();
+        let rule_checks = checks.iter().filter(|check| check["alertname"] == rule["alert"]);
+        let fires: Vec<bool> =
+            rule_checks.map(|check| items(&check["exp_alerts"]).next().is_some()).collect();
         assert!(
             fires.contains(&true) && fires.contains(&false),
             "{} needs a firing and a quiet case",

@@ -17,7 +17,7 @@ const BOUND: Condition = ("Ready", true, "Bound");
 
 #[test]
 #[ignore = "needs Lua 5.1: cargo verify"]
-fn a_wave_waits_until_the_operator_has_applied_the_spec() -> Result<()> {
+fn a_sync_wave_waits_until_the_operator_has_applied_the_spec() -> Result<()> {
     for (kind, ready) in [(ENGINE, PROVISIONED), (GROUP, BOUND)] {
         expect(kind, &object(&[ready]), "Healthy", ready.2)?;
         expect(kind, &json!({"metadata": {"generation": 1}}), "Progressing", "Waiting for the operator")?;
@@ -43,7 +43,7 @@ fn a_wave_waits_until_the_operator_has_applied_the_spec() -> Result<()> {
 
 #[test]
 #[ignore = "needs Lua 5.1: cargo verify"]
-fn a_wave_does_not_wait_for_what_a_later_wave_brings() -> Result<()> {
+fn a_sync_wave_does_not_wait_for_resources_of_a_later_wave() -> Result<()> {
     // The first sync: the group has no engine, and then neither has pods.
     expect(GROUP, &object(&problem("Reconciling", "NotNamed")), "Healthy", "NotNamed")?;
     let empty = object(&[BOUND, ("Quorum", false, "NoMembers"), ("Reconciling", true, "Changing")]);

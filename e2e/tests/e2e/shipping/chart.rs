@@ -65,7 +65,7 @@ fn selects(selector: &Value, labels: &Value) -> bool {
 
 #[test]
 #[ignore = "needs Helm: cargo verify"]
-fn the_rules_are_the_plain_file_unless_values_change_them() -> Result<()> {
+fn the_rendered_rules_equal_the_alerts_file_unless_values_change_them() -> Result<()> {
     let plain: Value = serde_yaml::from_str(&tools::read("charts/decree/files/alerts.yaml")?)?;
     assert_eq!(tools::rule_file("")?, plain);
 
@@ -94,7 +94,7 @@ fn the_rules_are_the_plain_file_unless_values_change_them() -> Result<()> {
 
 #[test]
 #[ignore = "needs Helm: cargo verify"]
-fn the_dashboard_is_the_plain_file_under_the_label_that_grafana_selects() -> Result<()> {
+fn the_dashboard_config_map_has_the_dashboard_file_and_the_grafana_label() -> Result<()> {
     let objects = render("grafanaDashboard.enabled=true")?;
     let map = of_kind(&objects, "ConfigMap")[0];
     assert_eq!(map["metadata"]["labels"]["grafana_dashboard"], "1");

@@ -52,15 +52,15 @@ async fn clients_keep_working_after_their_first_token_expires() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs Kafka: cargo verify"]
-async fn a_wrong_secret_or_scope_is_unauthenticated() -> Result<()> {
+async fn a_wrong_secret_or_scope_fails_authentication() -> Result<()> {
     let endpoint = TokenEndpoint::start()?;
     for (secret, scope, cause) in
         [("wrong", OAUTH_SCOPE, "invalid_client"), (CLIENT_SECRET, "other", "insufficient_scope")]
     {
         let connection = connection(&endpoint, secret, scope)?;
         let by_librdkafka = Admin::open(&connection, Duration::from_secs(8))?.brokers().await.unwrap_err();
-        let by_own_client = ProducerQuotas::new(connection, TIMEOUT).describe("").await.unwrap_err();
-        for error in [by_librdkafka, by_own_client] {
+        let by_quota_client = ProducerQuotas::new(connection, TIMEOUT).describe("").await.unwrap_err();
+        for error in [by_librdkafka, by_quota_client] {
             ensure!(error.reason() == "KafkaUnauthenticated" && error.to_string().contains(cause), "{error}");
         }
     }

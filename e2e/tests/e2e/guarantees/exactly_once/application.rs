@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, ensure};
 use decree_e2e::Namespace;
-use decree_e2e::checkers::fold::Folded;
+use decree_e2e::checkers::fold::LoggedCommand;
 use decree_e2e::client::history::ClientResult;
 use decree_e2e::client::{Client, Request};
 use decree_e2e::fixtures::agents::Agent;
@@ -12,7 +12,7 @@ use decree_e2e::fixtures::{manifests, s3};
 use serde_json::{Value, json};
 
 pub(crate) const AGENTS: usize = 3;
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The application that runs in the pods.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,7 +36,7 @@ impl Application {
     /// Service.
     pub(crate) fn start(self, namespace: &Namespace, engine: &str, snapshots: bool) -> Result<Client> {
         let cluster = namespace.cluster();
-        let (mut declared, pods) = match self {
+        let (mut manifest, pods) = match self {
             Self::CounterInMemory => {
                 (manifests::counter_engine(cluster, engine), manifests::counters(engine, AGENTS))
             }
@@ -51,26 +51,26 @@ impl Application {
         };
         if self.uses_raft() {
             namespace.apply(&manifests::group(engine, AGENTS).to_string())?;
-            declared = manifests::grouped(declared);
+            manifest = manifests::grouped(manifest);
         }
         if snapshots {
             namespace.start_s3()?;
-            declared["spec"]["snapshots"] = s3::snapshots(100);
-            declared["spec"]["agents"][0]["snapshot"] = match self {
+            manifest["spec"]["snapshots"] = s3::snapshots(100);
+            manifest["spec"]["agents"][0]["snapshot"] = match self {
                 Self::CounterInMemory | Self::BatchingCounter(_) => manifests::counter_endpoints(),
                 Self::CounterOnDisk => json!({"volume": {"name": "state"}}),
                 Self::Opa => Value::Null,
             };
         }
-        namespace.apply(&declared.to_string())?;
+        namespace.apply(&manifest.to_string())?;
         namespace.apply(&pods.to_string())?;
         namespace.wait_agents(engine, AGENTS, Duration::from_secs(180))?;
         if self.uses_raft() {
-            namespace.wait_group(engine, AGENTS, AGENTS, LIMIT)?;
+            namespace.wait_group(engine, AGENTS, AGENTS, TIMEOUT)?;
         }
         if snapshots {
             // The level rises only while every agent reports, so faults could keep snapshots off for the whole run.
-            namespace.wait("the protocol level for snapshots", LIMIT, || {
+            namespace.wait("the protocol level for snapshots", TIMEOUT, || {
                 let status = namespace.get_json("decisionengine", engine)?["status"].take();
                 Ok((status["topic"]["settings"]["level"] == decree_wire::settings::SNAPSHOT_LEVEL)
                     .then_some(()))
@@ -81,9 +81,9 @@ impl Application {
             let path = "/v1/data/tokens".to_owned();
             let request =
                 Request { method: "PUT", path, id: Some("list".into()), body: "[]".into(), ..json_body() };
-            let outcome = service.send_until_answered(&request, LIMIT);
+            let outcome = service.send_with_retries(&request, TIMEOUT);
             ensure!(
-                outcome.fate() == ClientResult::Acknowledged,
+                outcome.result() == ClientResult::Acknowledged,
                 "create the token list: {:?}",
                 outcome.last
             );
@@ -100,12 +100,12 @@ impl Application {
     }
 
     /// Whether the application reports increments whose response it is delaying.
-    pub(crate) fn holds(self) -> bool {
+    pub(crate) fn reports_delays(self) -> bool {
         self != Self::Opa
     }
 
-    /// A request that appends `token`. The counter delays its response by `hold`.
-    pub(crate) fn change(self, token: &str, hold: Duration) -> Request {
+    /// A request that appends `token`. The counter delays its response by `delay`.
+    pub(crate) fn change(self, token: &str, delay: Duration) -> Request {
         let id = Some(token.to_owned());
         if self == Self::Opa {
             let headers = vec![("content-type", "application/json-patch+json".to_owned())];
@@ -113,14 +113,14 @@ impl Application {
             return Request { method: "PATCH", path: "/v1/data/tokens".to_owned(), id, headers, body };
         }
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let until = (now + hold).as_millis();
+        let until = (now + delay).as_millis();
         let path = if matches!(self, Self::BatchingCounter(_)) { "/propose" } else { "/increment" };
-        let path = if hold.is_zero() { path.to_owned() } else { format!("{path}?hold-until={until}") };
+        let path = if delay.is_zero() { path.to_owned() } else { format!("{path}?hold-until={until}") };
         Request { method: "POST", path, id, body: token.to_owned(), ..Request::default() }
     }
 
     /// The token that a logged command appends.
-    pub(crate) fn token(self, command: &Folded) -> Option<String> {
+    pub(crate) fn token(self, command: &LoggedCommand) -> Option<String> {
         if self != Self::Opa {
             return Some(command.body.clone());
         }
@@ -129,8 +129,8 @@ impl Application {
     }
 
     /// The number of increments whose response is being delayed.
-    pub(crate) fn holding(self, address: &str) -> Result<u64> {
-        let health = self.own_port(address).get_json("/health")?;
+    pub(crate) fn delayed_responses(self, address: &str) -> Result<u64> {
+        let health = self.direct_client(address).get_json("/health")?;
         health["holding"]
             .as_u64()
             .with_context(|| format!("find the number of delayed responses in {health}"))
@@ -138,12 +138,12 @@ impl Application {
 
     /// Reads all tokens in order, directly from the application.
     pub(crate) fn tokens(self, agent: &Agent) -> Result<Vec<String>> {
-        let own = self.own_port(&agent.address);
+        let client = self.direct_client(&agent.address);
         let tokens = match self {
-            Self::Opa => own.get_json("/v1/data/tokens")?["result"].take(),
+            Self::Opa => client.get_json("/v1/data/tokens")?["result"].take(),
             Self::CounterInMemory | Self::CounterOnDisk | Self::BatchingCounter(_) => {
-                let tokens = own.get_json("/tokens")?;
-                let count = own.get_json("/count")?["count"].as_u64();
+                let tokens = client.get_json("/tokens")?;
+                let count = client.get_json("/count")?["count"].as_u64();
                 let listed = tokens.as_array().map(|all| all.len() as u64);
                 ensure!(count == listed, "{} counts {count:?} and lists {listed:?}", agent.pod);
                 tokens
@@ -154,10 +154,13 @@ impl Application {
 
     /// The most commands that the agent's current instance has received in one request.
     pub(crate) fn largest_batch(self, agent: &Agent) -> Result<u64> {
-        self.own_port(&agent.address).get_json("/largest-batch")?.as_u64().context("read the largest batch")
+        self.direct_client(&agent.address)
+            .get_json("/largest-batch")?
+            .as_u64()
+            .context("read the largest batch")
     }
 
-    fn own_port(self, address: &str) -> Client {
+    fn direct_client(self, address: &str) -> Client {
         let port = if self == Self::Opa { manifests::OPA_PORT } else { manifests::COUNTER_PORT };
         Client::new(format!("http://{address}:{port}"))
     }

@@ -15,10 +15,10 @@ use super::application::Application;
 
 const CLIENTS: usize = 16;
 /// How long a client retries a request.
-const PATIENCE: Duration = Duration::from_secs(300);
-/// One in `HELD` responses is delayed by `HOLD`, so that kills can interrupt a delivery.
-const HELD: u64 = 10;
-const HOLD: Duration = Duration::from_millis(250);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(300);
+/// One in `DELAY_ONE_IN` responses is delayed by `RESPONSE_DELAY`, so that kills can interrupt a delivery.
+const DELAY_ONE_IN: u64 = 10;
+const RESPONSE_DELAY: Duration = Duration::from_millis(250);
 const PACE: Duration = Duration::from_millis(20);
 
 /// The workload shared by all clients. They only post tokens that have been released.
@@ -28,17 +28,17 @@ pub(crate) struct Load<'a> {
     service: &'a Client,
     seed: u64,
     total: usize,
-    taken: AtomicUsize,
+    next_number: AtomicUsize,
     released: AtomicUsize,
     acknowledged: AtomicUsize,
-    over: AtomicBool,
+    stop: AtomicBool,
 }
 
 /// The result of posting one token.
 #[derive(Debug)]
 pub(crate) struct Posted {
     pub(crate) token: String,
-    pub(crate) fate: ClientResult,
+    pub(crate) result: ClientResult,
     pub(crate) attempts: usize,
     pub(crate) took: Duration,
     /// The last response or error.
@@ -48,16 +48,16 @@ pub(crate) struct Posted {
 impl<'a> Load<'a> {
     pub(crate) fn new(application: Application, service: &'a Client, seed: u64, total: usize) -> Self {
         let zero = || AtomicUsize::new(0);
-        let (taken, released, acknowledged) = (zero(), zero(), zero());
+        let (next_number, released, acknowledged) = (zero(), zero(), zero());
         Self {
             application,
             service,
             seed,
             total,
-            taken,
+            next_number,
             released,
             acknowledged,
-            over: AtomicBool::new(false),
+            stop: AtomicBool::new(false),
         }
     }
 
@@ -76,12 +76,12 @@ impl<'a> Load<'a> {
 
     /// Stops clients that are waiting for a release.
     pub(crate) fn stop(&self) {
-        self.over.store(true, Ordering::SeqCst);
+        self.stop.store(true, Ordering::SeqCst);
     }
 
     /// Waits until `count` posts are acknowledged.
     pub(crate) fn wait_acknowledged(&self, count: usize) -> Result<()> {
-        wait::until(format!("{count} acknowledged posts"), PATIENCE, || {
+        wait::until(format!("{count} acknowledged posts"), RETRY_TIMEOUT, || {
             let now = self.acknowledged.load(Ordering::SeqCst);
             if now >= count { Ok(Some(())) } else { Err(anyhow!("{now}")) }
         })
@@ -90,12 +90,12 @@ impl<'a> Load<'a> {
     fn post_all(&self) -> Vec<Posted> {
         let mut posted = Vec::new();
         loop {
-            let number = self.taken.fetch_add(1, Ordering::SeqCst);
+            let number = self.next_number.fetch_add(1, Ordering::SeqCst);
             if number >= self.total {
                 return posted;
             }
             while number >= self.released.load(Ordering::SeqCst) {
-                if self.over.load(Ordering::SeqCst) {
+                if self.stop.load(Ordering::SeqCst) {
                     return posted;
                 }
                 std::thread::sleep(PACE);
@@ -107,15 +107,16 @@ impl<'a> Load<'a> {
 
     fn post(&self, number: usize) -> Posted {
         let token = format!("{:x}-{number}", self.seed);
-        let is_held = SeededRng::new(self.seed ^ number as u64).throw(HELD) == 0;
-        let request = self.application.change(&token, if is_held { HOLD } else { Duration::ZERO });
+        let is_delayed = SeededRng::new(self.seed ^ number as u64).below(DELAY_ONE_IN) == 0;
+        let request =
+            self.application.change(&token, if is_delayed { RESPONSE_DELAY } else { Duration::ZERO });
         let start = Instant::now();
-        let outcome = self.service.send_until_answered(&request, PATIENCE);
-        let fate = outcome.fate();
-        if fate == ClientResult::Acknowledged {
+        let outcome = self.service.send_with_retries(&request, RETRY_TIMEOUT);
+        let result = outcome.result();
+        if result == ClientResult::Acknowledged {
             self.acknowledged.fetch_add(1, Ordering::SeqCst);
         }
         let last = format!("{:?}", outcome.last);
-        Posted { token, fate, attempts: outcome.attempts, took: start.elapsed(), last }
+        Posted { token, result, attempts: outcome.attempts, took: start.elapsed(), last }
     }
 }

@@ -16,15 +16,15 @@ use serde_json::Value;
 use super::application::Application;
 use super::clients::Load;
 
-const LIMIT: Duration = Duration::from_secs(300);
+const TIMEOUT: Duration = Duration::from_secs(300);
 /// How long to wait for an in-flight delivery before a kill that should interrupt one.
-const AIM: Duration = Duration::from_secs(3);
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum random delay between faults, in addition to waiting for the clients.
 const GAP_MS: u64 = 2000;
 
 /// The number of faults of each kind.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Form {
+pub(crate) struct FaultCounts {
     pub(crate) containers: usize,
     pub(crate) sidecars: usize,
     pub(crate) pods: usize,
@@ -52,25 +52,25 @@ pub(crate) struct Injector<'a> {
     pub(crate) namespace: &'a Namespace,
     pub(crate) engine: &'a str,
     pub(crate) application: Application,
-    pub(crate) dice: SeededRng,
+    pub(crate) rng: SeededRng,
 }
 
-impl Form {
+impl FaultCounts {
     pub(crate) fn faults(self) -> usize {
         self.containers + self.sidecars + self.pods
     }
 
     /// All faults in random order.
-    fn shuffled(self, dice: &mut SeededRng) -> Vec<Kind> {
+    fn shuffled(self, rng: &mut SeededRng) -> Vec<Kind> {
         let of = |kind, count| std::iter::repeat_n(kind, count);
-        let mut left: Vec<Kind> = of(Kind::Container, self.containers)
+        let mut remaining: Vec<Kind> = of(Kind::Container, self.containers)
             .chain(of(Kind::Sidecar, self.sidecars))
             .chain(of(Kind::Pod, self.pods))
             .collect();
         let mut shuffled = Vec::new();
-        while !left.is_empty() {
-            let next = usize::try_from(dice.throw(left.len() as u64)).unwrap_or(0);
-            shuffled.push(left.swap_remove(next));
+        while !remaining.is_empty() {
+            let next = usize::try_from(rng.below(remaining.len() as u64)).unwrap_or(0);
+            shuffled.push(remaining.swap_remove(next));
         }
         shuffled
     }
@@ -78,7 +78,7 @@ impl Form {
 
 impl Fault {
     /// Whether the fault deleted the pod.
-    pub(crate) fn is_of_pod(&self) -> bool {
+    pub(crate) fn deleted_pod(&self) -> bool {
         self.kind == Kind::Pod
     }
 }
@@ -100,16 +100,21 @@ impl fmt::Display for Fault {
 impl Injector<'_> {
     /// Spreads the faults over the workload. Each is injected once a random part of its share of posts is
     /// acknowledged.
-    pub(crate) fn run(&mut self, form: Form, load: &Load<'_>, total: usize) -> Result<Vec<Fault>> {
-        let (kinds, mut faults) = (form.shuffled(&mut self.dice), Vec::new());
+    pub(crate) fn run(
+        &mut self,
+        fault_counts: FaultCounts,
+        load: &Load<'_>,
+        total: usize,
+    ) -> Result<Vec<Fault>> {
+        let (kinds, mut faults) = (fault_counts.shuffled(&mut self.rng), Vec::new());
         let share = total / (kinds.len() + 1);
         for (number, kind) in kinds.into_iter().enumerate() {
             load.release(share * (number + 1));
-            let part = usize::try_from(self.dice.throw(share as u64 / 2 + 1)).unwrap_or(0);
+            let part = usize::try_from(self.rng.below(share as u64 / 2 + 1)).unwrap_or(0);
             load.wait_acknowledged(share * number + part)?;
-            std::thread::sleep(Duration::from_millis(self.dice.throw(GAP_MS)));
+            std::thread::sleep(Duration::from_millis(self.rng.below(GAP_MS)));
             let fault = self.inject(kind).with_context(|| format!("fault {number}"))?;
-            println!("fault {number} of {}: {fault}", form.faults());
+            println!("fault {number} of {}: {fault}", fault_counts.faults());
             faults.push(fault);
         }
         load.release(total);
@@ -117,7 +122,7 @@ impl Injector<'_> {
     }
 
     fn inject(&mut self, kind: Kind) -> Result<Fault> {
-        let hard = self.dice.throw(2) == 0;
+        let hard = self.rng.below(2) == 0;
         if kind == Kind::Pod {
             let pods = self.pods()?;
             let pod = self.choose(&pods).context("find a pod to delete")?;
@@ -131,9 +136,9 @@ impl Injector<'_> {
         }
         let container = if kind == Kind::Sidecar { CONTAINER } else { self.application.container() };
         // An earlier fault may terminate the process first. In that case, pick another.
-        wait::until("a process to kill", LIMIT, || {
+        wait::until("a process to kill", TIMEOUT, || {
             let (agent, process) = self.victim(container)?;
-            let hard = hard && self.application.holds() && self.wait_for_delivery(&agent);
+            let hard = hard && self.application.reports_delays() && self.wait_for_delivery(&agent);
             process.kill()?;
             Ok(Some(Fault { kind, pod: agent.pod, hard }))
         })
@@ -142,7 +147,7 @@ impl Injector<'_> {
     /// Picks an agent in which this container is running. The process is resolved up front, so that the
     /// signal arrives while an observed delivery is still in flight.
     fn victim(&mut self, container: &str) -> Result<(Agent, ContainerProcess)> {
-        wait::until(format!("an agent whose {container} runs"), LIMIT, || {
+        wait::until(format!("an agent whose {container} runs"), TIMEOUT, || {
             let pods = self.pods()?;
             let pod = self.choose(&pods).context("find a pod")?;
             let process = self.namespace.cluster().container_process(pod, container)?;
@@ -159,14 +164,14 @@ impl Injector<'_> {
     }
 
     fn choose<'p>(&mut self, pods: &'p [Value]) -> Option<&'p Value> {
-        pods.get(usize::try_from(self.dice.throw(pods.len() as u64)).ok()?)
+        pods.get(usize::try_from(self.rng.below(pods.len() as u64)).ok()?)
     }
 
     /// Returns whether an in-flight delivery was observed.
     fn wait_for_delivery(&self, agent: &Agent) -> bool {
         let start = Instant::now();
-        while start.elapsed() < AIM {
-            if self.application.holding(&agent.address).is_ok_and(|held| held > 0) {
+        while start.elapsed() < DELIVERY_TIMEOUT {
+            if self.application.delayed_responses(&agent.address).is_ok_and(|delayed| delayed > 0) {
                 return true;
             }
             std::thread::sleep(Duration::from_millis(10));

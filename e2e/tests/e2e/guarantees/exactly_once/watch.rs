@@ -15,22 +15,22 @@ use serde_json::Value;
 
 use super::faults::Fault;
 
-const LIST: Duration = Duration::from_secs(1);
-const LOOK: Duration = Duration::from_millis(100);
+const LIST_INTERVAL: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A sample of a sidecar's status. Only changes are recorded.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Said {
+struct Sample {
     /// Counted since the pod started.
-    doubts: u64,
+    in_doubt: u64,
     rebuilds: u64,
-    calls_for: Option<String>,
+    requested_action: Option<String>,
     ready: bool,
 }
 
 /// A delivery in doubt and its resolution.
 #[derive(Debug)]
-pub(crate) struct Doubt {
+pub(crate) struct InDoubtDelivery {
     pub(crate) pod: String,
     pub(crate) resolution: Resolution,
     pub(crate) took: Duration,
@@ -54,35 +54,35 @@ pub(crate) enum Resolution {
 pub(crate) struct Watch<'a> {
     namespace: &'a Namespace,
     engine: &'a str,
-    over: AtomicBool,
-    said: Mutex<BTreeMap<String, Vec<(Instant, Said)>>>,
+    stop: AtomicBool,
+    samples: Mutex<BTreeMap<String, Vec<(Instant, Sample)>>>,
     gone: Mutex<BTreeMap<String, Instant>>,
     diverged: Mutex<Option<Value>>,
 }
 
 impl<'a> Watch<'a> {
     pub(crate) fn new(namespace: &'a Namespace, engine: &'a str) -> Self {
-        let over = AtomicBool::new(false);
-        let (said, gone, diverged) = (Mutex::default(), Mutex::default(), Mutex::default());
-        Self { namespace, engine, over, said, gone, diverged }
+        let stop = AtomicBool::new(false);
+        let (samples, gone, diverged) = (Mutex::default(), Mutex::default(), Mutex::default());
+        Self { namespace, engine, stop, samples, gone, diverged }
     }
 
     pub(crate) fn stop(&self) {
-        self.over.store(true, Ordering::SeqCst);
+        self.stop.store(true, Ordering::SeqCst);
     }
 
     /// Polls all of the engine's pods, including new ones, until [`Watch::stop`].
     pub(crate) fn run(&self) {
         let mut known: BTreeSet<String> = BTreeSet::new();
         std::thread::scope(|scope| {
-            while !self.over.load(Ordering::SeqCst) {
+            while !self.stop.load(Ordering::SeqCst) {
                 if let Ok(pods) = self.namespace.list_json("pods", &format!("{ENGINE_LABEL}={}", self.engine))
                 {
                     let agents: Vec<Agent> = pods.iter().filter_map(|pod| Agent::of_pod(pod).ok()).collect();
                     for agent in &agents {
                         if known.insert(agent.pod.clone()) {
                             let agent = agent.clone();
-                            scope.spawn(move || self.follow(&agent));
+                            scope.spawn(move || self.poll_agent(&agent));
                         }
                     }
                     let mut gone = self.gone.lock();
@@ -90,13 +90,13 @@ impl<'a> Watch<'a> {
                         gone.entry(pod.clone()).or_insert_with(Instant::now);
                     }
                 }
-                self.look_at_engine();
-                std::thread::sleep(LIST);
+                self.poll_engine();
+                std::thread::sleep(LIST_INTERVAL);
             }
         });
     }
 
-    fn look_at_engine(&self) {
+    fn poll_engine(&self) {
         let Ok(engine) = self.namespace.get_json("decisionengine", self.engine) else { return };
         if engine["status"]["digests"] == "diverged" || status_of(&engine, "Diverged") == Some("True") {
             let mut diverged = self.diverged.lock();
@@ -104,19 +104,19 @@ impl<'a> Watch<'a> {
         }
     }
 
-    fn follow(&self, agent: &Agent) {
+    fn poll_agent(&self, agent: &Agent) {
         let is_gone = || self.gone.lock().contains_key(&agent.pod);
-        while !self.over.load(Ordering::SeqCst) && !is_gone() {
+        while !self.stop.load(Ordering::SeqCst) && !is_gone() {
             // The sidecar has no replica status until it has opened its journal.
             if let Some(status) = agent.status().ok().filter(|status| status["replica"].is_object()) {
-                let said = Said::of(&status);
-                let mut all = self.said.lock();
+                let sample = Sample::of(&status);
+                let mut all = self.samples.lock();
                 let history = all.entry(agent.pod.clone()).or_default();
-                if history.last().is_none_or(|(_, last)| *last != said) {
-                    history.push((Instant::now(), said));
+                if history.last().is_none_or(|(_, last)| *last != sample) {
+                    history.push((Instant::now(), sample));
                 }
             }
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 
@@ -129,45 +129,48 @@ impl<'a> Watch<'a> {
     }
 
     /// Every delivery that was in doubt, with its resolution.
-    pub(crate) fn doubts(&self, faults: &[Fault]) -> Result<Vec<Doubt>> {
-        let said = self.said.lock();
+    pub(crate) fn in_doubt(&self, faults: &[Fault]) -> Result<Vec<InDoubtDelivery>> {
+        let samples = self.samples.lock();
         let gone = self.gone.lock();
-        let mut doubts = Vec::new();
-        for (pod, history) in said.iter() {
-            let deleted = faults.iter().any(|fault| fault.is_of_pod() && fault.pod == *pod);
+        let mut in_doubt = Vec::new();
+        for (pod, history) in samples.iter() {
+            let deleted = faults.iter().any(|fault| fault.deleted_pod() && fault.pod == *pod);
             let (mut before, mut rebuilds) = (0, 0);
             for (number, (at, now)) in history.iter().enumerate() {
                 let (resolution, until) = resolved(&history[number..], rebuilds, gone.get(pod), deleted);
                 let took = until.map_or(Duration::ZERO, |until| until.saturating_duration_since(*at));
-                for _ in before..now.doubts {
-                    doubts.push(Doubt { pod: pod.clone(), resolution, took });
+                for _ in before..now.in_doubt {
+                    in_doubt.push(InDoubtDelivery { pod: pod.clone(), resolution, took });
                 }
-                (before, rebuilds) = (now.doubts, now.rebuilds);
+                (before, rebuilds) = (now.in_doubt, now.rebuilds);
             }
         }
-        let open: Vec<&Doubt> = doubts.iter().filter(|doubt| doubt.resolution == Resolution::Open).collect();
+        let open: Vec<&InDoubtDelivery> =
+            in_doubt.iter().filter(|delivery| delivery.resolution == Resolution::Open).collect();
         ensure!(open.is_empty(), "unresolved in-doubt deliveries: {open:?}");
-        Ok(doubts)
+        Ok(in_doubt)
     }
 }
 
 /// Determines how and when the doubt in the first sample of `later` was resolved. `rebuilds` is the count
 /// before that sample, because one sample can contain both the doubt and the rebuild.
 fn resolved(
-    later: &[(Instant, Said)],
+    later: &[(Instant, Sample)],
     rebuilds: u64,
     gone: Option<&Instant>,
     deleted: bool,
 ) -> (Resolution, Option<Instant>) {
-    let well = later.iter().position(|(_, said)| said.ready && said.rebuilds > rebuilds);
-    let called = |what: &str| {
-        later[..well.unwrap_or(later.len())].iter().any(|(_, said)| said.calls_for.as_deref() == Some(what))
+    let recovered = later.iter().position(|(_, sample)| sample.ready && sample.rebuilds > rebuilds);
+    let requested = |what: &str| {
+        later[..recovered.unwrap_or(later.len())]
+            .iter()
+            .any(|(_, sample)| sample.requested_action.as_deref() == Some(what))
     };
-    match (well.map(|well| later[well].0), gone) {
-        (Some(until), _) if called("ContainerRestart") => (Resolution::RestartedAndRebuilt, Some(until)),
+    match (recovered.map(|recovered| later[recovered].0), gone) {
+        (Some(until), _) if requested("ContainerRestart") => (Resolution::RestartedAndRebuilt, Some(until)),
         (Some(until), _) => (Resolution::Rebuilt, Some(until)),
         (None, Some(until)) if deleted => (Resolution::PodDeleted, Some(*until)),
-        (None, Some(until)) if called("Eviction") => (Resolution::Evicted, Some(*until)),
+        (None, Some(until)) if requested("Eviction") => (Resolution::Evicted, Some(*until)),
         (None, Some(until)) => (Resolution::PodGone, Some(*until)),
         (None, None) => (Resolution::Open, None),
     }
@@ -186,13 +189,13 @@ impl fmt::Display for Resolution {
     }
 }
 
-impl Said {
+impl Sample {
     fn of(status: &Value) -> Self {
         let replica = &status["replica"];
         Self {
-            doubts: replica["tally"]["doubts"].as_u64().unwrap_or(0),
+            in_doubt: replica["tally"]["doubts"].as_u64().unwrap_or(0),
             rebuilds: replica["tally"]["rebuilds"].as_u64().unwrap_or(0),
-            calls_for: replica["callsFor"].as_str().map(str::to_owned),
+            requested_action: replica["callsFor"].as_str().map(str::to_owned),
             ready: status["ready"] == true,
         }
     }

@@ -9,13 +9,13 @@ use super::fixture::{Application, ENGINE, Engine, TIMEOUT};
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn damage_and_an_outage_with_raft() -> Result<()> {
+fn a_damaged_snapshot_and_an_s3_outage_lose_nothing_with_raft() -> Result<()> {
     TestCluster::of_test()?.in_namespace("snapshot-faults", |namespace| survives(namespace, Backend::Raft))
 }
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
-fn damage_and_an_outage_with_kafka() -> Result<()> {
+fn a_damaged_snapshot_and_an_s3_outage_lose_nothing_with_kafka() -> Result<()> {
     TestCluster::of_test()?.in_namespace("snapshot-faults", |namespace| survives(namespace, Backend::Kafka))
 }
 
@@ -25,11 +25,13 @@ fn survives(namespace: &Namespace, backend: Backend) -> Result<()> {
     let kept = engine.write_snapshots(3)?;
     engine.wait_trimmed()?;
 
-    let (folder, newest) = (format!("{ENGINE}/counter"), format!("{:020}-", kept[kept.len() - 1]));
-    let state =
-        bucket.list(&folder)?.into_iter().find(|name| name.starts_with(&newest) && name.contains(".state-"));
+    let (directory, newest) = (format!("{ENGINE}/counter"), format!("{:020}-", kept[kept.len() - 1]));
+    let state = bucket
+        .list(&directory)?
+        .into_iter()
+        .find(|name| name.starts_with(&newest) && name.contains(".state-"));
     let state = state.context("find the newest snapshot's state")?;
-    bucket.flip_byte(&format!("{folder}/{state}"))?;
+    bucket.flip_byte(&format!("{directory}/{state}"))?;
     let restored = engine.replace_agent()?.status()?["snapshots"]["restored"].take();
     ensure!(restored == kept[kept.len() - 2], "restored {restored} of {kept:?}");
     let condition = namespace.wait_engine_reason(ENGINE, "SnapshotDamaged", TIMEOUT)?;

@@ -115,8 +115,8 @@ impl<'a> Engine<'a> {
 
     pub(super) fn write(&mut self, count: usize) -> Result<()> {
         for number in self.written..self.written + count {
-            let outcome = self.service.send_until_answered(&self.application.command(number), TIMEOUT);
-            ensure!(outcome.fate() == ClientResult::Acknowledged, "command {number}: {:?}", outcome.last);
+            let outcome = self.service.send_with_retries(&self.application.command(number), TIMEOUT);
+            ensure!(outcome.result() == ClientResult::Acknowledged, "command {number}: {:?}", outcome.last);
         }
         self.written += count;
         Ok(())
@@ -162,8 +162,8 @@ impl<'a> Engine<'a> {
 
     /// Sends the first command that appends again, with its original ID.
     pub(super) fn repeat_first_command(&self, to: &Agent) -> Result<()> {
-        let outcome = to.replicated().send_until_answered(&self.application.command(1), TIMEOUT);
-        ensure!(outcome.fate() == ClientResult::Acknowledged, "{:?}", outcome.last);
+        let outcome = to.replicated().send_with_retries(&self.application.command(1), TIMEOUT);
+        ensure!(outcome.result() == ClientResult::Acknowledged, "{:?}", outcome.last);
         Ok(())
     }
 

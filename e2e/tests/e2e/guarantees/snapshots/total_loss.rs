@@ -50,7 +50,7 @@ fn scaling_to_zero_and_back_under_load_loses_nothing_acknowledged() -> Result<()
             name: "load",
             clients: 4,
             pace,
-            patience: TIMEOUT,
+            retry_timeout: TIMEOUT,
         };
         let ((), posted) = load.during(|tally| {
             tally.wait_more(20, TIMEOUT)?;
@@ -132,7 +132,7 @@ fn a_purged_group_recovers_from_its_decisions_topic_and_the_snapshots() -> Resul
         let mut manifest = Application::Counter.engine(namespace, Backend::Raft)?;
         manifest["spec"]["kafka"] =
             json!({"bootstrapServers": namespace.cluster().kafka_bootstrap().split(',').collect::<Vec<_>>()});
-        namespace.apply(&manifests::mirrored_group(ENGINE, 3).to_string())?;
+        namespace.apply(&manifests::kafka_pipeline_group(ENGINE, 3).to_string())?;
         namespace.apply(&manifest.to_string())?;
         let mut engine = Engine::start_agents(namespace, Application::Counter, Backend::Raft)?;
         engine.write_snapshots(2)?;

@@ -16,12 +16,12 @@ use decree_e2e::util::usage::resident_kib;
 use decree_e2e::workload::posting::Tally;
 use decree_wire::pod::CONTAINER;
 
-use super::{ANSWER_LIMIT, LIMIT, MORE, MOVED, probe};
+use super::{MOVED, PROGRESS_COMMANDS, RESPONSE_TIMEOUT, TIMEOUT, probe};
 
 const SHORT: Duration = Duration::from_secs(20);
 const LONG: Duration = Duration::from_secs(3600);
 /// Delay before the baseline memory sample, so that it includes one-time allocations.
-const SETTLED: Duration = Duration::from_secs(10);
+const SETTLE_TIME: Duration = Duration::from_secs(10);
 /// Allowance for memory that the allocator retains.
 const SLACK_KIB: u64 = 4 << 10;
 /// Clients per agent, each with its own command.
@@ -34,74 +34,79 @@ pub(super) fn length() -> Duration {
 }
 
 /// Returns the IDs of the commands sent during the outage, all of which are acknowledged afterward.
-pub(super) fn all_are_lost(namespace: &Namespace, agents: &[Agent], tally: &Tally) -> Result<Vec<String>> {
+pub(super) fn kill_all_brokers(
+    namespace: &Namespace,
+    agents: &[Agent],
+    tally: &Tally,
+) -> Result<Vec<String>> {
     let cluster = namespace.cluster();
     for broker in 1..=BROKERS {
         cluster.kill_broker(broker)?;
     }
-    let over = AtomicBool::new(false);
+    let stop = AtomicBool::new(false);
     let refused = std::thread::scope(|scope| {
-        let over = &over;
+        let stop = &stop;
         let clients: Vec<_> = (0..agents.len() * CLIENTS)
-            .map(|client| scope.spawn(move || is_put_off_until(over, &agents[client / CLIENTS], client)))
+            .map(|client| scope.spawn(move || retry_until_stopped(stop, &agents[client / CLIENTS], client)))
             .collect();
-        let stayed = stay_small(namespace, agents);
-        over.store(true, Ordering::SeqCst);
+        let bounded = ensure_bounded_memory(namespace, agents);
+        stop.store(true, Ordering::SeqCst);
         let mut refused = BTreeMap::<u16, usize>::new();
         for client in clients {
             for (status, count) in client.join().map_err(|_| anyhow!("a client panicked"))?? {
                 *refused.entry(status).or_default() += count;
             }
         }
-        stayed.map(|()| refused)
+        bounded.map(|()| refused)
     })?;
     println!("no broker for {} s: responses by status {refused:?}", length().as_secs());
 
     MOVED.into_iter().try_for_each(|broker| cluster.move_broker(broker))?;
     cluster.start_brokers()?;
     let start = Instant::now();
-    tally.wait_more(MORE, LIMIT)?;
+    tally.wait_more(PROGRESS_COMMANDS, TIMEOUT)?;
     println!(
-        "all brokers are back, {MOVED:?} at another port: {MORE} more were acknowledged within {:.1?}",
+        "all brokers are back, {MOVED:?} at another port: {PROGRESS_COMMANDS} more were acknowledged within {:.1?}",
         start.elapsed()
     );
     let mut ids = Vec::new();
     for client in 0..agents.len() * CLIENTS {
-        let command = asked_by(client);
-        let outcome = agents[client / CLIENTS].replicated().send_until_answered(&command, LIMIT);
-        ensure!(outcome.fate() == ClientResult::Acknowledged, "repeated: {:?}", outcome.last);
+        let command = command_of(client);
+        let outcome = agents[client / CLIENTS].replicated().send_with_retries(&command, TIMEOUT);
+        ensure!(outcome.result() == ClientResult::Acknowledged, "repeated: {:?}", outcome.last);
         ids.extend(command.id);
     }
     Ok(ids)
 }
 
-fn asked_by(client: usize) -> Request {
+fn command_of(client: usize) -> Request {
     Request { id: Some(format!("meanwhile-{client}")), ..probe(client) }
 }
 
-/// Retries one command until `over`, and returns the number of responses by status.
-fn is_put_off_until(over: &AtomicBool, agent: &Agent, client: usize) -> Result<BTreeMap<u16, usize>> {
-    let (service, command) = (Client::patient(agent.replicated_base(), ANSWER_LIMIT), asked_by(client));
-    let mut heard = BTreeMap::new();
-    while !over.load(Ordering::SeqCst) {
+/// Retries one command until `stop`, and returns the number of responses by status.
+fn retry_until_stopped(stop: &AtomicBool, agent: &Agent, client: usize) -> Result<BTreeMap<u16, usize>> {
+    let (service, command) =
+        (Client::with_timeout(agent.replicated_base(), RESPONSE_TIMEOUT), command_of(client));
+    let mut statuses = BTreeMap::new();
+    while !stop.load(Ordering::SeqCst) {
         let reply = service.send(&command)?;
         ensure!(matches!(reply.status, 503 | 504), "{} returned {reply:?}", agent.pod);
-        *heard.entry(reply.status).or_default() += 1;
+        *statuses.entry(reply.status).or_default() += 1;
         std::thread::sleep(PACE);
     }
-    Ok(heard)
+    Ok(statuses)
 }
 
 /// Waits out the outage and checks that the sidecars' memory does not grow.
-fn stay_small(namespace: &Namespace, agents: &[Agent]) -> Result<()> {
+fn ensure_bounded_memory(namespace: &Namespace, agents: &[Agent]) -> Result<()> {
     let process = |agent: &Agent| {
         namespace.cluster().container_process(&namespace.get_json("pod", &agent.pod)?, CONTAINER)
     };
     let sidecars = agents.iter().map(process).collect::<Result<Vec<_>>>()?;
     let resident = || sidecars.iter().map(|sidecar| resident_kib(sidecar.id())).collect::<Result<Vec<_>>>();
-    std::thread::sleep(SETTLED);
+    std::thread::sleep(SETTLE_TIME);
     let before = resident()?;
-    std::thread::sleep(length() - SETTLED);
+    std::thread::sleep(length() - SETTLE_TIME);
     let after = resident()?;
     println!("sidecar memory: {before:?} KiB at first, {after:?} KiB at the end");
     let grew = before.iter().zip(&after).any(|(before, after)| *after > before + SLACK_KIB);

@@ -11,39 +11,39 @@ use decree_e2e::workload::kafka_pipeline::{OVER_HTTP, propose_at};
 
 const PAUSE: Duration = Duration::from_millis(100);
 /// Time allowed for each command, under any fault.
-const PATIENCE: Duration = Duration::from_secs(300);
-const LIMIT: Duration = Duration::from_secs(120);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(300);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Debug)]
 pub(crate) struct Commands<'a> {
     namespace: &'a Namespace,
     engine: &'static str,
     acknowledged: AtomicUsize,
-    over: AtomicBool,
+    stop: AtomicBool,
 }
 
 impl<'a> Commands<'a> {
     pub(crate) fn new(namespace: &'a Namespace, engine: &'static str) -> Self {
-        Self { namespace, engine, acknowledged: AtomicUsize::new(0), over: AtomicBool::new(false) }
+        Self { namespace, engine, acknowledged: AtomicUsize::new(0), stop: AtomicBool::new(false) }
     }
 
     /// Proposes until stopped, and returns the command numbers. All were acknowledged.
     pub(crate) fn propose(&self) -> Result<Vec<u64>> {
         let (mut numbers, mut pods) = (Vec::new(), Vec::new());
         for number in OVER_HTTP.. {
-            if self.over.load(Ordering::SeqCst) {
+            if self.stop.load(Ordering::SeqCst) {
                 break;
             }
-            wait::until(format!("a response to command {number}"), PATIENCE, || {
+            wait::until(format!("a response to command {number}"), RETRY_TIMEOUT, || {
                 if pods.is_empty() {
                     pods = self.namespace.agent_pods(self.engine)?;
                 }
-                let asked = propose_at(self.namespace, pods.last().context("find a pod")?, number);
-                if asked.is_err() {
+                let proposal = propose_at(self.namespace, pods.last().context("find a pod")?, number);
+                if proposal.is_err() {
                     // Try the next pod. After the last one, list the pods again.
                     pods.pop();
                 }
-                asked.map(Some)
+                proposal.map(Some)
             })?;
             numbers.push(number);
             self.acknowledged.fetch_add(1, Ordering::SeqCst);
@@ -53,14 +53,14 @@ impl<'a> Commands<'a> {
     }
 
     pub(crate) fn stop(&self) {
-        self.over.store(true, Ordering::SeqCst);
+        self.stop.store(true, Ordering::SeqCst);
     }
 
     /// Waits for `count` further acknowledgments.
     pub(crate) fn wait_more(&self, count: usize) -> Result<()> {
         let done = || self.acknowledged.load(Ordering::SeqCst);
         let goal = done() + count;
-        wait::until(format!("{count} more acknowledged commands"), LIMIT, || {
+        wait::until(format!("{count} more acknowledged commands"), TIMEOUT, || {
             if done() >= goal { Ok(Some(())) } else { Err(anyhow!("{} of {goal}", done())) }
         })
     }

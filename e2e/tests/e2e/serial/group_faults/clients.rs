@@ -11,38 +11,38 @@ use decree_e2e::client::history::ClientResult;
 use decree_e2e::util::random::SeededRng;
 use decree_e2e::util::wait;
 
-use super::replicated::{Deed, Replicated};
+use super::application::{Application, ClientOperation};
 
 const CLIENTS: usize = 16;
 /// How long a client retries a request.
-const PATIENCE: Duration = Duration::from_secs(300);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(300);
 /// Mean delay between a response and the next operation.
 const PACE_MS: u64 = 200;
-/// `KEYS` keys are in use at a time, and each is retired after about `DEEDS_A_KEY` operations. This keeps
+/// `KEYS` keys are in use at a time, and each is retired after about `OPERATIONS_PER_KEY` operations. This keeps
 /// each key's history short while it still spans several faults.
 const KEYS: u64 = 8;
-const DEEDS_A_KEY: u64 = 500;
+const OPERATIONS_PER_KEY: u64 = 500;
 
 /// The workload of one application.
 #[derive(Debug)]
 pub(crate) struct Load<'a> {
-    pub(crate) which: Replicated,
+    pub(crate) application: Application,
     service: &'a Client,
     seed: u64,
     origin: Instant,
-    taken: AtomicU64,
+    next_number: AtomicU64,
     acknowledged: AtomicUsize,
-    over: AtomicBool,
+    stop: AtomicBool,
 }
 
 /// The result of one operation.
 #[derive(Debug)]
-pub(crate) struct Heard {
-    pub(crate) deed: Deed,
+pub(crate) struct Observation {
+    pub(crate) operation: ClientOperation,
     /// The time of the first attempt and of the response, on the clock shared by all clients.
-    pub(crate) begun: Duration,
+    pub(crate) started: Duration,
     pub(crate) ended: Duration,
-    pub(crate) fate: ClientResult,
+    pub(crate) result: ClientResult,
     pub(crate) number: Option<u64>,
     pub(crate) attempts: usize,
     /// The last response or error.
@@ -50,35 +50,35 @@ pub(crate) struct Heard {
 }
 
 impl<'a> Load<'a> {
-    pub(crate) fn new(which: Replicated, service: &'a Client, seed: u64) -> Self {
+    pub(crate) fn new(application: Application, service: &'a Client, seed: u64) -> Self {
         Self {
-            which,
+            application,
             service,
             seed,
             origin: Instant::now(),
-            taken: AtomicU64::new(0),
+            next_number: AtomicU64::new(0),
             acknowledged: AtomicUsize::new(0),
-            over: AtomicBool::new(false),
+            stop: AtomicBool::new(false),
         }
     }
 
     pub(crate) fn start<'scope>(
         &'scope self,
         scope: &'scope Scope<'scope, '_>,
-    ) -> Vec<ScopedJoinHandle<'scope, Vec<Heard>>> {
-        (0..CLIENTS).map(|_| scope.spawn(|| self.act())).collect()
+    ) -> Vec<ScopedJoinHandle<'scope, Vec<Observation>>> {
+        (0..CLIENTS).map(|_| scope.spawn(|| self.run_client())).collect()
     }
 
     /// Stops each client after its current operation.
     pub(crate) fn stop(&self) {
-        self.over.store(true, Ordering::SeqCst);
+        self.stop.store(true, Ordering::SeqCst);
     }
 
     /// Waits for `count` further acknowledged operations.
-    pub(crate) fn wait_more(&self, count: usize, limit: Duration) -> Result<()> {
+    pub(crate) fn wait_more(&self, count: usize, timeout: Duration) -> Result<()> {
         let done = || self.acknowledged.load(Ordering::SeqCst);
         let goal = done() + count;
-        wait::until(format!("{count} more responses from {}", self.which.name()), limit, || {
+        wait::until(format!("{count} more responses from {}", self.application.name()), timeout, || {
             if done() >= goal { Ok(Some(())) } else { Err(anyhow!("{} of {goal}", done())) }
         })
     }
@@ -88,48 +88,48 @@ impl<'a> Load<'a> {
         self.origin.elapsed()
     }
 
-    fn act(&self) -> Vec<Heard> {
-        let mut heard = Vec::new();
-        while !self.over.load(Ordering::SeqCst) {
-            let number = self.taken.fetch_add(1, Ordering::SeqCst);
-            let mut dice = SeededRng::new(self.seed ^ (number << 8));
-            heard.push(self.do_one(number, self.deed(number, &mut dice)));
-            std::thread::sleep(Duration::from_millis(dice.throw(2 * PACE_MS)));
+    fn run_client(&self) -> Vec<Observation> {
+        let mut observations = Vec::new();
+        while !self.stop.load(Ordering::SeqCst) {
+            let number = self.next_number.fetch_add(1, Ordering::SeqCst);
+            let mut rng = SeededRng::new(self.seed ^ (number << 8));
+            observations.push(self.execute(number, self.operation(number, &mut rng)));
+            std::thread::sleep(Duration::from_millis(rng.below(2 * PACE_MS)));
         }
-        heard
+        observations
     }
 
-    fn deed(&self, number: u64, dice: &mut SeededRng) -> Deed {
-        let generation = number / (KEYS * DEEDS_A_KEY);
-        let mut key = || format!("k{}", generation * KEYS + dice.throw(KEYS));
-        match (self.which, number % 8) {
-            (Replicated::Opa, 0..3) => Deed::Put { key: key(), value: number + 1 },
-            (Replicated::Opa, 3..6) => Deed::Get { key: key() },
-            (Replicated::Counter, 4..) => Deed::Count,
-            _ => Deed::Append { token: format!("{:x}-{number}", self.seed) },
+    fn operation(&self, number: u64, rng: &mut SeededRng) -> ClientOperation {
+        let generation = number / (KEYS * OPERATIONS_PER_KEY);
+        let mut key = || format!("k{}", generation * KEYS + rng.below(KEYS));
+        match (self.application, number % 8) {
+            (Application::Opa, 0..3) => ClientOperation::Put { key: key(), value: number + 1 },
+            (Application::Opa, 3..6) => ClientOperation::Get { key: key() },
+            (Application::Counter, 4..) => ClientOperation::Count,
+            _ => ClientOperation::Append { token: format!("{:x}-{number}", self.seed) },
         }
     }
 
-    fn do_one(&self, number: u64, deed: Deed) -> Heard {
-        let request = self.which.request(&deed, &format!("{:x}-{number}", self.seed));
-        let is_read = matches!(deed, Deed::Get { .. } | Deed::Count);
-        let begun = self.now();
-        let patience = if is_read { Duration::ZERO } else { PATIENCE };
-        let outcome = self.service.send_until_answered(&request, patience);
-        let (ended, mut fate) = (self.now(), outcome.fate());
-        let read = outcome.last.as_ref().map(|reply| self.which.number(reply));
+    fn execute(&self, number: u64, operation: ClientOperation) -> Observation {
+        let request = self.application.request(&operation, &format!("{:x}-{number}", self.seed));
+        let is_read = matches!(operation, ClientOperation::Get { .. } | ClientOperation::Count);
+        let started = self.now();
+        let retry_timeout = if is_read { Duration::ZERO } else { RETRY_TIMEOUT };
+        let outcome = self.service.send_with_retries(&request, retry_timeout);
+        let (ended, mut result) = (self.now(), outcome.result());
+        let read = outcome.last.as_ref().map(|reply| self.application.number(reply));
         let number = match read {
-            Ok(Ok(number)) if fate == ClientResult::Acknowledged => number,
-            Ok(Err(_)) if fate == ClientResult::Acknowledged => {
-                fate = ClientResult::Unknown;
+            Ok(Ok(number)) if result == ClientResult::Acknowledged => number,
+            Ok(Err(_)) if result == ClientResult::Acknowledged => {
+                result = ClientResult::Unknown;
                 None
             }
             _ => None,
         };
-        if fate == ClientResult::Acknowledged {
+        if result == ClientResult::Acknowledged {
             self.acknowledged.fetch_add(1, Ordering::SeqCst);
         }
         let last = format!("{:?}", outcome.last);
-        Heard { deed, begun, ended, fate, number, attempts: outcome.attempts, last }
+        Observation { operation, started, ended, result, number, attempts: outcome.attempts, last }
     }
 }

@@ -10,34 +10,34 @@ use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair, KeyUsage
 use serde_json::json;
 
 /// The operator activates a CA 26 hours after announcing it, when all earlier certificates have expired.
-const LONG_AGO: Duration = Duration::from_secs(30 * 60 * 60);
+const BACKDATE: Duration = Duration::from_secs(30 * 60 * 60);
 /// The operator checks once a minute and whenever the Secret changes.
-const LIMIT: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The next CA.
 #[derive(Debug)]
-pub(super) struct Next(KeyPair);
+pub(super) struct NextCa(KeyPair);
 
-impl Next {
+impl NextCa {
     /// Announces a new CA in the Secret, as the operator would. Pods that get a certificate from now on also
     /// trust it.
     pub(super) fn announce(cluster: &TestCluster) -> Result<Self> {
         // Wait for the initial CA, whose creation would overwrite this one.
-        wait::until("the initial CA", LIMIT, || authority(cluster, "peers").map(Some))?;
+        wait::until("the initial CA", TIMEOUT, || authority(cluster, "peers").map(Some))?;
         let next = Self(KeyPair::generate()?);
         next.write(cluster, SystemTime::now())?;
         Ok(next)
     }
 
     /// Backdates the announcement and waits until the operator activates this CA.
-    pub(super) fn take_over(&self, cluster: &TestCluster) -> Result<()> {
-        let (begun, next) = (Instant::now(), self.write(cluster, SystemTime::now() - LONG_AGO)?);
-        wait::until("the next CA to become active", LIMIT, || {
-            let signs = authority(cluster, "peers")?;
-            ensure!(signs == next, "a different CA is active: {signs}");
+    pub(super) fn activate(&self, cluster: &TestCluster) -> Result<()> {
+        let (started, next) = (Instant::now(), self.write(cluster, SystemTime::now() - BACKDATE)?);
+        wait::until("the next CA to become active", TIMEOUT, || {
+            let active = authority(cluster, "peers")?;
+            ensure!(active == next, "a different CA is active: {active}");
             Ok(Some(()))
         })?;
-        println!("the next CA became active after {:.1?}", begun.elapsed());
+        println!("the next CA became active after {:.1?}", started.elapsed());
         Ok(())
     }
 

@@ -11,7 +11,7 @@ use decree_e2e::fixtures::agents::Agent;
 use parking_lot::Mutex;
 use serde_json::Value;
 
-const LOOK: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Observations of one group.
 #[derive(Debug)]
@@ -19,129 +19,142 @@ pub(crate) struct Watch<'a> {
     namespace: &'a Namespace,
     engine: &'a str,
     voters: usize,
-    seen: Mutex<Seen>,
+    observations: Mutex<Observations>,
 }
 
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Seen {
+pub(crate) struct Observations {
     /// The number of polls in which the leader knew its followers' progress.
-    looks: usize,
-    most_voters: usize,
-    leaders: usize,
+    polls: usize,
+    max_voters: usize,
+    leader_changes: usize,
     last_leader: u64,
     term: u64,
     /// The commit position when this term's leader was first observed.
     elected_at: u64,
     /// The commit position at the previous poll.
-    certain: u64,
+    committed: u64,
     /// Whether fewer than a quorum held that position at the last poll.
-    too_few: bool,
+    below_quorum: bool,
     /// The pod of every member ID seen so far.
     pods: BTreeMap<u64, String>,
-    wrong: Vec<String>,
+    violations: Vec<String>,
 }
 
-impl fmt::Display for Seen {
+impl fmt::Display for Observations {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { looks, most_voters, leaders, pods, .. } = self;
+        let Self { polls, max_voters, leader_changes, pods, .. } = self;
         let members = pods.len();
-        write!(f, "{looks} polls: at most {most_voters} voters, {members} members, {leaders} leader changes")
+        write!(
+            f,
+            "{polls} polls: at most {max_voters} voters, {members} members, {leader_changes} leader changes"
+        )
     }
 }
 
 impl<'a> Watch<'a> {
     pub(crate) fn new(namespace: &'a Namespace, engine: &'a str, voters: usize) -> Self {
-        Self { namespace, engine, voters, seen: Mutex::default() }
+        Self { namespace, engine, voters, observations: Mutex::default() }
     }
 
-    /// Polls while `happens` runs.
-    pub(crate) fn during<T>(&self, happens: impl FnOnce() -> T) -> T {
-        let over = AtomicBool::new(false);
+    /// Polls while `work` runs.
+    pub(crate) fn during<T>(&self, work: impl FnOnce() -> T) -> T {
+        let stop = AtomicBool::new(false);
         std::thread::scope(|scope| {
             scope.spawn(|| {
-                while !over.load(Ordering::SeqCst) {
-                    self.look();
-                    std::thread::sleep(LOOK);
+                while !stop.load(Ordering::SeqCst) {
+                    self.poll();
+                    std::thread::sleep(POLL_INTERVAL);
                 }
             });
-            let _over = Over(&over);
-            happens()
+            let _stop_on_drop = StopOnDrop(&stop);
+            work()
         })
     }
 
     /// Returns the observations, or fails if an invariant was ever violated.
-    pub(crate) fn seen(&self) -> Result<Seen> {
-        let seen = self.seen.lock().clone();
-        ensure!(seen.wrong.is_empty(), "{}", seen.wrong.join("\n"));
-        ensure!(seen.looks > 0, "no leader ever reported its followers' progress");
-        Ok(seen)
+    pub(crate) fn observations(&self) -> Result<Observations> {
+        let observations = self.observations.lock().clone();
+        ensure!(observations.violations.is_empty(), "{}", observations.violations.join("\n"));
+        ensure!(observations.polls > 0, "no leader ever reported its followers' progress");
+        Ok(observations)
     }
 
-    fn look(&self) {
-        let group = self.namespace.leading_pod(self.engine).and_then(|pod| Agent::of_pod(&pod)?.status());
+    fn poll(&self) {
+        let group = self.namespace.leader_pod(self.engine).and_then(|pod| Agent::of_pod(&pod)?.status());
         let Ok(group) = group.map(|mut status| status["group"].take()) else { return };
         // The pod may have lost leadership since the first request, and then does not know the followers'
         // progress.
         if group["leader"] != group["member"] {
             return;
         }
-        let mut seen = self.seen.lock();
-        if let Err(error) = judge(&mut seen, &group, self.voters) {
-            seen.wrong.push(format!("{error:#}: {group}"));
+        let mut observations = self.observations.lock();
+        if let Err(error) = check_membership(&mut observations, &group, self.voters) {
+            observations.violations.push(format!("{error:#}: {group}"));
         }
     }
 }
 
-fn judge(seen: &mut Seen, group: &Value, most: usize) -> Result<()> {
+fn check_membership(observations: &mut Observations, group: &Value, voter_limit: usize) -> Result<()> {
     let leader = group["leader"].as_u64().context("find the leader")?;
-    seen.leaders += usize::from(seen.last_leader != leader && seen.last_leader != 0);
-    seen.last_leader = leader;
+    observations.leader_changes +=
+        usize::from(observations.last_leader != leader && observations.last_leader != 0);
+    observations.last_leader = leader;
     let members = group["members"].as_array().context("find the members")?;
-    let (mut voters, mut hold) = (0, 0);
+    let (mut voters, mut up_to_date) = (0, 0);
     for member in members {
         let id = member["id"].as_u64().context("find an id")?;
         let pod = member["pod"].as_str().context("find a pod")?;
-        let of = seen.pods.entry(id).or_insert_with(|| pod.to_owned());
-        ensure!(of == pod, "member ID {id} of {of} was reused by {pod}");
+        let owner = observations.pods.entry(id).or_insert_with(|| pod.to_owned());
+        ensure!(owner == pod, "member ID {id} of {owner} was reused by {pod}");
         if member["voter"] == true {
             voters += 1;
-            hold += usize::from(id == leader || member["matched"].as_u64() >= Some(seen.certain));
+            up_to_date +=
+                usize::from(id == leader || member["matched"].as_u64() >= Some(observations.committed));
         }
     }
-    seen.most_voters = seen.most_voters.max(voters);
-    ensure!(voters <= most, "{voters} voters");
-    ensure_held(seen, group, (hold, voters))
+    observations.max_voters = observations.max_voters.max(voters);
+    ensure!(voters <= voter_limit, "{voters} voters");
+    ensure_quorum_has_committed(observations, group, (up_to_date, voters))
 }
 
 /// Fails unless a majority of voters hold what was committed at the previous poll. Newer entries may still be
 /// in flight: during a membership change only voters of both configurations are reported, and a departing
 /// voter may have helped commit them.
-fn ensure_held(seen: &mut Seen, group: &Value, (hold, voters): (usize, usize)) -> Result<()> {
+fn ensure_quorum_has_committed(
+    observations: &mut Observations,
+    group: &Value,
+    (up_to_date, voters): (usize, usize),
+) -> Result<()> {
     let committed = group["committed"].as_u64().context("find the commit position")?;
     let term = group["term"].as_u64().context("find the term")?;
-    if seen.term != term {
-        (seen.term, seen.elected_at, seen.too_few) = (term, committed, false);
+    if observations.term != term {
+        (observations.term, observations.elected_at, observations.below_quorum) = (term, committed, false);
     }
     // A new leader only knows its followers' progress once it has committed an entry itself.
-    if committed == seen.elected_at {
+    if committed == observations.elected_at {
         return Ok(());
     }
-    seen.looks += 1;
-    let too_few = hold <= voters / 2;
+    observations.polls += 1;
+    let below_quorum = up_to_date <= voters / 2;
     // Tolerate one miss, which a membership change and a slow voter can cause. The change completes by the
     // next poll.
-    let again = std::mem::replace(&mut seen.too_few, too_few);
-    ensure!(!(too_few && again), "{hold} of {voters} voters hold the log up to {}", seen.certain);
-    if !too_few {
-        seen.certain = committed;
+    let was_below_quorum = std::mem::replace(&mut observations.below_quorum, below_quorum);
+    ensure!(
+        !(below_quorum && was_below_quorum),
+        "{up_to_date} of {voters} voters hold the log up to {}",
+        observations.committed
+    );
+    if !below_quorum {
+        observations.committed = committed;
     }
     Ok(())
 }
 
 /// Stops the polling, even on a panic.
-struct Over<'a>(&'a AtomicBool);
+struct StopOnDrop<'a>(&'a AtomicBool);
 
-impl Drop for Over<'_> {
+impl Drop for StopOnDrop<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::SeqCst);
     }

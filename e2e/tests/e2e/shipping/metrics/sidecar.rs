@@ -87,10 +87,10 @@ fn configuration(application: SocketAddr, redis: SocketAddr, peers: SocketAddr) 
 
 fn write_certificates(directory: &Path) -> Result<()> {
     let (ca_key, key) = (KeyPair::generate()?, KeyPair::generate()?);
-    let (mut ca, mut own) = (CertificateParams::default(), CertificateParams::default());
+    let (mut ca, mut leaf) = (CertificateParams::default(), CertificateParams::default());
     ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    own.subject_alt_names = vec![SanType::URI("decree://test/shop/policy/agent/1".try_into()?)];
+    leaf.subject_alt_names = vec![SanType::URI("decree://test/shop/policy/agent/1".try_into()?)];
     fs::write(directory.join("ca.crt"), ca.self_signed(&ca_key)?.pem())?;
-    fs::write(directory.join("own.crt"), own.signed_by(&key, &Issuer::new(ca, ca_key))?.pem())?;
+    fs::write(directory.join("own.crt"), leaf.signed_by(&key, &Issuer::new(ca, ca_key))?.pem())?;
     Ok(fs::write(directory.join("own.key"), key.serialize_pem())?)
 }

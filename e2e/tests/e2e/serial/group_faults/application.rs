@@ -14,40 +14,40 @@ use serde_json::{Value, json};
 use super::injector::{AGENTS, Target};
 
 /// Timeout per attempt, so that clients do not wait long for a partitioned pod.
-const ATTEMPT: Duration = Duration::from_secs(5);
-const LIMIT: Duration = Duration::from_secs(60);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The application that runs in the pods. Its engine, group and Deployment share one name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Replicated {
+pub(crate) enum Application {
     Opa,
     Counter,
 }
 
 /// A client operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Deed {
+pub(crate) enum ClientOperation {
     Put { key: String, value: u64 },
     Get { key: String },
     Append { token: String },
     Count,
 }
 
-impl Replicated {
+impl Application {
     /// Creates the groups, engines and agents, waits until they are healthy, and returns a client for each
     /// Service.
     pub(crate) fn start_all(all: &[Self], namespace: &Namespace) -> Result<Vec<Client>> {
-        all.iter().try_for_each(|each| each.declare(namespace))?;
+        all.iter().try_for_each(|each| each.apply_manifests(namespace))?;
         let start = |each: &Self| {
-            each.target().recovered(namespace)?;
+            each.target().wait_recovered(namespace)?;
             let service = format!("http://{}", namespace.service_address(each.name())?);
-            let service = Client::patient(service, ATTEMPT);
+            let service = Client::with_timeout(service, ATTEMPT_TIMEOUT);
             if *each == Self::Opa {
                 let path = "/v1/data/tokens".to_owned();
                 let request = Request { method: "PUT", path, ..json_of("list", "[]".to_owned()) };
-                let outcome = service.send_until_answered(&request, LIMIT);
+                let outcome = service.send_with_retries(&request, TIMEOUT);
                 ensure!(
-                    outcome.fate() == ClientResult::Acknowledged,
+                    outcome.result() == ClientResult::Acknowledged,
                     "create the token list: {:?}",
                     outcome.last
                 );
@@ -61,7 +61,7 @@ impl Replicated {
         Target { name: self.name(), container: self.container() }
     }
 
-    fn declare(self, namespace: &Namespace) -> Result<()> {
+    fn apply_manifests(self, namespace: &Namespace) -> Result<()> {
         let (cluster, name) = (namespace.cluster(), self.name());
         let (engine, pods) = match self {
             Self::Opa => (manifests::opa_engine(cluster, name), manifests::opa(name, AGENTS)),
@@ -96,28 +96,28 @@ impl Replicated {
     }
 
     /// Builds the request for an operation. Reads use a barrier.
-    pub(crate) fn request(self, deed: &Deed, id: &str) -> Request {
+    pub(crate) fn request(self, operation: &ClientOperation, id: &str) -> Request {
         let get = |path: String| {
             let headers = vec![("decree-read", "barrier".to_owned())];
             Request { method: "GET", path, headers, ..Request::default() }
         };
-        match deed {
-            Deed::Put { key, value } => {
+        match operation {
+            ClientOperation::Put { key, value } => {
                 let path = format!("/v1/data/kept/{key}");
                 Request { method: "PUT", path, ..json_of(id, value.to_string()) }
             }
-            Deed::Get { key } => get(format!("/v1/data/kept/{key}")),
-            Deed::Append { token } if self == Self::Opa => {
+            ClientOperation::Get { key } => get(format!("/v1/data/kept/{key}")),
+            ClientOperation::Append { token } if self == Self::Opa => {
                 let patch = json!([{"op": "add", "path": "/-", "value": token}]).to_string();
                 let headers = vec![("content-type", "application/json-patch+json".to_owned())];
                 let path = "/v1/data/tokens".to_owned();
                 Request { method: "PATCH", path, id: Some(id.to_owned()), headers, body: patch }
             }
-            Deed::Append { token } => {
+            ClientOperation::Append { token } => {
                 let (path, body) = ("/increment".to_owned(), token.clone());
                 Request { method: "POST", path, id: Some(id.to_owned()), body, ..Request::default() }
             }
-            Deed::Count => get("/count".to_owned()),
+            ClientOperation::Count => get("/count".to_owned()),
         }
     }
 
@@ -134,24 +134,24 @@ impl Replicated {
 
     /// Reads all tokens in order, directly from the application.
     pub(crate) fn tokens(self, agent: &Agent) -> Result<Vec<String>> {
-        let own = self.own_door(agent);
+        let client = self.direct_client(agent);
         let tokens = match self {
-            Self::Opa => own.get_json("/v1/data/tokens")?["result"].take(),
-            Self::Counter => own.get_json("/tokens")?,
+            Self::Opa => client.get_json("/v1/data/tokens")?["result"].take(),
+            Self::Counter => client.get_json("/tokens")?,
         };
         serde_json::from_value(tokens).with_context(|| format!("read the tokens of {}", agent.pod))
     }
 
     /// Reads all stored values by key, directly from the application.
-    pub(crate) fn kept(self, agent: &Agent) -> Result<BTreeMap<String, u64>> {
+    pub(crate) fn values(self, agent: &Agent) -> Result<BTreeMap<String, u64>> {
         if self == Self::Counter {
             return Ok(BTreeMap::new());
         }
-        let kept = self.own_door(agent).get_json("/v1/data/kept")?["result"].take();
-        serde_json::from_value(kept).with_context(|| format!("read the values of {}", agent.pod))
+        let values = self.direct_client(agent).get_json("/v1/data/kept")?["result"].take();
+        serde_json::from_value(values).with_context(|| format!("read the values of {}", agent.pod))
     }
 
-    fn own_door(self, agent: &Agent) -> Client {
+    fn direct_client(self, agent: &Agent) -> Client {
         let port = if self == Self::Opa { manifests::OPA_PORT } else { manifests::COUNTER_PORT };
         Client::new(format!("http://{}:{port}", agent.address))
     }

@@ -31,31 +31,32 @@ const POLL_INTERVAL: Duration = Duration::from_secs(10);
 pub(crate) fn run(
     cluster: &TestCluster,
     engines: usize,
-    watched: Duration,
+    duration: Duration,
     progress: &Progress,
 ) -> Result<()> {
-    let shorter = watched / 3;
-    progress.say("measuring the operator without engines");
+    let shorter = duration / 3;
+    progress.print_line("measuring the operator without engines");
     let before = IdleUsage::of(cluster, shorter)?;
     let namespaces = (0..engines.div_ceil(ENGINES_PER_NAMESPACE))
         .map(|_| cluster.namespace("rest"))
         .collect::<Result<Vec<_>>>()?;
-    let begun = Instant::now();
+    let started = Instant::now();
     create(cluster, &namespaces, engines)?;
-    progress.say(&format!("{engines} engines were created in {:.0} s", begun.elapsed().as_secs_f64()));
+    progress
+        .print_line(&format!("{engines} engines were created in {:.0} s", started.elapsed().as_secs_f64()));
     wait::until(format!("{engines} engines to be ready"), READY_TIMEOUT, || {
         let ready = ready(&namespaces)?;
         if ready >= engines {
             return Ok(Some(()));
         }
-        progress.say(&format!("{ready} of {engines} engines are ready"));
+        progress.print_line(&format!("{ready} of {engines} engines are ready"));
         std::thread::sleep(POLL_INTERVAL);
         Ok(None)
     })?;
-    let provisioned = begun.elapsed();
-    let with = IdleUsage::of(cluster, watched)?;
+    let provisioned = started.elapsed();
+    let with = IdleUsage::of(cluster, duration)?;
     println!("\n{engines} idle engines, provisioned in {:.1} s", provisioned.as_secs_f64());
-    println!("Measured for {} s without engines and {} s with them\n", shorter.as_secs(), watched.as_secs());
+    println!("Measured for {} s without engines and {} s with them\n", shorter.as_secs(), duration.as_secs());
     print(&before, &with, engines.div_ceil(SECRET_EVERY));
     Ok(())
 }
@@ -74,21 +75,22 @@ fn create(cluster: &TestCluster, namespaces: &[Namespace], engines: usize) -> Re
     })
 }
 
-/// `named` is the number of referenced Secrets.
-fn print(before: &IdleUsage, with: &IdleUsage, named: usize) {
+/// `secrets` is the number of referenced Secrets.
+fn print(before: &IdleUsage, with: &IdleUsage, secrets: usize) {
     println!("{:44} {:>10} {:>10}", "", "baseline", "engines");
     println!("{:44} {:>10.1} {:>10.1} MB   goal 40", "leader resident memory", before.memory, with.memory);
     println!("{:44} {:>10.1} {:>10.1} MB", "of which file-backed", before.program, with.program);
     println!("{:44} {:>10.3} {:>10.3} cores", "leader CPU", before.cpu, with.cpu);
     println!("\nAPI requests per minute, all operator replicas\n");
-    let asked = before.asked.keys().chain(with.asked.keys()).map(String::as_str);
-    for what in asked.chain([SECRET_READS]).collect::<BTreeSet<_>>() {
-        let [before, with] = [before, with].map(|rest| rest.asked.get(what).copied().unwrap_or_default());
+    let request_rates = before.request_rates.keys().chain(with.request_rates.keys()).map(String::as_str);
+    for what in request_rates.chain([SECRET_READS]).collect::<BTreeSet<_>>() {
+        let [before, with] =
+            [before, with].map(|usage| usage.request_rates.get(what).copied().unwrap_or_default());
         let goal =
-            if what == SECRET_READS { format!("   goal {named}: one per Secret") } else { String::new() };
+            if what == SECRET_READS { format!("   goal {secrets}: one per Secret") } else { String::new() };
         println!("{what:44} {before:>10.1} {with:>10.1}{goal}");
     }
-    let all = |rest: &IdleUsage| rest.asked.values().sum::<f64>();
+    let all = |usage: &IdleUsage| usage.request_rates.values().sum::<f64>();
     println!("{:44} {:>10.1} {:>10.1}", "all", all(before), all(with));
 }
 
@@ -138,21 +140,22 @@ struct IdleUsage {
     /// The leader's CPU usage in cores.
     cpu: f64,
     /// API requests per minute from all replicas, by verb and resource.
-    asked: BTreeMap<String, f64>,
+    request_rates: BTreeMap<String, f64>,
 }
 
 impl IdleUsage {
-    /// Waits for the operator to settle, then measures for `watched`.
-    fn of(cluster: &TestCluster, watched: Duration) -> Result<Self> {
+    /// Waits for the operator to settle, then measures for `duration`.
+    fn of(cluster: &TestCluster, duration: Duration) -> Result<Self> {
         std::thread::sleep(SETTLE_TIME);
         let leader = leader(cluster)?;
-        let (mut requests, usage) = (Requests::from_here(cluster)?, Usage::of(leader)?);
-        std::thread::sleep(watched);
-        let asked = requests.counted()?;
+        let (mut requests, usage) = (Requests::from_end(cluster)?, Usage::of(leader)?);
+        std::thread::sleep(duration);
+        let request_rates = requests.count_new()?;
         let (memory, cpu) = usage.read()?;
-        let a_minute = |(what, count): (String, usize)| (what, count as f64 * 60.0 / watched.as_secs_f64());
-        let asked = asked.into_iter().map(a_minute).collect();
-        Ok(Self { memory, program: mb(program_kib(leader)?), cpu, asked })
+        let per_minute =
+            |(what, count): (String, usize)| (what, count as f64 * 60.0 / duration.as_secs_f64());
+        let request_rates = request_rates.into_iter().map(per_minute).collect();
+        Ok(Self { memory, program: mb(program_kib(leader)?), cpu, request_rates })
     }
 }
 
@@ -160,26 +163,26 @@ impl IdleUsage {
 struct Requests(BufReader<File>);
 
 impl Requests {
-    fn from_here(cluster: &TestCluster) -> Result<Self> {
-        let path = cluster.operators_requests();
+    fn from_end(cluster: &TestCluster) -> Result<Self> {
+        let path = cluster.operator_audit_log();
         let mut file = File::open(&path).with_context(|| format!("open {}", path.display()))?;
         file.seek(SeekFrom::End(0)).with_context(|| format!("seek to the end of {}", path.display()))?;
         Ok(Self(BufReader::new(file)))
     }
 
     /// Counts new requests by verb and resource.
-    fn counted(&mut self) -> Result<BTreeMap<String, usize>> {
+    fn count_new(&mut self) -> Result<BTreeMap<String, usize>> {
         let mut counts = BTreeMap::new();
         let mut line = String::new();
         while self.0.read_line(&mut line).context("read the audit log")? > 0 {
             let request: Value = serde_json::from_str(&line).with_context(|| format!("read {line:?}"))?;
             let word = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-            let (verb, of) = (word(&request["verb"]), &request["objectRef"]);
-            let resource = [word(&of["resource"]), word(&of["subresource"])];
+            let (verb, object) = (word(&request["verb"]), &request["objectRef"]);
+            let resource = [word(&object["resource"]), word(&object["subresource"])];
             let resource = resource.iter().filter(|part| !part.is_empty()).cloned().collect::<Vec<_>>();
-            let whose =
-                if word(&of["name"]).starts_with(SECRET_PREFIX) { " referenced by engines" } else { "" };
-            *counts.entry(format!("{verb} {}{whose}", resource.join("/"))).or_default() += 1;
+            let suffix =
+                if word(&object["name"]).starts_with(SECRET_PREFIX) { " referenced by engines" } else { "" };
+            *counts.entry(format!("{verb} {}{suffix}", resource.join("/"))).or_default() += 1;
             line.clear();
         }
         Ok(counts)

@@ -7,21 +7,26 @@ use anyhow::Result;
 use decree_wire::identity::Peer;
 use serde_json::{Value, json};
 
-use crate::ca::Authority;
+use crate::ca::CertificateAuthority;
 
-/// Creates the directories `document`, `state` and `run` in `folder`, and writes the agent's configuration.
-pub(crate) fn install(folder: &Path, document: &Value, authority: &Authority, peer: &Peer) -> Result<()> {
+/// Creates the directories `document`, `state` and `run` in `directory`, and writes the agent's configuration.
+pub(crate) fn install(
+    directory: &Path,
+    config: &Value,
+    authority: &CertificateAuthority,
+    peer: &Peer,
+) -> Result<()> {
     for name in ["document", "state", "run"] {
-        std::fs::create_dir_all(folder.join(name))?;
+        std::fs::create_dir_all(directory.join(name))?;
     }
     let (certificate, key) = authority.sign(peer)?;
     for (file, text) in [
         ("ca.crt", &authority.certificate),
         ("own.crt", &certificate),
         ("own.key", &key),
-        (decree_wire::document::FILE, &document.to_string()),
+        (decree_wire::document::FILE, &config.to_string()),
     ] {
-        std::fs::write(folder.join("document").join(file), text)?;
+        std::fs::write(directory.join("document").join(file), text)?;
     }
     Ok(())
 }
@@ -35,7 +40,7 @@ pub(crate) fn peer(n: usize) -> Peer {
     Peer { cluster, namespace, engine, pod: pod(n), uid: n.to_string() }
 }
 
-pub(crate) fn document(members: &[Value], application: SocketAddr) -> Value {
+pub(crate) fn config(members: &[Value], application: SocketAddr) -> Value {
     let engine = json!({"namespace": "bench", "name": "bench"});
     json!({
         "level": 1,

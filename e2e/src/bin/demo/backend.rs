@@ -6,7 +6,7 @@ use serde_json::json;
 
 /// Ordering backend.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum Order {
+pub(crate) enum Backend {
     /// Raft among the pods' sidecars, with no external dependency
     Group,
     /// A single Kafka partition
@@ -23,7 +23,7 @@ const APPLICATION: &str = include_str!("opa.yaml");
 const LOCAL_BROKERS: &str = r#"["10.77.0.11:9092", "10.77.0.12:9092", "10.77.0.13:9092"]"#;
 const LOCAL_IMAGE: &str = "decree.dev/opa:dev";
 
-impl Order {
+impl Backend {
     /// Each backend has its own namespace, so the demos can share a cluster: an engine's backend is
     /// immutable.
     pub(crate) fn namespace(self) -> &'static str {

@@ -18,10 +18,10 @@ use rustls::{ClientConfig, ClientConnection, DigitallySignedStruct, Error, Signa
 use serde_json::Value;
 
 /// Time allowed for a member to accept or reject the connection.
-const LIMIT: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
-pub(super) struct Caller {
+pub(super) struct PeerClient {
     /// The pod that the certificate was issued to.
     pub(super) pod: String,
     /// Issue time in Unix seconds, by that pod's clock.
@@ -29,28 +29,28 @@ pub(super) struct Caller {
     config: Arc<ClientConfig>,
 }
 
-impl Caller {
+impl PeerClient {
     /// Reads a sidecar's certificate and key through `/proc`, because no other container mounts that volume.
     pub(super) fn with_key_of(namespace: &Namespace, agent: &Agent) -> Result<Self> {
         let pod = agent.pod.clone();
         let sidecar = namespace.cluster().container_process(&namespace.get_json("pod", &pod)?, CONTAINER)?;
         let file = format!("/proc/{}/root{}/issued.json", sidecar.id(), path::IDENTITY);
         let text = fs::read_to_string(&file).with_context(|| format!("read {file}"))?;
-        let kept: Value = serde_json::from_str(&text).with_context(|| format!("parse {file}"))?;
-        let issued_at = kept["issuedAt"].as_u64().context("find when a certificate was issued")?;
-        Ok(Self { pod, issued_at, config: Arc::new(config(&kept["material"])?) })
+        let issued: Value = serde_json::from_str(&text).with_context(|| format!("parse {file}"))?;
+        let issued_at = issued["issuedAt"].as_u64().context("find when a certificate was issued")?;
+        Ok(Self { pod, issued_at, config: Arc::new(config(&issued["material"])?) })
     }
 
     /// Whether the member accepts the connection, in which case it sends the first HTTP/2 frame.
-    pub(super) fn is_let_in(&self, member: &Agent) -> Result<bool> {
+    pub(super) fn is_accepted(&self, member: &Agent) -> Result<bool> {
         let stream =
             TcpStream::connect((member.address.as_str(), port::PEERS)).context("connect to a member")?;
-        stream.set_read_timeout(Some(LIMIT))?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
         let name = ServerName::from(stream.peer_addr()?.ip());
         let connection = ClientConnection::new(self.config.clone(), name)?;
         match StreamOwned::new(connection, stream).read(&mut [0; 64]) {
             Err(error) if error.kind() == ErrorKind::WouldBlock => Err(error).context("wait for a member"),
-            answer => Ok(answer.is_ok_and(|bytes| bytes > 0)),
+            read => Ok(read.is_ok_and(|bytes| bytes > 0)),
         }
     }
 }
@@ -63,7 +63,7 @@ fn config(material: &Value) -> Result<ClientConfig> {
     let mut config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
         .with_safe_default_protocol_versions()?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(Anyone))
+        .with_custom_certificate_verifier(Arc::new(AcceptAnyServer))
         .with_client_auth_cert(chain?, PrivateKeyDer::from_pem_slice(key.as_bytes())?)?;
     config.alpn_protocols = vec![b"h2".to_vec()];
     Ok(config)
@@ -71,9 +71,9 @@ fn config(material: &Value) -> Result<ClientConfig> {
 
 /// Accepts any server certificate.
 #[derive(Debug)]
-struct Anyone;
+struct AcceptAnyServer;
 
-impl ServerCertVerifier for Anyone {
+impl ServerCertVerifier for AcceptAnyServer {
     fn verify_server_cert(
         &self,
         _: &CertificateDer<'_>,
