@@ -1,4 +1,4 @@
-# The least that a pod template says.
+# A minimal pod template.
 apiVersion: v1
 kind: Pod
 metadata:

@@ -12,33 +12,33 @@ use serde::Deserialize;
 use serde_json::Value;
 
 #[test]
-fn a_pod_that_says_the_least() {
+fn a_minimal_pod_is_injected() {
     golden("smallest");
 }
 
 #[test]
-fn a_pod_that_has_one_of_each_already() {
-    golden("everything");
+fn injection_only_adds_to_a_pods_existing_fields() {
+    golden("existing-fields");
 }
 
 #[test]
-fn a_pod_in_a_mesh() {
-    golden("mesh");
+fn the_sidecar_is_placed_after_a_mesh_proxy() {
+    golden("mesh-proxy");
 }
 
 #[test]
-fn a_pod_with_probes_and_named_ports() {
-    golden("probed");
+fn named_ports_are_redirected_while_probes_keep_their_targets() {
+    golden("named-ports-and-probes");
 }
 
 #[test]
-fn a_member_of_a_group() {
-    golden("member");
+fn a_group_member_gets_a_readiness_gate_and_mesh_exclusions() {
+    golden("group-member");
 }
 
 #[test]
-fn a_mesh_does_with_the_sidecars_port_as_it_is_told_of_the_applications() {
-    let mut pod: Value = serde_yaml::from_str(&read(&file("member", "yaml"))).unwrap();
+fn the_proxy_port_inherits_the_application_ports_mesh_settings() {
+    let mut pod: Value = serde_yaml::from_str(&read(&file("group-member", "yaml"))).unwrap();
     let keys = [
         "traffic.sidecar.istio.io/includeInboundPorts",
         "traffic.sidecar.istio.io/excludeInboundPorts",
@@ -48,40 +48,40 @@ fn a_mesh_does_with_the_sidecars_port_as_it_is_told_of_the_applications() {
     for (key, list) in keys.into_iter().zip(lists) {
         pod["metadata"]["annotations"][key] = list.into();
     }
-    let after = injected(&pod, &installed());
+    let after = injected(&pod, &defaults());
     let lists = keys.map(|key| after["metadata"]["annotations"][key].clone());
     assert_eq!(lists, ["9090,8181,7072", "8181,7073,7072", "8000-8999,7073,7072"]);
 }
 
 #[test]
-fn a_member_whose_log_outlives_its_pod() {
-    golden("kept");
+fn a_members_state_is_mounted_from_its_claim() {
+    golden("state-on-claim");
 }
 
 #[test]
-fn a_pod_that_only_a_new_one_can_stand_in_for() {
-    golden("lasting");
+fn a_pod_that_writes_to_an_empty_dir_keeps_its_own_liveness_probe() {
+    golden("writable-empty-dir");
 }
 
 #[test]
-fn a_pod_where_the_cluster_gives_users() {
-    golden_of("given", &giving_users());
+fn the_sidecars_user_is_left_to_the_cluster_unless_the_pod_runs_as_root() {
+    golden_of("cluster-assigned-user", &without_user());
 
-    let mut root: Value = serde_yaml::from_str(&read(&file("given", "yaml"))).unwrap();
+    let mut root: Value = serde_yaml::from_str(&read(&file("cluster-assigned-user", "yaml"))).unwrap();
     root["spec"]["securityContext"]["runAsUser"] = 0.into();
-    let after = injected(&root, &giving_users());
+    let after = injected(&root, &without_user());
     let context = &after["spec"]["initContainers"][0]["securityContext"];
-    assert_eq!(context["runAsUser"], 65_532, "the sidecar would be root, and may not");
+    assert_eq!(context["runAsUser"], 65_532, "the sidecar must not inherit root");
 }
 
 #[test]
-fn a_pod_with_a_snapshot_volume() {
+fn a_snapshot_volume_is_mounted_and_restored_as_the_applications_user() {
     golden("snapshot-volume");
 
     let mut root: Value = serde_yaml::from_str(&read(&file("snapshot-volume", "yaml"))).unwrap();
     root["spec"]["securityContext"]["runAsUser"] = 0.into();
     root["spec"].as_object_mut().unwrap().remove("initContainers");
-    let after = injected(&root, &installed());
+    let after = injected(&root, &defaults());
     for index in [0, 1] {
         let context = &after["spec"]["initContainers"][index]["securityContext"];
         assert_eq!((&context["runAsUser"], &context["runAsNonRoot"]), (&0.into(), &false.into()));
@@ -89,7 +89,7 @@ fn a_pod_with_a_snapshot_volume() {
 }
 
 fn golden(name: &str) {
-    golden_of(name, &installed());
+    golden_of(name, &defaults());
 }
 
 fn golden_of(name: &str, sidecar: &Sidecar) {
@@ -102,20 +102,20 @@ fn golden_of(name: &str, sidecar: &Sidecar) {
     }
     assert_eq!(text, read(&expected), "{name}");
 
-    let again: Pod = serde_json::from_value(after).unwrap();
+    let reinvoked: Pod = serde_json::from_value(after).unwrap();
     assert_eq!(
-        admit(&again, "shop", &engines(), sidecar),
+        admit(&reinvoked, "shop", &engines(), sidecar),
         Admission::Unchanged(Skip::AlreadyInjected),
         "a second call patches nothing"
     );
 }
 
-fn installed() -> Sidecar {
+fn defaults() -> Sidecar {
     Sidecar::new("decree/sidecar:test")
 }
 
-fn giving_users() -> Sidecar {
-    Sidecar { user: None, ..installed() }
+fn without_user() -> Sidecar {
+    Sidecar { user: None, ..defaults() }
 }
 
 fn injected(before: &Value, sidecar: &Sidecar) -> Value {
@@ -132,7 +132,9 @@ fn injected(before: &Value, sidecar: &Sidecar) -> Value {
 
 fn engines() -> Vec<DecisionEngine> {
     let text = read(&file("engines", "yaml"));
-    serde_yaml::Deserializer::from_str(&text).map(|one| DecisionEngine::deserialize(one).unwrap()).collect()
+    serde_yaml::Deserializer::from_str(&text)
+        .map(|document| DecisionEngine::deserialize(document).unwrap())
+        .collect()
 }
 
 fn file(name: &str, extension: &str) -> PathBuf {

@@ -1,4 +1,4 @@
-# Ports by name and probes of every kind: traffic by name leads to the sidecar, probes reach what they reached before.
+# Named ports and probes of every kind. Named ports move to the sidecar, and probes keep their targets.
 apiVersion: v1
 kind: Pod
 metadata:

@@ -1,4 +1,4 @@
-# A mesh's native sidecar stays in front: without it up, nothing gets out of the pod.
+# A mesh proxy that runs as a native sidecar stays first, because the pod has no network until it starts.
 apiVersion: v1
 kind: Pod
 metadata:

@@ -1,4 +1,4 @@
-# What the application writes to an emptyDir outlives its container: its probe stays its own, by number now.
+# The application writes to an emptyDir, which survives a restart. It keeps its own probe, with a numeric port.
 apiVersion: v1
 kind: Pod
 metadata:

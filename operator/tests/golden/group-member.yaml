@@ -1,4 +1,4 @@
-# A member of a group, with a readiness gate of somebody else's, and a port that a mesh is to leave alone.
+# A group member with a readiness gate of its own and a port that is excluded from the mesh.
 apiVersion: v1
 kind: Pod
 metadata:

@@ -1,4 +1,4 @@
-# A pod that has one of each already: nothing of it changes but by additions.
+# A pod that already has every list and map that injection extends. Existing entries are kept.
 apiVersion: v1
 kind: Pod
 metadata:
