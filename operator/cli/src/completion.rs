@@ -14,7 +14,7 @@ pub(crate) fn print_script(shell: clap_complete::Shell, mut command: Command) {
 }
 
 /// Prints the candidates for the last argument, and then the directive that kubectl expects.
-pub(crate) fn answer_kubectl(command: Command) {
+pub(crate) fn complete_for_kubectl(command: Command) {
     let words: Vec<String> = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into()).collect();
     let candidates = candidates(command, &words);
     // 0 falls back to file names, and 4 does not.

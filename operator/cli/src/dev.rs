@@ -53,9 +53,9 @@ pub(crate) async fn run(options: Options) -> Result<()> {
     let configuration = Configuration::render(&spec, &state.saved, &agents)?;
     configuration.install(&agents)?;
 
-    spec.notes.iter().chain(&configuration.note).for_each(|note| console::say(note));
+    spec.notices.iter().chain(&configuration.notice).for_each(|notice| console::announce(notice));
     let verb = if state.is_new { "keeping the log in" } else { "resuming from" };
-    console::say(&format!("starting {} agents, {verb} {}", agents.len(), options.state_dir.display()));
+    console::announce(&format!("starting {} agents, {verb} {}", agents.len(), options.state_dir.display()));
     let (stop, (report, statuses)) = (CancellationToken::new(), watch::channel(vec![None; agents.len()]));
     let signaled = signaled()?;
     let start_timeout = Duration::from_secs(options.start_timeout);
@@ -71,7 +71,7 @@ pub(crate) async fn run(options: Options) -> Result<()> {
             biased;
             () = stop.cancelled() => {}
             () = signaled => {
-                console::say("stopping");
+                console::announce("stopping");
                 monitor::wait_for_history(&agents).await;
             }
             () = monitor::run(&agents, &state, address, report) => {}

@@ -50,7 +50,7 @@ enum Command {
 fn main() -> ExitCode {
     let program = std::env::args_os().next().unwrap_or_default();
     if Path::new(&program).ends_with(completion::KUBECTL_PROGRAM) {
-        completion::answer_kubectl(Arguments::command());
+        completion::complete_for_kubectl(Arguments::command());
         return ExitCode::SUCCESS;
     }
     run(Arguments::parse()).unwrap_or_else(|error| {

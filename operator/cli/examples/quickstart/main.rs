@@ -84,9 +84,9 @@ fn pay_and_kill_leader(session: &Session) -> Result<Duration> {
 }
 
 fn kill_leader(session: &Session) -> Result<()> {
-    let leads =
+    let is_leader =
         |agent: &session::Agent| agent.status().is_ok_and(|status| status["group"]["role"] == "Leader");
-    let leader = until("a leader", || Ok(session.agents()?.into_iter().find(leads)))?;
+    let leader = until("a leader", || Ok(session.agents()?.into_iter().find(is_leader)))?;
     println!("Killing the sidecar and the application of {} with SIGKILL.", leader.name);
     leader.kill()
 }

@@ -3,10 +3,11 @@
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, kill_process};
 use serde::Deserialize;
 use serde_json::Value;
@@ -50,7 +51,7 @@ impl Session {
                 if echo {
                     println!("{line}");
                 }
-                output.lock().unwrap_or_else(PoisonError::into_inner).push_str(&(line + "\n"));
+                output.lock().push_str(&(line + "\n"));
             }
         });
         let started = until("decree dev to be ready", || {
@@ -66,7 +67,7 @@ impl Session {
     }
 
     pub(crate) fn output(&self) -> String {
-        self.output.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.output.lock().clone()
     }
 
     pub(crate) fn agents(&self) -> Result<Vec<Agent>> {

@@ -29,7 +29,7 @@ pub(super) struct Confirmation {
 
 impl Confirmation {
     /// Shows the consequence, and fails unless the user agrees.
-    pub(super) fn ask(&self, consequence: &str, question: &str) -> Result<()> {
+    pub(super) fn prompt(&self, consequence: &str, question: &str) -> Result<()> {
         output::note(consequence);
         if self.yes {
             return Ok(());

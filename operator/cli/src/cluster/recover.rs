@@ -38,7 +38,7 @@ pub(super) async fn run(cluster: &Cluster, options: &Options) -> Result<()> {
          them.\nFirst make sure that no process of the lost pods is still running, for example on a partitioned node.",
         cluster.namespace
     );
-    options.confirmation.ask(&consequence, "Accept the loss?")?;
+    options.confirmation.prompt(&consequence, "Accept the loss?")?;
     // The annotation names the incarnation that the user has seen, so it cannot approve a later loss.
     annotate(cluster, &group, labels::RECOVER, lost).await?;
     let recovered = async || {

@@ -61,7 +61,7 @@ async fn skip(cluster: &Cluster, engine: &DecisionEngine, options: &Options) -> 
         entry.id.unwrap_or_default(),
         entry.time,
     );
-    options.confirmation.ask(&consequence, "Skip it?")?;
+    options.confirmation.prompt(&consequence, "Skip it?")?;
     let value = position.to_string();
     // A refusal of another position stays in the status until the operator has seen the new one.
     let is_new = engine.annotations().get(labels::SKIP) != Some(&value);

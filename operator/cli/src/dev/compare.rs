@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use super::agent::Agent;
-use super::console::say;
+use super::console::announce;
 use super::monitor::Statuses;
 use crate::output::excerpt;
 use crate::sidecar::entry::Entry;
@@ -146,12 +146,12 @@ impl Comparison<'_> {
         *count += 1;
         if *count <= MAX_REPORTS {
             let (position, command) = (entry.position, entry.describe());
-            say(&format!("DIVERGED at position {position}: {command}\n{}", side_by_side(responses)));
+            announce(&format!("DIVERGED at position {position}: {command}\n{}", side_by_side(responses)));
         } else if *count == MAX_REPORTS + 1 {
-            say(&format!("more responses differ; showing at most {MAX_REPORTS} per {REPORT_PERIOD:?}"));
+            announce(&format!("more responses differ; showing at most {MAX_REPORTS} per {REPORT_PERIOD:?}"));
         }
         if is_first {
-            say(ADVICE);
+            announce(ADVICE);
         }
     }
 }

@@ -34,7 +34,7 @@ pub(super) struct Configuration {
     document: Document,
     extensions: Extensions,
     /// How the configuration differs from the manifests.
-    pub(super) note: Option<String>,
+    pub(super) notice: Option<String>,
     files: Data,
     pub(super) class: ClassSettings,
     pub(super) launch: Launch,
@@ -69,7 +69,7 @@ impl Configuration {
         let mut extensions = extensions::render(&object);
         // The annotation's position is one in a cluster's log.
         extensions.accept_replay = saved.accepted_replay.map(Position);
-        let note = keep_snapshots(agents, &mut document, &mut extensions, &mut files)?;
+        let notice = keep_snapshots(agents, &mut document, &mut extensions, &mut files)?;
         let source =
             document.features.snapshots.as_ref().and_then(|snapshots| snapshots.sources.get(&saved.class));
         let variables = object.spec.sidecar.env.into_iter();
@@ -81,7 +81,7 @@ impl Configuration {
             environment: variables.map(|variable| (variable.name, variable.value)).collect(),
         };
         let class = engine.classes.first().map(|class| class.settings.clone()).unwrap_or_default();
-        Ok(Self { document, extensions, note, files, class, launch })
+        Ok(Self { document, extensions, notice, files, class, launch })
     }
 
     /// Replaces each agent's configuration directory.

@@ -11,7 +11,7 @@ const OWN_NAME: &str = "decree";
 const COLORS: [u8; 5] = [36, 33, 35, 32, 34];
 
 /// Prints a message of `decree dev` itself.
-pub(super) fn say(text: &str) {
+pub(super) fn announce(text: &str) {
     text.lines().for_each(|line| print(OWN_NAME, line));
 }
 

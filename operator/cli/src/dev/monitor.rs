@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::agent::Agent;
-use super::console::say;
+use super::console::announce;
 use super::state::StateDir;
 use crate::sidecar::Connection;
 use crate::sidecar::status::Status;
@@ -53,7 +53,7 @@ pub(super) async fn run(
             listed = pids;
             state
                 .list_agents(&agents)
-                .unwrap_or_else(|error| say(&format!("cannot write agents.json: {error}")));
+                .unwrap_or_else(|error| announce(&format!("cannot write agents.json: {error}")));
         }
         for ((agent, reporter), status) in agents.iter().zip(&mut reporters).zip(&statuses) {
             reporter.update(&agent.name, &status.clone().unwrap_or_default(), has_started);
@@ -62,16 +62,16 @@ pub(super) async fn run(
         if !has_started && is_ready {
             has_started = true;
             for agent in agents {
-                say(&format!(
+                announce(&format!(
                     "{}: application on {}, sidecar API on {}",
                     agent.name, agent.application, agent.api
                 ));
             }
-            say(&format!("ready on http://{front} (Ctrl-C to stop)"));
+            announce(&format!("ready on http://{front} (Ctrl-C to stop)"));
         }
         if !states_differ && let Some(message) = state_difference(agents, &statuses) {
             states_differ = true;
-            say(&message);
+            announce(&message);
         }
         report.send_replace(statuses);
         sleep(POLL_INTERVAL).await;
@@ -127,10 +127,10 @@ struct Reporter {
 impl Reporter {
     fn update(&mut self, name: &str, status: &Status, has_started: bool) {
         if status.is_leader() && !self.was_leader {
-            say(&format!("{name} is the leader"));
+            announce(&format!("{name} is the leader"));
         }
         if status.ready && !self.was_ready && has_started {
-            say(&format!("{name} is ready again at position {}", status.position().unwrap_or_default()));
+            announce(&format!("{name} is ready again at position {}", status.position().unwrap_or_default()));
         }
         (self.was_ready, self.was_leader) = (status.ready, status.is_leader());
         self.problems.retain(|reason, _| status.troubles.iter().any(|trouble| trouble.reason == *reason));
@@ -142,12 +142,12 @@ impl Reporter {
             }
             // The sidecar's own advice is for Kubernetes.
             match (status.blocked_at(), trouble.reason.as_str()) {
-                (Some(position), reason::POISONED) => say(&format!(
+                (Some(position), reason::POISONED) => announce(&format!(
                     "{name} has halted: the command at position {position} keeps failing. Fix the application and \
                      run decree dev again, or add --skip {position}."
                 )),
                 (Some(position), reason::APPLICATION_OVERDUE) => {
-                    say(&format!(
+                    announce(&format!(
                         "{name}: {} To skip it, run decree dev again with --skip {position}.",
                         trouble.message
                     ));
@@ -156,11 +156,11 @@ impl Reporter {
                     let (what, command) = trouble.message.rsplit_once(" run: ").unwrap_or_default();
                     let position = command.rsplit('=').next().unwrap_or_default();
                     let (reason, flag) = (&trouble.reason, "--accept-replay");
-                    say(&format!(
+                    announce(&format!(
                         "{name} has halted: {reason}: {what} run decree dev again with {flag} {position}."
                     ));
                 }
-                _ => say(&format!("{name}: {}: {}", trouble.reason, trouble.message)),
+                _ => announce(&format!("{name}: {}: {}", trouble.reason, trouble.message)),
             }
         }
     }

@@ -20,7 +20,7 @@ pub(super) struct LocalSpec {
     /// The files that the sidecar configuration references, made from Secrets.
     pub(super) files: Data,
     /// How the local run differs from the manifests.
-    pub(super) notes: Vec<String>,
+    pub(super) notices: Vec<String>,
 }
 
 impl LocalSpec {
@@ -42,21 +42,21 @@ impl LocalSpec {
         let classes = engine.spec.agents.iter().collect();
         let class = choose(classes, |agent| &agent.class, options.class.as_deref(), "class")?.clone();
 
-        let mut notes = Vec::new();
+        let mut notices = Vec::new();
         if engine.spec.kafka.take().is_some() {
-            notes.push("spec.kafka is ignored: locally, the sidecars order commands with Raft".into());
+            notices.push("spec.kafka is ignored: locally, the sidecars order commands with Raft".into());
         }
         if engine.spec.pulsar.take().is_some() {
-            notes.push("spec.pulsar is ignored: locally, the sidecars order commands with Raft".into());
+            notices.push("spec.pulsar is ignored: locally, the sidecars order commands with Raft".into());
         }
         if engine.spec.events.take().is_some() {
-            notes.push("spec.events is ignored: locally, there is no Kafka".into());
+            notices.push("spec.events is ignored: locally, there is no Kafka".into());
         }
         if class.app.on_poison == OnPoison::Skip {
-            notes.push("onPoison: Skip is ignored: locally, skip a command with --skip".into());
+            notices.push("onPoison: Skip is ignored: locally, skip a command with --skip".into());
         }
         if class.app.on_divergence == Some(OnDivergence::Rebuild) {
-            notes.push("onDivergence: Rebuild is ignored: locally, a divergence is only reported".into());
+            notices.push("onDivergence: Rebuild is ignored: locally, a divergence is only reported".into());
         }
         engine.spec.consensus_group = Some(ConsensusGroupRef { name: "local".into() });
         engine.spec.agents = vec![class.clone()];
@@ -64,11 +64,11 @@ impl LocalSpec {
         // An adopted hash is outside the run's own key prefix, so it may hold production data.
         for counter in engine.spec.conflict_free.iter_mut().flat_map(|settings| &mut settings.counters) {
             if let Some(key) = counter.key.take() {
-                notes.push(format!("counter {} does not use the Redis key {key} locally", counter.name));
+                notices.push(format!("counter {} does not use the Redis key {key} locally", counter.name));
             }
         }
         let files = secret_files(&engine, &objects)?;
-        Ok(Self { engine, class, group, files, notes })
+        Ok(Self { engine, class, group, files, notices })
     }
 }
 

@@ -1,12 +1,13 @@
 //! Does for one agent what the kubelet and the operator do: starts both processes and restarts them when they exit
 //! or the application's state is in doubt.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::ffi::OsString;
 use std::net::Ipv6Addr;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
+use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
 use http::Method;
 use tokio::net::TcpStream;
 use tokio::process::Command;
@@ -40,7 +41,7 @@ pub(super) struct Supervisor<'a> {
     start_timeout: Duration,
     /// Until the application has listened once, its failure ends the run.
     has_listened: Cell<bool>,
-    backoff: Cell<Duration>,
+    backoff: RefCell<ExponentialBackoff>,
 }
 
 impl<'a> Supervisor<'a> {
@@ -56,7 +57,7 @@ impl<'a> Supervisor<'a> {
             launch,
             start_timeout,
             has_listened: false.into(),
-            backoff: MIN_BACKOFF.into(),
+            backoff: restart_delays().into(),
         }
     }
 
@@ -67,8 +68,8 @@ impl<'a> Supervisor<'a> {
             remove_dir(&self.agent.files_dir())?;
             std::fs::create_dir(self.agent.files_dir())?;
             let (sidecar, application) = tokio::join!(
-                ending(&pod, Box::pin(self.keep_sidecar(&uid, &pod))),
-                ending(&pod, Box::pin(self.keep_application(&uid, &pod))),
+                cancel_on_exit(&pod, Box::pin(self.keep_sidecar(&uid, &pod))),
+                cancel_on_exit(&pod, Box::pin(self.keep_application(&uid, &pod))),
             );
             sidecar.and(application)?;
         }
@@ -90,7 +91,7 @@ impl<'a> Supervisor<'a> {
             if status.code().is_some_and(|code| code != 0) && started.elapsed() < SIDECAR_STARTUP {
                 bail!("the sidecar of {name} {exit}. See its message above.");
             }
-            console::say(&format!("{name}: the sidecar {exit}; restarting it"));
+            console::announce(&format!("{name}: the sidecar {exit}; restarting it"));
             pod.run_until_cancelled(sleep(SIDECAR_RESTART_DELAY)).await;
         }
         Ok(())
@@ -113,9 +114,11 @@ impl<'a> Supervisor<'a> {
             self.agent.application_pid.set(None);
             application.stop(if cause.is_none() { TERMINATION_GRACE } else { Duration::ZERO }).await;
             let Some(cause) = cause.transpose()? else { break };
-            console::say(&format!("{name}: the application {cause}; restarting and rebuilding it"));
-            let delay = if started.elapsed() > MAX_BACKOFF { MIN_BACKOFF } else { self.backoff.get() };
-            self.backoff.set((delay * 2).min(MAX_BACKOFF));
+            console::announce(&format!("{name}: the application {cause}; restarting and rebuilding it"));
+            if started.elapsed() > MAX_BACKOFF {
+                self.backoff.replace(restart_delays());
+            }
+            let delay = self.backoff.borrow_mut().next().unwrap_or(MAX_BACKOFF);
             pod.run_until_cancelled(sleep(delay)).await;
             if self.launch.has_volume {
                 break;
@@ -234,7 +237,15 @@ impl<'a> Supervisor<'a> {
 }
 
 /// Ends the pod when `work` returns.
-async fn ending(pod: &CancellationToken, work: impl Future<Output = Result<()>>) -> Result<()> {
+async fn cancel_on_exit(pod: &CancellationToken, work: impl Future<Output = Result<()>>) -> Result<()> {
     let _end = pod.clone().drop_guard();
     work.await
+}
+
+fn restart_delays() -> ExponentialBackoff {
+    ExponentialBuilder::new()
+        .with_min_delay(MIN_BACKOFF)
+        .with_max_delay(MAX_BACKOFF)
+        .without_max_times()
+        .build()
 }

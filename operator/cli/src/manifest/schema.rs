@@ -85,10 +85,12 @@ impl Errors {
                 _ if path.is_empty() && ROOT_FIELDS.contains(&name.as_str()) => {}
                 Some(schema) => self.check(schema, value, &field),
                 None => {
-                    let meant = closest(name, schema);
-                    let hint = meant.map(|meant| format!(". Did you mean {meant}?")).unwrap_or_default();
+                    let suggestion = closest(name, schema);
+                    let hint = suggestion
+                        .map(|suggestion| format!(". Did you mean {suggestion}?"))
+                        .unwrap_or_default();
                     self.add(&field, &format!("unknown field{hint}"));
-                    misspelled.extend(meant);
+                    misspelled.extend(suggestion);
                 }
             }
         }

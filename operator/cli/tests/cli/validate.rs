@@ -16,7 +16,7 @@ fn validate(content: impl AsRef<[u8]>) -> (i32, String, String) {
 }
 
 #[test]
-fn files_are_read_as_people_save_them() {
+fn common_encodings_and_yaml_variants_are_accepted() {
     let unrelated =
         "apiVersion: v1\nkind: ConfigMap\ndata: {8080: on}\n---\n# nothing\n---\n- a list\n---\nplain text\n";
     let object: Value = serde_yaml::from_str(ENGINE).unwrap();

@@ -212,10 +212,10 @@ impl Subject {
                 }
             }
         };
-        let silent = ready.iter().find_map(|agent| Some((&agent.name, agent.status.as_ref().err()?)));
-        let silent = silent.map(|(pod, why)| {
+        let unresponsive = ready.iter().find_map(|agent| Some((&agent.name, agent.status.as_ref().err()?)));
+        let unresponsive = unresponsive.map(|(pod, why)| {
             Finding::warning("NotChecked", format!("Cannot query pod {pod}: {why}"), manual("NotChecked"))
         });
-        [readiness].into_iter().chain(silent).collect()
+        [readiness].into_iter().chain(unresponsive).collect()
     }
 }
