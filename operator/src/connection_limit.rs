@@ -9,14 +9,15 @@ use std::collections::HashMap;
 use std::future::{Ready, ready};
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use axum_server::Server;
 use axum_server::accept::Accept;
 use futures::task::AtomicWaker;
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Instant;
 
@@ -34,68 +35,63 @@ const PING_INTERVAL: Duration = Duration::from_secs(30);
 /// The connection limiter for one listener. Clones share state.
 #[derive(Clone, Debug)]
 pub struct ConnectionLimiter {
-    most: usize,
-    members: Arc<Mutex<Connections>>,
+    limit: usize,
+    connections: Arc<Mutex<Connections>>,
 }
 
 #[derive(Debug, Default)]
 struct Connections {
     next: u64,
-    present: HashMap<u64, Arc<Activity>>,
+    open: HashMap<u64, Arc<Activity>>,
 }
 
 /// A connection's last read time and eviction flag.
 #[derive(Debug)]
 struct Activity {
-    last: Mutex<Instant>,
-    ended: AtomicBool,
+    last_read: Mutex<Instant>,
+    evicted: AtomicBool,
     reader: AtomicWaker,
 }
 
 impl ConnectionLimiter {
-    /// Creates a limiter that allows `most` connections.
+    /// Creates a limiter that allows `limit` connections.
     #[must_use]
-    pub fn of(most: usize) -> Self {
-        Self { most, members: Arc::default() }
+    pub fn of(limit: usize) -> Self {
+        Self { limit, connections: Arc::default() }
     }
 
     /// Tracks `io` until the returned stream is dropped. At the limit, evicts the longest-idle connection.
     pub fn admit<I>(&self, io: I) -> TrackedConnection<I> {
         let activity = Arc::new(Activity {
-            last: Mutex::new(Instant::now()),
-            ended: AtomicBool::new(false),
+            last_read: Mutex::new(Instant::now()),
+            evicted: AtomicBool::new(false),
             reader: AtomicWaker::new(),
         });
-        let mut members = self.members();
-        while members.present.len() >= self.most {
-            let silent =
-                members.present.iter().min_by_key(|(_, activity)| *activity.last()).map(|(id, _)| *id);
-            let Some(activity) = silent.and_then(|id| members.present.remove(&id)) else { break };
-            activity.end();
+        let mut connections = self.connections.lock();
+        while connections.open.len() >= self.limit {
+            let idlest = connections
+                .open
+                .iter()
+                .min_by_key(|(_, activity)| *activity.last_read.lock())
+                .map(|(id, _)| *id);
+            let Some(activity) = idlest.and_then(|id| connections.open.remove(&id)) else { break };
+            activity.evict();
         }
-        let id = members.next;
-        members.next += 1;
-        members.present.insert(id, Arc::clone(&activity));
+        let id = connections.next;
+        connections.next += 1;
+        connections.open.insert(id, Arc::clone(&activity));
         TrackedConnection { io, id, activity, limiter: self.clone() }
-    }
-
-    fn members(&self) -> MutexGuard<'_, Connections> {
-        self.members.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Activity {
-    fn last(&self) -> MutexGuard<'_, Instant> {
-        self.last.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn end(&self) {
-        self.ended.store(true, Ordering::SeqCst);
+    fn evict(&self) {
+        self.evicted.store(true, Ordering::SeqCst);
         self.reader.wake();
     }
 
     fn check(&self) -> io::Result<()> {
-        if self.ended.load(Ordering::SeqCst) {
+        if self.evicted.load(Ordering::SeqCst) {
             return Err(io::Error::new(io::ErrorKind::ConnectionAborted, "evicted at the connection limit"));
         }
         Ok(())
@@ -123,7 +119,7 @@ pub struct TrackedConnection<I> {
 
 impl<I> Drop for TrackedConnection<I> {
     fn drop(&mut self) {
-        self.limiter.members().present.remove(&self.id);
+        self.limiter.connections.lock().open.remove(&self.id);
     }
 }
 
@@ -137,7 +133,7 @@ impl<I: AsyncRead + Unpin> AsyncRead for TrackedConnection<I> {
         self.activity.check()?;
         let read = Pin::new(&mut self.io).poll_read(cx, buf);
         if read.is_ready() {
-            *self.activity.last() = Instant::now();
+            *self.activity.last_read.lock() = Instant::now();
         }
         read
     }
@@ -198,7 +194,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn the_one_that_was_silent_for_longest_makes_room() {
+    async fn a_new_connection_at_the_limit_evicts_the_longest_idle_one() {
         let limiter = ConnectionLimiter::of(2);
         let (mut first_client, first) = duplex(64);
         let (_second_client, second) = duplex(64);
@@ -208,15 +204,15 @@ mod tests {
         tokio::time::advance(Duration::from_secs(1)).await;
         first_client.write_all(b"x").await.unwrap();
         first.read_u8().await.unwrap();
-        let waits = tokio::spawn(async move { second.read_u8().await });
+        let pending_read = tokio::spawn(async move { second.read_u8().await });
         tokio::task::yield_now().await;
 
         let third = limiter.admit(duplex(64).1);
-        let ended = waits.await.unwrap().unwrap_err();
-        assert_eq!(ended.kind(), io::ErrorKind::ConnectionAborted, "also while it waits");
+        let error = pending_read.await.unwrap().unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::ConnectionAborted, "a pending read fails too");
         first_client.write_all(b"y").await.unwrap();
         assert_eq!(first.read_u8().await.unwrap(), b'y');
         drop(third);
-        assert_eq!(limiter.members().present.len(), 1, "who leaves makes room too");
+        assert_eq!(limiter.connections.lock().open.len(), 1, "a dropped connection frees its slot");
     }
 }

@@ -41,7 +41,7 @@ fn print_crds() -> anyhow::Result<()> {
     Ok(())
 }
 
-fn start<E, F>(work: impl FnOnce(CancellationToken) -> F, what: &'static str) -> anyhow::Result<()>
+fn start<E, F>(work: impl FnOnce(CancellationToken) -> F, failure_context: &'static str) -> anyhow::Result<()>
 where
     E: std::error::Error + Send + Sync + 'static,
     F: Future<Output = Result<(), E>>,
@@ -69,11 +69,11 @@ where
             biased;
             _ = terminate.recv() => {}
             _ = interrupt.recv() => {}
-            ended = &mut running => return ended.context(what),
+            result = &mut running => return result.context(failure_context),
         }
         tracing::info!("stopping");
         stop.cancel();
-        running.await.context(what)
+        running.await.context(failure_context)
     })
 }
 
@@ -82,7 +82,7 @@ mod tests {
     use clap::CommandFactory;
 
     #[test]
-    fn the_command_line_is_sound() {
+    fn the_command_line_definition_is_valid() {
         super::Arguments::command().debug_assert();
     }
 }

@@ -8,6 +8,7 @@ pub mod extensions;
 pub mod feature_files;
 pub mod pulsar;
 pub(crate) mod quantity;
+mod released_names;
 pub mod sidecar_config;
 pub mod spec;
 pub mod validate;

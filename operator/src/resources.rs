@@ -81,7 +81,7 @@ mod tests {
     use super::covers;
 
     #[test]
-    fn what_others_added_is_no_difference_and_what_is_missing_is() {
+    fn extra_fields_are_ignored_but_missing_or_changed_ones_differ() {
         let existing = json!({"a": 1, "list": [{"x": 1, "defaulted": true}], "more": {}});
         assert!(covers(&existing, &json!({"a": 1, "list": [{"x": 1}]})));
         assert!(!covers(&existing, &json!({"a": 2})));

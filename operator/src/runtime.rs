@@ -53,7 +53,7 @@ use crate::remediation::detector::{leader_poll, pulsar};
 use crate::telemetry::health::{self, Gate, Readiness};
 use crate::telemetry::metrics::Metrics;
 pub use shutdown::Error;
-use shutdown::{Ended, ShutdownTokens, supervise};
+use shutdown::{ShutdownTokens, TaskExit, supervise};
 
 /// The operator's startup options.
 #[derive(Clone, Debug, clap::Args)]
@@ -100,17 +100,17 @@ pub async fn run(config: Config, stop: CancellationToken) -> Result<(), Error> {
     let client = Client::try_default().await?;
     let metrics = Metrics::new();
     let readiness = Readiness::default();
-    let (watched, gate) = (readiness.gate("watches"), readiness.gate("webhook"));
-    let ends = ShutdownTokens::new(stop.clone());
-    let (mut tasks, mut listeners) = (JoinSet::<Ended>::new(), JoinSet::<Ended>::new());
+    let (watches_gate, gate) = (readiness.gate("watches"), readiness.gate("webhook"));
+    let tokens = ShutdownTokens::new(stop.clone());
+    let (mut tasks, mut listeners) = (JoinSet::<TaskExit>::new(), JoinSet::<TaskExit>::new());
 
-    let health = health::serve(health_address, readiness, metrics.clone(), ends.close.clone());
+    let health = health::serve(health_address, readiness, metrics.clone(), tokens.close.clone());
     listeners.spawn(async move { ("health", health.await.map_err(Into::into)) });
 
-    let own = &webhook_config.certs.operator_namespace;
-    let (elector, leads) = Elector::new(client.clone(), own, lease, pod.as_deref());
+    let operator_namespace = &webhook_config.certs.operator_namespace;
+    let (elector, leadership) = Elector::new(client.clone(), operator_namespace, lease, pod.as_deref());
     tasks.spawn({
-        let release = ends.release.clone();
+        let release = tokens.release.clone();
         async move { ("lease", elector.run(release).await.map_err(Into::into)) }
     });
 
@@ -133,26 +133,26 @@ pub async fn run(config: Config, stop: CancellationToken) -> Result<(), Error> {
         }
     });
 
-    let (told, authority) = watch::channel(None);
+    let (ca_sender, authority) = watch::channel(None);
     let (engines_due, due) = mpsc::channel(TRIGGER_QUEUE_LEN);
-    let calls = PeerClient::new(authority.clone());
+    let peer_client = PeerClient::new(authority.clone());
     let clusters: Arc<dyn Clusters> = Arc::new(KafkaClusters::default());
-    let (rights, questions) = AclChecker::new();
+    let (acl_checker, acl_checks) = AclChecker::new();
     tasks.spawn({
-        let (rights, clusters) = (rights.clone(), clusters.clone());
+        let (acl_checker, clusters) = (acl_checker.clone(), clusters.clone());
         let (changed, stop) = (engines_due.clone(), stop.clone());
         async move {
             ("rights", {
-                rights.run(questions, clusters, changed, stop).await;
+                acl_checker.run(acl_checks, clusters, changed, stop).await;
                 Ok(())
             })
         }
     });
     tasks.spawn({
-        let (heartbeats, calls, stop) = (heartbeats.clone(), calls.clone(), stop.clone());
+        let (heartbeats, peer_client, stop) = (heartbeats.clone(), peer_client.clone(), stop.clone());
         async move {
             ("leaders", {
-                leader_poll::run(heartbeats, calls, stop).await;
+                leader_poll::run(heartbeats, peer_client, stop).await;
                 Ok(())
             })
         }
@@ -164,8 +164,8 @@ pub async fn run(config: Config, stop: CancellationToken) -> Result<(), Error> {
             ("pulsar heartbeats", Ok(()))
         }
     });
-    let watches = watches::begin(&client, namespace.as_deref());
-    let in_turns = client::limited_client().await?;
+    let watches = watches::create(&client, namespace.as_deref());
+    let limited_client = client::limited_client().await?;
     let engines = watches.engines.0.clone();
     metrics.watch_conditions(engines.clone(), watches.groups.0.clone());
     let context = Arc::new(Context {
@@ -179,74 +179,74 @@ pub async fn run(config: Config, stop: CancellationToken) -> Result<(), Error> {
         },
         clusters,
         heartbeats,
-        events: Events::new(in_turns.clone(), pod),
+        events: Events::new(limited_client.clone(), pod),
         metrics: metrics.clone(),
         evictor: Evictor::new(webhook_config.certs.operator_namespace.clone()).await?,
         installed: webhook_config.sidecar(sidecar_image.clone()),
         secrets: Secrets::default(),
         documents: SidecarConfigCache::default(),
         notes: EngineCache::default(),
-        rights,
+        rights: acl_checker,
         quotas: QuotaScheduler::new(engines_due.clone()),
-        leads: leads.clone(),
+        leads: leadership.clone(),
         certs: webhook_config.certs.clone(),
-        calls,
+        calls: peer_client,
         group_notes: groups::GroupCache::default(),
         engines_due,
         cluster: OnceCell::new(),
-        client: in_turns,
+        client: limited_client,
     });
     let stores = context.stores.clone();
-    let (touch, touched) = mpsc::channel(TRIGGER_QUEUE_LEN);
-    let (groups, watches) = watches.divided(&engines, &touch);
-    let grouping = run_group_controller(groups, touched, context.clone(), stop.clone());
+    let (group_trigger, group_triggers) = mpsc::channel(TRIGGER_QUEUE_LEN);
+    let (groups, watches) = watches.split(&engines, &group_trigger);
+    let group_controller = run_group_controller(groups, group_triggers, context.clone(), stop.clone());
     tasks.spawn(async move {
         ("groups", {
-            grouping.await;
+            group_controller.await;
             Ok(())
         })
     });
-    let heard = futures::stream::select(ReceiverStream::new(changed), ReceiverStream::new(due));
-    let controlling = run_engine_controller(watches, heard, context, stop.clone());
+    let triggers = futures::stream::select(ReceiverStream::new(changed), ReceiverStream::new(due));
+    let engine_controller = run_engine_controller(watches, triggers, context, stop.clone());
     tasks.spawn(async move {
         ("controller", {
-            controlling.await;
+            engine_controller.await;
             Ok(())
         })
     });
-    tasks.spawn(ready_when_synced(stores, watched, stop.clone()));
+    tasks.spawn(ready_when_synced(stores, watches_gate, stop.clone()));
 
     let certs = webhook_config.certs.clone();
-    tasks.spawn(manage_peer_ca(client.clone(), certs.clone(), leads.clone(), told, stop.clone()));
+    tasks.spawn(manage_peer_ca(client.clone(), certs.clone(), leadership.clone(), ca_sender, stop.clone()));
     let issuer = Issuer::new(Arc::new(ApiTokenReviewer::new(client.clone())), authority, metrics.clone());
     let (served, serving) = oneshot::channel();
     tasks.spawn(manage_webhook_certs(
-        WebhookCertManager::new(client.clone(), certs, leads, gate),
+        WebhookCertManager::new(client.clone(), certs, leadership, gate),
         served,
         stop.clone(),
     ));
     let sidecar = webhook_config.sidecar(sidecar_image);
-    let routes = webhook::reviews(sidecar, client, engines, metrics).merge(issuer.routes());
+    let routes = webhook::admission_routes(sidecar, client, engines, metrics).merge(issuer.routes());
     let routes = webhook::close_on_shutdown(routes, stop);
     let webhook =
-        webhook::run(port::anywhere(webhook_config.webhook_port), routes, serving, ends.close.clone());
+        webhook::run(port::anywhere(webhook_config.webhook_port), routes, serving, tokens.close.clone());
     listeners.spawn(async move { ("webhook", webhook.await.map_err(Into::into)) });
 
-    supervise(tasks, listeners, ends).await
+    supervise(tasks, listeners, tokens).await
 }
 
 /// Runs the engine controller.
 async fn run_engine_controller(
     watches: watches::EngineWatches,
-    heard: impl Stream<Item = EngineName> + Send + 'static,
+    triggers: impl Stream<Item = EngineName> + Send + 'static,
     context: Arc<Context>,
     stop: CancellationToken,
 ) {
-    let heard = heard.map(|name| ObjectRef::new(&name.name).within(&name.namespace));
+    let triggers = triggers.map(|name| ObjectRef::new(&name.name).within(&name.namespace));
     let (engines, stream) = watches.engines;
     // A standby replica only fills its caches. It reconciles everything when it becomes the leader.
-    let (leads, stores) = (context.leads.clone(), context.stores.clone());
-    let begun = futures::stream::once(async move { leads.begun().await });
+    let (leadership, stores) = (context.leads.clone(), context.stores.clone());
+    let became_leader = futures::stream::once(async move { leadership.acquired().await });
     let controller = Controller::for_stream(stream, engines.clone())
         .with_config(controller::Config::default().concurrency(CONCURRENCY).debounce(DEBOUNCE))
         .watches_stream(
@@ -270,8 +270,8 @@ async fn run_engine_controller(
             }),
         )
         .watches_stream(watches.pods.1, watches::engine_of)
-        .reconcile_on(heard)
-        .reconcile_all_on(begun)
+        .reconcile_on(triggers)
+        .reconcile_all_on(became_leader)
         .graceful_shutdown_on(stop.cancelled_owned());
     let results = controller.run(engine::reconcile, engine::on_error, Arc::clone(&context));
     results.for_each(|result| record_result(result, &engines, &context)).await;
@@ -285,9 +285,9 @@ type Reconciled = Result<
 async fn record_result(result: Reconciled, engines: &Store<DecisionEngine>, context: &Context) {
     context.metrics.engines.set(i64::try_from(engines.len()).unwrap_or(i64::MAX));
     match result {
-        Err(ControllerError::ObjectNotFound(gone)) => context.forget(&EngineName {
-            namespace: gone.namespace.clone().unwrap_or_default(),
-            name: gone.name.clone(),
+        Err(ControllerError::ObjectNotFound(deleted)) => context.forget(&EngineName {
+            namespace: deleted.namespace.clone().unwrap_or_default(),
+            name: deleted.name.clone(),
         }),
         Err(ControllerError::ReconcilerFailed(..)) | Ok(_) => {} // The error policy logs failures.
         Err(error) => tracing::warn!(%error, "engine controller error"),
@@ -297,26 +297,27 @@ async fn record_result(result: Reconciled, engines: &Store<DecisionEngine>, cont
 /// Runs the group controller. A group is reconciled when it, its engine or one of its pods changes.
 async fn run_group_controller(
     (groups, stream): watches::Watch<ConsensusGroup>,
-    touched: mpsc::Receiver<GroupName>,
+    group_triggers: mpsc::Receiver<GroupName>,
     context: Arc<Context>,
     stop: CancellationToken,
 ) {
-    let touched = ReceiverStream::new(touched).map(|name| ObjectRef::new(&name.name).within(&name.namespace));
-    let leads = context.leads.clone();
-    let begun = futures::stream::once(async move { leads.begun().await });
+    let group_triggers =
+        ReceiverStream::new(group_triggers).map(|name| ObjectRef::new(&name.name).within(&name.namespace));
+    let leadership = context.leads.clone();
+    let became_leader = futures::stream::once(async move { leadership.acquired().await });
     let controller = Controller::for_stream(stream, groups.clone())
         .with_config(controller::Config::default().concurrency(CONCURRENCY).debounce(DEBOUNCE))
-        .reconcile_on(touched)
-        .reconcile_all_on(begun)
+        .reconcile_on(group_triggers)
+        .reconcile_all_on(became_leader)
         .graceful_shutdown_on(stop.cancelled_owned());
     let results = controller.run(group::reconcile, group::on_error, Arc::clone(&context));
     results
         .for_each(async |result| {
             context.metrics.groups.set(i64::try_from(groups.len()).unwrap_or(i64::MAX));
             match result {
-                Err(ControllerError::ObjectNotFound(gone)) => context.group_notes.forget(&GroupName {
-                    namespace: gone.namespace.clone().unwrap_or_default(),
-                    name: gone.name.clone(),
+                Err(ControllerError::ObjectNotFound(deleted)) => context.group_notes.forget(&GroupName {
+                    namespace: deleted.namespace.clone().unwrap_or_default(),
+                    name: deleted.name.clone(),
                 }),
                 Err(ControllerError::ReconcilerFailed(..)) | Ok(_) => {} // The error policy logs failures.
                 Err(error) => tracing::warn!(%error, "group controller error"),
@@ -328,36 +329,42 @@ async fn run_group_controller(
 async fn manage_peer_ca(
     client: Client,
     certs: pki::webhook::Config,
-    leads: Leadership,
-    told: watch::Sender<Option<Arc<Material>>>,
+    leadership: Leadership,
+    ca_sender: watch::Sender<Option<Arc<Material>>>,
     stop: CancellationToken,
-) -> Ended {
+) -> TaskExit {
     let pki::webhook::Config { operator_namespace, peers_secret, .. } = certs;
-    let keeper =
-        peers::ca_manager::PeerCaManager::new(client, operator_namespace, peers_secret, leads, told, &stop)
-            .await;
-    if let Some(keeper) = keeper {
-        keeper.run(stop).await;
+    let manager = peers::ca_manager::PeerCaManager::new(
+        client,
+        operator_namespace,
+        peers_secret,
+        leadership,
+        ca_sender,
+        &stop,
+    )
+    .await;
+    if let Some(manager) = manager {
+        manager.run(stop).await;
     }
     ("identity", Ok(()))
 }
 
 async fn manage_webhook_certs(
-    keeper: WebhookCertManager,
+    manager: WebhookCertManager,
     served: oneshot::Sender<RustlsConfig>,
     stop: CancellationToken,
-) -> Ended {
-    if let Some(serving) = keeper.begin(&stop).await {
+) -> TaskExit {
+    if let Some(serving) = manager.initialize(&stop).await {
         // Sending fails only if the webhook has exited, in which case the process is shutting down.
         let _ = served.send(serving.clone());
-        keeper.run(serving, stop).await;
+        manager.run(serving, stop).await;
     }
     ("certificates", Ok(()))
 }
 
 /// Opens `gate` once the watch caches have synced, and closes it at shutdown.
-async fn ready_when_synced(stores: Stores, gate: Gate, stop: CancellationToken) -> Ended {
-    let seen = async {
+async fn ready_when_synced(stores: Stores, gate: Gate, stop: CancellationToken) -> TaskExit {
+    let synced = async {
         if stores.seen().await {
             gate.open();
         }
@@ -366,7 +373,7 @@ async fn ready_when_synced(stores: Stores, gate: Gate, stop: CancellationToken) 
     tokio::select! {
         biased;
         () = stop.cancelled() => gate.close(),
-        () = seen => {}
+        () = synced => {}
     }
     ("gate", Ok(()))
 }
@@ -376,7 +383,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_port_alone_is_an_address() {
+    fn a_listen_address_may_be_a_port_or_an_ip_and_port() {
         assert_eq!(address("9080"), Ok(port::anywhere(9080)));
         assert_eq!(address("127.0.0.1:9080"), Ok(SocketAddr::from(([127, 0, 0, 1], 9080))));
         let default = port::anywhere(8080);

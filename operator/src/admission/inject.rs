@@ -70,14 +70,14 @@ impl Admission {
 
 /// Decides how to admit a new pod in `namespace`, given that namespace's `engines`.
 ///
-/// `installed` holds the default sidecar settings from the operator's installation.
+/// `defaults` holds the default sidecar settings from the operator's installation.
 pub fn admit<E: Borrow<DecisionEngine>>(
     pod: &Pod,
     namespace: &str,
     engines: &[E],
-    installed: &Sidecar,
+    defaults: &Sidecar,
 ) -> Admission {
-    match select::select(pod, namespace, engines, installed) {
+    match select::select(pod, namespace, engines, defaults) {
         Decision::Skip(skip) => Admission::Unchanged(skip),
         Decision::Refuse(refusal) => Admission::Refused(refusal),
         Decision::Inject(injection) => {

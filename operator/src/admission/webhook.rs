@@ -34,6 +34,9 @@ use crate::telemetry::metrics::Metrics;
 use engines::Cached;
 use review::Reviewer;
 
+#[doc(hidden)]
+pub use crate::compat::support_names::in_admission_webhook::*;
+
 /// Timeout for the TLS handshake, and for a connection's first request.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Connection limit. Each API server uses one or two, and idle connections are evicted to admit them.
@@ -71,14 +74,14 @@ impl Config {
     /// The default sidecar settings, which an engine may override.
     #[must_use]
     pub fn sidecar(&self, image: String) -> Sidecar {
-        let chosen = Sidecar::new(image);
+        let defaults = Sidecar::new(image);
         Sidecar {
             pull_policy: self.sidecar_pull_policy.clone(),
-            resources: self.sidecar_resources.clone().unwrap_or(chosen.resources),
-            image: chosen.image,
+            resources: self.sidecar_resources.clone().unwrap_or(defaults.resources),
+            image: defaults.image,
             volume: None,
             env: Vec::new(),
-            user: chosen.user.filter(|_| !self.cluster_gives_users),
+            user: defaults.user.filter(|_| !self.cluster_gives_users),
         }
     }
 }
@@ -100,15 +103,20 @@ pub enum Error {
 }
 
 /// The admission routes. The caller keeps the `engines` store up to date.
-pub fn reviews(sidecar: Sidecar, client: Client, engines: Store<DecisionEngine>, metrics: Metrics) -> Router {
+pub fn admission_routes(
+    sidecar: Sidecar,
+    client: Client,
+    engines: Store<DecisionEngine>,
+    metrics: Metrics,
+) -> Router {
     Reviewer::new(Arc::new(Cached::new(engines, client)), sidecar, metrics).routes()
 }
 
-/// Adds `Connection: close` to responses once `leaving` is cancelled, so that clients reconnect to another
+/// Adds `Connection: close` to responses once `shutdown` is cancelled, so that clients reconnect to another
 /// replica.
-pub fn close_on_shutdown(routes: Router, leaving: CancellationToken) -> Router {
+pub fn close_on_shutdown(routes: Router, shutdown: CancellationToken) -> Router {
     routes.layer(map_response(move |mut response: Response| {
-        if leaving.is_cancelled() {
+        if shutdown.is_cancelled() {
             response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
         std::future::ready(response)
@@ -161,7 +169,7 @@ pub async fn serve(
         std::future::pending().await
     };
     tokio::select! {
-        ended = server => ended.map_err(Error::Serve),
+        result = server => result.map_err(Error::Serve),
         () = drained => Ok(()),
     }
 }
@@ -174,20 +182,20 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn who_leaves_answers_and_keeps_no_connection() {
-        let leaving = CancellationToken::new();
-        let routes = close_on_shutdown(Router::new().route("/", get(|| async { "ok" })), leaving.clone());
+    async fn a_response_during_shutdown_closes_the_connection() {
+        let shutdown = CancellationToken::new();
+        let routes = close_on_shutdown(Router::new().route("/", get(|| async { "ok" })), shutdown.clone());
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut client = tokio::net::TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         tokio::spawn(async move { axum::serve(listener, routes).await });
-        let mut answer = vec![0; 512];
+        let mut response = vec![0; 512];
         client.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").await.unwrap();
-        let read = client.read(&mut answer).await.unwrap();
-        assert!(answer[..read].ends_with(b"ok"), "{}", String::from_utf8_lossy(&answer));
-        leaving.cancel();
+        let read = client.read(&mut response).await.unwrap();
+        assert!(response[..read].ends_with(b"ok"), "{}", String::from_utf8_lossy(&response));
+        shutdown.cancel();
         client.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").await.unwrap();
-        answer.clear();
-        client.read_to_end(&mut answer).await.unwrap();
-        assert!(answer.ends_with(b"ok"), "{}", String::from_utf8_lossy(&answer));
+        response.clear();
+        client.read_to_end(&mut response).await.unwrap();
+        assert!(response.ends_with(b"ok"), "{}", String::from_utf8_lossy(&response));
     }
 }

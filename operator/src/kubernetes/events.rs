@@ -2,12 +2,13 @@
 
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use k8s_openapi::api::core::v1::ObjectReference;
 use kube::Client;
 use kube::runtime::events::{Event, EventType, Recorder, Reporter};
+use parking_lot::Mutex;
 
 /// How long a duplicate Event is suppressed.
 const DEDUP_WINDOW: Duration = Duration::from_secs(600);
@@ -62,32 +63,32 @@ impl Events {
 
     /// Publishes the Events that were not published recently. A failed write is logged, and is retried if the
     /// next reconcile produces the Event again.
-    pub async fn tell(&self, notes: Vec<PendingEvent>) {
+    pub async fn publish(&self, events: Vec<PendingEvent>) {
         let now = Instant::now();
-        for note in notes {
-            let key = key(&note);
-            let due = due(&mut self.published.lock().unwrap_or_else(PoisonError::into_inner), key, now);
-            if due && !self.publish(note).await {
-                self.published.lock().unwrap_or_else(PoisonError::into_inner).remove(&key);
+        for pending in events {
+            let key = key(&pending);
+            let due = due(&mut self.published.lock(), key, now);
+            if due && !self.write(pending).await {
+                self.published.lock().remove(&key);
             }
         }
     }
 
     /// Returns `false` if the write should be retried.
-    async fn publish(&self, note: PendingEvent) -> bool {
-        let PendingEvent { about, warning, reason, message } = note;
+    async fn write(&self, pending: PendingEvent) -> bool {
+        let PendingEvent { about: object, warning, reason, message } = pending;
         let event = Event {
             type_: if warning { EventType::Warning } else { EventType::Normal },
             action: reason.clone(),
             reason,
-            note: Some(shortened(message)),
+            note: Some(truncate_message(message)),
             secondary: None,
         };
         // A recorder merges Events with the same reason into a series that keeps the first message. Use a
         // fresh one for Normal Events, so that each action is reported.
         let fresh = (!warning).then(|| Recorder::new(self.client.clone(), self.reporter.clone()));
         let recorder = fresh.as_ref().unwrap_or(&self.recorder);
-        match tokio::time::timeout(PUBLISH_TIMEOUT, recorder.publish(&event, &about)).await {
+        match tokio::time::timeout(PUBLISH_TIMEOUT, recorder.publish(&event, &object)).await {
             Ok(Ok(())) => return true,
             // A terminating namespace accepts no new objects. The conditions carry the same information.
             Ok(Err(error)) if is_namespace_terminating(&error) => return true,
@@ -116,14 +117,14 @@ fn due(published: &mut PublishedEvents, key: Key, now: Instant) -> bool {
 
 /// The deduplication key: the object, the reason and, for Normal Events, the message. A warning's message is
 /// left out because it may contain changing numbers.
-fn key(note: &PendingEvent) -> Key {
-    let PendingEvent { about, warning, reason, message } = note;
+fn key(pending: &PendingEvent) -> Key {
+    let PendingEvent { about: object, warning, reason, message } = pending;
     let mut hasher = DefaultHasher::new();
-    (&about.uid, reason, (!warning).then_some(message)).hash(&mut hasher);
+    (&object.uid, reason, (!warning).then_some(message)).hash(&mut hasher);
     hasher.finish()
 }
 
-fn shortened(mut message: String) -> String {
+fn truncate_message(mut message: String) -> String {
     if message.len() > MAX_MESSAGE_BYTES {
         let end = (0..=MAX_MESSAGE_BYTES).rev().find(|end| message.is_char_boundary(*end)).unwrap_or(0);
         message.truncate(end);
@@ -136,39 +137,42 @@ fn shortened(mut message: String) -> String {
 mod tests {
     use super::*;
 
-    fn note(uid: &str, reason: &str) -> PendingEvent {
-        let about = ObjectReference { uid: Some(uid.into()), ..ObjectReference::default() };
-        PendingEvent { about, warning: true, reason: reason.into(), message: String::new() }
+    fn warning_event(uid: &str, reason: &str) -> PendingEvent {
+        let object = ObjectReference { uid: Some(uid.into()), ..ObjectReference::default() };
+        PendingEvent { about: object, warning: true, reason: reason.into(), message: String::new() }
     }
 
     #[test]
-    fn the_same_is_told_once_and_again_after_a_while() {
+    fn a_duplicate_event_is_suppressed_until_the_window_ends() {
         let (mut published, now) = (PublishedEvents::new(), Instant::now());
-        assert!(due(&mut published, key(&note("a", "X")), now));
-        assert!(!due(&mut published, key(&note("a", "X")), now + DEDUP_WINDOW / 2));
+        assert!(due(&mut published, key(&warning_event("a", "X")), now));
+        assert!(!due(&mut published, key(&warning_event("a", "X")), now + DEDUP_WINDOW / 2));
         assert!(
-            due(&mut published, key(&note("a", "X")), now + DEDUP_WINDOW),
-            "though it was asked about meanwhile"
+            due(&mut published, key(&warning_event("a", "X")), now + DEDUP_WINDOW),
+            "a suppressed duplicate does not extend the window"
         );
-        assert!(due(&mut published, key(&note("a", "Y")), now));
-        assert!(due(&mut published, key(&note("b", "X")), now));
-        assert!(due(&mut published, key(&note("b", "X")), now + DEDUP_WINDOW * 2));
-        assert_eq!(published.len(), 1, "what is old is forgotten");
+        assert!(due(&mut published, key(&warning_event("a", "Y")), now));
+        assert!(due(&mut published, key(&warning_event("b", "X")), now));
+        assert!(due(&mut published, key(&warning_event("b", "X")), now + DEDUP_WINDOW * 2));
+        assert_eq!(published.len(), 1, "expired entries are dropped");
     }
 
     #[test]
-    fn each_deed_is_told_and_a_trouble_once_whatever_its_numbers() {
+    fn normal_events_are_deduplicated_by_message_and_warnings_by_reason() {
         let (mut published, now) = (PublishedEvents::new(), Instant::now());
-        let says =
-            |warning, message: &str| PendingEvent { warning, message: message.into(), ..note("a", "X") };
-        let mut is_due = |note: PendingEvent| due(&mut published, key(&note), now);
-        assert!(is_due(says(false, "one joined")) && is_due(says(false, "another joined")));
-        assert!(!is_due(says(false, "one joined")));
-        assert!(is_due(says(true, "5 s behind")) && !is_due(says(true, "6 s behind")));
+        let with_message = |warning, message: &str| PendingEvent {
+            warning,
+            message: message.into(),
+            ..warning_event("a", "X")
+        };
+        let mut is_due = |pending: PendingEvent| due(&mut published, key(&pending), now);
+        assert!(is_due(with_message(false, "one joined")) && is_due(with_message(false, "another joined")));
+        assert!(!is_due(with_message(false, "one joined")));
+        assert!(is_due(with_message(true, "5 s behind")) && !is_due(with_message(true, "6 s behind")));
     }
 
     #[test]
-    fn a_namespace_that_ends_takes_no_event() {
+    fn a_terminating_namespace_is_recognized_in_the_api_error() {
         let refused = |cause: &str| {
             let status = serde_json::json!({
                 "kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Failure", "reason": "Forbidden", "code": 403,
@@ -183,7 +187,7 @@ mod tests {
 
     #[test]
     fn a_long_message_is_cut_between_characters() {
-        let cut = shortened("ä".repeat(600));
+        let cut = truncate_message("ä".repeat(600));
         assert!(cut.len() <= MAX_MESSAGE_BYTES + '…'.len_utf8() && cut.ends_with("ä…"));
     }
 }

@@ -99,7 +99,7 @@ impl Evictor {
     ///
     /// # Errors
     /// If the patch fails.
-    pub async fn mark_bare(&self, namespace: &str, pod: &str, uid: &str) -> Result<(), Error> {
+    pub async fn mark_uninjected(&self, namespace: &str, pod: &str, uid: &str) -> Result<(), Error> {
         let api = Api::<Pod>::namespaced(self.client.clone(), namespace);
         let patch = json!({"metadata": {"uid": uid, "labels": {labels::BARE: "true"}}});
         patch_metadata(&api, pod, patch).await
@@ -110,7 +110,13 @@ impl Evictor {
     ///
     /// # Errors
     /// If the patch fails.
-    pub async fn hurry(&self, namespace: &str, pod: &str, uid: &str, now: Timestamp) -> Result<(), Error> {
+    pub async fn refresh_volumes(
+        &self,
+        namespace: &str,
+        pod: &str,
+        uid: &str,
+        now: Timestamp,
+    ) -> Result<(), Error> {
         let api = Api::<Pod>::namespaced(self.client.clone(), namespace);
         let patch = json!({"metadata": {"uid": uid, "annotations": {labels::TOLD: now.to_string()}}});
         patch_metadata(&api, pod, patch).await
@@ -123,7 +129,7 @@ impl Evictor {
     ///
     /// # Errors
     /// Returns a user-facing reason if the webhook was not called or the check was inconclusive.
-    pub async fn injects(&self) -> Result<(), String> {
+    pub async fn check_injection(&self) -> Result<(), String> {
         let api = Api::<Pod>::namespaced(self.client.clone(), &self.namespace);
         let pod = json!({
             "apiVersion": "v1", "kind": "Pod",
@@ -154,7 +160,7 @@ async fn patch_metadata(api: &Api<Pod>, pod: &str, patch: Value) -> Result<(), E
 async fn with_timeout<T>(request: impl Future<Output = kube::Result<T>>) -> Result<T, Error> {
     match tokio::time::timeout(REQUEST_TIMEOUT, request).await {
         Err(_) => Err(Error::Late),
-        Ok(Ok(answer)) => Ok(answer),
+        Ok(Ok(response)) => Ok(response),
         Ok(Err(kube::Error::Api(status))) if status.code == 429 => Err(Error::Budget(status.message.clone())),
         Ok(Err(kube::Error::Api(status))) if matches!(status.code, 404 | 409) => Err(Error::Gone),
         Ok(Err(error)) => Err(Error::Api(Box::new(error))),
@@ -164,25 +170,25 @@ async fn with_timeout<T>(request: impl Future<Output = kube::Result<T>>) -> Resu
 #[cfg(test)]
 mod tests {
     use std::future::ready;
-    use std::sync::Mutex;
 
     use axum::{Json, Router, routing};
+    use parking_lot::Mutex;
 
     use super::*;
     use crate::kubernetes::client::client_of;
 
     #[tokio::test]
-    async fn a_pod_is_marked_by_the_door_that_changes_nothing_it_runs() {
-        let seen = Arc::new(Mutex::new(Value::Null));
-        let written = Arc::clone(&seen);
+    async fn an_uninjected_pod_is_labeled_through_the_status_subresource() {
+        let received = Arc::new(Mutex::new(Value::Null));
+        let written = Arc::clone(&received);
         let patch = move |Json(patch): Json<Value>| {
-            *written.lock().unwrap() = patch;
+            *written.lock() = patch;
             ready(Json(json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "a"}})))
         };
         let app = Router::new().route("/api/v1/namespaces/shop/pods/a/status", routing::patch(patch));
         let evictor = Evictor { client: client_of(app).await, namespace: "decree-system".into() };
-        evictor.mark_bare("shop", "a", "uid-a").await.unwrap();
+        evictor.mark_uninjected("shop", "a", "uid-a").await.unwrap();
         let marked = json!({"metadata": {"uid": "uid-a", "labels": {"decree.dev/bare": "true"}}});
-        assert_eq!(*seen.lock().unwrap(), marked);
+        assert_eq!(*received.lock(), marked);
     }
 }

@@ -10,17 +10,18 @@ use serde_json::json;
 #[must_use]
 pub fn patch(object: &DecisionEngine, add: bool) -> Option<Patch> {
     let finalizers = object.finalizers();
-    let at = finalizers.iter().position(|finalizer| finalizer == labels::FINALIZER);
-    let same = json!({"op": "test", "path": "/metadata/resourceVersion", "value": object.resource_version()});
-    let change = match at {
+    let index = finalizers.iter().position(|finalizer| finalizer == labels::FINALIZER);
+    let version_test =
+        json!({"op": "test", "path": "/metadata/resourceVersion", "value": object.resource_version()});
+    let change = match index {
         None if add && finalizers.is_empty() => {
             json!({"op": "add", "path": "/metadata/finalizers", "value": [labels::FINALIZER]})
         }
         None if add => json!({"op": "add", "path": "/metadata/finalizers/-", "value": labels::FINALIZER}),
-        Some(at) if !add => json!({"op": "remove", "path": format!("/metadata/finalizers/{at}")}),
+        Some(index) if !add => json!({"op": "remove", "path": format!("/metadata/finalizers/{index}")}),
         Some(_) | None => return None,
     };
-    serde_json::from_value(json!([same, change])).ok()
+    serde_json::from_value(json!([version_test, change])).ok()
 }
 
 #[cfg(test)]
@@ -49,16 +50,16 @@ mod tests {
     }
 
     #[test]
-    fn those_of_others_stay() {
-        let ours = labels::FINALIZER;
-        assert_eq!(patched(&[], true), json!([ours]));
-        assert_eq!(patched(&["a"], true), json!(["a", ours]));
-        assert_eq!(patched(&["a", ours, "b"], false), json!(["a", "b"]));
-        assert!(patch(&engine(&["a", ours]), true).is_none() && patch(&engine(&["a"]), false).is_none());
+    fn other_finalizers_are_kept() {
+        let finalizer = labels::FINALIZER;
+        assert_eq!(patched(&[], true), json!([finalizer]));
+        assert_eq!(patched(&["a"], true), json!(["a", finalizer]));
+        assert_eq!(patched(&["a", finalizer, "b"], false), json!(["a", "b"]));
+        assert!(patch(&engine(&["a", finalizer]), true).is_none() && patch(&engine(&["a"]), false).is_none());
     }
 
     #[test]
-    fn an_engine_that_was_changed_meanwhile_is_left() {
+    fn the_patch_fails_if_the_engine_has_changed() {
         let mut value = serde_json::to_value(engine(&["a"])).unwrap();
         value["metadata"]["resourceVersion"] = json!("8");
         assert!(json_patch::patch(&mut value, &patch(&engine(&["a"]), true).unwrap()).is_err());

@@ -42,12 +42,12 @@ impl Leadership {
     /// Whether this process is the leader. Turns false at the renew deadline, even if the election task is
     /// stuck.
     #[must_use]
-    pub fn now(&self) -> bool {
+    pub fn is_leader(&self) -> bool {
         self.until.borrow().is_some_and(|until| Instant::now() < until)
     }
 
     /// Resolves when this process becomes the leader. Stays pending if the election ends first.
-    pub async fn begun(&self) {
+    pub async fn acquired(&self) {
         let mut until = self.until.clone();
         if until.wait_for(Option::is_some).await.is_err() {
             std::future::pending::<()>().await;
@@ -78,13 +78,16 @@ pub enum Error {
 pub struct Elector {
     api: Api<Lease>,
     name: String,
-    me: String,
+    identity: String,
     until: watch::Sender<Option<Instant>>,
 }
 
 impl std::fmt::Debug for Elector {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Elector").field("name", &self.name).field("me", &self.me).finish_non_exhaustive()
+        f.debug_struct("Elector")
+            .field("name", &self.name)
+            .field("identity", &self.identity)
+            .finish_non_exhaustive()
     }
 }
 
@@ -92,10 +95,10 @@ impl Elector {
     /// Creates an elector with `pod` as its holder identity. The election starts with [`Elector::run`].
     #[must_use]
     pub fn new(client: Client, namespace: &str, config: Config, pod: Option<&str>) -> (Self, Leadership) {
-        let (until, leads) = watch::channel(None);
-        let me = pod.map_or_else(|| format!("process-{}", std::process::id()), str::to_owned);
+        let (until, receiver) = watch::channel(None);
+        let identity = pod.map_or_else(|| format!("process-{}", std::process::id()), str::to_owned);
         let api = Api::namespaced(client, namespace);
-        (Self { api, name: config.lease, me, until }, Leadership { until: leads })
+        (Self { api, name: config.lease, identity, until }, Leadership { until: receiver })
     }
 
     /// Acquires and renews the Lease until `stop` is cancelled. Then releases it, so that a successor need
@@ -106,7 +109,7 @@ impl Elector {
     pub async fn run(self, stop: CancellationToken) -> Result<(), Error> {
         let mut observed = None;
         loop {
-            self.once(&mut observed).await?;
+            self.attempt(&mut observed).await?;
             tokio::select! {
                 biased;
                 () = stop.cancelled() => break,
@@ -120,24 +123,24 @@ impl Elector {
 
     /// Makes one attempt to acquire or renew. A leader fails at its renew deadline even if the request is
     /// still pending.
-    async fn once(&self, observed: &mut Option<Observed>) -> Result<(), Error> {
-        let begun = Instant::now();
-        let tried = tokio::select! {
+    async fn attempt(&self, observed: &mut Option<Observed>) -> Result<(), Error> {
+        let started = Instant::now();
+        let result = tokio::select! {
             biased;
             () = self.expired() => return Err(self.lost()),
-            tried = timeout(REQUEST_TIMEOUT, self.try_acquire(observed)) => tried,
+            result = timeout(REQUEST_TIMEOUT, self.try_acquire(observed)) => result,
         };
-        let led = self.until.borrow().is_some();
-        match tried {
+        let was_leader = self.until.borrow().is_some();
+        match result {
             Ok(Ok(true)) => {
                 // Count from before the request, so that this deadline starts no later than other replicas'
                 // timers.
-                self.until.send_replace(Some(begun + RENEW_DEADLINE));
-                if !led {
-                    tracing::info!(lease = self.name, me = self.me, "became the leader");
+                self.until.send_replace(Some(started + RENEW_DEADLINE));
+                if !was_leader {
+                    tracing::info!(lease = self.name, me = self.identity, "became the leader");
                 }
             }
-            Ok(Ok(false)) if led => return Err(self.lost()),
+            Ok(Ok(false)) if was_leader => return Err(self.lost()),
             Ok(Ok(false)) => {}
             Ok(Err(error)) => tracing::warn!(lease = self.name, %error, "cannot acquire or renew the Lease"),
             Err(_) => tracing::warn!(lease = self.name, "timed out acquiring or renewing the Lease"),
@@ -149,9 +152,9 @@ impl Elector {
     async fn try_acquire(&self, observed: &mut Option<Observed>) -> Result<bool, kube::Error> {
         let found = self.api.get_opt(&self.name).await?;
         let now = std::time::Instant::now();
-        let seen = found.as_ref().map(|lease| lease.spec.clone().unwrap_or_default());
-        *observed = seen.map(|spec| Observed::next(observed.take(), spec, now));
-        let Some(spec) = record::claim(observed.as_ref(), &self.me, now, Timestamp::now()) else {
+        let found_spec = found.as_ref().map(|lease| lease.spec.clone().unwrap_or_default());
+        *observed = found_spec.map(|spec| Observed::next(observed.take(), spec, now));
+        let Some(spec) = record::claim(observed.as_ref(), &self.identity, now, Timestamp::now()) else {
             return Ok(false);
         };
         let written = match found {
@@ -200,8 +203,8 @@ impl Elector {
         let released = async {
             let Some(lease) = self.api.get_opt(&self.name).await? else { return Ok(()) };
             let spec = lease.spec.clone().unwrap_or_default();
-            match record::release(&spec, &self.me, Timestamp::now()) {
-                Some(free) => self.replace(lease, free).await,
+            match record::release(&spec, &self.identity, Timestamp::now()) {
+                Some(released_spec) => self.replace(lease, released_spec).await,
                 None => Ok(()),
             }
         };
@@ -239,8 +242,8 @@ pub async fn seize(
 
 /// Adds up to 20% to `period`.
 fn jittered(period: Duration) -> Duration {
-    let dice = RandomState::new().hash_one(0_u8) % 200;
-    period + period * u32::try_from(dice).unwrap_or(0) / 1000
+    let per_mille = RandomState::new().hash_one(0_u8) % 200;
+    period + period * u32::try_from(per_mille).unwrap_or(0) / 1000
 }
 
 #[cfg(test)]
@@ -248,24 +251,24 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_leader_that_cannot_renew_leads_no_more_when_its_time_is_over() {
+    async fn leadership_ends_at_the_renew_deadline() {
         let (until, receiver) = watch::channel(None);
-        let leads = Leadership { until: receiver };
-        assert!(!leads.now());
+        let leadership = Leadership { until: receiver };
+        assert!(!leadership.is_leader());
         until.send_replace(Some(Instant::now() + RENEW_DEADLINE));
-        leads.begun().await;
-        assert!(leads.now());
-        let begun = Instant::now();
-        leads.lost().await;
-        assert_eq!(begun.elapsed(), RENEW_DEADLINE);
-        assert!(!leads.now());
+        leadership.acquired().await;
+        assert!(leadership.is_leader());
+        let started = Instant::now();
+        leadership.lost().await;
+        assert_eq!(started.elapsed(), RENEW_DEADLINE);
+        assert!(!leadership.is_leader());
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_renewal_prolongs_it() {
+    async fn a_renewal_extends_leadership() {
         let (until, receiver) = watch::channel(Some(Instant::now() + RENEW_DEADLINE));
-        let leads = Leadership { until: receiver };
-        let lost = tokio::spawn(async move { leads.lost().await });
+        let leadership = Leadership { until: receiver };
+        let lost = tokio::spawn(async move { leadership.lost().await });
         sleep(RENEW_DEADLINE / 2).await;
         until.send_replace(Some(Instant::now() + RENEW_DEADLINE));
         sleep(RENEW_DEADLINE * 3 / 4).await;

@@ -11,6 +11,9 @@ use kube::core::{Selector, SelectorExt};
 
 use crate::model::spec::{Class, Engine};
 
+#[doc(hidden)]
+pub use crate::compat::support_names::in_kubernetes_pods::*;
+
 /// Whether the pod is terminating.
 #[must_use]
 pub fn is_terminating(pod: &Pod) -> bool {
@@ -87,14 +90,14 @@ pub fn selects(selector: Option<&LabelSelector>, pod: &Pod) -> bool {
 }
 
 /// Formats a sorted, deduplicated list of at most ten names, to keep messages short.
-pub fn named<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
-    const MOST: usize = 10;
+pub fn format_names<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
+    const MAX_NAMES: usize = 10;
     let mut names: Vec<&str> = names.into_iter().collect();
     names.sort_unstable();
     names.dedup();
-    let more = names.len().saturating_sub(MOST);
-    let some = names.iter().take(MOST).copied().collect::<Vec<_>>().join(", ");
-    if more == 0 { some } else { format!("{some} and {more} more") }
+    let omitted = names.len().saturating_sub(MAX_NAMES);
+    let shown = names.iter().take(MAX_NAMES).copied().collect::<Vec<_>>().join(", ");
+    if omitted == 0 { shown } else { format!("{shown} and {omitted} more") }
 }
 
 /// A test pod of the example engine.
@@ -124,7 +127,7 @@ mod tests {
     use crate::model::spec::example as engine;
 
     #[test]
-    fn a_class_without_others_needs_no_label() {
+    fn the_class_label_is_optional_for_an_engine_with_one_class() {
         let mut engine = engine();
         let mut pod = example("a", true);
         assert_eq!(class(&pod, &engine).unwrap().name, "opa");
@@ -137,9 +140,9 @@ mod tests {
     }
 
     #[test]
-    fn names_are_few() {
+    fn a_name_list_is_sorted_deduplicated_and_cut_to_ten() {
         let names: Vec<String> = (10..22).map(|number| format!("p{number}")).collect();
-        assert!(named(names.iter().map(String::as_str)).ends_with("p19 and 2 more"));
-        assert_eq!(named(["b", "a", "b"]), "a, b");
+        assert!(format_names(names.iter().map(String::as_str)).ends_with("p19 and 2 more"));
+        assert_eq!(format_names(["b", "a", "b"]), "a, b");
     }
 }

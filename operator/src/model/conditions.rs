@@ -17,16 +17,16 @@ pub struct Problem {
 pub struct ValidationErrors(Vec<String>);
 
 impl ValidationErrors {
-    /// Adds the error `fault` unless `fine` is true.
-    pub fn unless(&mut self, fine: bool, fault: impl Into<String>) {
-        if !fine {
-            self.0.push(fault.into());
+    /// Adds `error` unless `condition` is true.
+    pub fn require(&mut self, condition: bool, error: impl Into<String>) {
+        if !condition {
+            self.0.push(error.into());
         }
     }
 
     /// Joins all errors into one message. Returns `None` if there are none.
     #[must_use]
-    pub fn all(self) -> Option<String> {
+    pub fn into_message(self) -> Option<String> {
         (!self.0.is_empty()).then(|| self.0.join("; "))
     }
 }
@@ -53,13 +53,13 @@ pub struct Alert {
 impl Problem {
     /// A problem that an administrator must fix.
     #[must_use]
-    pub fn person(reason: &'static str, message: String) -> Self {
+    pub fn needs_action(reason: &'static str, message: String) -> Self {
         Self { reason, message, cure: Resolution::Person }
     }
 
     /// A problem that may resolve on its own.
     #[must_use]
-    pub fn time(reason: &'static str, message: String) -> Self {
+    pub fn transient(reason: &'static str, message: String) -> Self {
         Self { reason, message, cure: Resolution::Time }
     }
 }

@@ -86,16 +86,17 @@ pub fn names(spec: &DecisionEngineSpec) -> BTreeSet<String> {
 pub fn resolve(spec: &DecisionEngineSpec, secrets: &Secrets) -> Credentials {
     let mut problems = Vec::new();
     let mut files = Data::new();
-    let ways = spec.kafka.as_ref().map(|kafka| (kafka, accesses(kafka)));
-    let way = |kafka: &Kafka, (tls, sasl): Secured| {
+    let kafka_access = spec.kafka.as_ref().map(|kafka| (kafka, accesses(kafka)));
+    let connection = |kafka: &Kafka, (tls, sasl): Secured| {
         Connection::plain(kafka.bootstrap_servers.iter().cloned(), KAFKA_CLIENT_ID).secured(tls, sasl)
     };
-    let mut own = None;
-    if let Some((kafka, (agents, admin))) = &ways {
+    let mut agents_connection = None;
+    if let Some((kafka, (agents, admin))) = &kafka_access {
         match secured(agents, "spec.kafka", secrets) {
             Ok((tls, sasl)) => {
                 files.extend(files_of(tls.as_ref(), sasl.as_ref()));
-                own = (admin.is_some() || agents.has_name()).then(|| way(kafka, (tls, sasl)));
+                agents_connection =
+                    (admin.is_some() || agents.authenticates()).then(|| connection(kafka, (tls, sasl)));
             }
             Err(problem) => problems.push(problem),
         }
@@ -108,11 +109,12 @@ pub fn resolve(spec: &DecisionEngineSpec, secrets: &Secrets) -> Credentials {
             Err(problem) => problems.push(problem),
         }
     }
-    let operator = ways.map(|(kafka, (agents, admin))| {
-        let own = admin.as_ref().map_or((&agents, "spec.kafka"), |admin| (admin, "spec.kafka.admin"));
-        Ok(way(kafka, secured(own.0, own.1, secrets)?))
+    let operator = kafka_access.map(|(kafka, (agents, admin))| {
+        let (access, field) =
+            admin.as_ref().map_or((&agents, "spec.kafka"), |admin| (admin, "spec.kafka.admin"));
+        Ok(connection(kafka, secured(access, field, secrets)?))
     });
-    Credentials { operator, agents: own, pulsar: None, files, problems }
+    Credentials { operator, agents: agents_connection, pulsar: None, files, problems }
 }
 
 type Secured = (Option<Tls>, Option<Sasl>);
@@ -128,13 +130,13 @@ fn secured(access: &Access, field: &str, secrets: &Secrets) -> Result<Secured, P
                 .as_ref()
                 .map(|(secret, key)| pem(secret, key, take(secret, key, format!("{field}.tls.caSecret"))?));
             let client = client.as_ref().map(|secret| {
-                let of = |key| pem(secret, key, take(secret, key, format!("{field}.tls.clientSecret"))?);
+                let read = |key| pem(secret, key, take(secret, key, format!("{field}.tls.clientSecret"))?);
                 let (certificate, key) = match &access.client_keys {
                     Some(keys) => (keys.certificate.as_str(), keys.private_key.as_str()),
                     None if !has(secret, "tls.crt") && has(secret, "user.crt") => ("user.crt", "user.key"),
                     None => ("tls.crt", "tls.key"),
                 };
-                Ok(ClientCertificate { certificate: of(certificate)?, key: of(key)? })
+                Ok(ClientCertificate { certificate: read(certificate)?, key: read(key)? })
             });
             Some(Tls { ca: ca.transpose()?, client: client.transpose()? })
         }
@@ -142,7 +144,7 @@ fn secured(access: &Access, field: &str, secrets: &Secrets) -> Result<Secured, P
     let sasl = match &access.sasl {
         None => None,
         Some((mechanism, secret)) => {
-            let of = |key| line(secret, key, take(secret, key, format!("{field}.sasl.secret"))?);
+            let read = |key| line(secret, key, take(secret, key, format!("{field}.sasl.secret"))?);
             let (username_key, password_key) =
                 if access.oauth.is_some() { ("clientId", "clientSecret") } else { ("username", "password") };
             let username = match access.sasl_keys.username.as_deref() {
@@ -151,9 +153,9 @@ fn secured(access: &Access, field: &str, secrets: &Secrets) -> Result<Secured, P
                     let missing = || invalid(secret, JAAS_CONFIG, r#"has no username="NAME""#);
                     jaas_username(&config).ok_or_else(missing)?.to_owned()
                 }
-                key => of(key.unwrap_or(username_key))?,
+                key => read(key.unwrap_or(username_key))?,
             };
-            let password = of(access.sasl_keys.password.as_deref().unwrap_or(password_key))?;
+            let password = read(access.sasl_keys.password.as_deref().unwrap_or(password_key))?;
             let oauth = access.oauth.clone().map(|spec| oauth(spec, field, secrets)).transpose()?;
             Some(Sasl { mechanism: kafka_mechanism(*mechanism), username, password, oauth })
         }
@@ -195,9 +197,9 @@ fn files_of(tls: Option<&Tls>, sasl: Option<&Sasl>) -> Data {
         (file::PASSWORD, sasl.map(|sasl| &sasl.password)),
         (file::OAUTH_CA, sasl.and_then(|sasl| sasl.oauth.as_ref()?.ca.as_ref())),
     ];
-    let there =
+    let present =
         files.into_iter().filter_map(|(name, text)| Some((name.to_owned(), text?.clone().into_bytes())));
-    there.collect()
+    present.collect()
 }
 
 /// Connection-level and body-framing headers, which the sidecar sets itself.
@@ -220,13 +222,16 @@ pub(crate) fn headers(secret: &str, field: &str, secrets: &Secrets) -> Result<Ve
     let mut headers = BTreeMap::new();
     for key in data.keys() {
         let value = line(secret, key, text(secret, key, field, secrets)?)?;
-        let own = key.to_ascii_lowercase();
-        if FRAMING.contains(&own.as_str()) || own.starts_with("decree-") || own.starts_with("ce-") {
+        let lowercase = key.to_ascii_lowercase();
+        if FRAMING.contains(&lowercase.as_str())
+            || lowercase.starts_with("decree-")
+            || lowercase.starts_with("ce-")
+        {
             return Err(invalid(secret, key, "names a header that the sidecar sets itself"));
         }
-        let fits = http::HeaderName::from_bytes(key.as_bytes()).is_ok()
+        let is_valid = http::HeaderName::from_bytes(key.as_bytes()).is_ok()
             && http::HeaderValue::from_str(&value).is_ok();
-        if !fits {
+        if !is_valid {
             return Err(invalid(
                 secret,
                 key,
@@ -242,7 +247,7 @@ pub(crate) fn headers(secret: &str, field: &str, secrets: &Secrets) -> Result<Ve
 pub(crate) fn text(secret: &str, key: &str, field: &str, secrets: &Secrets) -> Result<String, Problem> {
     let Some(Some(data)) = secrets.get(secret) else { return Err(absent(secret, field)) };
     let bytes = data.get(key).filter(|bytes| !bytes.is_empty()).ok_or_else(|| {
-        Problem::person(
+        Problem::needs_action(
             "SecretMissing",
             format!("Secret {secret}, referenced by {field}, has no key {key}. Add the key to the Secret."),
         )
@@ -271,7 +276,7 @@ pub(crate) fn line(secret: &str, key: &str, text: String) -> Result<String, Prob
 }
 
 fn absent(secret: &str, field: &str) -> Problem {
-    Problem::person(
+    Problem::needs_action(
         "SecretMissing",
         format!(
             "Secret {secret}, referenced by {field}, does not exist. Create it in the engine's namespace."
@@ -280,7 +285,7 @@ fn absent(secret: &str, field: &str) -> Problem {
 }
 
 fn invalid(secret: &str, key: &str, why: &str) -> Problem {
-    Problem::person("SecretInvalid", format!("Key {key} of Secret {secret} {why}. Correct the Secret."))
+    Problem::needs_action("SecretInvalid", format!("Key {key} of Secret {secret} {why}. Correct the Secret."))
 }
 
 #[cfg(test)]
@@ -343,12 +348,13 @@ agents: [{{class: x, app: {{port: 80, deliverHeaders: {{secret: {{name: token}}}
     }
 
     #[test]
-    fn the_agents_get_theirs_and_never_the_operators() {
+    fn agents_get_their_own_credentials_and_never_the_operators() {
         let spec = spec(BOTH);
         assert_eq!(names(&spec).into_iter().collect::<Vec<_>>(), ["admin", "agents", "ca", "cert", "token"]);
         let Credentials { operator, agents, files, problems, .. } = resolve(&spec, &all());
         assert_eq!(problems, []);
-        let [operator, agents] = [operator.unwrap().unwrap(), agents.unwrap()].map(|way| way.sasl.unwrap());
+        let [operator, agents] =
+            [operator.unwrap().unwrap(), agents.unwrap()].map(|connection| connection.sasl.unwrap());
         assert_eq!((operator.username.as_str(), operator.password.as_str()), ("b", "admin-secret"));
         assert_eq!((agents.username.as_str(), agents.password.as_str()), ("a", "agents-secret"));
         let text: Vec<_> =
@@ -360,18 +366,18 @@ agents: [{{class: x, app: {{port: 80, deliverHeaders: {{secret: {{name: token}}}
     }
 
     #[test]
-    fn what_is_missing_is_named_and_the_rest_is_there() {
+    fn a_missing_or_invalid_secret_is_reported_without_affecting_the_others() {
         let mut secrets = all();
         secrets.insert("agents".into(), secret(&[("username", "a")]));
         secrets.insert("token".into(), None);
         let Credentials { operator, agents, files, problems, .. } = resolve(&spec(BOTH), &secrets);
         assert!(operator.unwrap().is_ok() && agents.is_none() && files.is_empty());
-        let said: Vec<_> = problems.iter().map(|p| (p.reason, p.message.as_str())).collect();
+        let reported: Vec<_> = problems.iter().map(|p| (p.reason, p.message.as_str())).collect();
         assert!(
-            matches!(said[..], [("SecretMissing", one), ("SecretMissing", two)]
+            matches!(reported[..], [("SecretMissing", one), ("SecretMissing", two)]
                 if one.contains("Secret agents") && one.contains("no key password") && one.contains("spec.kafka.sasl")
                 && two.contains("Secret token") && two.contains("deliverHeaders")),
-            "{said:?}"
+            "{reported:?}"
         );
         secrets.insert("admin".into(), secret(&[("username", "b"), ("password", "x\n")]));
         let refused = resolve(&spec(BOTH), &secrets).operator.unwrap().unwrap_err();

@@ -61,9 +61,9 @@ pub fn render(engine: &Engine, cluster: &str, log: Log) -> Document {
     }
 }
 
-/// The Kafka settings. Topic names are set only if Kafka is the backend (`orders`).
-fn topics(kafka: &spec::Kafka, topic_id: Option<String>, orders: bool) -> Kafka {
-    let topic = |name: &String| if orders { name.clone() } else { String::new() };
+/// The Kafka settings. Topic names are set only if Kafka is the backend (`is_backend`).
+fn topics(kafka: &spec::Kafka, topic_id: Option<String>, is_backend: bool) -> Kafka {
+    let topic = |name: &String| if is_backend { name.clone() } else { String::new() };
     Kafka {
         bootstrap_servers: kafka.servers.clone(),
         topic: topic(&kafka.topic),

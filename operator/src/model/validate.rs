@@ -32,24 +32,24 @@ const RECORD_OVERHEAD: usize = 64 << 10;
 /// # Errors
 /// Returns one `InvalidSpec` problem that lists every error.
 pub fn validate(object: &DecisionEngine) -> Result<Engine, Problem> {
-    let mut faults = ValidationErrors::default();
+    let mut errors = ValidationErrors::default();
     let namespace = object.metadata.namespace.clone().unwrap_or_default();
     let name = object.metadata.name.clone().unwrap_or_default();
     let spec = &object.spec;
     let generation = digest_generation(object).unwrap_or_default();
     let classes: Vec<Class> =
-        spec.agents.iter().filter_map(|agent| class::class(agent, generation, &mut faults)).collect();
-    faults.unless(!spec.agents.is_empty(), "spec.agents must have at least one class");
-    unique(classes.iter().map(|class| &class.name), "spec.agents[].class", &mut faults);
+        spec.agents.iter().filter_map(|agent| class::class(agent, generation, &mut errors)).collect();
+    errors.require(!spec.agents.is_empty(), "spec.agents must have at least one class");
+    unique(classes.iter().map(|class| &class.name), "spec.agents[].class", &mut errors);
     let services = classes.iter().filter_map(|class| class.service.as_ref()).map(|service| &service.name);
-    unique(services, "spec.agents[].replicate.service.name", &mut faults);
+    unique(services, "spec.agents[].replicate.service.name", &mut errors);
     let heartbeat = Duration::from(spec.failure_detection.heartbeat);
-    faults.unless(
+    errors.require(
         !spec.failure_detection.heartbeat.is_negative() && heartbeat >= Duration::from_millis(100),
         "spec.failureDetection.heartbeat must be at least 100ms",
     );
-    let (order, mirrors) = order(object, &namespace, &name, &mut faults);
-    faults.unless(spec.version.is_none_or(|version| version >= 1), "spec.version must be at least 1");
+    let (order, mirrors) = backend(object, &namespace, &name, &mut errors);
+    errors.require(spec.version.is_none_or(|version| version >= 1), "spec.version must be at least 1");
     let engine = Engine {
         order,
         mirrors,
@@ -60,13 +60,13 @@ pub fn validate(object: &DecisionEngine) -> Result<Engine, Problem> {
         heartbeat,
         suspect_after: u32::try_from(spec.failure_detection.suspect_after).unwrap_or(3).max(2),
         max_unavailable: usize::try_from(spec.failure_detection.restart.max_unavailable).unwrap_or(1).max(1),
-        features: features::features(object, &mut faults),
-        totals: features::totals(spec, &mut faults),
+        features: features::features(object, &mut errors),
+        totals: features::totals(spec, &mut errors),
         trim_log: spec.snapshots.as_ref().is_some_and(|snapshots| snapshots.trim_log),
-        max_lag: snapshots::max_lag(spec, &mut faults),
+        max_lag: snapshots::max_lag(spec, &mut errors),
     };
-    snapshots::check(spec, &mut faults);
-    faults.all().map_or(Ok(engine), |faults| Err(Problem::person("InvalidSpec", faults)))
+    snapshots::check(spec, &mut errors);
+    errors.into_message().map_or(Ok(engine), |errors| Err(Problem::needs_action("InvalidSpec", errors)))
 }
 
 /// The value of the annotation [`labels::RESET_DIGESTS`]: 0 if it is absent, and `None` if it is not a number.
@@ -83,36 +83,36 @@ pub(crate) fn raised_body_limit(spec: &DecisionEngineSpec) -> Option<usize> {
 
 /// Returns the backend and, for a group, its Kafka settings. If the spec has no backend, this records an
 /// error and returns a placeholder that is never used.
-fn order(
+fn backend(
     object: &DecisionEngine,
     namespace: &str,
     name: &str,
-    faults: &mut ValidationErrors,
+    errors: &mut ValidationErrors,
 ) -> (Backend, Option<Box<Kafka>>) {
     let (kafka, group) = (object.spec.kafka.as_ref(), object.spec.consensus_group.as_ref());
     let max_record = raised_body_limit(&object.spec).map(|limit| limit + RECORD_OVERHEAD);
     if let Some(spec) = &object.spec.pulsar {
-        let validated = pulsar::validate(object, spec, raised_body_limit(&object.spec), faults);
+        let validated = pulsar::validate(object, spec, raised_body_limit(&object.spec), errors);
         return (Backend::Pulsar(Box::new(validated)), None);
     }
     let Some(group) = group else {
-        faults.unless(
+        errors.require(
             kafka.is_some(),
             "a backend is required: set spec.consensusGroup.name or spec.kafka.bootstrapServers, or spec.pulsar",
         );
         let kafka =
-            kafka.map(|spec| Backend::Kafka(Box::new(topics(spec, namespace, name, max_record, faults))));
+            kafka.map(|spec| Backend::Kafka(Box::new(topics(spec, namespace, name, max_record, errors))));
         return (kafka.unwrap_or(Backend::Group(String::new())), None);
     };
-    faults.unless(!group.name.is_empty(), "spec.consensusGroup.name must not be empty");
+    errors.require(!group.name.is_empty(), "spec.consensusGroup.name must not be empty");
     let mirrors = kafka.map(|spec| {
         let log = &spec.topic;
-        faults.unless(
+        errors.require(
             log.name.is_none() && !log.adopt && log.config.is_empty(),
             "spec.kafka.topic must not be set with spec.consensusGroup: remove it, and name the group's \
              topics in spec.ingest and spec.publish of the ConsensusGroup",
         );
-        Box::new(topics(spec, namespace, name, max_record, faults))
+        Box::new(topics(spec, namespace, name, max_record, errors))
     });
     (Backend::Group(group.name.clone()), mirrors)
 }
@@ -122,46 +122,48 @@ fn topics(
     namespace: &str,
     name: &str,
     max_record: Option<usize>,
-    faults: &mut ValidationErrors,
+    errors: &mut ValidationErrors,
 ) -> Kafka {
     let replication = kafka.replication_factor;
-    faults.unless(!kafka.bootstrap_servers.is_empty(), "spec.kafka.bootstrapServers must not be empty");
-    faults.unless(replication >= 1, "spec.kafka.replicationFactor must be at least 1");
+    errors.require(!kafka.bootstrap_servers.is_empty(), "spec.kafka.bootstrapServers must not be empty");
+    errors.require(replication >= 1, "spec.kafka.replicationFactor must be at least 1");
     let topic = kafka.topic.name.clone().unwrap_or_else(|| labels::default_topic(namespace, name));
     let heartbeats = labels::heartbeats_topic(&topic);
-    faults.unless(
+    errors.require(
         heartbeats.len() <= MAX_TOPIC_NAME_LENGTH && !topic.chars().all(|c| c == '.'),
         "spec.kafka.topic.name must be a valid Kafka topic name of at most 249 characters, including the \
          .heartbeats suffix",
     );
-    faults.unless(
+    errors.require(
         !topic.ends_with(&labels::heartbeats_topic("")),
         "spec.kafka.topic.name must not end in .heartbeats, which is reserved for heartbeats topics",
     );
     let in_sync = kafka.topic.config.get("min.insync.replicas").map(|value| value.parse::<i32>());
-    faults.unless(
+    errors.require(
         in_sync.is_none_or(|value| value.is_ok_and(|value| (1..=replication).contains(&value))),
         "spec.kafka.topic.config[min.insync.replicas] must be between 1 and replicationFactor",
     );
-    let largest = kafka.topic.config.get("max.message.bytes").map(|value| value.parse::<usize>());
-    let least = max_record.unwrap_or(MIN_BATCH);
-    let most = MAX_VALUE.max(least);
+    let configured = kafka.topic.config.get("max.message.bytes").map(|value| value.parse::<usize>());
+    let min_bytes = max_record.unwrap_or(MIN_BATCH);
+    let max_bytes = MAX_VALUE.max(min_bytes);
     let advice = if max_record.is_some() { " to fit replicate.maxBodySize, or be removed" } else { "" };
-    faults.unless(
-        largest.is_none_or(|value| value.is_ok_and(|value| (least..=most).contains(&value))),
-        format!("spec.kafka.topic.config[max.message.bytes] must be between {least} and {most}{advice}"),
+    errors.require(
+        configured.is_none_or(|value| value.is_ok_and(|value| (min_bytes..=max_bytes).contains(&value))),
+        format!(
+            "spec.kafka.topic.config[max.message.bytes] must be between {min_bytes} and {max_bytes}{advice}"
+        ),
     );
     let (servers, config) = (kafka.bootstrap_servers.clone(), kafka.topic.config.clone());
     let (access, admin) = credentials::accesses(kafka);
     for (access, field) in [(Some(&access), "spec.kafka"), (admin.as_ref(), "spec.kafka.admin")] {
-        let open = access
+        let is_cleartext = access
             .is_some_and(|access| access.tls.is_none() && matches!(access.sasl, Some((Mechanism::Plain, _))));
-        faults.unless(
-            !open,
+        errors.require(
+            !is_cleartext,
             format!("{field}.sasl.mechanism PLAIN sends the password in clear text: set {field}.tls too"),
         );
         let oauth = access.and_then(|access| access.oauth.as_ref());
-        faults.unless(
+        errors.require(
             oauth.iter().flat_map(|oauth| &oauth.extensions).all(is_sasl_extension),
             format!(
                 "{field}.sasl.oauth.extensions must have names of letters, other than auth, and values of \
@@ -170,7 +172,7 @@ fn topics(
         );
     }
     let (adopt, delete) = (kafka.topic.adopt, kafka.deletion_policy == DeletionPolicy::Delete);
-    faults.unless(
+    errors.require(
         !(adopt && delete),
         "spec.kafka.deletionPolicy must be Retain with topic.adopt, because Decree never deletes a topic \
          that it did not create",
@@ -184,10 +186,10 @@ fn is_sasl_extension((name, value): (&String, &String)) -> bool {
         && value.bytes().all(|byte| matches!(byte, b' '..=b'~'))
 }
 
-fn unique<'a>(names: impl Iterator<Item = &'a String>, field: &str, faults: &mut ValidationErrors) {
+fn unique<'a>(names: impl Iterator<Item = &'a String>, field: &str, errors: &mut ValidationErrors) {
     let mut seen = BTreeSet::new();
     for name in names {
-        faults.unless(seen.insert(name), format!("{field} must be unique, but {name} is repeated"));
+        errors.require(seen.insert(name), format!("{field} must be unique, but {name} is repeated"));
     }
 }
 
@@ -204,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn the_example_of_the_tests_is_what_this_spec_means() {
+    fn a_minimal_spec_validates_to_the_example_engine() {
         let object = object(
             "
 kafka: {bootstrapServers: [kafka-0.kafka:9092]}
@@ -218,9 +220,9 @@ agents:
     }
 
     #[test]
-    fn one_thing_orders() {
+    fn a_spec_needs_a_backend_and_a_group_takes_precedence_over_kafka() {
         let agents = "agents: [{class: a, app: {port: 80}, apply: {path: /}}]";
-        let valid = |of: &str| validate(&object(&format!("{of}\n{agents}")));
+        let valid = |backend: &str| validate(&object(&format!("{backend}\n{agents}")));
         let alone = valid("consensusGroup: {name: policy}").unwrap();
         assert_eq!((alone.order, alone.mirrors), (Backend::Group("policy".into()), None));
         let both = "consensusGroup: {name: policy}\nkafka: {bootstrapServers: ['a:1']";
@@ -233,7 +235,7 @@ agents:
     }
 
     #[test]
-    fn all_faults_are_named_together() {
+    fn all_validation_errors_are_reported_together() {
         let object = object(
             "
 kafka: {bootstrapServers: [a:1], replicationFactor: 1, topic: {config: {min.insync.replicas: '2', max.message.bytes: '16777217'}}}

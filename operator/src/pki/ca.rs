@@ -51,7 +51,7 @@ pub struct Material {
 impl Material {
     /// The CA bundle that clients must trust: the current, next and previous CAs.
     #[must_use]
-    pub fn trusted(&self) -> String {
+    pub fn ca_bundle(&self) -> String {
         let next = self.next.as_ref().map_or("", |next| next.certificate.as_str());
         [self.ca.as_str(), next, self.previous.as_str()].concat()
     }
@@ -89,30 +89,30 @@ pub fn generate(profile: &Profile, now: SystemTime) -> Result<Material, Error> {
     signed(ca, ca_key, profile, now)
 }
 
-/// Returns `of` with a newly generated next CA.
+/// Returns `material` with a newly generated next CA.
 ///
 /// # Errors
 /// Fails if the random number generator fails.
-pub fn announce(of: &Material, profile: &Profile, now: SystemTime) -> Result<Material, Error> {
-    Ok(Material { next: Some(authority(profile, now)?), ..of.clone() })
+pub fn announce(material: &Material, profile: &Profile, now: SystemTime) -> Result<Material, Error> {
+    Ok(Material { next: Some(authority(profile, now)?), ..material.clone() })
 }
 
 /// Makes the announced CA the signer. Earlier CAs stay trusted, but their keys are discarded.
 ///
 /// # Errors
 /// Fails if no CA was announced or it cannot be parsed.
-pub fn swap(of: &Material, profile: &Profile, now: SystemTime) -> Result<Material, Error> {
-    let Some(Authority { certificate: ca, key: ca_key }) = of.next.clone() else {
+pub fn swap(material: &Material, profile: &Profile, now: SystemTime) -> Result<Material, Error> {
+    let Some(Authority { certificate: ca, key: ca_key }) = material.next.clone() else {
         return Err(Error::Unannounced);
     };
-    let previous = [of.ca.as_str(), of.previous.as_str()].concat();
+    let previous = [material.ca.as_str(), material.previous.as_str()].concat();
     Ok(Material { previous, ..signed(ca, ca_key, profile, now)? })
 }
 
 /// Removes the previous CAs from the bundle.
 #[must_use]
-pub fn retire(of: &Material) -> Material {
-    Material { previous: String::new(), ..of.clone() }
+pub fn retire(material: &Material) -> Material {
+    Material { previous: String::new(), ..material.clone() }
 }
 
 /// A certificate's creation time, given its backdated `notBefore`.
@@ -149,9 +149,10 @@ pub fn issuer(ca: &str, ca_key: &str) -> Result<Issuer<'static, KeyPair>, Error>
 ///
 /// # Errors
 /// Fails if the CA cannot be parsed.
-pub fn renew(of: &Material, profile: &Profile, now: SystemTime) -> Result<Material, Error> {
-    let Material { certificate, key, .. } = signed(of.ca.clone(), of.ca_key.clone(), profile, now)?;
-    Ok(Material { certificate, key, ..of.clone() })
+pub fn renew(material: &Material, profile: &Profile, now: SystemTime) -> Result<Material, Error> {
+    let Material { certificate, key, .. } =
+        signed(material.ca.clone(), material.ca_key.clone(), profile, now)?;
+    Ok(Material { certificate, key, ..material.clone() })
 }
 
 fn issue_leaf(
@@ -160,25 +161,25 @@ fn issue_leaf(
     now: SystemTime,
 ) -> Result<(String, String), rcgen::Error> {
     let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
-    let mut own = CertificateParams::default();
+    let mut params = CertificateParams::default();
     let names = profile.names.iter().map(|name| {
         Ok(match name {
             Name::Dns(name) => SanType::DnsName(name.as_str().try_into()?),
             Name::Uri(name) => SanType::URI(name.as_str().try_into()?),
         })
     });
-    own.subject_alt_names = names.collect::<Result<_, rcgen::Error>>()?;
+    params.subject_alt_names = names.collect::<Result<_, rcgen::Error>>()?;
     // A Service name may exceed the common name's 64-character limit. Clients only check the SANs.
-    own.distinguished_name.push(DnType::CommonName, profile.word);
-    own.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-    own.extended_key_usages = vec![profile.shown_as.clone()];
-    own.use_authority_key_identifier_extension = true;
-    set_validity(&mut own, now, LEAF_LIFETIME);
-    Ok((own.signed_by(&key, issuer)?.pem(), key.serialize_pem()))
+    params.distinguished_name.push(DnType::CommonName, profile.word);
+    params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+    params.extended_key_usages = vec![profile.shown_as.clone()];
+    params.use_authority_key_identifier_extension = true;
+    set_validity(&mut params, now, LEAF_LIFETIME);
+    Ok((params.signed_by(&key, issuer)?.pem(), key.serialize_pem()))
 }
 
-/// Sets the validity period, from [`SKEW`] before `now` until `life` after it.
-pub fn set_validity(params: &mut CertificateParams, now: SystemTime, life: Duration) {
+/// Sets the validity period, from [`SKEW`] before `now` until `lifetime` after it.
+pub fn set_validity(params: &mut CertificateParams, now: SystemTime, lifetime: Duration) {
     params.not_before = (now - SKEW).into();
-    params.not_after = (now + life).into();
+    params.not_after = (now + lifetime).into();
 }

@@ -41,7 +41,7 @@ pub struct CaStore {
     namespace: String,
     name: String,
     profile: Profile,
-    leads: Leadership,
+    leadership: Leadership,
 }
 
 impl fmt::Debug for CaStore {
@@ -56,8 +56,14 @@ impl fmt::Debug for CaStore {
 impl CaStore {
     /// Uses the existing Secret `name`. The operator never creates it.
     #[must_use]
-    pub fn new(client: Client, namespace: String, name: String, profile: Profile, leads: Leadership) -> Self {
-        Self { client, namespace, name, profile, leads }
+    pub fn new(
+        client: Client,
+        namespace: String,
+        name: String,
+        profile: Profile,
+        leadership: Leadership,
+    ) -> Self {
+        Self { client, namespace, name, profile, leadership }
     }
 
     /// The Secrets API for the Secret's namespace.
@@ -76,7 +82,7 @@ impl CaStore {
     ///
     /// # Errors
     /// Fails if the Secret does not exist, or the request fails or times out.
-    pub async fn stored(&self) -> Result<Secret, Error> {
+    pub async fn fetch(&self) -> Result<Secret, Error> {
         let found = timeout(REQUEST_TIMEOUT, self.secrets().get(&self.name)).await;
         let found = found.map_err(|_| Error::TooSlow(self.name.clone()))?;
         found.map_err(|source| match source {
@@ -87,33 +93,33 @@ impl CaStore {
 
     /// Returns the Secret's certificates. The leader first performs any due renewal or rotation step.
     ///
-    /// Returns `None` if another replica is about to write them. `used` is the material currently in use, and
+    /// Returns `None` if another replica is about to write them. `in_use` is the material currently in use, and
     /// `trusted` is how long the complete CA bundle has been trusted.
     ///
     /// # Errors
     /// Fails if certificates cannot be generated or stored.
-    pub async fn provided(
+    pub async fn reconcile(
         &self,
         stored: Secret,
-        used: Option<&Material>,
+        in_use: Option<&Material>,
         trusted: Option<Duration>,
     ) -> Result<Option<Material>, Error> {
         // Refill an emptied Secret with the material in use, which clients already trust.
         let read = secret::read(&stored);
         let emptied = read.is_none();
-        let Some(found) = read.or_else(|| used.cloned()) else {
-            return if self.leads.now() {
+        let Some(found) = read.or_else(|| in_use.cloned()) else {
+            return if self.leadership.is_leader() {
                 self.write(stored, self.generate(None, &Plan::Found("no CA exists"))?).await
             } else {
                 Ok(None)
             };
         };
-        if !self.leads.now() {
+        if !self.leadership.is_leader() {
             return Ok(Some(found));
         }
-        let (now, asked) = (SystemTime::now(), secret::rotation_requested(&stored));
-        let circumstances = PlanInputs { profile: &self.profile, asked, trusted, now };
-        match rotation::plan(Some(&found), &circumstances) {
+        let (now, rotation_requested) = (SystemTime::now(), secret::rotation_requested(&stored));
+        let inputs = PlanInputs { profile: &self.profile, asked: rotation_requested, trusted, now };
+        match rotation::plan(Some(&found), &inputs) {
             Plan::Keep if emptied => self.write(stored, found).await,
             Plan::Keep => Ok(Some(found)),
             plan => self.write(stored, self.generate(Some(&found), &plan)?).await,
@@ -122,7 +128,7 @@ impl CaStore {
 
     fn generate(&self, old: Option<&Material>, plan: &Plan) -> Result<Material, Error> {
         tracing::info!(secret = self.name, ?plan, "updating certificates");
-        Ok(plan.carried_out(old, &self.profile, SystemTime::now())?)
+        Ok(plan.apply(old, &self.profile, SystemTime::now())?)
     }
 
     /// Writes `material` to the Secret. Returns `None` on a write conflict.

@@ -8,6 +8,9 @@ use x509_parser::prelude::{GeneralName, X509Certificate};
 use super::ca::{self, Material};
 use super::profile::{Name, Profile};
 
+#[doc(hidden)]
+pub use crate::compat::support_names::in_pki_rotation::*;
+
 /// The next action. A string payload is the reason, for logging.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Plan {
@@ -30,7 +33,7 @@ impl Plan {
     ///
     /// # Errors
     /// Fails if certificate generation fails.
-    pub fn carried_out(
+    pub fn apply(
         &self,
         old: Option<&Material>,
         profile: &Profile,
@@ -62,49 +65,49 @@ pub struct PlanInputs<'a> {
 
 /// Chooses the next action for the stored certificates.
 #[must_use]
-pub fn plan(found: Option<&Material>, circumstances: &PlanInputs<'_>) -> Plan {
-    let &PlanInputs { profile, now, .. } = circumstances;
+pub fn plan(found: Option<&Material>, inputs: &PlanInputs<'_>) -> Plan {
+    let &PlanInputs { profile, now, .. } = inputs;
     let Some(material) = found else { return Plan::Found("no CA exists") };
     let Some(ca) = pem(&material.ca) else { return Plan::Found("the CA certificate is invalid") };
     let Ok(ca) = ca.parse_x509() else { return Plan::Found("the CA certificate is invalid") };
-    let authority = authority(material, &ca, circumstances);
-    let signs = rcgen::KeyPair::from_pem(&material.ca_key).is_ok();
+    let authority = authority(material, &ca, inputs);
+    let can_sign = rcgen::KeyPair::from_pem(&material.ca_key).is_ok();
     let Some(certificate) = pem(&material.certificate) else {
-        return replace_leaf(signs, "the certificate is invalid");
+        return replace_leaf(can_sign, "the certificate is invalid");
     };
     let Ok(certificate) = certificate.parse_x509() else {
-        return replace_leaf(signs, "the certificate is invalid");
+        return replace_leaf(can_sign, "the certificate is invalid");
     };
     if rcgen::KeyPair::from_pem(&material.key).is_err() {
-        return replace_leaf(signs, "the certificate's key is invalid");
+        return replace_leaf(can_sign, "the certificate's key is invalid");
     }
     if certificate.verify_signature(Some(ca.public_key())).is_err() {
-        return replace_leaf(signs, "the certificate was not signed by this CA");
+        return replace_leaf(can_sign, "the certificate was not signed by this CA");
     }
     if !profile.names.iter().all(|name| has_san(&certificate, name)) {
-        return replace_leaf(signs, "the certificate does not cover the required names");
+        return replace_leaf(can_sign, "the certificate does not cover the required names");
     }
     if let Some(plan) = authority {
         return plan;
     }
     if due(&certificate, now) && material.next.is_none() {
-        return replace_leaf(signs, "the certificate expires soon");
+        return replace_leaf(can_sign, "the certificate expires soon");
     }
-    let made = ca::created_at(time(certificate.validity().not_before.timestamp()));
-    if !material.previous.is_empty() && now >= made + profile.overlap {
+    let created_at = ca::created_at(time(certificate.validity().not_before.timestamp()));
+    if !material.previous.is_empty() && now >= created_at + profile.overlap {
         return Plan::Retire;
     }
     Plan::Keep
 }
 
 /// Replaces an unusable certificate: renews it if the CA can sign, and otherwise replaces the CA too.
-fn replace_leaf(signs: bool, why: &'static str) -> Plan {
-    if signs { Plan::Renew(why) } else { Plan::Found(why) }
+fn replace_leaf(can_sign: bool, why: &'static str) -> Plan {
+    if can_sign { Plan::Renew(why) } else { Plan::Found(why) }
 }
 
 /// The CA rotation step to take, if any. Assumes that the leaf certificate is usable.
-fn authority(material: &Material, ca: &X509Certificate<'_>, circumstances: &PlanInputs<'_>) -> Option<Plan> {
-    let &PlanInputs { profile, asked, trusted, now } = circumstances;
+fn authority(material: &Material, ca: &X509Certificate<'_>, inputs: &PlanInputs<'_>) -> Option<Plan> {
+    let &PlanInputs { profile, asked: requested, trusted, now } = inputs;
     if let Some(next) = &material.next {
         let good = rcgen::KeyPair::from_pem(&next.key).is_ok() && pem(&next.certificate).is_some();
         if !good {
@@ -119,16 +122,16 @@ fn authority(material: &Material, ca: &X509Certificate<'_>, circumstances: &Plan
     if due(ca, now) {
         return Some(Plan::Announce("the CA expires soon"));
     }
-    asked.then_some(Plan::Announce("rotation was requested"))
+    requested.then_some(Plan::Announce("rotation was requested"))
 }
 
 /// Renewal is due after two thirds of the lifetime, which leaves a third to fix a failing renewal. A
 /// certificate that is not valid yet is also due.
 fn due(certificate: &X509Certificate<'_>, now: SystemTime) -> bool {
     let validity = certificate.validity();
-    let (begin, end) = (time(validity.not_before.timestamp()), time(validity.not_after.timestamp()));
-    let life = end.duration_since(begin).unwrap_or_default();
-    now < begin || now >= begin + life * 2 / 3
+    let (not_before, end) = (time(validity.not_before.timestamp()), time(validity.not_after.timestamp()));
+    let lifetime = end.duration_since(not_before).unwrap_or_default();
+    now < not_before || now >= not_before + lifetime * 2 / 3
 }
 
 fn time(seconds: i64) -> SystemTime {
@@ -147,10 +150,10 @@ fn has_san(certificate: &X509Certificate<'_>, name: &Name) -> bool {
 
 /// When the announced CA was created, or `None` if it is absent or invalid.
 #[must_use]
-pub fn announced(material: &Material) -> Option<SystemTime> {
+pub fn announced_at(material: &Material) -> Option<SystemTime> {
     let next = pem(&material.next.as_ref()?.certificate)?;
-    let begin = next.parse_x509().ok()?.validity().not_before.timestamp();
-    Some(ca::created_at(time(begin)))
+    let not_before = next.parse_x509().ok()?.validity().not_before.timestamp();
+    Some(ca::created_at(time(not_before)))
 }
 
 fn pem(text: &str) -> Option<Pem> {
@@ -183,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_lives_two_thirds_of_its_life() {
+    fn a_certificate_is_renewed_after_two_thirds_of_its_lifetime() {
         let material = ca::generate(&profile(), now()).unwrap();
         assert_eq!(planned(Some(&material), now()), Plan::Keep);
         assert_eq!(planned(Some(&material), now() + 59 * DAY), Plan::Keep);
@@ -204,24 +207,24 @@ mod tests {
     #[test]
     fn a_new_authority_is_trusted_before_it_signs_and_the_old_one_after() {
         let old = ca::generate(&profile(), now()).unwrap();
-        let at = |found: &Material, asked, trusted, now| {
-            plan(Some(found), &PlanInputs { profile: &profile(), asked, trusted, now })
+        let at = |found: &Material, requested, trusted, now| {
+            plan(Some(found), &PlanInputs { profile: &profile(), asked: requested, trusted, now })
         };
         assert_eq!(at(&old, true, None, now()), Plan::Announce("rotation was requested"));
         let announced = ca::announce(&old, &profile(), now()).unwrap();
         assert_eq!(announced.certificate, old.certificate, "nothing new is served yet");
-        assert!(announced.trusted().contains(&old.ca));
-        assert_eq!(super::announced(&announced), Some(now()));
+        assert!(announced.ca_bundle().contains(&old.ca));
+        assert_eq!(super::announced_at(&announced), Some(now()));
         assert_eq!(at(&announced, true, None, now()), Plan::Keep, "it is not in the bundle");
         assert_eq!(at(&announced, false, Some(SETTLE / 2), now()), Plan::Keep, "it has not propagated yet");
         assert_eq!(at(&announced, false, Some(SETTLE), now()), Plan::Swap);
         let swapped = ca::swap(&announced, &profile(), now()).unwrap();
         assert_eq!(Some(&swapped.ca), announced.next.as_ref().map(|next| &next.certificate));
-        assert!(swapped.trusted().contains(&old.ca), "another operator may still serve the old one");
+        assert!(swapped.ca_bundle().contains(&old.ca), "another operator may still serve the old one");
         assert_eq!(at(&swapped, false, Some(SETTLE), now() + OVERLAP / 2), Plan::Keep);
         assert_eq!(at(&swapped, false, Some(SETTLE), now() + OVERLAP), Plan::Retire);
         let retired = ca::retire(&swapped);
-        assert_eq!(retired.trusted(), swapped.ca);
+        assert_eq!(retired.ca_bundle(), swapped.ca);
         assert_eq!(at(&retired, false, Some(SETTLE), now() + OVERLAP), Plan::Keep);
     }
 
@@ -246,24 +249,24 @@ mod tests {
     impl Cluster {
         /// Runs one check by a leader that has seen the bundle trusted for `trusted`. Returns the updated
         /// duration, or `None` if the leader was killed.
-        fn look(&mut self, trusted: Option<Duration>, killed: Option<Killed>) -> Option<Duration> {
+        fn check(&mut self, trusted: Option<Duration>, killed: Option<Killed>) -> Option<Duration> {
             let found = secret::read(&self.secret).unwrap();
-            let asked = secret::rotation_requested(&self.secret);
-            let plan = plan(Some(&found), &PlanInputs { profile: &profile(), asked, trusted, now: self.now });
-            let made = plan.carried_out(Some(&found), &profile(), self.now).unwrap();
+            let requested = secret::rotation_requested(&self.secret);
+            let plan = plan(
+                Some(&found),
+                &PlanInputs { profile: &profile(), asked: requested, trusted, now: self.now },
+            );
+            let updated = plan.apply(Some(&found), &profile(), self.now).unwrap();
             if killed == Some(Killed::BeforeSecret) {
                 return None;
             }
-            self.secret = secret::with_material(self.secret.clone(), &made);
-            assert!(
-                self.bundle.contains(&made.ca),
-                "what the others serve from now on is not trusted: {plan:?}"
-            );
+            self.secret = secret::with_material(self.secret.clone(), &updated);
+            assert!(self.bundle.contains(&updated.ca), "the CA in use is not in the bundle: {plan:?}");
             if killed == Some(Killed::BeforeBundle) {
                 return None;
             }
-            let trusts = self.bundle == made.trusted();
-            self.bundle = made.trusted();
+            let trusts = self.bundle == updated.ca_bundle();
+            self.bundle = updated.ca_bundle();
             self.now += STEP;
             let known = trusted.filter(|_| trusts).map_or(STEP, |trusted| trusted + STEP);
             (killed != Some(Killed::AfterBundle)).then_some(known)
@@ -271,27 +274,30 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_killed_anywhere_in_a_rotation_leaves_what_its_successor_goes_on_with() {
+    fn a_rotation_completes_wherever_the_leader_is_killed() {
         let old = ca::generate(&profile(), now()).unwrap();
         let kills = [Killed::BeforeSecret, Killed::BeforeBundle, Killed::AfterBundle];
         for (killed, at) in kills.into_iter().flat_map(|killed| (0..8).map(move |at| (killed, at))) {
             let mut secret = secret::with_material(Secret::default(), &old);
-            let asked = (labels::ROTATE_CA.to_owned(), "now".to_owned());
-            secret.metadata.annotations.get_or_insert_default().extend([asked]);
-            let mut cluster = Cluster { secret, bundle: old.trusted(), now: now() };
+            let requested = (labels::ROTATE_CA.to_owned(), "now".to_owned());
+            secret.metadata.annotations.get_or_insert_default().extend([requested]);
+            let mut cluster = Cluster { secret, bundle: old.ca_bundle(), now: now() };
             let mut trusted = None;
-            for look in 0..16 {
-                trusted = cluster.look(trusted, (look == at).then_some(killed));
+            for check in 0..16 {
+                trusted = cluster.check(trusted, (check == at).then_some(killed));
             }
             let end = secret::read(&cluster.secret).unwrap();
-            assert_ne!(end.ca, old.ca, "{killed:?} in look {at}: the new authority never signed");
-            assert!(end.next.is_none() && end.previous.is_empty(), "{killed:?} in look {at}: it never ended");
-            assert_eq!(cluster.bundle, end.ca, "{killed:?} in look {at}");
+            assert_ne!(end.ca, old.ca, "{killed:?} in check {at}: the new CA never signed");
+            assert!(
+                end.next.is_none() && end.previous.is_empty(),
+                "{killed:?} in check {at}: the rotation never finished"
+            );
+            assert_eq!(cluster.bundle, end.ca, "{killed:?} in check {at}");
         }
     }
 
     #[test]
-    fn an_authority_that_nears_its_end_or_lost_its_key_has_a_successor() {
+    fn a_ca_that_expires_soon_or_has_an_invalid_key_is_rotated() {
         let mut material = ca::generate(&profile(), now()).unwrap();
         let later = now() + 4 * 365 * DAY;
         material = ca::renew(&material, &profile(), later).unwrap();
@@ -301,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_together_is_made_anew() {
+    fn missing_or_mismatched_certificates_are_regenerated() {
         assert!(matches!(planned(None, now()), Plan::Found(_)));
         let good = ca::generate(&profile(), now()).unwrap();
         let other = ca::generate(&profile(), now()).unwrap();
@@ -314,9 +320,9 @@ mod tests {
 
         let foreign = Material { certificate: other.certificate, key: other.key, ..good.clone() };
         assert_eq!(planned(Some(&foreign), now()), Plan::Renew("the certificate was not signed by this CA"));
-        let torn = Material { certificate: "-----BEGIN".to_owned(), ..good.clone() };
-        assert!(matches!(planned(Some(&torn), now()), Plan::Renew(_)));
-        let lost = Material { ca_key: String::new(), ..torn };
+        let corrupt = Material { certificate: "-----BEGIN".to_owned(), ..good.clone() };
+        assert!(matches!(planned(Some(&corrupt), now()), Plan::Renew(_)));
+        let lost = Material { ca_key: String::new(), ..corrupt };
         assert!(matches!(planned(Some(&lost), now()), Plan::Found(_)));
         let empty = Material { ca: String::new(), ..good };
         assert!(matches!(planned(Some(&empty), now()), Plan::Found(_)));

@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_filled_in_is_read_again() {
+    fn certificates_round_trip_through_the_secret() {
         let text = |name: &str| name.to_owned();
         let mut material = Material {
             ca: text("a"),
@@ -87,11 +87,11 @@ mod tests {
         let announced = with_material(Secret::default(), &material);
         assert_eq!(read(&announced).as_ref(), Some(&material));
         material.next = None;
-        assert_eq!(read(&with_material(announced, &material)), Some(material), "keys that are gone are gone");
+        assert_eq!(read(&with_material(announced, &material)), Some(material), "unused keys are removed");
     }
 
     #[test]
-    fn a_wish_stands_until_it_is_granted() {
+    fn the_rotation_request_is_cleared_once_a_new_ca_is_announced() {
         let mut secret = Secret::default();
         secret.metadata.annotations.get_or_insert_default().insert(labels::ROTATE_CA.into(), "now".into());
         assert!(rotation_requested(&secret));

@@ -104,8 +104,8 @@ pub enum Error {
 pub struct WebhookCertManager {
     client: Client,
     config: Config,
-    custody: CaStore,
-    leads: Leadership,
+    store: CaStore,
+    leadership: Leadership,
     gate: Gate,
 }
 
@@ -130,17 +130,17 @@ struct ObservedState {
 impl WebhookCertManager {
     /// Performs no I/O. `gate` opens once the API server can call the webhook.
     #[must_use]
-    pub fn new(client: Client, config: Config, leads: Leadership, gate: Gate) -> Self {
+    pub fn new(client: Client, config: Config, leadership: Leadership, gate: Gate) -> Self {
         let (namespace, name) = (config.operator_namespace.clone(), config.webhook_secret.clone());
         let profile = Profile::webhook(config.names());
-        let custody = CaStore::new(client.clone(), namespace, name, profile, leads.clone());
-        Self { client, config, custody, leads, gate }
+        let store = CaStore::new(client.clone(), namespace, name, profile, leadership.clone());
+        Self { client, config, store, leadership, gate }
     }
 
     /// Waits for the initial certificate, creating it if needed. Returns `None` if `stop` is cancelled first.
-    pub async fn begin(&self, stop: &CancellationToken) -> Option<RustlsConfig> {
+    pub async fn initialize(&self, stop: &CancellationToken) -> Option<RustlsConfig> {
         loop {
-            match self.first().await {
+            match self.initial_config().await {
                 Ok(Some(server)) => return Some(RustlsConfig::from_config(server)),
                 Ok(None) => {}
                 Err(error) => report(&error),
@@ -153,36 +153,36 @@ impl WebhookCertManager {
         }
     }
 
-    async fn first(&self) -> Result<Option<Arc<ServerConfig>>, Error> {
-        let stored = self.custody.stored().await?;
-        let material = self.custody.provided(stored, None, None).await?;
+    async fn initial_config(&self) -> Result<Option<Arc<ServerConfig>>, Error> {
+        let stored = self.store.fetch().await?;
+        let material = self.store.reconcile(stored, None, None).await?;
         Ok(material.map(|material| tls::server(&material)).transpose()?)
     }
 
     /// Watches the Secret and serves its current certificate until `stop` is cancelled.
     pub async fn run(self, serving: RustlsConfig, stop: CancellationToken) {
-        let mut secrets = watch_object(self.custody.secrets(), self.custody.name()).default_backoff().boxed();
+        let mut secrets = watch_object(self.store.secrets(), self.store.name()).default_backoff().boxed();
         let all: Api<MutatingWebhookConfiguration> = Api::all(self.client.clone());
         let mut configurations =
             watch_object(all, &self.config.webhook_configuration).default_backoff().boxed();
-        let mut seen = ObservedState::default();
+        let mut observed = ObservedState::default();
         let mut pause = CHECK_INTERVAL;
         loop {
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
-                Some(secret) = secrets.next() => seen.take_secret(secret),
+                Some(secret) = secrets.next() => observed.update_secret(secret),
                 Some(configuration) = configurations.next() => match configuration {
-                    Ok(configuration) => seen.configuration = configuration,
+                    Ok(configuration) => observed.configuration = configuration,
                     Err(error) => tracing::warn!(%error, "cannot watch the MutatingWebhookConfiguration"),
                 },
                 () = sleep(pause) => {}
             }
-            if seen.watch_broken_since.is_some() {
+            if observed.watch_broken_since.is_some() {
                 // A watch that resumes after an error emits nothing until the Secret changes, so poll it.
-                match self.custody.stored().await {
-                    Ok(secret) => seen.take_secret(Ok(Some(secret))),
-                    Err(ca_store::Error::Gone(_)) => seen.take_secret(Ok(None)),
+                match self.store.fetch().await {
+                    Ok(secret) => observed.update_secret(Ok(Some(secret))),
+                    Err(ca_store::Error::Gone(_)) => observed.update_secret(Ok(None)),
                     Err(
                         ca_store::Error::Secret(..)
                         | ca_store::Error::Authority(_)
@@ -190,41 +190,41 @@ impl WebhookCertManager {
                     ) => {}
                 }
             }
-            pause = match self.keep(&serving, &mut seen).await {
+            pause = match self.maintain(&serving, &mut observed).await {
                 Ok(()) => CHECK_INTERVAL,
                 Err(error) => {
                     report(&error);
                     RETRY_DELAY
                 }
             };
-            seen.update_readiness(&self.gate);
+            observed.update_readiness(&self.gate);
         }
     }
 
-    async fn keep(&self, serving: &RustlsConfig, seen: &mut ObservedState) -> Result<(), Error> {
-        let secret = match seen.secret.clone() {
+    async fn maintain(&self, serving: &RustlsConfig, observed: &mut ObservedState) -> Result<(), Error> {
+        let secret = match observed.secret.clone() {
             Some(secret) => secret,
             // A deleted Secret fails here, which warns the administrator before the served certificate
             // expires.
-            None => self.custody.stored().await?,
+            None => self.store.fetch().await?,
         };
         // Count only the time for which this Secret's bundle has been trusted, not an earlier bundle.
-        let wanted = secret::read(&secret).map(|material| material.trusted());
-        let trusted = seen.trusted.as_ref().filter(|(trusted, _)| Some(trusted) == wanted.as_ref());
+        let wanted = secret::read(&secret).map(|material| material.ca_bundle());
+        let trusted = observed.trusted.as_ref().filter(|(trusted, _)| Some(trusted) == wanted.as_ref());
         let trusted = trusted.map(|(_, since)| since.elapsed());
-        let Some(material) = self.custody.provided(secret, seen.served.as_ref(), trusted).await? else {
+        let Some(material) = self.store.reconcile(secret, observed.served.as_ref(), trusted).await? else {
             return Ok(());
         };
-        if seen.served.as_ref() != Some(&material) {
+        if observed.served.as_ref() != Some(&material) {
             serving.reload_from_config(tls::server(&material)?);
-            seen.served = Some(material.clone());
+            observed.served = Some(material.clone());
         }
         let name = &self.config.webhook_configuration;
-        let Some(configuration) = &seen.configuration else {
+        let Some(configuration) = &observed.configuration else {
             return Err(Error::NoConfiguration(name.clone()));
         };
-        if self.leads.now() {
-            let authorities = material.trusted();
+        if self.leadership.is_leader() {
+            let authorities = material.ca_bundle();
             let ensured =
                 timeout(REQUEST_TIMEOUT, ca_bundle::ensure(&self.client, configuration, &authorities));
             let ensured = ensured.await.map_err(|_| Error::TooSlow(name.clone()))?;
@@ -232,13 +232,13 @@ impl WebhookCertManager {
                 tracing::info!(configuration = %name, "set the caBundle");
             }
         }
-        seen.note_trust(&material);
+        observed.update_trust(&material);
         Ok(())
     }
 }
 
 impl ObservedState {
-    fn take_secret(&mut self, secret: Result<Option<Secret>, watcher::Error>) {
+    fn update_secret(&mut self, secret: Result<Option<Secret>, watcher::Error>) {
         match secret {
             Ok(secret) => {
                 self.secret = secret;
@@ -252,11 +252,11 @@ impl ObservedState {
     }
 
     /// Tracks since when the `caBundle` has contained every CA of `material`.
-    fn note_trust(&mut self, material: &Material) {
-        let wanted = material.trusted();
-        let holds = self.configuration.as_ref().is_some_and(|found| ca_bundle::trusts(found, &wanted));
+    fn update_trust(&mut self, material: &Material) {
+        let wanted = material.ca_bundle();
+        let is_trusted = self.configuration.as_ref().is_some_and(|found| ca_bundle::trusts(found, &wanted));
         self.trusted = match self.trusted.take() {
-            _ if !holds => None,
+            _ if !is_trusted => None,
             Some((trusted, since)) if trusted == wanted => Some((trusted, since)),
             Some(_) | None => Some((wanted, Instant::now())),
         };
@@ -265,13 +265,13 @@ impl ObservedState {
     /// Updates readiness. A replica is ready if the API server trusts its certificate and it can observe
     /// changes to the Secret.
     fn update_readiness(&self, gate: &Gate) {
-        let sees = self.watch_broken_since.is_none_or(|since| since.elapsed() < MAX_WATCH_OUTAGE);
+        let is_watching = self.watch_broken_since.is_none_or(|since| since.elapsed() < MAX_WATCH_OUTAGE);
         let trusted = self.served.as_ref().zip(self.configuration.as_ref());
         match trusted.is_some_and(|(served, found)| ca_bundle::trusts(found, &served.ca)) {
-            true if sees => gate.open(),
+            true if is_watching => gate.open(),
             // Leave readiness unchanged: a removed bundle is restored shortly, and affects all replicas
             // alike.
-            _ if sees => {}
+            _ if is_watching => {}
             _ => gate.close(),
         }
     }

@@ -3,6 +3,8 @@
 
 use std::time::{Duration, Instant};
 
+use backon::{BackoffBuilder, ExponentialBuilder};
+
 /// Delay after the first attempt. Each further attempt doubles it.
 const INITIAL_DELAY: Duration = Duration::from_secs(10);
 /// Upper bound on the delay.
@@ -13,29 +15,29 @@ const RESET_AFTER: Duration = Duration::from_secs(900);
 /// Backoff state: the number of attempts and the time of the last one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Backoff {
-    times: u32,
+    attempts: u32,
     last: Instant,
 }
 
 impl Backoff {
-    /// Records an attempt on top of the previous state, `before`.
+    /// Records an attempt on top of the `previous` state.
     #[must_use]
-    pub fn after(before: Option<Self>, now: Instant) -> Self {
-        let before = before.filter(|before| !before.is_over(now));
-        Self { times: before.map_or(1, |before| before.times.saturating_add(1)), last: now }
+    pub fn after(previous: Option<Self>, now: Instant) -> Self {
+        let previous = previous.filter(|previous| !previous.is_expired(now));
+        Self { attempts: previous.map_or(1, |previous| previous.attempts.saturating_add(1)), last: now }
     }
 
     /// Time until the next attempt is allowed, or `None` if it is allowed now.
     #[must_use]
-    pub fn left(&self, now: Instant) -> Option<Duration> {
-        let doublings = self.times.saturating_sub(1).min(8);
-        let wait = (INITIAL_DELAY * 2_u32.pow(doublings)).min(MAX_DELAY);
-        wait.checked_sub(now.saturating_duration_since(self.last)).filter(|left| !left.is_zero())
+    pub fn remaining(&self, now: Instant) -> Option<Duration> {
+        let delays = ExponentialBuilder::new().with_min_delay(INITIAL_DELAY).with_max_delay(MAX_DELAY);
+        let delay = delays.without_max_times().build().nth(self.attempts.saturating_sub(1).min(8) as usize)?;
+        delay.checked_sub(now.saturating_duration_since(self.last)).filter(|remaining| !remaining.is_zero())
     }
 
     /// Whether the backoff has expired and can be dropped.
     #[must_use]
-    pub fn is_over(&self, now: Instant) -> bool {
+    pub fn is_expired(&self, now: Instant) -> bool {
         now.saturating_duration_since(self.last) >= RESET_AFTER
     }
 }
@@ -45,16 +47,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_doubles_to_a_limit_and_is_forgotten() {
+    fn the_delay_doubles_up_to_a_limit_and_resets_when_idle() {
         let start = Instant::now();
         let mut backoff = Backoff::after(None, start);
-        assert_eq!(backoff.left(start + INITIAL_DELAY), None);
-        let mut waits = vec![];
+        assert_eq!(backoff.remaining(start + INITIAL_DELAY), None);
+        let mut delays = vec![];
         for _ in 0..7 {
-            waits.push(backoff.left(start).unwrap().as_secs());
+            delays.push(backoff.remaining(start).unwrap().as_secs());
             backoff = Backoff::after(Some(backoff), start);
         }
-        assert_eq!(waits, [10, 20, 40, 80, 160, 300, 300]);
+        assert_eq!(delays, [10, 20, 40, 80, 160, 300, 300]);
         let later = start + RESET_AFTER;
         assert_eq!(Backoff::after(Some(backoff), later), Backoff::after(None, later));
     }

@@ -16,19 +16,19 @@ use crate::model::spec::{Class, Engine};
 
 /// Returns a warning if any Service in the namespace bypasses the log.
 #[must_use]
-pub fn bypassed(engine: &Engine, all: &[Arc<Pod>], services: &[Arc<Service>]) -> Option<Alert> {
-    let ways: Vec<String> = engine
+pub fn bypassed(engine: &Engine, all_pods: &[Arc<Pod>], services: &[Arc<Service>]) -> Option<Alert> {
+    let bypassing: Vec<String> = engine
         .classes
         .iter()
         .filter(|class| matches!(class.mode, Mode::Replicate { .. }))
-        .flat_map(|class| bypassing_services(engine, class, all, services))
+        .flat_map(|class| bypassing_services(engine, class, all_pods, services))
         .collect();
-    (!ways.is_empty()).then(|| Alert {
+    (!bypassing.is_empty()).then(|| Alert {
         reason: "Bypassed",
         message: format!(
             "Traffic can bypass the log through {}. Writes sent this way change only one pod, while \
              read-only use is harmless. Set targetPort to the port's name in the pod template, or {}.",
-            ways.join(", "),
+            bypassing.join(", "),
             managed_service_advice(engine)
         ),
     })
@@ -36,7 +36,7 @@ pub fn bypassed(engine: &Engine, all: &[Arc<Pod>], services: &[Arc<Service>]) ->
 
 /// Returns a warning if a Service targets the proxy's port by a name that some of its pods lack. Injection omits
 /// that name from a pod without a controller while nothing in the namespace uses it.
-pub(crate) fn unresolved_port_name(all: &[Arc<Pod>], services: &[Arc<Service>]) -> Option<Alert> {
+pub(crate) fn unresolved_port_name(all_pods: &[Arc<Pod>], services: &[Arc<Service>]) -> Option<Alert> {
     let name = IntOrString::String(REPLICATE_NAME.into());
     let targets_name = |service: &Service| {
         let mut ports = service.spec.iter().flat_map(|spec| spec.ports.iter().flatten());
@@ -45,7 +45,7 @@ pub(crate) fn unresolved_port_name(all: &[Arc<Pod>], services: &[Arc<Service>]) 
     let lacks_name = |sidecar: &Container| {
         sidecar.ports.iter().flatten().all(|port| port.name.as_deref() != Some(REPLICATE_NAME))
     };
-    let unreachable = all.iter().filter(|pod| {
+    let unreachable = all_pods.iter().filter(|pod| {
         pods::sidecar(pod).is_some_and(lacks_name)
             && services.iter().any(|service| targets_name(service) && selects(service, pod))
     });
@@ -55,27 +55,27 @@ pub(crate) fn unresolved_port_name(all: &[Arc<Pod>], services: &[Arc<Service>]) 
         message: format!(
             "Some pods predate a Service that targets the port name {REPLICATE_NAME}, and do not declare it: {}. \
              Restart these pods, or set the Service's targetPort to 7072.",
-            pods::named(names)
+            pods::format_names(names)
         ),
     })
 }
 
 fn managed_service_advice(engine: &Engine) -> String {
-    let own: Vec<&str> =
+    let managed: Vec<&str> =
         engine.classes.iter().filter_map(|class| Some(class.service.as_ref()?.name.as_str())).collect();
-    match own.as_slice() {
+    match managed.as_slice() {
         [] => "set replicate.service and use the Service that Decree creates".to_owned(),
-        own => format!("use Service {}", pods::named(own.iter().copied())),
+        managed => format!("use Service {}", pods::format_names(managed.iter().copied())),
     }
 }
 
 fn bypassing_services(
     engine: &Engine,
     class: &Class,
-    all: &[Arc<Pod>],
+    all_pods: &[Arc<Pod>],
     services: &[Arc<Service>],
 ) -> Vec<String> {
-    let agents: Vec<&Pod> = all
+    let agents: Vec<&Pod> = all_pods
         .iter()
         .map(AsRef::as_ref)
         .filter(|pod| !pods::is_terminal(pod) && pods::class(pod, engine) == Some(class))
@@ -83,9 +83,9 @@ fn bypassing_services(
     let foreign = services.iter().filter(|service| protection::engine_of(&service.metadata).is_none());
     foreign
         .filter_map(|service| {
-            let reached: Vec<&Pod> = agents.iter().copied().filter(|pod| selects(service, pod)).collect();
+            let selected: Vec<&Pod> = agents.iter().copied().filter(|pod| selects(service, pod)).collect();
             let ports = service.spec.as_ref()?.ports.as_deref().unwrap_or_default();
-            let port = ports.iter().find(|port| targets_port(port, class.port, &reached))?;
+            let port = ports.iter().find(|port| targets_port(port, class.port, &selected))?;
             let (name, class, app) = (service.name_any(), &class.name, class.port);
             Some(format!(
                 "Service {name} (port {} targets application port {app} of class {class})",
@@ -105,15 +105,15 @@ pub fn selects(service: &Service, pod: &Pod) -> bool {
     })
 }
 
-fn targets_port(port: &ServicePort, application: u16, reached: &[&Pod]) -> bool {
+fn targets_port(port: &ServicePort, application: u16, selected: &[&Pod]) -> bool {
     let application = i32::from(application);
     let tcp = port.protocol.as_deref().is_none_or(|protocol| protocol == "TCP");
-    let leads = match &port.target_port {
-        Some(IntOrString::Int(number)) if *number != 0 => *number == application && !reached.is_empty(),
-        Some(IntOrString::String(name)) => reached.iter().any(|pod| number(pod, name) == Some(application)),
-        Some(IntOrString::Int(_)) | None => port.port == application && !reached.is_empty(),
+    let targets_application = match &port.target_port {
+        Some(IntOrString::Int(number)) if *number != 0 => *number == application && !selected.is_empty(),
+        Some(IntOrString::String(name)) => selected.iter().any(|pod| number(pod, name) == Some(application)),
+        Some(IntOrString::Int(_)) | None => port.port == application && !selected.is_empty(),
     };
-    tcp && leads
+    tcp && targets_application
 }
 
 /// Resolves a named port. Like Kubernetes, this checks regular containers before init containers.
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn the_number_goes_around_and_the_moved_name_does_not() {
+    fn a_service_bypasses_the_log_by_port_number_but_not_by_redirected_port_name() {
         let pod = || example("a", true);
         assert!(is_bypassed(pod(), service(json!({"port": 80, "targetPort": 8181}))));
         assert!(is_bypassed(pod(), service(json!({"port": 8181}))), "without targetPort it is the port");
@@ -157,20 +157,26 @@ mod tests {
     }
 
     #[test]
-    fn it_is_named_with_the_remedy() {
+    fn the_bypass_warning_names_the_service_and_the_remedy() {
         let pods = [Arc::new(example("a", true))];
-        let mine = service(json!({"port": 8181}));
-        let message = bypassed(&engine(), &pods, std::slice::from_ref(&mine)).unwrap().message;
+        let user_service = service(json!({"port": 8181}));
+        let message = bypassed(&engine(), &pods, std::slice::from_ref(&user_service)).unwrap().message;
         for part in ["Service mine", "8181", "targetPort", "use Service policy", "read-only use"] {
             assert!(message.contains(part), "{part} in {message}");
         }
-        assert!(bypassed(&engine(), &[], std::slice::from_ref(&mine)).is_none(), "it leads to no agent");
-        let mut own = mine.as_ref().clone();
-        own.labels_mut().insert("app.kubernetes.io/managed-by".into(), "decree".into());
-        own.labels_mut().insert("decree.dev/engine".into(), "policy".into());
-        assert!(bypassed(&engine(), &pods, &[Arc::new(own)]).is_none());
-        let mut applies = engine();
-        applies.classes[0].mode = Mode::Apply { path: "/".into() };
-        assert!(bypassed(&applies, &pods, &[mine]).is_none(), "there, the application's port is its own");
+        assert!(
+            bypassed(&engine(), &[], std::slice::from_ref(&user_service)).is_none(),
+            "it selects no agent"
+        );
+        let mut managed = user_service.as_ref().clone();
+        managed.labels_mut().insert("app.kubernetes.io/managed-by".into(), "decree".into());
+        managed.labels_mut().insert("decree.dev/engine".into(), "policy".into());
+        assert!(bypassed(&engine(), &pods, &[Arc::new(managed)]).is_none());
+        let mut apply_mode = engine();
+        apply_mode.classes[0].mode = Mode::Apply { path: "/".into() };
+        assert!(
+            bypassed(&apply_mode, &pods, &[user_service]).is_none(),
+            "in apply mode, clients call the application directly"
+        );
     }
 }

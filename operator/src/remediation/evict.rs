@@ -16,6 +16,9 @@ use crate::kubernetes::pods;
 use crate::model::spec::{Class, Engine};
 use crate::remediation::detector::suspect::{AgentView, Liveness, View};
 
+#[doc(hidden)]
+pub use crate::compat::support_names::in_remediation_evict::*;
+
 /// Why a pod must be replaced.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cause {
@@ -84,14 +87,18 @@ pub fn eviction_requests(view: &View) -> BTreeMap<String, Cause> {
 #[must_use]
 pub fn on_replaced_log(view: &View, log: Option<&str>) -> BTreeMap<String, Cause> {
     let halted = view.agents.iter().filter_map(|(uid, agent)| Some((uid, agent.heartbeat.as_ref()?)));
-    let elsewhere = |heartbeat: &Heartbeat| {
+    let is_on_replaced_log = |heartbeat: &Heartbeat| {
         // An agent halted at a version change stops reading, so it never reports the end of the log.
         let reasons = ["LogReplaced", reason::VERSION_BEHIND];
         let replaced = heartbeat.troubles.iter().any(|trouble| reasons.contains(&trouble.reason.as_str()));
-        let follows = heartbeat.incarnation.as_ref().map(|incarnation| incarnation.0.as_str());
-        heartbeat.state == State::Halted && replaced && follows.is_some() && log.is_some() && follows != log
+        let current_log = heartbeat.incarnation.as_ref().map(|incarnation| incarnation.0.as_str());
+        heartbeat.state == State::Halted
+            && replaced
+            && current_log.is_some()
+            && log.is_some()
+            && current_log != log
     };
-    let halted = halted.filter(|(_, heartbeat)| elsewhere(heartbeat));
+    let halted = halted.filter(|(_, heartbeat)| is_on_replaced_log(heartbeat));
     let why = "the agent's log was replaced, so it must be rebuilt from the new log";
     halted
         .map(|(uid, _)| (uid.clone(), Cause { why: why.to_owned(), bare: false, doubt: None, lag: None }))
@@ -118,30 +125,31 @@ fn cause(agent: &AgentView) -> Option<Cause> {
 /// On a node that has lost power, a pod stays terminating until an administrator intervenes. It must not
 /// count as unavailable once it has been replaced.
 #[must_use]
-pub fn present(engine: &Engine, all: &[Arc<Pod>], complete: &[&str]) -> Vec<Arc<Pod>> {
+pub fn without_replaced(engine: &Engine, all_pods: &[Arc<Pod>], complete: &[&str]) -> Vec<Arc<Pod>> {
     let replaced = |pod: &Pod| {
         let class = pods::class(pod, engine).map(|class| class.name.as_str());
         pods::is_terminating(pod) && class.is_some_and(|class| complete.contains(&class))
     };
-    all.iter().filter(|pod| !replaced(pod)).cloned().collect()
+    all_pods.iter().filter(|pod| !replaced(pod)).cloned().collect()
 }
 
 /// Plans the next eviction. `causes` is keyed by pod UID.
 #[must_use]
 pub fn decide(
     engine: &Engine,
-    all: &[Arc<Pod>],
+    all_pods: &[Arc<Pod>],
     causes: &BTreeMap<String, Cause>,
-    memory: &EvictionHistory,
+    history: &EvictionHistory,
     now: Instant,
 ) -> Decision {
     let mut decision = Decision::default();
     for class in &engine.classes {
-        let of_class = all.iter().map(AsRef::as_ref).filter(|pod| {
-            !pods::is_terminal(pod) && pods::class(pod, engine).is_some_and(|of| of.name == class.name)
+        let of_class = all_pods.iter().map(AsRef::as_ref).filter(|pod| {
+            !pods::is_terminal(pod)
+                && pods::class(pod, engine).is_some_and(|pod_class| pod_class.name == class.name)
         });
         let of_class: Vec<&Pod> = of_class.collect();
-        decide_class(engine, class, &of_class, causes, memory, now, &mut decision);
+        decide_class(engine, class, &of_class, causes, history, now, &mut decision);
     }
     decision
 }
@@ -149,68 +157,77 @@ pub fn decide(
 fn decide_class(
     engine: &Engine,
     class: &Class,
-    all: &[&Pod],
+    all_pods: &[&Pod],
     causes: &BTreeMap<String, Cause>,
-    memory: &EvictionHistory,
+    history: &EvictionHistory,
     now: Instant,
     decision: &mut Decision,
 ) {
-    let calls = |pod: &Pod| causes.get(&uid(pod)).filter(|_| !pods::is_terminating(pod));
-    let going = |pod: &Pod| pods::is_terminating(pod) || memory.was_evicted(&uid(pod), now);
+    let cause_of = |pod: &Pod| causes.get(&uid(pod)).filter(|_| !pods::is_terminating(pod));
+    let is_leaving = |pod: &Pod| pods::is_terminating(pod) || history.was_evicted(&uid(pod), now);
     // An uninjected pod was never an agent, so it does not count as unavailable.
-    let missed =
-        |pod: &&&Pod| going(pod) || (calls(pod).is_none() && pods::is_injected(pod) && !pods::is_ready(pod));
-    let missed: Vec<&str> =
-        all.iter().filter(missed).filter_map(|pod| pod.metadata.name.as_deref()).collect();
-    let gone: Vec<&AwaitedReplacement> = memory.missing(&class.name, all).collect();
-    let full =
-        (missed.len() + gone.len() >= engine.max_unavailable).then(|| full(engine, class, &missed, &gone));
-    let mut calling: Vec<&Pod> =
-        all.iter().copied().filter(|pod| calls(pod).is_some() && !going(pod)).collect();
+    let is_unavailable = |pod: &&&Pod| {
+        is_leaving(pod) || (cause_of(pod).is_none() && pods::is_injected(pod) && !pods::is_ready(pod))
+    };
+    let unavailable: Vec<&str> =
+        all_pods.iter().filter(is_unavailable).filter_map(|pod| pod.metadata.name.as_deref()).collect();
+    let unreplaced: Vec<&AwaitedReplacement> = history.missing(&class.name, all_pods).collect();
+    let at_limit = (unavailable.len() + unreplaced.len() >= engine.max_unavailable)
+        .then(|| limit_message(engine, class, &unavailable, &unreplaced));
+    let mut candidates: Vec<&Pod> =
+        all_pods.iter().copied().filter(|pod| cause_of(pod).is_some() && !is_leaving(pod)).collect();
     // Evict agents first, because uninjected pods do not hold up the log. Lagging agents may still be
     // serving, so they come after the others.
-    calling.sort_by_key(|pod| (calls(pod).map(|cause| (cause.bare, cause.lag.is_some())), pod.name_any()));
-    for pod in calling {
-        let Some(cause) = calls(pod).cloned() else { continue };
+    candidates
+        .sort_by_key(|pod| (cause_of(pod).map(|cause| (cause.bare, cause.lag.is_some())), pod.name_any()));
+    for pod in candidates {
+        let Some(cause) = cause_of(pod).cloned() else { continue };
         let (uid, name) = (uid(pod), pod.name_any());
-        let hindrance = match hindrance(pod, &uid, memory, now) {
-            Err(Blocker { why, again }) => {
-                decision.again = [decision.again, again].into_iter().flatten().min();
+        let blocker = match check_blockers(pod, &uid, history, now) {
+            Err(Blocker { why, retry_after }) => {
+                decision.again = [decision.again, retry_after].into_iter().flatten().min();
                 Some(why)
             }
-            Ok(of) => match &full {
-                Some(full) => Some(full.clone()),
+            Ok(controller) => match &at_limit {
+                Some(at_limit) => Some(at_limit.clone()),
                 None if decision.next.is_some() => Some("waiting for another eviction to finish".to_owned()),
                 None => {
                     let (pod, uid, cause) = (name.clone(), uid.clone(), cause.clone());
-                    let (owner, owned_by) = (of.uid.clone(), format!("{} {}", of.kind, of.name));
+                    let (owner, owned_by) =
+                        (controller.uid.clone(), format!("{} {}", controller.kind, controller.name));
                     let class = class.name.clone();
                     decision.next = Some(Eviction { pod, uid, owner, owned_by, class, cause });
                     None
                 }
             },
         };
-        decision.outstanding.push(PendingEviction { pod: name, uid, cause, hindrance });
+        decision.outstanding.push(PendingEviction { pod: name, uid, cause, hindrance: blocker });
     }
 }
 
 /// Explains why a class is at its `maxUnavailable` limit, and what to check if an evicted pod was not
 /// replaced.
-fn full(engine: &Engine, class: &Class, missed: &[&str], gone: &[&AwaitedReplacement]) -> String {
+fn limit_message(
+    engine: &Engine,
+    class: &Class,
+    unavailable: &[&str],
+    unreplaced: &[&AwaitedReplacement],
+) -> String {
     let mut why = format!(
         "waiting for more agents of class {} to become ready \
          (spec.failureDetection.restart.maxUnavailable is {})",
         class.name, engine.max_unavailable
     );
-    if !missed.is_empty() {
-        why += &format!(". Unavailable pods: {}", pods::named(missed.iter().copied()));
+    if !unavailable.is_empty() {
+        why += &format!(". Unavailable pods: {}", pods::format_names(unavailable.iter().copied()));
     }
-    if !gone.is_empty() {
-        let owners: BTreeSet<String> = gone.iter().map(|gone| gone.owner.replace(' ', "/")).collect();
+    if !unreplaced.is_empty() {
+        let owners: BTreeSet<String> =
+            unreplaced.iter().map(|unreplaced| unreplaced.owner.replace(' ', "/")).collect();
         why += &format!(
             ". Pod {} was evicted and has not been replaced. Check for a quota or webhook error with \
              `kubectl -n {} describe {}`",
-            pods::named(gone.iter().map(|gone| gone.pod.as_str())),
+            pods::format_names(unreplaced.iter().map(|unreplaced| unreplaced.pod.as_str())),
             engine.name.namespace,
             Vec::from_iter(owners).join(" ")
         );
@@ -220,26 +237,26 @@ fn full(engine: &Engine, class: &Class, missed: &[&str], gone: &[&AwaitedReplace
 
 struct Blocker {
     why: String,
-    again: Option<Duration>,
+    retry_after: Option<Duration>,
 }
 
 /// Returns the pod's owner, or whatever blocks the eviction of this particular pod.
-fn hindrance<'a>(
+fn check_blockers<'a>(
     pod: &'a Pod,
     uid: &str,
-    memory: &EvictionHistory,
+    history: &EvictionHistory,
     now: Instant,
 ) -> Result<&'a OwnerReference, Blocker> {
     let Some(owner) = pods::owner(pod) else {
         let why = "no controller owns the pod, so you must delete and re-create it yourself";
-        return Err(Blocker { why: why.to_owned(), again: None });
+        return Err(Blocker { why: why.to_owned(), retry_after: None });
     };
-    if let Some((Some(left), why)) = memory.refusal(uid, now) {
-        return Err(Blocker { why: why.to_owned(), again: Some(left) });
+    if let Some((Some(remaining), why)) = history.refusal(uid, now) {
+        return Err(Blocker { why: why.to_owned(), retry_after: Some(remaining) });
     }
-    if let Some(left) = memory.left(&owner.uid, now) {
+    if let Some(remaining) = history.remaining_backoff(&owner.uid, now) {
         let why = format!("backing off after a recent eviction from {} {}", owner.kind, owner.name);
-        return Err(Blocker { why, again: Some(left) });
+        return Err(Blocker { why, retry_after: Some(remaining) });
     }
     Ok(owner)
 }
@@ -250,37 +267,41 @@ fn uid(pod: &Pod) -> String {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use decree_wire::position::Incarnation;
 
     use super::*;
     use crate::kubernetes::pods::example;
     use crate::model::spec::example as engine;
+    use crate::remediation::detector::suspect;
 
     fn causes(names: &[&str]) -> BTreeMap<String, Cause> {
         let cause = Cause { why: "InDoubt: x".into(), bare: false, doubt: None, lag: None };
         names.iter().map(|name| (format!("uid-{name}"), cause.clone())).collect()
     }
 
-    fn pods_(pods: Vec<Pod>) -> Vec<Arc<Pod>> {
+    fn shared(pods: Vec<Pod>) -> Vec<Arc<Pod>> {
         pods.into_iter().map(Arc::new).collect()
     }
 
-    fn waits(decision: &Decision) -> Vec<(&str, &str)> {
-        let waits = decision.outstanding.iter();
-        waits.map(|out| (out.pod.as_str(), out.hindrance.as_deref().unwrap_or("its turn"))).collect()
+    fn blockers(decision: &Decision) -> Vec<(&str, &str)> {
+        let blockers = decision.outstanding.iter();
+        blockers
+            .map(|pending| (pending.pod.as_str(), pending.hindrance.as_deref().unwrap_or("next")))
+            .collect()
     }
 
     #[test]
-    fn who_stands_in_a_log_that_was_given_up_is_built_anew() {
-        let halted = |reason: &str, follows: &str| {
-            let heartbeat = json!({
-                "level": 2, "pod": "a", "uid": "a", "class": "opa", "sequence": 0, "version": 1, "state": "Halted",
-                "ready": false, "incarnation": follows, "troubles": [{"reason": reason, "message": "…"}],
-            });
-            let heartbeat = Some(serde_json::from_value(heartbeat).unwrap());
-            let (pod, class, liveness) = ("a".into(), "opa".into(), Liveness::Live);
-            let agent = AgentView { pod, class, liveness, heartbeat, lasting: vec![] };
-            let view = View { agents: [("a".to_owned(), agent)].into(), ..View::default() };
+    fn an_agent_halted_on_a_replaced_log_is_evicted() {
+        let halted = |reason: &str, current_log: &str| {
+            let troubles = vec![Trouble { reason: reason.into(), message: String::new() }];
+            let incarnation = Some(Incarnation(current_log.into()));
+            let view = suspect::example_view([Heartbeat {
+                state: State::Halted,
+                ready: false,
+                incarnation,
+                troubles,
+                ..suspect::example("a")
+            }]);
             !on_replaced_log(&view, Some("new")).is_empty()
         };
         assert!(halted("LogReplaced", "old") && halted(reason::VERSION_BEHIND, "old"));
@@ -288,37 +309,37 @@ mod tests {
     }
 
     #[test]
-    fn one_at_a_time_and_the_next_when_its_successor_is_ready() {
-        let (engine, now, mut memory) = (engine(), Instant::now(), EvictionHistory::default());
-        let calling = pods_(vec![example("a", false), example("b", false), example("c", true)]);
-        let first = decide(&engine, &calling, &causes(&["a", "b"]), &memory, now);
+    fn the_next_eviction_waits_for_the_replacement_to_be_ready() {
+        let (engine, now, mut history) = (engine(), Instant::now(), EvictionHistory::default());
+        let candidates = shared(vec![example("a", false), example("b", false), example("c", true)]);
+        let first = decide(&engine, &candidates, &causes(&["a", "b"]), &history, now);
         assert_eq!(first.next.as_ref().unwrap().pod, "a");
-        assert_eq!(waits(&first)[1].1, "waiting for another eviction to finish");
+        assert_eq!(blockers(&first)[1].1, "waiting for another eviction to finish");
 
         // The watch has not seen the eviction yet. It must not be repeated.
-        memory.evicted("uid-a", "owner", now);
-        let stale = decide(&engine, &calling, &causes(&["a", "b"]), &memory, now);
+        history.record_eviction("uid-a", "owner", now);
+        let stale = decide(&engine, &candidates, &causes(&["a", "b"]), &history, now);
         assert_eq!(stale.next, None);
-        assert_eq!(stale.outstanding.len(), 1, "what is going no longer waits");
+        assert_eq!(stale.outstanding.len(), 1, "an evicted pod is no longer pending");
 
         // The backoff has ended, but the replacement is not ready.
         let later = now + Duration::from_secs(60);
-        let replaced = pods_(vec![example("d", false), example("b", false), example("c", true)]);
-        let starting = decide(&engine, &replaced, &causes(&["b"]), &memory, later);
+        let replaced = shared(vec![example("d", false), example("b", false), example("c", true)]);
+        let starting = decide(&engine, &replaced, &causes(&["b"]), &history, later);
         assert_eq!(starting.next, None);
-        assert!(waits(&starting)[0].1.contains("Unavailable pods: d"), "{starting:?}");
-        let replaced = pods_(vec![example("d", true), example("b", false), example("c", true)]);
-        let soon = decide(&engine, &replaced, &causes(&["b"]), &memory, now + Duration::from_secs(1));
+        assert!(blockers(&starting)[0].1.contains("Unavailable pods: d"), "{starting:?}");
+        let replaced = shared(vec![example("d", true), example("b", false), example("c", true)]);
+        let soon = decide(&engine, &replaced, &causes(&["b"]), &history, now + Duration::from_secs(1));
         assert_eq!(soon.again, Some(Duration::from_secs(9)));
-        assert_eq!(soon.next, None, "the back-off of the owner is not over");
-        let second = decide(&engine, &replaced, &causes(&["b"]), &memory, later);
+        assert_eq!(soon.next, None, "the owner's backoff has not ended");
+        let second = decide(&engine, &replaced, &causes(&["b"]), &history, later);
         assert_eq!(second.next.unwrap().pod, "b");
     }
 
     #[test]
-    fn a_budget_of_two_lets_one_go_beside_one_that_is_away() {
+    fn max_unavailable_of_two_allows_an_eviction_beside_one_unready_pod() {
         let mut engine = engine();
-        let pods = pods_(vec![example("a", false), example("b", false)]);
+        let pods = shared(vec![example("a", false), example("b", false)]);
         let now = Instant::now();
         assert_eq!(decide(&engine, &pods, &causes(&["a"]), &EvictionHistory::default(), now).next, None);
         engine.max_unavailable = 2;
@@ -326,93 +347,98 @@ mod tests {
     }
 
     #[test]
-    fn nobody_goes_while_nobody_comes_in_the_place_of_who_went() {
-        let (engine, now, mut memory) = (engine(), Instant::now(), EvictionHistory::default());
-        let before = pods_(vec![example("a", false), example("b", false), example("c", false)]);
-        let first = decide(&engine, &before, &causes(&["a", "b", "c"]), &memory, now).next.unwrap();
-        memory.evicted(&first.uid, &first.owner, now);
-        let there = before.iter().filter_map(|pod| pod.uid()).collect();
+    fn no_pod_is_evicted_until_the_previous_one_is_replaced() {
+        let (engine, now, mut history) = (engine(), Instant::now(), EvictionHistory::default());
+        let before = shared(vec![example("a", false), example("b", false), example("c", false)]);
+        let first = decide(&engine, &before, &causes(&["a", "b", "c"]), &history, now).next.unwrap();
+        history.record_eviction(&first.uid, &first.owner, now);
+        let existing = before.iter().filter_map(|pod| pod.uid()).collect();
         let (pod, owner, class) = (first.pod, first.owned_by, first.class);
-        memory.awaits(&first.uid, AwaitedReplacement { pod, owner, class, there });
-        let mut look = |all: Vec<Pod>, calling: &[&str], after: u64| {
-            let (all, now) = (pods_(all), now + Duration::from_secs(after));
-            memory.look(&all, now);
-            memory.settle(&engine, &all);
-            decide(&engine, &all, &causes(calling), &memory, now)
+        history.await_replacement(&first.uid, AwaitedReplacement { pod, owner, class, there: existing });
+        let mut reconcile = |all_pods: Vec<Pod>, candidates: &[&str], after: u64| {
+            let (all_pods, now) = (shared(all_pods), now + Duration::from_secs(after));
+            history.observe(&all_pods, now);
+            history.match_replacements(&engine, &all_pods);
+            decide(&engine, &all_pods, &causes(candidates), &history, now)
         };
 
-        let without = look(vec![example("b", false), example("c", false)], &["b", "c"], 7200);
-        assert_eq!(without.next, None, "however long it takes");
+        let without = reconcile(vec![example("b", false), example("c", false)], &["b", "c"], 7200);
+        assert_eq!(without.next, None, "there is no timeout");
         let why = without.outstanding[0].hindrance.clone().unwrap();
         assert!(why.contains("Pod a was evicted"), "{why}");
         assert!(why.contains("`kubectl -n shop describe ReplicaSet/opa`"), "{why}");
-        let mut bare = example("d", true);
-        bare.spec.as_mut().unwrap().init_containers = None;
-        assert_eq!(look(vec![bare, example("b", false)], &["b"], 7200).next, None, "it is no agent");
+        let mut uninjected = example("d", true);
+        uninjected.spec.as_mut().unwrap().init_containers = None;
+        assert_eq!(
+            reconcile(vec![uninjected, example("b", false)], &["b"], 7200).next,
+            None,
+            "an uninjected pod is no replacement"
+        );
 
         // A StatefulSet reuses the pod name.
-        let mut again = example("a", false);
-        again.metadata.uid = Some("uid-a2".into());
-        let building = look(vec![again.clone(), example("b", false)], &["b"], 7200);
+        let mut recreated = example("a", false);
+        recreated.metadata.uid = Some("uid-a2".into());
+        let building = reconcile(vec![recreated.clone(), example("b", false)], &["b"], 7200);
         assert_eq!(building.next, None, "it is not ready");
-        let calling = look(vec![again.clone(), example("b", false)], &["b", "a2"], 7200);
-        assert_eq!(calling.next.unwrap().uid, "uid-a2", "one that calls anew was made");
-        again.status = example("a", true).status;
-        assert_eq!(look(vec![again, example("b", false)], &["b"], 7200).next.unwrap().pod, "b");
+        let candidates = reconcile(vec![recreated.clone(), example("b", false)], &["b", "a2"], 7200);
+        assert_eq!(candidates.next.unwrap().uid, "uid-a2", "the replacement itself requests eviction");
+        recreated.status = example("a", true).status;
+        assert_eq!(reconcile(vec![recreated, example("b", false)], &["b"], 7200).next.unwrap().pod, "b");
     }
 
     #[test]
-    fn nobody_is_waited_for_who_was_scaled_away() {
-        let (engine, now, mut memory) = (engine(), Instant::now(), EvictionHistory::default());
-        let before = pods_(vec![example("a", false), example("b", false)]);
+    fn no_replacement_is_awaited_after_a_scale_down() {
+        let (engine, now, mut history) = (engine(), Instant::now(), EvictionHistory::default());
+        let before = shared(vec![example("a", false), example("b", false)]);
         let awaited = AwaitedReplacement {
             pod: "a".into(),
             owner: "ReplicaSet opa".into(),
             class: "opa".into(),
             there: before.iter().filter_map(|pod| pod.uid()).collect(),
         };
-        memory.awaits("uid-a", awaited);
+        history.await_replacement("uid-a", awaited);
         let next =
-            |memory: &EvictionHistory| decide(&engine, &before[1..], &causes(&["b"]), memory, now).next;
-        memory.complete("opa", &before);
-        assert_eq!(next(&memory), None, "the evicted one was counted among them");
+            |history: &EvictionHistory| decide(&engine, &before[1..], &causes(&["b"]), history, now).next;
+        history.mark_complete("opa", &before);
+        assert_eq!(next(&history), None, "the evicted pod may have been counted");
         let mut others = example("b", false);
         others.metadata.owner_references.as_mut().unwrap()[0].name = "another".into();
-        memory.complete("opa", &pods_(vec![others]));
-        assert_eq!(next(&memory), None, "nobody counts what its controller wants");
-        memory.complete("opa", &before[1..]);
-        assert_eq!(next(&memory).unwrap().pod, "b");
+        history.mark_complete("opa", &shared(vec![others]));
+        assert_eq!(next(&history), None, "its controller's replica count is unknown");
+        history.mark_complete("opa", &before[1..]);
+        assert_eq!(next(&history).unwrap().pod, "b");
     }
 
     #[test]
-    fn a_pod_without_an_owner_is_reported_and_stays() {
-        let mut lone = example("a", false);
-        lone.metadata.owner_references = None;
-        let pods = pods_(vec![lone]);
+    fn a_pod_without_an_owner_is_reported_and_not_evicted() {
+        let mut ownerless = example("a", false);
+        ownerless.metadata.owner_references = None;
+        let pods = shared(vec![ownerless]);
         let decision = decide(&engine(), &pods, &causes(&["a"]), &EvictionHistory::default(), Instant::now());
         assert_eq!(decision.next, None);
-        assert!(waits(&decision)[0].1.contains("no controller owns the pod"));
+        assert!(blockers(&decision)[0].1.contains("no controller owns the pod"));
     }
 
     #[test]
-    fn what_is_ending_or_has_ended_is_not_touched() {
+    fn terminating_and_finished_pods_are_not_evicted() {
         let mut failed = example("a", false);
         failed.status.as_mut().unwrap().phase = Some("Failed".into());
-        let mut ending = example("b", false);
-        ending.metadata.deletion_timestamp = Some(serde_json::from_str("\"2026-01-01T00:00:00Z\"").unwrap());
-        let gone = causes(&["a", "b"]);
+        let mut terminating = example("b", false);
+        terminating.metadata.deletion_timestamp =
+            Some(serde_json::from_str("\"2026-01-01T00:00:00Z\"").unwrap());
+        let requests = causes(&["a", "b"]);
         let decision = decide(
             &engine(),
-            &pods_(vec![failed, ending.clone()]),
-            &gone,
+            &shared(vec![failed, terminating.clone()]),
+            &requests,
             &EvictionHistory::default(),
             Instant::now(),
         );
         assert_eq!(decision, Decision::default());
         // A terminating pod counts as unavailable until it has been replaced.
-        let pods = pods_(vec![ending, example("c", false)]);
+        let pods = shared(vec![terminating, example("c", false)]);
         let next = |complete: &[&str]| {
-            let present = present(&engine(), &pods, complete);
+            let present = without_replaced(&engine(), &pods, complete);
             decide(&engine(), &present, &causes(&["c"]), &EvictionHistory::default(), Instant::now()).next
         };
         assert_eq!(next(&[]), None);
@@ -420,27 +446,27 @@ mod tests {
     }
 
     #[test]
-    fn what_a_budget_refused_is_tried_again_later() {
-        let (now, mut memory) = (Instant::now(), EvictionHistory::default());
-        memory.refused("uid-a", "a PodDisruptionBudget does not allow it".into(), now);
-        let pods = pods_(vec![example("a", false)]);
-        let refused = decide(&engine(), &pods, &causes(&["a"]), &memory, now);
-        assert_eq!(waits(&refused), [("a", "a PodDisruptionBudget does not allow it")]);
+    fn a_refused_eviction_is_retried_after_a_backoff() {
+        let (now, mut history) = (Instant::now(), EvictionHistory::default());
+        history.record_refusal("uid-a", "a PodDisruptionBudget does not allow it".into(), now);
+        let pods = shared(vec![example("a", false)]);
+        let refused = decide(&engine(), &pods, &causes(&["a"]), &history, now);
+        assert_eq!(blockers(&refused), [("a", "a PodDisruptionBudget does not allow it")]);
         assert_eq!(refused.again, Some(Duration::from_secs(10)));
         let later = now + Duration::from_secs(10);
-        assert!(decide(&engine(), &pods, &causes(&["a"]), &memory, later).next.is_some());
+        assert!(decide(&engine(), &pods, &causes(&["a"]), &history, later).next.is_some());
     }
 
     #[test]
-    fn pods_without_a_sidecar_come_last_and_do_not_count() {
-        let mut bare = example("a", true);
-        bare.spec.as_mut().unwrap().init_containers = None;
-        let pods = pods_(vec![bare, example("b", false)]);
+    fn uninjected_pods_are_evicted_last_and_do_not_count_as_unavailable() {
+        let mut uninjected = example("a", true);
+        uninjected.spec.as_mut().unwrap().init_containers = None;
+        let pods = shared(vec![uninjected, example("b", false)]);
         let mut both = causes(&["a", "b"]);
         both.get_mut("uid-a").unwrap().bare = true;
         let decision = decide(&engine(), &pods, &both, &EvictionHistory::default(), Instant::now());
         assert_eq!(decision.next.unwrap().pod, "b");
         let alone = decide(&engine(), &pods, &causes(&["b"]), &EvictionHistory::default(), Instant::now());
-        assert_eq!(alone.next.unwrap().pod, "b", "a bare one does not use the budget up");
+        assert_eq!(alone.next.unwrap().pod, "b", "an uninjected pod does not count as unavailable");
     }
 }

@@ -39,7 +39,7 @@ pub struct EvictionHistory {
     owners: BTreeMap<String, Backoff>,
     /// By owner UID, the pods that existed when one of its uninjected pods was last evicted. Stores UIDs
     /// because creation timestamps only have one-second resolution.
-    bare: BTreeMap<String, BTreeSet<String>>,
+    uninjected: BTreeMap<String, BTreeSet<String>>,
     /// Agents awaiting a replacement, by the evicted pod's UID. Bounded by `maxUnavailable`.
     awaited: BTreeMap<String, AwaitedReplacement>,
     /// Backoff and reason of the last refused eviction, by pod UID.
@@ -48,7 +48,7 @@ pub struct EvictionHistory {
     ready: BTreeSet<String>,
     /// Names of observed pods that have not been cleaned up yet.
     seen: BTreeSet<String>,
-    groups: Option<Instant>,
+    groups_listed_at: Option<Instant>,
     /// Delivery attempts counted across successive pods.
     pub(crate) attempts: Attempts,
 }
@@ -56,10 +56,10 @@ pub struct EvictionHistory {
 impl EvictionHistory {
     /// Records an accepted eviction. The owner's backoff grows only if the pod was never ready, which
     /// suggests that evictions are not helping.
-    pub fn evicted(&mut self, pod: &str, owner: &str, now: Instant) {
+    pub fn record_eviction(&mut self, pod: &str, owner: &str, now: Instant) {
         self.evicted.insert(pod.to_owned(), now);
-        let before = self.owners.get(owner).copied().filter(|_| !self.ready.contains(pod));
-        self.owners.insert(owner.to_owned(), Backoff::after(before, now));
+        let previous = self.owners.get(owner).copied().filter(|_| !self.ready.contains(pod));
+        self.owners.insert(owner.to_owned(), Backoff::after(previous, now));
         self.refused.remove(pod);
     }
 
@@ -67,29 +67,31 @@ impl EvictionHistory {
     /// too slow becomes ready before it falls behind.
     pub(crate) fn evicted_for_lag(&mut self, pod: &str, owner: &str, now: Instant) {
         self.ready.remove(pod);
-        self.evicted(pod, owner, now);
+        self.record_eviction(pod, owner, now);
     }
 
-    /// Records the eviction of an uninjected pod of `owner`. `there` holds the UIDs of the existing pods.
-    pub fn tried(&mut self, owner: &str, there: BTreeSet<String>) {
-        self.bare.insert(owner.to_owned(), there);
+    /// Records the eviction of an uninjected pod of `owner`. `existing` holds the UIDs of the existing pods.
+    pub fn record_uninjected_eviction(&mut self, owner: &str, existing: BTreeSet<String>) {
+        self.uninjected.insert(owner.to_owned(), existing);
     }
 
     /// Counts an evicted agent as unavailable until its replacement appears, with no timeout.
-    pub fn awaits(&mut self, pod: &str, awaited: AwaitedReplacement) {
+    pub fn await_replacement(&mut self, pod: &str, awaited: AwaitedReplacement) {
         self.awaited.insert(pod.to_owned(), awaited);
     }
 
     /// Matches new pods to evicted ones. Any new agent of the class counts as a replacement, because a
     /// rollout changes the owner. Each new pod replaces only one evicted pod.
-    pub fn settle(&mut self, engine: &Engine, all: &[Arc<Pod>]) {
-        for pod in all.iter().filter(|pod| pods::is_injected(pod) && !pods::is_terminal(pod)) {
+    pub fn match_replacements(&mut self, engine: &Engine, all_pods: &[Arc<Pod>]) {
+        for pod in all_pods.iter().filter(|pod| pods::is_injected(pod) && !pods::is_terminal(pod)) {
             let (Some(uid), Some(class)) = (pod.uid(), pods::class(pod, engine)) else { continue };
-            let after =
+            let is_replacement =
                 |awaited: &AwaitedReplacement| awaited.class == class.name && !awaited.there.contains(&uid);
-            let Some(of) = self.awaited.iter().find(|(_, awaited)| after(awaited)) else { continue };
-            let of = of.0.clone();
-            self.awaited.remove(&of);
+            let Some(evicted) = self.awaited.iter().find(|(_, awaited)| is_replacement(awaited)) else {
+                continue;
+            };
+            let evicted = evicted.0.clone();
+            self.awaited.remove(&evicted);
             for other in self.awaited.values_mut() {
                 other.there.insert(uid.clone());
             }
@@ -99,31 +101,35 @@ impl EvictionHistory {
     /// Stops waiting for replacements in a class that has all its desired pods, because it was scaled down.
     ///
     /// Kubernetes only counts the desired replicas of controllers that still have a pod, so pods of other
-    /// controllers are still awaited. So is an evicted pod that is still in `all`, since it may have been
+    /// controllers are still awaited. So is an evicted pod that is still in `all_pods`, since it may have been
     /// counted.
-    pub fn complete(&mut self, class: &str, all: &[Arc<Pod>]) {
-        let is_there = |uid: &str| all.iter().any(|pod| pod.metadata.uid.as_deref() == Some(uid));
-        let owners = || all.iter().filter_map(|pod| pods::owner(pod));
+    pub fn mark_complete(&mut self, class: &str, all_pods: &[Arc<Pod>]) {
+        let exists = |uid: &str| all_pods.iter().any(|pod| pod.metadata.uid.as_deref() == Some(uid));
+        let owners = || all_pods.iter().filter_map(|pod| pods::owner(pod));
         let is_counted = |name: &str| owners().any(|owner| format!("{} {}", owner.kind, owner.name) == name);
         self.awaited
-            .retain(|uid, awaited| awaited.class != class || is_there(uid) || !is_counted(&awaited.owner));
+            .retain(|uid, awaited| awaited.class != class || exists(uid) || !is_counted(&awaited.owner));
     }
 
     /// Evicted agents of this class that are gone and have not been replaced.
     pub fn missing<'a>(
         &'a self,
         class: &'a str,
-        all: &'a [&Pod],
+        all_pods: &'a [&Pod],
     ) -> impl Iterator<Item = &'a AwaitedReplacement> {
-        let gone = move |pod: &str| all.iter().all(|other| other.metadata.uid.as_deref() != Some(pod));
-        let missing = self.awaited.iter().filter(move |(pod, of)| of.class == class && gone(pod));
+        let is_deleted =
+            move |pod: &str| all_pods.iter().all(|other| other.metadata.uid.as_deref() != Some(pod));
+        let missing = self
+            .awaited
+            .iter()
+            .filter(move |(pod, replacement)| replacement.class == class && is_deleted(pod));
         missing.map(|(_, awaited)| awaited)
     }
 
     /// Records a refused eviction.
-    pub fn refused(&mut self, pod: &str, why: String, now: Instant) {
-        let before = self.refused.get(pod).map(|(backoff, _)| *backoff);
-        self.refused.insert(pod.to_owned(), (Backoff::after(before, now), why));
+    pub fn record_refusal(&mut self, pod: &str, why: String, now: Instant) {
+        let previous = self.refused.get(pod).map(|(backoff, _)| *backoff);
+        self.refused.insert(pod.to_owned(), (Backoff::after(previous, now), why));
     }
 
     /// Whether the pod's eviction was accepted so recently that the watch may not show it yet.
@@ -134,53 +140,55 @@ impl EvictionHistory {
 
     /// The remaining eviction backoff for this owner's pods.
     #[must_use]
-    pub fn left(&self, owner: &str, now: Instant) -> Option<Duration> {
-        self.owners.get(owner)?.left(now)
+    pub fn remaining_backoff(&self, owner: &str, now: Instant) -> Option<Duration> {
+        self.owners.get(owner)?.remaining(now)
     }
 
     /// The remaining backoff and the reason of this pod's last refused eviction.
     #[must_use]
     pub fn refusal(&self, pod: &str, now: Instant) -> Option<(Option<Duration>, &str)> {
-        self.refused.get(pod).map(|(backoff, why)| (backoff.left(now), why.as_str()))
+        self.refused.get(pod).map(|(backoff, why)| (backoff.remaining(now), why.as_str()))
     }
 
     /// UIDs of the pods that existed when an uninjected pod of this owner was last evicted.
     #[must_use]
-    pub fn bare_evicted(&self, owner: &str) -> Option<&BTreeSet<String>> {
-        self.bare.get(owner)
+    pub fn pods_at_uninjected_eviction(&self, owner: &str) -> Option<&BTreeSet<String>> {
+        self.uninjected.get(owner)
     }
 
     /// Whether consumer groups are due to be listed. Returning `true` restarts the interval.
     pub fn groups_due(&mut self, now: Instant) -> bool {
-        let due = self.groups.is_none_or(|last| now.saturating_duration_since(last) >= GROUP_LIST_INTERVAL);
+        let due = self
+            .groups_listed_at
+            .is_none_or(|last| now.saturating_duration_since(last) >= GROUP_LIST_INTERVAL);
         if due {
-            self.groups = Some(now);
+            self.groups_listed_at = Some(now);
         }
         due
     }
 
     /// Names of previously seen pods that no longer exist. Each is returned until passed to
-    /// [`Self::cleaned`].
-    pub fn gone(&mut self, all: &[Arc<Pod>]) -> BTreeSet<String> {
-        let there: BTreeSet<String> = all.iter().map(|pod| pod.name_any()).collect();
-        let gone = self.seen.difference(&there).cloned().collect();
-        self.seen.extend(there);
-        gone
+    /// [`Self::mark_cleaned`].
+    pub fn deleted_pods(&mut self, all_pods: &[Arc<Pod>]) -> BTreeSet<String> {
+        let existing: BTreeSet<String> = all_pods.iter().map(|pod| pod.name_any()).collect();
+        let deleted = self.seen.difference(&existing).cloned().collect();
+        self.seen.extend(existing);
+        deleted
     }
 
     /// Records that these deleted pods have been cleaned up.
-    pub fn cleaned(&mut self, gone: &BTreeSet<String>) {
-        self.seen.retain(|pod| !gone.contains(pod));
+    pub fn mark_cleaned(&mut self, deleted: &BTreeSet<String>) {
+        self.seen.retain(|pod| !deleted.contains(pod));
     }
 
     /// Records the current pods, and drops the state of deleted pods and expired backoffs.
-    pub fn look(&mut self, all: &[Arc<Pod>], now: Instant) {
-        let there: BTreeSet<String> = all.iter().filter_map(|pod| pod.uid()).collect();
-        self.evicted.retain(|pod, _| there.contains(pod));
-        self.refused.retain(|pod, _| there.contains(pod));
-        self.ready.retain(|pod| there.contains(pod));
-        self.ready.extend(all.iter().filter(|pod| pods::is_ready(pod)).filter_map(|pod| pod.uid()));
-        self.owners.retain(|_, backoff| !backoff.is_over(now));
+    pub fn observe(&mut self, all_pods: &[Arc<Pod>], now: Instant) {
+        let existing: BTreeSet<String> = all_pods.iter().filter_map(|pod| pod.uid()).collect();
+        self.evicted.retain(|pod, _| existing.contains(pod));
+        self.refused.retain(|pod, _| existing.contains(pod));
+        self.ready.retain(|pod| existing.contains(pod));
+        self.ready.extend(all_pods.iter().filter(|pod| pods::is_ready(pod)).filter_map(|pod| pod.uid()));
+        self.owners.retain(|_, backoff| !backoff.is_expired(now));
     }
 }
 
@@ -189,57 +197,57 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_granted_shows_soon_or_is_asked_for_anew() {
-        let (mut memory, now) = (EvictionHistory::default(), Instant::now());
-        memory.refused("pod", "a budget".into(), now);
-        assert_eq!(memory.refusal("pod", now).unwrap().1, "a budget");
-        memory.evicted("pod", "owner", now);
-        assert!(memory.was_evicted("pod", now) && !memory.was_evicted("pod", now + WATCH_LAG_TIMEOUT));
-        assert!(memory.refusal("pod", now).is_none() && memory.left("owner", now).is_some());
-        memory.look(&[], now);
-        assert!(!memory.was_evicted("pod", now) && memory.left("owner", now).is_some());
+    fn an_accepted_eviction_is_remembered_until_the_watch_shows_it_or_it_times_out() {
+        let (mut history, now) = (EvictionHistory::default(), Instant::now());
+        history.record_refusal("pod", "a budget".into(), now);
+        assert_eq!(history.refusal("pod", now).unwrap().1, "a budget");
+        history.record_eviction("pod", "owner", now);
+        assert!(history.was_evicted("pod", now) && !history.was_evicted("pod", now + WATCH_LAG_TIMEOUT));
+        assert!(history.refusal("pod", now).is_none() && history.remaining_backoff("owner", now).is_some());
+        history.observe(&[], now);
+        assert!(!history.was_evicted("pod", now) && history.remaining_backoff("owner", now).is_some());
     }
 
     #[test]
-    fn only_what_never_got_ready_waits_longer_and_longer() {
-        let (mut memory, now) = (EvictionHistory::default(), Instant::now());
+    fn the_backoff_grows_only_for_pods_that_were_never_ready() {
+        let (mut history, now) = (EvictionHistory::default(), Instant::now());
         let ten = Some(Duration::from_secs(10));
-        memory.look(&[Arc::new(pods::example("a", true)), Arc::new(pods::example("b", true))], now);
-        memory.evicted("uid-a", "owner", now);
-        memory.evicted("uid-b", "owner", now);
-        assert_eq!(memory.left("owner", now), ten);
-        memory.look(&[Arc::new(pods::example("c", false))], now);
-        memory.evicted("uid-c", "owner", now);
-        assert_eq!(memory.left("owner", now), ten.map(|ten| ten * 2));
+        history.observe(&[Arc::new(pods::example("a", true)), Arc::new(pods::example("b", true))], now);
+        history.record_eviction("uid-a", "owner", now);
+        history.record_eviction("uid-b", "owner", now);
+        assert_eq!(history.remaining_backoff("owner", now), ten);
+        history.observe(&[Arc::new(pods::example("c", false))], now);
+        history.record_eviction("uid-c", "owner", now);
+        assert_eq!(history.remaining_backoff("owner", now), ten.map(|ten| ten * 2));
     }
 
     #[test]
-    fn a_pod_that_is_gone_is_told_until_it_is_cleaned_up_after() {
-        let mut memory = EvictionHistory::default();
+    fn a_deleted_pod_is_returned_until_it_is_cleaned_up() {
+        let mut history = EvictionHistory::default();
         let pod = |name| Arc::new(pods::example(name, true));
-        assert!(memory.gone(&[pod("a"), pod("b")]).is_empty());
-        let gone = BTreeSet::from(["a".to_owned()]);
-        assert_eq!(memory.gone(&[pod("b"), pod("c")]), gone);
-        assert_eq!(memory.gone(&[pod("b"), pod("c")]), gone);
-        memory.cleaned(&gone);
-        assert!(memory.gone(&[pod("b"), pod("c")]).is_empty());
+        assert!(history.deleted_pods(&[pod("a"), pod("b")]).is_empty());
+        let deleted = BTreeSet::from(["a".to_owned()]);
+        assert_eq!(history.deleted_pods(&[pod("b"), pod("c")]), deleted);
+        assert_eq!(history.deleted_pods(&[pod("b"), pod("c")]), deleted);
+        history.mark_cleaned(&deleted);
+        assert!(history.deleted_pods(&[pod("b"), pod("c")]).is_empty());
     }
 
     #[test]
-    fn groups_are_looked_at_now_and_then() {
-        let (mut memory, now) = (EvictionHistory::default(), Instant::now());
-        assert!(memory.groups_due(now) && !memory.groups_due(now));
-        assert!(memory.groups_due(now + GROUP_LIST_INTERVAL));
+    fn consumer_groups_are_listed_once_per_interval() {
+        let (mut history, now) = (EvictionHistory::default(), Instant::now());
+        assert!(history.groups_due(now) && !history.groups_due(now));
+        assert!(history.groups_due(now + GROUP_LIST_INTERVAL));
     }
 
     #[test]
     fn repeated_evictions_for_lag_back_off_although_the_pods_were_ready() {
-        let (mut memory, now) = (EvictionHistory::default(), Instant::now());
-        let waits = ["a", "b", "c"].map(|name| {
-            memory.look(&[Arc::new(pods::example(name, true))], now);
-            memory.evicted_for_lag(&format!("uid-{name}"), "owner", now);
-            memory.left("owner", now).unwrap().as_secs()
+        let (mut history, now) = (EvictionHistory::default(), Instant::now());
+        let delays = ["a", "b", "c"].map(|name| {
+            history.observe(&[Arc::new(pods::example(name, true))], now);
+            history.evicted_for_lag(&format!("uid-{name}"), "owner", now);
+            history.remaining_backoff("owner", now).unwrap().as_secs()
         });
-        assert_eq!(waits, [10, 20, 40]);
+        assert_eq!(delays, [10, 20, 40]);
     }
 }

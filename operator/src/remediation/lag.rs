@@ -89,9 +89,9 @@ mod tests {
         let among = |others: &[Option<u64>]| view(agent("a", Some(40_000)), false, others);
         assert!(evicts(&among(&[Some(0), Some(0)])) && evicts(&among(&[Some(0)])));
         assert!(!evicts(&among(&[])) && !evicts(&among(&[Some(0), Some(9000)])) && !evicts(&among(&[None])));
-        let mut unheard = among(&[Some(0)]);
-        unheard.agents.get_mut("0").unwrap().liveness = Liveness::Unknown;
-        assert!(!evicts(&unheard));
+        let mut unknown = among(&[Some(0)]);
+        unknown.agents.get_mut("0").unwrap().liveness = Liveness::Unknown;
+        assert!(!evicts(&unknown));
     }
 
     #[test]

@@ -11,15 +11,15 @@ use crate::remediation::detector::suspect::{Liveness, View};
 pub fn stalled(view: &View) -> Vec<Alert> {
     let live = view.agents.values().filter(|agent| agent.liveness == Liveness::Live);
     let troubles: Vec<_> = live.flat_map(|agent| &agent.lasting).collect();
-    let told = |(reason, what): (&'static str, &str)| {
+    let alert = |(reason, summary): (&'static str, &str)| {
         let trouble = troubles.iter().find(|trouble| trouble.reason == reason)?;
-        Some(Alert { reason, message: format!("{what}: {}", trouble.message) })
+        Some(Alert { reason, message: format!("{summary}: {}", trouble.message) })
     };
     let topics = [
         (reason::INGEST_STALLED, "Ingesting proposals from Kafka has stalled"),
         (reason::PUBLISH_STALLED, "Publishing decisions to Kafka has stalled"),
     ];
-    topics.into_iter().filter_map(told).collect()
+    topics.into_iter().filter_map(alert).collect()
 }
 
 #[cfg(test)]
@@ -30,17 +30,17 @@ mod tests {
     use crate::remediation::detector::suspect::AgentView;
 
     #[test]
-    fn what_lasts_at_one_that_is_heard_is_told_with_its_words() {
+    fn a_persistent_stall_is_reported_only_from_a_live_agent() {
         let agent = |liveness, reason: &str| {
-            let lasting = vec![Trouble { reason: reason.into(), message: "topic d: why".into() }];
-            AgentView { pod: "a".into(), class: "c".into(), liveness, heartbeat: None, lasting }
+            let troubles = vec![Trouble { reason: reason.into(), message: "topic d: why".into() }];
+            AgentView { pod: "a".into(), class: "c".into(), liveness, heartbeat: None, lasting: troubles }
         };
-        let told =
+        let alerts_for =
             |agent: AgentView| stalled(&View { agents: [("u".into(), agent)].into(), ..View::default() });
-        let alerts = told(agent(Liveness::Live, "PublishStalled"));
+        let alerts = alerts_for(agent(Liveness::Live, "PublishStalled"));
         assert_eq!((alerts.len(), alerts[0].reason), (1, "PublishStalled"));
         assert!(alerts[0].message.ends_with("topic d: why"), "{alerts:?}");
-        assert!(told(agent(Liveness::Suspect, "PublishStalled")).is_empty());
-        assert!(told(agent(Liveness::Live, "Another")).is_empty());
+        assert!(alerts_for(agent(Liveness::Suspect, "PublishStalled")).is_empty());
+        assert!(alerts_for(agent(Liveness::Live, "Another")).is_empty());
     }
 }

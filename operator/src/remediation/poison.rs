@@ -43,7 +43,7 @@ impl InDoubtDelivery {
 /// Delivery attempts per position, counted across successive pods.
 #[derive(Clone, Debug, Default)]
 pub struct Attempts {
-    tried: BTreeMap<InDoubtDelivery, AttemptCount>,
+    counts: BTreeMap<InDoubtDelivery, AttemptCount>,
     /// Whether the previous operator's counts have been loaded.
     resumed: bool,
 }
@@ -53,81 +53,92 @@ struct AttemptCount {
     /// Consecutive attempts. Pods that existed at the same time count as one.
     times: u32,
     /// UIDs of the pods that existed at the last counted eviction. They are not replacements.
-    there: BTreeSet<String>,
+    existing: BTreeSet<String>,
     last: Instant,
 }
 
 impl Attempts {
     /// Loads the previous operator's counts. Only the first call has an effect.
     ///
-    /// `there` yields the UIDs of the existing pods. They are not counted as replacements, because one
+    /// `existing` yields the UIDs of the existing pods. They are not counted as replacements, because one
     /// attempt too many does less harm than one too few.
-    pub fn resume(&mut self, counted: &[AttemptsStatus], there: impl Iterator<Item = String>, now: Instant) {
-        if std::mem::replace(&mut self.resumed, true) || counted.is_empty() {
+    pub fn resume(
+        &mut self,
+        stored: &[AttemptsStatus],
+        existing: impl Iterator<Item = String>,
+        now: Instant,
+    ) {
+        if std::mem::replace(&mut self.resumed, true) || stored.is_empty() {
             return;
         }
-        let there: BTreeSet<String> = there.collect();
-        for AttemptsStatus { class, log, position, times } in counted {
+        let existing: BTreeSet<String> = existing.collect();
+        for AttemptsStatus { class, log, position, times } in stored {
             let log = Some(log.clone()).filter(|log| !log.is_empty());
             let position = Position(u64::try_from(*position).unwrap_or_default());
             let times = u32::try_from(*times).unwrap_or_default();
-            let tried = AttemptCount { times, there: there.clone(), last: now };
-            self.tried.insert(InDoubtDelivery { class: class.clone(), log, position }, tried);
+            let count = AttemptCount { times, existing: existing.clone(), last: now };
+            self.counts.insert(InDoubtDelivery { class: class.clone(), log, position }, count);
         }
     }
 
     /// The counts to store in the status for the next operator.
     #[must_use]
-    pub fn counted(&self) -> Vec<AttemptsStatus> {
-        let counted =
-            self.tried.iter().map(|(InDoubtDelivery { class, log, position }, tried)| AttemptsStatus {
+    pub fn to_status(&self) -> Vec<AttemptsStatus> {
+        let stored =
+            self.counts.iter().map(|(InDoubtDelivery { class, log, position }, count)| AttemptsStatus {
                 class: class.clone(),
                 log: log.clone().unwrap_or_default(),
                 position: i64::try_from(position.0).unwrap_or(i64::MAX),
-                times: i32::try_from(tried.times).unwrap_or(i32::MAX),
+                times: i32::try_from(count.times).unwrap_or(i32::MAX),
             });
-        let mut counted: Vec<_> = counted.collect();
-        counted.sort_by_key(|counted| std::cmp::Reverse(counted.position));
-        counted.truncate(MAX_STORED_POSITIONS);
-        counted
+        let mut stored: Vec<_> = stored.collect();
+        stored.sort_by_key(|stored| std::cmp::Reverse(stored.position));
+        stored.truncate(MAX_STORED_POSITIONS);
+        stored
     }
 
-    /// Records that `pod` was evicted because of `doubt`. `there` holds the UIDs of the existing pods.
-    pub fn evicted(&mut self, doubt: &InDoubtDelivery, pod: &str, there: &BTreeSet<String>, now: Instant) {
-        let none = || AttemptCount { times: 0, there: BTreeSet::new(), last: now };
-        let tried = self.tried.entry(doubt.clone()).or_insert_with(none);
-        if !tried.there.contains(pod) {
-            tried.times += 1;
-            tried.there.clone_from(there);
+    /// Records that `pod` was evicted because of `delivery`. `existing` holds the UIDs of the existing pods.
+    pub fn record_eviction(
+        &mut self,
+        delivery: &InDoubtDelivery,
+        pod: &str,
+        existing: &BTreeSet<String>,
+        now: Instant,
+    ) {
+        let none = || AttemptCount { times: 0, existing: BTreeSet::new(), last: now };
+        let count = self.counts.entry(delivery.clone()).or_insert_with(none);
+        if !count.existing.contains(pod) {
+            count.times += 1;
+            count.existing.clone_from(existing);
         }
-        tried.last = now;
+        count.last = now;
     }
 
     /// Agents that must not be evicted again, by pod UID, because their class has used up `maxAttempts` at
     /// their position.
     pub fn poisoned(&mut self, engine: &Engine, view: &View, now: Instant) -> BTreeMap<String, Trouble> {
-        self.tried.retain(|_, tried| now.saturating_duration_since(tried.last) < RETENTION);
-        let doubts: Vec<(&String, InDoubtDelivery)> =
+        self.counts.retain(|_, count| now.saturating_duration_since(count.last) < RETENTION);
+        let deliveries: Vec<(&String, InDoubtDelivery)> =
             view.agents.iter().filter_map(|(uid, agent)| Some((uid, InDoubtDelivery::of(agent)?))).collect();
-        let mut most: BTreeMap<&InDoubtDelivery, u32> = BTreeMap::new();
-        for (uid, doubt) in &doubts {
-            let attempt = self.attempt(doubt, uid, now);
-            let most = most.entry(doubt).or_default();
-            *most = attempt.max(*most);
+        let mut highest: BTreeMap<&InDoubtDelivery, u32> = BTreeMap::new();
+        for (uid, delivery) in &deliveries {
+            let attempt = self.attempt(delivery, uid, now);
+            let highest = highest.entry(delivery).or_default();
+            *highest = attempt.max(*highest);
         }
-        let poison = |doubt: &InDoubtDelivery| {
-            let class = engine.classes.iter().find(|class| class.name == doubt.class)?;
-            let times = most.get(doubt).copied().unwrap_or_default();
-            (times >= class.settings.max_attempts.max(1)).then(|| trouble(&engine.name, doubt, times))
+        let poison = |delivery: &InDoubtDelivery| {
+            let class = engine.classes.iter().find(|class| class.name == delivery.class)?;
+            let times = highest.get(delivery).copied().unwrap_or_default();
+            (times >= class.settings.max_attempts.max(1)).then(|| trouble(&engine.name, delivery, times))
         };
-        doubts.iter().filter_map(|(uid, doubt)| Some(((*uid).clone(), poison(doubt)?))).collect()
+        deliveries.iter().filter_map(|(uid, delivery)| Some(((*uid).clone(), poison(delivery)?))).collect()
     }
 
     /// This pod's attempt number at the position.
-    fn attempt(&mut self, doubt: &InDoubtDelivery, pod: &str, now: Instant) -> u32 {
-        let Some(tried) = self.tried.get_mut(doubt) else { return 1 };
-        tried.last = now;
-        tried.times + u32::from(!tried.there.contains(pod))
+    fn attempt(&mut self, delivery: &InDoubtDelivery, pod: &str, now: Instant) -> u32 {
+        let Some(count) = self.counts.get_mut(delivery) else { return 1 };
+        count.last = now;
+        count.times + u32::from(!count.existing.contains(pod))
     }
 }
 
@@ -141,25 +152,26 @@ pub fn remedy(EngineName { namespace, name }: &EngineName, position: Position) -
     )
 }
 
-fn trouble(engine: &EngineName, doubt: &InDoubtDelivery, times: u32) -> Trouble {
+fn trouble(engine: &EngineName, delivery: &InDoubtDelivery, times: u32) -> Trouble {
     let message = format!(
         "The application exited or disconnected on the command at position {} in successive pods \
          ({times} times), so class {} reached agents[].app.maxAttempts and is halted. Check the \
          application's logs, fix it, and delete the halted pods one at a time. {}",
-        doubt.position,
-        doubt.class,
-        remedy(engine, doubt.position)
+        delivery.position,
+        delivery.class,
+        remedy(engine, delivery.position)
     );
     Trouble { reason: "Poisoned".into(), message }
 }
 
 #[cfg(test)]
 mod tests {
+    use decree_wire::heartbeat::Heartbeat;
     use decree_wire::position::Incarnation;
 
     use super::*;
     use crate::model::spec::example as engine_of;
-    use crate::remediation::detector::suspect::{Liveness, example};
+    use crate::remediation::detector::suspect::{example, example_view};
 
     fn engine(max_attempts: u32) -> Engine {
         let mut engine = engine_of();
@@ -169,25 +181,15 @@ mod tests {
 
     /// Agents that request eviction, each in doubt at the given position.
     fn view(agents: &[(&str, u64)]) -> View {
-        let agent = |(uid, position): &(&str, u64)| {
-            let mut heartbeat = example(uid);
-            heartbeat.incarnation = Some(Incarnation("log".into()));
-            heartbeat.in_doubt = Some(Position(*position));
-            heartbeat.calls_for = Some(CallsFor::Eviction);
-            let (pod, class) = (heartbeat.pod.clone(), heartbeat.class.clone());
-            let agent = AgentView {
-                pod,
-                class,
-                liveness: Liveness::Live,
-                heartbeat: Some(heartbeat),
-                lasting: vec![],
-            };
-            ((*uid).to_owned(), agent)
-        };
-        View { agents: agents.iter().map(agent).collect(), ..View::default() }
+        example_view(agents.iter().map(|(uid, position)| Heartbeat {
+            incarnation: Some(Incarnation("log".into())),
+            in_doubt: Some(Position(*position)),
+            calls_for: Some(CallsFor::Eviction),
+            ..example(uid)
+        }))
     }
 
-    fn doubt(position: u64) -> InDoubtDelivery {
+    fn delivery(position: u64) -> InDoubtDelivery {
         InDoubtDelivery::of(&view(&[("x", position)]).agents["x"]).unwrap()
     }
 
@@ -200,76 +202,84 @@ mod tests {
     }
 
     #[test]
-    fn attempts_of_one_pod_after_the_other_add_up_and_then_all_stay() {
+    fn attempts_in_successive_pods_add_up_and_then_stop_evictions() {
         let (engine, now, mut attempts) = (engine(2), Instant::now(), Attempts::default());
         let all = [("a", 7), ("b", 7), ("c", 7)];
         assert!(attempts.poisoned(&engine, &view(&all), now).is_empty(), "each has tried once");
-        attempts.evicted(&doubt(7), "a", &uids(&["a", "b", "c"]), now);
-        let while_it_goes = attempts.poisoned(&engine, &view(&all), now);
-        assert!(
-            while_it_goes.is_empty(),
-            "those that were there beside it are none after it: {while_it_goes:?}"
-        );
-        attempts.evicted(&doubt(7), "b", &uids(&["b", "c", "a2"]), now);
+        attempts.record_eviction(&delivery(7), "a", &uids(&["a", "b", "c"]), now);
+        let during_eviction = attempts.poisoned(&engine, &view(&all), now);
+        assert!(during_eviction.is_empty(), "concurrent pods count as one attempt: {during_eviction:?}");
+        attempts.record_eviction(&delivery(7), "b", &uids(&["b", "c", "a2"]), now);
         let next = attempts.poisoned(&engine, &view(&[("a2", 7), ("c", 7), ("d", 9)]), now);
-        assert_eq!(names(&next), ["a2", "c"], "who is in doubt elsewhere is another matter");
-        let said = &next["a2"];
-        assert_eq!(said.reason, "Poisoned");
-        assert!(said.message.contains("position 7 ") && said.message.contains("2 times"), "{}", said.message);
+        assert_eq!(names(&next), ["a2", "c"], "an agent in doubt at another position is unaffected");
+        let trouble = &next["a2"];
+        assert_eq!(trouble.reason, "Poisoned");
+        assert!(
+            trouble.message.contains("position 7 ") && trouble.message.contains("2 times"),
+            "{}",
+            trouble.message
+        );
     }
 
     #[test]
-    fn what_is_allowed_decides_and_one_attempt_is_the_least() {
+    fn max_attempts_sets_the_limit_and_is_at_least_one() {
         let now = Instant::now();
-        let first = |most| Attempts::default().poisoned(&engine(most), &view(&[("a", 7)]), now).len();
+        let first =
+            |max_attempts| Attempts::default().poisoned(&engine(max_attempts), &view(&[("a", 7)]), now).len();
         assert_eq!((first(0), first(1), first(2)), (1, 1, 0));
         let mut attempts = Attempts::default();
         for (pod, next) in [("a", "b"), ("b", "c"), ("c", "d")] {
             assert!(attempts.poisoned(&engine(4), &view(&[(pod, 7)]), now).is_empty());
-            attempts.evicted(&doubt(7), pod, &uids(&[pod]), now);
+            attempts.record_eviction(&delivery(7), pod, &uids(&[pod]), now);
             assert!(attempts.poisoned(&engine(4), &view(&[(next, 8)]), now).is_empty());
         }
         assert_eq!(attempts.poisoned(&engine(4), &view(&[("d", 7)]), now).len(), 1);
-        assert!(attempts.poisoned(&engine(5), &view(&[("d", 7)]), now).is_empty(), "a person may allow more");
+        assert!(
+            attempts.poisoned(&engine(5), &view(&[("d", 7)]), now).is_empty(),
+            "raising the limit resumes evictions"
+        );
     }
 
     #[test]
-    fn the_next_operator_counts_on() {
+    fn the_next_operator_resumes_the_stored_counts() {
         let (engine, now, mut attempts) = (engine(3), Instant::now(), Attempts::default());
-        attempts.evicted(&doubt(7), "a", &uids(&["a"]), now);
-        attempts.evicted(&doubt(7), "b", &uids(&["b"]), now);
+        attempts.record_eviction(&delivery(7), "a", &uids(&["a"]), now);
+        attempts.record_eviction(&delivery(7), "b", &uids(&["b"]), now);
         let mut next = Attempts::default();
-        next.resume(&attempts.counted(), uids(&["c"]).into_iter(), now);
-        assert_eq!(next.counted(), attempts.counted());
-        assert!(next.poisoned(&engine, &view(&[("c", 7)]), now).is_empty(), "it may have been there before");
-        next.evicted(&doubt(7), "c", &uids(&["c"]), now);
+        next.resume(&attempts.to_status(), uids(&["c"]).into_iter(), now);
+        assert_eq!(next.to_status(), attempts.to_status());
+        assert!(
+            next.poisoned(&engine, &view(&[("c", 7)]), now).is_empty(),
+            "the pod may predate the last eviction"
+        );
+        next.record_eviction(&delivery(7), "c", &uids(&["c"]), now);
         assert_eq!(names(&next.poisoned(&engine, &view(&[("d", 7)]), now)), ["d"]);
         next.resume(&[], std::iter::empty(), now);
-        assert_eq!(next.counted().len(), 1, "and takes over once");
+        assert_eq!(next.to_status().len(), 1, "only the first resume has an effect");
     }
 
     #[test]
-    fn another_log_begins_anew_and_who_only_wants_a_restart_is_no_case_of_it() {
+    fn attempts_count_per_log_and_only_for_eviction_requests() {
         let (engine, now, mut attempts) = (engine(2), Instant::now(), Attempts::default());
-        attempts.evicted(&doubt(7), "a", &uids(&["a"]), now);
+        attempts.record_eviction(&delivery(7), "a", &uids(&["a"]), now);
         let mut other = view(&[("b", 7)]);
         let heartbeat = other.agents.get_mut("b").unwrap().heartbeat.as_mut().unwrap();
         heartbeat.incarnation = Some(Incarnation("another".into()));
         assert!(attempts.poisoned(&engine, &other, now).is_empty());
-        let mut restarts = view(&[("b", 7)]);
-        let heartbeat = restarts.agents.get_mut("b").unwrap().heartbeat.as_mut().unwrap();
+        let mut restarting = view(&[("b", 7)]);
+        let heartbeat = restarting.agents.get_mut("b").unwrap().heartbeat.as_mut().unwrap();
         heartbeat.calls_for = Some(CallsFor::ContainerRestart);
-        assert!(attempts.poisoned(&engine, &restarts, now).is_empty());
+        assert!(attempts.poisoned(&engine, &restarting, now).is_empty());
     }
 
     #[test]
-    fn a_position_is_forgotten_unless_somebody_stands_there() {
+    fn a_position_is_forgotten_unless_an_agent_is_in_doubt_there() {
         let (engine, now, mut attempts) = (engine(2), Instant::now(), Attempts::default());
-        attempts.evicted(&doubt(7), "a", &uids(&["a"]), now);
-        let (standing, day) = (view(&[("b", 7)]), RETENTION - Duration::from_secs(1));
-        assert_eq!(attempts.poisoned(&engine, &standing, now + day).len(), 1);
-        assert_eq!(attempts.poisoned(&engine, &standing, now + 2 * day).len(), 1);
+        attempts.record_eviction(&delivery(7), "a", &uids(&["a"]), now);
+        let (in_doubt, day) = (view(&[("b", 7)]), RETENTION - Duration::from_secs(1));
+        assert_eq!(attempts.poisoned(&engine, &in_doubt, now + day).len(), 1);
+        assert_eq!(attempts.poisoned(&engine, &in_doubt, now + 2 * day).len(), 1);
         assert!(attempts.poisoned(&engine, &view(&[]), now + 4 * day).is_empty());
-        assert!(attempts.poisoned(&engine, &standing, now + 4 * day).is_empty(), "it begins anew");
+        assert!(attempts.poisoned(&engine, &in_doubt, now + 4 * day).is_empty(), "the count restarts");
     }
 }

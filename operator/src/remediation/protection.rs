@@ -20,6 +20,9 @@ use crate::model::conditions::Alert;
 use crate::model::spec::{Class, Engine};
 use crate::resources;
 
+#[doc(hidden)]
+pub use crate::compat::support_names::in_remediation_protection::*;
+
 /// The budgets and policies to apply or delete.
 #[derive(Debug, Default, PartialEq)]
 pub struct Guards {
@@ -35,45 +38,50 @@ pub struct Guards {
     pub alerts: Vec<Alert>,
 }
 
-/// Plans the changes. `budgets` and `policies` are all those in the engine's namespace. `spared` is the
+/// Plans the changes. `budgets` and `policies` are all those in the engine's namespace. `allowance` is the
 /// group's disruption allowance, or `None` with the Kafka backend.
 #[must_use]
-pub fn guards(
+pub fn plan(
     engine: &Engine,
-    all: &[Arc<Pod>],
+    all_pods: &[Arc<Pod>],
     budgets: &[Arc<PodDisruptionBudget>],
     policies: &[Arc<NetworkPolicy>],
-    spared: Option<DisruptionAllowance>,
+    allowance: Option<DisruptionAllowance>,
 ) -> Guards {
     let mut guards = Guards::default();
     let mut wanted_budgets = vec![];
-    if let Some(spared) = spared {
-        let pods: Vec<&Pod> = all.iter().map(AsRef::as_ref).filter(|pod| !pods::is_terminal(pod)).collect();
+    if let Some(allowance) = allowance {
+        let pods: Vec<&Pod> =
+            all_pods.iter().map(AsRef::as_ref).filter(|pod| !pods::is_terminal(pod)).collect();
         let others = selecting(engine, &pods, budgets, |budget| budget.spec.as_ref()?.selector.as_ref());
         if !others.is_empty() {
-            guards.alerts.push(other_budgets_of_group(spared.agents, &others));
+            guards.alerts.push(other_budgets_of_group(allowance.agents, &others));
         } else {
-            let budget = budget_of_group(engine, spared, all);
+            let budget = budget_of_group(engine, allowance, all_pods);
             let name = budget.name_any();
-            let own = budgets.iter().find(|own| own.name_any() == name);
+            let managed_budget = budgets.iter().find(|managed_budget| managed_budget.name_any() == name);
             // The replica count that the pods' controllers want, regardless of how many pods exist yet.
-            let wanted = own.and_then(|own| Some(own.status.as_ref()?.expected_pods));
-            guards.alerts.extend(drains_blocked(spared, wanted, &name));
+            let wanted =
+                managed_budget.and_then(|managed_budget| Some(managed_budget.status.as_ref()?.expected_pods));
+            guards.alerts.extend(drains_blocked(allowance, wanted, &name));
             wanted_budgets.push(budget);
         }
     }
     let mut wanted_policies = vec![];
     for class in &engine.classes {
-        let every: Vec<&Pod> =
-            all.iter().map(AsRef::as_ref).filter(|pod| pods::class(pod, engine) == Some(class)).collect();
-        let pods: Vec<&Pod> = every.iter().copied().filter(|pod| !pods::is_terminal(pod)).collect();
-        if spared.is_none() {
+        let selected_pods: Vec<&Pod> = all_pods
+            .iter()
+            .map(AsRef::as_ref)
+            .filter(|pod| pods::class(pod, engine) == Some(class))
+            .collect();
+        let pods: Vec<&Pod> = selected_pods.iter().copied().filter(|pod| !pods::is_terminal(pod)).collect();
+        if allowance.is_none() {
             let others = selecting(engine, &pods, budgets, |budget| budget.spec.as_ref()?.selector.as_ref());
             if !others.is_empty() {
                 guards.alerts.push(other_budgets(class, &others));
-            } else if has_expected_count(&every) {
+            } else if has_expected_count(&selected_pods) {
                 wanted_budgets.push(resources::budget::of_class(engine, class, None));
-            } else if !every.iter().any(|pod| ends(pod)) {
+            } else if !selected_pods.iter().any(|pod| is_job_or_daemon(pod)) {
                 wanted_budgets.push(resources::budget::of_class(engine, class, Some(pods.len())));
             }
         }
@@ -81,9 +89,9 @@ pub fn guards(
             continue;
         }
         // Check even before a pod exists: our policy would open ports that other policies close.
-        let first = first(class, engine);
-        let judged = if pods.is_empty() { vec![&first] } else { pods.clone() };
-        let others = selecting(engine, &judged, policies, |policy| {
+        let placeholder = placeholder_pod(class, engine);
+        let checked = if pods.is_empty() { vec![&placeholder] } else { pods.clone() };
+        let others = selecting(engine, &checked, policies, |policy| {
             let spec = policy.spec.as_ref()?;
             let ingress = spec.policy_types.as_ref().is_none_or(|types| types.iter().any(|t| t == "Ingress"));
             spec.pod_selector.as_ref().filter(|_| ingress)
@@ -100,7 +108,7 @@ pub fn guards(
 }
 
 /// A stand-in pod with only Decree's labels, for matching selectors before any real pod exists.
-fn first(class: &Class, engine: &Engine) -> Pod {
+fn placeholder_pod(class: &Class, engine: &Engine) -> Pod {
     let labels = [(labels::ENGINE, &engine.name.name), (labels::CLASS, &class.name)];
     let labels = labels.map(|(key, value)| (key.to_owned(), value.clone())).into();
     Pod { metadata: ObjectMeta { labels: Some(labels), ..ObjectMeta::default() }, ..Pod::default() }
@@ -115,54 +123,59 @@ fn pinned_ports(pods: &[&Pod]) -> BTreeSet<u16> {
     pinned.filter(|port| *port > 0 && !(port::HEALTH..=port::PEERS).contains(port)).collect()
 }
 
-/// The single budget that covers all agents of a group's engine. `all` holds the engine's pods.
+/// The single budget that covers all agents of a group's engine. `all_pods` holds the engine's pods.
 #[must_use]
 pub fn budget_of_group(
     engine: &Engine,
-    spared: DisruptionAllowance,
-    all: &[Arc<Pod>],
+    allowance: DisruptionAllowance,
+    all_pods: &[Arc<Pod>],
 ) -> PodDisruptionBudget {
     // The budget's selector excludes pods labeled as uninjected.
     let selected = |pod: &&Pod| !pod.labels().contains_key(labels::BARE);
-    let every: Vec<&Pod> = all.iter().map(AsRef::as_ref).filter(selected).collect();
-    let there = every.iter().filter(|pod| !pods::is_terminal(pod) && !pods::is_terminating(pod)).count();
-    resources::budget::of_group(engine, spared, (!has_expected_count(&every)).then_some(there))
+    let selected_pods: Vec<&Pod> = all_pods.iter().map(AsRef::as_ref).filter(selected).collect();
+    let existing =
+        selected_pods.iter().filter(|pod| !pods::is_terminal(pod) && !pods::is_terminating(pod)).count();
+    resources::budget::of_group(engine, allowance, (!has_expected_count(&selected_pods)).then_some(existing))
 }
 
 /// Classes that have as many agents as their controllers want, according to the engine's own budgets. No
 /// further pods are expected for them.
 #[must_use]
-pub fn complete<'a>(
+pub fn complete_classes<'a>(
     engine: &'a Engine,
-    all: &[Arc<Pod>],
+    all_pods: &[Arc<Pod>],
     budgets: &[Arc<PodDisruptionBudget>],
 ) -> Vec<&'a str> {
-    let there: Vec<&Pod> = all.iter().map(AsRef::as_ref).filter(|pod| pods::is_injected(pod)).collect();
-    let there: Vec<&Pod> =
-        there.into_iter().filter(|pod| !pods::is_terminating(pod) && !pods::is_terminal(pod)).collect();
+    let existing: Vec<&Pod> =
+        all_pods.iter().map(AsRef::as_ref).filter(|pod| pods::is_injected(pod)).collect();
+    let existing: Vec<&Pod> =
+        existing.into_iter().filter(|pod| !pods::is_terminating(pod) && !pods::is_terminal(pod)).collect();
     // For a `minAvailable` budget, Kubernetes reports only the number of existing pods.
     let wanted = |name: &str| {
-        let own = budgets
-            .iter()
-            .find(|own| own.name_any() == name && resources::belongs_to(own.meta(), &engine.name.name))?;
-        own.spec.as_ref()?.max_unavailable.as_ref()?;
+        let managed_budget = budgets.iter().find(|managed_budget| {
+            managed_budget.name_any() == name
+                && resources::belongs_to(managed_budget.meta(), &engine.name.name)
+        })?;
+        managed_budget.spec.as_ref()?.max_unavailable.as_ref()?;
         // The status of a new or changed budget has not been computed yet.
-        let status =
-            own.status.as_ref().filter(|status| status.observed_generation == own.metadata.generation)?;
+        let status = managed_budget
+            .status
+            .as_ref()
+            .filter(|status| status.observed_generation == managed_budget.metadata.generation)?;
         usize::try_from(status.expected_pods).ok()
     };
     let of_all =
-        wanted(&labels::engine_object(&engine.name.name)).is_some_and(|wanted| there.len() >= wanted);
+        wanted(&labels::engine_object(&engine.name.name)).is_some_and(|wanted| existing.len() >= wanted);
     let is_complete = |class: &&Class| {
         let wanted = wanted(&labels::class_object(&engine.name.name, &class.name));
-        let of_class = there.iter().filter(|pod| pods::class(pod, engine) == Some(*class)).count();
+        let of_class = existing.iter().filter(|pod| pods::class(pod, engine) == Some(*class)).count();
         of_all || wanted.is_some_and(|wanted| of_class >= wanted)
     };
     engine.classes.iter().filter(is_complete).map(|class| class.name.as_str()).collect()
 }
 
 /// Whether the pod belongs to a Job or DaemonSet. A node drain skips such pods or waits for them to finish.
-fn ends(pod: &Pod) -> bool {
+fn is_job_or_daemon(pod: &Pod) -> bool {
     pods::owner(pod).is_some_and(|owner| matches!(owner.kind.as_str(), "Job" | "DaemonSet"))
 }
 
@@ -196,30 +209,30 @@ where
 
 /// Returns the `wanted` objects that are missing or out of date, and our existing objects that are no longer
 /// wanted.
-fn difference<K>(engine: &Engine, wanted: Vec<K>, there: &[Arc<K>]) -> (Vec<K>, Vec<(String, String)>)
+fn difference<K>(engine: &Engine, wanted: Vec<K>, current: &[Arc<K>]) -> (Vec<K>, Vec<(String, String)>)
 where
     K: kube::Resource<DynamicType = ()> + Serialize,
 {
     let name = |meta: &ObjectMeta| meta.name.clone().unwrap_or_default();
-    let gone = there.iter().filter(|object| {
+    let obsolete = current.iter().filter(|object| {
         resources::belongs_to(object.meta(), &engine.name.name)
             && !wanted.iter().any(|wanted| wanted.meta().name == object.meta().name)
     });
-    let gone =
-        gone.map(|object| (name(object.meta()), object.meta().uid.clone().unwrap_or_default())).collect();
+    let obsolete =
+        obsolete.map(|object| (name(object.meta()), object.meta().uid.clone().unwrap_or_default())).collect();
     let differs = |wanted: &K| {
-        let existing = there.iter().find(|object| object.meta().name == wanted.meta().name);
+        let existing = current.iter().find(|object| object.meta().name == wanted.meta().name);
         existing.is_none_or(|existing| {
             // Leave alone a user's object that has the same name but selects none of our pods.
             resources::belongs_to(existing.meta(), &engine.name.name)
                 && !resources::is_up_to_date(wanted, existing.as_ref())
         })
     };
-    (wanted.into_iter().filter(differs).collect(), gone)
+    (wanted.into_iter().filter(differs).collect(), obsolete)
 }
 
 fn other_budgets(class: &Class, others: &[String]) -> Alert {
-    let more = match others {
+    let advice = match others {
         [_] => {
             "Make sure it allows evicting one pod at a time, including an unready one \
              (unhealthyPodEvictionPolicy: AlwaysAllow)."
@@ -229,27 +242,27 @@ fn other_budgets(class: &Class, others: &[String]) -> Alert {
     Alert {
         reason: "OtherDisruptionBudget",
         message: format!(
-            "PodDisruptionBudget {} selects agents of class {}, so Decree does not create its own. {more}",
-            pods::named(others.iter().map(String::as_str)),
+            "PodDisruptionBudget {} selects agents of class {}, so Decree does not create its own. {advice}",
+            pods::format_names(others.iter().map(String::as_str)),
             class.name
         ),
     }
 }
 
-fn other_budgets_of_group(spared: usize, others: &[String]) -> Alert {
+fn other_budgets_of_group(max_unavailable: usize, others: &[String]) -> Alert {
     Alert {
         reason: "OtherDisruptionBudget",
         message: format!(
             "PodDisruptionBudget {} selects agents of this engine, so Decree does not create its own. \
              To protect the quorum, make sure exactly one budget selects all agents and allows at most \
-             {spared} to be unavailable.",
-            pods::named(others.iter().map(String::as_str)),
+             {max_unavailable} to be unavailable.",
+            pods::format_names(others.iter().map(String::as_str)),
         ),
     }
 }
 
-fn isolation_missing(class: &Class, kept: &BTreeSet<u16>, others: &[String]) -> Alert {
-    let closed: BTreeSet<u16> = kept.iter().copied().chain([class.port]).collect();
+fn isolation_missing(class: &Class, pinned: &BTreeSet<u16>, others: &[String]) -> Alert {
+    let closed: BTreeSet<u16> = pinned.iter().copied().chain([class.port]).collect();
     let closed = closed.iter().map(u16::to_string).collect::<Vec<_>>().join(" and ");
     Alert {
         reason: "IsolationMissing",
@@ -257,7 +270,7 @@ fn isolation_missing(class: &Class, kept: &BTreeSet<u16>, others: &[String]) -> 
             "NetworkPolicy {} selects agents of class {}. Decree does not add its own, because policies \
              are additive and it would open every port except {closed}. Make your policy block port \
              {closed} and allow ports {} to {}, then set replicate.isolate to false.",
-            pods::named(others.iter().map(String::as_str)),
+            pods::format_names(others.iter().map(String::as_str)),
             class.name,
             port::HEALTH,
             port::PEERS,
@@ -269,8 +282,8 @@ fn isolation_missing(class: &Class, kept: &BTreeSet<u16>, others: &[String]) -> 
 #[must_use]
 pub fn engine_of(meta: &ObjectMeta) -> Option<&String> {
     let labels = meta.labels.as_ref()?;
-    let ours = labels.get(labels::MANAGED_BY).is_some_and(|by| by == labels::FIELD_MANAGER);
-    labels.get(labels::ENGINE).filter(|_| ours)
+    let is_managed = labels.get(labels::MANAGED_BY).is_some_and(|by| by == labels::FIELD_MANAGER);
+    labels.get(labels::ENGINE).filter(|_| is_managed)
 }
 
 #[cfg(test)]
@@ -285,7 +298,7 @@ mod tests {
 
     const ONE: DisruptionAllowance = DisruptionAllowance { agents: 1, members: 3, unready: false };
 
-    fn budget_(name: &str, selector: serde_json::Value) -> Arc<PodDisruptionBudget> {
+    fn user_budget_named(name: &str, selector: serde_json::Value) -> Arc<PodDisruptionBudget> {
         let budget = json!({
             "metadata": {"name": name, "namespace": "shop", "uid": name}, "spec": {"selector": selector, "minAvailable": 1},
         });
@@ -293,56 +306,56 @@ mod tests {
     }
 
     #[test]
-    fn a_budget_for_each_class_is_made_once() {
+    fn a_class_budget_is_applied_only_if_it_is_missing() {
         let pods = [Arc::new(example("a", true))];
-        let first = guards(&engine(), &pods, &[], &[], None);
+        let first = plan(&engine(), &pods, &[], &[], None);
         assert_eq!(first.budgets.len(), 1);
         assert!(first.alerts.is_empty() && first.policies.is_empty());
-        let there = Arc::new(first.budgets[0].clone());
-        assert_eq!(guards(&engine(), &pods, &[there], &[], None), Guards::default());
+        let existing = Arc::new(first.budgets[0].clone());
+        assert_eq!(plan(&engine(), &pods, &[existing], &[], None), Guards::default());
     }
 
     #[test]
-    fn beside_a_users_own_budget_there_is_none() {
+    fn no_budget_is_created_beside_a_users_own() {
         let pods = [Arc::new(example("a", true))];
-        let ours = Arc::new(guards(&engine(), &pods, &[], &[], None).budgets[0].clone());
-        let theirs = budget_("mine", json!({"matchLabels": {"app": "opa"}}));
-        let elsewhere = budget_(
+        let managed = Arc::new(plan(&engine(), &pods, &[], &[], None).budgets[0].clone());
+        let user_budget = user_budget_named("mine", json!({"matchLabels": {"app": "opa"}}));
+        let elsewhere = user_budget_named(
             "another",
             json!({"matchExpressions": [
                 {"key": "app", "operator": "NotIn", "values": ["opa"]},
             ]}),
         );
-        let beside = guards(&engine(), &pods, &[ours, theirs.clone(), elsewhere.clone()], &[], None);
+        let beside = plan(&engine(), &pods, &[managed, user_budget.clone(), elsewhere.clone()], &[], None);
         assert!(beside.budgets.is_empty());
         assert_eq!(beside.budgets_gone[0].0, "decree-policy.opa");
         assert!(beside.alerts[0].message.contains("mine selects"), "{}", beside.alerts[0].message);
-        let several = budget_("all", json!({}));
-        let two = guards(&engine(), &pods, &[theirs, several], &[], None);
+        let several = user_budget_named("all", json!({}));
+        let two = plan(&engine(), &pods, &[user_budget, several], &[], None);
         assert!(
             two.alerts[0].message.contains("all, mine") && two.alerts[0].message.contains("Keep only one")
         );
-        assert_eq!(guards(&engine(), &pods, &[elsewhere], &[], None).budgets.len(), 1);
+        assert_eq!(plan(&engine(), &pods, &[elsewhere], &[], None).budgets.len(), 1);
     }
 
     #[test]
-    fn a_groups_agents_have_one_budget_together() {
+    fn a_group_has_one_budget_for_all_its_agents() {
         let pods = [Arc::new(example("a", true))];
-        let of_group = guards(&engine(), &pods, &[], &[], Some(ONE));
+        let of_group = plan(&engine(), &pods, &[], &[], Some(ONE));
         assert_eq!(of_group.budgets.len(), 1);
         let spec = of_group.budgets[0].spec.as_ref().unwrap();
         assert_eq!(spec.max_unavailable, Some(IntOrString::Int(1)));
         assert_eq!(spec.selector.as_ref().unwrap().match_labels.as_ref().unwrap().len(), 1);
-        let theirs = budget_("mine", json!({"matchLabels": {"app": "opa"}}));
+        let user_budget = user_budget_named("mine", json!({"matchLabels": {"app": "opa"}}));
         let none = DisruptionAllowance { agents: 0, ..ONE };
-        let beside = guards(&engine(), &pods, &[theirs], &[], Some(none));
+        let beside = plan(&engine(), &pods, &[user_budget], &[], Some(none));
         assert!(beside.budgets.is_empty() && beside.alerts[0].message.contains("at most 0"));
     }
 
     #[test]
-    fn a_groups_budget_leaves_out_a_pod_that_is_marked_as_bare() {
+    fn a_groups_budget_excludes_pods_labeled_as_uninjected() {
         let mut pod = example("a", true);
-        let budget = guards(&engine(), &[Arc::new(pod.clone())], &[], &[], Some(ONE)).budgets.remove(0);
+        let budget = plan(&engine(), &[Arc::new(pod.clone())], &[], &[], Some(ONE)).budgets.remove(0);
         let selector = budget.spec.and_then(|spec| spec.selector);
         assert!(pods::selects(selector.as_ref(), &pod));
         pod.labels_mut().insert(labels::BARE.into(), "true".into());
@@ -350,73 +363,81 @@ mod tests {
     }
 
     #[test]
-    fn a_budget_that_was_lifted_for_one_eviction_is_put_back() {
+    fn a_budget_that_was_relaxed_for_one_eviction_is_restored() {
         let pods = [Arc::new(example("a", true))];
-        let look =
-            |there: &[Arc<PodDisruptionBudget>]| guards(&engine(), &pods, there, &[], Some(ONE)).budgets;
-        let wanted = look(&[]);
-        let lifted = Arc::new(resources::budget::allowing_unready_evictions(&wanted[0]));
-        assert_eq!(look(&[lifted]), wanted);
-        assert_eq!(look(&[Arc::new(wanted[0].clone())]), []);
+        let planned_budgets =
+            |existing: &[Arc<PodDisruptionBudget>]| plan(&engine(), &pods, existing, &[], Some(ONE)).budgets;
+        let wanted = planned_budgets(&[]);
+        let relaxed = Arc::new(resources::budget::allowing_unready_evictions(&wanted[0]));
+        assert_eq!(planned_budgets(&[relaxed]), wanted);
+        assert_eq!(planned_budgets(&[Arc::new(wanted[0].clone())]), []);
     }
 
     #[test]
-    fn that_its_pods_cant_be_drained_is_said_once_their_number_is_known() {
+    fn blocked_drains_are_reported_once_the_expected_pod_count_is_known() {
         let (pods, none) = ([Arc::new(example("a", true))], Some(DisruptionAllowance { agents: 0, ..ONE }));
-        let mut budget = guards(&engine(), &pods, &[], &[], none).budgets.remove(0);
+        let mut budget = plan(&engine(), &pods, &[], &[], none).budgets.remove(0);
         let mut reasons = |expected_pods: Option<i32>| -> Vec<_> {
             let status = |expected_pods| PodDisruptionBudgetStatus { expected_pods, ..Default::default() };
             budget.status = expected_pods.map(status);
-            let told = guards(&engine(), &pods, &[Arc::new(budget.clone())], &[], none).alerts;
-            told.iter().map(|alert| alert.reason).collect()
+            let alerts = plan(&engine(), &pods, &[Arc::new(budget.clone())], &[], none).alerts;
+            alerts.iter().map(|alert| alert.reason).collect()
         };
         assert_eq!((reasons(None), reasons(Some(3))), (vec![], vec![]), "the group grows");
         assert_eq!(reasons(Some(1)), ["DrainsBlocked"]);
     }
 
     #[test]
-    fn a_class_is_complete_when_as_many_are_there_as_are_wanted() {
+    fn a_class_is_complete_when_it_has_the_expected_number_of_pods() {
         let (engine, pods) = (engine(), ["a", "b"].map(|name| Arc::new(example(name, true))));
-        for spared in [None, Some(ONE)] {
-            let mut budget = guards(&engine, &pods, &[], &[], spared).budgets.remove(0);
-            let mut complete_ = |pods: &[Arc<Pod>], wanted| {
+        for allowance in [None, Some(ONE)] {
+            let mut budget = plan(&engine, &pods, &[], &[], allowance).budgets.remove(0);
+            let mut complete_with = |pods: &[Arc<Pod>], wanted| {
                 budget.status =
                     Some(PodDisruptionBudgetStatus { expected_pods: wanted, ..Default::default() });
-                complete(&engine, pods, &[Arc::new(budget.clone())])
+                complete_classes(&engine, pods, &[Arc::new(budget.clone())])
             };
-            assert_eq!(complete_(&pods, 3), Vec::<&str>::new());
-            assert_eq!(complete_(&pods, 2), ["opa"]);
-            assert_eq!(complete_(&pods[1..], 2), Vec::<&str>::new());
+            assert_eq!(complete_with(&pods, 3), Vec::<&str>::new());
+            assert_eq!(complete_with(&pods, 2), ["opa"]);
+            assert_eq!(complete_with(&pods[1..], 2), Vec::<&str>::new());
         }
-        assert_eq!(complete(&engine, &pods, &[]), Vec::<&str>::new(), "nobody says how many");
+        assert_eq!(
+            complete_classes(&engine, &pods, &[]),
+            Vec::<&str>::new(),
+            "the expected count is unknown without a budget"
+        );
     }
 
     #[test]
-    fn a_jobs_pods_have_none_also_when_it_is_done() {
+    fn job_pods_get_no_class_budget_even_after_they_finish() {
         let mut pod = of_job("a");
-        assert!(guards(&engine(), &[Arc::new(pod.clone())], &[], &[], None).budgets.is_empty());
+        assert!(plan(&engine(), &[Arc::new(pod.clone())], &[], &[], None).budgets.is_empty());
         pod.status.get_or_insert_default().phase = Some("Succeeded".into());
-        assert!(guards(&engine(), &[Arc::new(pod)], &[], &[], None).budgets.is_empty());
+        assert!(plan(&engine(), &[Arc::new(pod)], &[], &[], None).budgets.is_empty());
     }
 
     #[test]
-    fn a_job_among_a_groups_agents_leaves_them_their_budget() {
+    fn a_job_among_a_groups_agents_switches_the_budget_to_min_available() {
         let mut pods: Vec<_> = ["a", "b", "c"].map(|name| Arc::new(example(name, true))).into();
         let number = |pods: &[Arc<Pod>]| {
-            let budget = guards(&engine(), pods, &[], &[], Some(ONE)).budgets.remove(0);
+            let budget = plan(&engine(), pods, &[], &[], Some(ONE)).budgets.remove(0);
             budget.spec.map(|spec| (spec.max_unavailable, spec.min_available))
         };
         assert_eq!(number(&pods), Some((Some(IntOrString::Int(1)), None)));
         pods.push(Arc::new(of_job("d")));
         assert_eq!(number(&pods), Some((None, Some(IntOrString::Int(3)))));
-        assert_eq!(number(&pods[3..]), Some((None, Some(IntOrString::Int(2)))), "two pods are made again");
+        assert_eq!(
+            number(&pods[3..]),
+            Some((None, Some(IntOrString::Int(2)))),
+            "two members' pods are about to be recreated"
+        );
         let mut done = of_job("d");
         done.status.get_or_insert_default().phase = Some("Succeeded".into());
         pods[3] = Arc::new(done);
         assert_eq!(
             number(&pods),
             Some((None, Some(IntOrString::Int(2)))),
-            "Kubernetes still asks whose it is"
+            "Kubernetes still looks up the finished pod's controller"
         );
     }
 
@@ -427,27 +448,27 @@ mod tests {
     }
 
     #[test]
-    fn isolation_is_asked_for_and_gives_way_to_a_policy_that_would_be_opened() {
+    fn isolation_is_applied_on_request_unless_another_policy_selects_the_pods() {
         let mut engine = engine();
         let pods = [Arc::new(example("a", true))];
         engine.classes[0].isolate = true;
-        let isolated = guards(&engine, &pods, &[], &[], None);
+        let isolated = plan(&engine, &pods, &[], &[], None);
         assert_eq!(isolated.policies.len(), 1);
-        let ours = Arc::new(isolated.policies[0].clone());
+        let managed = Arc::new(isolated.policies[0].clone());
         let deny = json!({"metadata": {"name": "deny", "namespace": "shop"}, "spec": {"podSelector": {}}});
         let deny = Arc::new(serde_json::from_value::<NetworkPolicy>(deny).unwrap());
-        let beside = guards(&engine, &pods, &[], &[ours.clone(), deny], None);
+        let beside = plan(&engine, &pods, &[], &[managed.clone(), deny], None);
         assert!(beside.policies.is_empty() && beside.policies_gone.len() == 1);
         assert!(beside.alerts[0].message.contains("NetworkPolicy deny"));
         engine.classes[0].isolate = false;
-        assert_eq!(guards(&engine, &pods, &[], &[ours], None).policies_gone[0].0, "decree-policy.opa");
+        assert_eq!(plan(&engine, &pods, &[], &[managed], None).policies_gone[0].0, "decree-policy.opa");
     }
 
     #[test]
-    fn a_port_stays_closed_while_a_pod_was_made_with_it() {
+    fn a_port_stays_blocked_while_a_pod_was_injected_with_it() {
         let mut engine = engine();
         engine.classes[0].isolate = true;
-        let made_with = |port: i32| {
+        let injected_with = |port: i32| {
             let status = json!({
                 "operator": "1", "engine": "policy", "class": "opa", "application": "opa", "container": "decree",
                 "image": "image:1", "volumes": [], "pinned": {"port": port, "container": "opa", "mode": "replicate",
@@ -457,7 +478,7 @@ mod tests {
             pod.annotations_mut().insert(labels::STATUS.into(), status.to_string());
             [Arc::new(pod)]
         };
-        let policy = |port| guards(&engine, &made_with(port), &[], &[], None).policies;
+        let policy = |port| plan(&engine, &injected_with(port), &[], &[], None).policies;
         let current = policy(engine.classes[0].port.into());
         assert_eq!(
             policy(4000),
@@ -467,7 +488,7 @@ mod tests {
         assert_eq!(policy(port::HEALTH.into()), current, "the sidecar's own port is never closed");
         let deny = json!({"metadata": {"name": "deny", "namespace": "shop"}, "spec": {"podSelector": {}}});
         let deny = Arc::new(serde_json::from_value::<NetworkPolicy>(deny).unwrap());
-        let alerts = guards(&engine, &made_with(4000), &[], &[deny], None).alerts;
+        let alerts = plan(&engine, &injected_with(4000), &[], &[deny], None).alerts;
         let both = format!("block port 4000 and {} and allow", engine.classes[0].port);
         assert!(alerts[0].message.contains(&both), "{}", alerts[0].message);
     }

@@ -16,8 +16,9 @@ use crate::admission::inject::{self, Admission};
 use crate::kubernetes::pods;
 
 /// Live pods that carry the engine label but have no sidecar.
-pub fn without_sidecar(all: &[Arc<Pod>]) -> impl Iterator<Item = &Pod> {
-    all.iter()
+pub fn without_sidecar(all_pods: &[Arc<Pod>]) -> impl Iterator<Item = &Pod> {
+    all_pods
+        .iter()
         .map(AsRef::as_ref)
         .filter(|pod| !pods::is_terminating(pod) && !pods::is_terminal(pod) && !pods::is_injected(pod))
 }
@@ -26,26 +27,26 @@ pub fn without_sidecar(all: &[Arc<Pod>]) -> impl Iterator<Item = &Pod> {
 ///
 /// Each owner gets one eviction. It gets another only after a pod it has created since then is ready with a
 /// sidecar, so an owner whose pods are never injected is tried just once.
-pub fn replaceable<'a>(all: &'a [Arc<Pod>], memory: &EvictionHistory) -> Vec<&'a Pod> {
-    let hopeful = |pod: &&Pod| {
+pub fn replaceable<'a>(all_pods: &'a [Arc<Pod>], history: &EvictionHistory) -> Vec<&'a Pod> {
+    let is_worth_evicting = |pod: &&Pod| {
         let Some(owner) = pods::owner(pod) else { return false };
-        let Some(before) = memory.bare_evicted(&owner.uid) else { return true };
-        all.iter().any(|other| {
-            let of_owner = pods::owner(other).is_some_and(|of| of.uid == owner.uid);
-            let made_since = other.uid().is_some_and(|uid| !before.contains(&uid));
-            of_owner && made_since && pods::is_ready(other)
+        let Some(before) = history.pods_at_uninjected_eviction(&owner.uid) else { return true };
+        all_pods.iter().any(|other| {
+            let of_owner = pods::owner(other).is_some_and(|other_owner| other_owner.uid == owner.uid);
+            let is_newer = other.uid().is_some_and(|uid| !before.contains(&uid));
+            of_owner && is_newer && pods::is_ready(other)
         })
     };
-    without_sidecar(all).filter(hopeful).collect()
+    without_sidecar(all_pods).filter(is_worth_evicting).collect()
 }
 
 /// Checks that the webhook would admit a replacement for this pod. An already injected pod passes.
 ///
 /// # Errors
 /// Returns a user-facing reason if the replacement would be rejected or left uninjected.
-pub fn would_be_injected(pod: &Pod, engine: &DecisionEngine, installed: &Sidecar) -> Result<(), String> {
+pub fn would_be_injected(pod: &Pod, engine: &DecisionEngine, defaults: &Sidecar) -> Result<(), String> {
     let namespace = pod.namespace().unwrap_or_default();
-    match inject::admit(&as_submitted(pod), &namespace, &[engine], installed) {
+    match inject::admit(&as_submitted(pod), &namespace, &[engine], defaults) {
         Admission::Injected { .. }
         | Admission::Amended { .. }
         | Admission::Unchanged(Skip::AlreadyInjected) => Ok(()),
@@ -89,17 +90,17 @@ mod tests {
     }
 
     #[test]
-    fn an_owner_is_tried_once_and_again_when_that_helped() {
-        let mut memory = EvictionHistory::default();
-        let all = [pod("a", false), pod("b", false), pod("c", true)];
-        assert_eq!(without_sidecar(&all).count(), 2);
-        assert_eq!(names(&replaceable(&all, &memory)), ["a", "b"]);
-        memory.tried("owner", all.iter().filter_map(|pod| pod.uid()).collect());
-        assert!(replaceable(&all[1..], &memory).is_empty(), "c had its sidecar before");
-        let in_vain = [pod("d", false), pod("b", false), pod("c", true)];
-        assert!(replaceable(&in_vain, &memory).is_empty());
-        let helped = [pod("d", true), pod("b", false)];
-        assert_eq!(names(&replaceable(&helped, &memory)), ["b"]);
+    fn an_owner_gets_another_eviction_only_after_a_replacement_was_injected() {
+        let mut history = EvictionHistory::default();
+        let all_pods = [pod("a", false), pod("b", false), pod("c", true)];
+        assert_eq!(without_sidecar(&all_pods).count(), 2);
+        assert_eq!(names(&replaceable(&all_pods, &history)), ["a", "b"]);
+        history.record_uninjected_eviction("owner", all_pods.iter().filter_map(|pod| pod.uid()).collect());
+        assert!(replaceable(&all_pods[1..], &history).is_empty(), "c had its sidecar before");
+        let still_uninjected = [pod("d", false), pod("b", false), pod("c", true)];
+        assert!(replaceable(&still_uninjected, &history).is_empty());
+        let injected = [pod("d", true), pod("b", false)];
+        assert_eq!(names(&replaceable(&injected, &history)), ["b"]);
     }
 
     fn engine() -> DecisionEngine {
@@ -115,32 +116,32 @@ mod tests {
     }
 
     #[test]
-    fn what_injection_would_refuse_or_pass_over_stays_with_the_reason() {
-        let judged = |change: &dyn Fn(&mut Pod)| {
+    fn a_pod_whose_replacement_would_be_rejected_or_skipped_is_kept_with_the_reason() {
+        let check = |change: &dyn Fn(&mut Pod)| {
             let mut pod = pod("a", false).as_ref().clone();
             pod.spec.as_mut().unwrap().containers[0].ports = None;
             change(&mut pod);
             would_be_injected(&pod, &engine(), &Sidecar::new("sidecar:1"))
         };
-        assert_eq!(judged(&|_| {}), Ok(()));
-        let ran = judged(&|pod| pod.spec.as_mut().unwrap().node_name = Some("node1".into()));
+        assert_eq!(check(&|_| {}), Ok(()));
+        let ran = check(&|pod| pod.spec.as_mut().unwrap().node_name = Some("node1".into()));
         assert_eq!(ran, Ok(()), "the assigned node is not part of the template");
-        let host = judged(&|pod| pod.spec.as_mut().unwrap().host_network = Some(true)).unwrap_err();
+        let host = check(&|pod| pod.spec.as_mut().unwrap().host_network = Some(true)).unwrap_err();
         assert!(host.contains("would be rejected") && host.contains("hostNetwork"), "{host}");
-        let unlabelled = judged(&|pod| pod.metadata.labels = None).unwrap_err();
+        let unlabelled = check(&|pod| pod.metadata.labels = None).unwrap_err();
         assert!(unlabelled.contains("injection skips this pod"), "{unlabelled}");
 
         let named = |pod: &mut Pod| pod.spec.as_mut().unwrap().containers[0].name = "decree".into();
-        assert!(judged(&named).unwrap_err().contains("would be rejected"));
+        assert!(check(&named).unwrap_err().contains("would be rejected"));
         let agent = pod("a", true);
         let lost_its_annotation = would_be_injected(&agent, &engine(), &Sidecar::new("sidecar:1"));
         assert_eq!(lost_its_annotation, Ok(()), "its template has no sidecar");
     }
 
     #[test]
-    fn a_pod_that_nobody_owns_stays() {
-        let mut lone = pod("a", false).as_ref().clone();
-        lone.metadata.owner_references = None;
-        assert!(replaceable(&[Arc::new(lone)], &EvictionHistory::default()).is_empty());
+    fn an_ownerless_pod_is_not_replaceable() {
+        let mut ownerless = pod("a", false).as_ref().clone();
+        ownerless.metadata.owner_references = None;
+        assert!(replaceable(&[Arc::new(ownerless)], &EvictionHistory::default()).is_empty());
     }
 }

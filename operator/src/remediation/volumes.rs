@@ -10,50 +10,48 @@ use crate::remediation::detector::suspect::{AgentView, Liveness, View};
 /// Returns a warning for each of the two states that a live agent reports.
 #[must_use]
 pub fn volume_warnings(view: &View) -> Vec<Alert> {
-    let nearly = agents_reporting(view, reason::VOLUME_NEARLY_FULL).map(|who| Alert {
+    let nearly = agents_reporting(view, reason::VOLUME_NEARLY_FULL).map(|agents| Alert {
         reason: reason::VOLUME_NEARLY_FULL,
-        message: format!("The log volume is nearly full: {who}"),
+        message: format!("The log volume is nearly full: {agents}"),
     });
-    let full = agents_reporting(view, reason::VOLUME_FULL).map(|who| Alert {
+    let full = agents_reporting(view, reason::VOLUME_FULL).map(|agents| Alert {
         reason: reason::VOLUME_FULL,
-        message: format!("The log volume is full, and ordering stops while the leader is affected: {who}"),
+        message: format!("The log volume is full, and ordering stops while the leader is affected: {agents}"),
     });
     nearly.into_iter().chain(full).collect()
 }
 
 /// Lists the live agents that report `reason`, each with its message.
 fn agents_reporting(view: &View, reason: &str) -> Option<String> {
-    let says = |agent: &AgentView| {
+    let describe = |agent: &AgentView| {
         let troubles = agent.heartbeat.as_ref().map(|heartbeat| heartbeat.troubles.as_slice());
-        let is_it = |trouble: &&Trouble| trouble.reason == reason;
-        let said = troubles.unwrap_or_default().iter().find(is_it)?;
-        Some(format!("{} ({})", agent.pod, said.message))
+        let has_reason = |trouble: &&Trouble| trouble.reason == reason;
+        let reported = troubles.unwrap_or_default().iter().find(has_reason)?;
+        Some(format!("{} ({})", agent.pod, reported.message))
     };
     let live = view.agents.values().filter(|agent| agent.liveness == Liveness::Live);
-    let who: Vec<String> = live.filter_map(says).collect();
-    (!who.is_empty()).then(|| pods::named(who.iter().map(String::as_str)))
+    let agents: Vec<String> = live.filter_map(describe).collect();
+    (!agents.is_empty()).then(|| pods::format_names(agents.iter().map(String::as_str)))
 }
 
 #[cfg(test)]
 mod tests {
     use decree_wire::heartbeat::Heartbeat;
-    use serde_json::json;
 
     use super::*;
+    use crate::remediation::detector::suspect::example;
 
     fn agent(pod: &str, liveness: Liveness, reason: &str) -> (String, AgentView) {
-        let heartbeat = json!({
-            "level": 1, "pod": pod, "uid": pod, "class": "opa", "sequence": 1, "version": 1, "state": "Running",
-            "ready": true, "troubles": [{"reason": reason, "message": "96 MiB left"}],
-        });
-        let heartbeat: Heartbeat = serde_json::from_value(heartbeat).unwrap();
-        let (class, lasting) = ("opa".to_owned(), vec![]);
-        let view = AgentView { pod: pod.to_owned(), class, liveness, heartbeat: Some(heartbeat), lasting };
+        let troubles = vec![Trouble { reason: reason.into(), message: "96 MiB left".into() }];
+        let heartbeat = Heartbeat { troubles, ..example(pod) };
+        let class = "opa".to_owned();
+        let view =
+            AgentView { pod: pod.to_owned(), class, liveness, heartbeat: Some(heartbeat), lasting: vec![] };
         (pod.to_owned(), view)
     }
 
     #[test]
-    fn those_that_are_heard_now_are_named_with_what_they_say() {
+    fn live_agents_with_full_volumes_are_listed_with_their_messages() {
         let agents = [
             agent("opa-0", Liveness::Live, reason::VOLUME_NEARLY_FULL),
             agent("opa-1", Liveness::Live, "Another"),

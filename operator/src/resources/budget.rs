@@ -21,12 +21,12 @@ const ALWAYS: &str = "AlwaysAllow";
 /// See [`of_group`] for `pods`.
 #[must_use]
 pub fn of_class(engine: &Engine, class: &Class, pods: Option<usize>) -> PodDisruptionBudget {
-    let stay = pods.map(|pods| number(pods.saturating_sub(1)));
+    let min_available = pods.map(|pods| number(pods.saturating_sub(1)));
     PodDisruptionBudget {
         metadata: metadata(engine, &labels::class_object(&engine.name.name, &class.name)),
         spec: Some(PodDisruptionBudgetSpec {
-            max_unavailable: stay.is_none().then_some(IntOrString::Int(1)),
-            min_available: stay,
+            max_unavailable: min_available.is_none().then_some(IntOrString::Int(1)),
+            min_available,
             selector: Some(selector(engine, class)),
             unhealthy_pod_eviction_policy: Some(ALWAYS.to_owned()),
         }),
@@ -40,12 +40,12 @@ pub fn of_class(engine: &Engine, class: &Class, pods: Option<usize>) -> PodDisru
 /// `pods` is the current pod count, given if Kubernetes cannot determine the expected count. The budget must
 /// then use `minAvailable`.
 #[must_use]
-pub fn of_group(engine: &Engine, spared: DisruptionAllowance, pods: Option<usize>) -> PodDisruptionBudget {
+pub fn of_group(engine: &Engine, allowance: DisruptionAllowance, pods: Option<usize>) -> PodDisruptionBudget {
     // Also count members whose pods are about to be recreated.
-    let stay = pods.map(|pods| number(pods.max(spared.members).saturating_sub(spared.agents)));
-    let unready = if spared.unready { ALWAYS } else { "IfHealthyBudget" };
+    let min_available = pods.map(|pods| number(pods.max(allowance.members).saturating_sub(allowance.agents)));
+    let unready = if allowance.unready { ALWAYS } else { "IfHealthyBudget" };
     let label = (labels::ENGINE.to_owned(), engine.name.name.clone());
-    let not_bare = LabelSelectorRequirement {
+    let not_uninjected = LabelSelectorRequirement {
         key: labels::BARE.to_owned(),
         operator: "DoesNotExist".to_owned(),
         values: None,
@@ -53,11 +53,11 @@ pub fn of_group(engine: &Engine, spared: DisruptionAllowance, pods: Option<usize
     PodDisruptionBudget {
         metadata: metadata(engine, &labels::engine_object(&engine.name.name)),
         spec: Some(PodDisruptionBudgetSpec {
-            max_unavailable: stay.is_none().then(|| number(spared.agents)),
-            min_available: stay,
+            max_unavailable: min_available.is_none().then(|| number(allowance.agents)),
+            min_available,
             selector: Some(LabelSelector {
                 match_labels: Some(BTreeMap::from([label])),
-                match_expressions: Some(vec![not_bare]),
+                match_expressions: Some(vec![not_uninjected]),
             }),
             unhealthy_pod_eviction_policy: Some(unready.to_owned()),
         }),
@@ -72,7 +72,7 @@ fn number(number: usize) -> IntOrString {
 /// A copy of `budget` that always allows evicting unready pods. Kubernetes reads the policy on each eviction.
 #[must_use]
 pub fn allowing_unready_evictions(budget: &PodDisruptionBudget) -> PodDisruptionBudget {
-    let mut lifted = budget.clone();
-    lifted.spec.get_or_insert_default().unhealthy_pod_eviction_policy = Some(ALWAYS.to_owned());
-    lifted
+    let mut relaxed = budget.clone();
+    relaxed.spec.get_or_insert_default().unhealthy_pod_eviction_policy = Some(ALWAYS.to_owned());
+    relaxed
 }

@@ -53,11 +53,11 @@ mod tests {
 
     fn read(yaml: &str) -> Vec<Value> {
         let documents = serde_yaml::Deserializer::from_str(yaml);
-        documents.map(|one| serde::Deserialize::deserialize(one).unwrap()).collect()
+        documents.map(|document| serde::Deserialize::deserialize(document).unwrap()).collect()
     }
 
     #[test]
-    fn the_yaml_is_the_same_at_each_call_and_readable() {
+    fn the_crd_yaml_is_deterministic_and_parses() {
         let first = super::yaml().unwrap();
         assert_eq!(first, super::yaml().unwrap());
         let crds = read(&first);

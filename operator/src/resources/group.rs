@@ -56,7 +56,7 @@ mod tests {
     use crate::model::spec::{Backend, example};
 
     #[test]
-    fn a_sidecar_can_read_it_before_the_group_has_begun() {
+    fn the_group_configuration_round_trips_without_a_genesis() {
         let mut engine = example();
         engine.order = Backend::Group("policy".into());
         let spec = ConsensusGroupSpec::default();

@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn every_port_but_the_applications() {
+    fn every_port_except_the_applications_is_allowed() {
         let engine = example();
         for (port, old) in [(1, 1), (2, 1), (8181, 65535), (65534, 65533), (65535, 65534), (8181, 8180)] {
             let class = Class { port, ..engine.classes[0].clone() };

@@ -29,57 +29,60 @@ const MAX_LIVE_PODS: usize = 3000;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CertifiedPods {
     /// Live pods.
-    there: BTreeSet<String>,
+    #[serde(rename = "there")]
+    live: BTreeSet<String>,
     /// Deleted or finished pods, with the Unix time in seconds at which that was noticed.
-    gone: BTreeMap<String, i64>,
+    #[serde(rename = "gone")]
+    deleted: BTreeMap<String, i64>,
 }
 
 impl CertifiedPods {
     /// Reads the Secret's annotation. The result is empty if it is missing or invalid.
     #[must_use]
-    pub fn remembered(secret: Option<&Secret>) -> Self {
+    pub fn from_secret(secret: Option<&Secret>) -> Self {
         let text = secret.and_then(|secret| secret.annotations().get(labels::CERTIFIED));
         text.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
     }
 
-    /// Whether a recorded live pod is absent from `all`. Confirm that before recording it: the watch cache
+    /// Whether a recorded live pod is absent from `all_pods`. Confirm that before recording it: the watch cache
     /// may be stale, and peers reject pods listed as deleted.
     #[must_use]
-    pub fn misses(&self, all: &[Arc<Pod>]) -> bool {
-        let there: BTreeSet<String> = all.iter().filter_map(|pod| pod.uid()).collect();
-        !self.there.is_subset(&there)
+    pub fn has_missing(&self, all_pods: &[Arc<Pod>]) -> bool {
+        let live: BTreeSet<String> = all_pods.iter().filter_map(|pod| pod.uid()).collect();
+        !self.live.is_subset(&live)
     }
 
-    /// The updated record, given that `all` are the current pods.
+    /// The updated record, given that `all_pods` are the current pods.
     #[must_use]
-    pub fn after(self, all: &[Arc<Pod>], now: Timestamp) -> Self {
+    pub fn updated(self, all_pods: &[Arc<Pod>], now: Timestamp) -> Self {
         let now = now.as_second();
-        let living = all.iter().filter(|pod| pods::is_injected(pod) && !pods::is_terminal(pod));
-        let there: BTreeSet<String> = living.filter_map(|pod| pod.uid()).collect();
+        let certified = all_pods.iter().filter(|pod| pods::is_injected(pod) && !pods::is_terminal(pod));
+        let live: BTreeSet<String> = certified.filter_map(|pod| pod.uid()).collect();
         let since = |uid: String| (uid, now);
-        let mut gone: BTreeMap<String, i64> = self.there.into_iter().map(since).chain(self.gone).collect();
+        let mut deleted: BTreeMap<String, i64> =
+            self.live.into_iter().map(since).chain(self.deleted).collect();
         let limit = i64::try_from(RETENTION.as_secs()).unwrap_or(i64::MAX);
         // UIDs are never reused, so a pod that reappears was only missing from a stale list.
-        gone.retain(|uid, since| !there.contains(uid) && now.saturating_sub(*since) < limit);
-        let mut newest: Vec<(i64, String)> = gone.into_iter().map(|(uid, since)| (since, uid)).collect();
+        deleted.retain(|uid, since| !live.contains(uid) && now.saturating_sub(*since) < limit);
+        let mut newest: Vec<(i64, String)> = deleted.into_iter().map(|(uid, since)| (since, uid)).collect();
         newest.sort_unstable_by(|a, b| b.cmp(a));
         newest.truncate(MAX_DELETED_PODS);
         Self {
-            there: there.into_iter().take(MAX_LIVE_PODS).collect(),
-            gone: newest.into_iter().map(|(since, uid)| (uid, since)).collect(),
+            live: live.into_iter().take(MAX_LIVE_PODS).collect(),
+            deleted: newest.into_iter().map(|(since, uid)| (uid, since)).collect(),
         }
     }
 
     /// The UIDs that peers must reject.
     #[must_use]
-    pub fn gone(&self) -> Vec<String> {
-        self.gone.keys().cloned().collect()
+    pub fn revoked(&self) -> Vec<String> {
+        self.deleted.keys().cloned().collect()
     }
 
     /// The annotation value, or `None` if the record is empty.
     #[must_use]
     pub fn text(&self) -> Option<String> {
-        let is_empty = self.there.is_empty() && self.gone.is_empty();
+        let is_empty = self.live.is_empty() && self.deleted.is_empty();
         (!is_empty).then(|| serde_json::to_string(self).expect("the pod record always serializes to JSON"))
     }
 }
@@ -95,7 +98,7 @@ mod tests {
         Timestamp::from_second(second).unwrap()
     }
 
-    fn pods_(names: &[&str]) -> Vec<Arc<Pod>> {
+    fn pods_named(names: &[&str]) -> Vec<Arc<Pod>> {
         names.iter().map(|name| Arc::new(example(name, true))).collect()
     }
 
@@ -103,47 +106,51 @@ mod tests {
     fn read(pods: &CertifiedPods) -> CertifiedPods {
         let mut secret = Secret::default();
         secret.annotations_mut().extend(pods.text().map(|text| (labels::CERTIFIED.to_owned(), text)));
-        CertifiedPods::remembered(Some(&secret))
+        CertifiedPods::from_secret(Some(&secret))
     }
 
     #[test]
-    fn who_went_while_nobody_looked_is_refused_as_long_as_its_certificate_may_be_valid() {
-        let seen = CertifiedPods::default().after(&pods_(&["a", "b"]), at(0));
-        assert!(seen.gone().is_empty());
-        assert!(seen.misses(&pods_(&["b", "c"])) && !seen.misses(&pods_(&["a", "b", "c"])));
-        let later = read(&seen).after(&pods_(&["b", "c"]), at(HOUR));
-        assert_eq!(later.gone(), ["uid-a"]);
+    fn a_deleted_pod_is_revoked_while_its_certificate_may_be_valid() {
+        let record = CertifiedPods::default().updated(&pods_named(&["a", "b"]), at(0));
+        assert!(record.revoked().is_empty());
+        assert!(
+            record.has_missing(&pods_named(&["b", "c"]))
+                && !record.has_missing(&pods_named(&["a", "b", "c"]))
+        );
+        let later = read(&record).updated(&pods_named(&["b", "c"]), at(HOUR));
+        assert_eq!(later.revoked(), ["uid-a"]);
         assert_eq!(read(&later), later);
-        let still = read(&later).after(&pods_(&["b", "c"]), at(HOUR * 26));
-        assert_eq!(still.gone(), ["uid-a"]);
-        let over = read(&still).after(&pods_(&["b", "c"]), at(HOUR * 27));
-        assert!(over.gone().is_empty());
-        assert_eq!(CertifiedPods::default().after(&[], at(0)).text(), None);
+        let still = read(&later).updated(&pods_named(&["b", "c"]), at(HOUR * 26));
+        assert_eq!(still.revoked(), ["uid-a"]);
+        let expired = read(&still).updated(&pods_named(&["b", "c"]), at(HOUR * 27));
+        assert!(expired.revoked().is_empty());
+        assert_eq!(CertifiedPods::default().updated(&[], at(0)).text(), None);
     }
 
     #[test]
-    fn who_has_ended_is_gone_and_who_is_back_was_never_away() {
-        let mut ended = example("a", false);
-        ended.status.as_mut().unwrap().phase = Some("Failed".into());
-        let seen = CertifiedPods::default().after(&pods_(&["a", "b"]), at(0));
-        let ended = seen.clone().after(&[Arc::new(ended), Arc::new(example("b", true))], at(1));
-        assert_eq!(ended.gone(), ["uid-a"]);
-        assert!(ended.after(&pods_(&["a", "b"]), at(2)).gone().is_empty());
-        let mut bare = example("c", true);
-        bare.spec.as_mut().unwrap().init_containers = None;
-        let bare = CertifiedPods::default().after(&[Arc::new(bare)], at(0));
-        assert_eq!(bare, CertifiedPods::default(), "it never had a certificate");
+    fn a_finished_pod_is_revoked_and_one_that_reappears_is_not() {
+        let mut finished = example("a", false);
+        finished.status.as_mut().unwrap().phase = Some("Failed".into());
+        let record = CertifiedPods::default().updated(&pods_named(&["a", "b"]), at(0));
+        let finished = record.clone().updated(&[Arc::new(finished), Arc::new(example("b", true))], at(1));
+        assert_eq!(finished.revoked(), ["uid-a"]);
+        assert!(finished.updated(&pods_named(&["a", "b"]), at(2)).revoked().is_empty());
+        let mut uninjected = example("c", true);
+        uninjected.spec.as_mut().unwrap().init_containers = None;
+        let uninjected = CertifiedPods::default().updated(&[Arc::new(uninjected)], at(0));
+        assert_eq!(uninjected, CertifiedPods::default(), "it never had a certificate");
     }
 
     #[test]
-    fn of_very_many_the_last_are_remembered() {
-        let mut seen = CertifiedPods::default();
+    fn only_the_most_recently_deleted_pods_are_kept() {
+        let mut record = CertifiedPods::default();
         for second in 0..3 {
             let names: Vec<String> = (0..600).map(|n| format!("{second}-{n}")).collect();
-            seen = seen.after(&pods_(&names.iter().map(String::as_str).collect::<Vec<_>>()), at(second));
+            record = record
+                .updated(&pods_named(&names.iter().map(String::as_str).collect::<Vec<_>>()), at(second));
         }
-        let gone = seen.after(&[], at(3)).gone();
-        assert_eq!(gone.len(), MAX_DELETED_PODS);
-        assert!(gone.contains(&"uid-2-0".to_owned()) && !gone.contains(&"uid-0-0".to_owned()));
+        let deleted = record.updated(&[], at(3)).revoked();
+        assert_eq!(deleted.len(), MAX_DELETED_PODS);
+        assert!(deleted.contains(&"uid-2-0".to_owned()) && !deleted.contains(&"uid-0-0".to_owned()));
     }
 }

@@ -50,8 +50,8 @@ struct SkipsSection {
 pub fn skips(engine: &str, secret: Option<&Secret>) -> Skips {
     let secret = secret.filter(|secret| belongs_to(&secret.metadata, engine));
     let document = secret.and_then(|secret| secret.data.as_ref()?.get(FILE));
-    let told = document.and_then(|document| serde_json::from_slice::<SkipsSection>(&document.0).ok());
-    told.unwrap_or_default().skips
+    let section = document.and_then(|document| serde_json::from_slice::<SkipsSection>(&document.0).ok());
+    section.unwrap_or_default().skips
 }
 
 #[cfg(test)]
@@ -61,7 +61,7 @@ mod tests {
     use crate::model::spec::example;
 
     #[test]
-    fn a_sidecar_can_read_it_before_and_after_the_topic_is_there() {
+    fn the_configuration_round_trips_with_and_without_a_topic_id() {
         for id in [None, Some("abc")] {
             let written = render(&example(), "cluster", Log::Topic(id.map(str::to_owned)));
             let secret = secret(&example(), &written, &Data::new()).unwrap();

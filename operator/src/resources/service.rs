@@ -42,7 +42,7 @@ mod tests {
     use crate::resources::is_up_to_date;
 
     #[test]
-    fn it_leads_to_the_sidecars_of_its_class() {
+    fn the_service_selects_the_class_and_targets_the_proxy_port() {
         let engine = example();
         let service = service(&engine, &engine.classes[0]).unwrap();
         let spec = service.spec.unwrap();
@@ -53,7 +53,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_api_server_fills_in_is_no_difference() {
+    fn fields_defaulted_by_the_api_server_are_not_drift() {
         let engine = example();
         let desired = service(&engine, &engine.classes[0]).unwrap();
         let mut existing = desired.clone();

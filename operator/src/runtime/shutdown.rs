@@ -28,12 +28,12 @@ pub enum Error {
 }
 
 /// A task's name and result.
-pub(super) type Ended = (&'static str, Result<(), Box<dyn std::error::Error + Send + Sync>>);
+pub(super) type TaskExit = (&'static str, Result<(), Box<dyn std::error::Error + Send + Sync>>);
 
 /// How long shutdown waits for tasks to finish.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long the listeners stay open after shutdown begins. Nodes keep routing admission requests here until
-/// the endpoint's removal reaches them, and an unanswered request rejects a labeled pod.
+/// the endpoint's removal reaches them, and a failed request rejects a labeled pod.
 const DRAIN_DELAY: Duration = Duration::from_secs(5);
 
 /// The cancellation tokens for each shutdown phase.
@@ -61,39 +61,39 @@ impl ShutdownTokens {
 /// # Errors
 /// Fails if a task exits before shutdown.
 pub(super) async fn supervise(
-    mut tasks: JoinSet<Ended>,
-    mut listeners: JoinSet<Ended>,
-    ends: ShutdownTokens,
+    mut tasks: JoinSet<TaskExit>,
+    mut listeners: JoinSet<TaskExit>,
+    tokens: ShutdownTokens,
 ) -> Result<(), Error> {
-    let ShutdownTokens { stop, release, close } = ends;
+    let ShutdownTokens { stop, release, close } = tokens;
     let first = tokio::select! {
         biased;
         () = stop.cancelled() => Ok(()),
-        ended = tasks.join_next() => Err(exit_error(ended)),
-        ended = listeners.join_next() => Err(exit_error(ended)),
+        exit = tasks.join_next() => Err(exit_error(exit)),
+        exit = listeners.join_next() => Err(exit_error(exit)),
     };
     stop.cancel();
-    let written = async {
+    let stop_writers = async {
         while tasks.len() > 1 && tasks.join_next().await.is_some() {}
         release.cancel();
         while tasks.join_next().await.is_some() {}
     };
-    let answered = async {
+    let drain_listeners = async {
         if first.is_ok() {
             sleep(DRAIN_DELAY).await;
         }
         close.cancel();
         while listeners.join_next().await.is_some() {}
     };
-    if timeout(SHUTDOWN_TIMEOUT, async { tokio::join!(written, answered) }).await.is_err() {
+    if timeout(SHUTDOWN_TIMEOUT, async { tokio::join!(stop_writers, drain_listeners) }).await.is_err() {
         // If a writer is still running, the Lease is not released, so that no other replica takes over early.
         tracing::warn!("some tasks did not stop within {SHUTDOWN_TIMEOUT:?}");
     }
     first
 }
 
-fn exit_error(ended: Option<Result<Ended, JoinError>>) -> Error {
-    match ended {
+fn exit_error(exit: Option<Result<TaskExit, JoinError>>) -> Error {
+    match exit {
         Some(Ok((task, Ok(())))) => Error::Ended(task),
         Some(Ok((task, Err(source)))) => Error::Task { task, source },
         Some(Err(error)) => Error::Task { task: "unknown", source: error.into() },
@@ -108,41 +108,41 @@ mod tests {
     use super::*;
 
     /// Two tasks and a listener that exit when cancelled. The writer takes one second to do so.
-    fn running(ends: &ShutdownTokens) -> [JoinSet<Ended>; 2] {
-        let told = |token: CancellationToken, later| async move {
+    fn running(tokens: &ShutdownTokens) -> [JoinSet<TaskExit>; 2] {
+        let task = |token: CancellationToken, delay| async move {
             token.cancelled().await;
-            sleep(Duration::from_secs(later)).await;
-            ("told", Ok(()))
+            sleep(Duration::from_secs(delay)).await;
+            ("task", Ok(()))
         };
         let [mut tasks, mut listeners] = [JoinSet::new(), JoinSet::new()];
-        tasks.spawn(told(ends.stop.clone(), 1));
-        tasks.spawn(told(ends.release.clone(), 0));
-        listeners.spawn(told(ends.close.clone(), 0));
+        tasks.spawn(task(tokens.stop.clone(), 1));
+        tasks.spawn(task(tokens.release.clone(), 0));
+        listeners.spawn(task(tokens.close.clone(), 0));
         [tasks, listeners]
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_lease_goes_at_once_and_the_doors_stay_open_until_nobody_comes() {
-        let ends = ShutdownTokens::new(CancellationToken::new());
-        let [tasks, listeners] = running(&ends);
-        let ended = tokio::spawn(supervise(tasks, listeners, ends.clone()));
-        let begun = Instant::now();
-        ends.stop.cancel();
-        ends.release.cancelled().await;
-        assert_eq!(begun.elapsed(), Duration::from_secs(1));
-        assert!(!ends.close.is_cancelled());
-        ended.await.unwrap().unwrap();
-        assert_eq!(begun.elapsed(), DRAIN_DELAY);
+    async fn the_lease_is_released_after_the_writers_stop_and_listeners_close_after_the_drain_delay() {
+        let tokens = ShutdownTokens::new(CancellationToken::new());
+        let [tasks, listeners] = running(&tokens);
+        let supervisor = tokio::spawn(supervise(tasks, listeners, tokens.clone()));
+        let started = Instant::now();
+        tokens.stop.cancel();
+        tokens.release.cancelled().await;
+        assert_eq!(started.elapsed(), Duration::from_secs(1));
+        assert!(!tokens.close.is_cancelled());
+        supervisor.await.unwrap().unwrap();
+        assert_eq!(started.elapsed(), DRAIN_DELAY);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_task_that_ends_early_ends_all_without_a_farewell() {
-        let ends = ShutdownTokens::new(CancellationToken::new());
-        let [mut tasks, listeners] = running(&ends);
+    async fn an_early_task_exit_shuts_down_without_the_drain_delay() {
+        let tokens = ShutdownTokens::new(CancellationToken::new());
+        let [mut tasks, listeners] = running(&tokens);
         tasks.spawn(async { ("early", Ok(())) });
-        let begun = Instant::now();
-        let error = supervise(tasks, listeners, ends).await.unwrap_err();
+        let started = Instant::now();
+        let error = supervise(tasks, listeners, tokens).await.unwrap_err();
         assert!(matches!(error, Error::Ended("early")), "{error}");
-        assert_eq!(begun.elapsed(), Duration::from_secs(1));
+        assert_eq!(started.elapsed(), Duration::from_secs(1));
     }
 }

@@ -50,10 +50,10 @@ pub enum Error {
 pub async fn uninstall(config: Config) -> Result<(), Error> {
     let work = async {
         let client = Client::try_default().await?;
-        let unled = async |duration| {
+        let hold_lease = async |duration| {
             lease::seize(client.clone(), &config.operator_namespace, &config.lease, duration).await
         };
-        unled(UNINSTALL_TIMEOUT).await?;
+        hold_lease(UNINSTALL_TIMEOUT).await?;
         // The previous leader may have just renewed and then lost its connection. Wait out its deadline.
         tokio::time::sleep(lease::RENEW_DEADLINE).await;
         let engines = match &config.namespace {
@@ -64,7 +64,9 @@ pub async fn uninstall(config: Config) -> Result<(), Error> {
         loop {
             let listed: kube::core::ObjectList<DecisionEngine> = match engines.list(&page).await {
                 // The CRD is already deleted, so no engines remain.
-                Err(kube::Error::Api(status)) if status.code == 404 => return Ok(unled(LEASE_HOLD).await?),
+                Err(kube::Error::Api(status)) if status.code == 404 => {
+                    return Ok(hold_lease(LEASE_HOLD).await?);
+                }
                 listed => listed?,
             };
             for engine in &listed.items {
@@ -72,7 +74,7 @@ pub async fn uninstall(config: Config) -> Result<(), Error> {
             }
             match listed.metadata.continue_.filter(|token| !token.is_empty()) {
                 Some(token) => page = page.continue_token(&token),
-                None => return Ok(unled(LEASE_HOLD).await?),
+                None => return Ok(hold_lease(LEASE_HOLD).await?),
             }
         }
     };

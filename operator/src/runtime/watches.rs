@@ -38,21 +38,21 @@ pub(super) struct Watches {
 }
 
 impl Watches {
-    /// Splits off the group watch. The engine and pod watches also send each affected group to `touch`.
-    pub(super) fn divided(
+    /// Splits off the group watch. The engine and pod watches also send each affected group to `group_trigger`.
+    pub(super) fn split(
         self,
         engines: &Store<DecisionEngine>,
-        touch: &mpsc::Sender<GroupName>,
+        group_trigger: &mpsc::Sender<GroupName>,
     ) -> (Watch<ConsensusGroup>, EngineWatches) {
         let Self { engines: (store, stream), groups, pods: (pods, changes), services, budgets, policies } =
             self;
-        let (touched, known) = (touch.clone(), engines.clone());
+        let (trigger, engine_store) = (group_trigger.clone(), engines.clone());
         let changes = changes.inspect(move |pod| {
-            let engine = pod.as_ref().ok().and_then(|pod| known.get(&engine_of(pod.clone())?));
-            queue_group(engine.as_deref(), &touched);
+            let engine = pod.as_ref().ok().and_then(|pod| engine_store.get(&engine_of(pod.clone())?));
+            queue_group(engine.as_deref(), &trigger);
         });
-        let touched = touch.clone();
-        let stream = stream.inspect(move |engine| queue_group(engine.as_ref().ok(), &touched));
+        let trigger = group_trigger.clone();
+        let stream = stream.inspect(move |engine| queue_group(engine.as_ref().ok(), &trigger));
         let rest = EngineWatches {
             engines: (store, stream.boxed()),
             pods: (pods, changes.boxed()),
@@ -75,32 +75,32 @@ pub(super) struct EngineWatches {
 
 /// Queues a reconcile of the engine's group. If the queue is full, the group waits for its periodic
 /// reconcile.
-fn queue_group(engine: Option<&DecisionEngine>, touch: &mpsc::Sender<GroupName>) {
+fn queue_group(engine: Option<&DecisionEngine>, group_trigger: &mpsc::Sender<GroupName>) {
     let Some((engine, group)) = engine.and_then(|engine| Some((engine, group_of(engine)?))) else { return };
     let name = GroupName { namespace: engine.namespace().unwrap_or_default(), name: group.to_owned() };
-    if touch.try_send(name).is_err() {
+    if group_trigger.try_send(name).is_err() {
         tracing::debug!("the group reconcile queue is full");
     }
 }
 
 /// Creates the watches. They start when first polled.
-pub(super) fn begin(client: &Client, namespace: Option<&str>) -> Watches {
-    let every = || watcher::Config::default().timeout(WATCH_SECONDS);
-    let (engines, stream) = watch::<DecisionEngine>(client, namespace, every(), keep_own_annotations);
+pub(super) fn create(client: &Client, namespace: Option<&str>) -> Watches {
+    let config = || watcher::Config::default().timeout(WATCH_SECONDS);
+    let (engines, stream) = watch::<DecisionEngine>(client, namespace, config(), keep_own_annotations);
     // Ignore the operator's own status updates, which change neither generation nor annotations.
     let changed = predicates::generation.combine(predicates::annotations);
     let stream = stream.predicate_filter(changed, PredicateConfig::default()).boxed();
-    let (groups, group_stream) = watch::<ConsensusGroup>(client, namespace, every(), keep_own_annotations);
+    let (groups, group_stream) = watch::<ConsensusGroup>(client, namespace, config(), keep_own_annotations);
     let changed = predicates::generation.combine(predicates::annotations);
     let group_stream = group_stream.predicate_filter(changed, PredicateConfig::default()).boxed();
     Watches {
         engines: (engines, stream),
         groups: (groups, group_stream),
-        pods: watch(client, namespace, every().labels(labels::ENGINE), slim),
+        pods: watch(client, namespace, config().labels(labels::ENGINE), slim),
         services: watch(
             client,
             namespace,
-            every(),
+            config(),
             trim_unmanaged(|service: &mut Service| {
                 let Some(spec) = service.spec.take() else { return };
                 let kept = service.spec.insert(Default::default());
@@ -108,11 +108,11 @@ pub(super) fn begin(client: &Client, namespace: Option<&str>) -> Watches {
                 service.status = None;
             }),
         ),
-        budgets: watch(client, namespace, every(), trim_budget),
+        budgets: watch(client, namespace, config(), trim_budget),
         policies: watch(
             client,
             namespace,
-            every(),
+            config(),
             trim_unmanaged(|policy: &mut NetworkPolicy| {
                 let Some(spec) = &mut policy.spec else { return };
                 (spec.ingress, spec.egress) = (None, None);

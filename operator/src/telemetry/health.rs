@@ -1,14 +1,15 @@
 //! Serves `/livez` and `/readyz` for the kubelet, and `/metrics` for Prometheus.
 
 use std::net::{SocketAddr, TcpListener};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use axum::Router;
 use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use crate::connection_limit::{self, ConnectionLimiter};
@@ -35,14 +36,14 @@ impl Readiness {
     #[must_use]
     pub fn gate(&self, name: &'static str) -> Gate {
         let gate = Gate { name, open: Arc::default() };
-        self.gates.lock().unwrap_or_else(PoisonError::into_inner).push(gate.clone());
+        self.gates.lock().push(gate.clone());
         gate
     }
 
     /// The names of the closed gates.
     #[must_use]
     pub fn closed(&self) -> Vec<&'static str> {
-        let gates = self.gates.lock().unwrap_or_else(PoisonError::into_inner);
+        let gates = self.gates.lock();
         gates.iter().filter(|gate| !gate.open.load(Ordering::Relaxed)).map(|gate| gate.name).collect()
     }
 }
@@ -92,8 +93,9 @@ pub async fn serve(
 async fn serve_routes(listener: TcpListener, routes: Router, stop: CancellationToken) -> Result<(), Error> {
     let server =
         axum_server::from_tcp(listener).map_err(Error::Serve)?.acceptor(ConnectionLimiter::of(CONNECTIONS));
+    let serving = connection_limit::apply_http_limits(server).serve(routes.into_make_service());
     tokio::select! {
-        ended = connection_limit::apply_http_limits(server).serve(routes.into_make_service()) => ended.map_err(Error::Serve),
+        result = serving => result.map_err(Error::Serve),
         () = stop.cancelled() => Ok(()),
     }
 }
@@ -133,31 +135,31 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn garbage_is_refused_and_a_crowd_leaves_room_for_the_kubelet() {
+    async fn malformed_requests_are_rejected_and_idle_connections_do_not_block_probes() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         let stop = CancellationToken::new();
         let served =
             tokio::spawn(serve_routes(listener, routes(Readiness::default(), Metrics::new()), stop.clone()));
-        let mut crowd = Vec::new();
+        let mut idle = Vec::new();
         for _ in 0..3 * CONNECTIONS {
-            crowd.push(tokio::net::TcpStream::connect(address).await.unwrap());
+            idle.push(tokio::net::TcpStream::connect(address).await.unwrap());
         }
-        let ask = async |request: &[u8]| {
+        let send = async |request: &[u8]| {
             let mut stream = tokio::net::TcpStream::connect(address).await.unwrap();
             let (mut read, mut write) = stream.split();
             write.write_all(request).await.unwrap();
-            let mut answer = Vec::new();
+            let mut response = Vec::new();
             let _ =
-                tokio::time::timeout(Duration::from_secs(30), read.read_to_end(&mut answer)).await.unwrap();
-            String::from_utf8_lossy(&answer).into_owned()
+                tokio::time::timeout(Duration::from_secs(30), read.read_to_end(&mut response)).await.unwrap();
+            String::from_utf8_lossy(&response).into_owned()
         };
         let livez = b"GET /livez HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n";
-        assert!(ask(livez).await.ends_with("ok\n"), "with {} connections open", crowd.len());
-        assert!(ask(b"\x16\x03\x01\x02\0\x01\0\x01\xfc\x03\x03").await.starts_with("HTTP/1.1 400"));
+        assert!(send(livez).await.ends_with("ok\n"), "with {} connections open", idle.len());
+        assert!(send(b"\x16\x03\x01\x02\0\x01\0\x01\xfc\x03\x03").await.starts_with("HTTP/1.1 400"));
         let large = format!("GET /livez HTTP/1.1\r\nhost: a\r\nx: {}\r\n\r\n", "y".repeat(40 << 10));
-        assert!(ask(large.as_bytes()).await.starts_with("HTTP/1.1 431"));
-        assert!(ask(livez).await.ends_with("ok\n"));
+        assert!(send(large.as_bytes()).await.starts_with("HTTP/1.1 431"));
+        assert!(send(livez).await.ends_with("ok\n"));
         stop.cancel();
         served.await.unwrap().unwrap();
     }

@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_those_of_the_documentation() {
+    fn metric_names_match_the_documentation() {
         let metrics = Metrics::new();
         metrics.reconciles.get_or_create(&ResultLabel { result: "ok" }).inc();
         metrics.injections.get_or_create(&ResultLabel { result: "injected" }).inc();

@@ -5,7 +5,7 @@
 use std::path::Path;
 
 #[test]
-fn the_charts_definitions_are_the_generated_ones() {
+fn the_charts_crds_match_the_generated_ones() {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../charts/decree-crds/files/crds.yaml");
     let generated = decree_operator::resources::crds::yaml().unwrap();
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
@@ -25,28 +25,28 @@ fn template(name: &str) -> String {
 }
 
 #[test]
-fn no_service_mesh_takes_in_the_charts_pods() {
+fn the_charts_pods_opt_out_of_service_meshes() {
     for name in ["deployment.yaml", "uninstall.yaml"] {
         let template = template(name);
-        for refusal in [
+        for opt_out in [
             "sidecar.istio.io/inject: \"false\"",
             "istio.io/dataplane-mode: none",
             "linkerd.io/inject: disabled",
         ] {
-            assert!(template.contains(refusal), "{name} lacks {refusal}");
+            assert!(template.contains(opt_out), "{name} lacks {opt_out}");
         }
     }
 }
 
 #[test]
-fn only_a_job_precedes_an_uninstallation() {
+fn the_uninstall_hook_contains_only_a_job() {
     let uninstall = template("uninstall.yaml");
     let kinds: Vec<_> = uninstall.lines().filter(|line| line.starts_with("kind:")).collect();
-    assert_eq!(kinds, ["kind: Job"], "some releases of Argo CD never end with other hooks");
+    assert_eq!(kinds, ["kind: Job"], "some Argo CD releases never finish other hook kinds");
 }
 
 #[test]
-fn the_operator_can_be_on_its_nodes_network_and_choose_its_ports_there() {
+fn the_chart_supports_host_networking_and_configurable_ports() {
     let deployment = template("deployment.yaml");
     // The variable is omitted for the default port, so operators that predate the option work with this
     // chart.

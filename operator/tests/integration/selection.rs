@@ -27,14 +27,14 @@ fn engines() -> Vec<DecisionEngine> {
         engine("named", &json!([agent("only", Some("app"))])),
         engine("double", &json!([agent("one", None), agent("two", None)])),
         engine("proxied", &json!([proxied()])),
-        kept(),
+        persistent(),
     ]
 }
 
 /// An engine on the Raft backend whose sidecars keep their state on a pod volume.
-fn kept() -> DecisionEngine {
-    let mut engine = engine("kept", &json!([agent("only", Some("app"))]));
-    engine.spec.consensus_group = serde_json::from_value(json!({"name": "kept"})).unwrap();
+fn persistent() -> DecisionEngine {
+    let mut engine = engine("persistent", &json!([agent("only", Some("app"))]));
+    engine.spec.consensus_group = serde_json::from_value(json!({"name": "persistent"})).unwrap();
     engine.spec.sidecar = serde_json::from_value(json!({"volume": {"name": "state"}})).unwrap();
     engine
 }
@@ -46,7 +46,7 @@ fn proxied() -> Value {
     })
 }
 
-fn decided(pod: &Value) -> Admission {
+fn admission_of(pod: &Value) -> Admission {
     let pod: Pod = serde_json::from_value(pod.clone()).unwrap();
     admit(&pod, "shop", &engines(), &Sidecar::new("decree/sidecar:test"))
 }
@@ -55,7 +55,7 @@ fn pod(labels: &Value, spec: &Value) -> Value {
     json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "p", "labels": labels}, "spec": spec})
 }
 
-fn of(engine: &str) -> Value {
+fn engine_label(engine: &str) -> Value {
     json!({"decree.dev/engine": engine})
 }
 
@@ -64,7 +64,7 @@ fn app() -> Value {
 }
 
 #[test]
-fn what_can_not_be_an_agent_is_refused_with_the_remedy() {
+fn each_invalid_pod_is_refused_with_its_reason_and_remedy() {
     let two = json!({"containers": [{"name": "app"}, {"name": "log"}]});
     let double = |class: &str| json!({"decree.dev/engine": "double", "decree.dev/class": class});
     let with = |key: &str, value: Value| {
@@ -76,56 +76,66 @@ fn what_can_not_be_an_agent_is_refused_with_the_remedy() {
     let cases: Vec<(&str, Value, &[&str])> = vec![
         (
             "UnknownEngine",
-            pod(&of("polcy"), &app()),
-            &["\"polcy\"", "\"shop\"", "double, kept, named, proxied, single"],
+            pod(&engine_label("polcy"), &app()),
+            &["\"polcy\"", "\"shop\"", "double, named, persistent, proxied, single"],
         ),
-        ("UnknownEngine", pod(&of(""), &app()), &["decree.dev/engine"]),
-        ("MissingClass", pod(&of("double"), &app()), &["one, two", "decree.dev/class"]),
+        ("UnknownEngine", pod(&engine_label(""), &app()), &["decree.dev/engine"]),
+        ("MissingClass", pod(&engine_label("double"), &app()), &["one, two", "decree.dev/class"]),
         ("UnknownClass", pod(&double("three"), &app()), &["\"three\"", "one, two"]),
-        ("ContainerNotNamed", pod(&of("single"), &two), &["app, log", "app.container"]),
+        ("ContainerNotNamed", pod(&engine_label("single"), &two), &["app, log", "app.container"]),
         (
             "NoSuchContainer",
-            pod(&of("named"), &json!({"containers": [{"name": "log"}]})),
+            pod(&engine_label("named"), &json!({"containers": [{"name": "log"}]})),
             &["\"app\"", "only: log"],
         ),
-        ("HostNetwork", pod(&of("single"), &with("hostNetwork", json!(true))), &["Remove hostNetwork"]),
+        (
+            "HostNetwork",
+            pod(&engine_label("single"), &with("hostNetwork", json!(true))),
+            &["Remove hostNetwork"],
+        ),
         (
             "PortTaken",
-            pod(&of("single"), &in_app("ports", json!([{"containerPort": 80}, {"containerPort": 7072}]))),
+            pod(
+                &engine_label("single"),
+                &in_app("ports", json!([{"containerPort": 80}, {"containerPort": 7072}])),
+            ),
             &["\"app\"", "7072", "another port"],
         ),
         (
             "PortTaken",
             pod(
-                &of("single"),
+                &engine_label("single"),
                 &with("initContainers", json!([{"name": "i", "ports": [{"containerPort": 7070}]}])),
             ),
             &["\"i\"", "7070"],
         ),
         (
             "ContainerTaken",
-            pod(&of("named"), &json!({"containers": [{"name": "app"}, {"name": "decree"}]})),
+            pod(&engine_label("named"), &json!({"containers": [{"name": "app"}, {"name": "decree"}]})),
             &["Rename it", "template"],
         ),
         (
             "VolumeTaken",
-            pod(&of("single"), &with("volumes", json!([{"name": "decree-state", "emptyDir": {}}]))),
+            pod(&engine_label("single"), &with("volumes", json!([{"name": "decree-state", "emptyDir": {}}]))),
             &["\"decree-state\"", "Rename it"],
         ),
         (
             "MountTaken",
-            pod(&of("single"), &in_app("volumeMounts", json!([{"name": "v", "mountPath": "/run/decree/"}]))),
+            pod(
+                &engine_label("single"),
+                &in_app("volumeMounts", json!([{"name": "v", "mountPath": "/run/decree/"}])),
+            ),
             &["/run/decree", "elsewhere"],
         ),
         (
             "SidecarVolumeMissing",
-            pod(&of("kept"), &app()),
-            &["\"kept\"", "\"state\"", "spec.sidecar.volume", "volumeClaimTemplates"],
+            pod(&engine_label("persistent"), &app()),
+            &["\"persistent\"", "\"state\"", "spec.sidecar.volume", "volumeClaimTemplates"],
         ),
         (
             "SidecarVolumeShared",
             pod(
-                &of("kept"),
+                &engine_label("persistent"),
                 &json!({
                     "containers": [{"name": "app"}, {"name": "log", "volumeMounts": [{"name": "state", "mountPath": "/s"}]}],
                     "volumes": [{"name": "state", "emptyDir": {}}]
@@ -133,10 +143,10 @@ fn what_can_not_be_an_agent_is_refused_with_the_remedy() {
             ),
             &["\"log\"", "\"state\"", "dedicated volume"],
         ),
-        ("Windows", pod(&of("single"), &with("os", json!({"name": "windows"}))), &["Linux"]),
+        ("Windows", pod(&engine_label("single"), &with("os", json!({"name": "windows"}))), &["Linux"]),
         (
             "Windows",
-            pod(&of("single"), &with("nodeSelector", json!({"kubernetes.io/os": "windows"}))),
+            pod(&engine_label("single"), &with("nodeSelector", json!({"kubernetes.io/os": "windows"}))),
             &["Linux"],
         ),
         (
@@ -156,7 +166,7 @@ fn what_can_not_be_an_agent_is_refused_with_the_remedy() {
         ),
     ];
     for (reason, pod, parts) in cases {
-        let Admission::Refused(refusal) = decided(&pod) else { panic!("{reason}: not refused: {pod}") };
+        let Admission::Refused(refusal) = admission_of(&pod) else { panic!("{reason}: not refused: {pod}") };
         assert_eq!(refusal.reason(), reason);
         let message = refusal.to_string();
         assert!(parts.iter().all(|part| message.contains(part)), "{reason}: {message}");
@@ -175,11 +185,11 @@ fn with_volumes(engine: &str, mounts: &Value) -> Value {
         {"name": "app", "volumeMounts": mounts},
         {"name": "log", "volumeMounts": [{"name": "data", "mountPath": "/d"}]}
     ]);
-    pod(&of(engine), &json!({"containers": containers, "volumes": volumes}))
+    pod(&engine_label(engine), &json!({"containers": containers, "volumes": volumes}))
 }
 
 #[test]
-fn volumes_decide_what_a_restart_takes() {
+fn writable_volumes_determine_the_restart_mode() {
     let cases = [
         (json!([{"name": "tmp", "mountPath": "/tmp"}, {"name": "old", "mountPath": "/old"}]), "Container"),
         (json!([{"name": "data", "mountPath": "/d", "readOnly": true}]), "Container"),
@@ -198,46 +208,46 @@ fn a_volume_that_another_webhook_adds_later_is_refused_too() {
     let mut after = injected(&with_volumes("proxied", &json!([]))).unwrap();
     let mounts = after["spec"]["containers"][0]["volumeMounts"].as_array_mut().unwrap();
     mounts.push(json!({"name": "data", "mountPath": "/d"}));
-    let Admission::Refused(refusal) = decided(&after) else { panic!() };
+    let Admission::Refused(refusal) = admission_of(&after) else { panic!() };
     assert_eq!(refusal.reason(), "OutlivingVolume");
 }
 
 #[test]
-fn an_empty_dir_that_another_webhook_adds_later_takes_the_whole_pod() {
+fn an_empty_dir_that_another_webhook_adds_later_requires_a_pod_restart() {
     let mut after = injected(&with_volumes("proxied", &json!([]))).unwrap();
     let mounts = after["spec"]["containers"][0]["volumeMounts"].as_array_mut().unwrap();
     mounts.push(json!({"name": "cache", "mountPath": "/c"}));
     after["spec"]["containers"].as_array_mut().unwrap().push(json!({"name": "added"}));
-    let Admission::Amended { patch } = decided(&after) else { panic!() };
+    let Admission::Amended { patch } = admission_of(&after) else { panic!() };
     json_patch::patch(&mut after, &patch).unwrap();
     assert_eq!(variable(&after, "DECREE_RESTART"), "Pod");
     let status = after["metadata"]["annotations"]["decree.dev/status"].as_str().unwrap();
     assert!(status.contains(r#""because":"it writes to the volume cache (emptyDir)""#), "{status}");
     assert_eq!(
-        decided(&after),
+        admission_of(&after),
         Admission::Unchanged(Skip::AlreadyInjected),
         "and a third call patches nothing"
     );
 }
 
 #[test]
-fn the_resources_of_a_whole_pod_hold_for_the_sidecar_too() {
+fn pod_level_resources_replace_the_sidecars_defaults() {
     let mut spec = app();
-    let own = injected(&pod(&of("single"), &spec)).unwrap();
+    let own = injected(&pod(&engine_label("single"), &spec)).unwrap();
     assert!(own["spec"]["initContainers"][0]["resources"]["requests"].is_object());
     spec["resources"] = json!({"requests": {"memory": "64Mi"}, "limits": {"memory": "64Mi"}});
-    let shared = injected(&pod(&of("single"), &spec)).unwrap();
+    let shared = injected(&pod(&engine_label("single"), &spec)).unwrap();
     assert_eq!(shared["spec"]["initContainers"][0]["resources"], json!({}));
 }
 
 #[test]
-fn disk_space_that_a_pod_is_held_to_has_room_for_the_sidecar() {
+fn the_sidecar_gets_an_ephemeral_storage_limit_only_if_the_pod_has_one() {
     let mut spec = app();
     let disk = |spec: &Value| {
-        let pod = injected(&pod(&of("single"), spec)).unwrap();
+        let pod = injected(&pod(&engine_label("single"), spec)).unwrap();
         pod["spec"]["initContainers"][0]["resources"]["limits"]["ephemeral-storage"].clone()
     };
-    assert_eq!(disk(&spec), Value::Null, "it alone would be the whole pod's limit");
+    assert_eq!(disk(&spec), Value::Null, "a limit on the sidecar alone would limit the whole pod");
     spec["containers"][0]["resources"] = json!({"limits": {"ephemeral-storage": "512Mi"}});
     assert_eq!(disk(&spec), "1088Mi");
 }
@@ -246,11 +256,11 @@ fn disk_space_that_a_pod_is_held_to_has_room_for_the_sidecar() {
 fn with_empty_dir(source: &Value) -> Value {
     let containers = json!([{"name": "app", "resources": {"limits": {"ephemeral-storage": "512Mi"}}}]);
     let volumes = json!([{"name": "state", "emptyDir": source}]);
-    pod(&of("kept"), &json!({"containers": containers, "volumes": volumes}))
+    pod(&engine_label("persistent"), &json!({"containers": containers, "volumes": volumes}))
 }
 
 #[test]
-fn a_member_knows_how_much_the_pods_empty_dir_may_hold() {
+fn a_members_state_limit_follows_the_empty_dirs_size_limit() {
     for (source, state, disk) in [
         (json!({"sizeLimit": "4Gi"}), 4_u64 << 30, "4160Mi"),
         (json!({"sizeLimit": "0"}), 1 << 30, "1088Mi"),
@@ -264,26 +274,26 @@ fn a_member_knows_how_much_the_pods_empty_dir_may_hold() {
 }
 
 #[test]
-fn a_member_takes_no_more_than_the_disk_space_that_it_was_given() {
+fn a_members_state_limit_fits_its_ephemeral_storage_limit() {
     let pod: Pod = serde_json::from_value(with_empty_dir(&json!({"sizeLimit": "4Gi"}))).unwrap();
-    let mut installed = Sidecar::new("decree/sidecar:test");
-    installed.resources = serde_json::from_value(json!({"limits": {"ephemeral-storage": "2112Mi"}})).unwrap();
-    let Admission::Injected { injection, .. } = admit(&pod, "shop", &engines(), &installed) else { panic!() };
+    let mut defaults = Sidecar::new("decree/sidecar:test");
+    defaults.resources = serde_json::from_value(json!({"limits": {"ephemeral-storage": "2112Mi"}})).unwrap();
+    let Admission::Injected { injection, .. } = admit(&pod, "shop", &engines(), &defaults) else { panic!() };
     assert_eq!(injection.state_limit, Some(2 << 30));
 }
 
 #[test]
 fn a_container_that_another_webhook_adds_later_is_not_the_application() {
-    let mut after = injected(&pod(&of("single"), &app())).unwrap();
+    let mut after = injected(&pod(&engine_label("single"), &app())).unwrap();
     after["spec"]["containers"].as_array_mut().unwrap().push(json!({"name": "added"}));
-    assert_eq!(decided(&after), Admission::Unchanged(Skip::AlreadyInjected));
+    assert_eq!(admission_of(&after), Admission::Unchanged(Skip::AlreadyInjected));
 }
 
 #[test]
-fn the_picture_of_a_static_pod_is_not_painted_over() {
-    let mut pod = pod(&of("single"), &app());
+fn the_mirror_of_a_static_pod_is_refused() {
+    let mut pod = pod(&engine_label("single"), &app());
     pod["metadata"]["annotations"] = json!({"kubernetes.io/config.mirror": "x"});
-    let Admission::Refused(refusal) = decided(&pod) else { panic!() };
+    let Admission::Refused(refusal) = admission_of(&pod) else { panic!() };
     assert_eq!(refusal.reason(), "StaticPod");
 }
 
@@ -294,8 +304,8 @@ fn variable(pod: &Value, name: &str) -> Value {
 }
 
 #[test]
-fn where_there_is_no_engine_the_refusal_says_so() {
-    let pod: Pod = serde_json::from_value(pod(&of("policy"), &app())).unwrap();
+fn the_refusal_says_when_the_namespace_has_no_engines() {
+    let pod: Pod = serde_json::from_value(pod(&engine_label("policy"), &app())).unwrap();
     let none: [DecisionEngine; 0] = [];
     let Admission::Refused(refusal) = admit(&pod, "shop", &none, &Sidecar::new("s")) else { panic!() };
     assert!(refusal.to_string().contains("it has no engines"), "{refusal}");
@@ -304,9 +314,9 @@ fn where_there_is_no_engine_the_refusal_says_so() {
 #[test]
 fn a_version_is_an_integer_of_at_least_one() {
     for value in ["", "0", "-1", "1.5", "two", "99999999999"] {
-        let mut pod = pod(&of("single"), &app());
+        let mut pod = pod(&engine_label("single"), &app());
         pod["metadata"]["annotations"] = json!({"decree.dev/version": value});
-        let Admission::Refused(refusal) = decided(&pod) else { panic!("{value} is accepted") };
+        let Admission::Refused(refusal) = admission_of(&pod) else { panic!("{value} is accepted") };
         assert_eq!(refusal.reason(), "InvalidVersion");
     }
 }
@@ -314,26 +324,28 @@ fn a_version_is_an_integer_of_at_least_one() {
 #[test]
 fn a_pod_without_the_label_is_left_alone() {
     let pod = pod(&json!({"app": "x", "decree.dev/class": "only"}), &app());
-    assert_eq!(decided(&pod), Admission::Unchanged(Skip::NotLabelled));
+    assert_eq!(admission_of(&pod), Admission::Unchanged(Skip::NotLabelled));
 }
 
 #[test]
 fn a_mesh_proxy_is_never_taken_for_the_application() {
     let spec = json!({"containers": [{"name": "istio-proxy"}, {"name": "server"}]});
-    let Admission::Injected { injection, .. } = decided(&pod(&of("single"), &spec)) else { panic!() };
+    let Admission::Injected { injection, .. } = admission_of(&pod(&engine_label("single"), &spec)) else {
+        panic!()
+    };
     assert_eq!(injection.application, "server");
 }
 
 #[test]
 fn a_pod_copied_from_another_engines_agent_is_refused() {
-    let mut copied = injected(&pod(&of("single"), &app())).unwrap();
+    let mut copied = injected(&pod(&engine_label("single"), &app())).unwrap();
     copied["metadata"]["labels"]["decree.dev/engine"] = json!("named");
-    let Admission::Refused(refusal) = decided(&copied) else { panic!() };
+    let Admission::Refused(refusal) = admission_of(&copied) else { panic!() };
     assert_eq!(refusal.reason(), "ContainerTaken");
 }
 
 fn injected(pod: &Value) -> Option<Value> {
-    let Admission::Injected { patch, .. } = decided(pod) else { return None };
+    let Admission::Injected { patch, .. } = admission_of(pod) else { return None };
     let mut after = pod.clone();
     json_patch::patch(&mut after, &patch).unwrap();
     Some(after)
@@ -421,7 +433,7 @@ prop_compose! {
 
 /// The port numbers that a container's probes and hooks target, except liveness, which the sidecar takes
 /// over.
-fn reached(container: &Value) -> Vec<Value> {
+fn target_ports(container: &Value) -> Vec<Value> {
     let handlers =
         [&container["readinessProbe"], &container["startupProbe"], &container["lifecycle"]["preStop"]];
     let ports =
@@ -429,25 +441,25 @@ fn reached(container: &Value) -> Vec<Value> {
     let number = |port: &Value| {
         let all = container["ports"].as_array().unwrap();
         let named = all.iter().find(|entry| entry["name"] == *port && !port.is_null());
-        let in_letters = port.as_str().and_then(|port| port.parse::<i32>().ok()).map(Value::from);
-        named.map(|entry| entry["containerPort"].clone()).or(in_letters).unwrap_or_else(|| port.clone())
+        let numeric_string = port.as_str().and_then(|port| port.parse::<i32>().ok()).map(Value::from);
+        named.map(|entry| entry["containerPort"].clone()).or(numeric_string).unwrap_or_else(|| port.clone())
     };
     ports.map(number).collect()
 }
 
 /// Removes everything that injection adds or changes.
 fn stripped(mut pod: Value) -> Value {
-    let ours = |value: &Value| value["name"].as_str().is_some_and(|name| name.starts_with("decree"));
+    let is_injected = |value: &Value| value["name"].as_str().is_some_and(|name| name.starts_with("decree"));
     for list in ["initContainers", "volumes"] {
         if let Some(list) = pod["spec"][list].as_array_mut() {
-            list.retain(|value| !ours(value));
+            list.retain(|value| !is_injected(value));
         }
     }
     for container in pod["spec"]["containers"].as_array_mut().unwrap() {
         if let Some(mounts) = container.get_mut("volumeMounts").and_then(Value::as_array_mut) {
-            mounts.retain(|value| !ours(value));
+            mounts.retain(|value| !is_injected(value));
         }
-        let numbers = reached(container);
+        let numbers = target_ports(container);
         container["reached"] = numbers.into();
         let container = container.as_object_mut().unwrap();
         container.remove("livenessProbe");
@@ -487,9 +499,9 @@ fn without_empty(value: Value) -> Value {
 
 proptest! {
     #[test]
-    fn a_second_run_patches_nothing_and_the_first_changes_only_what_it_must(pod in any_pod()) {
+    fn injection_is_idempotent_and_changes_only_what_it_must(pod in any_pod()) {
         if let Some(after) = injected(&pod) {
-            prop_assert_eq!(decided(&after), Admission::Unchanged(Skip::AlreadyInjected));
+            prop_assert_eq!(admission_of(&after), Admission::Unchanged(Skip::AlreadyInjected));
             prop_assert_eq!(without_empty(stripped(after)), without_empty(stripped(pod)));
         }
     }

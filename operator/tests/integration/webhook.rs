@@ -22,20 +22,20 @@ use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
 const NAME: &str = "decree-webhook.decree.svc";
-const LIMIT: Duration = Duration::from_secs(10);
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A fixed list of engines, or `None` if they have not been listed yet.
 #[derive(Debug)]
-struct Fixed(Option<Vec<Arc<DecisionEngine>>>);
+struct FixedEngines(Option<Vec<Arc<DecisionEngine>>>);
 
 #[async_trait]
-impl Engines for Fixed {
+impl Engines for FixedEngines {
     async fn of_namespace(&self, _: &str, _: &str) -> Result<Vec<Arc<DecisionEngine>>, Error> {
         self.0.clone().ok_or(Error::NotListed)
     }
 }
 
-struct Served {
+struct TestServer {
     address: SocketAddr,
     certificates: RustlsConfig,
     material: Material,
@@ -43,8 +43,8 @@ struct Served {
     stop: CancellationToken,
 }
 
-impl Served {
-    fn begin(engines: Option<Vec<Arc<DecisionEngine>>>) -> Self {
+impl TestServer {
+    fn start(engines: Option<Vec<Arc<DecisionEngine>>>) -> Self {
         let material = ca::generate(&Profile::webhook([NAME.to_owned()]), SystemTime::now()).unwrap();
         let certificates = RustlsConfig::from_config(tls::server(&material).unwrap());
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -52,7 +52,7 @@ impl Served {
         let address = listener.local_addr().unwrap();
         let metrics = Metrics::new();
         let sidecar = Sidecar::new("decree/sidecar:test");
-        let routes = Reviewer::new(Arc::new(Fixed(engines)), sidecar, metrics.clone()).routes();
+        let routes = Reviewer::new(Arc::new(FixedEngines(engines)), sidecar, metrics.clone()).routes();
         let stop = CancellationToken::new();
         tokio::spawn(webhook::serve(listener, certificates.clone(), routes, stop.clone()));
         Self { address, certificates, material, metrics, stop }
@@ -70,7 +70,7 @@ impl Served {
     }
 }
 
-impl Drop for Served {
+impl Drop for TestServer {
     fn drop(&mut self) {
         self.stop.cancel();
     }
@@ -88,20 +88,20 @@ fn post(address: SocketAddr, ca: &str, body: &str) -> std::io::Result<(u16, Stri
     let connection =
         rustls::ClientConnection::new(Arc::new(config), ServerName::try_from(NAME).unwrap()).unwrap();
     let socket = TcpStream::connect(address)?;
-    socket.set_read_timeout(Some(LIMIT))?;
+    socket.set_read_timeout(Some(READ_TIMEOUT))?;
     let mut stream = rustls::StreamOwned::new(connection, socket);
     write!(
         stream,
         "POST /inject HTTP/1.1\r\nhost: {NAME}\r\ncontent-type: application/json\r\ncontent-length: {}\r\nconnection: close\r\n\r\n{body}",
         body.len()
     )?;
-    let mut answer = String::new();
-    match stream.read_to_string(&mut answer) {
+    let mut response = String::new();
+    match stream.read_to_string(&mut response) {
         Err(error) if error.kind() != std::io::ErrorKind::UnexpectedEof => return Err(error),
         _ => {}
     }
-    let status = answer.split(' ').nth(1).and_then(|status| status.parse().ok()).unwrap();
-    Ok((status, answer.split_once("\r\n\r\n").unwrap().1.to_owned()))
+    let status = response.split(' ').nth(1).and_then(|status| status.parse().ok()).unwrap();
+    Ok((status, response.split_once("\r\n\r\n").unwrap().1.to_owned()))
 }
 
 fn engines() -> Option<Vec<Arc<DecisionEngine>>> {
@@ -116,7 +116,7 @@ fn engines() -> Option<Vec<Arc<DecisionEngine>>> {
     Some(vec![Arc::new(serde_json::from_value(engine).unwrap())])
 }
 
-fn question(engine: &str) -> Value {
+fn review_request(engine: &str) -> Value {
     json!({
         "apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview",
         "request": {
@@ -135,8 +135,8 @@ fn question(engine: &str) -> Value {
 
 #[tokio::test]
 async fn an_agent_is_patched_and_counted() {
-    let served = Served::begin(engines());
-    let review = served.review(&question("policy")).await;
+    let server = TestServer::start(engines());
+    let review = server.review(&review_request("policy")).await;
     let response = &review["response"];
     assert_eq!(response["uid"], "0c9a");
     assert_eq!(response["allowed"], true);
@@ -146,13 +146,13 @@ async fn an_agent_is_patched_and_counted() {
     let patch: json_patch::Patch = serde_json::from_slice(&patch).unwrap();
     assert!(!patch.0.is_empty());
     let counted = r#"decree_operator_injections_total{result="injected"} 1"#;
-    assert!(served.metrics.text().unwrap().contains(counted));
+    assert!(server.metrics.text().unwrap().contains(counted));
 }
 
 #[tokio::test]
-async fn a_refusal_says_what_to_do() {
-    let served = Served::begin(engines());
-    let review = served.review(&question("polcy")).await;
+async fn a_refusal_lists_the_available_engines_and_has_no_patch() {
+    let server = TestServer::start(engines());
+    let review = server.review(&review_request("polcy")).await;
     let response = &review["response"];
     assert_eq!(response["allowed"], false);
     assert_eq!(response["status"]["code"], 422);
@@ -164,56 +164,57 @@ async fn a_refusal_says_what_to_do() {
 }
 
 #[tokio::test]
-async fn garbage_is_an_answer() {
-    let served = Served::begin(engines());
-    let mut no_pod = question("policy");
+async fn malformed_and_oversized_reviews_are_rejected() {
+    let server = TestServer::start(engines());
+    let mut no_pod = review_request("policy");
     no_pod["request"]["object"] = json!({"metadata": 7});
     for garbage in ["", "{", "[]", r#"{"kind":"AdmissionReview"}"#, &no_pod.to_string()] {
-        let (status, _) = served.post(&served.material.ca, garbage.to_owned()).await.unwrap();
+        let (status, _) = server.post(&server.material.ca, garbage.to_owned()).await.unwrap();
         assert_eq!(status, 400, "{garbage}");
     }
     let (status, _) =
-        served.post(&served.material.ca, " ".repeat(5 << 20)).await.unwrap_or((413, String::new()));
+        server.post(&server.material.ca, " ".repeat(5 << 20)).await.unwrap_or((413, String::new()));
     assert_eq!(status, 413);
 }
 
 #[tokio::test]
-async fn before_the_engines_are_known_nobody_is_refused_for_good() {
-    let served = Served::begin(None);
-    let (status, body) = served.post(&served.material.ca, question("policy").to_string()).await.unwrap();
+async fn reviews_get_503_until_the_engines_are_listed() {
+    let server = TestServer::start(None);
+    let (status, body) =
+        server.post(&server.material.ca, review_request("policy").to_string()).await.unwrap();
     assert_eq!(status, 503, "{body}");
 }
 
 #[tokio::test]
 async fn certificates_change_without_a_restart() {
-    let served = Served::begin(engines());
+    let server = TestServer::start(engines());
     let profile = Profile::webhook([NAME.to_owned()]);
-    let renewed = ca::renew(&served.material, &profile, SystemTime::now()).unwrap();
-    served.certificates.reload_from_config(tls::server(&renewed).unwrap());
-    served.review(&question("policy")).await;
+    let renewed = ca::renew(&server.material, &profile, SystemTime::now()).unwrap();
+    server.certificates.reload_from_config(tls::server(&renewed).unwrap());
+    server.review(&review_request("policy")).await;
 
     let foreign = ca::generate(&profile, SystemTime::now()).unwrap();
-    served.certificates.reload_from_config(tls::server(&foreign).unwrap());
-    let body = question("policy").to_string();
+    server.certificates.reload_from_config(tls::server(&foreign).unwrap());
+    let body = review_request("policy").to_string();
     assert!(
-        served.post(&served.material.ca, body.clone()).await.is_err(),
+        server.post(&server.material.ca, body.clone()).await.is_err(),
         "the old authority is not trusted"
     );
-    assert_eq!(served.post(&foreign.ca, body).await.unwrap().0, 200);
+    assert_eq!(server.post(&foreign.ca, body).await.unwrap().0, 200);
 }
 
 #[tokio::test]
-async fn a_crowd_that_speaks_no_tls_leaves_room_for_the_api_server() {
-    let served = Served::begin(engines());
-    let mut crowd = Vec::new();
+async fn connections_that_speak_no_tls_do_not_block_the_api_server() {
+    let server = TestServer::start(engines());
+    let mut connections = Vec::new();
     for n in 0..400 {
-        let mut stream = tokio::net::TcpStream::connect(served.address).await.unwrap();
-        let said: &[u8] =
+        let mut stream = tokio::net::TcpStream::connect(server.address).await.unwrap();
+        let bytes: &[u8] =
             [&b""[..], b"GET /inject HTTP/1.1\r\nhost: a\r\n\r\n", b"\x16\x03\x01\xff\xff"][n % 3];
-        tokio::io::AsyncWriteExt::write_all(&mut stream, said).await.unwrap();
-        crowd.push(stream);
+        tokio::io::AsyncWriteExt::write_all(&mut stream, bytes).await.unwrap();
+        connections.push(stream);
     }
-    assert_eq!(served.review(&question("policy")).await["response"]["allowed"], true);
-    drop(crowd);
-    assert_eq!(served.review(&question("policy")).await["response"]["allowed"], true);
+    assert_eq!(server.review(&review_request("policy")).await["response"]["allowed"], true);
+    drop(connections);
+    assert_eq!(server.review(&review_request("policy")).await["response"]["allowed"], true);
 }

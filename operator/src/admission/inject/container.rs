@@ -14,12 +14,15 @@ use super::sidecar::restore_resources;
 use super::snapshot_volume::SnapshotVolume;
 use super::volumes;
 
+#[doc(hidden)]
+pub use crate::compat::support_names::in_admission_inject_container::*;
+
 /// Service mesh proxies. If one runs as a native sidecar, the pod's traffic is refused until it has started.
 pub const MESH: [&str; 2] = ["istio-proxy", "linkerd-proxy"];
 
 /// The sidecar's index among the init containers: after any mesh proxy, otherwise first.
 #[must_use]
-pub fn place(pod: &Pod) -> usize {
+pub fn sidecar_index(pod: &Pod) -> usize {
     let init = pod.spec.as_ref().and_then(|spec| spec.init_containers.as_deref()).unwrap_or_default();
     init.iter().rposition(|container| MESH.contains(&container.name.as_str())).map_or(0, |mesh| mesh + 1)
 }

@@ -57,7 +57,7 @@ impl Status {
             member,
             grace: _,
             linger: _,
-            guard,
+            guard: liveness,
             pinned,
             claim,
             state_limit: _,
@@ -75,8 +75,8 @@ impl Status {
                 .into_iter()
                 .map(|volume| volume.name)
                 .collect(),
-            restart: guard.restart(),
-            because: match guard {
+            restart: liveness.restart(),
+            because: match liveness {
                 LivenessMode::Sidecar { .. } => None,
                 LivenessMode::User { because } => Some(because.clone()),
             },
@@ -128,11 +128,11 @@ pub fn annotations(pod: &Pod, injection: &Injection) -> BTreeMap<String, String>
     if let Some(port) = injection.replicated {
         // Inbound traffic now arrives at the sidecar's port, so it needs the application port's mesh
         // settings.
-        let ours = port::REPLICATE.to_string();
+        let proxy_port = port::REPLICATE.to_string();
         for key in labels::MESH_INBOUND {
             let list = set.get(key).or(present.get(key));
-            if listed(list).any(|entry| names(entry, port)) {
-                let list = with_entries(list, &[&ours]);
+            if entries(list).any(|entry| includes_port(entry, port)) {
+                let list = with_entries(list, &[&proxy_port]);
                 set.insert(key.to_owned(), list);
             }
         }
@@ -144,24 +144,24 @@ pub fn annotations(pod: &Pod, injection: &Injection) -> BTreeMap<String, String>
 }
 
 /// The entries of a comma-separated list.
-fn listed(list: Option<&String>) -> impl Iterator<Item = &str> {
+fn entries(list: Option<&String>) -> impl Iterator<Item = &str> {
     let names = list.map(String::as_str).unwrap_or_default().split(',');
     names.map(str::trim).filter(|name| !name.is_empty())
 }
 
 /// Whether `entry`, a port or port range, includes `port`.
-fn names(entry: &str, port: i32) -> bool {
+fn includes_port(entry: &str, port: i32) -> bool {
     let (from, to) = entry.split_once('-').unwrap_or((entry, entry));
-    let ends = (from.trim().parse::<i32>(), to.trim().parse::<i32>());
-    matches!(ends, (Ok(from), Ok(to)) if (from..=to).contains(&port))
+    let bounds = (from.trim().parse::<i32>(), to.trim().parse::<i32>());
+    matches!(bounds, (Ok(from), Ok(to)) if (from..=to).contains(&port))
 }
 
-/// Appends the missing entries of `ours` to a comma-separated list.
-fn with_entries(present: Option<&String>, ours: &[&str]) -> String {
-    let mut names: Vec<_> = listed(present).collect();
-    for own in ours {
-        if !names.contains(own) {
-            names.push(own);
+/// Appends the missing entries of `added` to a comma-separated list.
+fn with_entries(present: Option<&String>, added: &[&str]) -> String {
+    let mut names: Vec<_> = entries(present).collect();
+    for entry in added {
+        if !names.contains(entry) {
+            names.push(entry);
         }
     }
     names.join(",")
@@ -172,7 +172,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_somebody_else_listed_stays_listed() {
+    fn existing_list_entries_are_kept_and_not_duplicated() {
         assert_eq!(with_entries(None, &volumes::LOCAL), "decree-state,decree-run,decree-identity");
         let present = "cache, decree-run".to_owned();
         assert_eq!(

@@ -12,7 +12,7 @@ use kube::ResourceExt;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::container::{container, place, restore_container};
+use super::container::{container, restore_container, sidecar_index};
 use super::injection::Injection;
 use super::liveness::LivenessMode;
 use super::metadata::Status;
@@ -36,9 +36,13 @@ pub fn patch(pod: &Pod, injection: &Injection) -> Patch {
     edit.insert_all(["metadata", "annotations"], pod.metadata.annotations.is_some(), annotations);
 
     let has_volumes = spec.is_some_and(|spec| spec.volumes.is_some());
-    let own = injection.sidecar.volume.as_deref();
-    edit.append(&["spec", "volumes"], has_volumes, volumes::of_pod(&injection.engine, injection.member, own));
-    if own.is_some() {
+    let state_volume = injection.sidecar.volume.as_deref();
+    edit.append(
+        &["spec", "volumes"],
+        has_volumes,
+        volumes::of_pod(&injection.engine, injection.member, state_volume),
+    );
+    if state_volume.is_some() {
         edit.set_fs_group(pod);
     }
     if injection.member {
@@ -49,7 +53,7 @@ pub fn patch(pod: &Pod, injection: &Injection) -> Patch {
 
     let injected = std::iter::once(container(injection)).chain(restore_container(injection));
     if spec.is_some_and(|spec| spec.init_containers.is_some()) {
-        for (index, container) in (place(pod)..).zip(injected) {
+        for (index, container) in (sidecar_index(pod)..).zip(injected) {
             edit.add(&["spec", "initContainers", &index.to_string()], container);
         }
     } else {
@@ -90,7 +94,7 @@ impl Edit {
         let mounts = [at, &["volumeMounts"]].concat();
         self.append(&mounts, application.volume_mounts.is_some(), vec![volumes::of_application()]);
         if let Some(port) = injection.replicated {
-            for (index, _) in ports::moved(application, port) {
+            for (index, _) in ports::redirected(application, port) {
                 let index = index.to_string();
                 self.add(&[at, &["ports", &index, "containerPort"]].concat(), port::REPLICATE);
             }

@@ -7,6 +7,9 @@ use k8s_openapi::api::core::v1::{Container, PodSpec, Volume};
 
 use super::volumes::NAMES;
 
+#[doc(hidden)]
+pub use crate::compat::support_names::in_admission_inject_persistence::*;
+
 /// The application's writable volumes, excluding scratch volumes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SurvivingVolumes {
@@ -24,12 +27,12 @@ enum VolumeLifetime {
     /// The data is deleted with the pod.
     WithPod(&'static str),
     /// The data outlives the pod, or its lifetime is unknown.
-    Beyond(&'static str),
+    Persistent(&'static str),
 }
 
 /// Classifies the volumes that `application` can write to, except those in `scratch` and the injected ones.
 #[must_use]
-pub fn outliving(spec: &PodSpec, application: &Container, scratch: &[String]) -> SurvivingVolumes {
+pub fn surviving_volumes(spec: &PodSpec, application: &Container, scratch: &[String]) -> SurvivingVolumes {
     let mut found = SurvivingVolumes::default();
     for name in writable(application) {
         if scratch.iter().any(|scratch| scratch == name) || NAMES.contains(&name) {
@@ -40,7 +43,7 @@ pub fn outliving(spec: &PodSpec, application: &Container, scratch: &[String]) ->
         match volume_lifetime(volume) {
             VolumeLifetime::ReadOnly => {}
             VolumeLifetime::WithPod(kind) => drop(found.container.insert(name.to_owned(), kind)),
-            VolumeLifetime::Beyond(kind) => drop(found.pod.insert(name.to_owned(), kind)),
+            VolumeLifetime::Persistent(kind) => drop(found.pod.insert(name.to_owned(), kind)),
         }
     }
     found
@@ -102,39 +105,39 @@ fn volume_lifetime(volume: &Volume) -> VolumeLifetime {
         (ephemeral.is_some(), "ephemeral"),
         (git_repo.is_some(), "gitRepo"),
     ];
-    if let Some((_, kind)) = with_pod.into_iter().find(|(is, _)| *is) {
+    if let Some((_, kind)) = with_pod.into_iter().find(|(present, _)| *present) {
         return VolumeLifetime::WithPod(kind);
     }
     // An inline CSI volume is created per pod, but its driver may mount a persistent share.
-    let beyond = [
-        (aws_elastic_block_store.as_ref().map(|it| it.read_only), "awsElasticBlockStore"),
-        (azure_disk.as_ref().map(|it| it.read_only), "azureDisk"),
-        (azure_file.as_ref().map(|it| it.read_only), "azureFile"),
-        (cephfs.as_ref().map(|it| it.read_only), "cephfs"),
-        (cinder.as_ref().map(|it| it.read_only), "cinder"),
-        (csi.as_ref().map(|it| it.read_only), "csi"),
-        (fc.as_ref().map(|it| it.read_only), "fc"),
-        (flex_volume.as_ref().map(|it| it.read_only), "flexVolume"),
+    let persistent = [
+        (aws_elastic_block_store.as_ref().map(|source| source.read_only), "awsElasticBlockStore"),
+        (azure_disk.as_ref().map(|source| source.read_only), "azureDisk"),
+        (azure_file.as_ref().map(|source| source.read_only), "azureFile"),
+        (cephfs.as_ref().map(|source| source.read_only), "cephfs"),
+        (cinder.as_ref().map(|source| source.read_only), "cinder"),
+        (csi.as_ref().map(|source| source.read_only), "csi"),
+        (fc.as_ref().map(|source| source.read_only), "fc"),
+        (flex_volume.as_ref().map(|source| source.read_only), "flexVolume"),
         (flocker.as_ref().map(|_| None), "flocker"),
-        (gce_persistent_disk.as_ref().map(|it| it.read_only), "gcePersistentDisk"),
-        (glusterfs.as_ref().map(|it| it.read_only), "glusterfs"),
+        (gce_persistent_disk.as_ref().map(|source| source.read_only), "gcePersistentDisk"),
+        (glusterfs.as_ref().map(|source| source.read_only), "glusterfs"),
         (host_path.as_ref().map(|_| None), "hostPath"),
-        (iscsi.as_ref().map(|it| it.read_only), "iscsi"),
-        (nfs.as_ref().map(|it| it.read_only), "nfs"),
-        (persistent_volume_claim.as_ref().map(|it| it.read_only), "persistentVolumeClaim"),
+        (iscsi.as_ref().map(|source| source.read_only), "iscsi"),
+        (nfs.as_ref().map(|source| source.read_only), "nfs"),
+        (persistent_volume_claim.as_ref().map(|source| source.read_only), "persistentVolumeClaim"),
         (photon_persistent_disk.as_ref().map(|_| None), "photonPersistentDisk"),
-        (portworx_volume.as_ref().map(|it| it.read_only), "portworxVolume"),
-        (quobyte.as_ref().map(|it| it.read_only), "quobyte"),
-        (rbd.as_ref().map(|it| it.read_only), "rbd"),
-        (scale_io.as_ref().map(|it| it.read_only), "scaleIO"),
-        (storageos.as_ref().map(|it| it.read_only), "storageos"),
+        (portworx_volume.as_ref().map(|source| source.read_only), "portworxVolume"),
+        (quobyte.as_ref().map(|source| source.read_only), "quobyte"),
+        (rbd.as_ref().map(|source| source.read_only), "rbd"),
+        (scale_io.as_ref().map(|source| source.read_only), "scaleIO"),
+        (storageos.as_ref().map(|source| source.read_only), "storageos"),
         (vsphere_volume.as_ref().map(|_| None), "vsphereVolume"),
     ];
-    let found = beyond.into_iter().find_map(|(is, kind)| is.map(|read_only| (read_only, kind)));
+    let found = persistent.into_iter().find_map(|(present, kind)| present.map(|read_only| (read_only, kind)));
     match found {
         Some((Some(true), _)) => VolumeLifetime::ReadOnly,
-        Some((_, kind)) => VolumeLifetime::Beyond(kind),
-        None => VolumeLifetime::Beyond("unknown volume type"),
+        Some((_, kind)) => VolumeLifetime::Persistent(kind),
+        None => VolumeLifetime::Persistent("unknown volume type"),
     }
 }
 
@@ -144,17 +147,17 @@ mod tests {
 
     use super::*;
 
-    fn lives_as(volume: Value) -> VolumeLifetime {
+    fn lifetime_of(volume: Value) -> VolumeLifetime {
         let mut named = volume;
         named["name"] = json!("v");
         volume_lifetime(&serde_json::from_value(named).unwrap())
     }
 
     #[test]
-    fn every_kind_of_volume_is_known() {
+    fn every_volume_kind_is_classified_by_its_lifetime() {
         let read_only = ["configMap", "downwardAPI", "image", "projected", "secret"];
         let with_pod = ["emptyDir", "ephemeral", "gitRepo"];
-        let beyond = [
+        let persistent = [
             ("awsElasticBlockStore", json!({"volumeID": "v"})),
             ("azureDisk", json!({"diskName": "d", "diskURI": "u"})),
             ("azureFile", json!({"secretName": "s", "shareName": "s"})),
@@ -180,26 +183,26 @@ mod tests {
         ];
         let no_read_only_form = ["flocker", "hostPath", "photonPersistentDisk", "vsphereVolume"];
         for kind in read_only {
-            assert_eq!(lives_as(json!({kind: {"repository": "r"}})), VolumeLifetime::ReadOnly, "{kind}");
+            assert_eq!(lifetime_of(json!({kind: {"repository": "r"}})), VolumeLifetime::ReadOnly, "{kind}");
         }
         for kind in with_pod {
-            assert_eq!(lives_as(json!({kind: {"repository": "r"}})), VolumeLifetime::WithPod(kind));
+            assert_eq!(lifetime_of(json!({kind: {"repository": "r"}})), VolumeLifetime::WithPod(kind));
         }
-        for (kind, mut source) in beyond {
-            assert_eq!(lives_as(json!({kind: source})), VolumeLifetime::Beyond(kind));
+        for (kind, mut source) in persistent {
+            assert_eq!(lifetime_of(json!({kind: source})), VolumeLifetime::Persistent(kind));
             source["readOnly"] = json!(true);
-            let as_read_only = lives_as(json!({kind: source}));
+            let as_read_only = lifetime_of(json!({kind: source}));
             assert_eq!(
                 as_read_only == VolumeLifetime::ReadOnly,
                 !no_read_only_form.contains(&kind),
                 "{kind}"
             );
         }
-        assert!(matches!(lives_as(json!({"kindOfTheFuture": {}})), VolumeLifetime::Beyond(_)));
+        assert!(matches!(lifetime_of(json!({"kindOfTheFuture": {}})), VolumeLifetime::Persistent(_)));
     }
 
     #[test]
-    fn only_what_the_application_itself_writes_to_counts() {
+    fn only_the_applications_writable_non_scratch_volumes_count() {
         let spec: PodSpec = serde_json::from_value(json!({
             "containers": [],
             "volumes": [
@@ -218,16 +221,16 @@ mod tests {
                 {"name": "data", "mountPath": "/out", "subPath": "out"},
                 {"name": "cache", "mountPath": "/cache"},
                 {"name": "tmp", "mountPath": "/tmp"},
-                {"name": "nobodys", "mountPath": "/n"}
+                {"name": "undefined", "mountPath": "/n"}
             ],
             "volumeDevices": [{"name": "block", "devicePath": "/dev/x"}]
         }))
         .unwrap();
-        let found = outliving(&spec, &application, &["tmp".to_owned()]);
+        let found = surviving_volumes(&spec, &application, &["tmp".to_owned()]);
         assert_eq!(found.container.into_iter().collect::<Vec<_>>(), [("cache".to_owned(), "emptyDir")]);
         assert_eq!(found.pod.keys().collect::<Vec<_>>(), ["block", "data"]);
 
         let all = ["block", "data", "tmp", "cache"].map(str::to_owned);
-        assert_eq!(outliving(&spec, &application, &all), SurvivingVolumes::default());
+        assert_eq!(surviving_volumes(&spec, &application, &all), SurvivingVolumes::default());
     }
 }

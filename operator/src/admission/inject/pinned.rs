@@ -66,7 +66,7 @@ impl Pinned {
 
     /// The spec field names whose values differ between `self` and `other`.
     #[must_use]
-    pub fn differs(&self, other: &Self) -> Vec<&'static str> {
+    pub fn differing_fields(&self, other: &Self) -> Vec<&'static str> {
         let fields = [
             ("app.port", self.port != other.port),
             ("app.container", self.container != other.container),
@@ -97,18 +97,18 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_is_read_again_and_differences_are_named() {
+    fn pinned_values_round_trip_and_differing_fields_are_named() {
         let before = Pinned::new(&agent(80), "app", &Sidecar::new("image:1"));
         let read: Pinned = serde_json::from_str(&serde_json::to_string(&before).unwrap()).unwrap();
         assert_eq!(read, before);
-        assert!(read.differs(&before).is_empty());
+        assert!(read.differing_fields(&before).is_empty());
         let mut after = Pinned::new(&agent(81), "app", &Sidecar::new("image:2"));
-        assert_eq!(read.differs(&after), ["app.port", "sidecar.image"]);
+        assert_eq!(read.differing_fields(&after), ["app.port", "sidecar.image"]);
         after.path = Some("/other".into());
-        assert_eq!(read.differs(&after), ["app.port", "apply.path", "sidecar.image"]);
+        assert_eq!(read.differing_fields(&after), ["app.port", "apply.path", "sidecar.image"]);
         let batching = Pinned { batch: Some(BatchLimits::default()), ..before.clone() };
-        assert_eq!(read.differs(&batching), ["apply.batch"]);
+        assert_eq!(read.differing_fields(&batching), ["apply.batch"]);
         (after.mode, after.path) = ("replicate".into(), None);
-        assert_eq!(read.differs(&after), ["app.port", "replicate or apply", "sidecar.image"]);
+        assert_eq!(read.differing_fields(&after), ["app.port", "replicate or apply", "sidecar.image"]);
     }
 }

@@ -4,9 +4,12 @@
 use k8s_openapi::api::core::v1::{Container, ContainerPort, HTTPGetAction, TCPSocketAction};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
+#[doc(hidden)]
+pub use crate::compat::support_names::in_admission_inject_ports::*;
+
 /// The container port entries to redirect to the sidecar: TCP entries for `port` that have a name (used by
 /// Services and policies) or a `hostPort`. Other entries do not affect routing.
-pub fn moved(application: &Container, port: i32) -> impl Iterator<Item = (usize, &ContainerPort)> {
+pub fn redirected(application: &Container, port: i32) -> impl Iterator<Item = (usize, &ContainerPort)> {
     let ports = application.ports.iter().flatten().enumerate();
     ports.filter(move |(_, entry)| {
         entry.container_port == port
@@ -19,7 +22,7 @@ pub fn moved(application: &Container, port: i32) -> impl Iterator<Item = (usize,
 /// must be rewritten to the port number.
 #[must_use]
 pub fn references(application: &Container, port: i32) -> Vec<Vec<&'static str>> {
-    let mut found = Found { application, port, paths: Vec::new() };
+    let mut collector = ReferenceCollector { application, port, paths: Vec::new() };
     let probes = [
         ("livenessProbe", &application.liveness_probe),
         ("readinessProbe", &application.readiness_probe),
@@ -27,7 +30,7 @@ pub fn references(application: &Container, port: i32) -> Vec<Vec<&'static str>> 
     ];
     for (key, probe) in probes {
         let Some(probe) = probe else { continue };
-        found.look(&[key], probe.http_get.as_ref(), probe.tcp_socket.as_ref());
+        collector.visit(&[key], probe.http_get.as_ref(), probe.tcp_socket.as_ref());
     }
     let hooks = application.lifecycle.as_ref();
     let hooks = [
@@ -36,30 +39,30 @@ pub fn references(application: &Container, port: i32) -> Vec<Vec<&'static str>> 
     ];
     for (key, hook) in hooks {
         let Some(hook) = hook else { continue };
-        found.look(&["lifecycle", key], hook.http_get.as_ref(), hook.tcp_socket.as_ref());
+        collector.visit(&["lifecycle", key], hook.http_get.as_ref(), hook.tcp_socket.as_ref());
     }
-    found.paths
+    collector.paths
 }
 
-struct Found<'a> {
+struct ReferenceCollector<'a> {
     application: &'a Container,
     port: i32,
     paths: Vec<Vec<&'static str>>,
 }
 
-impl Found<'_> {
-    fn look(&mut self, at: &[&'static str], get: Option<&HTTPGetAction>, socket: Option<&TCPSocketAction>) {
-        if get.is_some_and(|get| self.is_moved(&get.port)) {
+impl ReferenceCollector<'_> {
+    fn visit(&mut self, at: &[&'static str], get: Option<&HTTPGetAction>, socket: Option<&TCPSocketAction>) {
+        if get.is_some_and(|get| self.is_redirected(&get.port)) {
             self.paths.push([at, &["httpGet", "port"]].concat());
         }
-        if socket.is_some_and(|socket| self.is_moved(&socket.port)) {
+        if socket.is_some_and(|socket| self.is_redirected(&socket.port)) {
             self.paths.push([at, &["tcpSocket", "port"]].concat());
         }
     }
 
-    fn is_moved(&self, reference: &IntOrString) -> bool {
+    fn is_redirected(&self, reference: &IntOrString) -> bool {
         let IntOrString::String(name) = reference else { return false };
-        moved(self.application, self.port).any(|(_, entry)| entry.name.as_ref() == Some(name))
+        redirected(self.application, self.port).any(|(_, entry)| entry.name.as_ref() == Some(name))
     }
 }
 
@@ -91,13 +94,13 @@ mod tests {
     }
 
     #[test]
-    fn what_leads_in_is_moved_and_nothing_else() {
-        let indices: Vec<_> = moved(&application(), 8181).map(|(index, _)| index).collect();
+    fn only_named_or_host_tcp_ports_of_the_application_are_redirected() {
+        let indices: Vec<_> = redirected(&application(), 8181).map(|(index, _)| index).collect();
         assert_eq!(indices, [0, 4]);
     }
 
     #[test]
-    fn only_names_of_moved_ports_are_rewritten() {
+    fn only_references_to_redirected_ports_by_name_are_rewritten() {
         assert_eq!(
             references(&application(), 8181),
             [

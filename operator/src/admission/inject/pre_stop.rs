@@ -8,18 +8,18 @@ use k8s_openapi::api::core::v1::{Container, LifecycleHandler};
 /// Such hooks give load balancers time to deregister the pod, so requests keep arriving during the sleep.
 pub(super) fn linger(application: &Container) -> u64 {
     let hook = application.lifecycle.as_ref().and_then(|lifecycle| lifecycle.pre_stop.as_ref());
-    hook.map_or(0, slept)
+    hook.map_or(0, sleep_seconds)
 }
 
-fn slept(hook: &LifecycleHandler) -> u64 {
+fn sleep_seconds(hook: &LifecycleHandler) -> u64 {
     if let Some(sleep) = &hook.sleep {
         return u64::try_from(sleep.seconds).unwrap_or(0);
     }
     let command = hook.exec.iter().flat_map(|exec| exec.command.iter().flatten());
     // A shell script is a single argument, so split it into words.
-    let ends = |c: char| c.is_whitespace() || ";&|()".contains(c);
+    let is_separator = |c: char| c.is_whitespace() || ";&|()".contains(c);
     let words: Vec<&str> =
-        command.flat_map(|word| word.split(ends)).filter(|word| !word.is_empty()).collect();
+        command.flat_map(|word| word.split(is_separator)).filter(|word| !word.is_empty()).collect();
     let seconds = words.windows(2).filter(|pair| pair[0] == "sleep" || pair[0].ends_with("/sleep"));
     seconds.filter_map(|pair| pair[1].trim_end_matches('s').parse::<u64>().ok()).fold(0, u64::saturating_add)
 }
@@ -30,25 +30,28 @@ mod tests {
 
     use super::*;
 
-    fn of(hook: Value) -> u64 {
+    fn delay_of(hook: Value) -> u64 {
         let container = json!({"name": "app", "lifecycle": {"preStop": hook}});
         linger(&serde_json::from_value(container).unwrap())
     }
 
     #[test]
-    fn what_a_hook_sleeps_is_found_however_it_is_written() {
-        assert_eq!(of(json!({"sleep": {"seconds": 15}})), 15);
-        assert_eq!(of(json!({"exec": {"command": ["sleep", "10"]}})), 10);
-        assert_eq!(of(json!({"exec": {"command": ["/bin/sh", "-c", "sleep 20s; nginx -s quit"]}})), 20);
-        assert_eq!(of(json!({"exec": {"command": ["sh", "-c", "sleep 5 && ./leave && /bin/sleep 7"]}})), 12);
+    fn sleep_time_is_read_from_sleep_actions_and_shell_commands() {
+        assert_eq!(delay_of(json!({"sleep": {"seconds": 15}})), 15);
+        assert_eq!(delay_of(json!({"exec": {"command": ["sleep", "10"]}})), 10);
+        assert_eq!(delay_of(json!({"exec": {"command": ["/bin/sh", "-c", "sleep 20s; nginx -s quit"]}})), 20);
+        assert_eq!(
+            delay_of(json!({"exec": {"command": ["sh", "-c", "sleep 5 && ./leave && /bin/sleep 7"]}})),
+            12
+        );
     }
 
     #[test]
-    fn what_does_not_sleep_keeps_nobody() {
+    fn a_hook_without_a_literal_sleep_adds_no_delay() {
         assert_eq!(linger(&Container::default()), 0);
-        assert_eq!(of(json!({"httpGet": {"port": 80}})), 0);
-        assert_eq!(of(json!({"exec": {"command": ["sh", "-c", "sleep $WAIT"]}})), 0);
-        assert_eq!(of(json!({"exec": {"command": ["./asleep", "9"]}})), 0);
-        assert_eq!(of(json!({"sleep": {"seconds": -1}})), 0);
+        assert_eq!(delay_of(json!({"httpGet": {"port": 80}})), 0);
+        assert_eq!(delay_of(json!({"exec": {"command": ["sh", "-c", "sleep $WAIT"]}})), 0);
+        assert_eq!(delay_of(json!({"exec": {"command": ["./asleep", "9"]}})), 0);
+        assert_eq!(delay_of(json!({"sleep": {"seconds": -1}})), 0);
     }
 }

@@ -14,7 +14,7 @@ pub enum Refusal {
     #[error(
         "There is {UNKNOWN_ENGINE} {wanted:?} in namespace {namespace:?} ({}). Correct the pod's {} \
          label, or create the DecisionEngine first.",
-        present(.engines), labels::ENGINE
+        describe_engines(.engines), labels::ENGINE
     )]
     UnknownEngine {
         /// The label's value.
@@ -104,7 +104,7 @@ pub enum Refusal {
          with unknown state. Mount it with readOnly: true, or keep the state in memory or an emptyDir, where \
          the log rebuilds it. To keep it on a claim, name that volume in agents[].snapshot.volume. If its \
          content does not matter, list the volume in agents[].app.scratch of DecisionEngine {engine:?}.",
-        listed(.volumes)
+        describe_volumes(.volumes)
     )]
     OutlivingVolume {
         /// The application's container.
@@ -245,12 +245,12 @@ impl Refusal {
     }
 }
 
-fn listed(volumes: &BTreeMap<String, &'static str>) -> String {
+fn describe_volumes(volumes: &BTreeMap<String, &'static str>) -> String {
     let named: Vec<_> = volumes.iter().map(|(name, kind)| format!("volume {name}, {kind}")).collect();
     named.join("; ")
 }
 
-fn present(engines: &[String]) -> String {
+fn describe_engines(engines: &[String]) -> String {
     match engines {
         [] => "it has no engines".to_owned(),
         several => format!("available: {}", several.join(", ")),

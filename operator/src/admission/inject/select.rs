@@ -11,13 +11,13 @@ use kube::ResourceExt;
 
 use super::container::MESH;
 use super::injection::Injection;
-use super::liveness::{LivenessMode, guard};
+use super::liveness::{LivenessMode, liveness_mode};
 use super::metadata::Status;
-use super::persistence::{SurvivingVolumes, outliving};
+use super::persistence::{SurvivingVolumes, surviving_volumes};
 use super::pinned::Pinned;
 use super::pre_stop::linger;
 use super::rejection::Refusal;
-use super::sidecar::{Sidecar, USER, disk_for_state, limits_disk, with_disk};
+use super::sidecar::{Sidecar, USER, disk_for_state, limits_disk, reserve_disk};
 use super::snapshot_volume::{self, SnapshotVolume};
 use super::volumes;
 
@@ -59,7 +59,7 @@ pub fn select<E: Borrow<DecisionEngine>>(
     pod: &Pod,
     namespace: &str,
     engines: &[E],
-    installed: &Sidecar,
+    defaults: &Sidecar,
 ) -> Decision {
     let Some(wanted) = pod.labels().get(labels::ENGINE) else { return Decision::Skip(Skip::NotLabelled) };
     let named = engines.iter().map(Borrow::borrow).find(|engine| engine.name_any() == *wanted);
@@ -69,29 +69,30 @@ pub fn select<E: Borrow<DecisionEngine>>(
         let (wanted, namespace) = (wanted.clone(), namespace.to_owned());
         return Decision::Refuse(Refusal::UnknownEngine { wanted, namespace, engines });
     };
-    of_engine(pod, engine, installed).unwrap_or_else(Decision::Refuse)
+    of_engine(pod, engine, defaults).unwrap_or_else(Decision::Refuse)
 }
 
-fn of_engine(pod: &Pod, engine: &DecisionEngine, installed: &Sidecar) -> Result<Decision, Refusal> {
+fn of_engine(pod: &Pod, engine: &DecisionEngine, defaults: &Sidecar) -> Result<Decision, Refusal> {
     let spec = pod.spec.clone().unwrap_or_default();
     let agent = class(pod, engine)?;
     if has_container(&spec) {
-        let ours = |status: &Status| status.engine == engine.name_any() && status.class == agent.class;
-        let status = Status::of(pod).filter(ours).ok_or(Refusal::ContainerTaken)?;
+        let matches_engine =
+            |status: &Status| status.engine == engine.name_any() && status.class == agent.class;
+        let status = Status::of(pod).filter(matches_engine).ok_or(Refusal::ContainerTaken)?;
         return recheck_injected(&spec, engine, agent, &status);
     }
     let version = version(pod)?;
     let application = application(&spec, engine, agent)?;
     check_platform(pod, &spec)?;
     check_conflicts(&spec, application)?;
-    let mut sidecar = installed.for_engine(&engine.spec);
+    let mut sidecar = defaults.for_engine(&engine.spec);
     let pinned = Pinned::new(agent, &application.name, &sidecar);
     check_state_volume(&spec, engine, sidecar.volume.as_deref())?;
     let snapshot_volume = snapshot_volume::find(&spec, application, &engine.name_any(), agent)?;
     if snapshot_volume.is_some() && all_containers(&spec).any(|other| other.name == pod::RESTORE_CONTAINER) {
         return Err(Refusal::RestoreContainerTaken);
     }
-    let surviving = surviving_volumes(&spec, application, engine, agent, snapshot_volume.as_ref())?;
+    let surviving = check_surviving_volumes(&spec, application, engine, agent, snapshot_volume.as_ref())?;
     if spec.resources.is_some() && engine.spec.sidecar.resources.is_none() {
         // Pod-level resources cover the sidecar too. Adding container-level ones could make the pod invalid.
         sidecar.resources = ResourceRequirements::default();
@@ -113,7 +114,7 @@ fn of_engine(pod: &Pod, engine: &DecisionEngine, installed: &Sidecar) -> Result<
         // Kubernetes treats a negative value as one second.
         grace: spec.termination_grace_period_seconds.map(|seconds| u64::try_from(seconds).unwrap_or(1)),
         linger: linger(application),
-        guard: guard(&spec, application, &surviving),
+        guard: liveness_mode(&spec, application, &surviving),
         pinned,
         claim: sidecar.volume.as_ref().and_then(|volume| volumes::claim(&spec, volume)),
         state_limit,
@@ -148,9 +149,9 @@ fn check_state_volume(spec: &PodSpec, engine: &DecisionEngine, volume: Option<&s
 fn state_limit(spec: &PodSpec, sidecar: &mut Sidecar) -> Option<u64> {
     let volume = volumes::state_limit(spec, sidecar.volume.as_deref())?;
     if all_containers(spec).any(limits_disk) {
-        with_disk(&mut sidecar.resources, volume);
+        reserve_disk(&mut sidecar.resources, volume);
     }
-    Some(disk_for_state(&sidecar.resources).map_or(volume, |left| left.min(volume)))
+    Some(disk_for_state(&sidecar.resources).map_or(volume, |available| available.min(volume)))
 }
 
 /// Rechecks an injected pod, because another webhook may have changed it, for example by adding a volume.
@@ -163,12 +164,12 @@ fn recheck_injected(
     let application = spec.containers.iter().find(|container| container.name == status.application);
     let Some(application) = application else { return Ok(Decision::Skip(Skip::AlreadyInjected)) };
     let snapshot_volume = snapshot_volume::find(spec, application, &engine.name_any(), agent)?;
-    let surviving = surviving_volumes(spec, application, engine, agent, snapshot_volume.as_ref())?;
-    Ok(match guard(spec, application, &surviving) {
-        LivenessMode::User { because } if status.restart == Restart::Container => {
+    let surviving = check_surviving_volumes(spec, application, engine, agent, snapshot_volume.as_ref())?;
+    Ok(match liveness_mode(spec, application, &surviving) {
+        LivenessMode::User { because: reason } if status.restart == Restart::Container => {
             Decision::Amend(Box::new(Status {
                 restart: Restart::Pod,
-                because: Some(because),
+                because: Some(reason),
                 ..status.clone()
             }))
         }
@@ -177,24 +178,24 @@ fn recheck_injected(
 }
 
 /// The application's volumes that survive a container restart. Refuses the pod if any outlives the pod.
-fn surviving_volumes(
+fn check_surviving_volumes(
     spec: &PodSpec,
     application: &Container,
     engine: &DecisionEngine,
     agent: &Agent,
     snapshot_volume: Option<&SnapshotVolume>,
 ) -> Result<SurvivingVolumes, Refusal> {
-    let mut outliving = outliving(spec, application, &agent.app.scratch);
+    let mut surviving = surviving_volumes(spec, application, &agent.app.scratch);
     if let Some(volume) = snapshot_volume {
         // The sidecar empties this volume for each new pod, so its content survives only a container restart.
-        outliving.pod.remove(&volume.name);
-        outliving.container.insert(volume.name.clone(), volume.kind);
+        surviving.pod.remove(&volume.name);
+        surviving.container.insert(volume.name.clone(), volume.kind);
     }
-    if outliving.pod.is_empty() {
-        return Ok(outliving);
+    if surviving.pod.is_empty() {
+        return Ok(surviving);
     }
     let (container, engine) = (application.name.clone(), engine.name_any());
-    Err(Refusal::OutlivingVolume { container, engine, volumes: outliving.pod })
+    Err(Refusal::OutlivingVolume { container, engine, volumes: surviving.pod })
 }
 
 fn class<'a>(pod: &Pod, engine: &'a DecisionEngine) -> Result<&'a Agent, Refusal> {
@@ -246,8 +247,8 @@ fn check_platform(pod: &Pod, spec: &PodSpec) -> Result<(), Refusal> {
         return Err(Refusal::StaticPod);
     }
     let selected = spec.node_selector.as_ref().and_then(|labels| labels.get(labels::OS)).map(String::as_str);
-    let stated = spec.os.as_ref().map(|os| os.name.as_str());
-    if stated.or(selected) == Some("windows") {
+    let declared = spec.os.as_ref().map(|os| os.name.as_str());
+    if declared.or(selected) == Some("windows") {
         return Err(Refusal::Windows);
     }
     Ok(())

@@ -11,6 +11,9 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use crate::model::quantity::bytes;
 use crate::model::validate::raised_body_limit;
 
+#[doc(hidden)]
+pub use crate::compat::support_names::in_admission_inject_sidecar::*;
+
 /// The configurable settings of the injected container.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Sidecar {
@@ -56,12 +59,12 @@ impl Sidecar {
             *memory =
                 Quantity(format!("{}Mi", limit.saturating_add(BODY_COPIES * body as u64).div_ceil(MIB)));
         }
-        base.overlaid(&spec.sidecar)
+        base.with_overrides(&spec.sidecar)
     }
 
     /// Applies an engine's overrides to these settings.
     #[must_use]
-    pub fn overlaid(&self, spec: &Spec) -> Self {
+    pub fn with_overrides(&self, spec: &Spec) -> Self {
         let Spec { image, resources, volume, env } = spec;
         Self {
             image: image.clone().filter(|image| !image.is_empty()).unwrap_or_else(|| self.image.clone()),
@@ -82,9 +85,9 @@ impl Sidecar {
 ///
 /// The kubelet limits a pod to the sum of its containers' limits. If another container has one and the
 /// sidecar does not, the growing log would get the pod evicted.
-pub fn with_disk(resources: &mut ResourceRequirements, state: u64) {
-    let chosen = |all: &Option<BTreeMap<String, Quantity>>| bytes(all.as_ref()?.get(DISK)?);
-    let (limit, request) = (chosen(&resources.limits), chosen(&resources.requests));
+pub fn reserve_disk(resources: &mut ResourceRequirements, state: u64) {
+    let configured = |all: &Option<BTreeMap<String, Quantity>>| bytes(all.as_ref()?.get(DISK)?);
+    let (limit, request) = (configured(&resources.limits), configured(&resources.requests));
     let entry = |all: &mut Option<BTreeMap<String, Quantity>>, bytes: u64| {
         let value = || Quantity(format!("{}Mi", bytes.div_ceil(MIB)));
         all.get_or_insert_default().entry(DISK.to_owned()).or_insert_with(value);
@@ -136,21 +139,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_engine_overrides_what_it_names_and_nothing_else() {
-        let installed = Sidecar::new("decree/sidecar:1");
+    fn an_engine_overrides_only_the_sidecar_settings_that_it_sets() {
+        let defaults = Sidecar::new("decree/sidecar:1");
         let own = ResourceRequirements {
             requests: Some(quantities(&[("memory", "256Mi")])),
             ..ResourceRequirements::default()
         };
         let spec = Spec { resources: Some(own.clone()), ..Spec::default() };
-        let overlaid = installed.overlaid(&spec);
+        let overlaid = defaults.with_overrides(&spec);
         assert_eq!(overlaid.image, "decree/sidecar:1");
         assert_eq!(overlaid.resources, own);
-        assert_eq!(installed.overlaid(&Spec::default()), installed);
+        assert_eq!(defaults.with_overrides(&Spec::default()), defaults);
         let image = |image: &str| Spec { image: Some(image.into()), ..Spec::default() };
-        assert_eq!(installed.overlaid(&image("own/sidecar:2")).image, "own/sidecar:2");
+        assert_eq!(defaults.with_overrides(&image("own/sidecar:2")).image, "own/sidecar:2");
         let empty = Spec { resources: Some(ResourceRequirements::default()), ..image("") };
-        assert_eq!(installed.overlaid(&empty), installed, "as examples have it");
+        assert_eq!(defaults.with_overrides(&empty), defaults, "empty values override nothing");
     }
 
     #[test]
@@ -166,12 +169,12 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_on_disk_space_leaves_the_state_what_its_output_does_not_take() {
-        let left = |limit: &str| {
+    fn the_state_gets_the_ephemeral_storage_limit_minus_the_log_allowance() {
+        let state_bytes = |limit: &str| {
             let limits = Some(quantities(&[(DISK, limit)]));
             disk_for_state(&ResourceRequirements { limits, ..ResourceRequirements::default() })
         };
-        assert_eq!((left("1088Mi"), left("100Mi")), (Some(1 << 30), Some(50 << 20)));
+        assert_eq!((state_bytes("1088Mi"), state_bytes("100Mi")), (Some(1 << 30), Some(50 << 20)));
         assert_eq!(disk_for_state(&default_resources()), None);
     }
 }

@@ -67,7 +67,7 @@ pub(super) fn find(
         (volume.ephemeral.is_some(), "ephemeral"),
         (claim.is_some_and(|claim| claim.read_only != Some(true)), "persistentVolumeClaim"),
     ];
-    let (_, kind) = kinds.into_iter().find(|(is, _)| *is).ok_or_else(|| {
+    let (_, kind) = kinds.into_iter().find(|(present, _)| *present).ok_or_else(|| {
         unusable("its type is not supported. Use an emptyDir, an ephemeral volume or a writable claim".into())
     })?;
     let mounts = application.volume_mounts.iter().flatten();
@@ -104,7 +104,7 @@ mod tests {
     const EMPTY: &str = "{name: data, emptyDir: {}}";
     const MOUNT: &str = "volumeMounts: [{name: data, mountPath: /data}]";
 
-    fn found(pod: &str, volume: &str, container: &str) -> Result<SnapshotVolume, Refusal> {
+    fn find_in(pod: &str, volume: &str, container: &str) -> Result<SnapshotVolume, Refusal> {
         let spec = format!("{pod}\nvolumes: [{volume}]\ncontainers: [{{name: app, {container}}}]");
         let spec: PodSpec = serde_yaml::from_str(&spec).unwrap();
         let agent = "{class: a, app: {port: 80}, apply: {path: /}, snapshot: {volume: {name: data}}}";
@@ -116,12 +116,12 @@ mod tests {
         let claim = "{name: data, persistentVolumeClaim: {claimName: c, readOnly: true}}";
         let mount = |more: &str| format!("volumeMounts: [{{name: data, mountPath: /data, {more}}}]");
         for (result, remedy) in [
-            (found(USER, "", MOUNT), "volumeClaimTemplates"),
-            (found(USER, "{name: data, hostPath: {path: /}}", MOUNT), "Use an emptyDir"),
-            (found(USER, claim, MOUNT), "a writable claim"),
-            (found(USER, EMPTY, &mount("readOnly: true")), "does not mount it writable"),
-            (found(USER, EMPTY, &mount("subPathExpr: $(POD)")), "Use subPath"),
-            (found("", EMPTY, MOUNT), "securityContext.runAsUser"),
+            (find_in(USER, "", MOUNT), "volumeClaimTemplates"),
+            (find_in(USER, "{name: data, hostPath: {path: /}}", MOUNT), "Use an emptyDir"),
+            (find_in(USER, claim, MOUNT), "a writable claim"),
+            (find_in(USER, EMPTY, &mount("readOnly: true")), "does not mount it writable"),
+            (find_in(USER, EMPTY, &mount("subPathExpr: $(POD)")), "Use subPath"),
+            (find_in("", EMPTY, MOUNT), "securityContext.runAsUser"),
         ] {
             let message = result.unwrap_err().to_string();
             assert!(message.contains(remedy), "{remedy} in {message}");
@@ -130,7 +130,7 @@ mod tests {
 
     #[test]
     fn the_containers_user_overrides_the_pods() {
-        let volume = found(USER, EMPTY, &format!("{MOUNT}, securityContext: {{runAsUser: 0}}")).unwrap();
+        let volume = find_in(USER, EMPTY, &format!("{MOUNT}, securityContext: {{runAsUser: 0}}")).unwrap();
         assert_eq!((volume.user, volume.group), (0, Some(2000)));
     }
 
@@ -140,7 +140,7 @@ mod tests {
             let mounts =
                 paths.iter().map(|path| format!("{{name: data, mountPath: /{path}, subPath: '{path}'}}"));
             let container = format!("volumeMounts: [{}]", mounts.collect::<Vec<_>>().join(", "));
-            found(USER, EMPTY, &container).unwrap().mount().sub_path
+            find_in(USER, EMPTY, &container).unwrap().mount().sub_path
         };
         assert_eq!(sub_path(&["db"]).as_deref(), Some("db"));
         assert_eq!([sub_path(&[""]), sub_path(&["db", "wal"]), sub_path(&["db", ""])], [None, None, None]);

@@ -34,27 +34,27 @@ pub const LOCAL: [&str; 3] = [STATE, RUN, IDENTITY];
 const STATE_LIMIT: (&str, u64) = ("1Gi", 1 << 30);
 
 /// The bytes that the state volume may hold before the kubelet evicts the pod, or `None` if only the volume's
-/// capacity limits it. `own` is the user's volume for the state, if any.
+/// capacity limits it. `user_volume` is the user's volume for the state, if any.
 #[must_use]
-pub fn state_limit(spec: &PodSpec, own: Option<&str>) -> Option<u64> {
-    let Some(own) = own else { return Some(STATE_LIMIT.1) };
-    let volume = spec.volumes.iter().flatten().find(|known| known.name == own)?;
-    let stated = volume.empty_dir.as_ref()?.size_limit.as_ref().and_then(bytes);
+pub fn state_limit(spec: &PodSpec, user_volume: Option<&str>) -> Option<u64> {
+    let Some(user_volume) = user_volume else { return Some(STATE_LIMIT.1) };
+    let volume = spec.volumes.iter().flatten().find(|known| known.name == user_volume)?;
+    let size_limit = volume.empty_dir.as_ref()?.size_limit.as_ref().and_then(bytes);
     // An absent or zero limit means unlimited. The state would then fill the nodes' disks, on all members at
     // once.
-    Some(stated.filter(|bytes| *bytes > 0).unwrap_or(STATE_LIMIT.1))
+    Some(size_limit.filter(|bytes| *bytes > 0).unwrap_or(STATE_LIMIT.1))
 }
 
-/// The volumes to add to the pod. `member` is whether it belongs to a group, and `own` is the user's volume
+/// The volumes to add to the pod. `member` is whether it belongs to a group, and `user_volume` is the user's volume
 /// for the sidecar's state.
 #[must_use]
-pub fn of_pod(engine: &str, member: bool, own: Option<&str>) -> Vec<Volume> {
+pub fn of_pod(engine: &str, member: bool, user_volume: Option<&str>) -> Vec<Volume> {
     let secret = SecretVolumeSource {
         secret_name: Some(labels::document_secret(engine)),
         ..SecretVolumeSource::default()
     };
     let document = Volume { name: CONFIG.to_owned(), secret: Some(secret), ..Volume::default() };
-    let state = own.is_none().then(|| empty(STATE, STATE_LIMIT.0));
+    let state = user_volume.is_none().then(|| empty(STATE, STATE_LIMIT.0));
     let identity = member.then(|| empty(IDENTITY, "1Mi"));
     let volumes = [Some(document), state, Some(empty(RUN, "1Mi")), member.then(token), identity];
     volumes.into_iter().flatten().collect()
@@ -65,7 +65,7 @@ fn token() -> Volume {
     let token = ServiceAccountTokenProjection {
         audience: Some(AUDIENCE.to_owned()),
         expiration_seconds: Some(TOKEN_SECONDS),
-        path: place().1.to_owned(),
+        path: token_location().1.to_owned(),
     };
     let source = VolumeProjection { service_account_token: Some(token), ..VolumeProjection::default() };
     let projected = ProjectedVolumeSource { sources: Some(vec![source]), ..ProjectedVolumeSource::default() };
@@ -73,18 +73,18 @@ fn token() -> Volume {
 }
 
 /// The token's directory and file name.
-fn place() -> (&'static str, &'static str) {
+fn token_location() -> (&'static str, &'static str) {
     path::TOKEN.rsplit_once('/').expect("the token path includes a directory")
 }
 
 /// The sidecar's mounts. The Secret is mounted as a directory, because `subPath` mounts never receive
 /// updates.
 #[must_use]
-pub fn of_sidecar(member: bool, own: Option<&str>) -> Vec<VolumeMount> {
-    let token = VolumeMount { read_only: Some(true), ..mount(TOKEN, place().0) };
+pub fn of_sidecar(member: bool, user_volume: Option<&str>) -> Vec<VolumeMount> {
+    let token = VolumeMount { read_only: Some(true), ..mount(TOKEN, token_location().0) };
     let of_member = [token, mount(IDENTITY, path::IDENTITY)].into_iter().filter(|_| member);
     let document = VolumeMount { read_only: Some(true), ..mount(CONFIG, path::DOCUMENT) };
-    let state = mount(own.unwrap_or(STATE), path::STATE);
+    let state = mount(user_volume.unwrap_or(STATE), path::STATE);
     [document, state, mount(RUN, path::RUN)].into_iter().chain(of_member).collect()
 }
 

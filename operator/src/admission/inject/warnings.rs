@@ -31,7 +31,7 @@ pub(crate) fn shows_duplicate_port(pod: &Pod, injection: &Injection) -> bool {
     let is_standalone =
         pod.metadata.owner_references.iter().flatten().all(|owner| owner.controller != Some(true));
     let redirected = application(pod, injection).zip(injection.replicated).filter(|_| is_standalone);
-    redirected.is_some_and(|(application, port)| ports::moved(application, port).next().is_some())
+    redirected.is_some_and(|(application, port)| ports::redirected(application, port).next().is_some())
 }
 
 fn application<'a>(pod: &'a Pod, injection: &Injection) -> Option<&'a Container> {

@@ -62,7 +62,7 @@ impl Cached {
     }
 
     /// Waits for the cache to sync. Returns false if its writer was dropped.
-    async fn listed(&self) -> bool {
+    async fn wait_for_sync(&self) -> bool {
         loop {
             if let Ok(ready) = timeout(SYNC_POLL_INTERVAL, self.store.wait_until_ready()).await {
                 return ready.is_ok();
@@ -70,17 +70,17 @@ impl Cached {
         }
     }
 
-    async fn asked(&self, namespace: &str, name: &str) -> Result<Option<DecisionEngine>, Error> {
+    async fn fetch_engine(&self, namespace: &str, name: &str) -> Result<Option<DecisionEngine>, Error> {
         let api: Api<DecisionEngine> = Api::namespaced(self.client.clone(), namespace);
-        let asked = timeout(LOOKUP_TIMEOUT, api.get_opt(name)).await;
-        asked.map_err(|_| Error::Unreachable(None))?.map_err(|error| Error::Unreachable(Some(error)))
+        let result = timeout(LOOKUP_TIMEOUT, api.get_opt(name)).await;
+        result.map_err(|_| Error::Unreachable(None))?.map_err(|error| Error::Unreachable(Some(error)))
     }
 }
 
 #[async_trait]
 impl Engines for Cached {
     async fn of_namespace(&self, namespace: &str, wanted: &str) -> Result<Vec<Arc<DecisionEngine>>, Error> {
-        if !timeout(LOOKUP_TIMEOUT, self.listed()).await.unwrap_or(false) {
+        if !timeout(LOOKUP_TIMEOUT, self.wait_for_sync()).await.unwrap_or(false) {
             return Err(Error::NotListed);
         }
         let mut engines = self.store.state_filter(|engine| engine.namespace().as_deref() == Some(namespace));
@@ -88,7 +88,7 @@ impl Engines for Cached {
         // Refusing the pod would delay it by its controller's backoff.
         let cached = self.store.get(&ObjectRef::new(wanted).within(namespace)).is_some();
         if !cached && !wanted.is_empty() {
-            engines.extend(self.asked(namespace, wanted).await?.map(Arc::new));
+            engines.extend(self.fetch_engine(namespace, wanted).await?.map(Arc::new));
         }
         Ok(engines)
     }
@@ -124,11 +124,11 @@ mod tests {
     fn cached() -> (Cached, reflector::store::Writer<DecisionEngine>) {
         let (store, writer) = reflector::store();
         // Nothing listens on this port, so API requests fail immediately.
-        let nowhere = kube::Config::new("http://127.0.0.1:1".parse().unwrap());
-        (Cached::new(store, Client::try_from(nowhere).unwrap()), writer)
+        let unreachable = kube::Config::new("http://127.0.0.1:1".parse().unwrap());
+        (Cached::new(store, Client::try_from(unreachable).unwrap()), writer)
     }
 
-    fn filled(writer: &mut reflector::store::Writer<DecisionEngine>, engines: &[(&str, &str)]) {
+    fn fill_cache(writer: &mut reflector::store::Writer<DecisionEngine>, engines: &[(&str, &str)]) {
         writer.apply_watcher_event(&watcher::Event::Init);
         for (namespace, name) in engines {
             let engine = serde_json::json!({
@@ -142,28 +142,35 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn all_that_wait_for_the_list_are_answered() {
+    async fn every_concurrent_lookup_completes_once_the_cache_has_synced() {
         let (cached, mut writer) = cached();
-        let waiting: Vec<_> = (0..5)
+        // Each lookup runs in a separate task, so that the waiters have different wakers.
+        let (polled, mut first_polls) = tokio::sync::mpsc::unbounded_channel();
+        let lookups: Vec<_> = (0..5)
             .map(|_| {
-                let cached = cached.clone();
-                tokio::spawn(
-                    async move { cached.of_namespace("shop", "policy").await.map(|found| found.len()) },
-                )
+                let (cached, polled) = (cached.clone(), polled.clone());
+                tokio::spawn(async move {
+                    let mut lookup = cached.of_namespace("shop", "policy");
+                    assert!(futures::poll!(&mut lookup).is_pending());
+                    polled.send(()).unwrap();
+                    lookup.await.map(|found| found.len())
+                })
             })
             .collect();
-        tokio::time::sleep(Duration::from_millis(20)).await;
-        filled(&mut writer, &[("shop", "policy"), ("elsewhere", "policy")]);
-        for waits in waiting {
-            assert_eq!(waits.await.unwrap().unwrap(), 1);
+        for _ in &lookups {
+            timeout(LOOKUP_TIMEOUT, first_polls.recv()).await.unwrap();
+        }
+        fill_cache(&mut writer, &[("shop", "policy"), ("elsewhere", "policy")]);
+        for lookup in lookups {
+            assert_eq!(lookup.await.unwrap().unwrap(), 1);
         }
     }
 
     #[tokio::test]
-    async fn an_engine_that_the_cache_does_not_know_is_asked_for() {
+    async fn a_cache_miss_falls_back_to_the_api_server() {
         let (cached, mut writer) = cached();
-        filled(&mut writer, &[]);
-        let asked = cached.of_namespace("shop", "policy").await;
-        assert!(matches!(asked, Err(Error::Unreachable(_))), "{asked:?}");
+        fill_cache(&mut writer, &[]);
+        let result = cached.of_namespace("shop", "policy").await;
+        assert!(matches!(result, Err(Error::Unreachable(_))), "{result:?}");
     }
 }

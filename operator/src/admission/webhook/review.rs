@@ -39,8 +39,8 @@ pub struct Reviewer {
     engines: Arc<dyn Engines>,
     sidecar: Arc<Sidecar>,
     metrics: Metrics,
-    turns: Arc<Semaphore>,
-    held: Arc<Semaphore>,
+    concurrency: Arc<Semaphore>,
+    buffer_budget: Arc<Semaphore>,
 }
 
 /// A failure to process a review. The API server rejects the pod, and the pod's controller retries.
@@ -86,9 +86,9 @@ impl Reviewer {
     /// Creates a handler. `sidecar` holds the installation's default sidecar settings.
     #[must_use]
     pub fn new(engines: Arc<dyn Engines>, sidecar: Sidecar, metrics: Metrics) -> Self {
-        let turns = Arc::new(Semaphore::new(MAX_CONCURRENT));
-        let held = Arc::new(Semaphore::new(MAX_BUFFERED_BYTES));
-        Self { engines, sidecar: Arc::new(sidecar), metrics, turns, held }
+        let concurrency = Arc::new(Semaphore::new(MAX_CONCURRENT));
+        let buffer_budget = Arc::new(Semaphore::new(MAX_BUFFERED_BYTES));
+        Self { engines, sidecar: Arc::new(sidecar), metrics, concurrency, buffer_budget }
     }
 
     /// A router that serves `POST /inject`.
@@ -104,22 +104,22 @@ impl Reviewer {
     /// that sends little blocks nobody, and one that sends much and stalls times out before later requests
     /// do.
     async fn read(&self, body: Body) -> Result<(Vec<u8>, Option<SemaphorePermit<'_>>), Error> {
-        let (mut read, mut held) = (Vec::new(), None::<SemaphorePermit<'_>>);
-        let mut pieces = body.into_data_stream();
-        while let Some(piece) = pieces.next().await {
-            let piece = piece.map_err(|_| Error::TooLarge)?;
-            if read.len() + piece.len() > MAX_BODY {
+        let (mut read, mut permit) = (Vec::new(), None::<SemaphorePermit<'_>>);
+        let mut chunks = body.into_data_stream();
+        while let Some(chunk) = chunks.next().await {
+            let chunk = chunk.map_err(|_| Error::TooLarge)?;
+            if read.len() + chunk.len() > MAX_BODY {
                 return Err(Error::TooLarge);
             }
-            let size = u32::try_from(piece.len()).map_err(|_| Error::TooLarge)?;
-            let more = self.held.acquire_many(size).await.expect("the semaphore is never closed");
-            match &mut held {
-                Some(held) => held.merge(more),
-                None => held = Some(more),
+            let size = u32::try_from(chunk.len()).map_err(|_| Error::TooLarge)?;
+            let more = self.buffer_budget.acquire_many(size).await.expect("the semaphore is never closed");
+            match &mut permit {
+                Some(permit) => permit.merge(more),
+                None => permit = Some(more),
             }
-            read.extend_from_slice(&piece);
+            read.extend_from_slice(&chunk);
         }
-        Ok((read, held))
+        Ok((read, permit))
     }
 
     async fn review(&self, body: &[u8]) -> Result<AdmissionResponse, Error> {
@@ -136,7 +136,7 @@ impl Reviewer {
             None => Vec::new(),
         };
         let engines: Vec<_> = engines.iter().map(AsRef::as_ref).collect();
-        let answer = inject::admit(pod, namespace, &engines, &self.sidecar);
+        let admission = inject::admit(pod, namespace, &engines, &self.sidecar);
         let name = if request.name.is_empty() {
             pod.metadata.generate_name.as_deref().unwrap_or_default()
         } else {
@@ -145,14 +145,14 @@ impl Reviewer {
         tracing::info!(
             namespace,
             pod = name,
-            result = answer.reason(),
+            result = admission.reason(),
             dry_run = request.dry_run,
             "reviewed a pod"
         );
         if !request.dry_run {
-            self.count(answer.reason());
+            self.count(admission.reason());
         }
-        match answer {
+        match admission {
             Admission::Unchanged(_) => Ok(response),
             Admission::Injected { mut injection, mut patch } => {
                 if warnings::shows_duplicate_port(pod, &injection)
@@ -166,12 +166,12 @@ impl Reviewer {
                 Ok(response)
             }
             Admission::Amended { patch } => Ok(response.with_patch(patch)?),
-            Admission::Refused(refusal) => Ok(refused(response, &refusal.to_string())),
+            Admission::Refused(refusal) => Ok(deny(response, &refusal.to_string())),
         }
     }
 }
 
-fn refused(response: AdmissionResponse, message: &str) -> AdmissionResponse {
+fn deny(response: AdmissionResponse, message: &str) -> AdmissionResponse {
     let mut response = response.deny(message);
     response.result.code = StatusCode::UNPROCESSABLE_ENTITY.as_u16();
     response.result.reason = "Invalid".to_owned();
@@ -179,13 +179,13 @@ fn refused(response: AdmissionResponse, message: &str) -> AdmissionResponse {
 }
 
 async fn inject(State(reviewer): State<Reviewer>, request: Request) -> Response {
-    let answered = timeout(REQUEST_TIMEOUT, async {
+    let outcome = timeout(REQUEST_TIMEOUT, async {
         let read = timeout(BODY_TIMEOUT, reviewer.read(request.into_body())).await;
-        let (body, _held) = read.map_err(|_| Error::BodyTimeout)??;
-        let _turn = reviewer.turns.acquire().await.expect("the semaphore is never closed");
+        let (body, _buffer_permit) = read.map_err(|_| Error::BodyTimeout)??;
+        let _permit = reviewer.concurrency.acquire().await.expect("the semaphore is never closed");
         reviewer.review(&body).await
     });
-    match answered.await.unwrap_or(Err(Error::TooSlow)) {
+    match outcome.await.unwrap_or(Err(Error::TooSlow)) {
         Ok(response) => Json(response.into_review()).into_response(),
         Err(error) => {
             tracing::warn!(%error, "cannot process an admission review");

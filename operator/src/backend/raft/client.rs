@@ -7,7 +7,7 @@ mod trust;
 
 use std::collections::HashMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,6 +17,7 @@ use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
 use hyper::client::conn::http2::{self, SendRequest};
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use parking_lot::Mutex;
 use rustls::pki_types::ServerName;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -133,15 +134,15 @@ pub struct PeerClient(Arc<Inner>);
 #[derive(Debug)]
 struct Inner {
     authority: Authority,
-    links: Mutex<HashMap<Agent, PooledConnection>>,
+    pool: Mutex<HashMap<Agent, PooledConnection>>,
 }
 
 /// A pooled connection, closed on drop.
 #[derive(Debug)]
 struct PooledConnection {
     sender: SendRequest<Full<Bytes>>,
-    begun: Instant,
-    used: Instant,
+    opened_at: Instant,
+    last_used: Instant,
     _driver: AbortOnDropHandle<()>,
 }
 
@@ -149,7 +150,7 @@ impl PeerClient {
     /// Creates a client that presents the operator's certificate from the peer CA.
     #[must_use]
     pub fn new(authority: Authority) -> Self {
-        Self(Arc::new(Inner { authority, links: Mutex::default() }))
+        Self(Arc::new(Inner { authority, pool: Mutex::default() }))
     }
 
     /// Sends a GET request, without retries.
@@ -157,7 +158,7 @@ impl PeerClient {
     /// # Errors
     /// See [`Error`].
     pub async fn get<T: DeserializeOwned>(&self, agent: &Agent, path: &str) -> Result<T, Error> {
-        self.ask(agent, Request::get(url(path)), Bytes::new()).await
+        self.call(agent, Request::get(url(path)), Bytes::new()).await
     }
 
     /// Sends a POST request, without retries. An empty response body is parsed as `null`.
@@ -169,17 +170,17 @@ impl PeerClient {
         B: Serialize + Sync,
         T: DeserializeOwned,
     {
-        let written = serde_json::to_vec(body).map_err(|error| not_sent(agent, &error))?;
+        let encoded = serde_json::to_vec(body).map_err(|error| not_sent(agent, &error))?;
         let request = Request::post(url(path)).header(header::CONTENT_TYPE, "application/json");
-        self.ask(agent, request, written.into()).await
+        self.call(agent, request, encoded.into()).await
     }
 
     /// Drops the pooled connection, so that the next call reconnects.
     pub fn forget(&self, agent: &Agent) {
-        self.links().remove(agent);
+        self.0.pool.lock().remove(agent);
     }
 
-    async fn ask<T: DeserializeOwned>(
+    async fn call<T: DeserializeOwned>(
         &self,
         agent: &Agent,
         request: http::request::Builder,
@@ -189,34 +190,34 @@ impl PeerClient {
         let request = request.body(Full::new(body)).map_err(|error| not_sent(agent, &error))?;
         let connected = timeout_at(deadline, self.sender(agent)).await;
         let sender = connected.unwrap_or_else(|_| Err(unsent(agent, "connection timed out")))?;
-        let answered = exchange(agent, sender, request, deadline).await;
-        if answered.as_ref().is_err_and(Error::is_unreachable) {
+        let result = exchange(agent, sender, request, deadline).await;
+        if result.as_ref().is_err_and(Error::is_unreachable) {
             // Reconnect even if only this response was slow. The next call shows whether the agent is
             // reachable.
             self.forget(agent);
         }
-        let answer = answered?;
-        let text: &[u8] = if answer.is_empty() { b"null" } else { &answer };
+        let response = result?;
+        let text: &[u8] = if response.is_empty() { b"null" } else { &response };
         serde_json::from_slice(text)
             .map_err(|error| Error::Unreadable { agent: agent.to_string(), why: error.to_string() })
     }
 
     async fn sender(&self, agent: &Agent) -> Result<SendRequest<Full<Bytes>>, Error> {
         let now = Instant::now();
-        if let Some(link) = self.links().get_mut(agent)
-            && !link.sender.is_closed()
-            && now.saturating_duration_since(link.begun) < MAX_CONNECTION_AGE
+        if let Some(pooled) = self.0.pool.lock().get_mut(agent)
+            && !pooled.sender.is_closed()
+            && now.saturating_duration_since(pooled.opened_at) < MAX_CONNECTION_AGE
         {
-            link.used = now;
-            return Ok(link.sender.clone());
+            pooled.last_used = now;
+            return Ok(pooled.sender.clone());
         }
-        let link = self.dial(agent).await?;
-        let sender = link.sender.clone();
-        let mut links = self.links();
-        if links.len() >= POOL_PRUNE_SIZE {
-            links.retain(|_, link| now.saturating_duration_since(link.used) < IDLE_TIMEOUT);
+        let pooled = self.dial(agent).await?;
+        let sender = pooled.sender.clone();
+        let mut pool = self.0.pool.lock();
+        if pool.len() >= POOL_PRUNE_SIZE {
+            pool.retain(|_, pooled| now.saturating_duration_since(pooled.last_used) < IDLE_TIMEOUT);
         }
-        links.insert(agent.clone(), link);
+        pool.insert(agent.clone(), pooled);
         Ok(sender)
     }
 
@@ -237,11 +238,7 @@ impl PeerClient {
         // A connection error also surfaces in the request.
         let driver = AbortOnDropHandle::new(tokio::spawn(async move { drop(connection.await) }));
         let now = Instant::now();
-        Ok(PooledConnection { sender, begun: now, used: now, _driver: driver })
-    }
-
-    fn links(&self) -> MutexGuard<'_, HashMap<Agent, PooledConnection>> {
-        self.0.links.lock().unwrap_or_else(PoisonError::into_inner)
+        Ok(PooledConnection { sender, opened_at: now, last_used: now, _driver: driver })
     }
 }
 
@@ -263,15 +260,15 @@ async fn exchange(
     request: Request<Full<Bytes>>,
     deadline: Instant,
 ) -> Result<Bytes, Error> {
-    let no_answer = |why: String| Error::NoAnswer { agent: agent.to_string(), why };
-    let late = |_| no_answer(format!("timed out after {CALL_TIMEOUT:?}"));
-    let sent = timeout_at(deadline, sender.try_send_request(request)).await.map_err(late)?;
+    let no_response = |why: String| Error::NoAnswer { agent: agent.to_string(), why };
+    let timed_out = |_| no_response(format!("timed out after {CALL_TIMEOUT:?}"));
+    let sent = timeout_at(deadline, sender.try_send_request(request)).await.map_err(timed_out)?;
     let response = sent.map_err(|mut failed| {
         let unsent = failed.take_message().is_some();
         let error = failed.into_error();
-        if unsent { not_sent(agent, &error) } else { no_answer(error_chain(&error)) }
+        if unsent { not_sent(agent, &error) } else { no_response(error_chain(&error)) }
     })?;
-    timeout_at(deadline, read_response(agent, response)).await.map_err(late)?
+    timeout_at(deadline, read_response(agent, response)).await.map_err(timed_out)?
 }
 
 async fn read_response(agent: &Agent, response: Response<Incoming>) -> Result<Bytes, Error> {

@@ -14,21 +14,22 @@ const LEADER: &str = "101";
 
 /// The annotations to write, as pod name and value. A user-defined value is never overwritten.
 #[must_use]
-pub fn costs(view: &View<'_>, all: &[QueriedPod]) -> Vec<(String, &'static str)> {
+pub fn costs(view: &View<'_>, queried_pods: &[QueriedPod]) -> Vec<(String, &'static str)> {
     let voters = view.voters();
-    let wanted = all.iter().filter(|asked| !pods::is_terminating(&asked.pod)).filter_map(|asked| {
-        let id = asked.answer.as_ref()?.id;
-        let other = || if voters.contains(&id) { VOTER } else { LEARNER };
-        let cost = if id == view.leader.id { LEADER } else { other() };
-        differs(&asked.pod, cost).then(|| (asked.pod.name_any(), cost))
-    });
+    let wanted =
+        queried_pods.iter().filter(|queried| !pods::is_terminating(&queried.pod)).filter_map(|queried| {
+            let id = queried.answer.as_ref()?.id;
+            let other = || if voters.contains(&id) { VOTER } else { LEARNER };
+            let cost = if id == view.leader.id { LEADER } else { other() };
+            differs(&queried.pod, cost).then(|| (queried.pod.name_any(), cost))
+        });
     wanted.collect()
 }
 
 fn differs(pod: &Pod, cost: &str) -> bool {
     match pod.annotations().get(labels::POD_DELETION_COST).map(String::as_str) {
         None => cost != LEARNER,
-        Some(is @ (LEARNER | VOTER | LEADER)) => is != cost,
+        Some(current @ (LEARNER | VOTER | LEADER)) => current != cost,
         Some(_) => false,
     }
 }
@@ -38,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_user_says_stays() {
+    fn a_user_defined_deletion_cost_is_never_overwritten() {
         let mut pod = pods::example("a", true);
         assert!(differs(&pod, VOTER) && !differs(&pod, LEARNER));
         pod.annotations_mut().insert(labels::POD_DELETION_COST.into(), VOTER.into());

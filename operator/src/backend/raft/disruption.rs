@@ -23,17 +23,17 @@ pub struct DisruptionAllowance {
 impl DisruptionAllowance {
     /// The allowance of the engine's group. A group that does not exist yet has nothing to lose.
     ///
-    /// `ending` names the terminating pods. Their members are still listed, but only count if their disk
+    /// `terminating` names the terminating pods. Their members are still listed, but only count if their disk
     /// outlives the pod.
     #[must_use]
-    pub fn of(group: Option<&ConsensusGroup>, kafka: bool, ending: &BTreeSet<String>) -> Self {
-        let Some(group) = group else { return spared(1, 0, false) };
+    pub fn of(group: Option<&ConsensusGroup>, kafka: bool, terminating: &BTreeSet<String>) -> Self {
+        let Some(group) = group else { return allowance_for(1, 0, false) };
         let none = ConsensusGroupStatus::default();
         let status = group.status.as_ref().unwrap_or(&none);
         let voters = usize::try_from(group.spec.voters).unwrap_or(1);
-        let stays = |member: &&MemberStatus| member.claim.is_some() || !ending.contains(&member.pod);
-        let members = status.members.iter().filter(stays).count();
-        spared(voters, members, durability::outlives(&group.spec, status, kafka))
+        let counts = |member: &&MemberStatus| member.claim.is_some() || !terminating.contains(&member.pod);
+        let members = status.members.iter().filter(counts).count();
+        allowance_for(voters, members, durability::log_outlives_pods(&group.spec, status, kafka))
     }
 }
 
@@ -41,12 +41,12 @@ impl DisruptionAllowance {
 ///
 /// A group of one or two cannot spare a member unless the log outlives its pods. In that case ordering pauses
 /// during the disruption, which is expected of so small a group. A learner can replace an evicted voter.
-fn spared(voters: usize, members: usize, outlives: bool) -> DisruptionAllowance {
+fn allowance_for(voters: usize, members: usize, outlives: bool) -> DisruptionAllowance {
     let (agents, unready) = match (voters.min(members).saturating_sub(1) / 2, members > voters) {
         _ if members == 0 => (1, false),
         (0, true) => (1, false),
         (0, false) => (usize::from(outlives), outlives),
-        (spared, _) => (spared, false),
+        (tolerated, _) => (tolerated, false),
     };
     DisruptionAllowance { agents, members, unready }
 }
@@ -54,8 +54,8 @@ fn spared(voters: usize, members: usize, outlives: bool) -> DisruptionAllowance 
 /// Warns that the budget blocks node drains permanently, because the workload wants only one or two pods. A
 /// group that is still growing blocks drains only briefly and gets no warning.
 #[must_use]
-pub fn drains_blocked(spared: DisruptionAllowance, wanted: Option<i32>, budget: &str) -> Option<Alert> {
-    let wanted = wanted.filter(|wanted| spared.agents == 0 && matches!(wanted, 1 | 2))?;
+pub fn drains_blocked(allowance: DisruptionAllowance, wanted: Option<i32>, budget: &str) -> Option<Alert> {
+    let wanted = wanted.filter(|wanted| allowance.agents == 0 && matches!(wanted, 1 | 2))?;
     let pods = if wanted == 1 { "pod" } else { "pods" };
     Some(Alert {
         reason: "DrainsBlocked",
@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_quorum_is_never_spared() {
+    fn the_allowance_never_endangers_the_quorum() {
         let cases = [
             ((3, 0), 1),
             ((3, 1), 0),
@@ -87,13 +87,13 @@ mod tests {
             ((1, 3), 1),
         ];
         for ((voters, members), agents) in cases {
-            let is = DisruptionAllowance { agents, members, unready: false };
-            assert_eq!(spared(voters, members, false), is, "{voters} voters, {members} members");
+            let expected = DisruptionAllowance { agents, members, unready: false };
+            assert_eq!(allowance_for(voters, members, false), expected, "{voters} voters, {members} members");
         }
     }
 
     #[test]
-    fn one_that_ends_with_its_pod_stands_in_for_nobody() {
+    fn a_terminating_member_counts_only_if_it_has_a_claim() {
         let member = |pod: &str, claim: Option<&str>| MemberStatus {
             pod: pod.into(),
             claim: claim.map(str::to_owned),
@@ -103,39 +103,40 @@ mod tests {
             ConsensusGroup::new("g", ConsensusGroupSpec { voters: 3, ..ConsensusGroupSpec::default() });
         let members = vec![member("a", None), member("b", None), member("c", Some("claim"))];
         group.status = Some(ConsensusGroupStatus { members, ..ConsensusGroupStatus::default() });
-        let members = |ending: &[&str]| {
-            let ending = ending.iter().map(|pod| (*pod).to_owned()).collect();
-            DisruptionAllowance::of(Some(&group), false, &ending).members
+        let members = |terminating: &[&str]| {
+            let terminating = terminating.iter().map(|pod| (*pod).to_owned()).collect();
+            DisruptionAllowance::of(Some(&group), false, &terminating).members
         };
         assert_eq!((members(&[]), members(&["b"]), members(&["b", "c"])), (3, 2, 2));
     }
 
     #[test]
-    fn few_may_go_where_the_log_stays() {
+    fn a_small_group_allows_one_eviction_if_its_log_outlives_the_pods() {
         for (voters, members) in [(1, 1), (3, 1), (3, 2)] {
             let always = DisruptionAllowance { agents: 1, members, unready: true };
-            assert_eq!(spared(voters, members, true), always, "{voters} voters, {members} members");
+            assert_eq!(allowance_for(voters, members, true), always, "{voters} voters, {members} members");
         }
         assert_eq!(
-            spared(3, 3, true),
+            allowance_for(3, 3, true),
             DisruptionAllowance { agents: 1, members: 3, unready: false },
-            "the others go on without one alone"
+            "the group tolerates only one unavailable member"
         );
     }
 
     #[test]
-    fn that_nobody_may_go_is_told_where_it_lasts() {
-        let told =
-            |spared, wanted| drains_blocked(spared, wanted, "decree-policy").map(|alert| alert.message);
-        let (none, one) = (spared(3, 2, false), spared(3, 3, false));
-        let message = told(none, Some(2)).unwrap();
+    fn blocked_drains_are_reported_only_for_one_or_two_desired_pods() {
+        let warning =
+            |allowance, wanted| drains_blocked(allowance, wanted, "decree-policy").map(|alert| alert.message);
+        let (none, one) = (allowance_for(3, 2, false), allowance_for(3, 3, false));
+        let message = warning(none, Some(2)).unwrap();
         assert!(
             message.contains("decree-policy blocks node drains: with 2 pods")
                 && message.contains("three agents"),
             "{message}"
         );
-        assert!(told(none, Some(1)).unwrap().contains("with 1 pod on"));
-        let others = [told(none, Some(3)), told(none, None), told(none, Some(0)), told(one, Some(2))];
+        assert!(warning(none, Some(1)).unwrap().contains("with 1 pod on"));
+        let others =
+            [warning(none, Some(3)), warning(none, None), warning(none, Some(0)), warning(one, Some(2))];
         assert!(others.iter().all(Option::is_none), "{others:?}");
     }
 }

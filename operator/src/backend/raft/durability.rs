@@ -10,6 +10,9 @@ use super::pod::QueriedPod;
 use crate::admission::inject::metadata::Status;
 use crate::model::conditions::{Alert, Problem};
 
+#[doc(hidden)]
+pub use crate::compat::support_names::in_backend_raft_durability::*;
+
 /// The durability for a group that starts now.
 ///
 /// The default is `Published` if all disks are ephemeral and the group can recover from its decisions topic.
@@ -18,20 +21,22 @@ use crate::model::conditions::{Alert, Problem};
 ///
 /// # Errors
 /// If the spec requires `Published` and the engine has no Kafka cluster.
-pub fn wanted(spec: &ConsensusGroupSpec, kafka: bool, pods: &[QueriedPod]) -> Result<Durability, Problem> {
+pub fn resolve(spec: &ConsensusGroupSpec, kafka: bool, pods: &[QueriedPod]) -> Result<Durability, Problem> {
     match spec.durability {
         Some(Wanted::Quorum) => Ok(Durability::Quorum),
         Some(Wanted::Published) if kafka => Ok(Durability::Published),
-        Some(Wanted::Published) => Err(Problem::person(
+        Some(Wanted::Published) => Err(Problem::needs_action(
             "KafkaMissing",
             "spec.durability is Published, but the engine has no Kafka cluster to publish to. Set spec.kafka \
              on the DecisionEngine, or set spec.durability to Quorum."
                 .to_owned(),
         )),
         None => {
-            let keeps = |asked: &QueriedPod| Status::of(&asked.pod).is_some_and(|status| status.claim.is_some());
-            let ends = !pods.iter().any(keeps);
-            let published = spec.publish.is_some() && once(spec, kafka) && ends;
+            let has_claim = |queried: &QueriedPod| {
+                Status::of(&queried.pod).is_some_and(|status| status.claim.is_some())
+            };
+            let all_ephemeral = !pods.iter().any(has_claim);
+            let published = spec.publish.is_some() && is_exactly_once(spec, kafka) && all_ephemeral;
             Ok(if published { Durability::Published } else { Durability::Quorum })
         }
     }
@@ -39,29 +44,29 @@ pub fn wanted(spec: &ConsensusGroupSpec, kafka: bool, pods: &[QueriedPod]) -> Re
 
 /// Whether entries are published exactly once, so that the log can be restored from the decisions topic.
 #[must_use]
-pub fn once(spec: &ConsensusGroupSpec, kafka: bool) -> bool {
+pub fn is_exactly_once(spec: &ConsensusGroupSpec, kafka: bool) -> bool {
     kafka && spec.publish.as_ref().is_none_or(|publish| publish.guarantee == Guarantee::ExactlyOnce)
 }
 
 /// Whether the log outlives the group's pods. It does if every member has a persistent volume, or if every
 /// acknowledged entry is published exactly once, which allows automatic recovery.
 #[must_use]
-pub fn outlives(spec: &ConsensusGroupSpec, status: &ConsensusGroupStatus, kafka: bool) -> bool {
-    let kept = !status.members.is_empty() && status.members.iter().all(|member| member.claim.is_some());
+pub fn log_outlives_pods(spec: &ConsensusGroupSpec, status: &ConsensusGroupStatus, kafka: bool) -> bool {
+    let on_volumes = !status.members.is_empty() && status.members.iter().all(|member| member.claim.is_some());
     let genesis = status.genesis.as_ref();
     let published = genesis.is_some_and(|genesis| genesis.durability == DurabilityStatus::Published);
-    kept || (published && once(spec, kafka))
+    on_volumes || (published && is_exactly_once(spec, kafka))
 }
 
 /// Warnings for spec settings that cannot take effect.
 #[must_use]
 pub fn alerts(spec: &ConsensusGroupSpec, kafka: bool, genesis: Option<&Genesis>) -> Vec<Alert> {
     let mut alerts = Vec::new();
-    let is = |wanted: Wanted| match wanted {
+    let to_wire = |wanted: Wanted| match wanted {
         Wanted::Quorum => Durability::Quorum,
         Wanted::Published => Durability::Published,
     };
-    if let (Some(wanted), Some(genesis)) = (spec.durability.map(is), genesis)
+    if let (Some(wanted), Some(genesis)) = (spec.durability.map(to_wire), genesis)
         && wanted != genesis.durability
     {
         alerts.push(Alert {
@@ -101,7 +106,7 @@ mod tests {
     }
 
     /// A spec that publishes at least once, so the decisions topic may contain duplicates.
-    fn often() -> ConsensusGroupSpec {
+    fn at_least_once() -> ConsensusGroupSpec {
         let publish = Some(Publish { guarantee: Guarantee::AtLeastOnce, ..Publish::default() });
         ConsensusGroupSpec { publish, ..ConsensusGroupSpec::default() }
     }
@@ -123,30 +128,34 @@ mod tests {
     }
 
     #[test]
-    fn what_ends_with_its_pods_is_published_where_it_can_be() {
-        let (empty, lasting) = (pod(None), pod(Some("state-a-0")));
+    fn the_default_is_published_only_with_ephemeral_disks_and_exactly_once_publishing() {
+        let (empty, persistent) = (pod(None), pod(Some("state-a-0")));
         let decided = |durability, publish, kafka, pods: &[QueriedPod]| {
-            wanted(&spec(durability, publish), kafka, pods).ok()
+            resolve(&spec(durability, publish), kafka, pods).ok()
         };
         let (quorum, published) = (Some(Durability::Quorum), Some(Durability::Published));
         assert_eq!(decided(None, true, true, std::slice::from_ref(&empty)), published);
-        assert_eq!(decided(None, true, true, &[empty.clone(), lasting]), quorum);
+        assert_eq!(decided(None, true, true, &[empty.clone(), persistent]), quorum);
         assert_eq!(decided(None, false, true, std::slice::from_ref(&empty)), quorum);
         assert_eq!(decided(None, true, false, std::slice::from_ref(&empty)), quorum);
         assert_eq!(decided(Some(Wanted::Published), false, true, &[]), published);
         assert_eq!(decided(Some(Wanted::Quorum), true, true, &[]), quorum);
         assert_eq!(decided(Some(Wanted::Published), true, false, &[]), None);
-        assert_eq!(wanted(&often(), true, &[empty]).ok(), quorum, "it would not go on with that by itself");
+        assert_eq!(
+            resolve(&at_least_once(), true, &[empty]).ok(),
+            quorum,
+            "at-least-once publishing allows no automatic recovery"
+        );
     }
 
     #[test]
-    fn it_is_published_once_unless_the_spec_says_otherwise() {
-        assert!(once(&spec(None, true), true) && once(&spec(None, false), true));
-        assert!(!once(&spec(None, true), false) && !once(&often(), true));
+    fn publishing_is_exactly_once_unless_the_spec_says_otherwise() {
+        assert!(is_exactly_once(&spec(None, true), true) && is_exactly_once(&spec(None, false), true));
+        assert!(!is_exactly_once(&spec(None, true), false) && !is_exactly_once(&at_least_once(), true));
     }
 
     #[test]
-    fn a_log_outlives_its_pods_on_volumes_of_all_or_in_kafka() {
+    fn the_log_outlives_its_pods_if_all_have_volumes_or_it_is_published_exactly_once() {
         let member =
             |claim: Option<&str>| MemberStatus { claim: claim.map(str::to_owned), ..MemberStatus::default() };
         let group = |durability, claims: &[Option<&str>]| ConsensusGroupStatus {
@@ -155,20 +164,23 @@ mod tests {
             ..ConsensusGroupStatus::default()
         };
         let outlives =
-            |status: &ConsensusGroupStatus, kafka| super::outlives(&spec(None, true), status, kafka);
-        let kept = |claims: &[Option<&str>]| outlives(&group(DurabilityStatus::Quorum, claims), true);
-        assert!(kept(&[Some("a")]) && kept(&[Some("a"), Some("b")]));
+            |status: &ConsensusGroupStatus, kafka| super::log_outlives_pods(&spec(None, true), status, kafka);
+        let on_volumes = |claims: &[Option<&str>]| outlives(&group(DurabilityStatus::Quorum, claims), true);
+        assert!(on_volumes(&[Some("a")]) && on_volumes(&[Some("a"), Some("b")]));
         assert!(
-            !kept(&[]) && !kept(&[None]) && !kept(&[Some("a"), None]),
-            "what one alone has is on its disk"
+            !on_volumes(&[]) && !on_volumes(&[None]) && !on_volumes(&[Some("a"), None]),
+            "a member without a volume may hold the only copy of an entry"
         );
         let published = group(DurabilityStatus::Published, &[None]);
         assert!(outlives(&published, true) && !outlives(&published, false));
-        assert!(!super::outlives(&often(), &published, true), "a person would have to let it go on");
+        assert!(
+            !super::log_outlives_pods(&at_least_once(), &published, true),
+            "recovery would need an administrator's approval"
+        );
     }
 
     #[test]
-    fn it_stays_what_it_was_and_that_is_said() {
+    fn a_changed_durability_or_missing_kafka_cluster_raises_a_warning() {
         let (incarnation, base, first) = (Incarnation("i".into()), Position(0), MemberId(1));
         let genesis = Genesis { incarnation, base, first, durability: Durability::Quorum, ancestors: vec![] };
         let reasons = |wanted, kafka| -> Vec<_> {

@@ -13,7 +13,7 @@ use super::view::{MAX_CAUGHT_UP_LAG, quorum};
 /// and caught up. Then ordering continues, and no acknowledged entry is lost with the member's disk. Pod
 /// readiness is irrelevant, because members vote regardless of their application's health.
 ///
-/// `is_ending` reports whether the named pod is terminating. Its member does not count even if it still
+/// `is_terminating` reports whether the named pod is terminating. Its member does not count even if it still
 /// responds, because its disk is about to be deleted.
 ///
 /// # Errors
@@ -22,33 +22,36 @@ pub fn can_spare(
     leader: &Member,
     without: MemberId,
     election_timeout: Duration,
-    is_ending: impl Fn(&str) -> bool,
+    is_terminating: impl Fn(&str) -> bool,
 ) -> Result<(), String> {
-    let heard = |ms: Option<u64>| ms.is_some_and(|ms| u128::from(ms) <= election_timeout.as_millis());
-    let led = leader.membership.as_ref().zip(leader.leads.as_ref());
-    let led = led.filter(|(_, leads)| leader.role == Role::Leader && heard(leads.quorum_seen_ms));
-    let Some((membership, leads)) = led else {
+    let is_recent = |ms: Option<u64>| ms.is_some_and(|ms| u128::from(ms) <= election_timeout.as_millis());
+    let leader_state = leader.membership.as_ref().zip(leader.leads.as_ref());
+    let leader_state = leader_state
+        .filter(|(_, progress)| leader.role == Role::Leader && is_recent(progress.quorum_seen_ms));
+    let Some((membership, progress)) = leader_state else {
         return Err("the group has no confirmed leader".to_owned());
     };
     if !membership.committed {
         return Err("a membership change is in progress".to_owned());
     }
-    let certain = leader.committed.unwrap_or(0);
-    let there = |id: &MemberId| {
-        let other = || leads.others.get(id);
-        let has = |matched: u64| matched.saturating_add(MAX_CAUGHT_UP_LAG) >= certain;
+    let committed = leader.committed.unwrap_or(0);
+    let is_available = |id: &MemberId| {
+        let other = || progress.others.get(id);
+        let is_caught_up = |matched: u64| matched.saturating_add(MAX_CAUGHT_UP_LAG) >= committed;
         *id == leader.id
-            || other().is_some_and(|other| heard(other.seen_ms) && other.matched.is_some_and(has))
+            || other()
+                .is_some_and(|other| is_recent(other.seen_ms) && other.matched.is_some_and(is_caught_up))
     };
-    let stays = |id: &MemberId| membership.members.get(id).is_none_or(|at| !is_ending(&at.pod));
+    let is_staying =
+        |id: &MemberId| membership.members.get(id).is_none_or(|place| !is_terminating(&place.pod));
     for voters in membership.voters.iter().filter(|voters| voters.contains(&without)) {
-        let others = voters.iter().filter(|id| **id != without && stays(id) && there(id)).count();
+        let others = voters.iter().filter(|id| **id != without && is_staying(id) && is_available(id)).count();
         let (all, needed) = (voters.len(), quorum(voters.len()));
         if others < needed {
-            let few = if all < 3 { "; run at least three agents to allow evictions" } else { "" };
+            let advice = if all < 3 { "; run at least three agents to allow evictions" } else { "" };
             return Err(format!(
                 "{needed} of {all} voters must stay available and caught up, but the eviction would \
-                 leave {others}{few}"
+                 leave {others}{advice}"
             ));
         }
     }
@@ -73,52 +76,61 @@ mod tests {
         leader.leads.as_mut().unwrap().others.get_mut(&MemberId(id)).unwrap()
     }
 
-    fn may_go(leader: &Member, id: u64) -> bool {
+    fn can_evict(leader: &Member, id: u64) -> bool {
         can_spare(leader, MemberId(id), TIMEOUT, |_| false).is_ok()
     }
 
     #[test]
-    fn one_of_three_may_go_while_both_others_are_there_and_have_the_log() {
-        let well = leader(&[1, 2, 3], &[4]);
-        assert!((1..=4).all(|id| may_go(&well, id)), "the leader too, once another one leads");
-        let mut behind = well.clone();
+    fn one_of_three_voters_can_be_evicted_while_the_others_are_reachable_and_caught_up() {
+        let healthy = leader(&[1, 2, 3], &[4]);
+        assert!((1..=4).all(|id| can_evict(&healthy, id)), "including the leader, after a transfer");
+        let mut behind = healthy.clone();
         other(&mut behind, 2).matched = Some(5000 - MAX_CAUGHT_UP_LAG - 1);
-        assert!(!may_go(&behind, 1) && !may_go(&behind, 3), "what only these have would be lost");
-        assert!(may_go(&behind, 2) && may_go(&behind, 4), "who is behind itself is not missed");
-        let mut silent = well;
+        assert!(
+            !can_evict(&behind, 1) && !can_evict(&behind, 3),
+            "entries that only these two hold would be lost"
+        );
+        assert!(
+            can_evict(&behind, 2) && can_evict(&behind, 4),
+            "the quorum does not need a lagging voter or a learner"
+        );
+        let mut silent = healthy;
         other(&mut silent, 2).seen_ms = Some(1001);
         let why = can_spare(&silent, MemberId(3), TIMEOUT, |_| false).unwrap_err();
         assert!(why.contains("2 of 3 voters") && why.contains("would leave 1"), "{why}");
-        let ending = can_spare(&leader(&[1, 2, 3], &[]), MemberId(3), TIMEOUT, |pod| pod == "opa-2");
-        assert!(ending.is_err(), "the disk of one that ends goes with it");
+        let terminating = can_spare(&leader(&[1, 2, 3], &[]), MemberId(3), TIMEOUT, |pod| pod == "opa-2");
+        assert!(terminating.is_err(), "a terminating pod's disk is about to be deleted");
     }
 
     #[test]
-    fn a_quorum_of_all_voters_is_left() {
+    fn an_eviction_must_leave_a_quorum_of_every_voter_set() {
         let mut five = leader(&[1, 2, 3, 4, 5], &[]);
         other(&mut five, 2).seen_ms = None;
-        assert!(may_go(&five, 1));
+        assert!(can_evict(&five, 1));
         other(&mut five, 3).matched = None;
-        assert!(!may_go(&five, 1) && may_go(&five, 2));
-        for few in [leader(&[1], &[]), leader(&[1, 2], &[])] {
-            let why = can_spare(&few, MemberId(1), TIMEOUT, |_| false).unwrap_err();
+        assert!(!can_evict(&five, 1) && can_evict(&five, 2));
+        for small in [leader(&[1], &[]), leader(&[1, 2], &[])] {
+            let why = can_spare(&small, MemberId(1), TIMEOUT, |_| false).unwrap_err();
             assert!(why.contains("three agents"), "{why}");
         }
         let mut changing = leader(&[1, 2, 3], &[]);
         changing.membership.as_mut().unwrap().voters.push(vec![MemberId(1), MemberId(2)]);
-        assert!(!may_go(&changing, 2) && may_go(&changing, 3), "two sets, each of which has to agree");
+        assert!(
+            !can_evict(&changing, 2) && can_evict(&changing, 3),
+            "a joint configuration needs a quorum of both sets"
+        );
     }
 
     #[test]
-    fn nobody_goes_where_nobody_is_sure() {
-        let well = leader(&[1, 2, 3], &[]);
-        assert!(!may_go(&Member { role: Role::Follower, ..well.clone() }, 2));
-        assert!(!may_go(&Member { leads: None, ..well.clone() }, 2));
-        let mut deposed = well.clone();
+    fn no_eviction_is_allowed_without_a_confirmed_leader_and_a_committed_membership() {
+        let healthy = leader(&[1, 2, 3], &[]);
+        assert!(!can_evict(&Member { role: Role::Follower, ..healthy.clone() }, 2));
+        assert!(!can_evict(&Member { leads: None, ..healthy.clone() }, 2));
+        let mut deposed = healthy.clone();
         deposed.leads.as_mut().unwrap().quorum_seen_ms = Some(9000);
-        assert!(!may_go(&deposed, 2));
-        let mut changing = well;
+        assert!(!can_evict(&deposed, 2));
+        let mut changing = healthy;
         changing.membership.as_mut().unwrap().committed = false;
-        assert!(!may_go(&changing, 2));
+        assert!(!can_evict(&changing, 2));
     }
 }

@@ -71,12 +71,13 @@ impl Facts {
     /// The last known members, or none if they belong to another epoch.
     #[must_use]
     pub fn members_of(&self, genesis: &Genesis) -> &[RecordedMember] {
-        let own = self.remembered_of.as_ref().is_none_or(|of| *of == genesis.incarnation);
-        if own { &self.remembered } else { &[] }
+        let same_epoch =
+            self.remembered_of.as_ref().is_none_or(|incarnation| *incarnation == genesis.incarnation);
+        if same_epoch { &self.remembered } else { &[] }
     }
 
     /// The genesis that each responding pod reports.
-    pub fn histories(&self) -> impl Iterator<Item = &Genesis> {
+    pub fn reported_geneses(&self) -> impl Iterator<Item = &Genesis> {
         self.pods.iter().filter_map(|pod| pod.answer.as_ref()?.genesis.as_ref())
     }
 
@@ -86,13 +87,13 @@ impl Facts {
     pub fn durability_after(&self, genesis: &Genesis) -> Durability {
         match genesis.durability {
             Durability::Quorum if genesis.first == MemberId::NOBODY => self.durability,
-            own => own,
+            inherited => inherited,
         }
     }
 
     /// The highest position known to have been assigned.
     #[must_use]
-    pub fn known(&self) -> Position {
+    pub fn last_known_position(&self) -> Position {
         self.committed.max(self.heard).unwrap_or_default()
     }
 }

@@ -8,9 +8,12 @@ use decree_wire::position::{Incarnation, Position};
 
 use super::facts::Lost;
 
+#[doc(hidden)]
+pub use crate::compat::support_names::in_backend_raft_genesis::*;
+
 /// The status form of a genesis that no member has been asked to start yet.
 #[must_use]
-pub fn written(genesis: &Genesis, lost: Option<Lost>) -> GenesisStatus {
+pub fn to_status(genesis: &Genesis, lost: Option<Lost>) -> GenesisStatus {
     let Genesis { incarnation, base, first, durability, ancestors } = genesis;
     let parent = genesis.parent().map(|parent| &parent.incarnation.0);
     GenesisStatus {
@@ -44,18 +47,22 @@ fn number(position: Position) -> i64 {
 ///
 /// # Errors
 /// Returns a description of the invalid field.
-pub fn read(status: &GenesisStatus) -> Result<Genesis, String> {
+pub fn from_status(status: &GenesisStatus) -> Result<Genesis, String> {
     let GenesisStatus { incarnation, base, first, durability, asked: _, ending: _, ancestors, lost: _ } =
         status;
-    let before = |status: &AncestorStatus| {
+    let parse_ancestor = |status: &AncestorStatus| {
         let AncestorStatus { incarnation, base, fork } = status;
         let fork = fork.map(position).transpose()?;
-        Ok::<_, String>(Ancestor { incarnation: named(incarnation)?, base: position(*base)?, fork })
+        Ok::<_, String>(Ancestor {
+            incarnation: parse_incarnation(incarnation)?,
+            base: position(*base)?,
+            fork,
+        })
     };
     Ok(Genesis {
-        incarnation: named(incarnation)?,
+        incarnation: parse_incarnation(incarnation)?,
         base: position(*base)?,
-        ancestors: ancestors.iter().map(before).collect::<Result<_, _>>()?,
+        ancestors: ancestors.iter().map(parse_ancestor).collect::<Result<_, _>>()?,
         first: first.parse::<MemberId>().map_err(|error| format!("invalid first member: {error}"))?,
         durability: match durability {
             DurabilityStatus::Quorum => Durability::Quorum,
@@ -64,7 +71,7 @@ pub fn read(status: &GenesisStatus) -> Result<Genesis, String> {
     })
 }
 
-fn named(incarnation: &str) -> Result<Incarnation, String> {
+fn parse_incarnation(incarnation: &str) -> Result<Incarnation, String> {
     if incarnation.is_empty() {
         return Err("the incarnation is empty".to_owned());
     }
@@ -87,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read_again() {
+    fn a_genesis_round_trips_through_the_status_and_invalid_fields_are_rejected() {
         let genesis = Genesis {
             incarnation: Incarnation("one".into()),
             base: Position(7),
@@ -101,18 +108,18 @@ mod tests {
             Some((&genesis.incarnation, 40)),
             Position(60),
         );
-        let given_up = Lost { from: Position(48), known: Position(60) };
-        let status = written(&child, Some(given_up));
-        assert_eq!((read(&status), lost(&status)), (Ok(child), Some(given_up)));
+        let loss = Lost { from: Position(48), known: Position(60) };
+        let status = to_status(&child, Some(loss));
+        assert_eq!((from_status(&status), lost(&status)), (Ok(child), Some(loss)));
         assert_eq!(status.lost.unwrap().accepted_by, "decree.dev/recover=one");
-        let status = written(&genesis, None);
-        assert_eq!((read(&status), lost(&status)), (Ok(genesis), None));
+        let status = to_status(&genesis, None);
+        assert_eq!((from_status(&status), lost(&status)), (Ok(genesis), None));
         for bad in [
             GenesisStatus { base: -1, ..status.clone() },
             GenesisStatus { first: "31".into(), ..status.clone() },
             GenesisStatus { incarnation: String::new(), ..status },
         ] {
-            assert!(read(&bad).is_err(), "{bad:?}");
+            assert!(from_status(&bad).is_err(), "{bad:?}");
         }
     }
 }

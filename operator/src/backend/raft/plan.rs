@@ -32,7 +32,7 @@ use crate::model::conditions::Alert;
 #[must_use]
 pub fn plan(facts: &Facts) -> Plan {
     let Some(genesis) = &facts.genesis else {
-        return Plan { closed: gates::closed(facts, None, &[]), ..bootstrap::found(facts) };
+        return Plan { closed: gates::closed(facts, None, &[]), ..bootstrap::start_or_resume(facts) };
     };
     if let Some(plan) = bootstrap::resume_newer_epoch(facts, genesis) {
         return plan;
@@ -44,27 +44,27 @@ pub fn plan(facts: &Facts) -> Plan {
             genesis,
             "The group lost its quorum, and this incarnation is ending".to_owned(),
         ),
-        Some(view) => led(view, genesis),
-        None if bootstrap::has_begun(facts, genesis) => quorum::without_leader(facts, genesis),
+        Some(view) => with_leader(view, genesis),
+        None if bootstrap::has_started(facts, genesis) => quorum::without_leader(facts, genesis),
         None => bootstrap::initialize(facts, genesis),
     };
-    let is_heard = |id| view.as_ref().is_none_or(|view| view.is_seen(id));
+    let is_reachable = |id| view.as_ref().is_none_or(|view| view.is_reachable(id));
     plan.closed = gates::closed(facts, view.as_ref(), &plan.opens);
-    plan.let_go = restart::let_go(facts, &quorum::voters(facts, genesis), is_heard);
+    plan.let_go = restart::pods_to_release(facts, &quorum::voters(facts, genesis), is_reachable);
     plan.alerts.extend(foreign_log_warning(facts, genesis));
     plan.alerts.extend(quorum::ephemeral(facts, genesis));
-    let told = recover::recovery_warnings(facts, genesis, &plan);
-    plan.alerts.extend(told);
+    let warnings = recover::recovery_warnings(facts, genesis, &plan);
+    plan.alerts.extend(warnings);
     plan
 }
 
 /// Plans for a group that has a leader.
-fn led(view: &View<'_>, genesis: &Genesis) -> Plan {
+fn with_leader(view: &View<'_>, genesis: &Genesis) -> Plan {
     let mut plan = Plan {
         alerts: quorum::below_voters(view),
         joins: change::joins(view),
         renews: recover::members_to_reset(view, genesis),
-        tells: addresses::address_updates(view.facts, genesis, |id| view.is_seen(id)),
+        tells: addresses::address_updates(view.facts, genesis, |id| view.is_reachable(id)),
         ..Plan::default()
     };
     if !view.membership.committed {
@@ -73,13 +73,13 @@ fn led(view: &View<'_>, genesis: &Genesis) -> Plan {
         return plan;
     }
     if view.membership.voters.len() > 1 {
-        plan.step = Some(change::lead(view, LeaderRequest::Settle { seen: view.membership.at }));
+        plan.step = Some(change::to_leader(view, LeaderRequest::Settle { seen: view.membership.at }));
         return plan;
     }
     plan.opens = gates::open(view);
     plan.step = change::next(view, genesis);
     if plan.step.is_none() {
-        plan.waiting = change::awaited(view);
+        plan.waiting = change::waiting_reason(view);
     }
     plan
 }
@@ -87,17 +87,18 @@ fn led(view: &View<'_>, genesis: &Genesis) -> Plan {
 /// Warns about pods that hold an unrelated log. They must never join this group.
 fn foreign_log_warning(facts: &Facts, genesis: &Genesis) -> Option<Alert> {
     // Members of an earlier epoch are reset and rejoin instead.
-    let before = |other: &Genesis| genesis.descends_from(&other.incarnation);
-    let other =
-        |answer: &Member| answer.genesis.as_ref().is_some_and(|other| other != genesis && !before(other));
-    let strangers = facts.pods.iter().filter(|pod| pod.answer.as_ref().is_some_and(other));
-    let strangers: BTreeSet<&str> = strangers.map(|pod| pod.name.as_str()).collect();
-    (!strangers.is_empty()).then(|| Alert {
+    let is_ancestor = |other: &Genesis| genesis.descends_from(&other.incarnation);
+    let has_foreign_log = |response: &Member| {
+        response.genesis.as_ref().is_some_and(|other| other != genesis && !is_ancestor(other))
+    };
+    let foreign = facts.pods.iter().filter(|pod| pod.answer.as_ref().is_some_and(has_foreign_log));
+    let foreign: BTreeSet<&str> = foreign.map(|pod| pod.name.as_str()).collect();
+    (!foreign.is_empty()).then(|| Alert {
         reason: "OtherHistory",
         message: format!(
             "Excluded {} from the group: the sidecar's log does not belong to incarnation {}. Once you no \
              longer need that log, delete the pod and its volume, if any.",
-            pods::named(strangers),
+            pods::format_names(foreign),
             genesis.incarnation
         ),
     })

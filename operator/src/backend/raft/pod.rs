@@ -9,6 +9,9 @@ use kube::ResourceExt;
 
 use super::client::Agent;
 
+#[doc(hidden)]
+pub use crate::compat::support_names::in_backend_raft_pod::*;
+
 /// A pod and the member state that its sidecar reported.
 #[derive(Clone, Debug)]
 pub struct QueriedPod {
@@ -49,15 +52,15 @@ pub fn agent(pod: &Pod, engine: &str) -> Option<Agent> {
 
 /// Whether the sidecar has started at least once, so that its disk may hold data.
 #[must_use]
-pub fn has_begun(pod: &Pod) -> bool {
+pub fn has_started(pod: &Pod) -> bool {
     let containers = pod.status.as_ref().and_then(|status| status.init_container_statuses.as_deref());
     let sidecar = containers.unwrap_or_default().iter().find(|container| container.name == CONTAINER);
     sidecar.is_some_and(|sidecar| {
-        let runs = |state: &k8s_openapi::api::core::v1::ContainerState| {
+        let has_run = |state: &k8s_openapi::api::core::v1::ContainerState| {
             state.running.is_some() || state.terminated.is_some()
         };
         sidecar.restart_count > 0
-            || sidecar.state.as_ref().is_some_and(runs)
-            || sidecar.last_state.as_ref().is_some_and(runs)
+            || sidecar.state.as_ref().is_some_and(has_run)
+            || sidecar.last_state.as_ref().is_some_and(has_run)
     })
 }

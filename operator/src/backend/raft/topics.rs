@@ -16,12 +16,13 @@ pub fn decisions(
     spec: &ConsensusGroupSpec,
     decided: Option<group::Durability>,
 ) -> Option<(String, wire::Guarantee)> {
-    let waits = match decided {
+    let must_publish = match decided {
         Some(durability) => durability == group::Durability::Published,
         // The topic is inspected before the group starts, so its name is needed already.
         None => spec.durability == Some(Durability::Published),
     };
-    let Publish { topic, guarantee } = spec.publish.clone().or_else(|| waits.then(Publish::default))?;
+    let Publish { topic, guarantee } =
+        spec.publish.clone().or_else(|| must_publish.then(Publish::default))?;
     let guarantee = match guarantee {
         Guarantee::ExactlyOnce => wire::Guarantee::ExactlyOnce,
         Guarantee::AtLeastOnce => wire::Guarantee::AtLeastOnce,

@@ -36,18 +36,18 @@ impl Facts {
     /// The health of a member that the group last recorded in `pod`.
     #[must_use]
     pub fn health(&self, id: MemberId, pod: &str) -> Health {
-        let is = |pod: &&Pod| pod.answer.as_ref().is_some_and(|answer| answer.id == id);
-        if let Some(pod) = self.pods.iter().find(is) {
+        let is_member = |pod: &&Pod| pod.answer.as_ref().is_some_and(|response| response.id == id);
+        if let Some(pod) = self.pods.iter().find(is_member) {
             return if pod.ending { Health::Leaving } else { Health::Well };
         }
-        match self.pods.iter().find(|there| there.name == pod) {
+        match self.pods.iter().find(|other| other.name == pod) {
             Some(Pod { answer: None, begun: true, ending: true, .. }) => Health::Leaving,
             Some(Pod { answer: None, begun: true, ending: false, .. }) => Health::Silent,
             // The pod now has a different disk and member.
             Some(Pod { answer: Some(_), .. }) => Health::Lost,
             // Without a claim, a replacement pod has a new disk, which is empty until its sidecar starts.
             Some(Pod { answer: None, begun: false, .. }) | None => {
-                if self.keeps(id) {
+                if self.has_persistent_disk(id) {
                     Health::Away
                 } else {
                     Health::Lost
@@ -57,7 +57,7 @@ impl Facts {
     }
 
     /// Whether the member's disk is persistent and still exists.
-    fn keeps(&self, id: MemberId) -> bool {
+    fn has_persistent_disk(&self, id: MemberId) -> bool {
         match self.remembered.iter().find(|member| member.id == id) {
             Some(member) => member.claim.as_ref().is_some_and(|claim| self.claims.contains(claim)),
             // The member is not in the status yet. Assume that it has a claim if any other member does.
@@ -71,17 +71,17 @@ impl Facts {
     /// Whether a member whose pod is gone or terminating will return with its disk, and so keeps its vote.
     /// This also holds if the workload is scaled to zero, since no members continue without it.
     #[must_use]
-    pub fn returns(&self, id: MemberId, pod: &str) -> bool {
-        let waits = |claim: &String| self.claims.contains(claim);
+    pub fn will_return(&self, id: MemberId, pod: &str) -> bool {
+        let claim_exists = |claim: &String| self.claims.contains(claim);
         let member = self.remembered.iter().find(|member| member.id == id);
-        let is_kept = member.is_some_and(|member| member.claim.as_ref().is_some_and(waits));
-        is_kept && (self.wanted.is_empty() || self.wanted.contains(pod))
+        let has_volume = member.is_some_and(|member| member.claim.as_ref().is_some_and(claim_exists));
+        has_volume && (self.wanted.is_empty() || self.wanted.contains(pod))
     }
 
     /// The pods and reported states of the members that have this genesis, including those still joining.
-    pub fn answers<'a>(&'a self, genesis: &'a Genesis) -> impl Iterator<Item = (&'a Pod, &'a Member)> {
-        let answered = self.pods.iter().filter_map(|pod| Some((pod, pod.answer.as_ref()?)));
-        answered.filter(move |(_, answer)| answer.genesis.as_ref() == Some(genesis))
+    pub fn responses<'a>(&'a self, genesis: &'a Genesis) -> impl Iterator<Item = (&'a Pod, &'a Member)> {
+        let responding = self.pods.iter().filter_map(|pod| Some((pod, pod.answer.as_ref()?)));
+        responding.filter(move |(_, response)| response.genesis.as_ref() == Some(genesis))
     }
 }
 
@@ -96,7 +96,7 @@ pub struct View<'a> {
     pub leader: &'a Member,
     /// The leader's current membership.
     pub membership: &'a Membership,
-    leads: &'a Leads,
+    progress: &'a Leads,
     health: BTreeMap<MemberId, Health>,
 }
 
@@ -104,26 +104,28 @@ impl<'a> View<'a> {
     /// The view of the epoch with this genesis, or `None` if it has no confirmed leader.
     #[must_use]
     pub fn of(facts: &'a Facts, genesis: &'a Genesis) -> Option<Self> {
-        let leading = facts.answers(genesis).filter(|(_, answer)| answer.role == Role::Leader);
+        let leaders = facts.responses(genesis).filter(|(_, response)| response.role == Role::Leader);
         // A partitioned member may still believe that it is the leader of an earlier term.
-        let (pod, leader) = leading.max_by_key(|(_, answer)| answer.term)?;
-        let (leads, membership) = (leader.leads.as_ref()?, leader.membership.as_ref()?);
-        let fresh = within(leads.quorum_seen_ms, facts.election_timeout * DEPOSED_AFTER_TIMEOUTS);
+        let (pod, leader) = leaders.max_by_key(|(_, response)| response.term)?;
+        let (progress, membership) = (leader.leads.as_ref()?, leader.membership.as_ref()?);
+        let fresh = within(progress.quorum_seen_ms, facts.election_timeout * DEPOSED_AFTER_TIMEOUTS);
         let members = membership.members.iter();
         // Older sidecars cannot be released with their vote. They exit only after being demoted.
-        let stays = |id| {
+        let is_older_sidecar = |id| {
             facts.pods.iter().filter_map(|pod| pod.answer.as_ref()).any(|a| a.id == id && a.let_go.is_none())
         };
-        let missed = missed(facts, membership);
+        let needed = voters_needing_demotion(facts, membership);
         let health = |id, pod: &str| match facts.health(id, pod) {
-            Health::Leaving if missed.contains(&id) => Health::Leaving,
-            Health::Away | Health::Leaving if facts.returns(id, pod) && !stays(id) => Health::Away,
+            Health::Leaving if needed.contains(&id) => Health::Leaving,
+            Health::Away | Health::Leaving if facts.will_return(id, pod) && !is_older_sidecar(id) => {
+                Health::Away
+            }
             // The disk exists, but no pod will use it.
             Health::Away => Health::Lost,
             health => health,
         };
         let health = members.map(|(id, place)| (*id, health(*id, &place.pod))).collect();
-        fresh.then_some(Self { facts, pod, leader, membership, leads, health })
+        fresh.then_some(Self { facts, pod, leader, membership, progress, health })
     }
 
     /// The voters. In a joint configuration, this is the new set.
@@ -140,60 +142,60 @@ impl<'a> View<'a> {
 
     /// Whether the leader has heard from the member recently.
     #[must_use]
-    pub fn is_seen(&self, id: MemberId) -> bool {
-        let seen = || self.leads.others.get(&id).and_then(|other| other.seen_ms);
+    pub fn is_reachable(&self, id: MemberId) -> bool {
+        let seen = || self.progress.others.get(&id).and_then(|other| other.seen_ms);
         id == self.leader.id || within(seen(), self.facts.election_timeout * SILENT_AFTER_TIMEOUTS)
     }
 
     /// Whether the member has nearly all committed entries.
     #[must_use]
     pub fn is_caught_up(&self, id: MemberId) -> bool {
-        let certain = self.leader.committed.unwrap_or(0);
-        let matched = || self.leads.others.get(&id).and_then(|other| other.matched);
-        id == self.leader.id || matched().is_some_and(|matched| matched + MAX_CAUGHT_UP_LAG >= certain)
+        let committed = self.leader.committed.unwrap_or(0);
+        let matched = || self.progress.others.get(&id).and_then(|other| other.matched);
+        id == self.leader.id || matched().is_some_and(|matched| matched + MAX_CAUGHT_UP_LAG >= committed)
     }
 
     /// The highest index known to be replicated on the member.
     #[must_use]
     pub fn matched(&self, id: MemberId) -> Option<u64> {
-        if id == self.leader.id { self.leader.last } else { self.leads.others.get(&id)?.matched }
+        if id == self.leader.id { self.leader.last } else { self.progress.others.get(&id)?.matched }
     }
 
     /// Milliseconds since the leader last heard from the member.
     #[must_use]
     pub fn seen_ms(&self, id: MemberId) -> Option<u64> {
-        if id == self.leader.id { Some(0) } else { self.leads.others.get(&id)?.seen_ms }
+        if id == self.leader.id { Some(0) } else { self.progress.others.get(&id)?.seen_ms }
     }
 
     /// Whether the member can be promoted now: it is not terminating, responds to the operator and the
     /// leader, and has caught up.
     #[must_use]
-    pub fn is_fit(&self, id: MemberId) -> bool {
-        self.health(id) == Health::Well && self.is_seen(id) && self.is_caught_up(id)
+    pub fn is_promotable(&self, id: MemberId) -> bool {
+        self.health(id) == Health::Well && self.is_reachable(id) && self.is_caught_up(id)
     }
 
     /// Whether a voter contributes to the quorum: it is not terminating, responds to the leader and has
     /// caught up. It need not respond to the operator, since it may just be busy.
     #[must_use]
-    pub fn serves(&self, id: MemberId) -> bool {
-        let stays = matches!(self.health(id), Health::Well | Health::Silent);
-        stays && self.is_seen(id) && self.is_caught_up(id)
+    pub fn counts_toward_quorum(&self, id: MemberId) -> bool {
+        let is_staying = matches!(self.health(id), Health::Well | Health::Silent);
+        is_staying && self.is_reachable(id) && self.is_caught_up(id)
     }
 
     /// Whether the voters can change to `after` without interrupting ordering. A quorum of the old set must
     /// be reachable, and a quorum of the new set must be reachable and caught up.
     #[must_use]
-    pub fn may_become(&self, after: &BTreeSet<MemberId>) -> bool {
+    pub fn can_change_to(&self, after: &BTreeSet<MemberId>) -> bool {
         // A released voter still looks reachable for a while after it exits.
-        let stays = |id: MemberId| {
-            let mut answers = self.facts.pods.iter().filter_map(|pod| pod.answer.as_ref());
+        let is_staying = |id: MemberId| {
+            let mut responses = self.facts.pods.iter().filter_map(|pod| pod.answer.as_ref());
             self.health(id) != Health::Away
-                || answers.any(|answer| answer.id == id && answer.let_go == Some(false))
+                || responses.any(|response| response.id == id && response.let_go == Some(false))
         };
-        let there = |id: MemberId| self.is_seen(id) && stays(id);
-        let agree = self.voters().iter().filter(|id| there(**id)).count();
-        let hold = after.iter().filter(|id| there(**id) && self.is_caught_up(**id)).count();
-        agree >= quorum(self.voters().len()) && hold >= quorum(after.len())
+        let is_available = |id: MemberId| self.is_reachable(id) && is_staying(id);
+        let available_before = self.voters().iter().filter(|id| is_available(**id)).count();
+        let available_after = after.iter().filter(|id| is_available(**id) && self.is_caught_up(**id)).count();
+        available_before >= quorum(self.voters().len()) && available_after >= quorum(after.len())
     }
 
     /// The member's location in the membership.
@@ -205,21 +207,21 @@ impl<'a> View<'a> {
 
 /// All voters if the staying ones lack a quorum now but would have one after a single demotion, as in a group
 /// of two. Otherwise empty.
-fn missed(facts: &Facts, membership: &Membership) -> BTreeSet<MemberId> {
+fn voters_needing_demotion(facts: &Facts, membership: &Membership) -> BTreeSet<MemberId> {
     let voters: BTreeSet<MemberId> = membership.voters.last().into_iter().flatten().copied().collect();
-    let is_there = |id: &MemberId| {
+    let is_staying = |id: &MemberId| {
         let place = membership.members.get(id);
         place.is_some_and(|at| facts.wanted.contains(&at.pod) && facts.health(*id, &at.pod) == Health::Well)
     };
-    let stay = voters.iter().filter(|id| is_there(id)).count();
-    let is_one_too_many = stay < quorum(voters.len()) && stay >= quorum(voters.len().saturating_sub(1));
+    let staying = voters.iter().filter(|id| is_staying(id)).count();
+    let is_one_too_many = staying < quorum(voters.len()) && staying >= quorum(voters.len().saturating_sub(1));
     if is_one_too_many { voters } else { BTreeSet::new() }
 }
 
 /// The size of a majority.
 #[must_use]
-pub fn quorum(of: usize) -> usize {
-    of / 2 + 1
+pub fn quorum(voters: usize) -> usize {
+    voters / 2 + 1
 }
 
 fn within(ms: Option<u64>, limit: Duration) -> bool {

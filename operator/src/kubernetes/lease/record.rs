@@ -20,9 +20,9 @@ pub struct Observed {
 impl Observed {
     /// Records an observation. The timestamp is kept if the Lease is unchanged.
     #[must_use]
-    pub fn next(before: Option<Self>, spec: LeaseSpec, now: Instant) -> Self {
-        match before {
-            Some(before) if before.spec == spec => before,
+    pub fn next(previous: Option<Self>, spec: LeaseSpec, now: Instant) -> Self {
+        match previous {
+            Some(previous) if previous.spec == spec => previous,
             Some(_) | None => Self { spec, since: now },
         }
     }
@@ -30,25 +30,30 @@ impl Observed {
 
 /// The spec that acquires or renews the Lease, or `None` while another process holds it.
 #[must_use]
-pub fn claim(observed: Option<&Observed>, me: &str, now: Instant, time: Timestamp) -> Option<LeaseSpec> {
+pub fn claim(
+    observed: Option<&Observed>,
+    identity: &str,
+    now: Instant,
+    time: Timestamp,
+) -> Option<LeaseSpec> {
     let holder = observed.and_then(|observed| observed.spec.holder_identity.as_deref()).unwrap_or_default();
     let expired = |observed: &Observed| {
         let held = observed.spec.lease_duration_seconds.and_then(|seconds| u64::try_from(seconds).ok());
         now.saturating_duration_since(observed.since) >= held.map_or(DURATION, Duration::from_secs)
     };
-    let mine = holder == me;
-    if !mine && !holder.is_empty() && !observed.is_some_and(expired) {
+    let is_holder = holder == identity;
+    if !is_holder && !holder.is_empty() && !observed.is_some_and(expired) {
         return None;
     }
-    let before = observed.map(|observed| &observed.spec);
-    let transitions = before.and_then(|spec| spec.lease_transitions).unwrap_or(0);
-    let acquired = before.filter(|_| mine).and_then(|spec| spec.acquire_time.clone());
+    let previous = observed.map(|observed| &observed.spec);
+    let transitions = previous.and_then(|spec| spec.lease_transitions).unwrap_or(0);
+    let acquired = previous.filter(|_| is_holder).and_then(|spec| spec.acquire_time.clone());
     Some(LeaseSpec {
-        holder_identity: Some(me.to_owned()),
+        holder_identity: Some(identity.to_owned()),
         lease_duration_seconds: i32::try_from(DURATION.as_secs()).ok(),
         acquire_time: Some(acquired.unwrap_or(MicroTime(time))),
         renew_time: Some(MicroTime(time)),
-        lease_transitions: Some(if mine || observed.is_none() { transitions } else { transitions + 1 }),
+        lease_transitions: Some(if is_holder || observed.is_none() { transitions } else { transitions + 1 }),
         ..LeaseSpec::default()
     })
 }
@@ -56,21 +61,21 @@ pub fn claim(observed: Option<&Observed>, me: &str, now: Instant, time: Timestam
 /// The spec that takes the Lease from any holder for `duration`. The holder steps down when it sees the
 /// change.
 #[must_use]
-pub fn seize(before: Option<&LeaseSpec>, me: &str, duration: Duration, time: Timestamp) -> LeaseSpec {
+pub fn seize(previous: Option<&LeaseSpec>, identity: &str, duration: Duration, time: Timestamp) -> LeaseSpec {
     LeaseSpec {
-        holder_identity: Some(me.to_owned()),
+        holder_identity: Some(identity.to_owned()),
         lease_duration_seconds: i32::try_from(duration.as_secs()).ok(),
         acquire_time: Some(MicroTime(time)),
         renew_time: Some(MicroTime(time)),
-        lease_transitions: Some(before.and_then(|spec| spec.lease_transitions).unwrap_or(0) + 1),
+        lease_transitions: Some(previous.and_then(|spec| spec.lease_transitions).unwrap_or(0) + 1),
         ..LeaseSpec::default()
     }
 }
 
-/// The spec that releases the Lease, or `None` if `me` does not hold it.
+/// The spec that releases the Lease, or `None` if `identity` does not hold it.
 #[must_use]
-pub fn release(spec: &LeaseSpec, me: &str, time: Timestamp) -> Option<LeaseSpec> {
-    (spec.holder_identity.as_deref() == Some(me)).then(|| LeaseSpec {
+pub fn release(spec: &LeaseSpec, identity: &str, time: Timestamp) -> Option<LeaseSpec> {
+    (spec.holder_identity.as_deref() == Some(identity)).then(|| LeaseSpec {
         holder_identity: Some(String::new()),
         lease_duration_seconds: Some(1),
         renew_time: Some(MicroTime(time)),
@@ -84,7 +89,7 @@ mod tests {
 
     const TIME: Timestamp = Timestamp::UNIX_EPOCH;
 
-    fn seen(spec: LeaseSpec, since: Instant) -> Observed {
+    fn observed_at(spec: LeaseSpec, since: Instant) -> Observed {
         Observed::next(None, spec, since)
     }
 
@@ -94,21 +99,21 @@ mod tests {
         let first = claim(None, "a", now, TIME).unwrap();
         assert_eq!(first.lease_transitions, Some(0));
         let later = Timestamp::from_second(9).unwrap();
-        let renewed = claim(Some(&seen(first.clone(), now)), "a", now + DURATION * 3, later).unwrap();
+        let renewed = claim(Some(&observed_at(first.clone(), now)), "a", now + DURATION * 3, later).unwrap();
         assert_eq!(renewed.acquire_time, first.acquire_time);
         assert_eq!((renewed.renew_time.unwrap().0, renewed.lease_transitions), (later, Some(0)));
     }
 
     #[test]
-    fn another_waits_until_nothing_has_changed_for_the_whole_duration() {
+    fn another_candidate_waits_until_the_lease_is_unchanged_for_its_duration() {
         let now = Instant::now();
         let held = claim(None, "a", now, TIME).unwrap();
-        let observed = seen(held.clone(), now);
+        let observed = observed_at(held.clone(), now);
         let almost = now + DURATION - Duration::from_millis(1);
         assert_eq!(claim(Some(&observed), "b", almost, TIME), None);
         // An unchanged record is not a renewal, regardless of its timestamps.
-        let again = Observed::next(Some(observed.clone()), held.clone(), almost);
-        assert!(claim(Some(&again), "b", now + DURATION, TIME).is_some());
+        let unchanged = Observed::next(Some(observed.clone()), held.clone(), almost);
+        assert!(claim(Some(&unchanged), "b", now + DURATION, TIME).is_some());
         let renewed = LeaseSpec { renew_time: Some(MicroTime(Timestamp::from_second(1).unwrap())), ..held };
         let observed = Observed::next(Some(observed), renewed, almost);
         assert_eq!(claim(Some(&observed), "b", now + DURATION, TIME), None);
@@ -117,20 +122,20 @@ mod tests {
     }
 
     #[test]
-    fn what_was_seized_is_waited_for_as_long_as_it_says() {
+    fn a_seized_lease_blocks_candidates_for_its_stated_duration() {
         let now = Instant::now();
         let held = claim(None, "a", now, TIME).unwrap();
-        let seized = seen(seize(Some(&held), "uninstall", DURATION * 4, TIME), now);
-        assert_eq!(claim(Some(&seized), "a", now + DURATION, TIME), None, "also the one that led");
-        assert!(claim(Some(&seized), "a", now + DURATION * 4, TIME).is_some(), "and not for ever");
+        let seized = observed_at(seize(Some(&held), "uninstall", DURATION * 4, TIME), now);
+        assert_eq!(claim(Some(&seized), "a", now + DURATION, TIME), None, "the former leader waits too");
+        assert!(claim(Some(&seized), "a", now + DURATION * 4, TIME).is_some(), "the seized lease expires");
     }
 
     #[test]
-    fn what_is_let_go_is_taken_at_once() {
+    fn a_released_lease_is_acquired_immediately() {
         let now = Instant::now();
         let held = claim(None, "a", now, TIME).unwrap();
         assert_eq!(release(&held, "b", TIME), None);
         let free = release(&held, "a", TIME).unwrap();
-        assert!(claim(Some(&seen(free, now)), "b", now, TIME).is_some());
+        assert!(claim(Some(&observed_at(free, now)), "b", now, TIME).is_some());
     }
 }

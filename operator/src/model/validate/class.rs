@@ -15,19 +15,19 @@ use crate::model::feature_files::Server;
 use crate::model::spec::{Class, Service};
 use crate::model::{batch, extensions, quantity};
 
-pub(super) fn class(agent: &Agent, digest_generation: u64, faults: &mut ValidationErrors) -> Option<Class> {
+pub(super) fn class(agent: &Agent, digest_generation: u64, errors: &mut ValidationErrors) -> Option<Class> {
     let name = &agent.class;
     let app = &agent.app;
     let number = u16::try_from(app.port).unwrap_or(0);
-    faults.unless(
+    errors.require(
         number != 0 && !port::ALL.contains(&number),
         format!("spec.agents[{name}].app.port must be a valid port other than the sidecar's (7070 to 7073)"),
     );
-    faults.unless(
+    errors.require(
         !app.overdue_after.is_negative(),
         format!("spec.agents[{name}].app.overdueAfter must be positive"),
     );
-    faults.unless(
+    errors.require(
         extensions::stream_limits(app).is_valid(),
         format!("spec.agents[{name}].app.streamIdleTimeout and streamTimeout must be from 1s to 24h"),
     );
@@ -45,7 +45,8 @@ pub(super) fn class(agent: &Agent, digest_generation: u64, faults: &mut Validati
         },
         (None, Some(apply)) => Mode::Apply { path: apply.path.clone() },
         (Some(_), Some(_)) | (None, None) => {
-            faults.unless(false, format!("spec.agents[{name}] must have exactly one of replicate and apply"));
+            errors
+                .require(false, format!("spec.agents[{name}] must have exactly one of replicate and apply"));
             return None;
         }
     };
@@ -54,7 +55,7 @@ pub(super) fn class(agent: &Agent, digest_generation: u64, faults: &mut Validati
         name: service.name.clone(),
         port: u16::try_from(service.port).unwrap_or(0),
     });
-    faults.unless(
+    errors.require(
         service.as_ref().is_none_or(|service| service.port != 0),
         format!("spec.agents[{name}].replicate.service.port must be a valid port"),
     );
@@ -62,17 +63,17 @@ pub(super) fn class(agent: &Agent, digest_generation: u64, faults: &mut Validati
         path: check.path.clone(),
         every_ms: u64::try_from(Duration::from(check.every).as_millis()).unwrap_or(u64::MAX),
     });
-    faults.unless(
+    errors.require(
         state_check.as_ref().is_none_or(StateCheck::is_valid),
         format!("spec.agents[{name}].app.stateCheck must have a valid path and an interval of at least 1s"),
     );
     let proxy = agent.replicate.as_ref().map_or_else(Proxy::default, |replicate| proxy(name, replicate));
-    for fault in proxy.faults() {
-        faults.unless(false, format!("spec.agents[{name}].replicate.{fault}"));
+    for error in proxy.faults() {
+        errors.require(false, format!("spec.agents[{name}].replicate.{error}"));
     }
     let batch = batch::limits(agent);
-    if let Some(Err(fault)) = batch.map(BatchLimits::validate) {
-        faults.unless(false, format!("spec.agents[{name}].apply.batch.{fault}"));
+    if let Some(Err(error)) = batch.map(BatchLimits::validate) {
+        errors.require(false, format!("spec.agents[{name}].apply.batch.{error}"));
     }
     Some(Class {
         name: name.clone(),
@@ -171,25 +172,25 @@ mod tests {
 
     fn class_of(replicate: &str) -> Result<Class, String> {
         let yaml = format!("{{class: a, app: {{port: 80}}, replicate: {replicate}}}");
-        let mut faults = ValidationErrors::default();
-        let class = class(&serde_yaml::from_str(&yaml).unwrap(), 0, &mut faults);
-        faults.all().map_or_else(|| Ok(class.unwrap()), Err)
+        let mut errors = ValidationErrors::default();
+        let class = class(&serde_yaml::from_str(&yaml).unwrap(), 0, &mut errors);
+        errors.into_message().map_or_else(|| Ok(class.unwrap()), Err)
     }
 
     #[test]
     fn batch_limits_have_defaults_and_a_range() {
         let limits = |batch: &str| {
             let yaml = format!("{{class: a, app: {{port: 80}}, apply: {{path: /, batch: {batch}}}}}");
-            let mut faults = ValidationErrors::default();
-            let class = class(&serde_yaml::from_str(&yaml).unwrap(), 0, &mut faults);
-            faults.all().map_or_else(|| Ok(class.unwrap().batch.unwrap().to_string()), Err)
+            let mut errors = ValidationErrors::default();
+            let class = class(&serde_yaml::from_str(&yaml).unwrap(), 0, &mut errors);
+            errors.into_message().map_or_else(|| Ok(class.unwrap().batch.unwrap().to_string()), Err)
         };
         assert_eq!(limits("{}").unwrap(), "100,262144");
         assert_eq!(limits("{maxCommands: 5, maxBytes: 64Ki}").unwrap(), "5,65536");
         assert_eq!(limits("{maxBytes: 1000}").unwrap(), "100,1000");
         for size in ["2Mi", "0", "large"] {
-            let fault = limits(&format!("{{maxBytes: {size}}}")).unwrap_err();
-            assert!(fault.contains("spec.agents[a].apply.batch.maxBytes"), "{fault}");
+            let error = limits(&format!("{{maxBytes: {size}}}")).unwrap_err();
+            assert!(error.contains("spec.agents[a].apply.batch.maxBytes"), "{error}");
         }
     }
 

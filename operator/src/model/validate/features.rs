@@ -20,9 +20,9 @@ use crate::model::feature_files::{self, Server};
 use crate::model::quantity;
 
 /// Converts the features. A negative or unparsable number becomes 0, which validation rejects.
-pub(super) fn features(object: &DecisionEngine, faults: &mut ValidationErrors) -> Features {
+pub(super) fn features(object: &DecisionEngine, errors: &mut ValidationErrors) -> Features {
     let spec = &object.spec;
-    faults.unless(spec.events.is_none() || spec.kafka.is_some(), "spec.events requires spec.kafka");
+    errors.require(spec.events.is_none() || spec.kafka.is_some(), "spec.events requires spec.kafka");
     let features = Features {
         conflict_free: spec.conflict_free.as_ref().map(conflict_free),
         upstreams: spec.upstreams.iter().map(upstream).collect(),
@@ -31,8 +31,8 @@ pub(super) fn features(object: &DecisionEngine, faults: &mut ValidationErrors) -
         snapshots: spec.snapshots.as_ref().map(|settings| snapshots(settings, &spec.agents)),
         events: events(object),
     };
-    for fault in features.faults() {
-        faults.unless(false, format!("spec.{fault}"));
+    for error in features.faults() {
+        errors.require(false, format!("spec.{error}"));
     }
     features
 }
@@ -44,11 +44,11 @@ pub(crate) fn events(object: &DecisionEngine) -> Option<Events> {
 }
 
 /// The part of `spec.conflictFree` that every replica must apply from the same position.
-pub(super) fn totals(spec: &DecisionEngineSpec, faults: &mut ValidationErrors) -> Option<TotalsSettings> {
+pub(super) fn totals(spec: &DecisionEngineSpec, errors: &mut ValidationErrors) -> Option<TotalsSettings> {
     let deliver = spec.conflict_free.as_ref()?.deliver.as_ref();
     let deliver =
         deliver.map(|deliver| Deliver { method: deliver.method.clone(), path: deliver.path.clone() });
-    faults.unless(
+    errors.require(
         deliver.as_ref().is_none_or(Deliver::is_valid),
         "spec.conflictFree.deliver must have the method PUT, POST or PATCH and a valid path",
     );
@@ -174,9 +174,9 @@ mod tests {
     }
 
     fn converted(features_yaml: &str) -> Result<Features, String> {
-        let mut faults = ValidationErrors::default();
-        let features = features(&DecisionEngine::new("e", spec(features_yaml)), &mut faults);
-        faults.all().map_or(Ok(features), Err)
+        let mut errors = ValidationErrors::default();
+        let features = features(&DecisionEngine::new("e", spec(features_yaml)), &mut errors);
+        errors.into_message().map_or(Ok(features), Err)
     }
 
     const WITH_SECRETS: &str = "

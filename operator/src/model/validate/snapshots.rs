@@ -11,39 +11,39 @@ use crate::model::conditions::ValidationErrors;
 const DEFAULT_MAX_LAG: Duration = Duration::from_secs(5);
 
 /// Records an error for each combination of snapshot fields that cannot work.
-pub(super) fn check(spec: &DecisionEngineSpec, faults: &mut ValidationErrors) {
+pub(super) fn check(spec: &DecisionEngineSpec, errors: &mut ValidationErrors) {
     if let Some(snapshots) = &spec.snapshots {
         let raft = spec.consensus_group.is_some();
-        faults.unless(
+        errors.require(
             raft || snapshots.s3.is_some(),
             "spec.snapshots.s3 is required with the Kafka backend and the Pulsar backend",
         );
-        faults.unless(
+        errors.require(
             !(raft && snapshots.trim_log),
             "spec.snapshots.trimLog must not be set with spec.consensusGroup, because a Raft log is always \
              purged and its topics are never trimmed",
         );
     }
     for agent in &spec.agents {
-        check_class(agent, spec.snapshots.is_some(), faults);
+        check_class(agent, spec.snapshots.is_some(), errors);
     }
 }
 
-fn check_class(agent: &Agent, enabled: bool, faults: &mut ValidationErrors) {
+fn check_class(agent: &Agent, enabled: bool, errors: &mut ValidationErrors) {
     let field = format!("spec.agents[{}]", agent.class);
     let rules = agent.replicate.iter().flat_map(|replicate| &replicate.rules);
     let compact: Vec<_> = rules.filter(|rule| rule.compact).collect();
-    faults.unless(
+    errors.require(
         compact.iter().all(|rule| rule.methods.iter().any(|method| method.eq_ignore_ascii_case("PUT"))),
         format!("{field}.replicate.rules[].compact requires PUT among the rule's methods"),
     );
     let Some(source) = &agent.snapshot else { return };
-    faults.unless(enabled, format!("{field}.snapshot requires spec.snapshots"));
-    faults.unless(
+    errors.require(enabled, format!("{field}.snapshot requires spec.snapshots"));
+    errors.require(
         source.http.is_some() != source.volume.is_some(),
         format!("{field}.snapshot must have exactly one of http and volume"),
     );
-    faults.unless(
+    errors.require(
         compact.is_empty(),
         format!(
             "{field}.replicate.rules[].compact must not be set with snapshot, which stores the state instead \
@@ -53,13 +53,13 @@ fn check_class(agent: &Agent, enabled: bool, faults: &mut ValidationErrors) {
 }
 
 /// The lag above which an agent is restarted, or `None` if that is turned off.
-pub(super) fn max_lag(spec: &DecisionEngineSpec, faults: &mut ValidationErrors) -> Option<Duration> {
-    let Some(stated) = spec.failure_detection.max_lag else {
+pub(super) fn max_lag(spec: &DecisionEngineSpec, errors: &mut ValidationErrors) -> Option<Duration> {
+    let Some(configured) = spec.failure_detection.max_lag else {
         return spec.snapshots.as_ref().map(|_| DEFAULT_MAX_LAG);
     };
-    let max_lag = Some(Duration::from(stated)).filter(|lag| !lag.is_zero());
-    faults.unless(
-        max_lag.is_none_or(|lag| !stated.is_negative() && lag >= Duration::from_secs(1)),
+    let max_lag = Some(Duration::from(configured)).filter(|lag| !lag.is_zero());
+    errors.require(
+        max_lag.is_none_or(|lag| !configured.is_negative() && lag >= Duration::from_secs(1)),
         "spec.failureDetection.maxLag must be at least 1s, or 0s to turn off restarts for lag",
     );
     max_lag
@@ -79,35 +79,35 @@ mod tests {
         serde_yaml::from_str(&yaml).unwrap()
     }
 
-    fn errors(backend: &str, rest: &str, class: &str) -> String {
-        let mut faults = ValidationErrors::default();
-        check(&spec(backend, rest, class), &mut faults);
-        faults.all().unwrap_or_default()
+    fn errors_of(backend: &str, rest: &str, class: &str) -> String {
+        let mut errors = ValidationErrors::default();
+        check(&spec(backend, rest, class), &mut errors);
+        errors.into_message().unwrap_or_default()
     }
 
     #[test]
     fn combinations_that_cannot_work_are_rejected() {
         let (on, volume) = ("snapshots: {}", "snapshot: {volume: {name: data}}");
         for (errors, expected) in [
-            (errors(KAFKA, on, APPLY), "s3 is required"),
-            (errors(RAFT, "snapshots: {trimLog: true}", APPLY), "trimLog must not be set"),
-            (errors(RAFT, "", &format!("{APPLY}, {volume}")), "requires spec.snapshots"),
-            (errors(RAFT, on, &format!("{APPLY}, snapshot: {{}}")), "exactly one of http and volume"),
-            (errors(RAFT, on, &format!("{COMPACT}, {volume}")), "must not be set with snapshot"),
-            (errors(RAFT, on, &COMPACT.replace("PUT", "POST")), "requires PUT"),
+            (errors_of(KAFKA, on, APPLY), "s3 is required"),
+            (errors_of(RAFT, "snapshots: {trimLog: true}", APPLY), "trimLog must not be set"),
+            (errors_of(RAFT, "", &format!("{APPLY}, {volume}")), "requires spec.snapshots"),
+            (errors_of(RAFT, on, &format!("{APPLY}, snapshot: {{}}")), "exactly one of http and volume"),
+            (errors_of(RAFT, on, &format!("{COMPACT}, {volume}")), "must not be set with snapshot"),
+            (errors_of(RAFT, on, &COMPACT.replace("PUT", "POST")), "requires PUT"),
         ] {
             assert!(errors.contains(expected) && !errors.contains(';'), "{expected} in {errors}");
         }
-        assert_eq!(errors(RAFT, "", COMPACT), "");
-        assert_eq!(errors(KAFKA, "snapshots: {trimLog: true, s3: {bucket: b}}", COMPACT), "");
+        assert_eq!(errors_of(RAFT, "", COMPACT), "");
+        assert_eq!(errors_of(KAFKA, "snapshots: {trimLog: true, s3: {bucket: b}}", COMPACT), "");
     }
 
     #[test]
     fn max_lag_is_on_by_default_only_with_snapshots() {
         let resolved = |rest: &str| {
-            let mut faults = ValidationErrors::default();
-            let lag = max_lag(&spec(RAFT, rest, APPLY), &mut faults);
-            faults.all().map_or(Ok(lag.map(|lag| lag.as_secs())), Err)
+            let mut errors = ValidationErrors::default();
+            let lag = max_lag(&spec(RAFT, rest, APPLY), &mut errors);
+            errors.into_message().map_or(Ok(lag.map(|lag| lag.as_secs())), Err)
         };
         assert_eq!(resolved(""), Ok(None));
         assert_eq!(resolved("snapshots: {}"), Ok(Some(5)));

@@ -5,6 +5,7 @@ use std::error::Error as _;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
 use decree_wire::identity::Operator;
 use futures::StreamExt;
 use k8s_openapi::api::core::v1::Secret;
@@ -24,8 +25,9 @@ use crate::pki::{rotation, secret};
 
 /// Interval between checks for a due renewal or rotation step. The check uses the cached Secret.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
-/// Initial and maximum delay after a failure.
-const RETRY_BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
+/// Delay after the first failure. Each further failure doubles it.
+const MIN_RETRY_DELAY: Duration = Duration::from_secs(1);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
 
 /// The current peer CA, or `None` until it is loaded.
 pub type Authority = watch::Receiver<Option<Arc<Material>>>;
@@ -33,8 +35,8 @@ pub type Authority = watch::Receiver<Option<Arc<Material>>>;
 /// Maintains the peer CA and publishes each new version.
 #[derive(Debug)]
 pub struct PeerCaManager {
-    custody: CaStore,
-    told: watch::Sender<Option<Arc<Material>>>,
+    store: CaStore,
+    current: watch::Sender<Option<Arc<Material>>>,
 }
 
 impl PeerCaManager {
@@ -44,17 +46,17 @@ impl PeerCaManager {
         client: Client,
         namespace: String,
         name: String,
-        leads: Leadership,
-        told: watch::Sender<Option<Arc<Material>>>,
+        leadership: Leadership,
+        current: watch::Sender<Option<Arc<Material>>>,
         stop: &CancellationToken,
     ) -> Option<Self> {
-        let mut pause = RETRY_BACKOFF.0;
+        let mut delays = retry_delays();
         loop {
             match timeout(ca_store::REQUEST_TIMEOUT, client::uid(&client)).await {
                 Ok(Ok(cluster)) => {
                     let profile = Profile::peers(Operator { cluster }.to_string());
-                    let custody = CaStore::new(client, namespace, name, profile, leads);
-                    return Some(Self { custody, told });
+                    let store = CaStore::new(client, namespace, name, profile, leadership);
+                    return Some(Self { store, current });
                 }
                 Ok(Err(error)) => tracing::warn!(%error, "cannot read the cluster UID"),
                 Err(_) => tracing::warn!("timed out reading the cluster UID"),
@@ -62,57 +64,57 @@ impl PeerCaManager {
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return None,
-                () = sleep(pause) => pause = (pause * 2).min(RETRY_BACKOFF.1),
+                () = sleep(delays.next().unwrap_or(MAX_RETRY_DELAY)) => {}
             }
         }
     }
 
     /// Watches and maintains the CA until `stop` is cancelled.
     pub async fn run(self, stop: CancellationToken) {
-        let mut secrets = watch_object(self.custody.secrets(), self.custody.name()).default_backoff().boxed();
-        let (mut seen, mut pause, mut failures): (Option<Secret>, _, _) =
-            (None, CHECK_INTERVAL, RETRY_BACKOFF.0);
+        let mut secrets = watch_object(self.store.secrets(), self.store.name()).default_backoff().boxed();
+        // A failure waits at least twice as long as the poll for a missing CA below.
+        let failure_delays = || retry_delays().skip(1);
+        let (mut latest, mut pause, mut delays) = (None::<Secret>, CHECK_INTERVAL, failure_delays());
         loop {
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
                 Some(secret) = secrets.next() => match secret {
-                    Ok(secret) => seen = secret,
+                    Ok(secret) => latest = secret,
                     Err(error) => tracing::warn!(%error, "cannot watch the peer CA Secret"),
                 },
                 () = sleep(pause) => {}
             }
-            pause = match self.keep(seen.clone()).await {
+            pause = match self.maintain(latest.clone()).await {
                 Ok(()) => {
-                    failures = RETRY_BACKOFF.0;
+                    delays = failure_delays();
                     // Check often until a leader creates the CA, because no certificates can be issued before
                     // that.
-                    if self.told.borrow().is_some() { CHECK_INTERVAL } else { RETRY_BACKOFF.0 }
+                    if self.current.borrow().is_some() { CHECK_INTERVAL } else { MIN_RETRY_DELAY }
                 }
                 Err(error) => {
                     let cause = error.source().map(ToString::to_string);
                     tracing::warn!(%error, cause, "cannot maintain the peer CA");
-                    failures = (failures * 2).min(RETRY_BACKOFF.1);
-                    failures
+                    delays.next().unwrap_or(MAX_RETRY_DELAY)
                 }
             };
         }
     }
 
-    async fn keep(&self, secret: Option<Secret>) -> Result<(), ca_store::Error> {
+    async fn maintain(&self, secret: Option<Secret>) -> Result<(), ca_store::Error> {
         let secret = match secret {
             Some(secret) => secret,
             // The chart creates the Secret. Without it the CA is not persisted, so fail to warn the
             // administrator.
-            None => self.custody.stored().await?,
+            None => self.store.fetch().await?,
         };
-        let used = self.told.borrow().clone();
+        let in_use = self.current.borrow().clone();
         let trusted = trusted(&secret, SystemTime::now());
-        if let Some(material) = self.custody.provided(secret, used.as_deref(), trusted).await? {
-            self.told.send_if_modified(|told| {
-                let differs = told.as_deref() != Some(&material);
+        if let Some(material) = self.store.reconcile(secret, in_use.as_deref(), trusted).await? {
+            self.current.send_if_modified(|current| {
+                let differs = current.as_deref() != Some(&material);
                 if differs {
-                    *told = Some(Arc::new(material));
+                    *current = Some(Arc::new(material));
                 }
                 differs
             });
@@ -121,11 +123,19 @@ impl PeerCaManager {
     }
 }
 
+fn retry_delays() -> ExponentialBackoff {
+    ExponentialBuilder::new()
+        .with_min_delay(MIN_RETRY_DELAY)
+        .with_max_delay(MAX_RETRY_DELAY)
+        .without_max_times()
+        .build()
+}
+
 /// How long the Secret's next CA has been distributed. Sidecars receive the CA bundle with each certificate.
 ///
 /// This reads the Secret, because the material in use may hold an older announcement.
 fn trusted(stored: &Secret, now: SystemTime) -> Option<Duration> {
-    now.duration_since(rotation::announced(&secret::read(stored)?)?).ok()
+    now.duration_since(rotation::announced_at(&secret::read(stored)?)?).ok()
 }
 
 #[cfg(test)]
@@ -135,23 +145,23 @@ mod tests {
     use crate::pki::rotation::{Plan, PlanInputs};
 
     #[test]
-    fn an_authority_signs_when_every_certificate_from_before_it_has_ended() {
+    fn a_new_peer_ca_signs_only_after_all_earlier_certificates_have_expired() {
         let hour = Duration::from_secs(3600);
-        let begin = SystemTime::UNIX_EPOCH + Duration::from_secs(1_800_000_000);
+        let start = SystemTime::UNIX_EPOCH + Duration::from_secs(1_800_000_000);
         let profile = Profile::peers("decree://c-1".into());
-        let old = ca::generate(&profile, begin).unwrap();
+        let old = ca::generate(&profile, start).unwrap();
         let trusted = |found: &Material, now| trusted(&secret::with_material(Secret::default(), found), now);
-        assert_eq!(trusted(&old, begin), None);
-        let at = |found: &Material, now| {
+        assert_eq!(trusted(&old, start), None);
+        let plan_at = |found: &Material, now| {
             let trusted = trusted(found, now);
             rotation::plan(Some(found), &PlanInputs { profile: &profile, asked: false, trusted, now })
         };
-        let announced = ca::announce(&old, &profile, begin).unwrap();
-        assert_eq!(at(&announced, begin + 24 * hour), Plan::Keep);
-        assert_eq!(at(&announced, begin + 26 * hour), Plan::Swap);
-        let swapped = ca::swap(&announced, &profile, begin + 26 * hour).unwrap();
-        assert_eq!(at(&swapped, begin + 50 * hour), Plan::Keep);
-        assert_eq!(at(&swapped, begin + 52 * hour), Plan::Retire);
-        assert_eq!(at(&ca::retire(&swapped), begin + 52 * hour), Plan::Keep);
+        let announced = ca::announce(&old, &profile, start).unwrap();
+        assert_eq!(plan_at(&announced, start + 24 * hour), Plan::Keep);
+        assert_eq!(plan_at(&announced, start + 26 * hour), Plan::Swap);
+        let swapped = ca::swap(&announced, &profile, start + 26 * hour).unwrap();
+        assert_eq!(plan_at(&swapped, start + 50 * hour), Plan::Keep);
+        assert_eq!(plan_at(&swapped, start + 52 * hour), Plan::Retire);
+        assert_eq!(plan_at(&ca::retire(&swapped), start + 52 * hour), Plan::Keep);
     }
 }

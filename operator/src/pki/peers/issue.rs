@@ -50,7 +50,7 @@ pub fn issue(authority: &Material, peer: &Peer, request: &str, now: SystemTime) 
     ca::set_validity(&mut params, now, PEER_CERT_LIFETIME);
     let certificate = params.signed_by(&request.public_key, &issuer).map_err(sign)?.pem();
     let renew_after_seconds = PEER_CERT_LIFETIME.as_secs() / u64::from(RENEWALS_PER_LIFETIME);
-    Ok(Issued { certificate, authorities: authority.trusted(), renew_after_seconds })
+    Ok(Issued { certificate, authorities: authority.ca_bundle(), renew_after_seconds })
 }
 
 #[cfg(test)]
@@ -77,12 +77,12 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_says_who_the_pod_is_and_nothing_that_was_asked_for() {
+    fn a_certificate_names_the_pod_and_ignores_requested_extensions() {
         let authority = ca::generate(&Profile::peers("decree://c-1".into()), now()).unwrap();
-        let mut greedy = CertificateParams::new(["other.example".to_owned()]).unwrap();
-        greedy.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        greedy.subject_alt_names.push(SanType::URI("decree://c-1".try_into().unwrap()));
-        let issued = issue(&authority, &peer(), &request(&greedy), now()).unwrap();
+        let mut overreaching = CertificateParams::new(["other.example".to_owned()]).unwrap();
+        overreaching.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        overreaching.subject_alt_names.push(SanType::URI("decree://c-1".try_into().unwrap()));
+        let issued = issue(&authority, &peer(), &request(&overreaching), now()).unwrap();
         let (_, pem) = parse_x509_pem(issued.certificate.as_bytes()).unwrap();
         let certificate = pem.parse_x509().unwrap();
         let names = certificate.subject_alternative_name().unwrap().unwrap();
@@ -91,14 +91,14 @@ mod tests {
         let (_, ca) = parse_x509_pem(authority.ca.as_bytes()).unwrap();
         let ca = ca.parse_x509().unwrap();
         certificate.verify_signature(Some(ca.public_key())).unwrap();
-        let (begin, end) =
+        let (not_before, not_after) =
             (certificate.validity().not_before.timestamp(), certificate.validity().not_after.timestamp());
-        assert_eq!((1_800_000_000 - begin, end - 1_800_000_000), (2 * 3600, 24 * 3600));
+        assert_eq!((1_800_000_000 - not_before, not_after - 1_800_000_000), (2 * 3600, 24 * 3600));
         assert_eq!((issued.authorities, issued.renew_after_seconds), (authority.ca, 8 * 3600));
     }
 
     #[test]
-    fn while_an_authority_takes_over_all_are_trusted() {
+    fn both_cas_are_in_the_bundle_during_a_rotation() {
         let profile = Profile::peers("decree://c-1".into());
         let old = ca::generate(&profile, now()).unwrap();
         let announced = ca::announce(&old, &profile, now()).unwrap();
@@ -106,9 +106,9 @@ mod tests {
         let before = issue(&announced, &peer(), &request, now()).unwrap();
         let swapped = ca::swap(&announced, &profile, now()).unwrap();
         let after = issue(&swapped, &peer(), &request, now()).unwrap();
-        for (issued, which) in [(&before, &old.ca), (&after, &swapped.ca)] {
+        for (issued, signer) in [(&before, &old.ca), (&after, &swapped.ca)] {
             let (_, pem) = parse_x509_pem(issued.certificate.as_bytes()).unwrap();
-            let (_, ca) = parse_x509_pem(which.as_bytes()).unwrap();
+            let (_, ca) = parse_x509_pem(signer.as_bytes()).unwrap();
             let ca = ca.parse_x509().unwrap();
             pem.parse_x509().unwrap().verify_signature(Some(ca.public_key())).unwrap();
             assert!(issued.authorities.contains(&old.ca) && issued.authorities.contains(&swapped.ca));
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_request_is_refused() {
+    fn an_invalid_signing_request_is_rejected() {
         let authority = ca::generate(&Profile::peers("decree://c-1".into()), now()).unwrap();
         let garbled = request(&CertificateParams::default()).replace('A', "B");
         for text in ["", "-----BEGIN CERTIFICATE REQUEST-----", &garbled] {

@@ -1,6 +1,6 @@
 //! `POST /identity`: exchanges a pod's token and a certificate signing request for a certificate.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use axum::body::{Body, Bytes, to_bytes};
@@ -11,6 +11,7 @@ use axum::routing::post;
 use axum::{Json, Router};
 use decree_wire::identity::Peer;
 use decree_wire::issuance::{self, Issued, PATH};
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
@@ -36,11 +37,11 @@ const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(5);
 /// The state of the certificate endpoint.
 #[derive(Clone, Debug)]
 pub struct Issuer {
-    witness: Arc<dyn TokenReviewer>,
+    reviewer: Arc<dyn TokenReviewer>,
     authority: Authority,
     metrics: Metrics,
-    readings: Arc<Semaphore>,
-    turns: Arc<Semaphore>,
+    read_permits: Arc<Semaphore>,
+    review_permits: Arc<Semaphore>,
     last_logged: Arc<Mutex<Option<Instant>>>,
 }
 
@@ -100,12 +101,13 @@ impl Error {
 }
 
 impl Issuer {
-    /// Creates an issuer that authenticates pods with `witness` and signs with the current CA.
+    /// Creates an issuer that authenticates pods with `reviewer` and signs with the current CA.
     #[must_use]
-    pub fn new(witness: Arc<dyn TokenReviewer>, authority: Authority, metrics: Metrics) -> Self {
-        let turns = |many| Arc::new(Semaphore::new(many));
-        let (readings, turns) = (turns(MAX_CONCURRENT_READS), turns(MAX_CONCURRENT_REVIEWS));
-        Self { witness, authority, metrics, readings, turns, last_logged: Arc::default() }
+    pub fn new(reviewer: Arc<dyn TokenReviewer>, authority: Authority, metrics: Metrics) -> Self {
+        let semaphore = |permits| Arc::new(Semaphore::new(permits));
+        let (read_permits, review_permits) =
+            (semaphore(MAX_CONCURRENT_READS), semaphore(MAX_CONCURRENT_REVIEWS));
+        Self { reviewer, authority, metrics, read_permits, review_permits, last_logged: Arc::default() }
     }
 
     /// A router that serves [`PATH`].
@@ -113,31 +115,32 @@ impl Issuer {
         Router::new().route(PATH, post(handle_request)).with_state(self)
     }
 
-    async fn issued(&self, request: Request) -> Result<(Peer, Issued), Error> {
+    async fn issue_for(&self, request: Request) -> Result<(Peer, Issued), Error> {
         let (head, body) = request.into_parts();
         let token = token(&head.headers).ok_or(Error::NoToken)?;
         let request: issuance::Request = serde_json::from_slice(&self.read(body).await?)?;
-        let _turn = self.turns.try_acquire().map_err(|_| Error::Busy)?;
+        let _permit = self.review_permits.try_acquire().map_err(|_| Error::Busy)?;
         let authority = self.authority.borrow().clone().ok_or(Error::NoAuthority)?;
-        let peer = self.witness.agent(token).await?;
+        let peer = self.reviewer.agent(token).await?;
         let issued = issue(&authority, &peer, &request.signing_request, SystemTime::now())?;
         Ok((peer, issued))
     }
 
     async fn read(&self, body: Body) -> Result<Bytes, Error> {
-        let _reading = self.readings.try_acquire().map_err(|_| Error::Busy)?;
+        let _permit = self.read_permits.try_acquire().map_err(|_| Error::Busy)?;
         let read = timeout(BODY_TIMEOUT, to_bytes(body, MAX_BODY)).await.map_err(|_| Error::TooSlow)?;
         read.map_err(|_| Error::TooLarge)
     }
 
     /// Whether to log a refusal now. Logging is rate limited, because anyone can call the endpoint.
     fn should_log(&self, now: Instant) -> bool {
-        let mut told = self.last_logged.lock().unwrap_or_else(PoisonError::into_inner);
-        let tells = told.is_none_or(|told| now.duration_since(told) >= REFUSAL_LOG_INTERVAL);
-        if tells {
-            *told = Some(now);
+        let mut last_logged = self.last_logged.lock();
+        let is_due =
+            last_logged.is_none_or(|last_logged| now.duration_since(last_logged) >= REFUSAL_LOG_INTERVAL);
+        if is_due {
+            *last_logged = Some(now);
         }
-        tells
+        is_due
     }
 }
 
@@ -148,10 +151,10 @@ fn token(headers: &HeaderMap) -> Option<&str> {
 }
 
 async fn handle_request(State(issuer): State<Issuer>, request: Request) -> Response {
-    let answered = timeout(REQUEST_TIMEOUT, issuer.issued(request)).await.unwrap_or(Err(Error::TooSlow));
-    let result = answered.as_ref().map_or_else(Error::reason, |_| "issued");
+    let outcome = timeout(REQUEST_TIMEOUT, issuer.issue_for(request)).await.unwrap_or(Err(Error::TooSlow));
+    let result = outcome.as_ref().map_or_else(Error::reason, |_| "issued");
     issuer.metrics.identities.get_or_create(&ResultLabel { result }).inc();
-    match answered {
+    match outcome {
         Ok((peer, issued)) => {
             tracing::info!(%peer, "issued a certificate");
             Json(issued).into_response()
@@ -177,10 +180,10 @@ mod tests {
 
     /// A fake that accepts one token and treats another as belonging to a terminating pod.
     #[derive(Debug)]
-    struct One;
+    struct FakeReviewer;
 
     #[async_trait]
-    impl TokenReviewer for One {
+    impl TokenReviewer for FakeReviewer {
         async fn agent(&self, token: &str) -> Result<Peer, Refusal> {
             match token {
                 "a.good.token" => Ok("decree://c-1/shop/policy/opa-0/u-1".parse().unwrap()),
@@ -190,22 +193,22 @@ mod tests {
         }
     }
 
-    fn issuer(known: bool) -> Issuer {
+    fn issuer(has_ca: bool) -> Issuer {
         let profile = Profile::peers("decree://c-1".into());
-        let authority = known.then(|| Arc::new(ca::generate(&profile, SystemTime::now()).unwrap()));
-        let (told, authority) = watch::channel(authority);
-        drop(told);
-        Issuer::new(Arc::new(One), authority, Metrics::new())
+        let authority = has_ca.then(|| Arc::new(ca::generate(&profile, SystemTime::now()).unwrap()));
+        let (sender, authority) = watch::channel(authority);
+        drop(sender);
+        Issuer::new(Arc::new(FakeReviewer), authority, Metrics::new())
     }
 
-    async fn asked(issuer: &Issuer, token: Option<&str>, body: String) -> (u16, Vec<u8>) {
+    async fn send(issuer: &Issuer, token: Option<&str>, body: String) -> (u16, Vec<u8>) {
         let mut request = Request::post(PATH);
         if let Some(token) = token {
             request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
         }
-        let answered = handle_request(State(issuer.clone()), request.body(Body::from(body)).unwrap()).await;
-        let status = answered.status().as_u16();
-        (status, to_bytes(answered.into_body(), 1 << 20).await.unwrap().to_vec())
+        let response = handle_request(State(issuer.clone()), request.body(Body::from(body)).unwrap()).await;
+        let status = response.status().as_u16();
+        (status, to_bytes(response.into_body(), 1 << 20).await.unwrap().to_vec())
     }
 
     fn request() -> String {
@@ -215,9 +218,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_pod_that_shows_its_token_gets_a_certificate_and_nobody_else() {
+    async fn only_a_valid_token_and_request_get_a_certificate() {
         let issuer = issuer(true);
-        let (status, body) = asked(&issuer, Some("a.good.token"), request()).await;
+        let (status, body) = send(&issuer, Some("a.good.token"), request()).await;
         assert_eq!(status, 200, "{}", String::from_utf8_lossy(&body));
         let issued: Issued = serde_json::from_slice(&body).unwrap();
         assert!(issued.certificate.starts_with("-----BEGIN CERTIFICATE"));
@@ -230,7 +233,7 @@ mod tests {
             (Some("a.good.token"), r#"{"signingRequest":"-----BEGIN"}"#.to_owned(), 400),
             (Some("a.good.token"), "x".repeat(20 << 10), 413),
         ] {
-            let (found, text) = asked(&issuer, token, body).await;
+            let (found, text) = send(&issuer, token, body).await;
             assert_eq!(found, status, "{}", String::from_utf8_lossy(&text));
         }
         let text = issuer.metrics.text().unwrap();
@@ -240,26 +243,26 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_sends_no_body_keeps_nobody_waiting() {
+    async fn stalled_bodies_time_out_and_excess_requests_are_rejected_immediately() {
         let issuer = issuer(true);
-        let silent = || {
+        let stalled = || {
             let body = Body::from_stream(futures::stream::pending::<Result<Bytes, std::io::Error>>());
             let request = Request::post(PATH).header(header::AUTHORIZATION, "Bearer a.good.token");
             handle_request(State(issuer.clone()), request.body(body).unwrap())
         };
-        let silent: Vec<_> = (0..MAX_CONCURRENT_READS).map(|_| tokio::spawn(silent())).collect();
-        while issuer.readings.available_permits() > 0 {
+        let stalled: Vec<_> = (0..MAX_CONCURRENT_READS).map(|_| tokio::spawn(stalled())).collect();
+        while issuer.read_permits.available_permits() > 0 {
             tokio::task::yield_now().await;
         }
-        assert_eq!(asked(&issuer, Some("a.good.token"), request()).await.0, 503, "and at once");
-        for silent in silent {
-            assert_eq!(silent.await.unwrap().status().as_u16(), 503);
+        assert_eq!(send(&issuer, Some("a.good.token"), request()).await.0, 503, "rejected without queuing");
+        for stalled in stalled {
+            assert_eq!(stalled.await.unwrap().status().as_u16(), 503);
         }
-        assert_eq!(asked(&issuer, Some("a.good.token"), request()).await.0, 200);
+        assert_eq!(send(&issuer, Some("a.good.token"), request()).await.0, 200);
     }
 
     #[tokio::test]
-    async fn before_there_is_an_authority_a_sidecar_asks_again() {
-        assert_eq!(asked(&issuer(false), Some("a.good.token"), request()).await.0, 503);
+    async fn requests_get_503_until_the_ca_is_loaded() {
+        assert_eq!(send(&issuer(false), Some("a.good.token"), request()).await.0, 503);
     }
 }

@@ -113,10 +113,11 @@ impl TokenReviewer for ApiTokenReviewer {
     }
 }
 
-async fn with_timeout<T>(question: impl Future<Output = kube::Result<T>>) -> Result<T, Refusal> {
-    let answer = timeout(REQUEST_TIMEOUT, question).await;
-    let answer = answer.map_err(|_| Refusal::Unknown(format!("no response within {REQUEST_TIMEOUT:?}")))?;
-    answer.map_err(|error| Refusal::Unknown(error.to_string()))
+async fn with_timeout<T>(request: impl Future<Output = kube::Result<T>>) -> Result<T, Refusal> {
+    let response = timeout(REQUEST_TIMEOUT, request).await;
+    let response =
+        response.map_err(|_| Refusal::Unknown(format!("no response within {REQUEST_TIMEOUT:?}")))?;
+    response.map_err(|error| Refusal::Unknown(error.to_string()))
 }
 
 /// The pod that a token is bound to, according to the API server.
@@ -147,15 +148,15 @@ fn bearer(status: &TokenReviewStatus) -> Result<Bearer, Refusal> {
 
 fn agent(cluster: &str, bearer: Bearer, pod: Option<&Pod>) -> Result<Peer, Refusal> {
     let Bearer { namespace, pod: name, uid } = bearer;
-    let told = format!("{namespace}/{name}");
+    let qualified_name = format!("{namespace}/{name}");
     let Some(pod) = pod.filter(|pod| pod.uid().as_ref() == Some(&uid) && !pods::is_terminal(pod)) else {
-        return Err(Refusal::Gone(told, uid));
+        return Err(Refusal::Gone(qualified_name, uid));
     };
     if pods::is_terminating(pod) {
-        return Err(Refusal::Ending(told));
+        return Err(Refusal::Ending(qualified_name));
     }
     let engine = pod.labels().get(labels::ENGINE).filter(|_| pods::is_injected(pod));
-    let engine = engine.cloned().ok_or(Refusal::NoAgent(told))?;
+    let engine = engine.cloned().ok_or(Refusal::NoAgent(qualified_name))?;
     Ok(Peer { cluster: cluster.to_owned(), namespace, engine, pod: name, uid })
 }
 
@@ -181,9 +182,9 @@ mod tests {
     }
 
     #[test]
-    fn a_token_must_be_good_for_us_and_bound_to_a_pod() {
-        let whole = Bearer { namespace: "shop".into(), pod: "opa-0".into(), uid: "uid-opa-0".into() };
-        assert_eq!(read(status()).unwrap(), whole);
+    fn a_token_must_be_authenticated_for_the_audience_and_bound_to_a_pod() {
+        let expected = Bearer { namespace: "shop".into(), pod: "opa-0".into(), uid: "uid-opa-0".into() };
+        assert_eq!(read(status()).unwrap(), expected);
         let without = |change: &dyn Fn(&mut Value)| {
             let mut status = status();
             change(&mut status);
@@ -199,16 +200,16 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_must_be_there_and_be_an_agent() {
-        let told = |pod: Option<&Pod>| agent("c-1", read(status()).unwrap(), pod);
+    fn the_tokens_pod_must_be_a_running_agent() {
+        let identify = |pod: Option<&Pod>| agent("c-1", read(status()).unwrap(), pod);
         let pod = example("opa-0", true);
-        assert_eq!(told(Some(&pod)).unwrap().to_string(), "decree://c-1/shop/policy/opa-0/uid-opa-0");
+        assert_eq!(identify(Some(&pod)).unwrap().to_string(), "decree://c-1/shop/policy/opa-0/uid-opa-0");
         let refused = |change: &dyn Fn(&mut Pod)| {
             let mut pod = pod.clone();
             change(&mut pod);
-            told(Some(&pod)).unwrap_err().reason()
+            identify(Some(&pod)).unwrap_err().reason()
         };
-        assert_eq!(told(None).unwrap_err().reason(), "PodGone");
+        assert_eq!(identify(None).unwrap_err().reason(), "PodGone");
         assert_eq!(refused(&|pod| pod.metadata.uid = Some("the next one".into())), "PodGone");
         assert_eq!(refused(&|pod| pod.status.as_mut().unwrap().phase = Some("Failed".into())), "PodGone");
         assert_eq!(refused(&|pod| pod.spec.as_mut().unwrap().init_containers = None), "NoAgent");

@@ -60,25 +60,25 @@ mod tests {
     use super::*;
 
     fn configuration(bundle: Option<&str>) -> MutatingWebhookConfiguration {
-        let mut one = json!({
+        let mut webhook = json!({
             "name": "inject.decree.dev", "sideEffects": "None", "admissionReviewVersions": ["v1"],
             "clientConfig": {"service": {"name": "s", "namespace": "n"}}
         });
         if let Some(bundle) = bundle {
-            one["clientConfig"]["caBundle"] = json!(ByteString(bundle.as_bytes().to_vec()));
+            webhook["clientConfig"]["caBundle"] = json!(ByteString(bundle.as_bytes().to_vec()));
         }
-        serde_json::from_value(json!({"metadata": {"name": "decree"}, "webhooks": [one]})).unwrap()
+        serde_json::from_value(json!({"metadata": {"name": "decree"}, "webhooks": [webhook]})).unwrap()
     }
 
     #[test]
-    fn one_authority_among_others_is_trusted() {
+    fn a_ca_is_trusted_if_the_bundle_contains_it() {
         assert!(trusts(&configuration(Some("oursnext")), "next"));
         assert!(!trusts(&configuration(Some("ours")), "next"));
         assert!(!trusts(&configuration(None), "ours"));
     }
 
     #[test]
-    fn a_bundle_that_is_missing_or_foreign_is_repaired_and_nothing_else_is_owned() {
+    fn a_missing_or_foreign_bundle_is_patched_and_no_other_field_is_set() {
         assert_eq!(bundle_patch(&configuration(Some("ours")), "ours"), None);
         for found in [None, Some("theirs")] {
             let patch = bundle_patch(&configuration(found), "ours").unwrap();

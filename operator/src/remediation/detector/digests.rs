@@ -18,7 +18,7 @@ const RESPONSES_LEN: usize = 8;
 pub struct History {
     incarnation: Option<Incarnation>,
     generation: u64,
-    last: VecDeque<Digest>,
+    digests: VecDeque<Digest>,
     states: VecDeque<StateHash>,
     /// Newest first.
     responses: VecDeque<Option<Responses>>,
@@ -27,22 +27,22 @@ pub struct History {
 impl History {
     /// Records a reported digest. It replaces an earlier one at the same position, because a rebuilt agent
     /// reports positions again.
-    pub fn note(&mut self, incarnation: Option<&Incarnation>, digest: Option<&Digest>) {
+    pub fn record(&mut self, incarnation: Option<&Incarnation>, digest: Option<&Digest>) {
         if self.incarnation.as_ref() != incarnation {
             *self =
                 Self { incarnation: incarnation.cloned(), generation: self.generation, ..Self::default() };
         }
         if let Some(digest) = digest {
-            replace(&mut self.last, digest, |kept| kept.position == digest.position);
+            replace(&mut self.digests, digest, |kept| kept.position == digest.position);
         }
     }
 
     /// Records everything comparable in a heartbeat.
-    pub(super) fn note_heartbeat(&mut self, Heartbeat { incarnation, digest, comparison, .. }: &Heartbeat) {
+    pub(super) fn record_heartbeat(&mut self, Heartbeat { incarnation, digest, comparison, .. }: &Heartbeat) {
         if self.generation != comparison.generation {
             *self = Self { generation: comparison.generation, ..Self::default() };
         }
-        self.note(incarnation.as_ref(), digest.as_ref());
+        self.record(incarnation.as_ref(), digest.as_ref());
         if let Some(state) = &comparison.state {
             replace(&mut self.states, state, |kept| kept.position == state.position);
         }
@@ -62,7 +62,7 @@ impl History {
     #[must_use]
     pub fn contradicts(&self, incarnation: Option<&Incarnation>, digest: &Digest) -> bool {
         let other = |known: &Digest| known.position == digest.position && known.hash != digest.hash;
-        self.incarnation.as_ref() == incarnation && self.last.iter().any(other)
+        self.incarnation.as_ref() == incarnation && self.digests.iter().any(other)
     }
 
     /// Whether the heartbeat's digest or state hash differs from a recorded one.
@@ -128,7 +128,7 @@ impl Agreement {
     /// Whether `self` takes precedence over `other`: `Diverged` over `Equal`, and `Equal` over `Unknown`. Of two
     /// divergences, the one wins that says what differs, then the earlier one, then the one that covers more pods.
     #[must_use]
-    pub fn tells_more_than(&self, other: &Self) -> bool {
+    pub fn takes_precedence_over(&self, other: &Self) -> bool {
         let weight = |agreement: &Self| match agreement {
             Self::Unknown => (0, Reverse(Position(0)), 0),
             Self::Equal => (1, Reverse(Position(0)), 0),
@@ -159,7 +159,8 @@ fn votes<'a>(agents: &[(&'a str, &'a History)]) -> Votes<'a> {
     let mut votes = Votes::new();
     for (pod, history) in agents.iter().filter(|(_, history)| Some(history.generation) == newest) {
         let Some(incarnation) = &history.incarnation else { continue };
-        let digests = history.last.iter().map(|digest| (digest.position, Difference::Digest, &digest.hash));
+        let digests =
+            history.digests.iter().map(|digest| (digest.position, Difference::Digest, &digest.hash));
         let states = history
             .states
             .iter()
@@ -226,7 +227,7 @@ mod tests {
         let mut history = History::default();
         for (position, hash) in digests {
             let digest = Digest { position: Position(*position), hash: (*hash).into() };
-            history.note(Some(&Incarnation(incarnation.into())), Some(&digest));
+            history.record(Some(&Incarnation(incarnation.into())), Some(&digest));
         }
         history
     }
@@ -235,13 +236,13 @@ mod tests {
     fn agents_are_compared_at_equal_positions_only() {
         let (a, b) = (history("i", &[(1, "x")]), history("i", &[(2, "y")]));
         assert_eq!(compare([("a", &a), ("b", &b)]), Agreement::Unknown);
-        assert_eq!(compare([("a", &a)]), Agreement::Unknown, "one agent agrees with nobody");
+        assert_eq!(compare([("a", &a)]), Agreement::Unknown, "a single agent cannot be compared");
         let b = history("i", &[(1, "x"), (2, "y")]);
         assert_eq!(compare([("a", &a), ("b", &b)]), Agreement::Equal);
     }
 
     #[test]
-    fn the_first_difference_is_named() {
+    fn the_first_differing_position_is_reported_with_its_groups() {
         let a = history("i", &[(1, "x"), (2, "y"), (3, "z")]);
         let b = history("i", &[(1, "x"), (2, "q"), (3, "r")]);
         let Agreement::Diverged { position, groups, .. } = compare([("a", &a), ("b", &b)]) else {
@@ -252,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn another_incarnation_is_another_log_and_the_newest_word_counts() {
+    fn incarnations_are_not_compared_and_a_newer_digest_replaces_an_older_one() {
         let (a, b) = (history("i", &[(1, "x")]), history("j", &[(1, "y")]));
         assert_eq!(compare([("a", &a), ("b", &b)]), Agreement::Unknown);
         let rebuilt = history("i", &[(1, "wrong"), (1, "x")]);
@@ -260,8 +261,8 @@ mod tests {
     }
 
     #[test]
-    fn no_more_is_kept_than_needed() {
+    fn the_digest_history_is_bounded() {
         let many: Vec<(u64, &str)> = (0..100).map(|position| (position, "x")).collect();
-        assert_eq!(history("i", &many).last.len(), HISTORY_LEN);
+        assert_eq!(history("i", &many).digests.len(), HISTORY_LEN);
     }
 }

@@ -68,16 +68,12 @@ impl LagWindow {
 mod tests {
     use decree_wire::heartbeat::Withheld;
     use decree_wire::position::Position;
-    use serde_json::json;
 
     use super::*;
+    use crate::remediation::detector::suspect::example;
 
     fn lagging(seconds: u64) -> Heartbeat {
-        let heartbeat = json!({
-            "level": 4, "pod": "a", "uid": "a", "class": "opa", "sequence": 0, "version": 1, "state": "Running",
-            "ready": true, "lagMs": seconds * 1000,
-        });
-        serde_json::from_value(heartbeat).unwrap()
+        Heartbeat { level: 4, lag_ms: Some(seconds * 1000), ..example("a") }
     }
 
     /// The result after one heartbeat per second, from second 0 to `seconds`.

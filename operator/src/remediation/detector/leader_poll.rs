@@ -16,26 +16,26 @@ use crate::backend::raft::client::{Agent, PeerClient};
 pub const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Polls until `stop` is cancelled. An unresponsive leader does not delay the others.
-pub async fn run(heartbeats: Heartbeats, calls: PeerClient, stop: CancellationToken) {
-    let (mut asking, mut asked) = (HashSet::<EngineName>::new(), JoinSet::new());
+pub async fn run(heartbeats: Heartbeats, client: PeerClient, stop: CancellationToken) {
+    let (mut in_flight, mut polls) = (HashSet::<EngineName>::new(), JoinSet::new());
     let mut tick = tokio::time::interval(POLL_INTERVAL);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         tokio::select! {
             biased;
             () = stop.cancelled() => return,
-            Some(ended) = asked.join_next() => match ended {
-                Ok(name) => { asking.remove(&name); }
+            Some(result) = polls.join_next() => match result {
+                Ok(name) => { in_flight.remove(&name); }
                 Err(error) => {
                     // The failed task's engine is unknown, so restart all polls.
                     tracing::error!(%error, "heartbeat polling task failed");
-                    asked.abort_all();
-                    asking.clear();
+                    polls.abort_all();
+                    in_flight.clear();
                 }
             },
             _ = tick.tick() => for (name, leader) in heartbeats.leaders() {
-                if asking.insert(name.clone()) {
-                    asked.spawn(poll_leader(name, leader, heartbeats.clone(), calls.clone()));
+                if in_flight.insert(name.clone()) {
+                    polls.spawn(poll_leader(name, leader, heartbeats.clone(), client.clone()));
                 }
             },
         }
@@ -46,13 +46,13 @@ async fn poll_leader(
     name: EngineName,
     leader: Agent,
     heartbeats: Heartbeats,
-    calls: PeerClient,
+    client: PeerClient,
 ) -> EngineName {
-    match calls.get::<Vec<Told>>(&leader, HEARTBEATS).await {
-        Ok(told) => {
+    match client.get::<Vec<Told>>(&leader, HEARTBEATS).await {
+        Ok(relayed) => {
             let now = Instant::now();
             let names = [name.clone()];
-            for Told { heartbeat, age_ms } in told {
+            for Told { heartbeat, age_ms } in relayed {
                 let at = now.checked_sub(Duration::from_millis(age_ms));
                 if let Some((at, heartbeat)) = at.zip(sanitized(&heartbeat)) {
                     heartbeats.hear(&names, &heartbeat, at);

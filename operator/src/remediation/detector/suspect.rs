@@ -30,11 +30,11 @@ pub struct ExpectedPod {
 /// Tracks the heartbeats of one engine's agents.
 #[derive(Clone, Debug)]
 pub struct Detector {
-    limit: Duration,
+    timeout: Duration,
     /// The lag above which agents are watched for a sustained lag, if they are.
     max_lag: Option<Duration>,
     /// Start of the current period in which heartbeats from any agent arrived without a gap.
-    audible_since: Option<Instant>,
+    receiving_since: Option<Instant>,
     last_any: Option<Instant>,
     agents: BTreeMap<String, Agent>,
     /// The first divergence seen in each class. Kept while all pods involved exist, or until the digests are reset.
@@ -47,11 +47,11 @@ pub struct Detector {
 struct Agent {
     expected: ExpectedPod,
     /// When the sidecar was first seen running.
-    runs_since: Option<Instant>,
+    running_since: Option<Instant>,
     last: Option<(Instant, Heartbeat)>,
     digests: History,
     /// When each current trouble was first reported, by reason.
-    troubled: BTreeMap<String, Instant>,
+    troubled_since: BTreeMap<String, Instant>,
     /// When the heartbeat source changed, if the agent was suspect then and has sent nothing since.
     suspected: Option<Instant>,
     lag: LagWindow,
@@ -150,10 +150,10 @@ impl Agent {
         self.last.as_ref().map_or(&self.expected.class, |(_, heartbeat)| &heartbeat.class)
     }
 
-    /// Adds a heartbeat to the lag window. A gap longer than `limit` or a sidecar restart empties it first.
-    fn observe_lag(&mut self, heartbeat: &Heartbeat, max_lag: Duration, limit: Duration, now: Instant) {
+    /// Adds a heartbeat to the lag window. A gap longer than `timeout` or a sidecar restart empties it first.
+    fn observe_lag(&mut self, heartbeat: &Heartbeat, max_lag: Duration, timeout: Duration, now: Instant) {
         if let Some((at, last)) = &self.last {
-            if now.saturating_duration_since(*at) > limit || heartbeat.sequence < last.sequence {
+            if now.saturating_duration_since(*at) > timeout || heartbeat.sequence < last.sequence {
                 self.lag = LagWindow::default();
             } else if heartbeat.sequence == last.sequence {
                 return; // A leader relays the same heartbeat until a newer one arrives.
@@ -168,9 +168,9 @@ impl Detector {
     #[must_use]
     pub fn new(interval: Duration, misses: u32) -> Self {
         let mut new = Self {
-            limit: Duration::ZERO,
+            timeout: Duration::ZERO,
             max_lag: None,
-            audible_since: None,
+            receiving_since: None,
             last_any: None,
             agents: BTreeMap::new(),
             diverged: BTreeMap::new(),
@@ -182,7 +182,7 @@ impl Detector {
 
     /// Sets the timeout to `misses` intervals, plus half an interval for transit time.
     pub fn configure(&mut self, interval: Duration, misses: u32) {
-        self.limit = interval * misses + interval / 2;
+        self.timeout = interval * misses + interval / 2;
     }
 
     /// Sets the lag above which agents are watched. A change restarts their observation windows.
@@ -207,24 +207,24 @@ impl Detector {
     /// Whether any agent's sidecar is running.
     #[must_use]
     pub fn expects_any(&self) -> bool {
-        self.agents.values().any(|agent| agent.runs_since.is_some())
+        self.agents.values().any(|agent| agent.running_since.is_some())
     }
 
     /// Replaces the set of expected pods.
     pub fn expect(&mut self, pods: Vec<ExpectedPod>, now: Instant) {
-        let mut before = std::mem::take(&mut self.agents);
+        let mut previous = std::mem::take(&mut self.agents);
         for expected in pods {
-            let known = before.remove(&expected.uid);
-            let runs_since = known.as_ref().and_then(|agent| agent.runs_since);
-            let runs_since = if expected.runs { runs_since.or(Some(now)) } else { None };
+            let known = previous.remove(&expected.uid);
+            let running_since = known.as_ref().and_then(|agent| agent.running_since);
+            let running_since = if expected.runs { running_since.or(Some(now)) } else { None };
             let agent = match known {
-                Some(agent) => Agent { expected: expected.clone(), runs_since, ..agent },
+                Some(agent) => Agent { expected: expected.clone(), running_since, ..agent },
                 None => Agent {
                     expected: expected.clone(),
-                    runs_since,
+                    running_since,
                     last: None,
                     digests: History::default(),
-                    troubled: BTreeMap::new(),
+                    troubled_since: BTreeMap::new(),
                     suspected: None,
                     lag: LagWindow::default(),
                 },
@@ -232,46 +232,47 @@ impl Detector {
             self.agents.insert(expected.uid, agent);
         }
         // An agent that never reported a position must not replace one that did.
-        let last = before.into_values().filter_map(|gone| gone.last);
-        for (_, said) in last.filter(|(_, said)| said.position.is_some()) {
-            let farther =
-                |other: &Heartbeat| other.incarnation == said.incarnation && other.position >= said.position;
-            if !self.departed.as_ref().is_some_and(farther) {
-                self.departed = Some(said);
+        let last = previous.into_values().filter_map(|removed| removed.last);
+        for (_, heartbeat) in last.filter(|(_, heartbeat)| heartbeat.position.is_some()) {
+            let is_further = |other: &Heartbeat| {
+                other.incarnation == heartbeat.incarnation && other.position >= heartbeat.position
+            };
+            if !self.departed.as_ref().is_some_and(is_further) {
+                self.departed = Some(heartbeat);
             }
         }
-        self.diverged.retain(|_, differs| differs.pods.iter().all(|uid| self.agents.contains_key(uid)));
+        self.diverged.retain(|_, divergence| divergence.pods.iter().all(|uid| self.agents.contains_key(uid)));
     }
 
     /// Records a heartbeat received at `now`, which may be in the past. Ignores unknown pods, because other
     /// clients may write to the topic.
-    pub fn hear(&mut self, heartbeat: Heartbeat, now: Instant) {
+    pub fn record_heartbeat(&mut self, heartbeat: Heartbeat, now: Instant) {
         let Some(agent) = self.agents.get_mut(&heartbeat.uid) else { return };
         if agent.last.as_ref().is_some_and(|(last, _)| *last > now) {
             return;
         }
         // After a gap in all heartbeats, every agent's timeout restarts here.
-        if self.last_any.is_none_or(|last| now.saturating_duration_since(last) > self.limit) {
-            self.audible_since = Some(now);
+        if self.last_any.is_none_or(|last| now.saturating_duration_since(last) > self.timeout) {
+            self.receiving_since = Some(now);
         }
         self.last_any = self.last_any.max(Some(now));
         if let Some(max_lag) = self.max_lag {
-            agent.observe_lag(&heartbeat, max_lag, self.limit, now);
+            agent.observe_lag(&heartbeat, max_lag, self.timeout, now);
         }
-        agent.digests.note_heartbeat(&heartbeat);
-        agent.troubled.retain(|reason, _| heartbeat.troubles.iter().any(|t| t.reason == *reason));
+        agent.digests.record_heartbeat(&heartbeat);
+        agent.troubled_since.retain(|reason, _| heartbeat.troubles.iter().any(|t| t.reason == *reason));
         for trouble in &heartbeat.troubles {
-            agent.troubled.entry(trouble.reason.clone()).or_insert(now);
+            agent.troubled_since.entry(trouble.reason.clone()).or_insert(now);
         }
         let uid = heartbeat.uid.clone();
         agent.last = Some((now, heartbeat));
         // A leader also relays a dead agent's last heartbeat, so only a newer one clears suspicion.
         agent.suspected = agent.suspected.filter(|since| now <= *since);
-        self.look_for_divergence(&uid);
+        self.detect_divergence(&uid);
     }
 
     /// Compares an agent's newest heartbeat with the reports of its peers. Nothing else can reveal a new divergence.
-    fn look_for_divergence(&mut self, uid: &str) {
+    fn detect_divergence(&mut self, uid: &str) {
         let Some(agent) = self.agents.get(uid) else { return };
         let Some((_, heartbeat)) = &agent.last else { return };
         let (class, generation) = (&heartbeat.class, heartbeat.comparison.generation);
@@ -279,14 +280,15 @@ impl Detector {
         if of_class().any(|(_, other)| other.digests.generation() > generation) {
             return;
         }
-        self.diverged.retain(|of, divergence| of != class || divergence.generation >= generation);
+        self.diverged
+            .retain(|other_class, divergence| other_class != class || divergence.generation >= generation);
         let peers = of_class().filter(|(_, other)| other.expected.image == agent.expected.image);
         let peers: Vec<_> = peers.map(|(_, peer)| (peer.expected.pod.as_str(), &peer.digests)).collect();
         let conflicts = peers.iter().any(|(_, history)| history.contradicts_heartbeat(heartbeat));
         let hashes = conflicts.then(|| compare(peers.iter().copied()));
         for found in hashes.into_iter().chain(compare_responses(&peers, heartbeat)) {
             let known = self.diverged.get(class).map_or(&Agreement::Equal, |known| &known.found);
-            if found.tells_more_than(known) {
+            if found.takes_precedence_over(known) {
                 let involved =
                     of_class().filter(|(_, other)| found.pods().any(|pod| *pod == other.expected.pod));
                 let pods = involved.map(|(uid, _)| uid.clone()).collect();
@@ -298,54 +300,61 @@ impl Detector {
     /// The state of all agents at `now`.
     #[must_use]
     pub fn view(&self, now: Instant) -> View {
-        let heard = |since: Instant| now.saturating_duration_since(since) <= self.limit;
-        let audible = self.audible_since.filter(|_| self.last_any.is_some_and(heard));
-        let agents =
-            self.agents.iter().map(|(uid, agent)| (uid.clone(), self.agent(agent, audible, now))).collect();
-        let since = |agent: &Agent| agent.runs_since.filter(|_| agent.last.is_none());
-        let unheard = self.agents.iter().filter_map(|(uid, agent)| Some((uid, since(agent)?)));
-        let unheard = unheard.map(|(uid, since)| (uid.clone(), now.saturating_duration_since(since)));
+        let is_recent = |since: Instant| now.saturating_duration_since(since) <= self.timeout;
+        let receiving_since = self.receiving_since.filter(|_| self.last_any.is_some_and(is_recent));
+        let agents = self
+            .agents
+            .iter()
+            .map(|(uid, agent)| (uid.clone(), self.agent(agent, receiving_since, now)))
+            .collect();
+        let since = |agent: &Agent| agent.running_since.filter(|_| agent.last.is_none());
+        let awaiting_first = self.agents.iter().filter_map(|(uid, agent)| Some((uid, since(agent)?)));
+        let awaiting_first =
+            awaiting_first.map(|(uid, since)| (uid.clone(), now.saturating_duration_since(since)));
         let live =
-            self.agents.iter().filter(|(_, agent)| agent.last.as_ref().is_some_and(|(at, _)| heard(*at)));
+            self.agents.iter().filter(|(_, agent)| agent.last.as_ref().is_some_and(|(at, _)| is_recent(*at)));
         View {
             lagging: live.filter_map(|(uid, agent)| Some((uid.clone(), agent.lag.sustained()?))).collect(),
             agents,
             agreement: self.agreement(),
             outvoted: self.outvoted(),
-            unheard: unheard.collect(),
+            unheard: awaiting_first.collect(),
             departed: self.departed.clone(),
         }
     }
 
-    fn agent(&self, agent: &Agent, audible: Option<Instant>, now: Instant) -> AgentView {
+    fn agent(&self, agent: &Agent, receiving_since: Option<Instant>, now: Instant) -> AgentView {
         let last = agent.last.as_ref().map(|(at, _)| *at);
-        let heard = |since: Instant| now.saturating_duration_since(since) <= self.limit;
+        let is_recent = |since: Instant| now.saturating_duration_since(since) <= self.timeout;
         // Earlier suspicion holds until the new source has been up long enough to confirm it.
-        let still = |since: Instant| heard(since.max(audible.unwrap_or(since)));
-        let liveness = match (last, audible, last.max(agent.runs_since)) {
-            (Some(last), _, _) if heard(last) => Liveness::Live,
-            (_, Some(audible), Some(due)) if !heard(due.max(audible)) => Liveness::Suspect,
-            _ if agent.suspected.is_some_and(still) => Liveness::Suspect,
+        let is_still_suspect = |since: Instant| is_recent(since.max(receiving_since.unwrap_or(since)));
+        let liveness = match (last, receiving_since, last.max(agent.running_since)) {
+            (Some(last), _, _) if is_recent(last) => Liveness::Live,
+            (_, Some(receiving_since), Some(due)) if !is_recent(due.max(receiving_since)) => {
+                Liveness::Suspect
+            }
+            _ if agent.suspected.is_some_and(is_still_suspect) => Liveness::Suspect,
             _ => Liveness::Unknown,
         };
         let heartbeat = agent.last.as_ref().map(|(_, heartbeat)| heartbeat.clone());
-        let lasts = |trouble: &&Trouble| {
+        let has_persisted = |trouble: &&Trouble| {
             agent
-                .troubled
+                .troubled_since
                 .get(&trouble.reason)
                 .is_some_and(|since| now.saturating_duration_since(*since) >= MIN_TROUBLE_DURATION)
         };
         let troubles = heartbeat.iter().flat_map(|heartbeat| &heartbeat.troubles);
-        let lasting = troubles.filter(lasts).cloned().collect();
+        let persistent = troubles.filter(has_persisted).cloned().collect();
         let ExpectedPod { pod, class, .. } = agent.expected.clone();
-        AgentView { pod, class, liveness, heartbeat, lasting }
+        AgentView { pod, class, liveness, heartbeat, lasting: persistent }
     }
 
     /// The comparison for each class. A divergence persists after its digests have left the history.
     fn agreement(&self) -> BTreeMap<String, Agreement> {
         let mut agreement = self.compared();
-        let lasting = self.diverged.iter().map(|(class, differs)| (class.clone(), differs.found.clone()));
-        agreement.extend(lasting);
+        let recorded =
+            self.diverged.iter().map(|(class, divergence)| (class.clone(), divergence.found.clone()));
+        agreement.extend(recorded);
         agreement
     }
 
@@ -378,7 +387,7 @@ impl Detector {
         for ((class, _), agents) in self.peer_groups() {
             let found = compare(agents);
             let known = classes.entry(class.clone()).or_insert(Agreement::Unknown);
-            if found.tells_more_than(known) {
+            if found.takes_precedence_over(known) {
                 *known = found;
             }
         }
@@ -393,8 +402,9 @@ impl View {
         log: &'a str,
     ) -> impl Iterator<Item = (&'a AgentView, &'a Heartbeat)> {
         let live = self.agents.values().filter(|agent| agent.liveness == Liveness::Live);
-        live.filter_map(|agent| Some((agent, agent.heartbeat.as_ref()?)))
-            .filter(move |(_, heartbeat)| heartbeat.incarnation.as_ref().is_some_and(|of| of.0 == log))
+        live.filter_map(|agent| Some((agent, agent.heartbeat.as_ref()?))).filter(move |(_, heartbeat)| {
+            heartbeat.incarnation.as_ref().is_some_and(|incarnation| incarnation.0 == log)
+        })
     }
 
     /// The part of the view whose changes trigger an immediate status update.
@@ -476,8 +486,17 @@ pub(crate) fn example(uid: &str) -> Heartbeat {
 pub(crate) fn example_view(heartbeats: impl IntoIterator<Item = Heartbeat>) -> View {
     let agent = |heartbeat: Heartbeat| {
         let (uid, pod, class) = (heartbeat.uid.clone(), heartbeat.pod.clone(), heartbeat.class.clone());
-        let lasting = heartbeat.troubles.clone();
-        (uid, AgentView { pod, class, liveness: Liveness::Live, heartbeat: Some(heartbeat), lasting })
+        let persistent = heartbeat.troubles.clone();
+        (
+            uid,
+            AgentView {
+                pod,
+                class,
+                liveness: Liveness::Live,
+                heartbeat: Some(heartbeat),
+                lasting: persistent,
+            },
+        )
     };
     View { agents: heartbeats.into_iter().map(agent).collect(), ..View::default() }
 }
@@ -505,31 +524,31 @@ mod tests {
     }
 
     #[test]
-    fn another_leader_blames_nobody_for_what_it_did_not_hear() {
+    fn a_source_change_does_not_make_agents_suspect() {
         let start = Instant::now();
         let mut detector = detector(&["a", "b"], start);
-        detector.hear(heartbeat("a"), start);
-        detector.hear(heartbeat("b"), start);
+        detector.record_heartbeat(heartbeat("a"), start);
+        detector.record_heartbeat(heartbeat("b"), start);
         let late = start + SECOND * 4;
         detector.interrupt(late);
-        detector.hear(heartbeat("a"), late);
+        detector.record_heartbeat(heartbeat("a"), late);
         assert_eq!(liveness(&detector, late), [Liveness::Live, Liveness::Unknown]);
         // A stale heartbeat relayed by the previous leader is ignored.
-        detector.hear(heartbeat("b"), late);
-        detector.hear(heartbeat("b"), start);
+        detector.record_heartbeat(heartbeat("b"), late);
+        detector.record_heartbeat(heartbeat("b"), start);
         assert_eq!(liveness(&detector, late + SECOND), [Liveness::Live; 2]);
         for second in 1..=4 {
-            detector.hear(heartbeat("a"), late + SECOND * second);
+            detector.record_heartbeat(heartbeat("a"), late + SECOND * second);
         }
         assert_eq!(liveness(&detector, late + SECOND * 4), [Liveness::Live, Liveness::Suspect]);
     }
 
     #[test]
-    fn who_was_suspect_stays_so_while_another_begins_to_listen() {
+    fn a_suspect_agent_stays_suspect_across_a_source_change() {
         let start = Instant::now();
         let mut detector = detector(&["a", "b"], start);
-        detector.hear(heartbeat("b"), start);
-        (0..=4).for_each(|second| detector.hear(heartbeat("a"), start + SECOND * second));
+        detector.record_heartbeat(heartbeat("b"), start);
+        (0..=4).for_each(|second| detector.record_heartbeat(heartbeat("a"), start + SECOND * second));
         let suspect = [Liveness::Live, Liveness::Suspect];
         assert_eq!(liveness(&detector, start + SECOND * 4), suspect);
         // Two interruptions: the leader is lost, then a new one is elected.
@@ -537,97 +556,97 @@ mod tests {
         detector.interrupt(start + SECOND * 5);
         assert_eq!(liveness(&detector, start + SECOND * 5), suspect);
         for second in 6..=12 {
-            detector.hear(heartbeat("a"), start + SECOND * second);
+            detector.record_heartbeat(heartbeat("a"), start + SECOND * second);
             assert_eq!(liveness(&detector, start + SECOND * second), suspect);
         }
-        assert_eq!(liveness(&detector, start + SECOND * 60), [Liveness::Unknown; 2], "nobody is heard");
-        detector.hear(heartbeat("b"), start + SECOND * 61);
+        assert_eq!(liveness(&detector, start + SECOND * 60), [Liveness::Unknown; 2], "no heartbeats arrive");
+        detector.record_heartbeat(heartbeat("b"), start + SECOND * 61);
         assert_eq!(liveness(&detector, start + SECOND * 61), [Liveness::Unknown, Liveness::Live]);
     }
 
     #[test]
-    fn three_missed_while_others_are_heard_is_suspect() {
+    fn an_agent_is_suspect_after_three_missed_heartbeats_while_others_arrive() {
         let start = Instant::now();
         let mut detector = detector(&["a", "b"], start);
-        detector.hear(heartbeat("a"), start);
-        detector.hear(heartbeat("b"), start);
+        detector.record_heartbeat(heartbeat("a"), start);
+        detector.record_heartbeat(heartbeat("b"), start);
         for second in 1..=3 {
-            detector.hear(heartbeat("a"), start + SECOND * second);
+            detector.record_heartbeat(heartbeat("a"), start + SECOND * second);
             assert_eq!(liveness(&detector, start + SECOND * second), [Liveness::Live; 2]);
         }
         let now = start + SECOND * 4;
-        detector.hear(heartbeat("a"), now);
+        detector.record_heartbeat(heartbeat("a"), now);
         assert_eq!(liveness(&detector, now), [Liveness::Live, Liveness::Suspect]);
-        detector.hear(heartbeat("b"), now);
-        assert_eq!(liveness(&detector, now), [Liveness::Live; 2], "and is no longer when it is heard");
+        detector.record_heartbeat(heartbeat("b"), now);
+        assert_eq!(liveness(&detector, now), [Liveness::Live; 2], "a new heartbeat clears the suspicion");
     }
 
     #[test]
-    fn when_nobody_is_heard_all_are_unknown() {
+    fn all_agents_are_unknown_when_no_heartbeats_arrive() {
         let start = Instant::now();
         let mut detector = detector(&["a", "b"], start);
         assert_eq!(liveness(&detector, start + SECOND * 60), [Liveness::Unknown; 2]);
-        detector.hear(heartbeat("a"), start);
-        detector.hear(heartbeat("b"), start);
+        detector.record_heartbeat(heartbeat("a"), start);
+        detector.record_heartbeat(heartbeat("b"), start);
         let later = start + SECOND * 60;
         assert_eq!(liveness(&detector, later), [Liveness::Unknown; 2]);
         // The first heartbeat after an outage does not immediately make the other agents suspect.
-        detector.hear(heartbeat("a"), later);
+        detector.record_heartbeat(heartbeat("a"), later);
         assert_eq!(liveness(&detector, later), [Liveness::Live, Liveness::Unknown]);
         for second in 1..=4 {
-            detector.hear(heartbeat("a"), later + SECOND * second);
+            detector.record_heartbeat(heartbeat("a"), later + SECOND * second);
         }
         assert_eq!(liveness(&detector, later + SECOND * 4), [Liveness::Live, Liveness::Suspect]);
     }
 
     #[test]
-    fn an_agent_that_never_spoke_is_suspect_once_it_should_have() {
+    fn an_agent_without_any_heartbeat_is_suspect_once_its_sidecar_has_run_for_the_timeout() {
         let start = Instant::now();
         let mut detector = Detector::new(SECOND, 3);
         let starting = ExpectedPod { runs: false, ..expected("b") };
         detector.expect(vec![expected("a"), starting], start);
-        let speak = |detector: &mut Detector, from: u32, to: u32| {
-            (from..=to).for_each(|second| detector.hear(heartbeat("a"), start + SECOND * second));
+        let send_heartbeats = |detector: &mut Detector, from: u32, to: u32| {
+            (from..=to).for_each(|second| detector.record_heartbeat(heartbeat("a"), start + SECOND * second));
         };
-        speak(&mut detector, 0, 10);
+        send_heartbeats(&mut detector, 0, 10);
         assert_eq!(liveness(&detector, start + SECOND * 10), [Liveness::Live, Liveness::Unknown]);
         detector.expect(vec![expected("a"), expected("b")], start + SECOND * 10);
-        speak(&mut detector, 11, 13);
+        send_heartbeats(&mut detector, 11, 13);
         assert_eq!(liveness(&detector, start + SECOND * 13), [Liveness::Live, Liveness::Unknown]);
-        speak(&mut detector, 14, 14);
+        send_heartbeats(&mut detector, 14, 14);
         assert_eq!(liveness(&detector, start + SECOND * 14), [Liveness::Live, Liveness::Suspect]);
     }
 
     #[test]
-    fn pods_that_are_gone_are_dropped_and_strangers_are_not_heard() {
+    fn removed_pods_are_dropped_and_unknown_senders_are_ignored() {
         let start = Instant::now();
         let mut detector = detector(&["a", "b"], start);
-        detector.hear(heartbeat("stranger"), start);
-        assert!(detector.last_any.is_none(), "a stranger is nobody");
+        detector.record_heartbeat(heartbeat("stranger"), start);
+        assert!(detector.last_any.is_none(), "an unknown sender does not count");
         detector.expect(vec![expected("a")], start);
         assert_eq!(detector.view(start).agents.len(), 1);
     }
 
     #[test]
-    fn how_far_those_had_come_that_are_gone_is_known() {
+    fn the_highest_position_of_removed_agents_is_kept() {
         let start = Instant::now();
         let mut detector = detector(&["a", "b", "c"], start);
-        let gone = |detector: &Detector| Some(detector.view(start).departed?.position?.0);
+        let departed_position = |detector: &Detector| Some(detector.view(start).departed?.position?.0);
         for (uid, position) in [("a", 5), ("b", 9), ("c", 7)] {
             let position = Some(decree_wire::position::Position(position));
-            detector.hear(Heartbeat { position, ..heartbeat(uid) }, start);
+            detector.record_heartbeat(Heartbeat { position, ..heartbeat(uid) }, start);
         }
         detector.expect(vec![expected("a"), expected("c")], start);
-        assert_eq!(gone(&detector), Some(9));
+        assert_eq!(departed_position(&detector), Some(9));
         detector.expect(vec![], start);
-        assert_eq!(gone(&detector), Some(9));
+        assert_eq!(departed_position(&detector), Some(9));
     }
 
     #[test]
-    fn agents_that_differed_stay_named_until_one_of_them_is_gone() {
+    fn a_divergence_is_reported_until_one_of_its_pods_is_removed() {
         let start = Instant::now();
         let mut detector = detector(&["a", "b"], start);
-        let says = |uid: &str, position: u64, hash: &str| Heartbeat {
+        let with_digest = |uid: &str, position: u64, hash: &str| Heartbeat {
             incarnation: Some(decree_wire::position::Incarnation("i".into())),
             digest: Some(decree_wire::heartbeat::Digest {
                 position: decree_wire::position::Position(position),
@@ -635,13 +654,16 @@ mod tests {
             }),
             ..heartbeat(uid)
         };
-        detector.hear(says("a", 1, "x"), start);
-        detector.hear(says("b", 1, "y"), start);
+        detector.record_heartbeat(with_digest("a", 1, "x"), start);
+        detector.record_heartbeat(with_digest("b", 1, "y"), start);
         let first = detector.view(start).agreement["opa"].clone();
         assert!(matches!(&first, Agreement::Diverged { position, .. } if position.0 == 1));
         // Under load agents rarely report the same position, and the differing digests leave the history.
         for position in 2..100 {
-            detector.hear(says(if position % 2 == 0 { "a" } else { "b" }, position, "z"), start);
+            detector.record_heartbeat(
+                with_digest(if position % 2 == 0 { "a" } else { "b" }, position, "z"),
+                start,
+            );
         }
         assert_eq!(detector.view(start).agreement["opa"], first);
         detector.expect(vec![expected("a")], start);
@@ -650,27 +672,27 @@ mod tests {
         let other = ExpectedPod { image: Some("two".into()), ..expected("c") };
         detector.expect(vec![expected("a"), expected("b"), other], start);
         for (uid, hash) in [("a", "x"), ("b", "x"), ("c", "y")] {
-            detector.hear(says(uid, 200, hash), start);
+            detector.record_heartbeat(with_digest(uid, 200, hash), start);
         }
         assert_eq!(detector.view(start).agreement["opa"], Agreement::Equal);
     }
 
     #[test]
-    fn a_trouble_is_told_when_it_lasts() {
+    fn a_trouble_is_reported_only_after_it_has_persisted() {
         let start = Instant::now();
         let mut detector = detector(&["a"], start);
-        let trouble = Trouble { reason: "ApplicationUnreachable".into(), message: "nothing answers".into() };
+        let trouble = Trouble { reason: "ApplicationUnreachable".into(), message: "no response".into() };
         let troubled = Heartbeat { troubles: vec![trouble.clone()], ready: false, ..heartbeat("a") };
         for second in 0..=5 {
-            detector.hear(troubled.clone(), start + SECOND * second);
+            detector.record_heartbeat(troubled.clone(), start + SECOND * second);
         }
         let view = detector.view(start + SECOND * 4);
         assert!(view.agents["a"].lasting.is_empty());
         let before = view.summary();
         let view = detector.view(start + SECOND * 5);
         assert_eq!(view.agents["a"].lasting, [trouble]);
-        assert_ne!(view.summary(), before, "and it is a change to be written at once");
-        detector.hear(heartbeat("a"), start + SECOND * 6);
+        assert_ne!(view.summary(), before, "the change triggers a status update");
+        detector.record_heartbeat(heartbeat("a"), start + SECOND * 6);
         assert!(detector.view(start + SECOND * 6).agents["a"].lasting.is_empty());
     }
 
@@ -679,7 +701,7 @@ mod tests {
         let start = Instant::now();
         let mut detector = detector(&["a"], start);
         let before = detector.view(start).summary();
-        detector.hear(heartbeat("a"), start);
+        detector.record_heartbeat(heartbeat("a"), start);
         assert_ne!(detector.view(start).summary(), before);
     }
 
@@ -691,11 +713,15 @@ mod tests {
             detector.set_max_lag(Some(SECOND * 5));
             for second in seconds {
                 let lagging = Heartbeat { sequence: sequence(*second), lag_ms: Some(9000), ..heartbeat("a") };
-                detector.hear(lagging, start + SECOND * *second);
+                detector.record_heartbeat(lagging, start + SECOND * *second);
             }
             [15, 20].map(|second| !detector.view(start + SECOND * second).summary().lagging.is_empty())
         };
-        assert_eq!(lagging(&[0, 3, 6, 9, 12, 15], u64::from), [true, false], "until it falls silent");
+        assert_eq!(
+            lagging(&[0, 3, 6, 9, 12, 15], u64::from),
+            [true, false],
+            "reported only while the agent is live"
+        );
         assert_eq!(lagging(&[0, 3, 9, 12, 15], u64::from), [false, false]);
         assert_eq!(lagging(&[0, 3, 6, 9, 12, 15], |_| 1), [false, false], "one heartbeat, relayed again");
         assert_eq!(lagging(&[0, 3, 6, 9, 12, 15], |second| (second % 9).into()), [false, false], "a restart");

@@ -27,14 +27,14 @@ impl Class {
         Self(detector, now)
     }
 
-    fn hear(&mut self, uid: &str, change: impl FnOnce(&mut Heartbeat)) {
+    fn record_heartbeat(&mut self, uid: &str, change: impl FnOnce(&mut Heartbeat)) {
         let mut heartbeat = Heartbeat { incarnation: Some(Incarnation("i".into())), ..suspect::example(uid) };
         change(&mut heartbeat);
-        self.0.hear(heartbeat, self.1);
+        self.0.record_heartbeat(heartbeat, self.1);
     }
 
     fn digest(&mut self, uid: &str, generation: u64, position: u64, hash: &str) {
-        self.hear(uid, |heartbeat| {
+        self.record_heartbeat(uid, |heartbeat| {
             heartbeat.digest = Some(Digest { position: Position(position), hash: hash.into() });
             heartbeat.comparison.generation = generation;
         });
@@ -42,7 +42,7 @@ impl Class {
 
     fn state(&mut self, uid: &str, path: &str, hash: &str) {
         let state = Some(StateHash { position: Position(9), path: path.into(), hash: hash.into() });
-        self.hear(uid, |heartbeat| heartbeat.comparison.state = state);
+        self.record_heartbeat(uid, |heartbeat| heartbeat.comparison.state = state);
     }
 
     /// Reports a status and a body for each position from 5 on.
@@ -52,7 +52,9 @@ impl Class {
         let requests = vec![(Position(6), "PUT /x".to_owned())];
         let responses =
             Some(Responses { first: Position(5), fingerprints: fingerprints.collect(), requests });
-        self.hear(uid, |heartbeat| heartbeat.comparison = Comparison { responses, ..Comparison::default() });
+        self.record_heartbeat(uid, |heartbeat| {
+            heartbeat.comparison = Comparison { responses, ..Comparison::default() }
+        });
     }
 
     fn found(&self) -> Option<(u64, Difference, usize)> {
@@ -98,7 +100,7 @@ fn states_are_compared_for_the_same_path_and_only_a_minority_is_rebuilt() {
     class.state("c", "/state", "x");
     assert_eq!((class.evicted(true), class.evicted(false)), (vec!["b".to_owned()], vec![]));
     let changed = Trouble { reason: reason::STATE_CHANGED.into(), message: String::new() };
-    class.hear("c", |heartbeat| heartbeat.troubles = vec![changed]);
+    class.record_heartbeat("c", |heartbeat| heartbeat.troubles = vec![changed]);
     assert!(class.evicted(true).is_empty(), "the majority has lost state");
 }
 

@@ -51,16 +51,16 @@ fn config(material: &Material) -> ServerConfig {
     config
 }
 
-async fn answer(request: Request<Incoming>) -> Result<Response<Full<Bytes>>, std::convert::Infallible> {
+async fn respond(request: Request<Incoming>) -> Result<Response<Full<Bytes>>, std::convert::Infallible> {
     let path = request.uri().path().to_owned();
     let body = request.into_body().collect().await.unwrap().to_bytes();
-    let (status, answer) = match path.as_str() {
+    let (status, response_body) = match path.as_str() {
         "/echo" => (200, if body.is_empty() { Bytes::from_static(b"\"nothing\"") } else { body }),
         "/done" => (204, Bytes::new()),
         "/never" => std::future::pending().await,
         _ => (409, Bytes::from_static(b"another membership is in effect")),
     };
-    Ok(Response::builder().status(status).body(Full::new(answer)).unwrap())
+    Ok(Response::builder().status(status).body(Full::new(response_body)).unwrap())
 }
 
 /// Starts a server that runs until the test ends and counts its connections.
@@ -68,7 +68,7 @@ async fn agent(material: &Material) -> (Agent, watch::Receiver<usize>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let acceptor = TlsAcceptor::from(Arc::new(config(material)));
-    let (count, counted) = watch::channel(0);
+    let (count, connections) = watch::channel(0);
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
             count.send_modify(|count| *count += 1);
@@ -76,7 +76,7 @@ async fn agent(material: &Material) -> (Agent, watch::Receiver<usize>) {
             tokio::spawn(async move {
                 let Ok(stream) = acceptor.accept(stream).await else { return };
                 let connection = server::Builder::new(TokioExecutor::new());
-                drop(connection.serve_connection(TokioIo::new(stream), service_fn(answer)).await);
+                drop(connection.serve_connection(TokioIo::new(stream), service_fn(respond)).await);
             });
         }
     });
@@ -88,39 +88,39 @@ async fn agent(material: &Material) -> (Agent, watch::Receiver<usize>) {
         uid: text("u-1"),
         address,
     };
-    (agent, counted)
+    (agent, connections)
 }
 
-fn calls(material: &Material) -> PeerClient {
+fn client_for(material: &Material) -> PeerClient {
     PeerClient::new(watch::channel(Some(Arc::new(material.clone()))).1)
 }
 
 #[tokio::test]
-async fn the_agent_that_is_meant_answers_over_one_connection() {
+async fn calls_to_the_intended_agent_share_one_connection() {
     let material = material();
     let (agent, connections) = agent(&material).await;
-    let calls = calls(&material);
-    let asked: Value = calls.get(&agent, "/echo").await.unwrap();
-    assert_eq!(asked, json!("nothing"));
-    let told: Value = calls.post(&agent, "/echo", &json!({"a": 1})).await.unwrap();
-    assert_eq!(told, json!({"a": 1}));
-    calls.post::<_, ()>(&agent, "/done", &()).await.unwrap();
-    let refused = calls.post::<_, ()>(&agent, "/other", &()).await.unwrap_err();
+    let client = client_for(&material);
+    let fetched: Value = client.get(&agent, "/echo").await.unwrap();
+    assert_eq!(fetched, json!("nothing"));
+    let echoed: Value = client.post(&agent, "/echo", &json!({"a": 1})).await.unwrap();
+    assert_eq!(echoed, json!({"a": 1}));
+    client.post::<_, ()>(&agent, "/done", &()).await.unwrap();
+    let refused = client.post::<_, ()>(&agent, "/other", &()).await.unwrap_err();
     let why = "another membership is in effect".to_owned();
     assert_eq!(refused, Error::Refused { agent: agent.to_string(), status: 409, why });
-    assert!(matches!(calls.get::<u8>(&agent, "/echo").await, Err(Error::Unreadable { .. })));
+    assert!(matches!(client.get::<u8>(&agent, "/echo").await, Err(Error::Unreadable { .. })));
     assert_eq!(*connections.borrow(), 1);
 }
 
 #[tokio::test]
-async fn whoever_else_answers_there_gets_no_question() {
+async fn no_request_is_sent_to_a_peer_that_cannot_be_verified() {
     let material = material();
     let (agent, _) = agent(&material).await;
     let next = Agent { uid: "u-2".into(), ..agent.clone() };
-    let refused = calls(&material).get::<Value>(&next, "/echo").await.unwrap_err();
+    let refused = client_for(&material).get::<Value>(&next, "/echo").await.unwrap_err();
     assert!(refused.is_unsent(), "{refused}");
     let other = ca::generate(&Profile::peers("decree://c-1".into()), SystemTime::now()).unwrap();
-    let refused = calls(&other).get::<Value>(&agent, "/echo").await.unwrap_err();
+    let refused = client_for(&other).get::<Value>(&agent, "/echo").await.unwrap_err();
     assert!(refused.is_unsent(), "{refused}");
     let none = PeerClient::new(watch::channel(None).1);
     let refused = none.get::<Value>(&agent, "/echo").await.unwrap_err();
@@ -128,12 +128,12 @@ async fn whoever_else_answers_there_gets_no_question() {
 }
 
 #[tokio::test]
-async fn an_agent_that_says_nothing_may_have_heard_and_the_next_call_is_on_another_connection() {
+async fn a_timed_out_call_is_retryable_and_the_next_call_reconnects() {
     let material = material();
     let (agent, connections) = agent(&material).await;
-    let calls = calls(&material);
-    let silent = calls.post::<_, ()>(&agent, "/never", &()).await.unwrap_err();
-    assert!(matches!(silent, Error::NoAnswer { .. }) && silent.retryable(), "{silent}");
-    calls.post::<_, ()>(&agent, "/done", &()).await.unwrap();
+    let client = client_for(&material);
+    let timed_out = client.post::<_, ()>(&agent, "/never", &()).await.unwrap_err();
+    assert!(matches!(timed_out, Error::NoAnswer { .. }) && timed_out.retryable(), "{timed_out}");
+    client.post::<_, ()>(&agent, "/done", &()).await.unwrap();
     assert_eq!(*connections.borrow(), 2);
 }

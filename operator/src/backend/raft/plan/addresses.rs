@@ -16,28 +16,28 @@ use crate::backend::raft::facts::Facts;
 pub(super) fn address_updates(
     facts: &Facts,
     genesis: &Genesis,
-    is_heard: impl Fn(MemberId) -> bool,
+    is_reachable: impl Fn(MemberId) -> bool,
 ) -> Vec<(String, BTreeMap<MemberId, Place>)> {
-    let answers = facts.answers(genesis);
-    let there: BTreeMap<MemberId, &Place> =
-        answers.filter_map(|(pod, answer)| Some((answer.id, pod.place.as_ref()?))).collect();
-    let unheard = facts.answers(genesis).filter(|(_, answer)| !is_heard(answer.id));
-    let told = unheard.filter_map(|(pod, answer)| {
-        let moved = moved(answer, &there);
-        let known = moved.iter().all(|(id, place)| answer.places.get(id) == Some(place));
-        (!known).then(|| (pod.name.clone(), moved))
+    let responses = facts.responses(genesis);
+    let current: BTreeMap<MemberId, &Place> =
+        responses.filter_map(|(pod, response)| Some((response.id, pod.place.as_ref()?))).collect();
+    let unreachable = facts.responses(genesis).filter(|(_, response)| !is_reachable(response.id));
+    let updates = unreachable.filter_map(|(pod, response)| {
+        let moved = moved(response, &current);
+        let is_known = moved.iter().all(|(id, place)| response.places.get(id) == Some(place));
+        (!is_known).then(|| (pod.name.clone(), moved))
     });
-    told.collect()
+    updates.collect()
 }
 
 /// The peers whose current location differs from the one in this member's log.
-fn moved(answer: &Member, there: &BTreeMap<MemberId, &Place>) -> BTreeMap<MemberId, Place> {
-    let members = answer.membership.iter().flat_map(|membership| &membership.members);
-    let others = members.filter(|(id, _)| **id != answer.id);
+fn moved(response: &Member, current: &BTreeMap<MemberId, &Place>) -> BTreeMap<MemberId, Place> {
+    let members = response.membership.iter().flat_map(|membership| &membership.members);
+    let others = members.filter(|(id, _)| **id != response.id);
     let moved = others.filter_map(|(id, place)| {
-        let now = there.get(id)?;
-        let differs = (&now.pod, &now.address) != (&place.pod, &place.address);
-        differs.then(|| (*id, (*now).clone()))
+        let actual = current.get(id)?;
+        let differs = (&actual.pod, &actual.address) != (&place.pod, &place.address);
+        differs.then(|| (*id, (*actual).clone()))
     });
     moved.collect()
 }

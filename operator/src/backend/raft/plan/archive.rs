@@ -11,7 +11,7 @@ use k8s_openapi::jiff::Timestamp;
 
 use super::published;
 use super::survivors::{self, belongs, most_up_to_date, survivors, waiting};
-use super::wait::none;
+use super::wait::no_quorum;
 use crate::backend::raft::facts::{Archive, Facts, Lost};
 use crate::backend::raft::step::{Plan, Step};
 use crate::model::conditions::Problem;
@@ -23,7 +23,7 @@ pub(super) fn before_new_log(facts: &Facts) -> Option<Plan> {
     match &facts.archive {
         Archive::NotConfigured | Archive::Empty => None,
         Archive::Unknown(why) => {
-            Some(Plan { waiting: Some(CHECKING), ..none("Beginning", unknown(why.as_deref())) })
+            Some(Plan { waiting: Some(CHECKING), ..no_quorum("Beginning", unknown(why.as_deref())) })
         }
         Archive::Found(archived) => Some(resume(archived)),
     }
@@ -34,7 +34,7 @@ fn resume(archived: &Archived) -> Plan {
     let genesis = Genesis { first: MemberId::NOBODY, ..archived.genesis.clone() };
     let message = format!("Resuming the log in S3, which ends at position {}.", end(archived));
     let step = Some(Step::Resume { genesis, last: Some(end(archived)) });
-    Plan { step, waiting: Some("Resuming the group."), ..none("Beginning", message) }
+    Plan { step, waiting: Some("Resuming the group."), ..no_quorum("Beginning", message) }
 }
 
 /// The plan for a lost epoch that needs no decision from an administrator, or `None` if it does. `cause` describes
@@ -51,33 +51,34 @@ pub(super) fn without_loss(facts: &Facts, genesis: &Genesis, cause: &str) -> Opt
                 survivors::hold(facts, genesis).unwrap_or_else(|| decide(facts, genesis, archived, None));
             (plan, "The group was shut down gracefully, and is resuming from S3 without loss.".to_owned())
         }
-        // Without an answer, accepting the loss would start an empty log.
+        // Without a response from S3, accepting the loss would start an empty log.
         Archive::Unknown(why)
-            if survivors(facts, genesis).next().is_none() && !published::is_once(facts, genesis) =>
+            if survivors(facts, genesis).next().is_none() && !published::is_exactly_once(facts, genesis) =>
         {
             let outlook =
                 format!("{} If it was shut down gracefully, it resumes by itself.", unknown(why.as_deref()));
-            (Plan { waiting: Some(CHECKING), ..none("QuorumLost", outlook.clone()) }, outlook)
+            (Plan { waiting: Some(CHECKING), ..no_quorum("QuorumLost", outlook.clone()) }, outlook)
         }
         Archive::NotConfigured | Archive::Empty | Archive::Unknown(_) | Archive::Found(_) => return None,
     };
-    Some(Plan { problems: vec![Problem::time("QuorumLost", format!("{cause} {outlook}"))], ..plan })
+    Some(Plan { problems: vec![Problem::transient("QuorumLost", format!("{cause} {outlook}"))], ..plan })
 }
 
 /// The plan for an accepted loss once the survivors are held, or `None` if S3 has no more than they have.
 pub(super) fn with_loss(facts: &Facts, genesis: &Genesis) -> Option<Plan> {
     if let (Archive::Unknown(why), None) = (&facts.archive, survivors(facts, genesis).next()) {
-        return Some(Plan { waiting: Some(CHECKING), ..none("QuorumLost", unknown(why.as_deref())) });
+        return Some(Plan { waiting: Some(CHECKING), ..no_quorum("QuorumLost", unknown(why.as_deref())) });
     }
     let archived = best_copy(facts, genesis)?;
-    let lost = Lost { from: end(archived).next(), known: facts.known().max(end(archived)) };
+    let lost = Lost { from: end(archived).next(), known: facts.last_known_position().max(end(archived)) };
     Some(decide(facts, genesis, archived, Some(lost)))
 }
 
 /// The archive, if it has more of this log than any survivor.
 pub(super) fn best_copy<'a>(facts: &'a Facts, genesis: &Genesis) -> Option<&'a Archived> {
     let Archive::Found(archived) = &facts.archive else { return None };
-    let survivor = most_up_to_date(survivors(facts, genesis)).map(|one| one.genesis.position(one.last.index));
+    let survivor =
+        most_up_to_date(survivors(facts, genesis)).map(|best| best.genesis.position(best.last.index));
     (belongs(genesis, &archived.genesis.incarnation) && survivor < Some(end(archived))).then_some(archived)
 }
 
@@ -109,20 +110,22 @@ pub(super) fn is_source(facts: &Facts, genesis: &Genesis) -> bool {
 /// accepted a write without consuming it, but one that forked before the seal can.
 fn is_complete(archived: &Archived, genesis: &Genesis) -> bool {
     let writer = &archived.genesis.incarnation;
-    let inherited =
-        genesis.ancestors.iter().any(|own| own.incarnation == *writer && own.fork >= Some(end(archived)));
+    let inherited = genesis
+        .ancestors
+        .iter()
+        .any(|ancestor| ancestor.incarnation == *writer && ancestor.fork >= Some(end(archived)));
     archived.sealed && !archived.other_cluster && (*writer == genesis.incarnation || inherited)
 }
 
 fn decide(facts: &Facts, genesis: &Genesis, archived: &Archived, lost: Option<Lost>) -> Plan {
-    let Some(first) = published::first(facts, genesis, Some(archived.last)) else {
+    let Some(first) = published::restoring_member(facts, genesis, Some(archived.last)) else {
         return published::wait_for_pod();
     };
     let writer = &archived.genesis;
     // Prefer the archive's genesis, which has the original entry numbering.
     let parent = if writer.incarnation == genesis.incarnation { writer } else { genesis };
     let log = Some((&writer.incarnation, archived.last.index));
-    let genesis = parent.child(facts.fresh.clone(), first, log, facts.known());
+    let genesis = parent.child(facts.fresh.clone(), first, log, facts.last_known_position());
     Plan { step: Some(Step::Remember { genesis, lost }), ..waiting("Recording the next incarnation.") }
 }
 

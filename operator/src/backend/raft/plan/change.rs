@@ -15,51 +15,51 @@ const LONG_SILENCE_MS: u64 = 10_000;
 
 /// The next step, or `None` if the membership is as desired or the change must wait.
 pub(super) fn next(view: &View<'_>, genesis: &Genesis) -> Option<Step> {
-    let order = retire_learner(view, |id| view.health(id) == Health::Lost)
+    let request = retire_learner(view, |id| view.health(id) == Health::Lost)
         .or_else(|| replace_lost(view))
         .or_else(|| admit(view, genesis))
-        .or_else(|| hand_over(view))
+        .or_else(|| transfer_leadership(view))
         .or_else(|| replace_leaving(view, genesis))
         .or_else(|| retire_learner(view, |id| has_left(view, id)))
         .or_else(|| shrink(view))
         .or_else(|| grow(view))
         .or_else(|| replace_unavailable(view))
         .or_else(|| spread(view));
-    order.map(|order| lead(view, order))
+    request.map(|request| to_leader(view, request))
 }
 
 /// Why no step is possible although the membership is not yet as desired.
-pub(super) fn awaited(view: &View<'_>) -> Option<&'static str> {
+pub(super) fn waiting_reason(view: &View<'_>) -> Option<&'static str> {
     let members = view.membership.members.keys();
     let voters = view.voters();
-    let goes = |id: &MemberId| match view.health(*id) {
+    let is_departing = |id: &MemberId| match view.health(*id) {
         Health::Lost => true,
         Health::Leaving => voters.contains(id),
         Health::Well | Health::Silent | Health::Away => false,
     };
-    if members.clone().any(goes) {
+    if members.clone().any(is_departing) {
         return Some("Keeping departing members until others have caught up.");
     }
-    let behind = |id: &MemberId| view.health(*id) != Health::Away && !view.is_fit(*id);
+    let behind = |id: &MemberId| view.health(*id) != Health::Away && !view.is_promotable(*id);
     if members.clone().any(|id| !voters.contains(id) && behind(id)) && voters.len() < view.facts.voters {
         return Some("Waiting for learners to catch up.");
     }
     // The pod's controller is waiting for it to become ready.
-    let is_back = |pod: &Pod| {
-        let id = pod.answer.as_ref().map(|answer| answer.id);
+    let is_returning = |pod: &Pod| {
+        let id = pod.answer.as_ref().map(|response| response.id);
         !pod.open && !pod.ending && id.is_some_and(|id| voters.contains(&id) && behind(&id))
     };
-    view.facts.pods.iter().any(is_back).then_some("Waiting for a returning voter to catch up.")
+    view.facts.pods.iter().any(is_returning).then_some("Waiting for a returning voter to catch up.")
 }
 
-/// Wraps `order` in a step addressed to the leader.
-pub(super) fn lead(view: &View<'_>, order: LeaderRequest) -> Step {
-    Step::Lead { pod: view.pod.name.clone(), order }
+/// Wraps `request` in a step addressed to the leader.
+pub(super) fn to_leader(view: &View<'_>, request: LeaderRequest) -> Step {
+    Step::Lead { pod: view.pod.name.clone(), order: request }
 }
 
 /// Pods that have no genesis yet and should be sent this group's.
 pub(super) fn joins(view: &View<'_>) -> Vec<String> {
-    let blank = |answer: &Member| answer.genesis.is_none();
+    let blank = |response: &Member| response.genesis.is_none();
     let pods = view.facts.pods.iter().filter(|pod| can_join(pod));
     pods.filter(|pod| pod.answer.as_ref().is_some_and(blank)).map(|pod| pod.name.clone()).collect()
 }
@@ -74,13 +74,14 @@ fn name<'a>(pod: &&'a Pod) -> &'a str {
 
 /// Adds a new member as a learner, or updates the address of a member that has moved.
 fn admit(view: &View<'_>, genesis: &Genesis) -> Option<LeaderRequest> {
-    if !view.may_become(&view.voters()) {
+    if !view.can_change_to(&view.voters()) {
         return None;
     }
     let seen = view.membership.at;
-    let knows =
-        |pod: &&Pod| pod.answer.as_ref().is_some_and(|answer| answer.genesis.as_ref() == Some(genesis));
-    let mut pods: Vec<&Pod> = view.facts.pods.iter().filter(|pod| can_join(pod)).filter(knows).collect();
+    let has_genesis =
+        |pod: &&Pod| pod.answer.as_ref().is_some_and(|response| response.genesis.as_ref() == Some(genesis));
+    let mut pods: Vec<&Pod> =
+        view.facts.pods.iter().filter(|pod| can_join(pod)).filter(has_genesis).collect();
     pods.sort_by_key(name);
     pods.into_iter().find_map(|pod| {
         let (id, place) = (pod.answer.as_ref()?.id, pod.place.clone()?);
@@ -92,24 +93,28 @@ fn admit(view: &View<'_>, genesis: &Genesis) -> Option<LeaderRequest> {
 /// Whether a leaving member has stopped, meaning that neither the leader nor the operator can reach it. The
 /// leader's view is not enough, because a new leader has not heard from anyone yet.
 fn has_left(view: &View<'_>, id: MemberId) -> bool {
-    let answers = |pod: &Pod| pod.answer.as_ref().is_some_and(|answer| answer.id == id);
-    view.health(id) == Health::Leaving && !view.is_seen(id) && !view.facts.pods.iter().any(answers)
+    let responds = |pod: &Pod| pod.answer.as_ref().is_some_and(|response| response.id == id);
+    view.health(id) == Health::Leaving && !view.is_reachable(id) && !view.facts.pods.iter().any(responds)
 }
 
 /// Removes a learner that is gone. A terminating learner stays until its sidecar exits, because it needs the
 /// log to serve its last clients.
-fn retire_learner(view: &View<'_>, is_no_more: impl Fn(MemberId) -> bool) -> Option<LeaderRequest> {
+fn retire_learner(view: &View<'_>, is_gone: impl Fn(MemberId) -> bool) -> Option<LeaderRequest> {
     let voters = view.voters();
     let mut learners = view.membership.members.keys().filter(|id| !voters.contains(id));
-    let id = *learners.find(|id| is_no_more(**id))?;
-    view.may_become(&voters).then_some(LeaderRequest::Remove { seen: view.membership.at, id, stays: false })
+    let id = *learners.find(|id| is_gone(**id))?;
+    view.can_change_to(&voters).then_some(LeaderRequest::Remove {
+        seen: view.membership.at,
+        id,
+        stays: false,
+    })
 }
 
 /// Replaces a lost voter with a learner, or else removes it so that it no longer counts toward the quorum.
 fn replace_lost(view: &View<'_>) -> Option<LeaderRequest> {
     let wanted = view.voters().len() <= view.facts.voters;
     let successor = |id| if wanted { promote(view, Some(id)) } else { None };
-    of_health(view, Health::Lost).find_map(|id| successor(id).or_else(|| remove(view, id, false)))
+    voters_with_health(view, Health::Lost).find_map(|id| successor(id).or_else(|| remove(view, id, false)))
 }
 
 /// Replaces a leaving voter, which keeps voting until a learner can take over.
@@ -120,33 +125,37 @@ fn replace_lost(view: &View<'_>) -> Option<LeaderRequest> {
 fn replace_leaving(view: &View<'_>, genesis: &Genesis) -> Option<LeaderRequest> {
     let voters = view.voters();
     if voters.len() > view.facts.voters {
-        return leaving(view, Health::Leaving).find_map(|id| remove(view, id, true));
+        return removable_voters(view, Health::Leaving).find_map(|id| remove(view, id, true));
     }
-    let stay = voters.iter().filter(|id| view.health(**id) != Health::Leaving && view.is_seen(**id)).count();
-    let waits = stay >= quorum(voters.len()) && expects_candidate(view, genesis);
+    let staying =
+        voters.iter().filter(|id| view.health(**id) != Health::Leaving && view.is_reachable(**id)).count();
+    let can_wait = staying >= quorum(voters.len()) && expects_candidate(view, genesis);
     // A voter that this leader has never heard from was already gone before the election.
-    let is_long = |id| !view.is_seen(id) && view.seen_ms(id).is_none_or(|ago| ago >= LONG_SILENCE_MS);
-    let unheard =
-        || of_health(view, Health::Silent).filter(|id| is_long(*id) && ends_with_its_pod(view, *id));
-    let goes = |id| {
-        let alone = || unheard().find_map(|unheard| remove(view, unheard, true));
-        if waits { None } else { remove(view, id, true).or_else(alone) }
+    let is_long_silent =
+        |id| !view.is_reachable(id) && view.seen_ms(id).is_none_or(|ago| ago >= LONG_SILENCE_MS);
+    let silent = || {
+        voters_with_health(view, Health::Silent)
+            .filter(|id| is_long_silent(*id) && has_ephemeral_disk(view, *id))
     };
-    leaving(view, Health::Leaving).find_map(|id| promote(view, Some(id)).or_else(|| goes(id)))
+    let demote = |id| {
+        let demote_silent = || silent().find_map(|other| remove(view, other, true));
+        if can_wait { None } else { remove(view, id, true).or_else(demote_silent) }
+    };
+    removable_voters(view, Health::Leaving).find_map(|id| promote(view, Some(id)).or_else(|| demote(id)))
 }
 
 /// Whether the member's disk is ephemeral.
-fn ends_with_its_pod(view: &View<'_>, id: MemberId) -> bool {
+fn has_ephemeral_disk(view: &View<'_>, id: MemberId) -> bool {
     let pod = view.place(id).and_then(|place| view.facts.pods.iter().find(|pod| pod.name == place.pod));
     pod.is_some_and(|pod| pod.claim.is_none())
 }
 
 /// Voters with the given health. The leader is excluded if a healthy voter remains, because it transfers
 /// leadership first.
-fn leaving(view: &View<'_>, health: Health) -> impl Iterator<Item = MemberId> {
-    let stays = view.voters().iter().any(|id| view.health(*id) == Health::Well);
+fn removable_voters(view: &View<'_>, health: Health) -> impl Iterator<Item = MemberId> {
+    let has_healthy_voter = view.voters().iter().any(|id| view.health(*id) == Health::Well);
     let leader = view.leader.id;
-    of_health(view, health).filter(move |id| *id != leader || !stays)
+    voters_with_health(view, health).filter(move |id| *id != leader || !has_healthy_voter)
 }
 
 /// Promotes a learner in place of an unavailable voter. Without a suitable learner, the voter keeps its vote.
@@ -155,25 +164,24 @@ fn leaving(view: &View<'_>, health: Health) -> impl Iterator<Item = MemberId> {
 /// continue. It also covers a voter on an unreachable node, which the cluster may take minutes to declare
 /// lost.
 fn replace_unavailable(view: &View<'_>) -> Option<LeaderRequest> {
-    let unheard = of_health(view, Health::Silent).filter(|id| !view.is_seen(*id));
-    leaving(view, Health::Away).chain(unheard).find_map(|id| promote(view, Some(id)))
+    let silent = voters_with_health(view, Health::Silent).filter(|id| !view.is_reachable(*id));
+    removable_voters(view, Health::Away).chain(silent).find_map(|id| promote(view, Some(id)))
 }
 
 /// Whether any pod could eventually become a voter.
 fn expects_candidate(view: &View<'_>, genesis: &Genesis) -> bool {
-    let belongs = |answer: &Member| answer.genesis.as_ref().is_none_or(|known| known == genesis);
-    let votes = |answer: &Member| view.voters().contains(&answer.id);
-    view.facts
-        .pods
-        .iter()
-        .any(|pod| !pod.ending && pod.answer.as_ref().is_none_or(|answer| belongs(answer) && !votes(answer)))
+    let belongs = |response: &Member| response.genesis.as_ref().is_none_or(|known| known == genesis);
+    let is_voter = |response: &Member| view.voters().contains(&response.id);
+    view.facts.pods.iter().any(|pod| {
+        !pod.ending && pod.answer.as_ref().is_none_or(|response| belongs(response) && !is_voter(response))
+    })
 }
 
 /// Transfers leadership away from a terminating leader. That takes milliseconds, whereas an election after
 /// its exit takes an election timeout.
-fn hand_over(view: &View<'_>) -> Option<LeaderRequest> {
+fn transfer_leadership(view: &View<'_>) -> Option<LeaderRequest> {
     let voters = view.voters();
-    let to = voters.into_iter().filter(|id| *id != view.leader.id && view.is_fit(*id));
+    let to = voters.into_iter().filter(|id| *id != view.leader.id && view.is_promotable(*id));
     // The most up-to-date voter can take over soonest.
     let to = to.max_by_key(|id| view.matched(*id))?;
     view.pod.ending.then_some(LeaderRequest::HandOver { to })
@@ -186,9 +194,10 @@ fn shrink(view: &View<'_>) -> Option<LeaderRequest> {
         return None;
     }
     let others = voters.iter().filter(|id| **id != view.leader.id);
-    let leaves = |id| view.health(id) == Health::Leaving;
-    let worth = |id| (leaves(id), !view.is_fit(id), colocated_count(view, &voters, id), id);
-    let id = *others.max_by_key(|id| worth(**id))?;
+    let is_leaving = |id| view.health(id) == Health::Leaving;
+    let demotion_rank =
+        |id| (is_leaving(id), !view.is_promotable(id), colocated_count(view, &voters, id), id);
+    let id = *others.max_by_key(|id| demotion_rank(**id))?;
     remove(view, id, true)
 }
 
@@ -200,12 +209,12 @@ fn grow(view: &View<'_>) -> Option<LeaderRequest> {
 /// Replaces a voter that shares a node with another voter by a learner on a node without any.
 fn spread(view: &View<'_>) -> Option<LeaderRequest> {
     let voters = view.voters();
-    let crowded =
+    let colocated =
         voters.iter().filter(|id| **id != view.leader.id && colocated_count(view, &voters, **id) > 0);
-    let crowded = *crowded.max_by_key(|id| (colocated_count(view, &voters, **id), **id))?;
-    let candidate = candidate(view, Some(crowded))?;
-    let rest: BTreeSet<MemberId> = voters.into_iter().filter(|id| *id != crowded).collect();
-    if colocated_count(view, &rest, candidate) > 0 { None } else { promote(view, Some(crowded)) }
+    let colocated = *colocated.max_by_key(|id| (colocated_count(view, &voters, **id), **id))?;
+    let candidate = candidate(view, Some(colocated))?;
+    let rest: BTreeSet<MemberId> = voters.into_iter().filter(|id| *id != colocated).collect();
+    if colocated_count(view, &rest, candidate) > 0 { None } else { promote(view, Some(colocated)) }
 }
 
 /// Promotes the best learner, if that is safe now.
@@ -214,7 +223,7 @@ fn promote(view: &View<'_>, instead_of: Option<MemberId>) -> Option<LeaderReques
     let mut after = view.voters();
     after.retain(|id| Some(*id) != instead_of);
     after.insert(id);
-    view.may_become(&after).then_some(LeaderRequest::Promote { seen: view.membership.at, id, instead_of })
+    view.can_change_to(&after).then_some(LeaderRequest::Promote { seen: view.membership.at, id, instead_of })
 }
 
 /// The promotable learner on the node with the fewest voters.
@@ -222,23 +231,23 @@ fn candidate(view: &View<'_>, instead_of: Option<MemberId>) -> Option<MemberId> 
     let voters = view.voters();
     let rest: BTreeSet<MemberId> = voters.iter().copied().filter(|id| Some(*id) != instead_of).collect();
     let learners = view.membership.members.keys().copied().filter(|id| !voters.contains(id));
-    learners.filter(|id| view.is_fit(*id)).min_by_key(|id| (colocated_count(view, &rest, *id), *id))
+    learners.filter(|id| view.is_promotable(*id)).min_by_key(|id| (colocated_count(view, &rest, *id), *id))
 }
 
 /// Demotes or removes a voter, if the others keep a quorum without it.
-fn remove(view: &View<'_>, id: MemberId, stays: bool) -> Option<LeaderRequest> {
+fn remove(view: &View<'_>, id: MemberId, as_learner: bool) -> Option<LeaderRequest> {
     let mut after = view.voters();
     after.remove(&id);
-    let may = !after.is_empty() && view.may_become(&after);
-    may.then_some(LeaderRequest::Remove { seen: view.membership.at, id, stays })
+    let is_safe = !after.is_empty() && view.can_change_to(&after);
+    is_safe.then_some(LeaderRequest::Remove { seen: view.membership.at, id, stays: as_learner })
 }
 
-fn of_health(view: &View<'_>, health: Health) -> impl Iterator<Item = MemberId> {
+fn voters_with_health(view: &View<'_>, health: Health) -> impl Iterator<Item = MemberId> {
     view.voters().into_iter().filter(move |id| view.health(*id) == health)
 }
 
-/// How many other members of `of` are on the same node as `id`.
-fn colocated_count(view: &View<'_>, of: &BTreeSet<MemberId>, id: MemberId) -> usize {
+/// How many other `members` are on the same node as `id`.
+fn colocated_count(view: &View<'_>, members: &BTreeSet<MemberId>, id: MemberId) -> usize {
     let zone = |id: MemberId| view.place(id).map(|place| place.zone.as_str());
-    of.iter().filter(|other| **other != id && zone(**other) == zone(id)).count()
+    members.iter().filter(|other| **other != id && zone(**other) == zone(id)).count()
 }

@@ -17,16 +17,16 @@ use crate::backend::raft::view::{Health, MAX_CAUGHT_UP_LAG, View, quorum};
 /// learner still has to be promoted in place of a lost, leaving or missing voter.
 pub(super) fn open(view: &View<'_>) -> Vec<String> {
     let members = || view.membership.members.keys().copied();
-    let fit = members().filter(|id| view.is_fit(*id)).count();
-    let does = |id: &&MemberId| view.health(**id) == Health::Well || view.serves(**id);
-    let voters = view.voters().iter().filter(does).count();
-    if voters < fit.min(view.facts.voters) {
+    let promotable = members().filter(|id| view.is_promotable(*id)).count();
+    let is_healthy = |id: &&MemberId| view.health(**id) == Health::Well || view.counts_toward_quorum(**id);
+    let voters = view.voters().iter().filter(is_healthy).count();
+    if voters < promotable.min(view.facts.voters) {
         return vec![];
     }
     let is_member = |id: MemberId| members().any(|member| member == id);
     let opens = |pod: &&Pod| {
-        let id = pod.answer.as_ref().map(|answer| answer.id);
-        !pod.open && !pod.ending && id.is_some_and(|id| is_member(id) && view.is_fit(id))
+        let id = pod.answer.as_ref().map(|response| response.id);
+        !pod.open && !pod.ending && id.is_some_and(|id| is_member(id) && view.is_promotable(id))
     };
     view.facts.pods.iter().filter(opens).map(|pod| pod.name.clone()).collect()
 }
@@ -34,17 +34,19 @@ pub(super) fn open(view: &View<'_>) -> Vec<String> {
 /// Pods whose gate stays closed, with the reason. Unresponsive pods are omitted, because nothing new is known
 /// about them.
 pub(super) fn closed(facts: &Facts, view: Option<&View<'_>>, opens: &[String]) -> Vec<(String, GateReason)> {
-    let stays = facts.pods.iter().filter(|pod| !pod.open && !pod.ending && !opens.contains(&pod.name));
-    stays.filter_map(|pod| Some((pod.name.clone(), why(view, pod.answer.as_ref()?.id)))).collect()
+    let still_closed = facts.pods.iter().filter(|pod| !pod.open && !pod.ending && !opens.contains(&pod.name));
+    still_closed
+        .filter_map(|pod| Some((pod.name.clone(), closed_reason(view, pod.answer.as_ref()?.id))))
+        .collect()
 }
 
-fn why(view: Option<&View<'_>>, id: MemberId) -> GateReason {
+fn closed_reason(view: Option<&View<'_>>, id: MemberId) -> GateReason {
     let Some(view) = view else {
         return ("NoLeader", "The group has no leader. Check the conditions of its ConsensusGroup.");
     };
     match view.place(id) {
         None => ("Joining", "The member has not joined the group yet."),
-        Some(_) if !view.is_fit(id) => (
+        Some(_) if !view.is_promotable(id) => (
             "CatchingUp",
             "The member is catching up with the log. If this persists, check that the pods can reach each \
              other on port 7073.",
@@ -65,19 +67,23 @@ pub(super) fn open_without_leader(
     genesis: &Genesis,
     voters: &[BTreeMap<MemberId, String>],
 ) -> Vec<String> {
-    let there =
+    let is_present =
         |(id, pod): &(&MemberId, &String)| !matches!(facts.health(**id, pod), Health::Away | Health::Lost);
-    if voters.iter().all(|set| set.iter().filter(there).count() >= quorum(set.len())) {
+    if voters.iter().all(|set| set.iter().filter(is_present).count() >= quorum(set.len())) {
         return vec![];
     }
-    let votes = |answer: &Member| voters.iter().any(|set| set.contains_key(&answer.id));
-    let learns = |answer: &Member| {
-        let last = answer.last.map(|last| genesis.position(last).0.saturating_add(MAX_CAUGHT_UP_LAG));
-        answer.membership.as_ref().is_some_and(|known| known.members.contains_key(&answer.id))
-            && last >= Some(facts.known().0)
+    let is_voter = |response: &Member| voters.iter().any(|set| set.contains_key(&response.id));
+    let is_caught_up_learner = |response: &Member| {
+        let last = response.last.map(|last| genesis.position(last).0.saturating_add(MAX_CAUGHT_UP_LAG));
+        response.membership.as_ref().is_some_and(|known| known.members.contains_key(&response.id))
+            && last >= Some(facts.last_known_position().0)
     };
-    let opens = |(pod, answer): &(&Pod, &Member)| {
-        !pod.open && !pod.ending && pod.claim.is_some() && !answer.held && (votes(answer) || learns(answer))
+    let opens = |(pod, response): &(&Pod, &Member)| {
+        !pod.open
+            && !pod.ending
+            && pod.claim.is_some()
+            && !response.held
+            && (is_voter(response) || is_caught_up_learner(response))
     };
-    facts.answers(genesis).filter(opens).map(|(pod, _)| pod.name.clone()).collect()
+    facts.responses(genesis).filter(opens).map(|(pod, _)| pod.name.clone()).collect()
 }

@@ -13,7 +13,7 @@ use decree_wire::member::{LogId, Member, Surveyed};
 use decree_wire::position::Position;
 
 use super::survivors::{self, Survivor, belongs, waiting};
-use super::wait::none;
+use super::wait::no_quorum;
 use crate::backend::raft::facts::{DecisionsTopic, Facts, Lost, Pod};
 use crate::backend::raft::step::{Plan, Step};
 use crate::backend::raft::view::{Health, quorum};
@@ -28,8 +28,8 @@ const MAX_UNPUBLISHED: u64 = 20_000;
 ///
 /// Unresponsive members may hold more entries, but those were never acknowledged.
 pub(super) fn next_epoch(facts: &Facts, genesis: &Genesis, accepted: bool) -> Option<Plan> {
-    let all = is_once(facts, genesis);
-    if !(all || accepted && is_all_that_is_left(facts, genesis))
+    let is_complete = is_exactly_once(facts, genesis);
+    if !(is_complete || accepted && is_only_copy(facts, genesis))
         || !voters_are_gone(facts, genesis)
         || (accepted && facts.unread)
     {
@@ -48,24 +48,28 @@ pub(super) fn next_epoch(facts: &Facts, genesis: &Genesis, accepted: bool) -> Op
 }
 
 /// Whether the decisions topic has every acknowledged entry exactly once.
-pub(super) fn is_once(facts: &Facts, genesis: &Genesis) -> bool {
+pub(super) fn is_exactly_once(facts: &Facts, genesis: &Genesis) -> bool {
     genesis.durability == Durability::Published && facts.published_once
 }
 
 /// Whether the topic is the only remaining copy. It may lack the last acknowledged entries, but is better
 /// than an empty log.
-fn is_all_that_is_left(facts: &Facts, genesis: &Genesis) -> bool {
-    let nobody =
-        || survivors::survivors(facts, genesis).next().is_none() && survivors::unknown(facts).is_none();
-    facts.published_once && facts.decisions.is_some() && nobody()
+fn is_only_copy(facts: &Facts, genesis: &Genesis) -> bool {
+    let no_survivors = || {
+        survivors::survivors(facts, genesis).next().is_none() && survivors::unreachable_copy(facts).is_none()
+    };
+    facts.published_once && facts.decisions.is_some() && no_survivors()
 }
 
 /// Advice to switch to exactly-once publishing, if only that prevents recovery from the topic. Otherwise
 /// empty. The text starts with a space.
 pub(super) fn remedy(facts: &Facts, genesis: &Genesis) -> String {
     let decisions = facts.decisions.as_ref().filter(|_| !facts.published_once);
-    let goes_on = || next_epoch(&Facts { published_once: true, ..facts.clone() }, genesis, true).is_some();
-    let Some(DecisionsTopic { topic, .. }) = decisions.filter(|_| goes_on()) else { return String::new() };
+    let would_recover =
+        || next_epoch(&Facts { published_once: true, ..facts.clone() }, genesis, true).is_some();
+    let Some(DecisionsTopic { topic, .. }) = decisions.filter(|_| would_recover()) else {
+        return String::new();
+    };
     // If the loss is accepted before the pods see the new setting, the group starts without the topic.
     format!(
         " Before accepting a loss, set spec.publish.guarantee on the ConsensusGroup to ExactlyOnce and wait \
@@ -76,8 +80,8 @@ pub(super) fn remedy(facts: &Facts, genesis: &Genesis) -> String {
 /// Whether the topic is known to be incomplete. Either its start is missing, or it ends before a reported
 /// position, as a newly configured topic does while it is backfilled.
 pub(super) fn is_incomplete(facts: &Facts, genesis: &Genesis) -> bool {
-    let cut = |surveyed: Surveyed| !has_start(surveyed) || is_short(facts, genesis, surveyed);
-    is_once(facts, genesis) && facts.surveyed.is_some_and(cut)
+    let is_truncated = |surveyed: Surveyed| !has_start(surveyed) || is_short(facts, genesis, surveyed);
+    is_exactly_once(facts, genesis) && facts.surveyed.is_some_and(is_truncated)
 }
 
 fn has_start(surveyed: Surveyed) -> bool {
@@ -86,10 +90,10 @@ fn has_start(surveyed: Surveyed) -> bool {
 
 fn is_short(facts: &Facts, genesis: &Genesis, Surveyed { last, .. }: Surveyed) -> bool {
     let index = |at: Position| ancestor::index(genesis.base, &genesis.ancestors, at);
-    let ends = last.map_or(0, |last| last.index);
+    let last_index = last.map_or(0, |last| last.index);
     // An agent only processes entries that are already published.
-    facts.dealt.is_some_and(|dealt| index(dealt) > ends)
-        || facts.heard.is_some_and(|heard| index(heard) > ends.saturating_add(MAX_UNPUBLISHED))
+    facts.dealt.is_some_and(|processed| index(processed) > last_index)
+        || facts.heard.is_some_and(|reported| index(reported) > last_index.saturating_add(MAX_UNPUBLISHED))
 }
 
 /// Whether the voters recorded in the status have lost their quorum too, since responding members may only
@@ -99,9 +103,10 @@ fn is_short(facts: &Facts, genesis: &Genesis, Surveyed { last, .. }: Surveyed) -
 /// record which set of a joint configuration a voter is in.
 pub(super) fn voters_are_gone(facts: &Facts, genesis: &Genesis) -> bool {
     let voters: Vec<_> = facts.members_of(genesis).iter().filter(|member| member.votes).collect();
-    let gone = voters.iter().filter(|member| facts.health(member.id, &member.pod) == Health::Lost).count();
-    let is_hopeless = voters.is_empty() || voters.len() - gone < quorum(voters.len());
-    facts.ending || is_hopeless || survivors::unknown(facts).is_none()
+    let lost_count =
+        voters.iter().filter(|member| facts.health(member.id, &member.pod) == Health::Lost).count();
+    let lost_quorum = voters.is_empty() || voters.len() - lost_count < quorum(voters.len());
+    facts.ending || lost_quorum || survivors::unreachable_copy(facts).is_none()
 }
 
 /// A sentence for the condition message that describes how recovery proceeds.
@@ -126,7 +131,9 @@ pub(super) fn recovery_outlook(facts: &Facts, genesis: &Genesis) -> &'static str
 }
 
 fn survey(facts: &Facts, genesis: &Genesis) -> Plan {
-    let Some(pod) = fit(facts).map(|(pod, _)| pod.name.clone()).min() else { return wait_for_pod() };
+    let Some(pod) = eligible_members(facts).map(|(pod, _)| pod.name.clone()).min() else {
+        return wait_for_pod();
+    };
     let step = Step::Survey { pod, genesis: genesis.clone() };
     Plan { step: Some(step), ..waiting("Inspecting the decisions topic.") }
 }
@@ -136,21 +143,22 @@ fn survey(facts: &Facts, genesis: &Genesis) -> Plan {
 fn decide(facts: &Facts, genesis: &Genesis, surveyed: Surveyed) -> Plan {
     let last = surveyed.last;
     let has_all = |survivor: &Survivor<'_>| {
-        is_fit(survivor.pod) && last.is_none_or(|last| has(survivor, genesis, last))
+        is_eligible(survivor.pod) && last.is_none_or(|last| contains_entry(survivor, genesis, last))
     };
     let survivor = survivors::most_up_to_date(survivors::survivors(facts, genesis).filter(has_all));
     let (first, log) = match &survivor {
-        Some(Survivor { answer, genesis, last, .. }) => {
-            (Some(answer.id), Some((&genesis.incarnation, last.index)))
+        Some(Survivor { member: response, genesis, last, .. }) => {
+            (Some(response.id), Some((&genesis.incarnation, last.index)))
         }
-        None => (first(facts, genesis, last), last.map(|last| (&genesis.incarnation, last.index))),
+        None => (restoring_member(facts, genesis, last), last.map(|last| (&genesis.incarnation, last.index))),
     };
     let Some(first) = first else { return wait_for_pod() };
     let from = log.map_or(Position(0), |(_, last)| genesis.position(last).next());
-    let lacks = genesis.durability == Durability::Quorum || is_short(facts, genesis, surveyed);
-    let lost = lacks.then(|| Lost { from, known: facts.known() });
+    let may_lack_entries = genesis.durability == Durability::Quorum || is_short(facts, genesis, surveyed);
+    let lost = may_lack_entries.then(|| Lost { from, known: facts.last_known_position() });
     let durability = facts.durability_after(genesis);
-    let genesis = Genesis { durability, ..genesis.child(facts.fresh.clone(), first, log, facts.known()) };
+    let genesis =
+        Genesis { durability, ..genesis.child(facts.fresh.clone(), first, log, facts.last_known_position()) };
     Plan { step: Some(Step::Remember { genesis, lost }), ..waiting("Recording the next incarnation.") }
 }
 
@@ -159,45 +167,47 @@ fn decide(facts: &Facts, genesis: &Genesis, surveyed: Surveyed) -> Plan {
 ///
 /// An entry from a later term proves nothing. That term's leader may have been elected without `entry`,
 /// before it was committed.
-fn has(survivor: &Survivor<'_>, genesis: &Genesis, entry: LogId) -> bool {
-    let certain = survivor.answer.committed.is_some_and(|certain| certain >= entry.index);
-    let ends_behind = survivor.last.index >= entry.index;
-    survivor.genesis == genesis && ends_behind && (certain || survivor.last.term == entry.term)
+fn contains_entry(survivor: &Survivor<'_>, genesis: &Genesis, entry: LogId) -> bool {
+    let is_committed = survivor.member.committed.is_some_and(|index| index >= entry.index);
+    let reaches_entry = survivor.last.index >= entry.index;
+    survivor.genesis == genesis && reaches_entry && (is_committed || survivor.last.term == entry.term)
 }
 
 /// The member that restores the log. Prefers one without a log over one that must discard its own.
-pub(super) fn first(facts: &Facts, genesis: &Genesis, last: Option<LogId>) -> Option<MemberId> {
-    let blank = |answer: &Member| answer.genesis.is_none() && answer.last.is_none();
+pub(super) fn restoring_member(facts: &Facts, genesis: &Genesis, last: Option<LogId>) -> Option<MemberId> {
+    let blank = |response: &Member| response.genesis.is_none() && response.last.is_none();
     // A log that ends at the same index, possibly with a different entry, would be mistaken for a complete
     // one.
-    let ends_there = |answer: &Member| last.is_some_and(|last| answer.last == Some(last.index));
-    let of_before =
-        |answer: &Member| answer.genesis.as_ref().is_some_and(|own| belongs(genesis, &own.incarnation));
-    let may = |answer: &Member| blank(answer) || (answer.held && of_before(answer) && !ends_there(answer));
-    let may = fit(facts).filter(|(_, answer)| may(answer));
-    may.min_by_key(|(pod, answer)| (!blank(answer), &pod.name)).map(|(_, answer)| answer.id)
+    let ends_at_last = |response: &Member| last.is_some_and(|last| response.last == Some(last.index));
+    let is_from_earlier_epoch =
+        |response: &Member| response.genesis.as_ref().is_some_and(|own| belongs(genesis, &own.incarnation));
+    let can_restore = |response: &Member| {
+        blank(response) || (response.held && is_from_earlier_epoch(response) && !ends_at_last(response))
+    };
+    let candidates = eligible_members(facts).filter(|(_, response)| can_restore(response));
+    candidates.min_by_key(|(pod, response)| (!blank(response), &pod.name)).map(|(_, response)| response.id)
 }
 
-fn fit(facts: &Facts) -> impl Iterator<Item = (&Pod, &Member)> {
-    facts.pods.iter().filter(|pod| is_fit(pod)).filter_map(|pod| Some((pod, pod.answer.as_ref()?)))
+fn eligible_members(facts: &Facts) -> impl Iterator<Item = (&Pod, &Member)> {
+    facts.pods.iter().filter(|pod| is_eligible(pod)).filter_map(|pod| Some((pod, pod.answer.as_ref()?)))
 }
 
-fn is_fit(pod: &Pod) -> bool {
+fn is_eligible(pod: &Pod) -> bool {
     !pod.ending && pod.place.is_some()
 }
 
 pub(super) fn wait_for_pod() -> Plan {
     let message = "No pod has a responding sidecar. Recovery continues as soon as one does.";
-    Plan { waiting: Some("Waiting for a pod to start the group."), ..none("QuorumLost", message) }
+    Plan { waiting: Some("Waiting for a pod to start the group."), ..no_quorum("QuorumLost", message) }
 }
 
 /// Whether the epoch's first member lacks the log that it must start with, and so has to restore it.
-pub(super) fn is_missing(answer: &Member, genesis: &Genesis) -> bool {
+pub(super) fn is_missing(response: &Member, genesis: &Genesis) -> bool {
     let Some(end) = ancestor::last(&genesis.ancestors) else { return false };
-    let own = answer.genesis.as_ref();
+    let own = response.genesis.as_ref();
     // Compare both index and position: an epoch known only from its topic numbers its entries differently
     // than its members did.
-    let last = own.zip(answer.last).map(|(own, last)| (last, own.position(last)));
+    let last = own.zip(response.last).map(|(own, last)| (last, own.position(last)));
     own != Some(genesis) && last != Some(end)
 }
 
@@ -205,7 +215,7 @@ pub(super) fn is_missing(answer: &Member, genesis: &Genesis) -> bool {
 /// finish.
 pub(super) fn restore(
     facts: &Facts,
-    (first, answer): (&Pod, &Member),
+    (first, response): (&Pod, &Member),
     genesis: &Genesis,
     from_s3: bool,
 ) -> Plan {
@@ -226,7 +236,7 @@ pub(super) fn restore(
          the log from {source}. {loss}",
         genesis.incarnation, genesis.first, first.name
     );
-    let (step, what) = match (&first.place, answer.restores.as_ref() == Some(&genesis.incarnation)) {
+    let (step, waiting_for) = match (&first.place, response.restores.as_ref() == Some(&genesis.incarnation)) {
         (_, true) => (None, restoring),
         (None, false) => (None, "Waiting for the first member to get an address."),
         (Some(place), false) => {
@@ -234,5 +244,5 @@ pub(super) fn restore(
             (Some(Step::Restore { pod, genesis, place }), starting)
         }
     };
-    Plan { step, problems: vec![Problem::time("QuorumLost", message)], ..waiting(what) }
+    Plan { step, problems: vec![Problem::transient("QuorumLost", message)], ..waiting(waiting_for) }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use decree_wire::group::{Durability, Genesis, MemberId};
 use decree_wire::member::Membership;
 
-use super::wait::none;
+use super::wait::no_quorum;
 use super::{addresses, gates, published, recover};
 use crate::backend::raft::facts::{Facts, Pod};
 use crate::backend::raft::step::Plan;
@@ -17,16 +17,16 @@ const UNPUBLISHED: &str = "acknowledged entries that only they held are lost";
 
 /// Warns in advance if losing pods could lose the log or require manual recovery.
 pub(super) fn ephemeral(facts: &Facts, genesis: &Genesis) -> Option<Alert> {
-    if published::is_once(facts, genesis) {
+    if published::is_exactly_once(facts, genesis) {
         // Kafka has every acknowledged entry, and the group recovers from it automatically.
         return None;
     }
-    let stays: Vec<_> = facts.pods.iter().filter(|pod| !pod.ending).collect();
+    let staying: Vec<_> = facts.pods.iter().filter(|pod| !pod.ending).collect();
     let ephemeral: Vec<&str> =
-        stays.iter().filter(|pod| pod.claim.is_none()).map(|pod| pod.name.as_str()).collect();
-    let voters = facts.voters.min(stays.len());
-    let safe = stays.len() - ephemeral.len() >= quorum(voters);
-    let (loss, or) = match genesis.durability {
+        staying.iter().filter(|pod| pod.claim.is_none()).map(|pod| pod.name.as_str()).collect();
+    let voters = facts.voters.min(staying.len());
+    let safe = staying.len() - ephemeral.len() >= quorum(voters);
+    let (loss, alternative) = match genesis.durability {
         Durability::Published => (
             "cannot recover automatically from the decisions topic",
             " Alternatively, set spec.publish.guarantee on the ConsensusGroup to ExactlyOnce.",
@@ -44,8 +44,8 @@ pub(super) fn ephemeral(facts: &Facts, genesis: &Genesis) -> Option<Alert> {
         message: format!(
             "The log is on ephemeral storage ({}): if {} of {voters} voters are lost at once, the group \
              stops and {loss}. Run the agents as a StatefulSet with a volumeClaimTemplate, and name it in \
-             spec.sidecar.volume on the DecisionEngine.{or}",
-            pods::named(ephemeral.iter().copied()),
+             spec.sidecar.volume on the DecisionEngine.{alternative}",
+            pods::format_names(ephemeral.iter().copied()),
             quorum(voters),
         ),
     })
@@ -54,12 +54,13 @@ pub(super) fn ephemeral(facts: &Facts, genesis: &Genesis) -> Option<Alert> {
 /// Plans for a started group that has no confirmed leader.
 pub(super) fn without_leader(facts: &Facts, genesis: &Genesis) -> Plan {
     let voters = voters(facts, genesis);
-    let gone = |set: &BTreeMap<MemberId, String>| {
+    let lost_pods = |set: &BTreeMap<MemberId, String>| {
         let lost = set.iter().filter(|(id, pod)| facts.health(**id, pod) == Health::Lost);
         lost.map(|(_, pod)| pod.clone()).collect::<Vec<_>>()
     };
-    let hopeless = voters.iter().find(|set| set.len() - gone(set).len() < quorum(set.len()));
-    let Some(set) = hopeless.filter(|set| !set.is_empty() && !may_be_old(facts, genesis, set)) else {
+    let without_quorum = voters.iter().find(|set| set.len() - lost_pods(set).len() < quorum(set.len()));
+    let Some(set) = without_quorum.filter(|set| !set.is_empty() && !may_be_outdated(facts, genesis, set))
+    else {
         let opens = gates::open_without_leader(facts, genesis, &voters);
         return Plan {
             waiting: Some("Waiting for a leader election."),
@@ -67,64 +68,65 @@ pub(super) fn without_leader(facts: &Facts, genesis: &Genesis) -> Plan {
             ..no_leader(facts, &voters, opens)
         };
     };
-    let gone = gone(set);
+    let lost_pods = lost_pods(set);
     let message = format!(
         "{} of {} voters were lost with their disks ({})",
-        gone.len(),
+        lost_pods.len(),
         set.len(),
-        pods::named(gone.iter().map(String::as_str))
+        pods::format_names(lost_pods.iter().map(String::as_str))
     );
     recover::lost(facts, genesis, message)
 }
 
 /// Whether an unreachable voter may know a newer membership than `voters`. A responding member may still be
 /// catching up and report an old one. False if the voters in the status have lost their quorum too.
-fn may_be_old(facts: &Facts, genesis: &Genesis, voters: &BTreeMap<MemberId, String>) -> bool {
+fn may_be_outdated(facts: &Facts, genesis: &Genesis, voters: &BTreeMap<MemberId, String>) -> bool {
     if published::voters_are_gone(facts, genesis) {
         return false;
     }
-    let answers = |id| facts.answers(genesis).any(|(_, answer)| answer.id == id);
+    let responds = |id| facts.responses(genesis).any(|(_, response)| response.id == id);
     let others =
         facts.members_of(genesis).iter().filter(|other| other.votes && !voters.contains_key(&other.id));
-    others.into_iter().any(|other| !answers(other.id) && facts.health(other.id, &other.pod) != Health::Lost)
+    others.into_iter().any(|other| !responds(other.id) && facts.health(other.id, &other.pod) != Health::Lost)
 }
 
 /// The plan for a leaderless group that may still reach a quorum. Opens the gates of `opens`.
 fn no_leader(facts: &Facts, voters: &[BTreeMap<MemberId, String>], opens: Vec<String>) -> Plan {
-    let waits = |pod: &&Pod| !pod.open && !pod.ending && !opens.contains(&pod.name);
-    let waits: Vec<&str> = facts.pods.iter().filter(waits).map(|pod| pod.name.as_str()).collect();
-    let away = |(id, pod): &(&MemberId, &String)| facts.health(**id, pod) == Health::Away;
-    let away: Vec<&str> = voters.iter().flatten().filter(away).map(|(_, pod)| pod.as_str()).collect();
-    let message = match (away.is_empty(), waits.is_empty()) {
+    let is_gated = |pod: &&Pod| !pod.open && !pod.ending && !opens.contains(&pod.name);
+    let gated: Vec<&str> = facts.pods.iter().filter(is_gated).map(|pod| pod.name.as_str()).collect();
+    let is_unavailable = |(id, pod): &(&MemberId, &String)| facts.health(**id, pod) == Health::Away;
+    let unavailable: Vec<&str> =
+        voters.iter().flatten().filter(is_unavailable).map(|(_, pod)| pod.as_str()).collect();
+    let message = match (unavailable.is_empty(), gated.is_empty()) {
         (true, _) => {
             "The group has no leader. An election is in progress, or too few voters are reachable.".to_owned()
         }
         (false, true) => format!(
             "The group has no leader and is waiting for missing pods whose volumes still exist ({}).",
-            pods::named(away)
+            pods::format_names(unavailable)
         ),
         (false, false) => format!(
             "The group has no leader and is waiting for missing pods whose volumes still exist ({}). An \
              OrderedReady StatefulSet creates them only after {} is ready, which in turn needs them. Delete \
              the StatefulSet with --cascade=orphan and apply it again with podManagementPolicy: Parallel.",
-            pods::named(away),
-            pods::named(waits)
+            pods::format_names(unavailable),
+            pods::format_names(gated)
         ),
     };
-    Plan { opens, ..none("NoLeader", message + &unheard(facts, voters)) }
+    Plan { opens, ..no_quorum("NoLeader", message + &unresponsive_voters_advice(facts, voters)) }
 }
 
 /// Advice about unresponsive voters that are needed for a quorum. Empty if there are none, and otherwise
 /// starts with a space.
 ///
 /// The pods of a lost node stay in this state until an administrator deletes them or the Node.
-fn unheard(facts: &Facts, voters: &[BTreeMap<MemberId, String>]) -> String {
-    let answers =
+fn unresponsive_voters_advice(facts: &Facts, voters: &[BTreeMap<MemberId, String>]) -> String {
+    let responds =
         |id: &MemberId| facts.pods.iter().filter_map(|pod| pod.answer.as_ref()).any(|a| a.id == *id);
     let is_quorum =
-        |set: &BTreeMap<MemberId, String>| set.keys().filter(|id| answers(id)).count() >= quorum(set.len());
-    let votes = |pod: &&Pod| voters.iter().flatten().any(|(_, at)| *at == pod.name);
-    let silent = facts.pods.iter().filter(|pod| pod.begun && pod.answer.is_none()).filter(votes);
+        |set: &BTreeMap<MemberId, String>| set.keys().filter(|id| responds(id)).count() >= quorum(set.len());
+    let is_voter = |pod: &&Pod| voters.iter().flatten().any(|(_, at)| *at == pod.name);
+    let silent = facts.pods.iter().filter(|pod| pod.begun && pod.answer.is_none()).filter(is_voter);
     let names: Vec<&str> = silent.clone().map(|pod| pod.name.as_str()).collect();
     let silent = silent.map(|pod| match &pod.place {
         Some(place) => format!("{} on node {}", pod.name, place.zone),
@@ -138,7 +140,7 @@ fn unheard(facts: &Facts, voters: &[BTreeMap<MemberId, String>]) -> String {
         " Unresponsive voters: {}. If a node is permanently gone, delete the Node. Only if all of these \
          nodes are permanently gone, you can instead run `kubectl -n {} delete pod {} --force \
          --grace-period=0`.",
-        pods::named(silent.iter().map(String::as_str)),
+        pods::format_names(silent.iter().map(String::as_str)),
         facts.name.namespace,
         names.join(" ")
     )
@@ -147,7 +149,7 @@ fn unheard(facts: &Facts, voters: &[BTreeMap<MemberId, String>]) -> String {
 /// The voter sets with their pod names, from the newest membership that a member reports, or else from the
 /// status.
 pub(super) fn voters(facts: &Facts, genesis: &Genesis) -> Vec<BTreeMap<MemberId, String>> {
-    let memberships = facts.answers(genesis).filter_map(|(_, answer)| answer.membership.as_ref());
+    let memberships = facts.responses(genesis).filter_map(|(_, response)| response.membership.as_ref());
     if let Some(membership) = memberships.max_by_key(|membership| membership.at) {
         return membership.voters.iter().map(|set| with_pods(set, membership)).collect();
     }
@@ -163,16 +165,16 @@ fn with_pods(set: &[MemberId], membership: &Membership) -> BTreeMap<MemberId, St
 /// Warns if fewer voters are healthy than `spec.voters` requires.
 pub(super) fn below_voters(view: &View<'_>) -> Vec<Alert> {
     let voters = view.voters();
-    let well = voters.iter().filter(|id| view.serves(**id)).count();
+    let healthy = voters.iter().filter(|id| view.counts_toward_quorum(**id)).count();
     let wanted = view.facts.voters;
-    let more = wanted.saturating_sub(well);
-    (more > 0)
+    let missing = wanted.saturating_sub(healthy);
+    (missing > 0)
         .then(|| Alert {
             reason: "BelowVoters",
             message: format!(
-                "Only {well} of {wanted} voters are available and caught up, so the group can tolerate \
-                 losing {} of them. Bring up {more} more to reach spec.voters.",
-                well.saturating_sub(quorum(voters.len())),
+                "Only {healthy} of {wanted} voters are available and caught up, so the group can tolerate \
+                 losing {} of them. Bring up {missing} more to reach spec.voters.",
+                healthy.saturating_sub(quorum(voters.len())),
             ),
         })
         .into_iter()

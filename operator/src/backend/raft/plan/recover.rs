@@ -11,8 +11,8 @@ use decree_wire::group::{Genesis, MemberId};
 use decree_wire::member::Member;
 use decree_wire::position::Position;
 
-use super::survivors::{Survivor, belongs, hold, most_up_to_date, survivors, unknown, waiting};
-use super::wait::none;
+use super::survivors::{Survivor, belongs, hold, most_up_to_date, survivors, unreachable_copy, waiting};
+use super::wait::no_quorum;
 use super::{archive, published};
 use crate::backend::raft::facts::{Facts, Lost, Pod};
 use crate::backend::raft::step::{Plan, Step};
@@ -24,27 +24,29 @@ use crate::model::conditions::{Alert, Problem};
 ///
 /// `message` states the cause, as a sentence without its final period.
 pub(super) fn lost(facts: &Facts, genesis: &Genesis, message: String) -> Plan {
-    let left = match most_up_to_date(survivors(facts, genesis)) {
+    let remaining = match most_up_to_date(survivors(facts, genesis)) {
         Some(Survivor { pod, genesis, last, .. }) => {
             format!("Pod {} holds the log up to position {}", pod.name, genesis.position(last.index))
         }
         None => "No responding pod has a copy of the log".to_owned(),
     };
-    let when = facts.seen.map(|seen| format!(", at about {seen}")).unwrap_or_default();
-    let known = match facts.known() {
+    let when = facts.seen.map(|time| format!(", at about {time}")).unwrap_or_default();
+    let known = match facts.last_known_position() {
         Position(0) => String::new(),
         known => format!(" (last known position: {known}{when})"),
     };
-    let message = format!("{message}. {left}{known}.");
+    let message = format!("{message}. {remaining}{known}.");
     if let Some(plan) = archive::without_loss(facts, genesis, &message) {
         return plan;
     }
     // Replacing an epoch that was never started loses nothing beyond what was already accepted.
-    let unbegun = facts.lost.is_some() && !facts.asked;
-    let accepted = unbegun || facts.recover.as_ref() == Some(&genesis.incarnation);
+    let never_started = facts.lost.is_some() && !facts.asked;
+    let accepted = never_started || facts.recover.as_ref() == Some(&genesis.incarnation);
     if let Some(plan) = published::next_epoch(facts, genesis, accepted) {
-        let problem =
-            Problem::time("QuorumLost", format!("{message} {}", published::recovery_outlook(facts, genesis)));
+        let problem = Problem::transient(
+            "QuorumLost",
+            format!("{message} {}", published::recovery_outlook(facts, genesis)),
+        );
         return Plan { problems: vec![problem], ..plan };
     }
     let message = match published::is_incomplete(facts, genesis) {
@@ -55,7 +57,8 @@ pub(super) fn lost(facts: &Facts, genesis: &Genesis, message: String) -> Plan {
     };
     if accepted {
         let plan = next_epoch(facts, genesis);
-        let problem = Problem::time("QuorumLost", format!("{message} The loss was accepted by annotation."));
+        let problem =
+            Problem::transient("QuorumLost", format!("{message} The loss was accepted by annotation."));
         return Plan { problems: vec![problem], ..plan };
     }
     let message = format!(
@@ -66,8 +69,8 @@ pub(super) fn lost(facts: &Facts, genesis: &Genesis, message: String) -> Plan {
         acceptance_effect(facts, genesis),
         facts.name.recover_command(&genesis.incarnation)
     );
-    let problems = vec![Problem::person("QuorumLost", message.clone())];
-    Plan { problems, ..none("QuorumLost", message) }
+    let problems = vec![Problem::needs_action("QuorumLost", message.clone())];
+    Plan { problems, ..no_quorum("QuorumLost", message) }
 }
 
 /// Describes what accepting the loss would do.
@@ -78,7 +81,7 @@ fn acceptance_effect(facts: &Facts, genesis: &Genesis) -> &'static str {
     if archive::best_copy(facts, genesis).is_some() {
         return "continue from S3";
     }
-    match survivors(facts, genesis).next().is_none() && unknown(facts).is_none() {
+    match survivors(facts, genesis).next().is_none() && unreachable_copy(facts).is_none() {
         true => "restart with an empty log",
         false => "continue with the remaining log",
     }
@@ -86,22 +89,22 @@ fn acceptance_effect(facts: &Facts, genesis: &Genesis) -> &'static str {
 
 /// The next step of an accepted recovery from the surviving logs or S3.
 pub(super) fn next_epoch(facts: &Facts, genesis: &Genesis) -> Plan {
-    if let Some(unknown) = unknown(facts) {
+    if let Some(unknown) = unreachable_copy(facts) {
         let message = format!(
             "Recovery is waiting for {unknown}, which may hold more of the log. If it is permanently lost, \
              delete the pod and its PersistentVolumeClaim, if any."
         );
         return Plan {
             waiting: Some("Waiting for a member that may hold more of the log."),
-            ..none("QuorumLost", message)
+            ..no_quorum("QuorumLost", message)
         };
     }
     if let Some(plan) = hold(facts, genesis).or_else(|| archive::with_loss(facts, genesis)) {
         return plan;
     }
-    let known = facts.known();
-    let greatest = most_up_to_date(survivors(facts, genesis));
-    if let Some(Survivor { pod, .. }) = greatest.as_ref().filter(|survivor| survivor.pod.ending) {
+    let known = facts.last_known_position();
+    let best = most_up_to_date(survivors(facts, genesis));
+    if let Some(Survivor { pod, .. }) = best.as_ref().filter(|survivor| survivor.pod.ending) {
         // A terminating pod is never asked to start an epoch. Its log is either deleted with it or returns
         // with its replacement.
         let message = format!(
@@ -109,40 +112,41 @@ pub(super) fn next_epoch(facts: &Facts, genesis: &Genesis) -> Plan {
             pod.name
         );
         let waiting = Some("Waiting for the pod with the most up-to-date log to terminate.");
-        return Plan { waiting, ..none("QuorumLost", message) };
+        return Plan { waiting, ..no_quorum("QuorumLost", message) };
     }
-    let first = match &greatest {
-        Some(survivor) => Some(survivor.answer.id),
-        None => blank(facts, |own| own.as_ref().is_none_or(|own| belongs(genesis, &own.incarnation))),
+    let first = match &best {
+        Some(survivor) => Some(survivor.member.id),
+        None => blank_member(facts, |own| own.as_ref().is_none_or(|own| belongs(genesis, &own.incarnation))),
     };
     let Some(first) = first else {
         let message = "No copy of the log remains, and no pod has a responding sidecar. The group restarts \
                        with an empty log as soon as one responds.";
         return Plan {
             waiting: Some("Waiting for a pod to start the group."),
-            ..none("QuorumLost", message)
+            ..no_quorum("QuorumLost", message)
         };
     };
-    let log = greatest.as_ref().map(|survivor| (&survivor.genesis.incarnation, survivor.last.index));
-    let fork = greatest.as_ref().map(|survivor| survivor.genesis.position(survivor.last.index));
+    let log = best.as_ref().map(|survivor| (&survivor.genesis.incarnation, survivor.last.index));
+    let fork = best.as_ref().map(|survivor| survivor.genesis.position(survivor.last.index));
     let lost =
         Lost { from: fork.map_or(Position(0), Position::next), known: known.max(fork.unwrap_or_default()) };
     // Prefer a member's own genesis, which has the original entry numbering. The status may know the epoch
     // only from its topic.
-    let lived = greatest.as_ref().map(|survivor| survivor.genesis);
-    let of = lived.filter(|lived| lived.incarnation == genesis.incarnation).unwrap_or(genesis);
-    let durability = if log.is_some() { of.durability } else { facts.durability_after(of) };
-    let genesis = Genesis { durability, ..of.child(facts.fresh.clone(), first, log, lost.known) };
+    let survivor_genesis = best.as_ref().map(|survivor| survivor.genesis);
+    let parent =
+        survivor_genesis.filter(|reported| reported.incarnation == genesis.incarnation).unwrap_or(genesis);
+    let durability = if log.is_some() { parent.durability } else { facts.durability_after(parent) };
+    let genesis = Genesis { durability, ..parent.child(facts.fresh.clone(), first, log, lost.known) };
     let step = Step::Remember { genesis, lost: Some(lost) };
     Plan { step: Some(step), ..waiting("Recording the next incarnation.") }
 }
 
-/// The member that starts an empty log: one that has no entries and whose genesis satisfies `may`.
-pub(super) fn blank(facts: &Facts, may: impl Fn(&Option<Genesis>) -> bool) -> Option<MemberId> {
-    let fit = facts.pods.iter().filter(|pod| !pod.ending && pod.place.is_some());
-    let blank = |answer: &&Member| answer.last.is_none() && may(&answer.genesis);
-    let blank = |pod: &Pod| pod.answer.as_ref().filter(blank).map(|answer| answer.id);
-    fit.filter_map(|pod| Some((&pod.name, blank(pod)?))).min().map(|(_, id)| id)
+/// The member that starts an empty log: one that has no entries and whose genesis satisfies `accepts`.
+pub(super) fn blank_member(facts: &Facts, accepts: impl Fn(&Option<Genesis>) -> bool) -> Option<MemberId> {
+    let eligible = facts.pods.iter().filter(|pod| !pod.ending && pod.place.is_some());
+    let is_blank = |response: &&Member| response.last.is_none() && accepts(&response.genesis);
+    let blank_id = |pod: &Pod| pod.answer.as_ref().filter(is_blank).map(|response| response.id);
+    eligible.filter_map(|pod| Some((&pod.name, blank_id(pod)?))).min().map(|(_, id)| id)
 }
 
 /// Pods of a superseded epoch that should be reset to join the current one, which has a leader.
@@ -150,23 +154,24 @@ pub(super) fn blank(facts: &Facts, may: impl Fn(&Option<Genesis>) -> bool) -> Op
 /// The pod with the most of the old log keeps it until two current members have all inherited entries,
 /// provided that another pod can receive them first.
 pub(super) fn members_to_reset(view: &View<'_>, genesis: &Genesis) -> Vec<String> {
-    let survivors =
-        survivors(view.facts, genesis).filter(|one| genesis.descends_from(&one.genesis.incarnation));
-    let kept = most_up_to_date(survivors).map(|one| one.pod.name.as_str());
+    let survivors = survivors(view.facts, genesis)
+        .filter(|survivor| genesis.descends_from(&survivor.genesis.incarnation));
+    let kept = most_up_to_date(survivors).map(|survivor| survivor.pod.name.as_str());
     let end = ancestor::first(&genesis.ancestors);
     let has_all = |id: &&MemberId| view.matched(**id).is_some_and(|last| last + 1 >= end);
     let is_safe = end == 0 || view.membership.members.keys().filter(has_all).count() > 1;
     let belongs =
-        |answer: &Member| answer.genesis.as_ref().is_none_or(|own| belongs(genesis, &own.incarnation));
-    let may_come = |pod: &&Pod| {
+        |response: &Member| response.genesis.as_ref().is_none_or(|own| belongs(genesis, &own.incarnation));
+    let can_join = |pod: &&Pod| {
         let is_other = pod.name != view.pod.name && Some(pod.name.as_str()) != kept;
         is_other && pod.place.is_some() && !pod.ending && pod.answer.as_ref().is_some_and(belongs)
     };
-    let can_wait = view.facts.pods.iter().any(|pod| may_come(&pod));
-    let before =
-        |answer: &Member| answer.genesis.as_ref().is_some_and(|own| genesis.descends_from(&own.incarnation));
+    let can_wait = view.facts.pods.iter().any(|pod| can_join(&pod));
+    let is_superseded = |response: &Member| {
+        response.genesis.as_ref().is_some_and(|own| genesis.descends_from(&own.incarnation))
+    };
     let pods = view.facts.pods.iter().filter(|pod| pod.place.is_some());
-    pods.filter(|pod| pod.answer.as_ref().is_some_and(before))
+    pods.filter(|pod| pod.answer.as_ref().is_some_and(is_superseded))
         .filter(|pod| is_safe || !can_wait || Some(pod.name.as_str()) != kept)
         .map(|pod| pod.name.clone())
         .collect()
@@ -178,7 +183,7 @@ pub(super) fn recovery_warnings(facts: &Facts, genesis: &Genesis, plan: &Plan) -
     let is_lost = plan.problems.iter().any(|problem| problem.reason == "QuorumLost");
     let Some(named) = &facts.recover else { return alerts };
     if *named == genesis.incarnation && !is_lost && genesis.parent().is_none_or(|_| facts.asked) {
-        let then = match &plan.no_quorum {
+        let advice = match &plan.no_quorum {
             Some((_, why)) => format!("It has no effect until then. {why}"),
             None => "Remove the annotation, or the next loss will be accepted without review.".to_owned(),
         };
@@ -186,7 +191,7 @@ pub(super) fn recovery_warnings(facts: &Facts, genesis: &Genesis, plan: &Plan) -
             reason: "RecoverTooEarly",
             message: format!(
                 "The {} annotation names the current incarnation, which has not definitely lost its \
-                 quorum. {then}",
+                 quorum. {advice}",
                 labels::RECOVER
             ),
         });
@@ -207,7 +212,7 @@ pub(super) fn recovery_warnings(facts: &Facts, genesis: &Genesis, plan: &Plan) -
 
 fn recovered(genesis: &Genesis, Lost { from, known }: Lost) -> Alert {
     let parent = genesis.parent().map(|parent| parent.incarnation.to_string()).unwrap_or_default();
-    let what = match (from, known) {
+    let loss = match (from, known) {
         (Position(0), known) => format!("The entire log was lost (last known position: {known})."),
         (from, known) if known >= from => {
             format!("Positions {from} to {known}, the last known position, were lost.")
@@ -219,7 +224,7 @@ fn recovered(genesis: &Genesis, Lost { from, known }: Lost) -> Alert {
     Alert {
         reason: "Recovered",
         message: format!(
-            "The group continues as incarnation {} after incarnation {parent} lost its quorum. {what} This \
+            "The group continues as incarnation {} after incarnation {parent} lost its quorum. {loss} This \
              was accepted by the annotation {}={parent}.",
             genesis.incarnation,
             labels::RECOVER

@@ -14,34 +14,42 @@ use crate::backend::raft::view::{Health, quorum};
 /// voter keeps running until another returns, it is demoted, or its grace period ends. If no voter stays to
 /// order entries, all are released.
 ///
-/// `is_heard` is false for a member known to be unreachable, for example because its node is gone while its
+/// `is_reachable` is false for a member known to be unreachable, for example because its node is gone while its
 /// pod still exists.
-pub(super) fn let_go(
+pub(super) fn pods_to_release(
     facts: &Facts,
     voters: &[BTreeMap<MemberId, String>],
-    is_heard: impl Fn(MemberId) -> bool,
+    is_reachable: impl Fn(MemberId) -> bool,
 ) -> Vec<String> {
     let all: BTreeMap<MemberId, &str> =
         voters.iter().flatten().map(|(id, pod)| (*id, pod.as_str())).collect();
-    let is = |id: MemberId, health: &[Health]| health.contains(&facts.health(id, all[&id]));
-    let stays =
-        all.iter().any(|(id, pod)| is(*id, &[Health::Well, Health::Silent]) && facts.wanted.contains(*pod));
-    let goes = |id: &MemberId| {
-        let answers = facts.pods.iter().filter_map(|pod| pod.answer.as_ref());
-        answers.filter(|answer| answer.id == *id).any(|answer| answer.let_go == Some(true))
+    let has_health = |id: MemberId, health: &[Health]| health.contains(&facts.health(id, all[&id]));
+    let any_stays = all
+        .iter()
+        .any(|(id, pod)| has_health(*id, &[Health::Well, Health::Silent]) && facts.wanted.contains(*pod));
+    let is_released = |id: &MemberId| {
+        let responses = facts.pods.iter().filter_map(|pod| pod.answer.as_ref());
+        responses.filter(|response| response.id == *id).any(|response| response.let_go == Some(true))
     };
-    let there = all.keys().copied().filter(|id| is(*id, &[Health::Well, Health::Silent, Health::Leaving]));
+    let running =
+        all.keys().copied().filter(|id| has_health(*id, &[Health::Well, Health::Silent, Health::Leaving]));
     // A voter that leaves permanently does not count, because this same round may demote it.
-    let ends = |id: &MemberId| is(*id, &[Health::Leaving]) && !facts.returns(*id, all[id]);
-    let mut there: BTreeSet<MemberId> = there.filter(|id| !goes(id) && !ends(id)).collect();
-    let mut may_go = |pod: &&Pod| {
-        let waits = pod.answer.as_ref().filter(|answer| pod.ending && answer.let_go == Some(false));
-        let Some(id) = waits.map(|answer| answer.id).filter(|id| there.contains(id)) else { return false };
+    let leaves_permanently =
+        |id: &MemberId| has_health(*id, &[Health::Leaving]) && !facts.will_return(*id, all[id]);
+    let mut running: BTreeSet<MemberId> =
+        running.filter(|id| !is_released(id) && !leaves_permanently(id)).collect();
+    let mut try_release = |pod: &&Pod| {
+        let awaiting_release =
+            pod.answer.as_ref().filter(|response| pod.ending && response.let_go == Some(false));
+        let Some(id) = awaiting_release.map(|response| response.id).filter(|id| running.contains(id)) else {
+            return false;
+        };
         let is_needed = voters.iter().any(|set| {
-            let serves = |other: &&MemberId| **other != id && there.contains(other) && is_heard(**other);
-            set.keys().filter(serves).count() < quorum(set.len())
+            let is_available =
+                |other: &&MemberId| **other != id && running.contains(other) && is_reachable(**other);
+            set.keys().filter(is_available).count() < quorum(set.len())
         });
-        (!is_needed || !stays) && facts.returns(id, &pod.name) && there.remove(&id)
+        (!is_needed || !any_stays) && facts.will_return(id, &pod.name) && running.remove(&id)
     };
-    facts.pods.iter().filter(|pod| may_go(pod)).map(|pod| pod.name.clone()).collect()
+    facts.pods.iter().filter(|pod| try_release(pod)).map(|pod| pod.name.clone()).collect()
 }

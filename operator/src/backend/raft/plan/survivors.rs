@@ -6,7 +6,7 @@ use decree_wire::group::Genesis;
 use decree_wire::member::{LogId, Member};
 use decree_wire::position::Incarnation;
 
-use super::wait::none;
+use super::wait::no_quorum;
 use crate::backend::raft::facts::{Facts, Pod};
 use crate::backend::raft::step::{Plan, Step};
 use crate::backend::raft::view::Health;
@@ -14,17 +14,17 @@ use crate::backend::raft::view::Health;
 /// A member that holds part of the log, from this epoch or an earlier one.
 pub(super) struct Survivor<'a> {
     pub(super) pod: &'a Pod,
-    pub(super) answer: &'a Member,
+    pub(super) member: &'a Member,
     pub(super) genesis: &'a Genesis,
     pub(super) last: LogId,
 }
 
 /// Plans to hold the members that still participate in the old epoch. Returns `None` if all are held.
 pub(super) fn hold(facts: &Facts, genesis: &Genesis) -> Option<Plan> {
-    let free = |pod: &&Pod| pod.answer.as_ref().is_some_and(|answer| !answer.held);
-    let pods = facts.pods.iter().filter(free).filter_map(|pod| {
-        let own = pod.answer.as_ref()?.genesis.as_ref()?;
-        belongs(genesis, &own.incarnation).then(|| (pod.name.clone(), own.incarnation.clone()))
+    let is_participating = |pod: &&Pod| pod.answer.as_ref().is_some_and(|response| !response.held);
+    let pods = facts.pods.iter().filter(is_participating).filter_map(|pod| {
+        let reported = pod.answer.as_ref()?.genesis.as_ref()?;
+        belongs(genesis, &reported.incarnation).then(|| (pod.name.clone(), reported.incarnation.clone()))
     });
     let pods: Vec<(String, Incarnation)> = pods.collect();
     (!pods.is_empty())
@@ -34,10 +34,11 @@ pub(super) fn hold(facts: &Facts, genesis: &Genesis) -> Option<Plan> {
 /// All responding members that hold part of the log.
 pub(super) fn survivors<'a>(facts: &'a Facts, genesis: &Genesis) -> impl Iterator<Item = Survivor<'a>> {
     facts.pods.iter().filter_map(|pod| {
-        let answer = pod.answer.as_ref()?;
-        let own = answer.genesis.as_ref().filter(|own| belongs(genesis, &own.incarnation))?;
-        let last = LogId { term: answer.last_term.unwrap_or_default(), index: answer.last? };
-        Some(Survivor { pod, answer, genesis: own, last })
+        let response = pod.answer.as_ref()?;
+        let reported =
+            response.genesis.as_ref().filter(|reported| belongs(genesis, &reported.incarnation))?;
+        let last = LogId { term: response.last_term.unwrap_or_default(), index: response.last? };
+        Some(Survivor { pod, member: response, genesis: reported, last })
     })
 }
 
@@ -45,8 +46,8 @@ pub(super) fn survivors<'a>(facts: &'a Facts, genesis: &Genesis) -> impl Iterato
 /// index.
 pub(super) fn most_up_to_date<'a>(survivors: impl Iterator<Item = Survivor<'a>>) -> Option<Survivor<'a>> {
     survivors.max_by_key(|survivor| {
-        let stays = !survivor.pod.ending;
-        (epoch_depth(survivor), survivor.last, stays, Reverse(survivor.answer.id))
+        let is_staying = !survivor.pod.ending;
+        (epoch_depth(survivor), survivor.last, is_staying, Reverse(survivor.member.id))
     })
 }
 
@@ -54,21 +55,21 @@ pub(super) fn most_up_to_date<'a>(survivors: impl Iterator<Item = Survivor<'a>>)
 /// only have entries from an earlier epoch.
 fn epoch_depth(survivor: &Survivor<'_>) -> usize {
     let at = survivor.genesis.position(survivor.last.index);
-    let before = survivor.genesis.ancestors.iter();
-    before.take_while(|ancestor| ancestor.fork.is_none_or(|fork| fork < at)).count()
+    let ancestors = survivor.genesis.ancestors.iter();
+    ancestors.take_while(|ancestor| ancestor.fork.is_none_or(|fork| fork < at)).count()
 }
 
 /// Describes an unreachable pod or volume that may hold more of the log than is known.
-pub(super) fn unknown(facts: &Facts) -> Option<String> {
-    let silent = |pod: &&Pod| pod.answer.is_none() && pod.begun;
-    let silent = facts.pods.iter().find(silent).map(|pod| format!("pod {}", pod.name));
-    let away = || {
-        let away = |pod: &str, id| facts.health(id, pod) == Health::Away;
-        let member = facts.remembered.iter().find(|member| away(&member.pod, member.id))?;
+pub(super) fn unreachable_copy(facts: &Facts) -> Option<String> {
+    let is_silent = |pod: &&Pod| pod.answer.is_none() && pod.begun;
+    let silent = facts.pods.iter().find(is_silent).map(|pod| format!("pod {}", pod.name));
+    let unavailable_volume = || {
+        let is_unavailable = |pod: &str, id| facts.health(id, pod) == Health::Away;
+        let member = facts.remembered.iter().find(|member| is_unavailable(&member.pod, member.id))?;
         let claim = member.claim.as_deref().map(|claim| format!(" {claim}")).unwrap_or_default();
         Some(format!("volume{claim} of pod {}", member.pod))
     };
-    silent.or_else(away)
+    silent.or_else(unavailable_volume)
 }
 
 /// Whether `incarnation` is this epoch or one of its ancestors.
@@ -77,6 +78,6 @@ pub(super) fn belongs(genesis: &Genesis, incarnation: &Incarnation) -> bool {
 }
 
 /// A plan that reports recovery in progress.
-pub(super) fn waiting(what: &'static str) -> Plan {
-    Plan { waiting: Some(what), ..none("Recovering", what) }
+pub(super) fn waiting(message: &'static str) -> Plan {
+    Plan { waiting: Some(message), ..no_quorum("Recovering", message) }
 }

@@ -34,7 +34,7 @@ fn genesis(incarnation: &str) -> Genesis {
 fn blank(id: u64) -> Pod {
     let name = format!("opa-{id}");
     let place = Place { pod: name.clone(), address: format!("10.0.0.{id}:7073"), zone: format!("node-{id}") };
-    let answer = Member {
+    let response = Member {
         level: 1,
         id: MemberId(id),
         pod: name.clone(),
@@ -61,7 +61,7 @@ fn blank(id: u64) -> Pod {
         elder: true,
         open: false,
         claim: None,
-        answer: Some(answer),
+        answer: Some(response),
     }
 }
 
@@ -104,12 +104,12 @@ pub(crate) fn group(voters: &[u64], learners: &[u64]) -> Facts {
     let membership = Membership { at: SEEN, committed: true, voters: vec![voting], members };
     let mut facts = Facts { genesis: Some(genesis("one")), ..facts(pods) };
     for (pod, id) in facts.pods.iter_mut().zip(all()) {
-        let answer = pod.answer.as_mut().unwrap();
-        answer.genesis = Some(genesis("one"));
-        answer.role = if voters.contains(id) { Role::Follower } else { Role::Learner };
-        (answer.term, answer.last, answer.committed) = (2, Some(5000), Some(5000));
-        answer.last_term = Some(2);
-        answer.membership = Some(membership.clone());
+        let response = pod.answer.as_mut().unwrap();
+        response.genesis = Some(genesis("one"));
+        response.role = if voters.contains(id) { Role::Follower } else { Role::Learner };
+        (response.term, response.last, response.committed) = (2, Some(5000), Some(5000));
+        response.last_term = Some(2);
+        response.membership = Some(membership.clone());
     }
     let leader = facts.pods[0].answer.as_mut().unwrap();
     leader.role = Role::Leader;
@@ -128,7 +128,7 @@ impl Facts {
         self.pods.iter_mut().find(|pod| pod.name == format!("opa-{id}")).unwrap()
     }
 
-    fn gone(mut self, id: u64) -> Self {
+    fn without_pod(mut self, id: u64) -> Self {
         self.pods.retain(|pod| pod.name != format!("opa-{id}"));
         self
     }
@@ -139,15 +139,15 @@ impl Facts {
         leader.leads.as_mut().unwrap().others.get_mut(&MemberId(id)).unwrap()
     }
 
-    fn told(&mut self, membership: impl Fn(&mut Membership)) {
-        membership(self.pods[0].answer.as_mut().unwrap().membership.as_mut().unwrap());
+    fn update_membership(&mut self, change: impl Fn(&mut Membership)) {
+        change(self.pods[0].answer.as_mut().unwrap().membership.as_mut().unwrap());
     }
 }
 
 /// The plan's request to the leader, if any.
-fn order(plan: &Plan) -> Option<LeaderRequest> {
+fn leader_request(plan: &Plan) -> Option<LeaderRequest> {
     match plan.step.clone() {
-        Some(Step::Lead { order, .. }) => Some(order),
+        Some(Step::Lead { order: request, .. }) => Some(request),
         _ => None,
     }
 }
@@ -156,11 +156,11 @@ fn promote(id: u64, instead_of: Option<u64>) -> Option<LeaderRequest> {
     Some(LeaderRequest::Promote { seen: SEEN, id: MemberId(id), instead_of: instead_of.map(MemberId) })
 }
 
-fn remove(id: u64, stays: bool) -> Option<LeaderRequest> {
-    Some(LeaderRequest::Remove { seen: SEEN, id: MemberId(id), stays })
+fn remove(id: u64, as_learner: bool) -> Option<LeaderRequest> {
+    Some(LeaderRequest::Remove { seen: SEEN, id: MemberId(id), stays: as_learner })
 }
 
-fn remember(genesis: Genesis) -> Option<Step> {
+fn record_step(genesis: Genesis) -> Option<Step> {
     Some(Step::Remember { genesis, lost: None })
 }
 
@@ -173,86 +173,96 @@ fn reasons(plan: &Plan) -> Vec<&'static str> {
 }
 
 #[test]
-fn a_group_begins_with_one_member_and_its_genesis_comes_first() {
+fn a_new_group_stores_its_genesis_before_the_first_member_starts() {
     let mut facts = facts(vec![blank(2), blank(1)]);
-    let Some(Step::Remember { genesis, .. }) = plan(&facts).step else { panic!("nothing is remembered") };
+    let Some(Step::Remember { genesis, .. }) = plan(&facts).step else { panic!("no genesis is recorded") };
     assert_eq!((genesis.incarnation.0.as_str(), genesis.first), ("fresh", MemberId(1)));
     facts.genesis = Some(genesis.clone());
     facts.fresh = Incarnation("fresher".into());
-    let begun = plan(&facts).step;
-    let Some(Step::Initialize { pod, genesis: with, .. }) = &begun else { panic!("{begun:?}") };
-    assert_eq!((pod.as_str(), with), ("opa-1", &genesis));
+    let initialize = plan(&facts).step;
+    let Some(Step::Initialize { pod, genesis: planned_genesis, .. }) = &initialize else {
+        panic!("{initialize:?}")
+    };
+    assert_eq!((pod.as_str(), planned_genesis), ("opa-1", &genesis));
     // The request was sent, but the operator crashed before it saw the result.
     facts.member(1).genesis = Some(genesis);
-    assert_eq!(plan(&facts).step, begun);
+    assert_eq!(plan(&facts).step, initialize);
 }
 
 #[test]
-fn nothing_begins_while_a_pod_may_know_more() {
+fn no_group_starts_while_an_unresponsive_pod_may_hold_an_earlier_log() {
     let mut facts = facts(vec![blank(1), blank(2)]);
     facts.pods[1].answer = None;
     assert_eq!((plan(&facts).step, plan(&facts).waiting.is_some()), (None, true));
     (facts.pods[1].begun, facts.pods[1].claim) = (false, Some("state-opa-2".into()));
-    assert_eq!(plan(&facts).step, None, "its volume was there before the group, and it never ran on it");
+    assert_eq!(plan(&facts).step, None, "its volume predates the group, and its sidecar has not started");
     let (_, message) = plan(&facts).no_quorum.unwrap();
     assert!(message.contains("opa-2, on volume state-opa-2, may"), "{message}");
     facts.pods[1].elder = false;
-    assert!(plan(&facts).step.is_some(), "made after the group, it knows nothing of one before");
-    let none = plan(&Facts { pods: vec![], ..facts });
-    assert_eq!((none.step, none.no_quorum.unwrap().0), (None, "NoMembers"));
+    assert!(plan(&facts).step.is_some(), "a pod that is newer than the group holds no earlier log");
+    let no_quorum = plan(&Facts { pods: vec![], ..facts });
+    assert_eq!((no_quorum.step, no_quorum.no_quorum.unwrap().0), (None, "NoMembers"));
 }
 
 #[test]
-fn a_sidecar_that_the_operator_does_not_reach_is_named_with_its_port() {
-    let told = |elder, begun| {
-        let silent = Pod { answer: None, elder, begun, ..blank(1) };
+fn an_unreachable_sidecar_is_reported_with_its_port() {
+    let no_quorum = |predates_group, started| {
+        let silent = Pod { answer: None, elder: predates_group, begun: started, ..blank(1) };
         plan(&facts(vec![silent])).no_quorum.unwrap()
     };
-    for (elder, reason) in [(true, "Beginning"), (false, "NoMembers")] {
-        let (is, message) = told(elder, true);
-        assert_eq!(is, reason);
+    for (predates_group, reason) in [(true, "Beginning"), (false, "NoMembers")] {
+        let (actual, message) = no_quorum(predates_group, true);
+        assert_eq!(actual, reason);
         assert!(message.contains("port 7073 of pod opa-1") && message.contains("NetworkPolicy"), "{message}");
-        assert!(!told(elder, false).1.contains("NetworkPolicy"), "it has not started yet");
+        assert!(
+            !no_quorum(predates_group, false).1.contains("NetworkPolicy"),
+            "the sidecar has not started yet"
+        );
     }
 }
 
 #[test]
-fn a_resource_that_was_made_again_reads_its_genesis_from_the_living() {
-    let again = Facts { genesis: None, ..group(&[1, 2, 3], &[]) };
-    assert_eq!(plan(&again).step, resume(genesis("one")));
-    let mut two = again;
+fn a_recreated_group_resumes_the_genesis_that_its_pods_report() {
+    let recreated = Facts { genesis: None, ..group(&[1, 2, 3], &[]) };
+    assert_eq!(plan(&recreated).step, resume(genesis("one")));
+    let mut two = recreated;
     two.member(2).genesis = Some(genesis("two"));
     assert_eq!((plan(&two).step, reasons(&plan(&two))), (None, vec!["SeveralHistories"]));
 }
 
 #[test]
-fn there_is_no_second_history_where_one_was_lost() {
-    let mut gone = Facts { genesis: Some(genesis("one")), asked: true, ..facts(vec![blank(7), blank(8)]) };
-    let plan_ = plan(&gone);
-    assert_eq!((plan_.step.clone(), reasons(&plan_)), (None, vec!["QuorumLost"]));
-    gone.pods[0].answer = None;
-    assert_eq!(reasons(&plan(&gone)), Vec::<&str>::new(), "one that does not answer may be it");
-}
-
-#[test]
-fn a_genesis_that_nobody_was_asked_to_begin_with_gives_way_to_another() {
-    let mut gone = Facts { genesis: Some(genesis("one")), ..facts(vec![blank(7), blank(8)]) };
-    let Some(Step::Remember { genesis: another, .. }) = plan(&gone).step else {
-        panic!("nothing is remembered")
-    };
-    assert_eq!((another.incarnation.0.as_str(), another.first), ("fresh", MemberId(7)));
-    gone.pods.push(Pod { ending: true, ..blank(1) });
-    assert_eq!(plan(&gone).step, remember(another), "its first member is going away");
-    gone.asked = true;
-    assert!(
-        matches!(plan(&gone).step, Some(Step::Initialize { pod, .. }) if pod == "opa-1"),
-        "it may have begun"
+fn no_second_log_starts_after_the_first_member_is_lost() {
+    let mut first_lost =
+        Facts { genesis: Some(genesis("one")), asked: true, ..facts(vec![blank(7), blank(8)]) };
+    let planned = plan(&first_lost);
+    assert_eq!((planned.step.clone(), reasons(&planned)), (None, vec!["QuorumLost"]));
+    first_lost.pods[0].answer = None;
+    assert_eq!(
+        reasons(&plan(&first_lost)),
+        Vec::<&str>::new(),
+        "the unresponsive pod may be the first member"
     );
 }
 
 #[test]
-fn a_majority_whose_disks_are_gone_is_told_and_what_is_left_too() {
-    let mut facts = group(&[1, 2, 3], &[]).gone(1).gone(2);
+fn a_genesis_that_no_member_was_asked_to_start_is_replaced() {
+    let mut first_lost = Facts { genesis: Some(genesis("one")), ..facts(vec![blank(7), blank(8)]) };
+    let Some(Step::Remember { genesis: another, .. }) = plan(&first_lost).step else {
+        panic!("no genesis is recorded")
+    };
+    assert_eq!((another.incarnation.0.as_str(), another.first), ("fresh", MemberId(7)));
+    first_lost.pods.push(Pod { ending: true, ..blank(1) });
+    assert_eq!(plan(&first_lost).step, record_step(another), "its first member is terminating");
+    first_lost.asked = true;
+    assert!(
+        matches!(plan(&first_lost).step, Some(Step::Initialize { pod, .. }) if pod == "opa-1"),
+        "the epoch may have started"
+    );
+}
+
+#[test]
+fn quorum_loss_is_reported_with_the_surviving_log_and_the_recover_command() {
+    let mut facts = group(&[1, 2, 3], &[]).without_pod(1).without_pod(2);
     facts.committed = Some(Position(4990));
     let lost = plan(&facts);
     assert_eq!((lost.step.clone(), reasons(&lost)), (None, vec!["QuorumLost"]));
@@ -266,94 +276,97 @@ fn a_majority_whose_disks_are_gone_is_told_and_what_is_left_too() {
     ] {
         assert!(message.contains(part), "{part} in {message}");
     }
-    let elects = plan(&group(&[1, 2, 3], &[]).gone(1));
-    assert_eq!((reasons(&elects), elects.no_quorum.unwrap().0), (vec![], "NoLeader"));
+    let electing = plan(&group(&[1, 2, 3], &[]).without_pod(1));
+    assert_eq!((reasons(&electing), electing.no_quorum.unwrap().0), (vec![], "NoLeader"));
 }
 
 #[test]
-fn a_voter_that_nobody_hears_keeps_no_new_pod_waiting() {
+fn a_voter_that_the_leader_cannot_reach_is_replaced_by_a_learner() {
     let mut facts = group(&[1, 2, 3], &[4, 5]);
     facts.pod(3).answer = None;
-    assert_eq!((plan(&facts).step, plan(&facts).opens.len()), (None, 4), "its leader hears it");
+    assert_eq!((plan(&facts).step, plan(&facts).opens.len()), (None, 4), "the leader can reach it");
     facts.other(3).seen_ms = Some(60_000);
-    assert_eq!((order(&plan(&facts)), plan(&facts).opens), (promote(4, Some(3)), vec![]));
+    assert_eq!((leader_request(&plan(&facts)), plan(&facts).opens), (promote(4, Some(3)), vec![]));
 }
 
 #[test]
-fn one_change_at_a_time_and_what_was_begun_is_finished() {
+fn an_uncommitted_or_joint_change_completes_before_the_next_one() {
     let mut facts = group(&[1, 2], &[3]);
-    facts.told(|membership| membership.committed = false);
+    facts.update_membership(|membership| membership.committed = false);
     assert_eq!((plan(&facts).step, plan(&facts).waiting.is_some()), (None, true));
-    facts.told(|membership| {
+    facts.update_membership(|membership| {
         membership.committed = true;
         membership.voters = vec![vec![MemberId(1), MemberId(2)], vec![MemberId(1), MemberId(2), MemberId(3)]];
     });
-    assert_eq!(order(&plan(&facts)), Some(LeaderRequest::Settle { seen: SEEN }));
+    assert_eq!(leader_request(&plan(&facts)), Some(LeaderRequest::Settle { seen: SEEN }));
 }
 
 #[test]
-fn a_pod_is_told_then_learns_and_votes_when_it_has_caught_up() {
+fn a_new_pod_joins_as_a_learner_and_is_promoted_once_caught_up() {
     let mut facts = group(&[1, 2], &[]);
     facts.pods.push(blank(3));
-    assert_eq!((plan(&facts).joins, order(&plan(&facts))), (vec!["opa-3".to_owned()], None));
+    assert_eq!((plan(&facts).joins, leader_request(&plan(&facts))), (vec!["opa-3".to_owned()], None));
     facts.member(3).genesis = Some(genesis("one"));
-    assert!(matches!(order(&plan(&facts)), Some(LeaderRequest::Learner { id: MemberId(3), seen: SEEN, .. })));
+    assert!(matches!(
+        leader_request(&plan(&facts)),
+        Some(LeaderRequest::Learner { id: MemberId(3), seen: SEEN, .. })
+    ));
     let mut facts = group(&[1, 2], &[3]);
     facts.other(3).matched = Some(100);
     let behind = plan(&facts);
-    assert_eq!((order(&behind), behind.waiting), (None, Some("Waiting for learners to catch up.")));
+    assert_eq!((leader_request(&behind), behind.waiting), (None, Some("Waiting for learners to catch up.")));
     facts.other(3).matched = Some(4100);
-    assert_eq!(order(&plan(&facts)), promote(3, None));
+    assert_eq!(leader_request(&plan(&facts)), promote(3, None));
     facts.other(3).seen_ms = Some(10_000);
-    assert_eq!(order(&plan(&facts)), None, "the leader does not hear it");
+    assert_eq!(leader_request(&plan(&facts)), None, "the leader cannot reach it");
 }
 
 #[test]
-fn a_member_with_another_address_is_found_there() {
+fn a_changed_member_address_is_updated_in_the_membership() {
     let mut facts = group(&[1, 2, 3], &[]);
     let moved = Place { address: "10.9.9.9:7073".into(), ..facts.pod(2).place.clone().unwrap() };
     facts.pod(2).place = Some(moved.clone());
     assert_eq!(
-        order(&plan(&facts)),
+        leader_request(&plan(&facts)),
         Some(LeaderRequest::Learner { seen: SEEN, id: MemberId(2), place: moved })
     );
 }
 
 #[test]
-fn one_that_was_away_is_told_in_which_pod_its_leader_is_now() {
+fn an_unreachable_member_is_sent_the_leaders_new_pod() {
     let mut facts = group(&[1, 2, 3], &[]);
-    let there = facts.pod(1).place.clone().unwrap();
+    let current = facts.pod(1).place.clone().unwrap();
     let membership = facts.member(3).membership.as_mut().unwrap();
     membership.members.get_mut(&MemberId(1)).unwrap().pod = "before".into();
-    assert_eq!(plan(&facts).tells, [], "its leader hears it, and it gets the log");
+    assert_eq!(plan(&facts).tells, [], "a reachable member learns addresses from the log");
     facts.other(3).seen_ms = None;
-    let places = BTreeMap::from([(MemberId(1), there)]);
+    let places = BTreeMap::from([(MemberId(1), current)]);
     assert_eq!(plan(&facts).tells, [("opa-3".to_owned(), places.clone())]);
     facts.member(3).places = places;
-    assert_eq!(plan(&facts).tells, [], "it knows");
+    assert_eq!(plan(&facts).tells, [], "the member already has the addresses");
 }
 
 #[test]
-fn one_that_leaves_is_replaced_in_one_change_and_serves_until_then() {
+fn a_terminating_voter_keeps_voting_until_a_learner_replaces_it() {
     let mut facts = group(&[1, 2, 3], &[4]);
     facts.pod(3).ending = true;
-    assert_eq!(order(&plan(&facts)), promote(4, Some(3)));
+    assert_eq!(leader_request(&plan(&facts)), promote(4, Some(3)));
     facts.other(4).matched = Some(0);
-    assert_eq!(order(&plan(&facts)), None, "it serves while the other catches up");
+    assert_eq!(leader_request(&plan(&facts)), None, "it keeps voting while the learner catches up");
     let mut alone = group(&[1, 2, 3], &[]);
     alone.pod(3).ending = true;
-    assert_eq!(order(&plan(&alone)), remove(3, true), "nobody can take its place");
+    assert_eq!(leader_request(&plan(&alone)), remove(3, true), "there is no replacement");
     alone.pods.push(Pod { answer: None, begun: false, ..blank(5) });
-    assert_eq!(order(&plan(&alone)), None, "somebody may, soon");
+    assert_eq!(leader_request(&plan(&alone)), None, "a starting pod may replace it");
     alone.pod(2).ending = true;
-    assert_eq!(order(&plan(&alone)), remove(2, true), "one that stays could order nothing without them");
+    assert_eq!(leader_request(&plan(&alone)), remove(2, true), "the remaining voter would have no quorum");
     let mut first = group(&[1, 2, 3], &[]);
     (first.pod(1).ending, first.pod(2).ending) = (true, true);
     first.other(3).matched = Some(0);
-    assert_eq!(order(&plan(&first)), None, "who can't hand over yet stays, and so does the quorum");
+    assert_eq!(leader_request(&plan(&first)), None, "the leader stays until it has a transfer target");
     first.other(3).matched = Some(5000);
     first.voters = 1;
-    assert_eq!(order(&plan(&first)), Some(LeaderRequest::HandOver { to: MemberId(3) }));
+    assert_eq!(leader_request(&plan(&first)), Some(LeaderRequest::HandOver { to: MemberId(3) }));
     first
         .pod(1)
         .answer
@@ -366,113 +379,129 @@ fn one_that_leaves_is_replaced_in_one_change_and_serves_until_then() {
         .get_mut(&MemberId(3))
         .unwrap()
         .seen_ms = None;
-    assert_eq!(order(&plan(&first)), None);
+    assert_eq!(leader_request(&plan(&first)), None);
 }
 
 #[test]
-fn a_learner_that_leaves_gets_the_log_until_its_sidecar_ends() {
+fn a_terminating_learner_is_removed_only_after_its_sidecar_exits() {
     let mut facts = group(&[1, 2, 3], &[4]);
     facts.pod(4).ending = true;
-    assert_eq!(order(&plan(&facts)), None, "it serves its last clients");
+    assert_eq!(leader_request(&plan(&facts)), None, "it serves its last clients");
     facts.other(4).seen_ms = None;
-    assert_eq!(order(&plan(&facts)), None, "a new leader has not heard of it yet");
+    assert_eq!(leader_request(&plan(&facts)), None, "a new leader may not have reached it yet");
     facts.pod(4).answer = None;
-    assert_eq!(order(&plan(&facts)), remove(4, false));
+    assert_eq!(leader_request(&plan(&facts)), remove(4, false));
 }
 
 #[test]
-fn one_that_is_lost_no_longer_counts() {
-    assert_eq!(order(&plan(&group(&[1, 2, 3], &[4]).gone(3))), promote(4, Some(3)));
-    let facts = group(&[1, 2, 3], &[]).gone(3);
-    assert_eq!(order(&plan(&facts)), remove(3, false));
-    let mut alone = group(&[1, 2, 3], &[]).gone(3);
+fn a_lost_member_is_replaced_or_removed() {
+    assert_eq!(leader_request(&plan(&group(&[1, 2, 3], &[4]).without_pod(3))), promote(4, Some(3)));
+    let facts = group(&[1, 2, 3], &[]).without_pod(3);
+    assert_eq!(leader_request(&plan(&facts)), remove(3, false));
+    let mut alone = group(&[1, 2, 3], &[]).without_pod(3);
     alone.other(2).seen_ms = None;
-    assert_eq!(order(&plan(&alone)), None, "there is no quorum to agree");
-    assert_eq!(order(&plan(&group(&[1, 2, 3], &[4]).gone(4))), remove(4, false));
+    assert_eq!(leader_request(&plan(&alone)), None, "there is no quorum to commit the change");
+    assert_eq!(leader_request(&plan(&group(&[1, 2, 3], &[4]).without_pod(4))), remove(4, false));
     // A replacement pod with the same name has a different disk.
-    let mut again = group(&[1, 2, 3], &[]);
-    let next = again.member(3);
+    let mut recreated = group(&[1, 2, 3], &[]);
+    let next = recreated.member(3);
     (next.id, next.genesis) = (MemberId(9), None);
-    assert_eq!(plan(&again).joins, ["opa-3"]);
-    assert_eq!(order(&plan(&again)), remove(3, false), "and that waits for no answer");
-    again.member(9).genesis = Some(genesis("one"));
-    assert_eq!(order(&plan(&again)), remove(3, false));
-    again.pod(3).answer = None;
-    assert_eq!(order(&plan(&again)), None, "it may be the old one: nobody knows");
-    again.pod(3).begun = false;
-    assert_eq!(order(&plan(&again)), remove(3, false));
+    assert_eq!(plan(&recreated).joins, ["opa-3"]);
+    assert_eq!(
+        leader_request(&plan(&recreated)),
+        remove(3, false),
+        "the removal does not wait for the new member"
+    );
+    recreated.member(9).genesis = Some(genesis("one"));
+    assert_eq!(leader_request(&plan(&recreated)), remove(3, false));
+    recreated.pod(3).answer = None;
+    assert_eq!(leader_request(&plan(&recreated)), None, "the unresponsive pod may be the old member");
+    recreated.pod(3).begun = false;
+    assert_eq!(leader_request(&plan(&recreated)), remove(3, false));
 }
 
 #[test]
-fn a_leader_that_leaves_hands_over_first() {
+fn a_terminating_leader_transfers_leadership_first() {
     let mut facts = group(&[1, 2, 3], &[4]);
     facts.pod(1).ending = true;
     facts.other(2).matched = Some(4900);
-    assert_eq!(order(&plan(&facts)), Some(LeaderRequest::HandOver { to: MemberId(3) }));
+    assert_eq!(leader_request(&plan(&facts)), Some(LeaderRequest::HandOver { to: MemberId(3) }));
     let mut alone = group(&[1], &[4]);
     (alone.voters, alone.pod(1).ending) = (1, true);
-    assert_eq!(order(&plan(&alone)), promote(4, Some(1)));
+    assert_eq!(leader_request(&plan(&alone)), promote(4, Some(1)));
 }
 
 #[test]
-fn voters_are_as_many_as_wanted_and_on_nodes_of_their_own() {
+fn voters_match_the_desired_count_and_are_spread_across_nodes() {
     let mut fewer = group(&[1, 2, 3], &[]);
     fewer.voters = 1;
-    assert_eq!(order(&plan(&fewer)), remove(3, true));
-    let crowd = |facts: &mut Facts| {
+    assert_eq!(leader_request(&plan(&fewer)), remove(3, true));
+    let colocate = |facts: &mut Facts| {
         let zone = |place: &mut Place| place.zone = "node-1".into();
-        facts.told(|membership| zone(membership.members.get_mut(&MemberId(3)).unwrap()));
+        facts.update_membership(|membership| zone(membership.members.get_mut(&MemberId(3)).unwrap()));
         zone(facts.pod(3).place.as_mut().unwrap());
     };
-    let mut crowded = group(&[1, 2, 3], &[4]);
-    crowd(&mut crowded);
-    assert_eq!(order(&plan(&crowded)), promote(4, Some(3)));
-    let mut grows = group(&[1], &[3, 4]);
-    crowd(&mut grows);
-    assert_eq!(order(&plan(&grows)), promote(4, None), "on a node without a voter first");
-    let mut nowhere = group(&[1, 2, 3], &[]);
-    crowd(&mut nowhere);
-    assert_eq!(plan(&nowhere).step, None);
+    let mut colocated = group(&[1, 2, 3], &[4]);
+    colocate(&mut colocated);
+    assert_eq!(leader_request(&plan(&colocated)), promote(4, Some(3)));
+    let mut growing = group(&[1], &[3, 4]);
+    colocate(&mut growing);
+    assert_eq!(
+        leader_request(&plan(&growing)),
+        promote(4, None),
+        "a learner on a node without a voter is preferred"
+    );
+    let mut no_learner = group(&[1, 2, 3], &[]);
+    colocate(&mut no_learner);
+    assert_eq!(plan(&no_learner).step, None);
 }
 
 #[test]
 fn no_gate_opens_while_a_promotion_is_outstanding() {
     let mut rollout = group(&[1, 2, 3], &[4]);
-    assert_eq!(plan(&rollout).opens, ["opa-1", "opa-2", "opa-3", "opa-4"], "a learner is a successor");
+    assert_eq!(
+        plan(&rollout).opens,
+        ["opa-1", "opa-2", "opa-3", "opa-4"],
+        "a caught-up learner can replace a voter"
+    );
     rollout.pod(3).ending = true;
     assert_eq!(plan(&rollout).opens, Vec::<String>::new());
     rollout.other(4).matched = Some(0);
-    assert_eq!(plan(&rollout).opens, ["opa-1", "opa-2"], "one that is not ready yet holds up no other");
+    assert_eq!(plan(&rollout).opens, ["opa-1", "opa-2"], "a lagging learner blocks no other gate");
     let mut first = group(&[1], &[]);
-    assert_eq!(plan(&first).opens, ["opa-1"], "nor do pods that don't exist");
+    assert_eq!(plan(&first).opens, ["opa-1"], "missing pods block no gate");
     first.pod(1).open = true;
     assert_eq!(plan(&first).opens, Vec::<String>::new());
 }
 
 #[test]
-fn why_a_gate_is_closed_is_said_for_as_long_as_it_is() {
-    let why = |facts: &Facts| {
+fn each_closed_gate_has_a_reason() {
+    let closed_gates = |facts: &Facts| {
         let closed = plan(facts).closed.into_iter();
         closed.map(|(pod, (reason, _))| (pod, reason)).collect::<Vec<_>>()
     };
-    let of = |id: u64, reason| (format!("opa-{id}"), reason);
+    let gate = |id: u64, reason| (format!("opa-{id}"), reason);
     let mut facts = group(&[1, 2, 3], &[4, 5]);
-    assert_eq!(why(&facts), [], "all open now");
+    assert_eq!(closed_gates(&facts), [], "all gates open now");
     facts.pods.push(blank(6));
     facts.other(5).matched = Some(0);
-    assert_eq!(why(&facts), [of(5, "CatchingUp"), of(6, "Joining")]);
+    assert_eq!(closed_gates(&facts), [gate(5, "CatchingUp"), gate(6, "Joining")]);
     facts.pod(3).ending = true;
     facts.pod(1).open = true;
-    let waits = [of(2, "Promoting"), of(4, "Promoting"), of(5, "CatchingUp"), of(6, "Joining")];
-    assert_eq!(why(&facts), waits);
+    let expected = [gate(2, "Promoting"), gate(4, "Promoting"), gate(5, "CatchingUp"), gate(6, "Joining")];
+    assert_eq!(closed_gates(&facts), expected);
     facts.pod(2).answer = None;
-    let alone = facts.gone(1);
-    assert_eq!(why(&alone), [4, 5, 6].map(|id| of(id, "NoLeader")), "who does not answer may have been open");
+    let alone = facts.without_pod(1);
+    assert_eq!(
+        closed_gates(&alone),
+        [4, 5, 6].map(|id| gate(id, "NoLeader")),
+        "an unresponsive pod gets no reason"
+    );
 }
 
 #[test]
-fn whoever_was_deposed_is_not_asked() {
-    let mut facts = group(&[1, 2, 3], &[4]).gone(4);
+fn requests_go_to_the_newest_leader_only_while_it_has_a_quorum() {
+    let mut facts = group(&[1, 2, 3], &[4]).without_pod(4);
     let mut elected = facts.member(1).clone();
     (elected.id, elected.pod, elected.term) = (MemberId(2), "opa-2".into(), 3);
     *facts.member(2) = elected;
@@ -484,7 +513,7 @@ fn whoever_was_deposed_is_not_asked() {
 }
 
 #[test]
-fn a_stranger_stays_outside() {
+fn a_pod_with_a_foreign_log_is_excluded_with_a_warning() {
     let mut facts = group(&[1, 2, 3], &[]);
     facts.pods.push(blank(4));
     facts.member(4).genesis = Some(genesis("other"));
@@ -495,20 +524,20 @@ fn a_stranger_stays_outside() {
 }
 
 #[test]
-fn fewer_voters_than_wanted_are_told() {
+fn fewer_healthy_voters_than_desired_raises_a_warning() {
     let mut facts = group(&[1, 2], &[]);
-    let told = |facts: &Facts| plan(facts).alerts.iter().any(|alert| alert.reason == "BelowVoters");
-    assert!(told(&facts));
+    let warns = |facts: &Facts| plan(facts).alerts.iter().any(|alert| alert.reason == "BelowVoters");
+    assert!(warns(&facts));
     let mut busy = group(&[1, 2, 3], &[]);
     busy.pod(3).answer = None;
-    assert!(!told(&busy), "its leader hears it");
+    assert!(!warns(&busy), "the leader can reach it");
     facts.voters = 1;
-    assert!(!told(&facts));
-    assert!(!told(&group(&[1, 2, 3], &[])));
-    let mut kept = group(&[1, 2, 3], &[]);
-    kept.pods.iter_mut().for_each(|pod| pod.claim = Some(format!("state-{}", pod.name)));
+    assert!(!warns(&facts));
+    assert!(!warns(&group(&[1, 2, 3], &[])));
+    let mut on_volumes = group(&[1, 2, 3], &[]);
+    on_volumes.pods.iter_mut().for_each(|pod| pod.claim = Some(format!("state-{}", pod.name)));
     assert_eq!(
-        plan(&kept),
+        plan(&on_volumes),
         Plan { opens: vec!["opa-1".into(), "opa-2".into(), "opa-3".into()], ..Plan::default() }
     );
 }

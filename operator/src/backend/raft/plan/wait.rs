@@ -3,6 +3,6 @@
 use crate::backend::raft::step::Plan;
 
 /// A plan with no step that reports why nothing can be ordered.
-pub(super) fn none(reason: &'static str, message: impl Into<String>) -> Plan {
+pub(super) fn no_quorum(reason: &'static str, message: impl Into<String>) -> Plan {
     Plan { no_quorum: Some((reason, message.into())), ..Plan::default() }
 }

@@ -9,86 +9,97 @@ use super::world::{Agent, World};
 use crate::backend::raft::step::LeaderRequest;
 
 impl World {
-    pub(super) fn propose(&mut self, many: u64) {
+    pub(super) fn propose(&mut self, count: u64) {
         let Some(leader) = self.leader else { return };
-        self.head += many;
+        self.head += count;
         self.append(leader);
     }
 
     pub(super) fn append(&mut self, to: MemberId) {
-        if !self.agent(to).is_some_and(|(_, agent)| self.takes_part(agent)) {
+        if !self.agent(to).is_some_and(|(_, agent)| self.participates(agent)) {
             return;
         }
         let (head, membership) = (self.head, self.membership.clone());
         if let Some(agent) = self.pods.values_mut().find(|agent| agent.id == to) {
-            (agent.last, agent.knows) = (Some(head), membership);
+            (agent.last, agent.membership) = (Some(head), membership);
         }
-        self.agree();
+        self.commit();
     }
 
-    pub(super) fn advance(&mut self, of: u8) {
-        let Some(id) = self.name(of).and_then(|name| self.pods.get(&name)).map(|agent| agent.id) else {
+    pub(super) fn advance(&mut self, choice: u8) {
+        let Some(id) = self.name(choice).and_then(|name| self.pods.get(&name)).map(|agent| agent.id) else {
             return;
         };
         let member = self.membership.as_ref().is_some_and(|membership| membership.members.contains_key(&id));
-        if member && self.leader.is_some() && self.lives(id) && self.agent(id).unwrap().1.genesis.is_some() {
+        if member
+            && self.leader.is_some()
+            && self.is_reachable(id)
+            && self.agent(id).unwrap().1.genesis.is_some()
+        {
             self.append(id);
         }
     }
 
     /// Commits the entries, including membership changes, that a quorum of every voter set has.
-    pub(super) fn agree(&mut self) {
+    pub(super) fn commit(&mut self) {
         if self.leader.is_none() {
             return;
         }
-        let sets = self.sets();
-        let all = self.pods.values().filter(|agent| self.takes_part(agent));
+        let voter_sets = self.voter_sets();
+        let all = self.pods.values().filter(|agent| self.participates(agent));
         let held: BTreeSet<u64> = all.filter_map(|agent| agent.last).collect();
-        let certain = held.into_iter().rev().find(|at| self.each_set(&sets, |id| self.has(id) >= *at));
-        self.certain = self.certain.max(certain.unwrap_or(0));
-        let certain = self.certain;
+        let quorum_index = held
+            .into_iter()
+            .rev()
+            .find(|at| self.has_joint_quorum(&voter_sets, |id| self.last_index(id) >= *at));
+        self.commit_index = self.commit_index.max(quorum_index.unwrap_or(0));
+        let commit_index = self.commit_index;
         if let Some(membership) = &mut self.membership {
-            membership.committed |= membership.at.index <= certain;
+            membership.committed |= membership.at.index <= commit_index;
         }
         self.publish();
     }
 
     /// Publishes the committed entries, unless the epoch is fenced on the topic.
     pub(super) fn publish(&mut self) {
-        let life = self.begun.last().filter(|_| self.published && self.fenced != self.life).cloned();
-        self.topic = life.map(|life| (life, self.certain)).or(self.topic.take());
+        let epoch = self.epochs.last().filter(|_| self.published && self.fenced != self.epoch).cloned();
+        self.topic = epoch.map(|epoch| (epoch, self.commit_index)).or(self.topic.take());
     }
 
-    pub(super) fn elect(&mut self, of: u8) {
+    pub(super) fn elect(&mut self, choice: u8) {
         if self.leader.is_some() || self.membership.is_none() {
             return;
         }
-        if !self.wins(of) && self.undo() {
-            self.wins(of);
+        if !self.try_elect(choice) && self.revert_membership() {
+            self.try_elect(choice);
         }
     }
 
     /// Elects a candidate whose log is at least as up to date as a quorum's. Returns whether there was one.
-    pub(super) fn wins(&mut self, of: u8) -> bool {
-        let (sets, at) = (self.sets(), self.membership.as_ref().unwrap().at.index);
-        let votes = |voter: MemberId, id: MemberId| self.lives(voter) && self.has(voter) <= self.has(id);
-        let wins = |id: &MemberId| {
-            self.lives(*id) && self.has(*id) >= at && self.each_set(&sets, |voter| votes(voter, *id))
+    pub(super) fn try_elect(&mut self, choice: u8) -> bool {
+        let (voter_sets, at) = (self.voter_sets(), self.membership.as_ref().unwrap().at.index);
+        let grants_vote = |voter: MemberId, id: MemberId| {
+            self.is_reachable(voter) && self.last_index(voter) <= self.last_index(id)
         };
-        let candidates: Vec<MemberId> = sets.iter().flatten().copied().filter(wins).collect();
+        let can_win = |id: &MemberId| {
+            self.is_reachable(*id)
+                && self.last_index(*id) >= at
+                && self.has_joint_quorum(&voter_sets, |voter| grants_vote(voter, *id))
+        };
+        let candidates: Vec<MemberId> = voter_sets.iter().flatten().copied().filter(can_win).collect();
         if candidates.is_empty() {
             return false;
         }
-        let leader = candidates[usize::from(of) % candidates.len()];
-        let head = self.has(leader);
-        assert!(head >= self.certain, "an elected leader has all that is certain");
-        let life = self.life.clone();
-        let of = |agent: &&mut Agent| agent.is_of(life.as_ref()) && !agent.held;
+        let leader = candidates[usize::from(choice) % candidates.len()];
+        let head = self.last_index(leader);
+        assert!(head >= self.commit_index, "an elected leader has every committed entry");
+        let epoch = self.epoch.clone();
+        let in_epoch = |agent: &&mut Agent| agent.is_in_epoch(epoch.as_ref()) && !agent.held;
         for agent in self
             .pods
             .values_mut()
             .chain(self.disks.values_mut())
-            .filter(of)
+            .filter(in_epoch)
             .filter(|agent| agent.last > Some(head))
         {
             agent.last = Some(head);
@@ -99,21 +110,21 @@ impl World {
     }
 
     /// Reverts an uncommitted membership change that no electable member has.
-    pub(super) fn undo(&mut self) -> bool {
+    pub(super) fn revert_membership(&mut self) -> bool {
         let Some(undone) = self.membership.clone().filter(|membership| !membership.committed) else {
             return false;
         };
-        let before = self.before.clone();
-        let life = self.life.clone();
-        let of = |agent: &&mut Agent| agent.is_of(life.as_ref()) && !agent.held;
+        let before = self.previous_membership.clone();
+        let epoch = self.epoch.clone();
+        let in_epoch = |agent: &&mut Agent| agent.is_in_epoch(epoch.as_ref()) && !agent.held;
         for agent in self
             .pods
             .values_mut()
             .chain(self.disks.values_mut())
-            .filter(of)
+            .filter(in_epoch)
             .filter(|agent| agent.last >= Some(undone.at.index))
         {
-            (agent.last, agent.knows) = (Some(undone.at.index - 1), before.clone());
+            (agent.last, agent.membership) = (Some(undone.at.index - 1), before.clone());
         }
         self.membership = before;
         true
@@ -131,27 +142,33 @@ impl World {
         let members = [(id, place.clone())].into();
         let at = LogId { term: 1, index: 1 };
         (agent.genesis, agent.last) = (Some(genesis.clone()), Some(1));
-        self.begins(genesis);
+        self.start_epoch(genesis);
         self.membership = Some(Membership { at, committed: true, voters: vec![vec![id]], members });
-        (self.head, self.certain, self.term) = (1, 1, 1);
-        self.pods.get_mut(pod).unwrap().knows = self.membership.clone();
-        self.leader = Some(id).filter(|id| self.lives(*id));
+        (self.head, self.commit_index, self.term) = (1, 1, 1);
+        self.pods.get_mut(pod).unwrap().membership = self.membership.clone();
+        self.leader = Some(id).filter(|id| self.is_reachable(*id));
         self.publish();
     }
 
     /// Executes a request as a leader would: only against the expected membership, and one change at a time.
-    pub(super) fn lead(&mut self, pod: &str, order: &LeaderRequest, wanted: usize, joint: bool) -> bool {
+    pub(super) fn execute_request(
+        &mut self,
+        pod: &str,
+        request: &LeaderRequest,
+        wanted: usize,
+        joint: bool,
+    ) -> bool {
         let Some(leader) = self.leader.filter(|id| self.agent(*id).is_some_and(|(name, _)| name == pod))
         else {
             return false;
         };
-        let now = self.membership.clone().unwrap();
-        let (mut sets, mut members) = (now.voters.clone(), now.members.clone());
-        let last: BTreeSet<MemberId> = sets.last().unwrap().iter().copied().collect();
+        let current = self.membership.clone().unwrap();
+        let (mut voter_sets, mut members) = (current.voters.clone(), current.members.clone());
+        let last: BTreeSet<MemberId> = voter_sets.last().unwrap().iter().copied().collect();
         let mut after = last.clone();
-        let seen = match order {
+        let seen = match request {
             LeaderRequest::HandOver { to } => {
-                if !self.lives(*to) || !last.contains(to) {
+                if !self.is_reachable(*to) || !last.contains(to) {
                     return false;
                 }
                 self.leader = None;
@@ -161,7 +178,7 @@ impl World {
                 return true;
             }
             LeaderRequest::Settle { seen } => {
-                assert!(sets.len() > 1 || *seen != now.at, "there is something to settle");
+                assert!(voter_sets.len() > 1 || *seen != current.at, "Settle needs a joint configuration");
                 seen
             }
             LeaderRequest::Learner { seen, id, place } => {
@@ -170,55 +187,58 @@ impl World {
             }
             LeaderRequest::Promote { seen, id, instead_of } => {
                 assert!(
-                    now.at != *seen || members.contains_key(id) && !last.contains(id),
-                    "a learner is promoted"
+                    current.at != *seen || members.contains_key(id) && !last.contains(id),
+                    "only a learner can be promoted"
                 );
                 after.insert(*id);
                 after.retain(|voter| Some(*voter) != *instead_of);
                 seen
             }
-            LeaderRequest::Remove { seen, id, stays } => {
+            LeaderRequest::Remove { seen, id, stays: as_learner } => {
                 after.remove(id);
-                if !stays {
+                if !as_learner {
                     members.remove(id);
                 }
                 seen
             }
         };
-        if *seen != now.at
-            || !now.committed
-            || (sets.len() > 1 && !matches!(order, LeaderRequest::Settle { .. }))
+        if *seen != current.at
+            || !current.committed
+            || (voter_sets.len() > 1 && !matches!(request, LeaderRequest::Settle { .. }))
         {
             return false;
         }
-        let agrees = |world: &Self, sets: &[Vec<MemberId>]| world.each_set(sets, |id| world.lives(id));
+        let has_quorum = |world: &Self, voter_sets: &[Vec<MemberId>]| {
+            world.has_joint_quorum(voter_sets, |id| world.is_reachable(id))
+        };
         let changed = after != last;
-        sets = vec![after.iter().copied().collect()];
-        let both = [now.voters.clone(), sets.clone()].concat();
+        voter_sets = vec![after.iter().copied().collect()];
+        let both = [current.voters.clone(), voter_sets.clone()].concat();
         if changed {
             assert!(after.difference(&last).count() <= 1 && last.difference(&after).count() <= 1);
-            assert!(after.len() <= last.len().max(wanted), "never more voters than were wanted");
+            assert!(after.len() <= last.len().max(wanted), "the voter count must not exceed the desired one");
             assert!(!after.is_empty());
         }
-        let agreed = agrees(self, &both);
-        if changed && (joint || !agreed) {
+        let had_quorum = has_quorum(self, &both);
+        if changed && (joint || !had_quorum) {
             // The leader crashed mid-change or has no quorum. The joint configuration remains until it is
             // settled.
-            sets = both;
-            members.extend(now.members.clone());
+            voter_sets = both;
+            members.extend(current.members.clone());
         }
-        let others: Vec<MemberId> = now.members.keys().copied().filter(|id| self.lives(*id)).collect();
-        self.before = Some(now);
+        let others: Vec<MemberId> =
+            current.members.keys().copied().filter(|id| self.is_reachable(*id)).collect();
+        self.previous_membership = Some(current);
         self.head += 1;
         let at = LogId { term: self.term, index: self.head };
-        self.membership = Some(Membership { at, committed: false, voters: sets, members });
+        self.membership = Some(Membership { at, committed: false, voters: voter_sets, members });
         for id in others {
             self.append(id);
         }
         if !after.contains(&leader) && !joint {
             self.leader = None;
         }
-        self.agree();
-        agreed
+        self.commit();
+        had_quorum
     }
 }

@@ -21,74 +21,74 @@ pub(super) enum ModelEvent {
         name: u8,
     },
     Delete(u8),
-    Gone(u8),
-    Deaf(u8),
-    Cut(u8),
+    Remove(u8),
+    Unresponsive(u8),
+    Partition(u8),
     Heal(u8),
     Propose(u16),
     Advance(u8),
     Elect(u8),
-    Agree,
+    Commit,
     Voters(u8),
     /// Scales the StatefulSet.
     Scale(u8),
-    Look(bool),
+    Observe(bool),
     Act {
         operator: bool,
         joint: bool,
     },
     /// An administrator accepts the loss of the epoch in the status. The annotation is never removed.
-    Accept,
+    AcceptLoss,
     /// The ConsensusGroup is deleted and re-created.
-    Again,
+    RecreateGroup,
 }
 
 #[derive(Clone, Debug)]
 pub(super) struct Agent {
     pub(super) id: MemberId,
     pub(super) zone: u8,
-    pub(super) ending: bool,
-    pub(super) deaf: bool,
-    pub(super) cut: bool,
+    pub(super) terminating: bool,
+    pub(super) unresponsive: bool,
+    pub(super) partitioned: bool,
     pub(super) open: bool,
     pub(super) held: bool,
-    pub(super) let_go: bool,
+    pub(super) released: bool,
     pub(super) genesis: Option<Genesis>,
     pub(super) last: Option<u64>,
-    pub(super) knows: Option<Membership>,
+    pub(super) membership: Option<Membership>,
 }
 
 #[derive(Default)]
 pub(super) struct World {
     pub(super) voters: usize,
-    pub(super) drawn: u64,
-    pub(super) looked: u64,
+    pub(super) last_id: u64,
+    pub(super) observations: u64,
     pub(super) changes: u64,
     pub(super) status: Option<Genesis>,
     /// The accepted loss of the previous epoch.
     pub(super) lost: Option<Lost>,
     /// How many times the first member was asked to start.
-    pub(super) asked: u64,
+    pub(super) start_requests: u64,
     pub(super) version: u64,
-    pub(super) remembered: Vec<RecordedMember>,
-    pub(super) remembered_of: Option<Incarnation>,
+    pub(super) recorded: Vec<RecordedMember>,
+    pub(super) recorded_of: Option<Incarnation>,
     /// The recover annotation.
     pub(super) recover: Option<Incarnation>,
     /// The epoch that the following fields describe.
-    pub(super) life: Option<Incarnation>,
+    pub(super) epoch: Option<Incarnation>,
     pub(super) pods: BTreeMap<String, Agent>,
     /// The replica count of a StatefulSet with a volume per pod, or `None` if disks are ephemeral.
-    pub(super) set: Option<u8>,
+    pub(super) replicas: Option<u8>,
     /// The contents of the volumes whose pods do not exist.
     pub(super) disks: BTreeMap<String, Agent>,
-    pub(super) begun: Vec<Genesis>,
+    pub(super) epochs: Vec<Genesis>,
     pub(super) leader: Option<MemberId>,
     pub(super) term: u64,
     pub(super) membership: Option<Membership>,
     /// The previous, committed membership.
-    pub(super) before: Option<Membership>,
+    pub(super) previous_membership: Option<Membership>,
     pub(super) head: u64,
-    pub(super) certain: u64,
+    pub(super) commit_index: u64,
     /// Entries are acknowledged only after they are on the decisions topic.
     pub(super) published: bool,
     /// The last epoch that wrote to the topic, and its last index.
@@ -96,7 +96,7 @@ pub(super) struct World {
     /// The epoch that is fenced on the topic.
     pub(super) fenced: Option<Incarnation>,
     /// `status.genesis.ending`.
-    pub(super) ending: bool,
+    pub(super) epoch_ending: bool,
     /// The operators' cached survey of the fenced epoch.
     pub(super) surveyed: Option<(Incarnation, Surveyed)>,
     /// `status.committed` of a re-created group.
@@ -104,139 +104,150 @@ pub(super) struct World {
 }
 
 /// An operator's snapshot: the facts, the status version and the number of changes so far.
-pub(super) type Seen = (Facts, u64, u64);
+pub(super) type Observation = (Facts, u64, u64);
 
 impl World {
-    pub(super) fn name(&self, of: u8) -> Option<String> {
+    pub(super) fn name(&self, choice: u8) -> Option<String> {
         let names: Vec<_> = self.pods.keys().collect();
-        (!names.is_empty()).then(|| names[usize::from(of) % names.len()].clone())
+        (!names.is_empty()).then(|| names[usize::from(choice) % names.len()].clone())
     }
 
     pub(super) fn agent(&self, id: MemberId) -> Option<(&String, &Agent)> {
         self.pods.iter().find(|(_, agent)| agent.id == id)
     }
 
-    pub(super) fn lives(&self, id: MemberId) -> bool {
-        self.agent(id).is_some_and(|(_, agent)| !agent.cut && self.takes_part(agent))
+    pub(super) fn is_reachable(&self, id: MemberId) -> bool {
+        self.agent(id).is_some_and(|(_, agent)| !agent.partitioned && self.participates(agent))
     }
 
     /// Whether the agent participates in the current epoch.
-    pub(super) fn takes_part(&self, agent: &Agent) -> bool {
-        self.life.is_some() && !agent.held && agent.is_of(self.life.as_ref())
+    pub(super) fn participates(&self, agent: &Agent) -> bool {
+        self.epoch.is_some() && !agent.held && agent.is_in_epoch(self.epoch.as_ref())
     }
 
-    pub(super) fn sets(&self) -> Vec<Vec<MemberId>> {
+    pub(super) fn voter_sets(&self) -> Vec<Vec<MemberId>> {
         self.membership.as_ref().map(|membership| membership.voters.clone()).unwrap_or_default()
     }
 
-    pub(super) fn has(&self, id: MemberId) -> u64 {
-        let part = self.agent(id).filter(|(_, agent)| self.takes_part(agent));
+    pub(super) fn last_index(&self, id: MemberId) -> u64 {
+        let part = self.agent(id).filter(|(_, agent)| self.participates(agent));
         part.and_then(|(_, agent)| agent.last).unwrap_or(0)
     }
 
-    pub(super) fn each_set(&self, sets: &[Vec<MemberId>], of: impl Fn(MemberId) -> bool) -> bool {
-        sets.iter().all(|set| set.iter().filter(|id| of(**id)).count() >= quorum(set.len()))
+    pub(super) fn has_joint_quorum(
+        &self,
+        voter_sets: &[Vec<MemberId>],
+        predicate: impl Fn(MemberId) -> bool,
+    ) -> bool {
+        voter_sets.iter().all(|set| set.iter().filter(|id| predicate(**id)).count() >= quorum(set.len()))
     }
 
-    pub(super) fn happens(&mut self, what: ModelEvent) {
+    pub(super) fn apply_event(&mut self, event: ModelEvent) {
         let pods = self.pods.len();
-        match what {
+        match event {
             ModelEvent::Create { zone, name } if pods < 8 => self.create(zone, name),
-            ModelEvent::Delete(of) => self.of(of, |agent| agent.ending = true),
-            ModelEvent::Gone(of) => {
-                if let Some(name) = self.name(of) {
-                    self.gone(&name);
+            ModelEvent::Delete(choice) => self.update_agent(choice, |agent| agent.terminating = true),
+            ModelEvent::Remove(choice) => {
+                if let Some(name) = self.name(choice) {
+                    self.remove_pod(&name);
                 }
             }
-            ModelEvent::Deaf(of) => self.of(of, |agent| agent.deaf = true),
-            ModelEvent::Cut(of) => {
-                self.of(of, |agent| agent.cut = true);
-                self.leader = self.leader.filter(|leader| self.lives(*leader));
+            ModelEvent::Unresponsive(choice) => self.update_agent(choice, |agent| agent.unresponsive = true),
+            ModelEvent::Partition(choice) => {
+                self.update_agent(choice, |agent| agent.partitioned = true);
+                self.leader = self.leader.filter(|leader| self.is_reachable(*leader));
             }
-            ModelEvent::Heal(of) => self.of(of, |agent| (agent.deaf, agent.cut) = (false, false)),
-            ModelEvent::Propose(many) => self.propose(u64::from(many)),
-            ModelEvent::Advance(of) => self.advance(of),
-            ModelEvent::Elect(of) => self.elect(of),
-            ModelEvent::Agree => self.agree(),
-            ModelEvent::Accept => {
+            ModelEvent::Heal(choice) => {
+                self.update_agent(choice, |agent| (agent.unresponsive, agent.partitioned) = (false, false))
+            }
+            ModelEvent::Propose(count) => self.propose(u64::from(count)),
+            ModelEvent::Advance(choice) => self.advance(choice),
+            ModelEvent::Elect(choice) => self.elect(choice),
+            ModelEvent::Commit => self.commit(),
+            ModelEvent::AcceptLoss => {
                 self.recover = self.status.as_ref().map(|genesis| genesis.incarnation.clone());
             }
-            ModelEvent::Voters(of) => self.voters = [1, 3, 5][usize::from(of) % 3],
-            ModelEvent::Scale(of) if self.set.is_some() => self.scale(of % 6),
-            ModelEvent::Again if self.published && self.knows_no_life_before() => self.again(),
+            ModelEvent::Voters(choice) => self.voters = [1, 3, 5][usize::from(choice) % 3],
+            ModelEvent::Scale(choice) if self.replicas.is_some() => self.scale(choice % 6),
+            ModelEvent::RecreateGroup if self.published && self.all_in_latest_epoch() => {
+                self.recreate_group()
+            }
             ModelEvent::Create { .. }
             | ModelEvent::Scale(_)
-            | ModelEvent::Again
-            | ModelEvent::Look(_)
+            | ModelEvent::RecreateGroup
+            | ModelEvent::Observe(_)
             | ModelEvent::Act { .. } => return,
         }
         self.changes += 1;
     }
 
     /// Whether all pods are in the latest epoch. Otherwise an administrator would have to choose one.
-    fn knows_no_life_before(&self) -> bool {
+    fn all_in_latest_epoch(&self) -> bool {
         let mut known = self.pods.values().filter_map(|agent| agent.genesis.as_ref());
-        known.all(|known| self.begun.last().is_none_or(|last| last == known))
+        known.all(|known| self.epochs.last().is_none_or(|last| last == known))
     }
 
-    fn again(&mut self) {
-        (self.status, self.asked, self.version) = (None, 0, self.version + 1);
+    fn recreate_group(&mut self) {
+        (self.status, self.start_requests, self.version) = (None, 0, self.version + 1);
         (self.lost, self.recover, self.surveyed, self.committed) = (None, None, None, None);
-        (self.ending, self.remembered_of) = (false, None);
-        self.remembered.clear();
+        (self.epoch_ending, self.recorded_of) = (false, None);
+        self.recorded.clear();
     }
 
-    pub(super) fn of(&mut self, of: u8, change: impl Fn(&mut Agent)) {
-        if let Some(agent) = self.name(of).and_then(|name| self.pods.get_mut(&name)) {
+    pub(super) fn update_agent(&mut self, choice: u8, change: impl Fn(&mut Agent)) {
+        if let Some(agent) = self.name(choice).and_then(|name| self.pods.get_mut(&name)) {
             change(agent);
         }
     }
 
     pub(super) fn create(&mut self, zone: u8, name: u8) {
-        self.drawn += 1;
+        self.last_id += 1;
         // Some pods reuse an earlier name, as in a StatefulSet.
-        let name = match self.set {
+        let name = match self.replicas {
             Some(size) if name % 6 >= size => return,
             Some(_) => format!("set-{}", name % 6),
             None if name < 4 => format!("set-{name}"),
-            None => format!("pod-{}", self.drawn),
+            None => format!("pod-{}", self.last_id),
         };
         if let Some(disk) = self.disks.remove(&name) {
-            let (zone, ending, open, let_go) = (zone % 3, false, false, false);
-            self.pods.insert(name, Agent { zone, ending, open, let_go, deaf: false, cut: false, ..disk });
+            let (zone, terminating, open, released) = (zone % 3, false, false, false);
+            self.pods.insert(
+                name,
+                Agent { zone, terminating, open, released, unresponsive: false, partitioned: false, ..disk },
+            );
             return;
         }
         let agent = Agent {
-            id: MemberId(self.drawn),
+            id: MemberId(self.last_id),
             zone: zone % 3,
-            ending: false,
-            deaf: false,
-            cut: false,
+            terminating: false,
+            unresponsive: false,
+            partitioned: false,
             open: false,
             held: false,
-            let_go: false,
+            released: false,
             genesis: None,
             last: None,
-            knows: None,
+            membership: None,
         };
         self.pods.entry(name).or_insert(agent);
     }
 
-    pub(super) fn facts(&mut self) -> Seen {
-        self.looked += 1;
-        let waits = |pod: &&String| self.pods.get(*pod).is_none_or(|agent| agent.ending);
-        let members = || self.remembered.iter().map(|member| &member.pod);
-        let claims = members().filter(waits).filter_map(|pod| self.claim(pod)).collect();
+    pub(super) fn facts(&mut self) -> Observation {
+        self.observations += 1;
+        let is_unavailable = |pod: &&String| self.pods.get(*pod).is_none_or(|agent| agent.terminating);
+        let members = || self.recorded.iter().map(|member| &member.pod);
+        let claims = members().filter(is_unavailable).filter_map(|pod| self.claim(pod)).collect();
         let wanted = members().chain(self.pods.keys()).filter(|pod| self.wants(pod)).cloned().collect();
         let pods = self.pods.iter().map(|(name, agent)| Pod {
             name: name.clone(),
             place: Some(place(name, agent)),
-            ending: agent.ending,
+            ending: agent.terminating,
             begun: true,
             elder: true,
             open: agent.open,
             claim: self.claim(name),
-            answer: (!agent.deaf).then(|| self.answer(name, agent)),
+            answer: (!agent.unresponsive).then(|| self.member_state(name, agent)),
         });
         let facts = Facts {
             name: GroupName { namespace: "shop".into(), name: "policy".into() },
@@ -244,10 +255,10 @@ impl World {
             election_timeout: Duration::from_secs(1),
             durability: if self.published { Durability::Published } else { Durability::Quorum },
             genesis: self.status.clone(),
-            asked: self.asked > 0,
-            ending: self.ending,
-            remembered: self.remembered.clone(),
-            remembered_of: self.remembered_of.clone(),
+            asked: self.start_requests > 0,
+            ending: self.epoch_ending,
+            remembered: self.recorded.clone(),
+            remembered_of: self.recorded_of.clone(),
             claims,
             wanted,
             committed: self.committed,
@@ -262,40 +273,40 @@ impl World {
             unread: false,
             decisions: self.published.then(|| self.decisions()),
             pods: pods.collect(),
-            fresh: Incarnation(format!("history-{}", self.looked)),
+            fresh: Incarnation(format!("history-{}", self.observations)),
         };
         (facts, self.version, self.changes)
     }
 
     fn surveyed(&self) -> Option<Surveyed> {
-        let (of, surveyed) = self.surveyed.as_ref()?;
-        (self.status.as_ref()?.incarnation == *of).then_some(*surveyed)
+        let (epoch, surveyed) = self.surveyed.as_ref()?;
+        (self.status.as_ref()?.incarnation == *epoch).then_some(*surveyed)
     }
 
     fn decisions(&self) -> DecisionsTopic {
-        let found = self.topic.as_ref().map_or(Found::Nothing, |(life, last)| Found::Log {
-            genesis: Genesis { first: MemberId::NOBODY, ..life.clone() },
-            last: life.position(*last),
+        let found = self.topic.as_ref().map_or(Found::Nothing, |(epoch, last)| Found::Log {
+            genesis: Genesis { first: MemberId::NOBODY, ..epoch.clone() },
+            last: epoch.position(*last),
         });
         DecisionsTopic { topic: "d".into(), found: Some(found), due: false, why: None }
     }
 
-    pub(super) fn answer(&self, name: &str, agent: &Agent) -> Member {
-        let leads = self.leader == Some(agent.id);
-        let votes = |membership: &Membership| membership.voters.iter().flatten().any(|id| *id == agent.id);
-        let role = match &agent.knows {
-            _ if leads => Role::Leader,
+    pub(super) fn member_state(&self, name: &str, agent: &Agent) -> Member {
+        let is_leader = self.leader == Some(agent.id);
+        let is_voter = |membership: &Membership| membership.voters.iter().flatten().any(|id| *id == agent.id);
+        let role = match &agent.membership {
+            _ if is_leader => Role::Leader,
             None => Role::Outside,
-            Some(membership) if votes(membership) => Role::Follower,
+            Some(membership) if is_voter(membership) => Role::Follower,
             Some(membership) if membership.members.contains_key(&agent.id) => Role::Learner,
             Some(_) => Role::Outside,
         };
         let others = self.membership.iter().flat_map(|membership| membership.members.keys());
         let other = |id: &MemberId| Other {
-            matched: Some(self.has(*id)),
-            seen_ms: Some(if self.lives(*id) { 10 } else { 60_000 }),
+            matched: Some(self.last_index(*id)),
+            seen_ms: Some(if self.is_reachable(*id) { 10 } else { 60_000 }),
         };
-        let quorum = self.each_set(&self.sets(), |id| self.lives(id));
+        let quorum = self.has_joint_quorum(&self.voter_sets(), |id| self.is_reachable(id));
         Member {
             level: 1,
             id: agent.id,
@@ -308,12 +319,12 @@ impl World {
             last_term: agent.last.map(|_| 1),
             held: agent.held,
             restores: None,
-            let_go: Some(agent.let_go),
+            let_go: Some(agent.released),
             timings: None,
             places: BTreeMap::new(),
-            committed: agent.last.map(|last| last.min(self.certain)),
-            membership: if leads { self.membership.clone() } else { agent.knows.clone() },
-            leads: leads.then(|| Leads {
+            committed: agent.last.map(|last| last.min(self.commit_index)),
+            membership: if is_leader { self.membership.clone() } else { agent.membership.clone() },
+            leads: is_leader.then(|| Leads {
                 quorum_seen_ms: Some(if quorum { 10 } else { 60_000 }),
                 others: others.map(|id| (*id, other(id))).collect(),
             }),
@@ -321,7 +332,7 @@ impl World {
     }
 
     /// Executes the plan for a snapshot that may be stale.
-    pub(super) fn act(&mut self, (facts, version, changes): &Seen, joint: bool) -> Plan {
+    pub(super) fn act(&mut self, (facts, version, changes): &Observation, joint: bool) -> Plan {
         let plan = plan(facts);
         let fresh = *changes == self.changes && *version == self.version;
         for name in &plan.opens {
@@ -336,141 +347,153 @@ impl World {
         }
         for name in &plan.let_go {
             // A later pod with the same name must not be released.
-            if let Some(agent) = self.pods.get_mut(name).filter(|agent| agent.ending) {
-                agent.let_go = true;
+            if let Some(agent) = self.pods.get_mut(name).filter(|agent| agent.terminating) {
+                agent.released = true;
             }
         }
         for name in &plan.renews {
-            self.renew(name, facts.genesis.as_ref().unwrap());
+            self.reset_member(name, facts.genesis.as_ref().unwrap());
         }
         match &plan.step {
             None => return plan,
             Some(Step::Remember { genesis, lost }) => {
                 if *version == self.version {
-                    self.decide(genesis, *lost);
+                    self.record_genesis(genesis, *lost);
                 }
             }
             Some(Step::Hold { pods }) => {
-                for (name, of) in pods {
-                    self.hold(name, of);
+                for (name, epoch) in pods {
+                    self.hold(name, epoch);
                 }
             }
             Some(Step::Recover { pod, genesis, .. }) => {
                 if *version == self.version {
-                    (self.asked, self.version) = (self.asked + 1, self.version + 1);
+                    (self.start_requests, self.version) = (self.start_requests + 1, self.version + 1);
                     match self.pods.get(pod) {
                         Some(_) if joint => {}
                         Some(_) => self.recover(pod, genesis),
-                        None if self.asked == 1 => (self.asked, self.version) = (0, self.version + 1),
+                        None if self.start_requests == 1 => {
+                            (self.start_requests, self.version) = (0, self.version + 1)
+                        }
                         None => {}
                     }
                 }
             }
-            Some(step @ Step::Find { .. }) => panic!("{step:?}, and it is known what stands there"),
+            Some(step @ Step::Find { .. }) => {
+                panic!("{step:?} was planned although the topic's content is known")
+            }
             Some(Step::Resume { genesis, last }) => {
                 if *version == self.version {
                     let unknown = self.status.as_ref().is_some_and(|status| status.first == MemberId::NOBODY);
-                    assert!(self.asked == 0 || unknown, "a group that may have begun is another one");
-                    (self.status, self.asked, self.version) = (Some(genesis.clone()), 1, self.version + 1);
+                    assert!(
+                        self.start_requests == 0 || unknown,
+                        "an epoch that may have started must not be replaced"
+                    );
+                    (self.status, self.start_requests, self.version) =
+                        (Some(genesis.clone()), 1, self.version + 1);
                     self.committed = last.or(self.committed);
                 }
             }
             Some(Step::Survey { genesis, .. }) => {
-                assert!(self.published, "there is something to look at");
+                assert!(self.published, "only a publishing group surveys its topic");
                 if *version == self.version {
-                    (self.ending, self.version) = (true, self.version + 1);
+                    (self.epoch_ending, self.version) = (true, self.version + 1);
                     self.survey(genesis);
                 }
             }
             Some(Step::Restore { pod, genesis, .. }) => {
                 if *version == self.version {
-                    (self.asked, self.version) = (self.asked + 1, self.version + 1);
+                    (self.start_requests, self.version) = (self.start_requests + 1, self.version + 1);
                     match self.pods.get(pod) {
                         Some(_) if joint => {}
                         Some(_) => self.restore(pod, genesis),
-                        None if self.asked == 1 => (self.asked, self.version) = (0, self.version + 1),
+                        None if self.start_requests == 1 => {
+                            (self.start_requests, self.version) = (0, self.version + 1)
+                        }
                         None => {}
                     }
                 }
             }
             Some(Step::Initialize { pod, genesis, place }) => {
                 if *version == self.version {
-                    (self.asked, self.version) = (self.asked + 1, self.version + 1);
+                    (self.start_requests, self.version) = (self.start_requests + 1, self.version + 1);
                     match self.pods.get(pod) {
                         // The operator crashed before it sent the request.
                         Some(_) if joint => {}
                         Some(_) => self.initialize(pod, genesis, place),
                         // Neither this request nor an earlier one was sent.
-                        None if self.asked == 1 => (self.asked, self.version) = (0, self.version + 1),
+                        None if self.start_requests == 1 => {
+                            (self.start_requests, self.version) = (0, self.version + 1)
+                        }
                         None => {}
                     }
                 }
             }
-            Some(Step::Lead { pod, order }) => {
-                if let LeaderRequest::Remove { id, .. } = order {
-                    let loses = fresh && self.returns(*id);
-                    assert!(!loses, "{id} comes back with its disk, and loses its vote");
+            Some(Step::Lead { pod, order: request }) => {
+                if let LeaderRequest::Remove { id, .. } = request {
+                    let loses_vote = fresh && self.will_return(*id);
+                    assert!(!loses_vote, "{id} returns with its disk, but loses its vote");
                 }
-                let done = self.lead(pod, order, facts.voters, joint);
-                assert!(done || !fresh, "{order:?} was asked for and could not be done");
+                let done = self.execute_request(pod, request, facts.voters, joint);
+                assert!(done || !fresh, "{request:?} was planned but could not be executed");
             }
         }
         self.changes += 1;
         plan
     }
 
-    fn decide(&mut self, genesis: &Genesis, lost: Option<Lost>) {
+    fn record_genesis(&mut self, genesis: &Genesis, lost: Option<Lost>) {
         let ended = self.status.as_ref().is_some_and(|status| self.is_fenced(&status.incarnation));
         if lost.is_some() {
-            assert!(self.is_over() || ended, "a life that can go on is never replaced");
+            assert!(self.has_lost_quorum() || ended, "an epoch that can continue is never replaced");
         } else if !ended {
-            let known = self.begun.last().is_none_or(|last| last == genesis);
-            assert!(known, "a genesis that may have begun is never replaced");
-            assert_eq!(self.asked, 0);
+            let known = self.epochs.last().is_none_or(|last| last == genesis);
+            assert!(known, "a genesis that may have started is never replaced");
+            assert_eq!(self.start_requests, 0);
         }
-        (self.status, self.asked, self.version) = (Some(genesis.clone()), 0, self.version + 1);
-        (self.lost, self.ending) = (lost, false);
+        (self.status, self.start_requests, self.version) = (Some(genesis.clone()), 0, self.version + 1);
+        (self.lost, self.epoch_ending) = (lost, false);
     }
 
-    pub(super) fn remember(&mut self) {
+    pub(super) fn record_members(&mut self) {
         let Some(membership) = self.membership.as_ref().filter(|_| self.leader.is_some()) else { return };
-        let votes = |id: &MemberId| membership.voters.iter().flatten().any(|voter| voter == id);
+        let is_voter = |id: &MemberId| membership.voters.iter().flatten().any(|voter| voter == id);
         let members = membership.members.iter();
-        self.remembered = members
+        self.recorded = members
             .map(|(id, place)| RecordedMember {
                 id: *id,
                 pod: place.pod.clone(),
-                votes: votes(id),
+                votes: is_voter(id),
                 claim: self.claim(&place.pod),
             })
             .collect();
-        self.remembered_of = self.life.clone();
+        self.recorded_of = self.epoch.clone();
     }
 
     /// Clears all faults and runs the group and one operator until they converge.
-    pub(super) fn rests(&mut self) -> Plan {
+    pub(super) fn converge(&mut self) -> Plan {
         for agent in self.pods.values_mut() {
-            (agent.deaf, agent.cut) = (false, false);
+            (agent.unresponsive, agent.partitioned) = (false, false);
         }
         for name in self.pods.keys().cloned().collect::<Vec<_>>() {
-            if self.pods[&name].ending {
-                self.gone(&name);
+            if self.pods[&name].terminating {
+                self.remove_pod(&name);
             }
         }
-        self.return_all();
+        self.recreate_pods();
         // A leader without a quorum soon steps down.
-        let quorum = self.each_set(&self.sets(), |id| self.lives(id));
-        self.leader = self.leader.filter(|leader| quorum && self.lives(*leader));
+        let quorum = self.has_joint_quorum(&self.voter_sets(), |id| self.is_reachable(id));
+        self.leader = self.leader.filter(|leader| quorum && self.is_reachable(*leader));
         for _ in 0..200 {
             self.elect(0);
-            for of in 0..8 {
-                self.advance(of);
+            for choice in 0..8 {
+                self.advance(choice);
             }
-            let seen = self.facts();
-            let plan = self.act(&seen, false);
-            self.remember();
-            let rests = plan.opens.is_empty() && plan.joins.is_empty() && plan.renews.is_empty();
-            if plan.step.is_none() && rests {
+            let observation = self.facts();
+            let plan = self.act(&observation, false);
+            self.record_members();
+            let is_idle = plan.opens.is_empty() && plan.joins.is_empty() && plan.renews.is_empty();
+            if plan.step.is_none() && is_idle {
                 return plan;
             }
         }

@@ -38,8 +38,8 @@ fn a_sealed_archive_resumes_without_approval() {
     assert!(matches!(restoring.step, Some(Step::Restore { .. })), "{restoring:?}");
     assert!(restoring.problems[0].message.contains("from S3"), "{restoring:?}");
     // The first member is lost before it has consumed the seal.
-    let again = Facts { asked: true, pods: vec![blank(8)], ..decided };
-    assert_eq!(next_epoch(&again), Some((Some(6000), None)));
+    let replanned = Facts { asked: true, pods: vec![blank(8)], ..decided };
+    assert_eq!(next_epoch(&replanned), Some((Some(6000), None)));
 }
 
 #[test]
@@ -84,7 +84,7 @@ fn no_empty_log_starts_while_s3_cannot_be_read() {
 #[test]
 fn the_longer_of_the_archive_and_a_surviving_log_is_used() {
     for (survived, inherited) in [(5000, 6000), (7000, 7000)] {
-        let mut facts = accepted(group(&[1, 2, 3], &[]).gone(1).gone(3));
+        let mut facts = accepted(group(&[1, 2, 3], &[]).without_pod(1).without_pod(3));
         (facts.archive, facts.asked) = (Archive::Found(archived(false)), true);
         let survivor = facts.member(2);
         (survivor.held, survivor.last) = (true, Some(survived));

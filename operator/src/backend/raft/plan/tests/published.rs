@@ -13,14 +13,14 @@ const LAST: LogId = LogId { term: 2, index: 5000 };
 fn published(mut facts: Facts) -> Facts {
     let mut genesis = genesis("one");
     genesis.durability = Durability::Published;
-    for answer in facts.pods.iter_mut().filter_map(|pod| pod.answer.as_mut()) {
-        answer.genesis = answer.genesis.as_ref().map(|_| genesis.clone());
+    for response in facts.pods.iter_mut().filter_map(|pod| pod.answer.as_mut()) {
+        response.genesis = response.genesis.as_ref().map(|_| genesis.clone());
     }
     Facts { genesis: Some(genesis), asked: true, published_once: true, ..facts }
 }
 
 /// Three voters as recorded in the status.
-fn remembered() -> Vec<RecordedMember> {
+fn recorded_voters() -> Vec<RecordedMember> {
     let voter = |id| RecordedMember { id: MemberId(id), pod: format!("opa-{id}"), votes: true, claim: None };
     (1..=3).map(voter).collect()
 }
@@ -28,37 +28,42 @@ fn remembered() -> Vec<RecordedMember> {
 /// All three voters are gone, and new pods have replaced them.
 fn replaced() -> Facts {
     let facts = facts(vec![blank(8), blank(7)]);
-    published(Facts { remembered: remembered(), remembered_of: Some(Incarnation("one".into())), ..facts })
+    published(Facts {
+        remembered: recorded_voters(),
+        remembered_of: Some(Incarnation("one".into())),
+        ..facts
+    })
 }
 
 /// One of three voters survives and is held.
-fn left(term: u64, last: u64) -> Facts {
-    let mut facts = published(group(&[1, 2, 3], &[]).gone(1).gone(3));
+fn one_survivor(term: u64, last: u64) -> Facts {
+    let mut facts = published(group(&[1, 2, 3], &[]).without_pod(1).without_pod(3));
     facts.pods.push(blank(7));
-    let answer = facts.member(2);
-    (answer.held, answer.last_term, answer.last, answer.committed) = (true, Some(term), Some(last), None);
+    let response = facts.member(2);
+    (response.held, response.last_term, response.last, response.committed) =
+        (true, Some(term), Some(last), None);
     facts
 }
 
-fn surveyed(facts: &mut Facts, last: Option<LogId>, whole: bool) {
+fn set_survey(facts: &mut Facts, last: Option<LogId>, whole: bool) {
     facts.surveyed = Some(Surveyed { last, whole });
 }
 
 /// The genesis that the planner chooses without an accepted loss.
-fn decided(facts: &Facts) -> Genesis {
+fn next_genesis(facts: &Facts) -> Genesis {
     let plan = plan(facts);
     let Some(Step::Remember { genesis, lost: None }) = plan.step else { panic!("{plan:?}") };
-    assert_eq!(plan.problems[0].cure, Resolution::Time, "nobody has to do anything");
+    assert_eq!(plan.problems[0].cure, Resolution::Time, "no administrator needs to act");
     genesis
 }
 
 /// Stores the genesis in the status, with no member asked to start it yet.
-fn remember_it(facts: &mut Facts, genesis: &Genesis) {
+fn store_genesis(facts: &mut Facts, genesis: &Genesis) {
     (facts.genesis, facts.asked, facts.surveyed) = (Some(genesis.clone()), false, None);
     (facts.remembered_of, facts.fresh) = (Some(Incarnation("one".into())), Incarnation("fresher".into()));
 }
 
-fn is_asked_for(facts: &Facts) -> bool {
+fn needs_approval(facts: &Facts) -> bool {
     let plan = plan(facts);
     plan.step.is_none() && plan.problems[0].message.contains("decree.dev/recover=one")
 }
@@ -68,46 +73,52 @@ fn survey(pod: &str, facts: &Facts) -> Option<Step> {
 }
 
 #[test]
-fn a_voter_that_is_lost_while_another_takes_its_place_needs_no_person() {
+fn losing_a_voter_during_a_joint_configuration_recovers_automatically() {
     // The voters were changing from {1, 2} to {1, 3}. The status lists all three as voters.
-    let mut facts = published(Facts { remembered: remembered(), ..group(&[1, 2, 3], &[]) });
+    let mut facts = published(Facts { remembered: recorded_voters(), ..group(&[1, 2, 3], &[]) });
     let both = [[1, 2], [1, 3]].map(|set| set.map(MemberId).to_vec()).to_vec();
-    for answer in facts.pods.iter_mut().filter_map(|pod| pod.answer.as_mut()) {
-        answer.membership.as_mut().unwrap().voters = both.clone();
-        (answer.role, answer.leads) = (Role::Follower, None);
+    for response in facts.pods.iter_mut().filter_map(|pod| pod.answer.as_mut()) {
+        response.membership.as_mut().unwrap().voters = both.clone();
+        (response.role, response.leads) = (Role::Follower, None);
     }
-    let facts = facts.gone(2);
+    let facts = facts.without_pod(2);
     assert!(matches!(plan(&facts).step, Some(Step::Hold { .. })), "{:?}", plan(&facts));
 }
 
 #[test]
-fn a_group_whose_pods_are_all_gone_comes_back_with_what_was_published() {
+fn a_group_that_lost_all_pods_is_restored_from_the_decisions_topic() {
     let mut facts = replaced();
-    let plan_ = plan(&facts);
-    assert_eq!((plan_.step.clone(), reasons(&plan_)), (survey("opa-7", &facts), vec!["QuorumLost"]));
-    surveyed(&mut facts, Some(LAST), true);
-    let genesis = decided(&facts);
+    let planned = plan(&facts);
+    assert_eq!((planned.step.clone(), reasons(&planned)), (survey("opa-7", &facts), vec!["QuorumLost"]));
+    set_survey(&mut facts, Some(LAST), true);
+    let genesis = next_genesis(&facts);
     assert_eq!((genesis.first, genesis.parent().unwrap().fork), (MemberId(7), Some(Position(5000))));
     assert!(plan(&facts).problems[0].message.contains("No acknowledged entry is lost"));
-    remember_it(&mut facts, &genesis);
-    let restores = plan(&facts);
-    let is = |step: &Option<Step>| matches!(step, Some(Step::Restore { pod, genesis: with, .. }) if pod == "opa-7" && *with == genesis);
-    assert!(is(&restores.step) && reasons(&restores) == ["QuorumLost"], "{restores:?}");
+    store_genesis(&mut facts, &genesis);
+    let restoring = plan(&facts);
+    let is_restore = |step: &Option<Step>| match step {
+        Some(Step::Restore { pod, genesis: next, .. }) => pod == "opa-7" && *next == genesis,
+        _ => false,
+    };
+    assert!(is_restore(&restoring.step) && reasons(&restoring) == ["QuorumLost"], "{restoring:?}");
     facts.asked = true;
-    assert!(is(&plan(&facts).step), "nobody knows whether it was told");
+    assert!(is_restore(&plan(&facts).step), "the request may not have arrived");
     facts.member(7).restores = Some(genesis.incarnation.clone());
-    let waits = plan(&facts);
-    assert_eq!((waits.step.clone(), waits.waiting), (None, Some("Restoring the log from Kafka.")));
-    let mut led = group(&[7], &[]);
-    led.member(7).genesis = Some(genesis.clone());
-    led.pods.push(blank(8));
-    let led = plan(&Facts { genesis: Some(genesis), pods: led.pods, ..facts });
-    assert_eq!((reasons(&led), led.joins, led.alerts.len()), (vec![], vec!["opa-8".to_owned()], 1));
+    let waiting = plan(&facts);
+    assert_eq!((waiting.step.clone(), waiting.waiting), (None, Some("Restoring the log from Kafka.")));
+    let mut with_leader = group(&[7], &[]);
+    with_leader.member(7).genesis = Some(genesis.clone());
+    with_leader.pods.push(blank(8));
+    let with_leader = plan(&Facts { genesis: Some(genesis), pods: with_leader.pods, ..facts });
+    assert_eq!(
+        (reasons(&with_leader), with_leader.joins, with_leader.alerts.len()),
+        (vec![], vec!["opa-8".to_owned()], 1)
+    );
 }
 
 #[test]
-fn nobody_is_asked_before_the_old_life_ends_nor_without_a_pod() {
-    let mut facts = left(2, 5000);
+fn the_topic_is_surveyed_only_after_survivors_are_held_and_by_a_running_pod() {
+    let mut facts = one_survivor(2, 5000);
     facts.member(2).held = false;
     let pods = vec![("opa-2".to_owned(), Incarnation("one".into()))];
     assert_eq!(plan(&facts).step, Some(Step::Hold { pods }));
@@ -117,84 +128,88 @@ fn nobody_is_asked_before_the_old_life_ends_nor_without_a_pod() {
     assert_eq!(
         plan(&facts).step,
         survey("opa-2", &facts),
-        "what only others hold was acknowledged to nobody"
+        "entries that only unresponsive members hold were never acknowledged"
     );
     facts.pods.iter_mut().for_each(|pod| pod.ending = true);
-    let waits = plan(&facts);
+    let waiting = plan(&facts);
     assert_eq!(
-        (waits.step.clone(), waits.waiting, reasons(&waits)),
+        (waiting.step.clone(), waiting.waiting, reasons(&waiting)),
         (None, Some("Waiting for a pod to start the group."), vec!["QuorumLost"])
     );
 }
 
 #[test]
-fn one_that_has_all_that_was_published_leads_the_next_life_with_what_it_has_beyond() {
-    let mut facts = left(2, 6000);
-    surveyed(&mut facts, Some(LAST), true);
-    let genesis = decided(&facts);
+fn a_survivor_with_every_published_entry_starts_the_next_epoch_from_its_own_log() {
+    let mut facts = one_survivor(2, 6000);
+    set_survey(&mut facts, Some(LAST), true);
+    let genesis = next_genesis(&facts);
     assert_eq!((genesis.first, genesis.parent().unwrap().fork), (MemberId(2), Some(Position(6000))));
-    remember_it(&mut facts, &genesis);
+    store_genesis(&mut facts, &genesis);
     assert!(matches!(plan(&facts).step, Some(Step::Recover { pod, .. }) if pod == "opa-2"));
-    facts = left(3, 5001);
+    facts = one_survivor(3, 5001);
     facts.member(2).committed = Some(5000);
-    surveyed(&mut facts, Some(LAST), true);
-    assert_eq!(decided(&facts).first, MemberId(2), "all of it is certain there");
+    set_survey(&mut facts, Some(LAST), true);
+    assert_eq!(next_genesis(&facts).first, MemberId(2), "its commit index covers the last published entry");
     facts.pod(2).ending = true;
-    assert_eq!(decided(&facts).first, MemberId(7), "it is about to go");
+    assert_eq!(next_genesis(&facts).first, MemberId(7), "the survivor is terminating");
 }
 
 #[test]
-fn one_that_may_lack_something_published_does_not() {
+fn a_survivor_that_may_lack_published_entries_does_not_start_from_its_own_log() {
     for (term, last) in [(2, 4999), (1, 6000), (3, 6000)] {
-        let mut facts = left(term, last);
-        surveyed(&mut facts, Some(LAST), true);
-        let genesis = decided(&facts);
+        let mut facts = one_survivor(term, last);
+        set_survey(&mut facts, Some(LAST), true);
+        let genesis = next_genesis(&facts);
         let fork = genesis.parent().unwrap().fork;
         assert_eq!((genesis.first, fork), (MemberId(7), Some(Position(5000))), "{term} {last}");
-        facts = facts.gone(7);
-        let alone = decided(&facts);
+        facts = facts.without_pod(7);
+        let alone = next_genesis(&facts);
         assert_eq!((alone.first, alone.parent().unwrap().fork), (MemberId(2), fork));
-        remember_it(&mut facts, &alone);
+        store_genesis(&mut facts, &alone);
         assert!(matches!(plan(&facts).step, Some(Step::Restore { pod, .. }) if pod == "opa-2"));
     }
-    let mut other = left(1, 5000).gone(7);
-    surveyed(&mut other, Some(LAST), true);
-    let waits = plan(&other);
+    let mut other = one_survivor(1, 5000).without_pod(7);
+    set_survey(&mut other, Some(LAST), true);
+    let waiting = plan(&other);
     assert_eq!(
-        (waits.step, waits.waiting),
+        (waiting.step, waiting.waiting),
         (None, Some("Waiting for a pod to start the group.")),
-        "it would be taken for one that has all"
+        "its log would be mistaken for a complete one"
     );
 }
 
 #[test]
-fn a_topic_that_ends_long_before_what_was_heard_of_proves_nothing() {
+fn a_topic_that_ends_before_the_known_position_needs_an_accepted_loss() {
     let mut facts = Facts { heard: Some(Position(6000)), ..replaced() };
-    surveyed(&mut facts, Some(LAST), true);
-    let genesis = decided(&facts);
+    set_survey(&mut facts, Some(LAST), true);
+    let genesis = next_genesis(&facts);
     facts.dealt = Some(Position(6000));
-    assert!(is_asked_for(&facts), "what was dealt with had been published");
+    assert!(needs_approval(&facts), "processed entries must have been published");
     (facts.heard, facts.dealt) = (Some(Position(50_000)), None);
-    assert!(is_asked_for(&facts), "it was named a moment ago, and is not filled yet");
+    assert!(needs_approval(&facts), "a newly configured topic may not be backfilled yet");
     facts.recover = Some(Incarnation("one".into()));
     let accepted = plan(&facts);
     assert!(accepted.problems[0].message.contains("accepted by annotation"), "{accepted:?}");
     let Some(Step::Remember { genesis: short, lost: Some(lost) }) = accepted.step else {
         panic!("{accepted:?}")
     };
-    assert_eq!(short.parent().unwrap().fork, Some(Position(5000)), "it is more than what is left");
+    assert_eq!(short.parent().unwrap().fork, Some(Position(5000)), "the topic has more than any survivor");
     assert_eq!((lost.from, lost.known), (Position(5001), Position(50_000)));
-    remember_it(&mut facts, &genesis);
+    store_genesis(&mut facts, &genesis);
     (facts.heard, facts.asked, facts.recover) = (Some(genesis.position(5004)), true, None);
-    facts = facts.gone(7);
-    surveyed(&mut facts, Some(LAST), true);
-    assert_eq!(decided(&facts).ancestors[0].fork, Some(Position(5000)), "between two lives nothing stands");
-    surveyed(&mut facts, None, true);
-    assert_eq!(plan(&facts).step, None, "nothing on it is no proof of anything");
+    facts = facts.without_pod(7);
+    set_survey(&mut facts, Some(LAST), true);
+    assert_eq!(
+        next_genesis(&facts).ancestors[0].fork,
+        Some(Position(5000)),
+        "the gap between two epochs holds no entries"
+    );
+    set_survey(&mut facts, None, true);
+    assert_eq!(plan(&facts).step, None, "an empty topic proves nothing");
 }
 
 #[test]
-fn what_ends_never_goes_on_whoever_answers() {
+fn a_fenced_epoch_is_ended_even_if_all_members_respond() {
     let mut facts = published(group(&[1, 2, 3], &[]));
     assert!(!reasons(&plan(&facts)).contains(&"QuorumLost"));
     facts.ending = true;
@@ -206,85 +221,85 @@ fn what_ends_never_goes_on_whoever_answers() {
 }
 
 #[test]
-fn who_speaks_for_an_old_membership_ends_nothing() {
-    let mut facts = left(2, 6000);
-    let votes = |id| crate::backend::raft::facts::RecordedMember {
-        id: MemberId(id),
-        pod: format!("opa-{id}"),
-        votes: true,
-        claim: None,
-    };
-    facts.remembered = vec![votes(2), votes(4), votes(5)];
+fn an_outdated_membership_report_does_not_trigger_recovery() {
+    let mut facts = one_survivor(2, 6000);
+    let voter = |id| RecordedMember { id: MemberId(id), pod: format!("opa-{id}"), votes: true, claim: None };
+    facts.remembered = vec![voter(2), voter(4), voter(5)];
     facts.remembered_of = Some(Incarnation("one".into()));
     for id in [4, 5] {
         facts.pods.push(Pod { answer: None, begun: true, ..blank(id) });
     }
-    let waits = plan(&facts);
-    assert!(waits.step.is_none() && reasons(&waits).is_empty(), "{waits:?}");
+    let waiting = plan(&facts);
+    assert!(waiting.step.is_none() && reasons(&waiting).is_empty(), "{waiting:?}");
 }
 
 #[test]
-fn a_person_is_asked_where_the_topic_proves_nothing() {
+fn approval_is_required_if_the_topic_may_lack_acknowledged_entries() {
     let mut facts = replaced();
-    surveyed(&mut facts, Some(LAST), false);
-    assert!(is_asked_for(&facts) && plan(&facts).problems[0].message.contains("lacks the start or end"));
-    assert!(is_asked_for(&Facts { published_once: false, surveyed: None, ..replaced() }));
-    let mut quorum = Facts { published_once: true, ..group(&[1, 2, 3], &[]).gone(1).gone(2) };
-    assert!(is_asked_for(&quorum), "what was acknowledged may have been on disks only");
+    set_survey(&mut facts, Some(LAST), false);
+    assert!(needs_approval(&facts) && plan(&facts).problems[0].message.contains("lacks the start or end"));
+    assert!(needs_approval(&Facts { published_once: false, surveyed: None, ..replaced() }));
+    let mut quorum = Facts { published_once: true, ..group(&[1, 2, 3], &[]).without_pod(1).without_pod(2) };
+    assert!(needs_approval(&quorum), "acknowledged entries may have been only on disks");
     quorum.surveyed = Some(Surveyed { last: Some(LAST), whole: true });
-    assert!(is_asked_for(&quorum));
+    assert!(needs_approval(&quorum));
 }
 
 #[test]
-fn what_may_stand_there_several_times_is_said_to_be_no_log_before_and_after_the_loss() {
-    let warns = |facts: &Facts| plan(facts).alerts.into_iter().find(|alert| alert.reason == "LogEphemeral");
-    assert_eq!(warns(&replaced()), None);
+fn at_least_once_publishing_is_flagged_before_and_after_quorum_loss() {
+    let warning = |facts: &Facts| plan(facts).alerts.into_iter().find(|alert| alert.reason == "LogEphemeral");
+    assert_eq!(warning(&replaced()), None);
     let decisions = Some(DecisionsTopic { topic: "d".into(), found: None, due: false, why: None });
-    let often = Facts { published_once: false, decisions, ..replaced() };
-    assert!(warns(&often).unwrap().message.contains("spec.publish.guarantee"));
-    assert!(is_asked_for(&often));
-    let message = &plan(&often).problems[0].message;
+    let at_least_once = Facts { published_once: false, decisions, ..replaced() };
+    assert!(warning(&at_least_once).unwrap().message.contains("spec.publish.guarantee"));
+    assert!(needs_approval(&at_least_once));
+    let message = &plan(&at_least_once).problems[0].message;
     for part in ["to ExactlyOnce", "on topic d.", "with an empty log"] {
         assert!(message.contains(part), "{part} in {message}");
     }
 }
 
 #[test]
-fn what_is_accepted_is_lost_only_if_it_can_t_be_read() {
+fn an_accepted_loss_discards_entries_only_if_the_topic_is_unusable() {
     let accepted = |facts| Facts { recover: Some(Incarnation("one".into())), ..facts };
-    let gives_up = |facts: &Facts| matches!(plan(facts).step, Some(Step::Remember { lost: Some(_), .. }));
+    let discards_entries =
+        |facts: &Facts| matches!(plan(facts).step, Some(Step::Remember { lost: Some(_), .. }));
     let mut facts = accepted(replaced());
     assert_eq!(plan(&facts).step, survey("opa-7", &facts));
-    assert!(gives_up(&Facts { unread: true, ..facts.clone() }));
-    surveyed(&mut facts, Some(LAST), false);
-    assert!(gives_up(&facts));
-    surveyed(&mut facts, Some(LAST), true);
-    assert_eq!(decided(&facts).parent().unwrap().fork, Some(Position(5000)));
+    assert!(discards_entries(&Facts { unread: true, ..facts.clone() }));
+    set_survey(&mut facts, Some(LAST), false);
+    assert!(discards_entries(&facts));
+    set_survey(&mut facts, Some(LAST), true);
+    assert_eq!(next_genesis(&facts).parent().unwrap().fork, Some(Position(5000)));
     let unread = Facts { unread: true, ..replaced() };
-    assert_eq!(plan(&unread).step, survey("opa-7", &unread), "nobody has accepted anything");
+    assert_eq!(plan(&unread).step, survey("opa-7", &unread), "no loss was accepted");
 }
 
 #[test]
-fn when_the_first_is_gone_the_next_life_is_decided_again() {
+fn the_next_published_epoch_is_replanned_if_its_first_member_is_lost() {
     let mut facts = replaced();
-    surveyed(&mut facts, Some(LAST), true);
-    let genesis = decided(&facts);
-    remember_it(&mut facts, &genesis);
-    for asked in [false, true] {
-        let mut gone = Facts { asked, ..facts.clone().gone(7) };
-        assert_eq!(plan(&gone).step, survey("opa-8", &gone), "it may have published more");
-        surveyed(&mut gone, Some(LogId { term: 3, index: 5010 }), true);
-        let another = decided(&gone);
-        let forks: Vec<_> = another.ancestors.iter().map(|life| life.fork).collect();
+    set_survey(&mut facts, Some(LAST), true);
+    let genesis = next_genesis(&facts);
+    store_genesis(&mut facts, &genesis);
+    for requested in [false, true] {
+        let mut first_lost = Facts { asked: requested, ..facts.clone().without_pod(7) };
+        assert_eq!(
+            plan(&first_lost).step,
+            survey("opa-8", &first_lost),
+            "the lost member may have published more"
+        );
+        set_survey(&mut first_lost, Some(LogId { term: 3, index: 5010 }), true);
+        let another = next_genesis(&first_lost);
+        let forks: Vec<_> = another.ancestors.iter().map(|epoch| epoch.fork).collect();
         assert_eq!((another.first, forks[0]), (MemberId(8), Some(Position(5000))));
         assert_eq!(forks[1], Some(genesis.position(5010)));
-        surveyed(&mut gone, Some(LAST), true);
-        assert_eq!(decided(&gone).ancestors[1].fork, None);
-        surveyed(&mut gone, Some(LAST), false);
+        set_survey(&mut first_lost, Some(LAST), true);
+        assert_eq!(next_genesis(&first_lost).ancestors[1].fork, None);
+        set_survey(&mut first_lost, Some(LAST), false);
         assert_eq!(
-            (plan(&gone).step, reasons(&plan(&gone))),
+            (plan(&first_lost).step, reasons(&plan(&first_lost))),
             (None, vec!["QuorumLost"]),
-            "nobody accepted that"
+            "no loss was accepted"
         );
     }
 }

@@ -10,31 +10,31 @@ fn incarnation(name: &str) -> Incarnation {
     Incarnation(name.into())
 }
 
-/// A group of three voters, led by the first, of which only `of` survive. The loss is accepted.
-fn left(of: &[u64]) -> Facts {
-    let gone = (1..=3).filter(|id| !of.contains(id));
-    let facts = gone.fold(group(&[1, 2, 3], &[]), Facts::gone);
+/// A group of three voters, led by the first, of which only `ids` survive. The loss is accepted.
+fn with_survivors(ids: &[u64]) -> Facts {
+    let lost_ids = (1..=3).filter(|id| !ids.contains(id));
+    let facts = lost_ids.fold(group(&[1, 2, 3], &[]), Facts::without_pod);
     Facts { recover: Some(incarnation("one")), asked: true, ..facts }
 }
 
 /// Adds a surviving learner.
 fn with_learner(mut facts: Facts, id: u64) -> Facts {
-    let mut learner = group(&[1], &[id]).gone(1).pods;
-    learner.iter_mut().filter_map(|pod| pod.answer.as_mut()).for_each(|answer| answer.membership = None);
+    let mut learner = group(&[1], &[id]).without_pod(1).pods;
+    learner.iter_mut().filter_map(|pod| pod.answer.as_mut()).for_each(|response| response.membership = None);
     facts.pods.extend(learner);
     facts
 }
 
-fn has(facts: &mut Facts, id: u64, term: u64, last: u64) {
-    let answer = facts.member(id);
-    (answer.last_term, answer.last) = (Some(term), Some(last));
+fn set_last_entry(facts: &mut Facts, id: u64, term: u64, last: u64) {
+    let response = facts.member(id);
+    (response.last_term, response.last) = (Some(term), Some(last));
 }
 
 fn hold(facts: &mut Facts) {
-    facts.pods.iter_mut().filter_map(|pod| pod.answer.as_mut()).for_each(|answer| answer.held = true);
+    facts.pods.iter_mut().filter_map(|pod| pod.answer.as_mut()).for_each(|response| response.held = true);
 }
 
-fn remembered(facts: &mut Facts, claims: bool) {
+fn record_voters(facts: &mut Facts, claims: bool) {
     let claim = |id: u64| claims.then(|| format!("state-opa-{id}"));
     let member =
         |id| RecordedMember { id: MemberId(id), pod: format!("opa-{id}"), votes: true, claim: claim(id) };
@@ -47,29 +47,29 @@ fn alerts(plan: &Plan) -> Vec<&'static str> {
 }
 
 #[test]
-fn nothing_is_done_about_a_loss_that_nobody_has_accepted() {
+fn recovery_needs_both_quorum_loss_and_a_matching_annotation() {
     for named in [None, Some("other"), Some("")] {
-        let facts = Facts { recover: named.map(incarnation), ..left(&[3]) };
+        let facts = Facts { recover: named.map(incarnation), ..with_survivors(&[3]) };
         let plan = plan(&facts);
         assert_eq!((plan.step.clone(), reasons(&plan)), (None, vec!["QuorumLost"]), "{named:?}");
         assert_eq!(alerts(&plan).contains(&"RecoverUnknown"), named.is_some());
         assert!(plan.problems[0].message.contains("decree.dev/recover=one"), "{plan:?}");
     }
-    let well = Facts { recover: Some(incarnation("one")), ..group(&[1, 2, 3], &[]) };
-    assert_eq!((plan(&well).step, alerts(&plan(&well))), (None, vec!["RecoverTooEarly"]));
-    let elects = Facts { pods: left(&[2, 3]).pods, ..well };
-    assert_eq!((plan(&elects).step, reasons(&plan(&elects))), (None, vec![]));
+    let healthy = Facts { recover: Some(incarnation("one")), ..group(&[1, 2, 3], &[]) };
+    assert_eq!((plan(&healthy).step, alerts(&plan(&healthy))), (None, vec!["RecoverTooEarly"]));
+    let electing = Facts { pods: with_survivors(&[2, 3]).pods, ..healthy };
+    assert_eq!((plan(&electing).step, reasons(&plan(&electing))), (None, vec![]));
 }
 
 #[test]
-fn the_survivors_are_held_before_the_greatest_of_them_is_chosen() {
-    let mut facts = with_learner(left(&[2]), 4);
-    let life = incarnation("one");
-    let pods = vec![("opa-2".to_owned(), life.clone()), ("opa-4".to_owned(), life)];
+fn survivors_are_held_before_the_most_up_to_date_one_is_chosen() {
+    let mut facts = with_learner(with_survivors(&[2]), 4);
+    let epoch = incarnation("one");
+    let pods = vec![("opa-2".to_owned(), epoch.clone()), ("opa-4".to_owned(), epoch)];
     assert_eq!(plan(&facts).step, Some(Step::Hold { pods }));
     hold(&mut facts);
-    has(&mut facts, 2, 2, 6000);
-    has(&mut facts, 4, 3, 5500);
+    set_last_entry(&mut facts, 2, 2, 6000);
+    set_last_entry(&mut facts, 4, 3, 5500);
     (facts.committed, facts.heard) = (Some(Position(5400)), Some(Position(5600)));
     let step = plan(&facts).step;
     let Some(Step::Remember { genesis, lost }) = &step else { panic!("{step:?}") };
@@ -80,87 +80,99 @@ fn the_survivors_are_held_before_the_greatest_of_them_is_chosen() {
 }
 
 #[test]
-fn nobody_begins_while_one_that_does_not_answer_may_hold_more() {
-    let mut facts = left(&[2]);
+fn recovery_waits_for_an_unresponsive_member_that_may_hold_more_entries() {
+    let mut facts = with_survivors(&[2]);
     hold(&mut facts);
     facts.pods.push(Pod { answer: None, ..blank(9) });
-    let waits = plan(&facts);
-    assert_eq!((waits.step.clone(), waits.waiting.is_some()), (None, true));
+    let waiting = plan(&facts);
+    assert_eq!((waiting.step.clone(), waiting.waiting.is_some()), (None, true));
     facts.pod(9).begun = false;
-    assert!(matches!(plan(&facts).step, Some(Step::Remember { .. })), "there is nothing on its disk");
-    remembered(&mut facts, true);
+    assert!(
+        matches!(plan(&facts).step, Some(Step::Remember { .. })),
+        "a sidecar that never started has an empty disk"
+    );
+    record_voters(&mut facts, true);
     facts.claims = ["state-opa-1".to_owned()].into();
-    let away = plan(&facts);
-    assert_eq!((away.step.clone(), reasons(&away)), (None, vec![]), "its volume is there");
+    let unavailable = plan(&facts);
+    assert_eq!((unavailable.step.clone(), reasons(&unavailable)), (None, vec![]), "its volume still exists");
 }
 
 #[test]
-fn no_life_is_decided_with_a_log_that_is_going_away() {
-    let mut facts = with_learner(left(&[2]), 4);
+fn recovery_waits_while_the_most_up_to_date_survivor_is_terminating() {
+    let mut facts = with_learner(with_survivors(&[2]), 4);
     facts.pod(2).ending = true;
-    assert!(matches!(plan(&facts).step, Some(Step::Hold { .. })), "it need not be replaced to end");
+    assert!(matches!(plan(&facts).step, Some(Step::Hold { .. })), "a terminating survivor is held too");
     hold(&mut facts);
-    has(&mut facts, 2, 2, 6000);
-    let waits = plan(&facts);
-    assert_eq!((waits.step.clone(), waits.waiting.is_some()), (None, true), "{waits:?}");
-    assert!(waits.problems[0].message.contains("opa-2 holds the log up to position 6000"), "{waits:?}");
+    set_last_entry(&mut facts, 2, 2, 6000);
+    let waiting = plan(&facts);
+    assert_eq!((waiting.step.clone(), waiting.waiting.is_some()), (None, true), "{waiting:?}");
+    assert!(waiting.problems[0].message.contains("opa-2 holds the log up to position 6000"), "{waiting:?}");
     facts.pod(2).ending = false;
     let Some(Step::Remember { genesis, lost }) = plan(&facts).step else { panic!("{:?}", plan(&facts)) };
     (facts.genesis, facts.lost, facts.asked) = (Some(genesis), lost, false);
     facts.pod(2).ending = true;
-    assert_eq!(plan(&facts).step, None, "nor is it decided anew until it is gone");
-    let gone = plan(&facts.gone(2)).step;
+    assert_eq!(plan(&facts).step, None, "the epoch is not replanned until the pod is gone");
+    let lost_first = plan(&facts.without_pod(2)).step;
     assert!(
-        matches!(&gone, Some(Step::Remember { genesis, .. }) if genesis.first == MemberId(4)),
-        "{gone:?}"
+        matches!(&lost_first, Some(Step::Remember { genesis, .. }) if genesis.first == MemberId(4)),
+        "{lost_first:?}"
     );
 }
 
 #[test]
-fn the_first_of_the_next_life_is_told_and_another_takes_its_place_only_if_it_was_not() {
-    let mut facts = with_learner(left(&[2]), 4);
+fn the_first_member_of_the_next_epoch_is_replaced_only_if_it_was_never_asked_to_start() {
+    let mut facts = with_learner(with_survivors(&[2]), 4);
     hold(&mut facts);
-    has(&mut facts, 2, 2, 6000);
-    remembered(&mut facts, false);
+    set_last_entry(&mut facts, 2, 2, 6000);
+    record_voters(&mut facts, false);
     facts.remembered_of = Some(incarnation("one"));
-    let Some(Step::Remember { genesis, lost }) = plan(&facts).step else { panic!("nothing is decided") };
+    let Some(Step::Remember { genesis, lost }) = plan(&facts).step else { panic!("no genesis is recorded") };
     (facts.genesis, facts.lost, facts.asked) = (Some(genesis.clone()), lost, false);
     facts.fresh = incarnation("fresher");
-    let told = plan(&facts).step;
-    let is = |step: &Option<Step>| matches!(step, Some(Step::Recover { pod, genesis: with, .. }) if pod == "opa-2" && *with == genesis);
-    assert!(is(&told), "{told:?}");
-    assert_eq!(alerts(&plan(&facts)), ["Recovered"], "the annotation speaks of the life before");
-    let gone = facts.clone().gone(2);
-    let Some(Step::Remember { genesis: another, .. }) = plan(&gone).step else { panic!("{:?}", plan(&gone)) };
+    let step = plan(&facts).step;
+    let is_recover = |step: &Option<Step>| match step {
+        Some(Step::Recover { pod, genesis: next, .. }) => pod == "opa-2" && *next == genesis,
+        _ => false,
+    };
+    assert!(is_recover(&step), "{step:?}");
+    assert_eq!(alerts(&plan(&facts)), ["Recovered"], "the annotation names the previous epoch");
+    let lost_first = facts.clone().without_pod(2);
+    let Some(Step::Remember { genesis: another, .. }) = plan(&lost_first).step else {
+        panic!("{:?}", plan(&lost_first))
+    };
     assert_eq!((another.first, another.parent().unwrap().fork), (MemberId(4), None));
     assert_eq!(another.ancestors[0].fork, Some(Position(5000)));
-    let asked = Facts { asked: true, ..gone };
-    assert_eq!((plan(&asked).step, reasons(&plan(&asked))), (None, vec!["QuorumLost"]), "it may have begun");
-    let accepted = Facts { recover: Some(genesis.incarnation.clone()), ..asked };
+    let requested = Facts { asked: true, ..lost_first };
+    assert_eq!(
+        (plan(&requested).step, reasons(&plan(&requested))),
+        (None, vec!["QuorumLost"]),
+        "the epoch may have started"
+    );
+    let accepted = Facts { recover: Some(genesis.incarnation.clone()), ..requested };
     assert!(
         matches!(plan(&accepted).step, Some(Step::Remember { genesis, .. }) if genesis.first == MemberId(4))
     );
 }
 
 #[test]
-fn one_that_was_still_getting_the_log_begins_the_next_life_with_what_it_has() {
+fn a_survivor_that_was_still_catching_up_starts_the_next_epoch_from_its_partial_log() {
     let one = incarnation("one");
     let two = genesis("one").child(incarnation("two"), MemberId(1), Some((&one, 5000)), Position(0));
-    let mut facts = group(&[1], &[2]).gone(1);
+    let mut facts = group(&[1], &[2]).without_pod(1);
     facts.member(2).genesis = Some(two.clone());
-    has(&mut facts, 2, 1, 3000);
+    set_last_entry(&mut facts, 2, 1, 3000);
     hold(&mut facts);
     (facts.genesis, facts.asked, facts.recover) = (Some(two), true, Some(incarnation("two")));
     let Some(Step::Remember { genesis, lost }) = plan(&facts).step else { panic!("{:?}", plan(&facts)) };
-    let forks: Vec<_> = genesis.ancestors.iter().map(|life| life.fork).collect();
+    let forks: Vec<_> = genesis.ancestors.iter().map(|epoch| epoch.fork).collect();
     assert_eq!(forks, [Some(Position(3000)), None]);
     (facts.genesis, facts.asked, facts.lost) = (Some(genesis), false, lost);
-    let begins = plan(&facts).step;
-    assert!(matches!(&begins, Some(Step::Recover { pod, .. }) if pod == "opa-2"), "{begins:?}");
+    let starting = plan(&facts).step;
+    assert!(matches!(&starting, Some(Step::Recover { pod, .. }) if pod == "opa-2"), "{starting:?}");
 }
 
 #[test]
-fn the_others_begin_anew_once_the_next_life_is_led() {
+fn old_members_are_reset_once_the_inherited_log_is_safe_or_cannot_be_copied() {
     let one = incarnation("one");
     let child = genesis("one").child(incarnation("two"), MemberId(1), Some((&one, 5000)), Position(0));
     let mut facts = with_learner(group(&[1], &[]), 4);
@@ -170,15 +182,19 @@ fn the_others_begin_anew_once_the_next_life_is_led() {
     facts.genesis = Some(child);
     facts.recover = Some(one);
     let first = plan(&facts);
-    assert_eq!((&first.renews, &first.joins), (&vec![], &vec!["opa-5".to_owned()]), "one copy is none");
+    assert_eq!(
+        (&first.renews, &first.joins),
+        (&vec![], &vec!["opa-5".to_owned()]),
+        "the inherited log has only one other copy"
+    );
     assert_eq!((alerts(&first), reasons(&first)), (vec!["BelowVoters"], vec![]));
-    assert_eq!(plan(&facts.gone(5)).renews, ["opa-4"], "nobody else can have it");
+    assert_eq!(plan(&facts.without_pod(5)).renews, ["opa-4"], "no other pod can receive the log first");
 }
 
 #[test]
-fn with_nothing_left_a_new_log_begins_only_where_that_is_accepted() {
+fn an_empty_log_replaces_a_fully_lost_one_only_after_approval() {
     let mut facts = Facts { genesis: Some(genesis("one")), asked: true, ..facts(vec![blank(7), blank(8)]) };
-    remembered(&mut facts, false);
+    record_voters(&mut facts, false);
     (facts.committed, facts.seen) = (Some(Position(900)), Some(Timestamp::UNIX_EPOCH));
     let lost = plan(&facts);
     assert_eq!((lost.step.clone(), reasons(&lost)), (None, vec!["QuorumLost"]));
@@ -194,35 +210,35 @@ fn with_nothing_left_a_new_log_begins_only_where_that_is_accepted() {
     assert_eq!(
         (genesis.position(0), lost.unwrap().from),
         (Position(900 + WIDE_MARGIN), Position(0)),
-        "much may have been ordered that nobody here has heard of"
+        "entries may have been ordered that the operator never saw"
     );
     (facts.genesis, facts.lost, facts.asked) = (Some(genesis), lost, false);
     facts.remembered_of = Some(incarnation("one"));
     assert!(matches!(plan(&facts).step, Some(Step::Initialize { pod, .. }) if pod == "opa-7"));
     facts.member(7).genesis = Some(super::genesis("one"));
-    assert!(matches!(plan(&facts).step, Some(Step::Hold { .. })), "it came late to the life before");
+    assert!(matches!(plan(&facts).step, Some(Step::Hold { .. })), "it joined the previous epoch late");
     facts.member(7).held = true;
     assert!(matches!(plan(&facts).step, Some(Step::Recover { pod, .. }) if pod == "opa-7"));
 }
 
 #[test]
-fn volumes_whose_pods_are_gone_are_waited_for() {
+fn the_group_waits_for_missing_pods_whose_volumes_exist() {
     let mut facts = Facts { pods: vec![], asked: true, ..group(&[1, 2, 3], &[]) };
-    remembered(&mut facts, true);
-    let waits = plan(&facts);
-    assert_eq!((waits.step.clone(), reasons(&waits), waits.waiting.is_some()), (None, vec![], true));
-    let (reason, message) = waits.no_quorum.unwrap();
+    record_voters(&mut facts, true);
+    let waiting = plan(&facts);
+    assert_eq!((waiting.step.clone(), reasons(&waiting), waiting.waiting.is_some()), (None, vec![], true));
+    let (reason, message) = waiting.no_quorum.unwrap();
     assert!(reason == "NoLeader" && message.contains("opa-1, opa-2, opa-3"), "{message}");
     facts.claims = BTreeSet::new();
     assert_eq!(reasons(&plan(&facts)), ["QuorumLost"]);
 }
 
 #[test]
-fn voters_whose_nodes_may_be_gone_are_named_with_what_to_do_about_them() {
-    // The pods in `of`, which include the leader, do not respond.
-    let silent = |of: &[u64]| {
+fn unresponsive_voters_are_reported_with_their_nodes_and_the_remedy() {
+    // The pods in `ids`, which include the leader, do not respond.
+    let silent = |ids: &[u64]| {
         let mut facts = Facts { recover: Some(incarnation("one")), asked: true, ..group(&[1, 2, 3], &[]) };
-        for id in of {
+        for id in ids {
             let pod = facts.pod(*id);
             (pod.ending, pod.answer) = (true, None);
         }
@@ -240,11 +256,11 @@ fn voters_whose_nodes_may_be_gone_are_named_with_what_to_do_about_them() {
 }
 
 #[test]
-fn who_comes_back_first_is_let_be_ready_where_the_others_are_made_only_then() {
-    // Three voters and a learner, all on volumes, of which only `of` have returned.
-    let back = |of: &[u64], voters: &[u64], learner: u64| {
+fn a_returning_members_gate_opens_without_a_leader_if_the_other_pods_wait_for_it() {
+    // Three voters and a learner, all on volumes, of which only `ids` have returned.
+    let returned = |ids: &[u64], voters: &[u64], learner: u64| {
         let mut facts = Facts { asked: true, ..group(voters, &[learner]) };
-        remembered(&mut facts, true);
+        record_voters(&mut facts, true);
         facts.remembered.push(RecordedMember {
             id: MemberId(4),
             pod: "opa-4".into(),
@@ -252,80 +268,80 @@ fn who_comes_back_first_is_let_be_ready_where_the_others_are_made_only_then() {
             claim: Some("state-opa-4".into()),
         });
         facts.claims.insert("state-opa-4".into());
-        facts.pods.retain(|pod| of.iter().any(|id| pod.name == format!("opa-{id}")));
+        facts.pods.retain(|pod| ids.iter().any(|id| pod.name == format!("opa-{id}")));
         for pod in &mut facts.pods {
             pod.claim = Some(format!("state-{}", pod.name));
-            let answer = pod.answer.as_mut().unwrap();
-            (answer.role, answer.leads) = (Role::Follower, None);
+            let response = pod.answer.as_mut().unwrap();
+            (response.role, response.leads) = (Role::Follower, None);
         }
         facts
     };
-    let first = back(&[1], &[1, 2, 3], 4);
+    let first = returned(&[1], &[1, 2, 3], 4);
     assert_eq!((plan(&first).opens, plan(&first).step), (vec!["opa-1".to_owned()], None));
     let mut changed = first.clone();
     changed.pod(1).open = true;
     assert_eq!(plan(&changed).opens, [""; 0]);
     changed = first.clone();
     changed.pod(1).claim = None;
-    assert_eq!(plan(&changed).opens, [""; 0], "its controller may take away what ends with its pod");
+    assert_eq!(plan(&changed).opens, [""; 0], "its controller may delete a pod with an ephemeral disk");
     changed = first.clone();
     changed.claims.clear();
-    assert_eq!(plan(&changed).opens, [""; 0], "the quorum is lost, and nobody comes back");
-    assert_eq!(plan(&back(&[1, 2], &[1, 2, 3], 4)).opens, [""; 0], "these two elect a leader");
+    assert_eq!(plan(&changed).opens, [""; 0], "the quorum is lost, and no voter returns");
+    assert_eq!(plan(&returned(&[1, 2], &[1, 2, 3], 4)).opens, [""; 0], "these two elect a leader");
 
-    let mut learner = back(&[1], &[2, 3, 4], 1);
+    let mut learner = returned(&[1], &[2, 3, 4], 1);
     learner.committed = Some(Position(5900));
-    assert_eq!(plan(&learner).opens, ["opa-1"], "whoever has the lowest number is made first");
+    assert_eq!(plan(&learner).opens, ["opa-1"], "the pod with the lowest ordinal is created first");
     learner.committed = Some(Position(6100));
-    assert_eq!(plan(&learner).opens, [""; 0], "it lacks much of what was certain");
+    assert_eq!(plan(&learner).opens, [""; 0], "it lacks too many committed entries");
 }
 
 #[test]
-fn members_that_were_all_started_anew_are_told_where_the_others_are() {
+fn members_whose_addresses_all_changed_are_sent_the_new_ones() {
     let mut facts = group(&[1, 2, 3], &[]);
     for pod in &mut facts.pods {
-        let answer = pod.answer.as_mut().unwrap();
-        (answer.role, answer.leads) = (Role::Follower, None);
+        let response = pod.answer.as_mut().unwrap();
+        (response.role, response.leads) = (Role::Follower, None);
         let place = pod.place.as_mut().unwrap();
-        place.address = format!("10.1.0.{}:7073", answer.id.0);
+        place.address = format!("10.1.0.{}:7073", response.id.0);
     }
-    let there = |id: u64, facts: &Facts| {
+    let place_of = |id: u64, facts: &Facts| {
         let pod = facts.pods.iter().find(|pod| pod.name == format!("opa-{id}")).unwrap();
         (MemberId(id), pod.place.clone().unwrap())
     };
-    let tells = plan(&facts).tells;
-    assert_eq!(tells.len(), 3);
-    assert_eq!(tells[0], ("opa-1".to_owned(), [there(2, &facts), there(3, &facts)].into()));
-    for (pod, places) in tells {
+    let updates = plan(&facts).tells;
+    assert_eq!(updates.len(), 3);
+    assert_eq!(updates[0], ("opa-1".to_owned(), [place_of(2, &facts), place_of(3, &facts)].into()));
+    for (pod, places) in updates {
         let id = pod.trim_start_matches("opa-").parse().unwrap();
         facts.member(id).places = places;
     }
-    assert_eq!(plan(&facts).tells, [], "they know");
+    assert_eq!(plan(&facts).tells, [], "the members already have the addresses");
 }
 
 #[test]
-fn disks_that_end_with_their_pods_are_named_before_they_do() {
-    let named = |facts: &Facts| {
+fn a_quorum_on_ephemeral_storage_raises_a_warning() {
+    let warning = |facts: &Facts| {
         let alert = plan(facts).alerts.into_iter().find(|alert| alert.reason == "LogEphemeral");
         alert.map(|alert| alert.message)
     };
     let mut facts = group(&[1, 2, 3], &[]);
-    let message = named(&facts).unwrap();
+    let message = warning(&facts).unwrap();
     assert!(message.contains("opa-1, opa-2, opa-3") && message.contains("2 of 3"), "{message}");
     assert!(!message.contains("spec.publish"), "there is no Kafka: {message}");
     facts.published_once = true;
-    assert!(named(&facts).unwrap().contains("spec.publish"));
-    for (id, told) in [(1, true), (2, false)] {
+    assert!(warning(&facts).unwrap().contains("spec.publish"));
+    for (id, warns) in [(1, true), (2, false)] {
         facts.pod(id).claim = Some(format!("state-{id}"));
-        assert_eq!(named(&facts).is_some(), told, "{id} has a volume");
+        assert_eq!(warning(&facts).is_some(), warns, "{id} has a volume");
     }
 }
 
 #[test]
-fn who_knows_the_voters_of_long_ago_says_nothing_of_a_loss() {
+fn a_learners_outdated_membership_is_not_taken_for_quorum_loss() {
     // A learner is replicating from the start of the log while the only voter is briefly unresponsive.
     let mut facts = group(&[2], &[3]);
-    remembered(&mut facts, false);
+    record_voters(&mut facts, false);
     facts.remembered.retain(|member| member.id == MemberId(2));
     let place = group(&[1], &[]).pods[0].place.clone().unwrap();
     let old = facts.member(3).membership.as_mut().unwrap();
@@ -333,8 +349,8 @@ fn who_knows_the_voters_of_long_ago_says_nothing_of_a_loss() {
     facts.pod(2).answer = None;
     assert_eq!(reasons(&plan(&facts)), [""; 0]);
     let mut three = facts.clone();
-    remembered(&mut three, false);
+    record_voters(&mut three, false);
     (three.remembered[2].id, three.remembered[2].pod) = (MemberId(4), "opa-4".into());
-    assert_eq!(reasons(&plan(&three)), ["QuorumLost"], "one of three is no quorum, whatever it knows");
-    assert_eq!(reasons(&plan(&facts.gone(2))), ["QuorumLost"]);
+    assert_eq!(reasons(&plan(&three)), ["QuorumLost"], "one of three recorded voters is no quorum");
+    assert_eq!(reasons(&plan(&facts.without_pod(2))), ["QuorumLost"]);
 }
