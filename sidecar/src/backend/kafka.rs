@@ -3,7 +3,6 @@
 //! The broker assigns the order. Readers assign the partition directly, so there are no consumer group
 //! rebalances.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -12,6 +11,7 @@ use decree_wire::entry::Entry;
 use decree_wire::position::{Incarnation, Position};
 use decree_wire::record;
 use decree_wire::record::{CONTROL_SOURCE, event_identity};
+use parking_lot::Mutex;
 
 use crate::log::failures::{BlockedOperations, Operation};
 use crate::log::{Batch, EntryFingerprint, Error, Log, NewEntry, Reader, StoredEntry};
@@ -71,8 +71,8 @@ impl KafkaLog {
         self.producer.clone()
     }
 
-    fn known(&self) -> Option<String> {
-        self.id.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    fn cached_id(&self) -> Option<String> {
+        self.id.lock().clone()
     }
 
     async fn id(&self) -> Result<String, Error> {
@@ -81,10 +81,10 @@ impl KafkaLog {
         let found = found.ok_or_else(|| {
             Error::Missing(format!("topic {topic} was not found on {}", self.settings.connection.brokers()))
         })?;
-        if found.id == NO_TOPIC_ID && self.known().is_some_and(|known| known != NO_TOPIC_ID) {
+        if found.id == NO_TOPIC_ID && self.cached_id().is_some_and(|cached| cached != NO_TOPIC_ID) {
             return Err(Error::Unreachable(format!("a broker reported no ID for topic {topic}")));
         }
-        *self.id.lock().unwrap_or_else(PoisonError::into_inner) = Some(found.id.clone());
+        *self.id.lock() = Some(found.id.clone());
         Ok(found.id)
     }
 }
@@ -102,7 +102,7 @@ impl Log for KafkaLog {
         match &sent {
             Ok(_) => self.settings.refusals.note(Operation::Append, None),
             Err(error) => {
-                error::refused(error, |why| self.settings.refusals.note(Operation::Append, Some(why)))
+                error::on_access_error(error, |why| self.settings.refusals.note(Operation::Append, Some(why)))
             }
         }
         let sent = sent.map_err(error::error)?;
@@ -112,14 +112,14 @@ impl Log for KafkaLog {
     }
 
     async fn read(&self, from: Position) -> Result<Box<dyn Reader>, Error> {
-        let id = match self.known() {
+        let id = match self.cached_id() {
             Some(id) => id,
             None => self.id().await?,
         };
-        let Settings { connection, topic, group, refusals } = &self.settings;
+        let Settings { connection, topic, group, refusals: blocked } = &self.settings;
         let settings = ReaderSettings::new(topic, convert::offset(from)?, group).of_incarnation(id);
         let reader = decree_kafka::Reader::open(connection, settings).map_err(error::error)?;
-        Ok(Box::new(KafkaReader { reader, refusals: refusals.clone(), fails: false }))
+        Ok(Box::new(KafkaReader { reader, blocked: blocked.clone(), commit_failed: false }))
     }
 
     async fn earliest(&self) -> Result<Position, Error> {
@@ -146,9 +146,9 @@ impl Log for KafkaLog {
 #[derive(Debug)]
 struct KafkaReader {
     reader: decree_kafka::Reader,
-    refusals: BlockedOperations,
+    blocked: BlockedOperations,
     /// Whether the last offset commit failed.
-    fails: bool,
+    commit_failed: bool,
 }
 
 #[async_trait]
@@ -156,8 +156,8 @@ impl Reader for KafkaReader {
     async fn next(&mut self, wait: Duration) -> Result<Batch, Error> {
         let fetched = self.reader.next(BATCH_RECORDS, BATCH_BYTES, wait).await;
         if let Some(error) = self.reader.uncommitted() {
-            self.fails = true;
-            error::refused(&error, |why| self.refusals.note(Operation::Commit, Some(why)));
+            self.commit_failed = true;
+            error::on_access_error(&error, |why| self.blocked.note(Operation::Commit, Some(why)));
         }
         let fetched = fetched.map_err(error::error)?;
         let entries = fetched.records.into_iter().map(stored).collect::<Result<_, _>>()?;
@@ -170,8 +170,8 @@ impl Reader for KafkaReader {
     async fn commit(&mut self, next: Position) -> Result<(), Error> {
         // Only failures are reported. Commits are a second apart, so no failure since the last one means
         // success.
-        if !std::mem::take(&mut self.fails) {
-            self.refusals.note(Operation::Commit, None);
+        if !std::mem::take(&mut self.commit_failed) {
+            self.blocked.note(Operation::Commit, None);
         }
         self.reader.commit(convert::offset(next)?).map_err(error::error)
     }

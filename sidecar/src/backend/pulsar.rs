@@ -48,8 +48,8 @@ impl PulsarLog {
             }
             Tail::start(found).await.map(Arc::new)
         });
-        let late = |_| Error::Unreachable(format!("topic {} could not be opened in time", self.topic));
-        Ok(timeout(OPEN_TIMEOUT, open).await.map_err(late)??)
+        let timed_out = |_| Error::Unreachable(format!("topic {} could not be opened in time", self.topic));
+        Ok(timeout(OPEN_TIMEOUT, open).await.map_err(timed_out)??)
     }
 }
 

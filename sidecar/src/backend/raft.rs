@@ -95,12 +95,12 @@ pub struct Settings {
 #[derive(Clone, Debug)]
 pub struct RaftLog {
     settings: Settings,
-    local: Arc<RaftNode>,
+    node: Arc<RaftNode>,
     appends: append::Handle,
     head: read_index::Handle,
-    order: Arc<Sequencer>,
-    answers: RpcHandler,
-    alone: IsolationTimer,
+    sequencer: Arc<Sequencer>,
+    handler: RpcHandler,
+    isolation: IsolationTimer,
     tasks: TaskTracker,
     stop: CancellationToken,
 }
@@ -112,77 +112,82 @@ impl RaftLog {
     ///
     /// # Errors
     /// Fails if the disk is unusable or is not assigned to a group.
-    pub async fn open(disk: &Disk, settings: Settings, ask: Arc<dyn RaftTransport>) -> Result<Self, Error> {
+    pub async fn open(
+        disk: &Disk,
+        settings: Settings,
+        transport: Arc<dyn RaftTransport>,
+    ) -> Result<Self, Error> {
         let Settings { election_timeout, heartbeat_interval } = settings;
         let unusable = |error: &dyn std::fmt::Display| Error::Invalid(error.to_string());
         let config = config::openraft(election_timeout, heartbeat_interval).map_err(|why| unusable(&why))?;
         let genesis =
             disk.genesis().cloned().ok_or_else(|| unusable(&"this disk is not assigned to a group"))?;
-        let (places, hold) = (AddressBook::default(), disk.hold().clone());
-        let ask: Arc<dyn RaftTransport> =
-            Arc::new(ResolvingTransport { ask, places: places.clone(), hold: hold.clone() });
-        let (store, room) = (disk.store().clone(), disk.room().map_err(|e| unusable(&e))?);
-        let upto = SnapshotBound::default();
+        let (addresses, freeze) = (AddressBook::default(), disk.freeze_state().clone());
+        let transport: Arc<dyn RaftTransport> =
+            Arc::new(ResolvingTransport { ask: transport, places: addresses.clone(), hold: freeze.clone() });
+        let (store, monitor) = (disk.store().clone(), disk.monitor().map_err(|e| unusable(&e))?);
+        let snapshot_bound = SnapshotBound::default();
         let network = Network {
             incarnation: genesis.incarnation.0.clone(),
             from: disk.id(),
-            ask: Arc::new(PrefixTransport { inner: ask.clone(), store: store.clone() }),
+            ask: Arc::new(PrefixTransport { inner: transport.clone(), store: store.clone() }),
             patience: 2 * election_timeout.max(Duration::from_secs(1)),
         };
-        let machine = StateMachine::new(store.clone(), upto.clone());
+        let machine = StateMachine::new(store.clone(), snapshot_bound.clone());
         let raft = Raft::new(disk.id(), Arc::new(config), network, store.clone(), machine).await;
         let raft = raft.map_err(|error| unusable(&error))?;
         let members = raft.server_metrics();
-        places.follow(move |id| members.borrow_watched().membership_config.get_node(&id).cloned());
-        let local = RaftNode {
+        addresses.set_lookup(move |id| members.borrow_watched().membership_config.get_node(&id).cloned());
+        let node = RaftNode {
             raft,
             store,
             genesis,
-            ask,
-            room,
-            upto,
-            places,
-            hold,
+            ask: transport,
+            room: monitor,
+            upto: snapshot_bound,
+            places: addresses,
+            hold: freeze,
             mirrored: MirrorStatus::default(),
             holders: SnapshotHolders::default(),
         };
-        let this = Self::run(local, settings);
-        let (counting, stopped) = (disk.measures().clone().count(this.local.raft.clone()), this.stop.clone());
+        let this = Self::run(node, settings);
+        let (count_elections, stopped) =
+            (disk.metrics().clone().count(this.node.raft.clone()), this.stop.clone());
         this.tasks.spawn(async move {
             tokio::select! {
                 () = stopped.cancelled() => {}
-                () = counting => {}
+                () = count_elections => {}
             }
         });
         Ok(this)
     }
 
-    fn run(local: RaftNode, settings: Settings) -> Self {
-        let local = Arc::new(local);
+    fn run(node: RaftNode, settings: Settings) -> Self {
+        let node = Arc::new(node);
         let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
-        let order = Arc::new(Sequencer::new(local.clone()));
-        let (gather, appends) = append::AppendBatcher::new(local.clone(), order.clone());
-        let (heads, head) = read_index::ReadIndexBatcher::new(local.clone());
-        tasks.spawn(gather.run(stop.clone()));
-        tasks.spawn(heads.run(stop.clone()));
-        let (member, stopped) = (local.clone(), stop.clone());
+        let sequencer = Arc::new(Sequencer::new(node.clone()));
+        let (append_batcher, appends) = append::AppendBatcher::new(node.clone(), sequencer.clone());
+        let (head_batcher, head) = read_index::ReadIndexBatcher::new(node.clone());
+        tasks.spawn(append_batcher.run(stop.clone()));
+        tasks.spawn(head_batcher.run(stop.clone()));
+        let (task_node, stopped) = (node.clone(), stop.clone());
         tasks.spawn(async move {
             tokio::select! {
                 () = stopped.cancelled() => {}
-                () = member.room.clone().watch() => {}
-                () = leadership_transfer::on_disk_stall(&member, DISK_STALL_ELECTIONS * settings.election_timeout) => {}
-                () = leadership_transfer::on_disk_full(&member) => {}
+                () = task_node.room.clone().watch() => {}
+                () = leadership_transfer::on_disk_stall(&task_node, DISK_STALL_ELECTIONS * settings.election_timeout) => {}
+                () = leadership_transfer::on_disk_full(&task_node) => {}
             }
         });
-        let answers = RpcHandler::new(local.clone(), order.clone());
-        let alone = IsolationTimer::new(settings.election_timeout);
-        Self { settings, local, appends, head, order, answers, alone, tasks, stop }
+        let handler = RpcHandler::new(node.clone(), sequencer.clone());
+        let isolation = IsolationTimer::new(settings.election_timeout);
+        Self { settings, node, appends, head, sequencer, handler, isolation, tasks, stop }
     }
 
     /// Returns the member ID, which is generated when the disk is initialized.
     #[must_use]
     pub fn id(&self) -> MemberId {
-        self.local.id()
+        self.node.id()
     }
 
     /// Returns the settings that the member was opened with.
@@ -193,41 +198,41 @@ impl RaftLog {
 
     /// Whether the disk holds any Raft state: log entries or a vote.
     #[must_use]
-    pub fn begun(&self) -> bool {
-        self.local.store.begun()
+    pub fn has_state(&self) -> bool {
+        self.node.store.has_state()
     }
 
     /// Handles an RPC from another member.
     ///
     /// # Errors
-    /// See [`RpcHandler::answer`].
-    pub async fn answer(&self, letter: RpcEnvelope) -> Result<RpcResponse, rpc::Error> {
-        self.answers.answer(letter).await
+    /// See [`RpcHandler::handle`].
+    pub async fn handle_rpc(&self, envelope: RpcEnvelope) -> Result<RpcResponse, rpc::Error> {
+        self.handler.handle(envelope).await
     }
 
     /// Returns this member's view of the group.
     #[must_use]
     pub fn view(&self) -> View {
-        view::view(&self.local)
+        view::view(&self.node)
     }
 
     /// Checks that the disk has space for proposals.
     ///
     /// # Errors
     /// Returns a user-facing explanation if it does not.
-    pub fn room(&self) -> Result<(), String> {
-        self.local.room.for_proposals()
+    pub fn check_disk_space(&self) -> Result<(), String> {
+        self.node.room.for_proposals()
     }
 
     /// Returns a warning if the disk is full or nearly full.
     #[must_use]
-    pub fn fills_up(&self) -> Option<Trouble> {
-        self.local.room.trouble()
+    pub fn disk_warning(&self) -> Option<Trouble> {
+        self.node.room.trouble()
     }
 
     /// Waits until this member is the leader and a quorum has confirmed it.
-    pub async fn lead(&self) -> Leadership {
-        Leadership::of(&self.local, &self.order).await
+    pub async fn wait_for_leadership(&self) -> Leadership {
+        Leadership::acquire(&self.node, &self.sequencer).await
     }
 
     /// Bootstraps the group with this member as its only voter. Does nothing if it is already initialized.
@@ -235,59 +240,59 @@ impl RaftLog {
     /// # Errors
     /// See [`membership::initialize`].
     pub async fn initialize(&self, member: Member) -> Result<(), membership::Error> {
-        membership::initialize(&self.local, member).await
+        membership::initialize(&self.node, member).await
     }
 
-    /// Changes the membership if the current configuration is still `seen`. Leader only.
+    /// Changes the membership if the current configuration is still `expected`. Leader only.
     ///
     /// # Errors
     /// See [`membership::change`].
-    pub async fn change(&self, seen: Option<LogId>, change: Change) -> Result<(), membership::Error> {
-        membership::change(&self.local, seen, change).await
+    pub async fn change(&self, expected: Option<LogId>, change: Change) -> Result<(), membership::Error> {
+        membership::change(&self.node, expected, change).await
     }
 
     /// Returns the address overrides that the operator has set for other members.
     #[must_use]
-    pub fn places(&self) -> &AddressBook {
-        &self.local.places
+    pub fn addresses(&self) -> &AddressBook {
+        &self.node.places
     }
 
     /// Freezes the member permanently. When this returns, its log is flushed to disk and no longer changes.
     ///
     /// # Errors
     /// Fails if the disk cannot be written.
-    pub async fn hold(&self) -> Result<(), Error> {
-        self.local.hold.hold().await;
+    pub async fn freeze(&self) -> Result<(), Error> {
+        self.node.hold.freeze().await;
         // After this round trip, every earlier request to openraft is either in the log or never will be.
-        let _ = self.local.raft.with_raft_state(|_| ()).await;
-        self.local.store.flush().await.map_err(|error| Error::Invalid(error.to_string()))
+        let _ = self.node.raft.with_raft_state(|_| ()).await;
+        self.node.store.flush().await.map_err(|error| Error::Invalid(error.to_string()))
     }
 
     /// Transfers leadership to the given voter. Leader only.
     ///
     /// # Errors
     /// See [`leadership_transfer::to`].
-    pub async fn hand_over_to(&self, to: MemberId) -> Result<(), membership::Error> {
-        leadership_transfer::to(&self.local, to).await
+    pub async fn transfer_leadership_to(&self, to: MemberId) -> Result<(), membership::Error> {
+        leadership_transfer::to(&self.node, to).await
     }
 
     /// Tries to transfer leadership to any voter before shutdown. Returns `true` if this member is no longer
     /// the leader.
-    pub async fn hand_over(&self, limit: Duration) -> bool {
-        leadership_transfer::to_any(&self.local, limit).await
+    pub async fn transfer_leadership(&self, limit: Duration) -> bool {
+        leadership_transfer::to_any(&self.node, limit).await
     }
 
     /// Whether this member is a voter in the latest configuration that it knows.
     #[must_use]
-    pub fn votes(&self) -> bool {
-        let metrics = self.local.raft.server_metrics();
+    pub fn is_voter(&self) -> bool {
+        let metrics = self.node.raft.server_metrics();
         let metrics = metrics.borrow_watched();
         metrics.membership_config.voter_ids().any(|voter| voter == self.id())
     }
 
     /// Waits until this member has been removed from the voters. Cancel safe.
-    pub async fn let_go(&self) {
-        leave::let_go(&self.local).await;
+    pub async fn wait_until_removed(&self) {
+        leave::wait_until_removed(&self.node).await;
     }
 
     /// Finds the next settings entry among the locally committed entries. On the leader, that is all
@@ -296,32 +301,32 @@ impl RaftLog {
     /// # Errors
     /// See [`settings_scan::scan`].
     pub async fn scan(&self, from: Option<Position>) -> Result<Scanned, Error> {
-        settings_scan::scan(&self.local, from).await
+        settings_scan::scan(&self.node, from).await
     }
 
     /// Whether `pod` may send RPCs as `member`. Returns `false` if the member is known to belong to another
     /// pod.
     #[must_use]
-    pub fn speaks_for(&self, pod: &str, member: MemberId) -> bool {
-        let metrics = self.local.raft.metrics();
+    pub fn may_act_as(&self, pod: &str, member: MemberId) -> bool {
+        let metrics = self.node.raft.metrics();
         let metrics = metrics.borrow_watched();
-        let known = metrics.membership_config.get_node(&member);
-        known.is_none_or(|known| self.local.places.now(member, known).agent == pod)
+        let configured = metrics.membership_config.get_node(&member);
+        configured.is_none_or(|configured| self.node.places.resolve(member, configured).agent == pod)
     }
 
     /// Waits for a fatal error, such as a disk failure or openraft stopping. The process must then exit.
     pub async fn failed(&self) -> String {
-        let mut store = self.local.store.failed();
+        let mut store = self.node.store.failed();
         // Only the full metrics carry the running state, but they change with every entry. Wait on the server
         // metrics, which rarely change.
-        let (metrics, mut server) = (self.local.raft.metrics(), self.local.raft.server_metrics());
-        let ended = async {
-            let mut stuck: Option<Instant> = None;
+        let (metrics, mut server) = (self.node.raft.metrics(), self.node.raft.server_metrics());
+        let stopped = async {
+            let mut stalled_since: Option<Instant> = None;
             loop {
                 // Require the stall to persist across checks, because the process may just have been resumed.
-                let stands = self.local.store.writing_for().is_some_and(|time| time >= HUNG_WRITE_TIMEOUT);
-                stuck = stands.then(|| stuck.unwrap_or_else(Instant::now));
-                if stuck.is_some_and(|since| since.elapsed() >= POLL_INTERVAL) {
+                let is_stalled = self.node.store.writing_for().is_some_and(|time| time >= HUNG_WRITE_TIMEOUT);
+                stalled_since = is_stalled.then(|| stalled_since.unwrap_or_else(Instant::now));
+                if stalled_since.is_some_and(|since| since.elapsed() >= POLL_INTERVAL) {
                     return format!("a write to the Raft log has not completed in {HUNG_WRITE_TIMEOUT:?}");
                 }
                 let closed = matches!(timeout(POLL_INTERVAL, server.changed()).await, Ok(Err(_)));
@@ -340,7 +345,7 @@ impl RaftLog {
                     .and_then(|error| error.clone())
                     .map_or_else(|| "the member was closed".into(), |e| e.to_string())
             }
-            ended = ended => ended,
+            stopped = stopped => stopped,
         }
     }
 
@@ -349,33 +354,33 @@ impl RaftLog {
         self.stop.cancel();
         self.tasks.close();
         let _ = timeout(SHUTDOWN_TIMEOUT, self.tasks.wait()).await;
-        if !matches!(timeout(SHUTDOWN_TIMEOUT, self.local.raft.shutdown()).await, Ok(Ok(()))) {
+        if !matches!(timeout(SHUTDOWN_TIMEOUT, self.node.raft.shutdown()).await, Ok(Ok(()))) {
             tracing::warn!("the Raft member did not shut down in time");
         }
         // Best effort: writes that are not flushed in time are missing at the next start.
-        let _ = timeout(SHUTDOWN_TIMEOUT, self.local.store.flush()).await;
+        let _ = timeout(SHUTDOWN_TIMEOUT, self.node.store.flush()).await;
     }
 
     /// Waits until this member learns that the entry at `index` is published.
-    async fn published(&self, index: u64) -> Result<(), Error> {
-        let mut readable = self.local.store.readable();
-        let known = timeout(PUBLISH_TIMEOUT, readable.wait_for(|readable| *readable > index)).await;
+    async fn wait_until_published(&self, index: u64) -> Result<(), Error> {
+        let mut readable = self.node.store.readable();
+        let waited = timeout(PUBLISH_TIMEOUT, readable.wait_for(|readable| *readable > index)).await;
         let why = || format!("the entry is committed but was not published within {PUBLISH_TIMEOUT:?}");
-        if known.is_ok_and(|known| known.is_ok()) { Ok(()) } else { Err(Error::Unknown(why())) }
+        if waited.is_ok_and(|waited| waited.is_ok()) { Ok(()) } else { Err(Error::Unknown(why())) }
     }
 
-    async fn cut(&self, index: u64) -> Result<(), Error> {
-        let ended = |error: types::Fatal| Error::Unreachable(error.to_string());
-        let Some(upto) = index.checked_sub(1).filter(|upto| *upto >= self.local.store.first()) else {
+    async fn purge_before(&self, index: u64) -> Result<(), Error> {
+        let stopped = |error: types::Fatal| Error::Unreachable(error.to_string());
+        let Some(upto) = index.checked_sub(1).filter(|upto| *upto >= self.node.store.first()) else {
             return Ok(());
         };
         let read =
-            self.local.store.read(upto..index, 0).await.map_err(|error| Error::Invalid(error.to_string()))?;
+            self.node.store.read(upto..index, 0).await.map_err(|error| Error::Invalid(error.to_string()))?;
         let id = read.first().map(|entry| entry.log_id);
-        let raft = &self.local.raft;
-        if self.local.store.snapshot().is_none_or(|snapshot| snapshot.last_log_id < id) {
-            self.local.upto.set(id);
-            raft.trigger().snapshot().await.map_err(ended)?;
+        let raft = &self.node.raft;
+        if self.node.store.snapshot().is_none_or(|snapshot| snapshot.last_log_id < id) {
+            self.node.upto.set(id);
+            raft.trigger().snapshot().await.map_err(stopped)?;
             let mut metrics = raft.metrics();
             while metrics.borrow_watched().snapshot < id {
                 metrics
@@ -384,9 +389,9 @@ impl RaftLog {
                     .map_err(|_| Error::Unreachable("this member has shut down".into()))?;
             }
         }
-        raft.trigger().purge_log(upto).await.map_err(ended)?;
-        while self.local.store.first() <= upto {
-            self.local.glance().await;
+        raft.trigger().purge_log(upto).await.map_err(stopped)?;
+        while self.node.store.first() <= upto {
+            self.node.poll_delay().await;
         }
         Ok(())
     }
@@ -397,37 +402,37 @@ impl Log for RaftLog {
     async fn append(&self, entry: &NewEntry) -> Result<Position, Error> {
         let record = codec::encode_record(&entry.record()?);
         let index = self.appends.append(record).await?;
-        if self.local.is_published() {
-            self.published(index).await?;
+        if self.node.is_published() {
+            self.wait_until_published(index).await?;
         }
-        Ok(self.local.position(index))
+        Ok(self.node.position(index))
     }
 
     async fn read(&self, from: Position) -> Result<Box<dyn Reader>, Error> {
-        let next = self.local.index(from);
-        Ok(Box::new(GroupReader::new(self.local.clone(), self.head.clone(), next)))
+        let next = self.node.index(from);
+        Ok(Box::new(GroupReader::new(self.node.clone(), self.head.clone(), next)))
     }
 
     async fn earliest(&self) -> Result<Position, Error> {
-        let store = &self.local.store;
+        let store = &self.node.store;
         let mut readable = store.readable();
-        let seen = *readable.borrow();
-        if let Some(first) = reader::first_visible(&self.local, store.first()..seen).await? {
-            return Ok(self.local.position(first));
+        let end = *readable.borrow();
+        if let Some(first) = reader::first_visible(&self.node, store.first()..end).await? {
+            return Ok(self.node.position(first));
         }
         // There is no entry locally, but this member may still be catching up.
         let head = self.head.next().await?;
         let waited = timeout(TRIM_TIMEOUT, readable.wait_for(|readable| *readable >= head)).await;
-        let caught_up = waited.is_ok_and(|seen| seen.is_ok());
+        let caught_up = waited.is_ok_and(|end| end.is_ok());
         if !caught_up {
             return Err(Error::Unreachable("this member has not caught up with the leader".into()));
         }
-        let first = reader::first_visible(&self.local, store.first()..head).await?;
-        Ok(self.local.position(first.unwrap_or(head)))
+        let first = reader::first_visible(&self.node, store.first()..head).await?;
+        Ok(self.node.position(first.unwrap_or(head)))
     }
 
     async fn head(&self) -> Result<Position, Error> {
-        Ok(self.local.position(self.head.next().await?))
+        Ok(self.node.position(self.head.next().await?))
     }
 
     async fn barrier(&self) -> Result<Option<Position>, Error> {
@@ -435,26 +440,26 @@ impl Log for RaftLog {
     }
 
     fn own_end(&self) -> Option<Position> {
-        let readable = *self.local.store.readable().borrow();
-        self.alone.is(&self.local).then(|| self.local.position(readable))
+        let readable = *self.node.store.readable().borrow();
+        self.isolation.is_isolated(&self.node).then(|| self.node.position(readable))
     }
 
     async fn incarnation(&self) -> Result<Incarnation, Error> {
-        Ok(self.local.genesis.incarnation.clone())
+        Ok(self.node.genesis.incarnation.clone())
     }
 
     async fn ancestors(&self) -> Result<Vec<Ancestor>, Error> {
-        Ok(self.local.genesis.ancestors.clone())
+        Ok(self.node.genesis.ancestors.clone())
     }
 
     async fn trim(&self, before: Position) -> Result<(), Error> {
-        let index = self.local.index(before);
-        if index > *self.local.store.readable().borrow() {
+        let index = self.node.index(before);
+        if index > *self.node.store.readable().borrow() {
             return Err(Error::Invalid(format!(
                 "position {before} is past this member's last applied entry"
             )));
         }
-        timeout(TRIM_TIMEOUT, self.cut(index))
+        timeout(TRIM_TIMEOUT, self.purge_before(index))
             .await
             .unwrap_or_else(|_| Err(Error::Unreachable("the trim timed out".into())))
     }

@@ -8,7 +8,7 @@ use crate::log::Error;
 pub(super) fn error(error: Kafka) -> Error {
     let text = error.to_string();
     match error {
-        Kafka::OutOfRange { asked, low, high, .. } => out_of_range(asked, low, high, text),
+        Kafka::OutOfRange { asked: requested, low, high, .. } => out_of_range(requested, low, high, text),
         Kafka::Unreachable { .. }
         | Kafka::Timeout { .. }
         | Kafka::Unauthenticated { .. }
@@ -30,19 +30,19 @@ pub(super) fn error(error: Kafka) -> Error {
     }
 }
 
-/// Calls `tell` for authentication, authorization and TLS errors, which need an administrator to fix.
-pub(super) fn refused(error: &Kafka, tell: impl FnOnce(String)) {
+/// Calls `report` for authentication, authorization and TLS errors, which need an administrator to fix.
+pub(super) fn on_access_error(error: &Kafka, report: impl FnOnce(String)) {
     if matches!(error, Kafka::Unauthorized { .. } | Kafka::Unauthenticated { .. } | Kafka::Untrusted { .. }) {
-        tell(error.to_string());
+        report(error.to_string());
     }
 }
 
-fn out_of_range(asked: i64, low: i64, high: i64, text: String) -> Error {
+fn out_of_range(requested: i64, low: i64, high: i64, text: String) -> Error {
     let position = |offset: i64| Position(u64::try_from(offset).unwrap_or(0));
-    if asked < low {
-        Error::Trimmed { asked: position(asked), earliest: position(low) }
-    } else if asked > high {
-        Error::LostEnd { asked: position(asked), end: position(high) }
+    if requested < low {
+        Error::Trimmed { asked: position(requested), earliest: position(low) }
+    } else if requested > high {
+        Error::LostEnd { asked: position(requested), end: position(high) }
     } else {
         Error::Unreachable(text) // The offset exists now, so the broker that rejected it was lagging.
     }
@@ -53,12 +53,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_offset_that_is_not_there_was_trimmed_or_lost_or_is_there_by_now() {
-        let ask = |asked| {
-            error(Kafka::OutOfRange { topic: "t".into(), asked, low: 5, high: 9 }).reason().to_owned()
+    fn an_out_of_range_offset_maps_to_trimmed_unreachable_or_replaced() {
+        let reason = |requested| {
+            error(Kafka::OutOfRange { topic: "t".into(), asked: requested, low: 5, high: 9 })
+                .reason()
+                .to_owned()
         };
         assert_eq!(
-            [ask(4), ask(5), ask(9), ask(10)],
+            [reason(4), reason(5), reason(9), reason(10)],
             ["LogTrimmed", "LogUnreachable", "LogUnreachable", "LogReplaced"]
         );
     }

@@ -15,28 +15,28 @@ use crate::log::failures::{BlockedOperations, Operation};
 pub struct TopicPublisher {
     producer: Producer,
     name: String,
-    refusals: BlockedOperations,
+    blocked: BlockedOperations,
     isolated: bool,
 }
 
 impl TopicPublisher {
     /// Creates a publisher for the topic `name` that shares `producer` with proposals.
     #[must_use]
-    pub fn new(producer: Producer, name: String, refusals: BlockedOperations) -> Self {
-        Self { producer, name, refusals, isolated: false }
+    pub fn new(producer: Producer, name: String, blocked: BlockedOperations) -> Self {
+        Self { producer, name, blocked, isolated: false }
     }
 
     /// Creates a publisher with its own producer and client ID, which a quota on the agent's ID does not cover.
     pub(crate) fn isolated(
         mut connection: Connection,
         name: String,
-        refusals: BlockedOperations,
+        blocked: BlockedOperations,
     ) -> Result<Self, Error> {
         // A pod's name cannot contain an underscore, so this is not another agent's ID.
         connection.client_id.push_str("_heartbeats");
         let producer =
             Producer::open(&connection, &ProducerSettings::default()).map_err(super::error::error)?;
-        Ok(Self { producer, name, refusals, isolated: true })
+        Ok(Self { producer, name, blocked, isolated: true })
     }
 }
 
@@ -50,7 +50,7 @@ impl Publish for TopicPublisher {
         let sent = self.producer.send(&self.name, &record).await;
         let refused = matches!(sent, Err(decree_kafka::Error::Unauthorized { .. }));
         if refused || sent.is_ok() {
-            self.refusals.note(Operation::Heartbeat, sent.as_ref().err().map(ToString::to_string));
+            self.blocked.note(Operation::Heartbeat, sent.as_ref().err().map(ToString::to_string));
         }
         sent.map(drop).map_err(|error| error.to_string())
     }

@@ -11,14 +11,14 @@ use crate::log::failures::{BlockedOperations, Operation};
 #[derive(Debug)]
 pub struct HeartbeatPublisher {
     producer: Producer,
-    refusals: BlockedOperations,
+    blocked: BlockedOperations,
 }
 
 impl HeartbeatPublisher {
     /// Creates a publisher without connecting.
     #[must_use]
-    pub fn new(connection: Connection, topic: String, refusals: BlockedOperations) -> Self {
-        Self { producer: Producer::new(connection, topic), refusals }
+    pub fn new(connection: Connection, topic: String, blocked: BlockedOperations) -> Self {
+        Self { producer: Producer::new(connection, topic), blocked }
     }
 }
 
@@ -27,10 +27,10 @@ impl Publish for HeartbeatPublisher {
     async fn publish(&self, heartbeat: &Heartbeat) -> Result<(), String> {
         let sent = self.producer.send(to_record(heartbeat)?).await;
         match &sent {
-            Ok(_) => self.refusals.note(Operation::Pulsar, None),
+            Ok(_) => self.blocked.note(Operation::Pulsar, None),
             Err(Error::Refused(why)) => {
                 let message = format!("The agent cannot use Pulsar: {why}. Check spec.pulsar.token and tls.");
-                self.refusals.note(Operation::Pulsar, Some(message));
+                self.blocked.note(Operation::Pulsar, Some(message));
             }
             Err(_) => {}
         }

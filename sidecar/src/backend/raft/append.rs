@@ -39,16 +39,16 @@ const ROUND_TRIP: Duration = Duration::from_secs(1);
 struct PendingAppend {
     record: Bytes,
     /// The deadline after which the entry is no longer retried.
-    until: Instant,
-    answer: oneshot::Sender<Result<u64, Error>>,
-    _room: OwnedSemaphorePermit,
+    deadline: Instant,
+    respond: oneshot::Sender<Result<u64, Error>>,
+    _permit: OwnedSemaphorePermit,
 }
 
 /// A handle for submitting appends.
 #[derive(Clone, Debug)]
 pub struct Handle {
     queue: mpsc::Sender<PendingAppend>,
-    room: Arc<Semaphore>,
+    budget: Arc<Semaphore>,
 }
 
 impl Handle {
@@ -58,15 +58,15 @@ impl Handle {
     /// See [`crate::log::Log::append`].
     pub async fn append(&self, record: Bytes) -> Result<u64, Error> {
         let kib = u32::try_from(record.len() / 1024 + 1).unwrap_or(u32::MAX);
-        let room = self.room.clone().try_acquire_many_owned(kib).map_err(|_| Error::Full)?;
-        let (answer, answered) = oneshot::channel();
-        let until = Instant::now() + RETRY_TIMEOUT;
-        let waiting = PendingAppend { record, until, answer, _room: room };
+        let permit = self.budget.clone().try_acquire_many_owned(kib).map_err(|_| Error::Full)?;
+        let (respond, response) = oneshot::channel();
+        let deadline = Instant::now() + RETRY_TIMEOUT;
+        let waiting = PendingAppend { record, deadline, respond, _permit: permit };
         self.queue.try_send(waiting).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => Error::Full,
             mpsc::error::TrySendError::Closed(_) => Error::Unreachable("this member has shut down".into()),
         })?;
-        answered
+        response
             .await
             .unwrap_or_else(|_| Err(Error::Unknown("this member shut down during the append".into())))
     }
@@ -75,23 +75,23 @@ impl Handle {
 /// The task that groups queued entries into batches.
 #[derive(Debug)]
 pub struct AppendBatcher {
-    local: Arc<RaftNode>,
-    order: Arc<Sequencer>,
+    node: Arc<RaftNode>,
+    sequencer: Arc<Sequencer>,
     queue: mpsc::Receiver<PendingAppend>,
 }
 
 impl AppendBatcher {
     /// Creates the task and its handle.
     #[must_use]
-    pub fn new(local: Arc<RaftNode>, order: Arc<Sequencer>) -> (Self, Handle) {
+    pub fn new(node: Arc<RaftNode>, sequencer: Arc<Sequencer>) -> (Self, Handle) {
         let (sender, queue) = mpsc::channel(QUEUE_ENTRIES);
-        let handle = Handle { queue: sender, room: Arc::new(Semaphore::new(QUEUE_KIB)) };
-        (Self { local, order, queue }, handle)
+        let handle = Handle { queue: sender, budget: Arc::new(Semaphore::new(QUEUE_KIB)) };
+        (Self { node, sequencer, queue }, handle)
     }
 
     /// Runs until `stop` is canceled. Pending appends then fail with [`Error::Unknown`].
     pub async fn run(mut self, stop: CancellationToken) {
-        let mut frames = JoinSet::new();
+        let mut batches = JoinSet::new();
         loop {
             let first = tokio::select! {
                 biased;
@@ -99,14 +99,14 @@ impl AppendBatcher {
                 first = self.queue.recv() => first,
             };
             let Some(first) = first else { return };
-            while frames.len() >= MAX_IN_FLIGHT {
+            while batches.len() >= MAX_IN_FLIGHT {
                 tokio::select! {
                     biased;
                     () = stop.cancelled() => return,
-                    _ = frames.join_next() => {}
+                    _ = batches.join_next() => {}
                 }
             }
-            while frames.try_join_next().is_some() {}
+            while batches.try_join_next().is_some() {}
             let mut bytes = first.record.len();
             let mut waiting = vec![first];
             while waiting.len() < BATCH_ENTRIES
@@ -116,23 +116,23 @@ impl AppendBatcher {
                 bytes += next.record.len();
                 waiting.push(next);
             }
-            let frame = AppendBatch { local: self.local.clone(), order: self.order.clone(), waiting };
-            frames.spawn(frame.run());
+            let batch = AppendBatch { node: self.node.clone(), sequencer: self.sequencer.clone(), waiting };
+            batches.spawn(batch.run());
         }
     }
 }
 
 /// A batch of entries that are proposed together.
 struct AppendBatch {
-    local: Arc<RaftNode>,
-    order: Arc<Sequencer>,
+    node: Arc<RaftNode>,
+    sequencer: Arc<Sequencer>,
     waiting: Vec<PendingAppend>,
 }
 
 /// The result of proposing a batch.
 enum Outcome {
     /// One result per entry.
-    Answers(Vec<ProposeResult>),
+    Results(Vec<ProposeResult>),
     /// No entry was appended, so a retry is safe.
     NotOrdered(String),
     /// The entries may or may not have been appended.
@@ -144,43 +144,43 @@ impl AppendBatch {
         let mut why = String::from("the group has no leader");
         loop {
             let now = Instant::now();
-            let (late, waiting) = std::mem::take(&mut self.waiting)
+            let (expired, waiting) = std::mem::take(&mut self.waiting)
                 .into_iter()
-                .filter(|waiting| !waiting.answer.is_closed())
-                .partition(|waiting| waiting.until <= now);
+                .filter(|waiting| !waiting.respond.is_closed())
+                .partition(|waiting| waiting.deadline <= now);
             self.waiting = waiting;
-            fail_expired(late, &why);
+            fail_expired(expired, &why);
             if self.waiting.is_empty() {
                 return;
             }
             let records = self.waiting.iter().map(|waiting| waiting.record.clone()).collect();
-            let outcome = match self.local.leader() {
-                Leader::Me => Outcome::Answers(self.order.all(records).await),
+            let outcome = match self.node.leader() {
+                Leader::Me => Outcome::Results(self.sequencer.append(records).await),
                 Leader::Other(id, member) => self.propose((id, &member), records).await,
                 Leader::Unknown => Outcome::NotOrdered("the group has no leader".into()),
             };
             match outcome {
-                Outcome::Answers(answers) => self.answer(answers),
+                Outcome::Results(results) => self.respond(results),
                 Outcome::Unknown(why) => {
                     return self
                         .waiting
                         .into_iter()
-                        .for_each(|w| _ = w.answer.send(Err(Error::Unknown(why.clone()))));
+                        .for_each(|w| _ = w.respond.send(Err(Error::Unknown(why.clone()))));
                 }
-                Outcome::NotOrdered(news) => why = news,
+                Outcome::NotOrdered(reason) => why = reason,
             }
             if self.waiting.is_empty() {
                 return;
             }
-            self.local.glance().await;
+            self.node.poll_delay().await;
         }
     }
 
     /// Sends each result to its caller, and keeps the entries that need a retry.
-    fn answer(&mut self, answers: Vec<ProposeResult>) {
+    fn respond(&mut self, results: Vec<ProposeResult>) {
         let waiting = std::mem::take(&mut self.waiting);
-        for (waiting, proposed) in waiting.into_iter().zip(answers) {
-            let result = match proposed {
+        for (waiting, outcome) in waiting.into_iter().zip(results) {
+            let result = match outcome {
                 ProposeResult::Ordered(index) => Ok(index),
                 ProposeResult::NoRoom(why) => Err(Error::Unreachable(why)),
                 ProposeResult::Full => Err(Error::Full),
@@ -191,22 +191,22 @@ impl AppendBatch {
                 }
             };
             // The caller may have stopped waiting.
-            let _ = waiting.answer.send(result);
+            let _ = waiting.respond.send(result);
         }
     }
 
     async fn propose(&self, to: (MemberId, &Member), records: Vec<Bytes>) -> Outcome {
         let count = records.len();
-        let asked = self.local.ask(to, RpcRequest::Propose(records), sequencer::COMMIT_TIMEOUT + ROUND_TRIP);
-        let answer = tokio::select! {
+        let call = self.node.call(to, RpcRequest::Propose(records), sequencer::COMMIT_TIMEOUT + ROUND_TRIP);
+        let response = tokio::select! {
             biased;
-            answer = asked => answer,
-            () = left(&self.local, to.0) => {
+            response = call => response,
+            () = leader_replaced(&self.node, to.0) => {
                 return Outcome::Unknown(format!("{} lost leadership before responding", to.1.agent));
             }
         };
-        match answer {
-            Ok(RpcResponse::Propose(answers)) if answers.len() == count => Outcome::Answers(answers),
+        match response {
+            Ok(RpcResponse::Propose(results)) if results.len() == count => Outcome::Results(results),
             Ok(other) => Outcome::Unknown(format!("unexpected response from {}: {other:?}", to.1.agent)),
             Err(error @ (rpc::Error::NotSent(_) | rpc::Error::Refused(_))) => {
                 Outcome::NotOrdered(format!("{}: {error}", to.1.agent))
@@ -216,15 +216,15 @@ impl AppendBatch {
     }
 }
 
-fn fail_expired(late: Vec<PendingAppend>, why: &str) {
-    for waiting in late {
+fn fail_expired(expired: Vec<PendingAppend>, why: &str) {
+    for waiting in expired {
         let _ =
-            waiting.answer.send(Err(Error::Unreachable(format!("{why} (retried for {RETRY_TIMEOUT:?})"))));
+            waiting.respond.send(Err(Error::Unreachable(format!("{why} (retried for {RETRY_TIMEOUT:?})"))));
     }
 }
 
 /// Waits until another member becomes leader, plus a short grace period for an in-flight response.
-async fn left(local: &RaftNode, leader: MemberId) {
-    local.succeeded(leader).await;
+async fn leader_replaced(node: &RaftNode, leader: MemberId) {
+    node.leader_changed(leader).await;
     tokio::time::sleep(ROUND_TRIP / 10).await;
 }

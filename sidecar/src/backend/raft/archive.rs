@@ -2,13 +2,14 @@
 //!
 //! ```text
 //!   running ─ all members stop ─▶ commit seal ─▶ upload ─▶ head says sealed     nothing acknowledged is missing
-//!   running ◀─ commit unseal ◀─ conditional PUT consumes the seal ◀─ a running member is heard
+//!   running ◀─ commit unseal ◀─ conditional PUT consumes the seal ◀─ a member is running
 //! ```
 //!
 //! Every member drops the records that are committed between a seal and an unseal, so none is acknowledged.
 
 use std::time::Duration;
 
+use backon::{BackoffBuilder, ExponentialBuilder};
 use decree_wire::group::Genesis;
 use decree_wire::heartbeat::{State, reason};
 use tokio::time::{Instant, sleep};
@@ -36,8 +37,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Backoff after failed uploads. A seal is retried at the minimum, because it blocks writes or has little time.
 const MIN_RETRY_DELAY: Duration = Duration::from_secs(1);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
+const BACKOFF: ExponentialBuilder = ExponentialBuilder::new()
+    .with_min_delay(MIN_RETRY_DELAY)
+    .with_max_delay(MAX_RETRY_DELAY)
+    .without_max_times();
 /// A member that has not responded to the leader for this long is ignored when deciding to seal.
-const SILENCE: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
 pub(crate) struct Archiver {
@@ -62,22 +67,22 @@ impl Archiver {
     /// Archives whenever this member is the leader. `may_seal` tells whether the log's level allows seals.
     pub(crate) async fn run(&self, may_seal: impl Fn() -> bool) {
         loop {
-            let lead = self.log.lead().await;
+            let leadership = self.log.wait_for_leadership().await;
             tokio::select! {
                 biased;
-                () = lead.lost() => {}
-                () = Box::pin(self.lead(&lead, &may_seal)) => {}
+                () = leadership.lost() => {}
+                () = Box::pin(self.archive(&leadership, &may_seal)) => {}
             }
             self.snapshots.report(reason::ARCHIVE_STALLED, None);
             self.snapshots.report(reason::CONDITIONAL_WRITES_UNSUPPORTED, None);
         }
     }
 
-    async fn lead(&self, lead: &Leadership, may_seal: impl Fn() -> bool) {
+    async fn archive(&self, leadership: &Leadership, may_seal: impl Fn() -> bool) {
         let (mut uploaded, mut saved) = (Uploaded::default(), self.snapshots.saved());
-        let mut backoff = MIN_RETRY_DELAY;
+        let mut backoff = BACKOFF.build();
         loop {
-            let is_sealed = self.log.local.store.sealed().is_some();
+            let is_sealed = self.log.node.store.sealed().is_some();
             if !is_sealed {
                 self.snapshots.enabled().await;
             }
@@ -86,7 +91,7 @@ impl Archiver {
                 saved.mark_unchanged();
                 uploaded.last = None;
             }
-            let result = self.step(lead, may_seal(), &mut uploaded).await;
+            let result = self.step(leadership, may_seal(), &mut uploaded).await;
             let effect = match is_sealed {
                 true => {
                     "The group was shut down, and accepts no writes until it has recorded in S3 that it runs again"
@@ -97,13 +102,12 @@ impl Archiver {
                 result.as_ref().err().map(|error| format!("Cannot update the log in S3: {error}. {effect}."));
             self.snapshots.report(reason::ARCHIVE_STALLED, trouble);
             if result.is_ok() {
-                backoff = MIN_RETRY_DELAY;
+                backoff = BACKOFF.build();
                 sleep(POLL_INTERVAL).await;
             } else if is_sealed || self.stopping.is_cancelled() {
                 sleep(MIN_RETRY_DELAY).await;
             } else {
-                self.pause(backoff).await;
-                backoff = (backoff * 2).min(MAX_RETRY_DELAY);
+                self.pause(backoff.next().unwrap_or(MAX_RETRY_DELAY)).await;
             }
         }
     }
@@ -133,10 +137,19 @@ impl Archiver {
         Ok(is_supported)
     }
 
-    async fn step(&self, lead: &Leadership, may_seal: bool, uploaded: &mut Uploaded) -> Result<(), Error> {
-        let (log, closing) = (&self.log.local.store, self.is_closing());
+    async fn step(
+        &self,
+        leadership: &Leadership,
+        may_seal: bool,
+        uploaded: &mut Uploaded,
+    ) -> Result<(), Error> {
+        let (log, closing) = (&self.log.node.store, self.is_closing());
         let Some(s3) = self.snapshots.s3().transpose()? else {
-            return if log.sealed().is_some() { commit(lead, codec::encode_unseal()).await } else { Ok(()) };
+            return if log.sealed().is_some() {
+                commit(leadership, codec::encode_unseal()).await
+            } else {
+                Ok(())
+            };
         };
         let (staging, supports_seals) = (self.snapshots.staging()?, self.supports_seals(&s3).await?);
         let archive = Uploader { s3: &s3, log, staging, genesis: &self.genesis, cluster: &self.cluster };
@@ -144,7 +157,7 @@ impl Archiver {
             (Some(seal), Some(false)) => {
                 archive.consume(seal).await?;
                 tracing::info!(seal, "consumed the seal; the group accepts writes again");
-                commit(lead, codec::encode_unseal()).await
+                commit(leadership, codec::encode_unseal()).await
             }
             (Some(seal), _) if uploaded.seal != Some(seal) => {
                 archive.upload(Some(seal)).await?;
@@ -154,13 +167,13 @@ impl Archiver {
             }
             (Some(_), _) => Ok(()),
             // A log with `Published` durability is recovered from Kafka, which does not carry seals.
-            (None, Some(true)) if may_seal && supports_seals && !lead.waits() => {
+            (None, Some(true)) if may_seal && supports_seals && !leadership.requires_publishing() => {
                 // Do not seal while S3 is unavailable, because replacement pods could not consume the seal.
                 archive.upload(None).await?;
-                commit(lead, codec::encode_seal()).await
+                commit(leadership, codec::encode_seal()).await
             }
             (None, _) => {
-                let end = *log.certain().borrow();
+                let end = *log.committed().borrow();
                 // A group that cannot seal its log at least uploads all of it.
                 let is_due = |at: Instant| at.elapsed() >= UPLOAD_INTERVAL || closing == Some(true);
                 if uploaded.last.is_none_or(|(at, before)| is_due(at) && end > before) {
@@ -178,13 +191,12 @@ impl Archiver {
             return Some(false);
         }
         let (view, heartbeats) = (self.log.view(), self.heartbeats.all());
-        let responding = view
-            .members
-            .iter()
-            .filter(|other| other.id != view.id && other.seen.is_some_and(|seen| seen < SILENCE));
+        let responding = view.members.iter().filter(|other| {
+            other.id != view.id && other.seen.is_some_and(|elapsed| elapsed < RESPONSE_TIMEOUT)
+        });
         let draining: Vec<Option<bool>> = responding
-            .map(|other| heartbeats.iter().find(|told| told.heartbeat.pod == other.member.agent))
-            .map(|told| told.map(|told| told.heartbeat.state == State::Draining))
+            .map(|other| heartbeats.iter().find(|received| received.heartbeat.pod == other.member.agent))
+            .map(|received| received.map(|received| received.heartbeat.state == State::Draining))
             .collect();
         if draining.contains(&Some(false)) {
             Some(false)
@@ -194,8 +206,8 @@ impl Archiver {
     }
 }
 
-async fn commit(lead: &Leadership, entry: bytes::Bytes) -> Result<(), Error> {
-    match lead.say(entry).await {
+async fn commit(leadership: &Leadership, entry: bytes::Bytes) -> Result<(), Error> {
+    match leadership.append_internal(entry).await {
         Some(ProposeResult::Ordered(_)) => Ok(()),
         _ => Err(Error::failed("the group has no quorum")),
     }

@@ -16,6 +16,9 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use decree_wire::record::Record;
 use xxhash_rust::xxh3::xxh3_64;
 
+#[doc(hidden)]
+pub use crate::compat::backend_names::in_codec::*;
+
 const RECORD: u8 = 1;
 const PUBLISHED: u8 = 2;
 const INGESTED: u8 = 3;
@@ -51,7 +54,7 @@ pub struct Ingested {
 pub enum Kind {
     /// See [`DecodedPayload::Record`].
     Record,
-    /// See [`DecodedPayload::Ingested`]. Includes the record's [checksum](sum).
+    /// See [`DecodedPayload::Ingested`]. Includes the record's [`checksum`].
     Ingested(Ingested, u64),
     /// See [`DecodedPayload::Published`].
     Published(u64),
@@ -75,8 +78,8 @@ pub fn encode_record(record: &Record) -> Bytes {
 
 /// Encodes a record ingested from the proposals topic.
 #[must_use]
-pub fn encode_ingested(of: &Ingested, record: &Record) -> Bytes {
-    let Ingested { number, topic, offset } = of;
+pub fn encode_ingested(origin: &Ingested, record: &Record) -> Bytes {
+    let Ingested { number, topic, offset } = origin;
     let mut out = BytesMut::with_capacity(21 + topic.len() + size(record));
     out.put_u8(INGESTED);
     out.put_u64(*number);
@@ -110,7 +113,7 @@ pub(crate) fn is_record(bytes: &Bytes) -> bool {
 
 /// Returns a record's XXH3 checksum, used to recognize it later.
 #[must_use]
-pub fn sum(record: &Record) -> u64 {
+pub fn checksum(record: &Record) -> u64 {
     let mut out = BytesMut::with_capacity(size(record));
     put_record(&mut out, record);
     xxh3_64(&out)
@@ -120,14 +123,14 @@ pub fn sum(record: &Record) -> u64 {
 ///
 /// # Errors
 /// Fails if the payload is malformed or its format is unsupported.
-pub fn open(mut bytes: Bytes) -> Result<DecodedPayload, Error> {
-    let sealed = match take_kind(&mut bytes)? {
+pub fn decode(mut bytes: Bytes) -> Result<DecodedPayload, Error> {
+    let payload = match take_kind(&mut bytes)? {
         Kind::Record => DecodedPayload::Record(take_record(&mut bytes)?),
-        Kind::Ingested(of, _) => DecodedPayload::Ingested(of, take_record(&mut bytes)?),
+        Kind::Ingested(origin, _) => DecodedPayload::Ingested(origin, take_record(&mut bytes)?),
         Kind::Published(index) => DecodedPayload::Published(index),
-        Kind::Sealed(sealed) => DecodedPayload::Sealed(sealed),
+        Kind::Sealed(payload) => DecodedPayload::Sealed(payload),
     };
-    if bytes.is_empty() { Ok(sealed) } else { Err(Error("unexpected trailing bytes".into())) }
+    if bytes.is_empty() { Ok(payload) } else { Err(Error("unexpected trailing bytes".into())) }
 }
 
 /// Decodes only the payload's type and metadata.
@@ -146,8 +149,8 @@ fn take_kind(bytes: &mut Bytes) -> Result<Kind, Error> {
         UNSEAL => Ok(Kind::Sealed(false)),
         INGESTED => {
             let (number, offset) = (take_u64(bytes)?, take_u64(bytes)?);
-            let of = Ingested { number, topic: take_text(bytes)?, offset };
-            Ok(Kind::Ingested(of, xxh3_64(bytes)))
+            let origin = Ingested { number, topic: take_text(bytes)?, offset };
+            Ok(Kind::Ingested(origin, xxh3_64(bytes)))
         }
         other => Err(Error(format!("format {other} is not supported by this version"))),
     }
@@ -193,8 +196,8 @@ fn take_u64(bytes: &mut Bytes) -> Result<u64, Error> {
     bytes.try_get_u64().map_err(|_| Error("the payload is truncated".into()))
 }
 
-fn length(of: usize) -> u32 {
-    u32::try_from(of).expect("invariant: a record is far below 4 GiB")
+fn length(len: usize) -> u32 {
+    u32::try_from(len).expect("invariant: a record is far below 4 GiB")
 }
 
 fn put_value(out: &mut BytesMut, value: Option<&Bytes>) {
@@ -241,41 +244,44 @@ mod tests {
     }
 
     fn all() -> Vec<(Bytes, DecodedPayload)> {
-        let of = Ingested { number: 7, topic: "dGhlIHRvcGlj".into(), offset: u64::MAX };
+        let origin = Ingested { number: 7, topic: "dGhlIHRvcGlj".into(), offset: u64::MAX };
         let records = [record(), Record::default(), Record { value: Some(Bytes::new()), headers: vec![] }];
         let mut all = vec![(encode_published(1 << 40), DecodedPayload::Published(1 << 40))];
         for record in records {
-            all.push((encode_ingested(&of, &record), DecodedPayload::Ingested(of.clone(), record.clone())));
+            all.push((
+                encode_ingested(&origin, &record),
+                DecodedPayload::Ingested(origin.clone(), record.clone()),
+            ));
             all.push((encode_record(&record), DecodedPayload::Record(record)));
         }
         all
     }
 
     #[test]
-    fn what_was_sealed_comes_back_as_it_was() {
-        for (bytes, sealed) in all() {
+    fn payloads_round_trip_with_their_kind() {
+        for (bytes, payload) in all() {
             let kind = kind(&bytes).unwrap();
-            let same = match (&sealed, kind) {
+            let same = match (&payload, kind) {
                 (DecodedPayload::Record(_), Kind::Record) => true,
-                (DecodedPayload::Ingested(of, record), Kind::Ingested(found, known)) => {
-                    *of == found && known == sum(record)
+                (DecodedPayload::Ingested(origin, record), Kind::Ingested(found, sum)) => {
+                    *origin == found && sum == checksum(record)
                 }
-                (DecodedPayload::Published(of), Kind::Published(found)) => *of == found,
+                (DecodedPayload::Published(origin), Kind::Published(found)) => *origin == found,
                 _ => false,
             };
-            assert!(same, "{sealed:?}");
-            assert_eq!(open(bytes), Ok(sealed));
+            assert!(same, "{payload:?}");
+            assert_eq!(decode(bytes), Ok(payload));
         }
     }
 
     #[test]
-    fn what_is_cut_or_goes_on_or_is_of_another_format_is_an_error() {
-        for (whole, _) in all() {
-            for end in 0..whole.len() {
-                assert!(open(whole.slice(..end)).is_err(), "cut to {end}");
+    fn truncated_overlong_and_unknown_payloads_fail_to_decode() {
+        for (encoded, _) in all() {
+            for end in 0..encoded.len() {
+                assert!(decode(encoded.slice(..end)).is_err(), "truncated to {end}");
             }
-            assert!(open([&whole[..], b"x"].concat().into()).is_err());
-            assert!(open([b"\x09", &whole[1..]].concat().into()).is_err());
+            assert!(decode([&encoded[..], b"x"].concat().into()).is_err());
+            assert!(decode([b"\x09", &encoded[1..]].concat().into()).is_err());
         }
     }
 }

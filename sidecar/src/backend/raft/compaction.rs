@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use backon::{BackoffBuilder, ExponentialBuilder};
 use decree_wire::heartbeat::reason;
 use decree_wire::position::Position;
 use futures::future::join_all;
@@ -29,6 +30,10 @@ use peers::{Inventory, Peer};
 const IDLE_INTERVAL: Duration = Duration::from_secs(10);
 /// First interval between rounds while waiting for a peer or the replica. It doubles up to the idle interval.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+const BACKOFF: ExponentialBuilder = ExponentialBuilder::new()
+    .with_min_delay(RETRY_INTERVAL)
+    .with_max_delay(IDLE_INTERVAL)
+    .without_max_times();
 
 /// What else still needs the log.
 #[derive(Clone, Copy, Debug)]
@@ -51,17 +56,18 @@ type Inventories = BTreeMap<MemberId, (Peer, Inventory)>;
 impl Compaction {
     /// Runs until dropped.
     pub(crate) async fn run(&self, consumers: impl Fn() -> Consumers) {
-        let (mut saved, mut membership) = (self.snapshots.saved(), self.log.local.raft.server_metrics());
-        let mut retry = RETRY_INTERVAL;
+        let (mut saved, mut membership) = (self.snapshots.saved(), self.log.node.raft.server_metrics());
+        let mut backoff = BACKOFF.build();
         loop {
             self.snapshots.enabled().await;
             let settled = Box::pin(self.round(consumers())).await;
             sleep(RETRY_INTERVAL).await;
+            let delay = backoff.next().filter(|_| !settled).unwrap_or(IDLE_INTERVAL);
             tokio::select! {
-                () = sleep(if settled { IDLE_INTERVAL } else { retry }) => retry = (retry * 2).min(IDLE_INTERVAL),
-                _ = saved.changed() => retry = RETRY_INTERVAL,
-                _ = membership.changed() => retry = RETRY_INTERVAL,
-                () = self.log.local.holders.asked() => retry = RETRY_INTERVAL,
+                () = sleep(delay) => {}
+                _ = saved.changed() => backoff = BACKOFF.build(),
+                _ = membership.changed() => backoff = BACKOFF.build(),
+                () = self.log.node.holders.promotion_refused() => backoff = BACKOFF.build(),
             }
         }
     }
@@ -81,7 +87,9 @@ impl Compaction {
         let is_durable = |manifest: &&Manifest| {
             let holds = |id: &&MemberId| {
                 **id == view.id
-                    || inventories.get(id).is_some_and(|(_, theirs)| theirs.snapshots.contains(manifest))
+                    || inventories
+                        .get(id)
+                        .is_some_and(|(_, inventory)| inventory.snapshots.contains(manifest))
             };
             !is_local
                 || view.voters.iter().all(|voters| voters.iter().filter(holds).count() * 2 > voters.len())
@@ -91,15 +99,12 @@ impl Compaction {
         // With S3, the catalog is refreshed in the background after each announcement.
         settled &=
             *self.snapshots.saved().borrow() <= catalog.snapshots.last().map(|newest| newest.id.position);
-        self.log
-            .local
-            .holders
-            .set(is_local.then(|| self.holders(&catalog.snapshots, &inventories)).flatten());
+        self.log.node.holders.set(is_local.then(|| self.holders(&catalog.snapshots, &inventories)).flatten());
 
         // A full disk outweighs a fallback for the first snapshot, and a rebuild of the local application.
-        let urgent = self.log.fills_up().is_some();
+        let urgent = self.log.disk_warning().is_some();
         let is_rejected_elsewhere = |manifest: &Manifest| {
-            inventories.values().any(|(_, theirs)| theirs.rejected.contains_key(&manifest.name()))
+            inventories.values().any(|(_, inventory)| inventory.rejected.contains_key(&manifest.name()))
         };
         let trusted =
             durable.filter(|manifest| catalog.is_trusted(manifest) && !is_rejected_elsewhere(manifest));
@@ -110,7 +115,7 @@ impl Compaction {
         let mut bound = if urgent { wanted } else { wanted.min(consumers.replica) };
         if consumers.publishes {
             let published = leader.map_or(view.mirrored.published, |(_, leader)| leader.published);
-            bound = bound.min(self.log.local.position(published.unwrap_or(0)));
+            bound = bound.min(self.log.node.position(published.unwrap_or(0)));
         }
         let purged = self.log.trim(bound).await;
         purged.inspect_err(|error| tracing::debug!(%error, "cannot purge the log yet")).is_ok()
@@ -125,8 +130,8 @@ impl Compaction {
             false => publishes && view.leader == Some(id),
         };
         let others = view.members.iter().filter(|other| other.id != view.id && is_relevant(other.id));
-        let asked = others.map(|other| async {
-            let member = self.log.places().now(other.id, &other.member);
+        let requests = others.map(|other| async {
+            let member = self.log.addresses().resolve(other.id, &other.member);
             let peer = Peer {
                 client: self.client.clone(),
                 target: Target { pod: member.agent, address: member.address },
@@ -134,7 +139,7 @@ impl Compaction {
             let inventory = peer.inventory().await?;
             Some((other.id, (peer, inventory)))
         });
-        join_all(asked).await.into_iter().flatten().collect()
+        join_all(requests).await.into_iter().flatten().collect()
     }
 
     /// Copies the group's newest snapshots to the local store, starting with the one that the replica needs.
@@ -142,17 +147,17 @@ impl Compaction {
     async fn import(&self, settings: &Settings, inventories: &Inventories, includes_leader: bool) -> bool {
         let Ok(catalog) = self.snapshots.refresh().await else { return false };
         let offered = inventories.values().flat_map(|(_, inventory)| &inventory.snapshots);
-        let mut known: Vec<&Manifest> =
+        let mut manifests: Vec<&Manifest> =
             offered.filter(|manifest| catalog.lineage.includes(&manifest.id)).collect();
-        known.extend(&catalog.snapshots);
-        known.sort_by_key(|manifest| {
+        manifests.extend(&catalog.snapshots);
+        manifests.sort_by_key(|manifest| {
             (manifest.id.class != settings.class, std::cmp::Reverse(manifest.id.position))
         });
-        known.dedup();
+        manifests.dedup();
         let rejected: BTreeMap<_, _> =
             inventories.values().flat_map(|(_, inventory)| &inventory.rejected).collect();
         let (mut copies, mut complete) = (BTreeMap::<&str, u32>::new(), true);
-        for manifest in known {
+        for manifest in manifests {
             let copies = copies.entry(&manifest.id.class).or_default();
             if *copies == settings.configured.keep {
                 continue;
@@ -180,7 +185,8 @@ impl Compaction {
 
     /// Copies a snapshot from the first peer that has an intact one.
     async fn copy(&self, manifest: &Manifest, inventories: &Inventories) -> bool {
-        for (peer, _) in inventories.values().filter(|(_, theirs)| theirs.snapshots.contains(manifest)) {
+        for (peer, _) in inventories.values().filter(|(_, inventory)| inventory.snapshots.contains(manifest))
+        {
             let (pod, position) = (&peer.target.pod, manifest.id.position);
             match self.snapshots.import(manifest, peer).await {
                 Ok(()) => return true,
@@ -198,15 +204,16 @@ impl Compaction {
 
     /// The members that could replace this one as the holder of every class's state. `None` if the log suffices.
     fn holders(&self, own: &[Manifest], inventories: &Inventories) -> Option<BTreeSet<MemberId>> {
-        let first = self.log.local.position(self.log.local.store.first());
-        let covers = |theirs: &Inventory, class: &str| {
-            theirs
+        let first = self.log.node.position(self.log.node.store.first());
+        let covers = |inventory: &Inventory, class: &str| {
+            inventory
                 .snapshots
                 .iter()
                 .any(|manifest| manifest.id.class == class && manifest.id.position >= first)
         };
-        let complete =
-            inventories.iter().filter(|(_, (_, theirs))| own.iter().all(|own| covers(theirs, &own.id.class)));
+        let complete = inventories
+            .iter()
+            .filter(|(_, (_, inventory))| own.iter().all(|own| covers(inventory, &own.id.class)));
         (!own.is_empty()).then(|| complete.map(|(id, _)| *id).collect())
     }
 }

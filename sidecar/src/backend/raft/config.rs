@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_leader_that_dies_is_replaced_within_twice_the_timeout() {
+    fn a_failed_leader_is_replaced_within_twice_the_election_timeout() {
         for seconds in [1, 3, 10] {
             let timeout = Duration::from_secs(seconds);
             let config = openraft(timeout, Duration::from_millis(100)).unwrap();
@@ -61,13 +61,13 @@ mod tests {
     }
 
     #[test]
-    fn who_led_before_a_restart_is_elected_anew_or_follows() {
+    fn a_restarted_leader_does_not_resume_its_term() {
         let config = openraft(Duration::from_secs(1), Duration::from_millis(100)).unwrap();
         assert_eq!(config.enable_leader_restore, Some(false));
     }
 
     #[test]
-    fn any_timeout_is_taken() {
+    fn extreme_timeouts_give_a_valid_configuration() {
         for (timeout, heartbeat) in [(0, 0), (1, 1000), (250, 100), (60_000, 100)] {
             let [timeout, heartbeat] = [timeout, heartbeat].map(Duration::from_millis);
             assert!(openraft(timeout, heartbeat).is_ok(), "{timeout:?} {heartbeat:?}");

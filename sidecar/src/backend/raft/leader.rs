@@ -24,8 +24,8 @@ use crate::log::Error;
 /// This member's leadership for one term.
 #[derive(Clone, Debug)]
 pub struct Leadership {
-    local: Arc<RaftNode>,
-    order: Arc<Sequencer>,
+    node: Arc<RaftNode>,
+    sequencer: Arc<Sequencer>,
     term: u64,
 }
 
@@ -46,19 +46,19 @@ pub struct CommittedEntry {
 
 impl Leadership {
     /// Waits until this member is the leader and has committed and applied all entries from earlier terms.
-    pub async fn of(local: &Arc<RaftNode>, order: &Arc<Sequencer>) -> Self {
-        let mut metrics = local.raft.metrics();
+    pub async fn acquire(node: &Arc<RaftNode>, sequencer: &Arc<Sequencer>) -> Self {
+        let mut metrics = node.raft.metrics();
         loop {
-            let term = local.metrics().current_term;
-            let lead = Self { local: local.clone(), order: order.clone(), term };
-            if lead.holds()
-                && read_index::ordered(local, read_index::READ_INDEX_TIMEOUT).await.is_some()
-                && lead.holds()
+            let term = node.metrics().current_term;
+            let leadership = Self { node: node.clone(), sequencer: sequencer.clone(), term };
+            if leadership.is_current()
+                && read_index::committed_head(node, read_index::READ_INDEX_TIMEOUT).await.is_some()
+                && leadership.is_current()
             {
-                return lead;
+                return leadership;
             }
-            if lead.holds() {
-                local.glance().await;
+            if leadership.is_current() {
+                node.poll_delay().await;
             } else if metrics.changed().await.is_err() {
                 // openraft has shut down, so this member never becomes leader again.
                 return std::future::pending().await;
@@ -68,77 +68,77 @@ impl Leadership {
 
     /// Waits until this member learns that it is no longer the leader of this term.
     pub async fn lost(&self) {
-        let mut metrics = self.local.raft.metrics();
-        while self.holds() && metrics.changed().await.is_ok() {}
+        let mut metrics = self.node.raft.metrics();
+        while self.is_current() && metrics.changed().await.is_ok() {}
     }
 
     /// Whether this member still considers itself the leader of this term.
     #[must_use]
-    pub fn holds(&self) -> bool {
-        self.local.leader() == Leader::Me && self.local.metrics().current_term == self.term
+    pub fn is_current(&self) -> bool {
+        self.node.leader() == Leader::Me && self.node.metrics().current_term == self.term
     }
 
     /// Waits until every committed entry is applied locally. Returns `false` if a quorum does not confirm
     /// leadership.
-    pub async fn certainly(&self) -> bool {
-        read_index::ordered(&self.local, read_index::READ_INDEX_TIMEOUT).await.is_some()
+    pub async fn confirm(&self) -> bool {
+        read_index::committed_head(&self.node, read_index::READ_INDEX_TIMEOUT).await.is_some()
     }
 
     /// Appends records encoded by [`codec`] and returns one result per record.
-    pub async fn order(&self, sealed: Vec<Bytes>) -> Vec<ProposeResult> {
-        self.order.all(sealed).await
+    pub async fn append(&self, payloads: Vec<Bytes>) -> Vec<ProposeResult> {
+        self.sequencer.append(payloads).await
     }
 
     /// Appends one of the leader's own bookkeeping entries, bypassing the limits on proposals.
-    pub async fn say(&self, sealed: Bytes) -> Option<ProposeResult> {
-        self.order.own(vec![sealed]).await.pop()
+    pub async fn append_internal(&self, payload: Bytes) -> Option<ProposeResult> {
+        self.sequencer.append_unchecked(vec![payload]).await.pop()
     }
 
     /// Returns the ingest and publish progress recorded by the applied entries.
     #[must_use]
     pub fn topics(&self) -> TopicProgress {
-        self.local.store.topics()
+        self.node.store.topics()
     }
 
     /// Whether the group uses `Published` durability, where entries become visible only once published.
     #[must_use]
-    pub fn waits(&self) -> bool {
-        self.local.is_published()
+    pub fn requires_publishing(&self) -> bool {
+        self.node.is_published()
     }
 
     /// Returns the shared ingest and publish status.
     #[must_use]
-    pub fn mirrored(&self) -> &MirrorStatus {
-        &self.local.mirrored
+    pub fn mirror_status(&self) -> &MirrorStatus {
+        &self.node.mirrored
     }
 
     /// Returns the group's incarnation.
     #[must_use]
     pub fn incarnation(&self) -> &Incarnation {
-        &self.local.genesis.incarnation
+        &self.node.genesis.incarnation
     }
 
     /// Returns the lowest position that this incarnation can assign.
     #[must_use]
     pub fn base(&self) -> Position {
-        self.local.genesis.base
+        self.node.genesis.base
     }
 
     /// Returns the Raft index of the first entry after `position`, which may belong to an earlier
     /// incarnation.
     #[must_use]
-    pub fn behind(&self, position: Position) -> u64 {
-        let index = self.local.index(position);
-        if self.local.position(index) <= position { index + 1 } else { index }
+    pub fn index_after(&self, position: Position) -> u64 {
+        let index = self.node.index(position);
+        if self.node.position(index) <= position { index + 1 } else { index }
     }
 
     /// Watches the index below which all entries are committed.
     #[must_use]
-    pub fn certain(&self) -> watch::Receiver<u64> {
-        self.local.store.certain()
+    pub fn committed(&self) -> watch::Receiver<u64> {
+        self.node.store.committed()
     }
 
-    /// Reads up to `many` entries or about `bytes` bytes from index `from`. Returns the entries that are
+    /// Reads up to `max_entries` entries or about `bytes` bytes from index `from`. Returns the entries that are
     /// visible to readers, and the next index to read.
     ///
     /// # Errors
@@ -146,19 +146,19 @@ impl Leadership {
     pub async fn read(
         &self,
         from: u64,
-        many: u64,
+        max_entries: u64,
         bytes: usize,
     ) -> Result<(Vec<CommittedEntry>, u64), Error> {
-        let (store, certain) = (&self.local.store, *self.certain().borrow());
-        let end = certain.min(from.saturating_add(many));
+        let (store, committed) = (&self.node.store, *self.committed().borrow());
+        let end = committed.min(from.saturating_add(max_entries));
         if from >= end {
             return Ok((Vec::new(), from));
         }
         let damaged = |error: &dyn std::fmt::Display| Error::Invalid(error.to_string());
         let read = store.read(from..end, bytes).await.map_err(|error| damaged(&error))?;
         if store.first() > from {
-            let [asked, earliest] = [from, store.first()].map(|index| self.local.position(index));
-            return Err(Error::Trimmed { asked, earliest });
+            let [requested, earliest] = [from, store.first()].map(|index| self.node.position(index));
+            return Err(Error::Trimmed { asked: requested, earliest });
         }
         let next = from + read.len() as u64;
         let entries = read.into_iter().filter_map(|entry| self.entry(entry).transpose());
@@ -167,11 +167,11 @@ impl Leadership {
 
     /// If the entry at `next` was purged, returns an entry that marks the gap, and the index after it.
     pub(crate) fn purged_gap(&self, next: u64) -> Option<(CommittedEntry, u64)> {
-        let store = &self.local.store;
+        let store = &self.node.store;
         let last = store.snapshot()?.last_log_id.filter(|_| next < store.first())?;
         let marker = SnapshotEntry { class: String::new(), agent: String::new(), step: Step::Purged };
         let entry = CommittedEntry {
-            position: self.local.position(last.index()),
+            position: self.node.position(last.index()),
             log_time: store.log_time(),
             term: last.committed_leader_id().term,
             record: record::encode_control(&Control::Snapshot(marker)).ok()?,
@@ -184,13 +184,13 @@ impl Leadership {
     fn entry(&self, entry: Entry) -> Result<Option<CommittedEntry>, codec::Error> {
         let (index, term) = (entry.log_id.index(), entry.log_id.committed_leader_id().term);
         let EntryPayload::Normal(proposal) = entry.payload else { return Ok(None) };
-        let (record, proposal_of) = match codec::open(proposal.record)? {
+        let (record, source) = match codec::decode(proposal.record)? {
             DecodedPayload::Published(_) | DecodedPayload::Sealed(_) => return Ok(None),
-            _ if self.local.store.is_dropped(index) => return Ok(None),
-            DecodedPayload::Ingested(of, record) => (record, Some((of.topic, of.offset))),
+            _ if self.node.store.is_dropped(index) => return Ok(None),
+            DecodedPayload::Ingested(origin, record) => (record, Some((origin.topic, origin.offset))),
             DecodedPayload::Record(record) => (record, None),
         };
-        let (position, log_time) = (self.local.position(index), proposal.log_time);
-        Ok(Some(CommittedEntry { position, log_time, term, record, proposal: proposal_of }))
+        let (position, log_time) = (self.node.position(index), proposal.log_time);
+        Ok(Some(CommittedEntry { position, log_time, term, record, proposal: source }))
     }
 }

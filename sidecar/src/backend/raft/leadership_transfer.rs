@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use backon::{BackoffBuilder, ExponentialBuilder};
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::{Instant, timeout};
 
@@ -17,24 +18,29 @@ const TARGET_TIMEOUT: Duration = Duration::from_secs(1);
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum backoff between transfers away from a leader whose disk is full.
 const MAX_BACKOFF: Duration = Duration::from_secs(600);
+/// The delays after each such transfer.
+const BACKOFF: ExponentialBuilder = ExponentialBuilder::new()
+    .with_min_delay(TRANSFER_TIMEOUT.saturating_mul(2))
+    .with_max_delay(MAX_BACKOFF)
+    .without_max_times();
 
 /// Transfers leadership to the given voter.
 ///
 /// # Errors
 /// Fails if this member is not the leader, the target is not a voter, or no other member takes over within a
 /// few seconds.
-pub async fn to(local: &RaftNode, to: MemberId) -> Result<(), Error> {
-    let View { leader, members, id, .. } = view(local);
-    if local.leader() != Leader::Me {
+pub async fn to(node: &RaftNode, to: MemberId) -> Result<(), Error> {
+    let View { leader, members, id, .. } = view(node);
+    if node.leader() != Leader::Me {
         return Err(Error::NotLeader(leader));
     }
     if to == id {
         return Ok(());
     }
-    if !members.iter().any(|seen| seen.id == to && seen.voter) {
+    if !members.iter().any(|progress| progress.id == to && progress.voter) {
         return Err(Error::Refused(format!("member {to:016x} is not a voter")));
     }
-    if try_transfer(local, to, TRANSFER_TIMEOUT).await {
+    if try_transfer(node, to, TRANSFER_TIMEOUT).await {
         return Ok(());
     }
     Err(Error::Unknown(format!("no other member became leader within {TRANSFER_TIMEOUT:?}")))
@@ -42,36 +48,37 @@ pub async fn to(local: &RaftNode, to: MemberId) -> Result<(), Error> {
 
 /// Transfers leadership to any voter, most up-to-date first. Returns `true` if this member is no longer the
 /// leader.
-pub async fn to_any(local: &RaftNode, limit: Duration) -> bool {
-    to_one_of(local, transfer_targets(local), limit).await
+pub async fn to_any(node: &RaftNode, limit: Duration) -> bool {
+    to_one_of(node, transfer_targets(node), limit).await
 }
 
 /// Tries each target in order until one takes over.
-async fn to_one_of(local: &RaftNode, targets: Vec<MemberId>, limit: Duration) -> bool {
-    let until = Instant::now() + limit;
+async fn to_one_of(node: &RaftNode, targets: Vec<MemberId>, limit: Duration) -> bool {
+    let deadline = Instant::now() + limit;
     for to in targets {
-        if local.leader() != Leader::Me || Instant::now() >= until {
+        if node.leader() != Leader::Me || Instant::now() >= deadline {
             break;
         }
-        if try_transfer(local, to, TARGET_TIMEOUT.min(until.saturating_duration_since(Instant::now()))).await
+        if try_transfer(node, to, TARGET_TIMEOUT.min(deadline.saturating_duration_since(Instant::now())))
+            .await
         {
             return true;
         }
     }
-    local.leader() != Leader::Me
+    node.leader() != Leader::Me
 }
 
-/// Transfers leadership whenever a disk write on the leader stalls for `patience`.
+/// Transfers leadership whenever a disk write on the leader stalls for `threshold`.
 ///
 /// The followers can commit without the leader's disk, but the leader treats an entry as committed only after
 /// its own write. Until then, read barriers and publishing are blocked.
-pub async fn on_disk_stall(local: &RaftNode, patience: Duration) {
+pub async fn on_disk_stall(node: &RaftNode, threshold: Duration) {
     loop {
-        tokio::time::sleep(patience / 2).await;
-        let stands = local.store.writing_for().filter(|time| *time >= patience);
-        if let Some(time) = stands.filter(|_| local.leader() == Leader::Me) {
+        tokio::time::sleep(threshold / 2).await;
+        let stalled = node.store.writing_for().filter(|time| *time >= threshold);
+        if let Some(time) = stalled.filter(|_| node.leader() == Leader::Me) {
             tracing::warn!(?time, "the leader's disk is stalled; transferring leadership");
-            to_any(local, TRANSFER_TIMEOUT).await;
+            to_any(node, TRANSFER_TIMEOUT).await;
         }
     }
 }
@@ -81,31 +88,31 @@ pub async fn on_disk_stall(local: &RaftNode, patience: Duration) {
 ///
 /// The delay doubles after each attempt. Otherwise a group whose disks are all full would change leaders
 /// constantly.
-pub async fn on_disk_full(local: &RaftNode) {
-    let mut pause = TRANSFER_TIMEOUT;
+pub async fn on_disk_full(node: &RaftNode) {
+    let (mut delay, mut backoff) = (TRANSFER_TIMEOUT, BACKOFF.build());
     loop {
-        tokio::time::sleep(pause).await;
-        if local.room.for_proposals().is_ok() {
-            pause = TRANSFER_TIMEOUT;
-        } else if local.leader() == Leader::Me {
+        tokio::time::sleep(delay).await;
+        if node.room.for_proposals().is_ok() {
+            (delay, backoff) = (TRANSFER_TIMEOUT, BACKOFF.build());
+        } else if node.leader() == Leader::Me {
             tracing::warn!("the leader's disk is full; transferring leadership");
             // Go round-robin by ID, or two full members could keep passing leadership back and forth.
-            let mut ring = transfer_targets(local);
-            ring.sort_by_key(|id| (*id < local.id(), *id));
-            to_one_of(local, ring, TRANSFER_TIMEOUT).await;
-            pause = (pause * 2).min(MAX_BACKOFF);
+            let mut ring = transfer_targets(node);
+            ring.sort_by_key(|id| (*id < node.id(), *id));
+            to_one_of(node, ring, TRANSFER_TIMEOUT).await;
+            delay = backoff.next().unwrap_or(MAX_BACKOFF);
         }
     }
 }
 
 /// Starts a transfer and returns whether another member became leader within `limit`.
-async fn try_transfer(local: &RaftNode, to: MemberId, limit: Duration) -> bool {
-    if local.raft.trigger().transfer_leader(to).await.is_err() {
+async fn try_transfer(node: &RaftNode, to: MemberId, limit: Duration) -> bool {
+    if node.raft.trigger().transfer_leader(to).await.is_err() {
         return true;
     }
-    let mut metrics = local.raft.metrics();
+    let mut metrics = node.raft.metrics();
     let other = async {
-        while metrics.borrow_watched().current_leader.is_none_or(|leader| leader == local.id()) {
+        while metrics.borrow_watched().current_leader.is_none_or(|leader| leader == node.id()) {
             if metrics.changed().await.is_err() {
                 return;
             }
@@ -115,9 +122,14 @@ async fn try_transfer(local: &RaftNode, to: MemberId, limit: Duration) -> bool {
 }
 
 /// Returns the other voters, by highest match index and then by most recent contact.
-fn transfer_targets(local: &RaftNode) -> Vec<MemberId> {
-    let mut others: Vec<_> =
-        view(local).members.into_iter().filter(|seen| seen.voter && seen.id != local.id()).collect();
-    others.sort_by_key(|seen| (std::cmp::Reverse(seen.matched), seen.seen.unwrap_or(Duration::MAX)));
-    others.into_iter().map(|seen| seen.id).collect()
+fn transfer_targets(node: &RaftNode) -> Vec<MemberId> {
+    let mut others: Vec<_> = view(node)
+        .members
+        .into_iter()
+        .filter(|progress| progress.voter && progress.id != node.id())
+        .collect();
+    others.sort_by_key(|progress| {
+        (std::cmp::Reverse(progress.matched), progress.seen.unwrap_or(Duration::MAX))
+    });
+    others.into_iter().map(|progress| progress.id).collect()
 }

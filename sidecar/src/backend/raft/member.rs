@@ -3,12 +3,13 @@
 //! The disk provides the member ID from the first start. The log opens once the member is assigned to a
 //! group.
 
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use decree_wire::group::MemberId;
 use decree_wire::heartbeat::Trouble;
 use decree_wire::position::Incarnation;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -34,27 +35,37 @@ struct Inner {
     pod: String,
     disk: Disk,
     /// Set once the disk is assigned to a group.
-    decided: watch::Sender<bool>,
+    assigned: watch::Sender<bool>,
     log: OnceLock<RaftLog>,
     /// Set once the log is open.
-    taken: watch::Sender<bool>,
-    waits: Mutex<Option<Trouble>>,
-    salvage: RestoreRequests,
+    opened: watch::Sender<bool>,
+    wait_reason: Mutex<Option<Trouble>>,
+    restore_requests: RestoreRequests,
     /// Canceled when the process must restart to enter a new incarnation.
-    ends: CancellationToken,
+    restart: CancellationToken,
     /// Canceled when the member may terminate while still a voter.
-    let_go: CancellationToken,
+    released: CancellationToken,
 }
 
 impl LocalMember {
     /// Creates the local member for a pod.
     #[must_use]
     pub fn new(pod: String, disk: Disk) -> Self {
-        let decided = watch::Sender::new(disk.genesis().is_some());
-        let (log, taken) = (OnceLock::new(), watch::Sender::new(false));
-        let (waits, salvage) = (Mutex::default(), RestoreRequests::default());
-        let (ends, let_go) = (CancellationToken::new(), CancellationToken::new());
-        Self(Arc::new(Inner { pod, disk, decided, log, taken, waits, salvage, ends, let_go }))
+        let assigned = watch::Sender::new(disk.genesis().is_some());
+        let (log, opened) = (OnceLock::new(), watch::Sender::new(false));
+        let (wait_reason, restore_requests) = (Mutex::default(), RestoreRequests::default());
+        let (restart, released) = (CancellationToken::new(), CancellationToken::new());
+        Self(Arc::new(Inner {
+            pod,
+            disk,
+            assigned,
+            log,
+            opened,
+            wait_reason,
+            restore_requests,
+            restart,
+            released,
+        }))
     }
 
     /// Returns the member ID.
@@ -85,23 +96,23 @@ impl LocalMember {
     ///
     /// # Errors
     /// Fails if the member belongs to another group or the disk cannot be written.
-    pub async fn decide(&self, genesis: Genesis) -> Result<(), Error> {
-        let decided = self.0.disk.adopt(genesis).await;
+    pub async fn assign(&self, genesis: Genesis) -> Result<(), Error> {
+        let result = self.0.disk.adopt(genesis).await;
         // Check the disk, because an earlier canceled call may have assigned the group.
-        self.0.decided.send_replace(self.genesis().is_some());
-        decided
+        self.0.assigned.send_replace(self.genesis().is_some());
+        result
     }
 
     /// Watches whether the member is assigned to a group.
     #[must_use]
-    pub fn decided(&self) -> watch::Receiver<bool> {
-        self.0.decided.subscribe()
+    pub fn assigned(&self) -> watch::Receiver<bool> {
+        self.0.assigned.subscribe()
     }
 
     /// Stores the opened log. Only the first call has an effect.
-    pub fn take(&self, log: RaftLog) {
+    pub fn set_log(&self, log: RaftLog) {
         let _ = self.0.log.set(log);
-        self.0.taken.send_replace(true);
+        self.0.opened.send_replace(true);
     }
 
     /// Returns the log, if it is open.
@@ -111,10 +122,10 @@ impl LocalMember {
     }
 
     /// Waits for the log to open. Returns `None` on timeout.
-    pub async fn taken(&self, limit: Duration) -> Option<&RaftLog> {
-        let mut taken = self.0.taken.subscribe();
+    pub async fn wait_for_log(&self, limit: Duration) -> Option<&RaftLog> {
+        let mut opened = self.0.opened.subscribe();
         // The sender cannot be dropped, because `self` owns it.
-        let _ = timeout(limit, taken.wait_for(|taken| *taken)).await;
+        let _ = timeout(limit, opened.wait_for(|opened| *opened)).await;
         self.log()
     }
 
@@ -122,79 +133,79 @@ impl LocalMember {
     ///
     /// # Errors
     /// Fails if the member belongs to another incarnation or the disk cannot be written.
-    pub async fn hold(&self, incarnation: &Incarnation) -> Result<(), Error> {
+    pub async fn freeze(&self, incarnation: &Incarnation) -> Result<(), Error> {
         let own = self.genesis().map(|own| &own.incarnation);
         if let Some(log) = self.log().filter(|_| own == Some(incarnation)) {
-            log.hold().await?;
+            log.freeze().await?;
         }
-        self.0.disk.note_held(incarnation).await
+        self.0.disk.record_frozen(incarnation).await
     }
 
     /// Schedules the switch to a new incarnation and requests the restart that carries it out.
     ///
     /// # Errors
-    /// See [`Disk::note_next`].
+    /// See [`Disk::schedule_epoch`].
     pub async fn recover(&self, genesis: Genesis, member: Member) -> Result<(), Error> {
-        if self.0.disk.note_next(genesis, member).await? {
-            self.0.ends.cancel();
+        if self.0.disk.schedule_epoch(genesis, member).await? {
+            self.0.restart.cancel();
         }
         Ok(())
     }
 
     /// Returns the state of the operator's requests to restore from the decisions topic.
     #[must_use]
-    pub fn salvage(&self) -> &RestoreRequests {
-        &self.0.salvage
+    pub fn restore_requests(&self) -> &RestoreRequests {
+        &self.0.restore_requests
     }
 
     /// Schedules the switch to the restored log and requests the restart that carries it out.
     ///
     /// # Errors
-    /// See [`Disk::note_restored`].
-    pub async fn restored(&self) -> Result<(), Error> {
-        self.0.disk.note_restored().await?;
-        self.0.ends.cancel();
+    /// See [`Disk::schedule_restored`].
+    pub async fn finish_restore(&self) -> Result<(), Error> {
+        self.0.disk.schedule_restored().await?;
+        self.0.restart.cancel();
         Ok(())
     }
 
     /// Waits until recovery requests a restart.
-    pub async fn ends(&self) {
-        self.0.ends.cancelled().await;
+    pub async fn restart_requested(&self) {
+        self.0.restart.cancelled().await;
     }
 
     /// Whether this member is a voter that the operator must replace before it terminates.
     #[must_use]
-    pub fn votes(&self) -> bool {
-        let replaced = self.genesis().is_some_and(|genesis| genesis.decided().is_some());
-        let may_go = self.0.disk.hold().is_held() || self.is_let_go();
-        replaced && !may_go && self.log().is_some_and(RaftLog::votes)
+    pub fn needs_replacement(&self) -> bool {
+        let is_managed = self.genesis().is_some_and(|genesis| genesis.to_wire().is_some());
+        let may_exit = self.0.disk.freeze_state().is_frozen() || self.is_released();
+        is_managed && !may_exit && self.log().is_some_and(RaftLog::is_voter)
     }
 
     /// Allows the member to terminate at any time while still a voter, because the next pod inherits its
     /// disk.
-    pub fn let_go(&self) {
-        self.0.let_go.cancel();
+    pub fn release(&self) {
+        self.0.released.cancel();
     }
 
-    /// Whether [`Self::let_go`] was called.
+    /// Whether [`Self::release`] was called.
     #[must_use]
-    pub fn is_let_go(&self) -> bool {
-        self.0.let_go.is_cancelled()
+    pub fn is_released(&self) -> bool {
+        self.0.released.is_cancelled()
     }
 
-    /// Waits until [`Self::let_go`] is called.
-    pub async fn goes(&self) {
-        self.0.let_go.cancelled().await;
+    /// Waits until [`Self::release`] is called.
+    pub async fn released(&self) {
+        self.0.released.cancelled().await;
     }
 
     /// Sets or clears the user-facing report of what the member is waiting for.
-    pub fn wait(&self, trouble: Option<Trouble>) {
-        *self.0.waits.lock().unwrap_or_else(PoisonError::into_inner) = trouble;
+    pub fn set_wait_reason(&self, trouble: Option<Trouble>) {
+        *self.0.wait_reason.lock() = trouble;
     }
 
     /// Returns what the member is waiting for, if anything.
     #[must_use]
-    pub fn waits(&self) -> Option<Trouble> {
-        self.0.waits.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    pub fn wait_reason(&self) -> Option<Trouble> {
+        self.0.wait_reason.lock().clone()
     }
 }

@@ -69,9 +69,9 @@ pub enum Error {
 ///
 /// # Errors
 /// Fails if openraft rejects the initialization.
-pub async fn initialize(local: &RaftNode, member: Member) -> Result<(), Error> {
-    let members = Members::from([(local.id(), member)]);
-    match local.raft.initialize(members).await {
+pub async fn initialize(node: &RaftNode, member: Member) -> Result<(), Error> {
+    let members = Members::from([(node.id(), member)]);
+    match node.raft.initialize(members).await {
         // `NotAllowed` means that the member has a log or a vote, so it is already in a group.
         Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
         Err(error) => Err(Error::Refused(error.to_string())),
@@ -81,32 +81,32 @@ pub async fn initialize(local: &RaftNode, member: Member) -> Result<(), Error> {
 /// An openraft membership change, and whether removed voters are retained as learners.
 type PlannedChange = (ChangeMembers<MemberId, Member>, bool);
 
-/// Applies a membership change. If `seen` is given, it must identify the current configuration. A change that
+/// Applies a membership change. If `expected` is given, it must identify the current configuration. A change that
 /// is already in effect succeeds.
 ///
 /// # Errors
 /// See [`Error`].
-pub async fn change(local: &RaftNode, seen: Option<LogId>, change: Change) -> Result<(), Error> {
-    let Some(_pass) = local.hold.pass().await else {
+pub async fn change(node: &RaftNode, expected: Option<LogId>, change: Change) -> Result<(), Error> {
+    let Some(_guard) = node.hold.guard().await else {
         return Err(Error::Refused("this member is frozen for recovery".into()));
     };
-    let known = view(local);
-    if local.leader() != Leader::Me {
-        return Err(Error::NotLeader(known.leader));
+    let current = view(node);
+    if node.leader() != Leader::Me {
+        return Err(Error::NotLeader(current.leader));
     }
-    if seen.is_some() && seen != known.at {
+    if expected.is_some() && expected != current.at {
         return Err(Error::Refused("the membership has changed since it was read".into()));
     }
     if let Change::Promote { id, .. } = change
-        && local.store.first() > 0
-        && !known.voters.iter().any(|voters| voters.contains(&id))
-        && !local.holders.admits(id)
+        && node.store.first() > 0
+        && !current.voters.iter().any(|voters| voters.contains(&id))
+        && !node.holders.admits(id)
     {
         return Err(Error::LacksSnapshots(id));
     }
-    let Some((change, keep)) = plan_change(change, &known).map_err(Error::Refused)? else { return Ok(()) };
-    let still = Precondition::LastMembershipLogId { last_membership_log_id: known.at };
-    match timeout(CHANGE_TIMEOUT, local.raft.change_membership_if(change, keep, [still])).await {
+    let Some((change, keep)) = plan_change(change, &current).map_err(Error::Refused)? else { return Ok(()) };
+    let precondition = Precondition::LastMembershipLogId { last_membership_log_id: current.at };
+    match timeout(CHANGE_TIMEOUT, node.raft.change_membership_if(change, keep, [precondition])).await {
         Ok(Ok(_)) => Ok(()),
         Ok(Err(error)) => Err(refused(error)),
         Err(_) => Err(Error::Unknown(format!("a quorum did not commit it within {CHANGE_TIMEOUT:?}"))),
@@ -114,39 +114,42 @@ pub async fn change(local: &RaftNode, seen: Option<LogId>, change: Change) -> Re
 }
 
 /// Validates a change and translates it for openraft. Returns `None` if it is already in effect.
-fn plan_change(change: Change, known: &View) -> Result<Option<PlannedChange>, String> {
-    let of = |id: MemberId| known.members.iter().find(|seen| seen.id == id);
-    let votes = |id: MemberId| known.voters.iter().any(|voters| voters.contains(&id));
-    let stranger = |id: MemberId| format!("member {id:016x} does not belong to the group");
+fn plan_change(change: Change, current: &View) -> Result<Option<PlannedChange>, String> {
+    let find = |id: MemberId| current.members.iter().find(|progress| progress.id == id);
+    let is_voter = |id: MemberId| current.voters.iter().any(|voters| voters.contains(&id));
+    let not_a_member = |id: MemberId| format!("member {id:016x} does not belong to the group");
     Ok(match change {
-        Change::Add(id, member) => match of(id) {
+        Change::Add(id, member) => match find(id) {
             None => Some((ChangeMembers::AddNodes([(id, member)].into()), true)),
-            Some(seen) if seen.member == member => None,
+            Some(progress) if progress.member == member => None,
             Some(_) => Some((ChangeMembers::SetNodes([(id, member)].into()), true)),
         },
         Change::Promote { id, instead_of } => {
-            let MemberProgress { voter, matched, .. } = of(id).ok_or_else(|| stranger(id))?;
-            let behind = matched.map_or(u64::MAX, |matched| known.committed.saturating_sub(matched));
-            if !voter && behind > MAX_PROMOTION_LAG {
-                let has = matched.unwrap_or_default();
+            let MemberProgress { voter, matched, .. } = find(id).ok_or_else(|| not_a_member(id))?;
+            let lag = matched.map_or(u64::MAX, |matched| current.committed.saturating_sub(matched));
+            if !voter && lag > MAX_PROMOTION_LAG {
+                let replicated = matched.unwrap_or_default();
                 return Err(format!(
-                    "member {id:016x} has {has} of {} entries and must catch up before it can vote",
-                    known.committed
+                    "member {id:016x} has {replicated} of {} entries and must catch up before it can vote",
+                    current.committed
                 ));
             }
-            let mut voters = known.voters.last().cloned().unwrap_or_default();
-            if let Some(leaver) = instead_of.filter(|leaver| *leaver != id && !voters.remove(leaver)) {
-                return Err(format!("member {leaver:016x} is not a voter, so it cannot be replaced"));
+            let mut voters = current.voters.last().cloned().unwrap_or_default();
+            if let Some(replaced) = instead_of.filter(|replaced| *replaced != id && !voters.remove(replaced))
+            {
+                return Err(format!("member {replaced:016x} is not a voter, so it cannot be replaced"));
             }
             voters.insert(id);
-            (known.voters != [voters.clone()]).then_some((ChangeMembers::ReplaceAllVoters(voters), true))
+            (current.voters != [voters.clone()]).then_some((ChangeMembers::ReplaceAllVoters(voters), true))
         }
-        Change::Remove { id, stays } if votes(id) => Some((ChangeMembers::RemoveVoters([id].into()), stays)),
+        Change::Remove { id, stays } if is_voter(id) => {
+            Some((ChangeMembers::RemoveVoters([id].into()), stays))
+        }
         Change::Remove { id, stays } => {
-            (of(id).is_some() && !stays).then(|| (ChangeMembers::RemoveNodes([id].into()), true))
+            (find(id).is_some() && !stays).then(|| (ChangeMembers::RemoveNodes([id].into()), true))
         }
         // Adding no voters makes openraft complete the pending joint configuration.
-        Change::Settle => (known.voters.len() > 1).then(|| (ChangeMembers::AddVoterIds([].into()), true)),
+        Change::Settle => (current.voters.len() > 1).then(|| (ChangeMembers::AddVoterIds([].into()), true)),
     })
 }
 
@@ -176,9 +179,9 @@ mod tests {
     }
 
     /// Members 1, 2 and 3 are voters. Learner 4 has caught up and learner 5 has not.
-    fn known(voters: &[&[u64]]) -> View {
+    fn view_with(voters: &[&[u64]]) -> View {
         let matched = |n| if n == 5 { None } else { Some(5_000 - n * 100) };
-        let seen =
+        let progress =
             |n| MemberProgress { id: n, member: member(n), voter: n < 4, matched: matched(n), seen: None };
         View {
             id: 1,
@@ -191,29 +194,29 @@ mod tests {
             at: None,
             settled: true,
             voters: voters.iter().map(|voters| voters.iter().copied().collect()).collect(),
-            members: (1..=5).map(seen).collect(),
+            members: (1..=5).map(progress).collect(),
             quorum_seen: None,
             mirrored: Default::default(),
         }
     }
 
-    fn voters(of: &[u64]) -> ChangeMembers<u64, Member> {
-        ChangeMembers::ReplaceAllVoters(of.iter().copied().collect::<BTreeSet<_>>())
+    fn voters(ids: &[u64]) -> ChangeMembers<u64, Member> {
+        ChangeMembers::ReplaceAllVoters(ids.iter().copied().collect::<BTreeSet<_>>())
     }
 
     #[test]
-    fn a_promotion_is_one_change_and_waits_for_the_log() {
-        let known = known(&[&[1, 2, 3]]);
-        let promote = |id, instead_of| plan_change(Change::Promote { id, instead_of }, &known);
+    fn a_promotion_is_one_change_and_requires_a_caught_up_learner() {
+        let current = view_with(&[&[1, 2, 3]]);
+        let promote = |id, instead_of| plan_change(Change::Promote { id, instead_of }, &current);
         assert_eq!(promote(4, None), Ok(Some((voters(&[1, 2, 3, 4]), true))));
         assert_eq!(promote(4, Some(3)), Ok(Some((voters(&[1, 2, 4]), true))), "3 is a learner afterwards");
-        assert_eq!(promote(2, None), Ok(None), "it votes already");
+        assert_eq!(promote(2, None), Ok(None), "it is already a voter");
         assert!(promote(5, None).unwrap_err().contains("catch up"));
         assert!(promote(6, None).unwrap_err().contains("does not belong"));
         assert!(promote(4, Some(5)).unwrap_err().contains("is not a voter"));
-        let far = View { committed: 5_601, ..known.clone() };
+        let lagging = View { committed: 5_601, ..current.clone() };
         assert_eq!(
-            plan_change(Change::Promote { id: 4, instead_of: None }, &far)
+            plan_change(Change::Promote { id: 4, instead_of: None }, &lagging)
                 .unwrap_err()
                 .matches("4600")
                 .count(),
@@ -222,23 +225,23 @@ mod tests {
     }
 
     #[test]
-    fn what_is_so_already_is_no_change_and_half_a_change_is_made_whole() {
-        let whole = known(&[&[1, 2, 3]]);
-        let remove = |id, stays| plan_change(Change::Remove { id, stays }, &whole);
+    fn applied_changes_are_no_ops_and_a_joint_configuration_is_completed() {
+        let stable = view_with(&[&[1, 2, 3]]);
+        let remove = |id, stays| plan_change(Change::Remove { id, stays }, &stable);
         assert_eq!(remove(3, false), Ok(Some((ChangeMembers::RemoveVoters([3].into()), false))));
         assert_eq!(remove(3, true), Ok(Some((ChangeMembers::RemoveVoters([3].into()), true))));
         assert_eq!(remove(4, false), Ok(Some((ChangeMembers::RemoveNodes([4].into()), true))));
         assert_eq!((remove(4, true), remove(6, false)), (Ok(None), Ok(None)));
-        assert_eq!(plan_change(Change::Add(4, member(4)), &whole), Ok(None));
+        assert_eq!(plan_change(Change::Add(4, member(4)), &stable), Ok(None));
         let moved = [(4, member(9))].into();
         assert_eq!(
-            plan_change(Change::Add(4, member(9)), &whole),
+            plan_change(Change::Add(4, member(9)), &stable),
             Ok(Some((ChangeMembers::SetNodes(moved), true)))
         );
-        assert_eq!(plan_change(Change::Settle, &whole), Ok(None));
-        let half = known(&[&[1, 2, 3], &[1, 2, 4]]);
-        assert!(matches!(plan_change(Change::Settle, &half), Ok(Some(_))));
-        let again = plan_change(Change::Promote { id: 4, instead_of: None }, &half);
+        assert_eq!(plan_change(Change::Settle, &stable), Ok(None));
+        let joint = view_with(&[&[1, 2, 3], &[1, 2, 4]]);
+        assert!(matches!(plan_change(Change::Settle, &joint), Ok(Some(_))));
+        let again = plan_change(Change::Promote { id: 4, instead_of: None }, &joint);
         assert_eq!(again, Ok(Some((voters(&[1, 2, 4]), true))));
     }
 }

@@ -34,19 +34,19 @@ impl MemberMetrics {
     /// Counts elections and leader changes until openraft shuts down.
     pub async fn count(self, raft: Raft) {
         let mut metrics = raft.server_metrics();
-        let mut known = (0, None);
+        let mut last = (0, None);
         loop {
             let (term, leader) = {
-                let now = metrics.borrow_watched();
-                (now.vote.leader_id.term, now.current_leader)
+                let current = metrics.borrow_watched();
+                (current.vote.leader_id.term, current.current_leader)
             };
-            if term > known.0 {
+            if term > last.0 {
                 self.elections.inc();
             }
-            if leader.is_some() && leader != known.1 {
+            if leader.is_some() && leader != last.1 {
                 self.leaders.inc();
             }
-            known = (term, leader.or(known.1));
+            last = (term, leader.or(last.1));
             if metrics.changed().await.is_err() {
                 return;
             }

@@ -20,6 +20,8 @@ pub mod status;
 
 use std::time::Duration;
 
+use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
+
 /// Why a topic cannot be read or written. Every error is retried, because a configuration change or an
 /// administrator may fix it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -40,18 +42,18 @@ pub enum Error {
 
 /// Exponential backoff between retries.
 #[derive(Debug)]
-struct RetryBackoff(Duration);
+struct RetryBackoff(ExponentialBackoff);
 
 const MIN_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(3);
 
 impl RetryBackoff {
     fn new() -> Self {
-        Self(MIN_BACKOFF)
+        let builder = ExponentialBuilder::new().with_min_delay(MIN_BACKOFF).with_max_delay(MAX_BACKOFF);
+        Self(builder.without_max_times().build())
     }
 
-    async fn take(&mut self) {
-        tokio::time::sleep(self.0).await;
-        self.0 = (self.0 * 2).min(MAX_BACKOFF);
+    async fn wait(&mut self) {
+        tokio::time::sleep(self.0.next().unwrap_or(MAX_BACKOFF)).await;
     }
 }

@@ -99,7 +99,7 @@ impl RaftNode {
     }
 
     /// Waits until this member learns of a leader other than `leader`.
-    pub async fn succeeded(&self, leader: MemberId) {
+    pub async fn leader_changed(&self, leader: MemberId) {
         // The full metrics change with every entry and would wake every waiter each time.
         let mut metrics = self.raft.server_metrics();
         loop {
@@ -111,7 +111,7 @@ impl RaftNode {
     }
 
     /// Sleeps briefly before the caller polls again.
-    pub async fn glance(&self) {
+    pub async fn poll_delay(&self) {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 
@@ -119,15 +119,19 @@ impl RaftNode {
     ///
     /// # Errors
     /// See [`rpc::Error`].
-    pub async fn ask(
+    pub async fn call(
         &self,
         (to, member): (MemberId, &Member),
-        question: RpcRequest,
+        request: RpcRequest,
         limit: Duration,
     ) -> Result<RpcResponse, rpc::Error> {
-        let letter =
-            RpcEnvelope { incarnation: self.genesis.incarnation.0.clone(), from: self.id(), to, question };
-        self.ask.ask(member, letter, limit).await
+        let envelope = RpcEnvelope {
+            incarnation: self.genesis.incarnation.0.clone(),
+            from: self.id(),
+            to,
+            question: request,
+        };
+        self.ask.ask(member, envelope, limit).await
     }
 
     /// Converts a Raft index to a position.

@@ -15,6 +15,9 @@ use super::transport::rpc::{self, RpcRequest, RpcResponse};
 use super::types::{Member, MemberId};
 use crate::log::Error;
 
+#[doc(hidden)]
+pub use crate::compat::backend_names::in_read_index::*;
+
 /// Maximum number of callers waiting for the next request.
 const MAX_WAITERS: usize = 4096;
 /// Timeout for getting a read index, including finding the leader and waiting for its disk.
@@ -35,14 +38,14 @@ impl Handle {
     /// Fails if no leader can confirm the index in time.
     pub async fn next(&self) -> Result<u64, Error> {
         let ended = || Error::Unreachable("this member has shut down".into());
-        let (waiter, answer) = oneshot::channel();
+        let (waiter, response) = oneshot::channel();
         self.0.try_send(waiter).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => {
                 Error::Unreachable("too many pending requests for the head of the log".into())
             }
             mpsc::error::TrySendError::Closed(_) => ended(),
         })?;
-        answer.await.unwrap_or_else(|_| Err(ended()))
+        response.await.unwrap_or_else(|_| Err(ended()))
     }
 }
 
@@ -52,16 +55,16 @@ impl Handle {
 /// could be stale for that caller.
 #[derive(Debug)]
 pub struct ReadIndexBatcher {
-    local: Arc<RaftNode>,
+    node: Arc<RaftNode>,
     queue: mpsc::Receiver<Waiter>,
 }
 
 impl ReadIndexBatcher {
     /// Creates the task and its handle.
     #[must_use]
-    pub fn new(local: Arc<RaftNode>) -> (Self, Handle) {
+    pub fn new(node: Arc<RaftNode>) -> (Self, Handle) {
         let (sender, queue) = mpsc::channel(MAX_WAITERS);
-        (Self { local, queue }, Handle(sender))
+        (Self { node, queue }, Handle(sender))
     }
 
     /// Runs until `stop` is canceled.
@@ -76,7 +79,7 @@ impl ReadIndexBatcher {
             let result = tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
-                result = self.ask() => result,
+                result = self.request_head() => result,
             };
             for waiter in waiters.drain(..) {
                 // The caller may have stopped waiting.
@@ -85,36 +88,40 @@ impl ReadIndexBatcher {
         }
     }
 
-    async fn ask(&self) -> Result<u64, Error> {
-        let until = Instant::now() + READ_INDEX_TIMEOUT;
+    async fn request_head(&self) -> Result<u64, Error> {
+        let deadline = Instant::now() + READ_INDEX_TIMEOUT;
         let mut why = String::from("the group has no leader");
         loop {
-            let left = until.saturating_duration_since(Instant::now());
-            if left.is_zero() {
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            if remaining.is_zero() {
                 return Err(Error::Unreachable(format!("{why} (retried for {READ_INDEX_TIMEOUT:?})")));
             }
-            match self.local.leader() {
-                Leader::Me => match leader_head(&self.local, left).await {
+            match self.node.leader() {
+                Leader::Me => match leader_head(&self.node, remaining).await {
                     Some(next) => return Ok(next),
                     None => why = "this member could not confirm its leadership".into(),
                 },
-                Leader::Other(id, member) => match self.other((id, &member), left).await {
+                Leader::Other(id, member) => match self.request_from((id, &member), remaining).await {
                     Ok(RpcResponse::Head(Some(next))) => return Ok(next),
                     Ok(_) => why = format!("{} could not confirm its leadership", member.agent),
                     Err(error) => why = format!("{}: {error}", member.agent),
                 },
                 Leader::Unknown => {}
             }
-            self.local.glance().await;
+            self.node.poll_delay().await;
         }
     }
 
     /// Asks a remote leader, and gives up early if the leader changes.
-    async fn other(&self, leader: (MemberId, &Member), limit: Duration) -> Result<RpcResponse, rpc::Error> {
+    async fn request_from(
+        &self,
+        leader: (MemberId, &Member),
+        limit: Duration,
+    ) -> Result<RpcResponse, rpc::Error> {
         tokio::select! {
             biased;
-            answer = self.local.ask(leader, RpcRequest::Head, limit) => answer,
-            () = self.local.succeeded(leader.0) => Err(rpc::Error::NoAnswer("the leader changed".into())),
+            response = self.node.call(leader, RpcRequest::Head, limit) => response,
+            () = self.node.leader_changed(leader.0) => Err(rpc::Error::NoAnswer("the leader changed".into())),
         }
     }
 }
@@ -123,26 +130,26 @@ impl ReadIndexBatcher {
 ///
 /// Under `Published` durability the head excludes unpublished entries, because none of them has been
 /// acknowledged.
-pub async fn leader_head(local: &RaftNode, limit: Duration) -> Option<u64> {
-    let ordered = ordered(local, limit).await?;
-    Some(if local.is_published() { *local.store.readable().borrow() } else { ordered })
+pub async fn leader_head(node: &RaftNode, limit: Duration) -> Option<u64> {
+    let committed_head = committed_head(node, limit).await?;
+    Some(if node.is_published() { *node.store.readable().borrow() } else { committed_head })
 }
 
 /// Like [`leader_head`], but includes committed entries that are not published yet.
-pub async fn ordered(local: &RaftNode, limit: Duration) -> Option<u64> {
-    let until = Instant::now() + limit;
+pub async fn committed_head(node: &RaftNode, limit: Duration) -> Option<u64> {
+    let deadline = Instant::now() + limit;
     // Never use a lease read: a paused clock would make it stale.
     let read =
-        timeout(QUORUM_TIMEOUT, local.raft.get_read_linearizer(ReadPolicy::ReadIndex)).await.ok()?.ok()?;
+        timeout(QUORUM_TIMEOUT, node.raft.get_read_linearizer(ReadPolicy::ReadIndex)).await.ok()?.ok()?;
     let next = read.read_log_id().index() + 1;
     // A new leader's read index includes its own first entry and entries from earlier terms. Those can still
     // be lost, and the head must never move backward, so wait until they are committed. The quorum does not
     // wait for the local disk, which may be a few writes behind.
-    let mut certain = local.store.certain();
+    let mut committed = node.store.committed();
     tokio::select! {
         biased;
-        known = timeout_at(until, certain.wait_for(|certain| *certain >= next)) => known.ok()?.ok().map(|_| next),
+        waited = timeout_at(deadline, committed.wait_for(|committed| *committed >= next)) => waited.ok()?.ok().map(|_| next),
         // After a leader change, the awaited entries may never be committed.
-        () = local.succeeded(local.id()) => None,
+        () = node.leader_changed(node.id()) => None,
     }
 }

@@ -30,7 +30,7 @@ const PEEK_BYTES: usize = 4 << 10;
 /// A [`Reader`] over the local member's log.
 #[derive(Debug)]
 pub struct GroupReader {
-    local: Arc<RaftNode>,
+    node: Arc<RaftNode>,
     head: read_index::Handle,
     readable: watch::Receiver<u64>,
     next: u64,
@@ -39,25 +39,25 @@ pub struct GroupReader {
 impl GroupReader {
     /// Creates a reader that starts at Raft index `next`.
     #[must_use]
-    pub fn new(local: Arc<RaftNode>, head: read_index::Handle, next: u64) -> Self {
-        let readable = local.store.readable();
-        Self { local, head, readable, next }
+    pub fn new(node: Arc<RaftNode>, head: read_index::Handle, next: u64) -> Self {
+        let readable = node.store.readable();
+        Self { node, head, readable, next }
     }
 
     async fn batch(&mut self) -> Result<Batch, Error> {
         let readable = *self.readable.borrow_and_update();
-        let trimmed = check(&self.local, self.next);
+        let trimmed = check(&self.node, self.next);
         trimmed?;
-        let mut batch = Batch { entries: Vec::new(), next: self.local.position(self.next), end: None };
+        let mut batch = Batch { entries: Vec::new(), next: self.node.position(self.next), end: None };
         if self.next < readable {
             let range = self.next..readable.min(self.next + BATCH);
-            let read = self.local.store.read(range.clone(), BATCH_BYTES).await.map_err(damaged)?;
+            let read = self.node.store.read(range.clone(), BATCH_BYTES).await.map_err(damaged)?;
             // A concurrent trim may have shortened or emptied the result.
-            check(&self.local, self.next)?;
+            check(&self.node, self.next)?;
             let next = range.start + read.len() as u64;
             batch.entries =
-                read.into_iter().filter_map(|entry| stored(&self.local, entry)).collect::<Result<_, _>>()?;
-            batch.next = self.local.position(next);
+                read.into_iter().filter_map(|entry| stored(&self.node, entry)).collect::<Result<_, _>>()?;
+            batch.next = self.node.position(next);
             self.next = next;
         }
         batch.end = self.end();
@@ -66,34 +66,34 @@ impl GroupReader {
 
     /// Returns the end of the log as last reported by the leader.
     fn end(&self) -> Option<Position> {
-        let metrics = self.local.raft.data_metrics();
+        let metrics = self.node.raft.data_metrics();
         let committed = metrics.borrow_watched().cluster_committed?.index() + 1;
         // Under `Published` durability, the log ends for readers at the last entry known to be published.
-        let waits = self.local.is_published() && *self.local.store.certain().borrow() >= committed;
+        let unpublished = self.node.is_published() && *self.node.store.committed().borrow() >= committed;
         // Read this after the committed index, so that it is at least as recent.
         let readable = *self.readable.borrow();
-        Some(self.local.position(if waits { readable } else { readable.max(committed) }))
+        Some(self.node.position(if unpublished { readable } else { readable.max(committed) }))
     }
 
     /// Checks a read position beyond the local log. Succeeds if this member is only lagging, and fails if the
     /// position is past the leader's log too.
-    async fn is_behind(&self) -> Result<(), Error> {
-        if self.next <= self.local.store.next() {
+    async fn check_position(&self) -> Result<(), Error> {
+        if self.next <= self.node.store.next() {
             return Ok(());
         }
         let head = self.head.next().await?;
         if self.next <= head {
             return Ok(());
         }
-        let [asked, end] = [self.next, head].map(|index| self.local.position(index));
-        Err(Error::LostEnd { asked, end })
+        let [requested, end] = [self.next, head].map(|index| self.node.position(index));
+        Err(Error::LostEnd { asked: requested, end })
     }
 }
 
 #[async_trait]
 impl Reader for GroupReader {
     async fn next(&mut self, wait: Duration) -> Result<Batch, Error> {
-        self.is_behind().await?;
+        self.check_position().await?;
         let before = self.next;
         let batch = self.batch().await?;
         // Return progress even if it is only gaps, because a read barrier may be waiting for the last one.
@@ -111,11 +111,11 @@ impl Reader for GroupReader {
     }
 }
 
-fn check(local: &RaftNode, next: u64) -> Result<(), Error> {
-    let first = local.store.first();
+fn check(node: &RaftNode, next: u64) -> Result<(), Error> {
+    let first = node.store.first();
     if next < first {
-        let [asked, earliest] = [next, first].map(|index| local.position(index));
-        return Err(Error::Trimmed { asked, earliest });
+        let [requested, earliest] = [next, first].map(|index| node.position(index));
+        return Err(Error::Trimmed { asked: requested, earliest });
     }
     Ok(())
 }
@@ -124,14 +124,14 @@ fn check(local: &RaftNode, next: u64) -> Result<(), Error> {
 ///
 /// # Errors
 /// Fails if the disk cannot be read.
-pub async fn first_visible(local: &RaftNode, range: Range<u64>) -> Result<Option<u64>, Error> {
+pub async fn first_visible(node: &RaftNode, range: Range<u64>) -> Result<Option<u64>, Error> {
     let mut from = range.start;
     while from < range.end {
-        let read = local.store.read(from..range.end, PEEK_BYTES).await.map_err(damaged)?;
+        let read = node.store.read(from..range.end, PEEK_BYTES).await.map_err(damaged)?;
         let Some(last) = read.last().map(|entry| entry.log_id.index()) else { return Ok(None) };
-        let ours = read.iter().find(|entry| is_visible(local, entry));
-        if let Some(ours) = ours {
-            return Ok(Some(ours.log_id.index()));
+        let visible = read.iter().find(|entry| is_visible(node, entry));
+        if let Some(visible) = visible {
+            return Ok(Some(visible.log_id.index()));
         }
         from = last + 1;
     }
@@ -144,22 +144,22 @@ fn damaged(error: log_store::Error) -> Error {
 
 /// Whether the entry is visible to readers. An undecodable entry counts as visible, so that they get the
 /// error.
-fn is_visible(local: &RaftNode, entry: &Entry) -> bool {
+fn is_visible(node: &RaftNode, entry: &Entry) -> bool {
     let EntryPayload::Normal(proposal) = &entry.payload else { return false };
     match codec::kind(&proposal.record) {
         Ok(Kind::Published(_) | Kind::Sealed(_)) => false,
-        Ok(Kind::Record | Kind::Ingested(..)) => !local.store.is_dropped(entry.log_id.index()),
+        Ok(Kind::Record | Kind::Ingested(..)) => !node.store.is_dropped(entry.log_id.index()),
         Err(_) => true,
     }
 }
 
-fn stored(local: &RaftNode, entry: Entry) -> Option<Result<StoredEntry, Error>> {
-    if !is_visible(local, &entry) {
+fn stored(node: &RaftNode, entry: Entry) -> Option<Result<StoredEntry, Error>> {
+    if !is_visible(node, &entry) {
         return None;
     }
     let EntryPayload::Normal(Proposal { log_time, record }) = entry.payload else { return None };
-    let position = local.position(entry.log_id.index());
-    let (record, body) = match codec::open(record) {
+    let position = node.position(entry.log_id.index());
+    let (record, body) = match codec::decode(record) {
         Ok(DecodedPayload::Record(record)) => {
             let body = record::decode(&record);
             (record, body)
@@ -203,15 +203,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_proposal_is_known_by_its_place_and_steers_nobody() {
+    fn an_ingested_command_defaults_its_id_to_the_offset_and_control_records_are_void() {
         let from = Ingested { number: 3, topic: "id".into(), offset: 70 };
-        let of = |command: Command| match proposed(&from, Body::Command(command)) {
+        let identity = |command: Command| match proposed(&from, Body::Command(command)) {
             Body::Command(Command { id, source, .. }) => (id.unwrap(), source),
             other => panic!("{other:?}"),
         };
-        assert_eq!(of(Command::default()), ("70".into(), Some("kafka:id/0".into())));
+        assert_eq!(identity(Command::default()), ("70".into(), Some("kafka:id/0".into())));
         let named = Command { id: Some("own".into()), ..Command::default() };
-        assert_eq!(of(named), ("own".into(), None));
+        assert_eq!(identity(named), ("own".into(), None));
         let control = Control::Barrier(Barrier { agent: "a".into() });
         assert!(matches!(proposed(&from, Body::Control(control)), Body::Void(_)));
         let totals =

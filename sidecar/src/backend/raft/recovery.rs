@@ -18,6 +18,9 @@ pub mod freeze;
 pub mod isolation;
 pub mod restore;
 
+#[doc(hidden)]
+pub use crate::compat::backend_names::in_recovery::*;
+
 const FILE_NAME: &str = "recovery";
 const TEMP_FILE_NAME: &str = "recovery.new";
 
@@ -39,7 +42,7 @@ pub enum RecoveryStep {
 ///
 /// # Errors
 /// Fails if the file cannot be read or parsed.
-pub fn noted(folder: &Path) -> io::Result<Option<RecoveryStep>> {
+pub fn read_step(folder: &Path) -> io::Result<Option<RecoveryStep>> {
     match fs::read(folder.join(FILE_NAME)) {
         Ok(bytes) => serde_json::from_slice(&bytes)
             .map(Some)
@@ -53,12 +56,12 @@ pub fn noted(folder: &Path) -> io::Result<Option<RecoveryStep>> {
 ///
 /// # Errors
 /// Fails if the file cannot be written.
-pub fn note(folder: &Path, note: &RecoveryStep) -> io::Result<()> {
-    let aside = folder.join(TEMP_FILE_NAME);
-    let mut file = File::create(&aside)?;
-    file.write_all(&serde_json::to_vec(note)?)?;
+pub fn write_step(folder: &Path, step: &RecoveryStep) -> io::Result<()> {
+    let temp = folder.join(TEMP_FILE_NAME);
+    let mut file = File::create(&temp)?;
+    file.write_all(&serde_json::to_vec(step)?)?;
     file.sync_all()?;
-    fs::rename(aside, folder.join(FILE_NAME))?;
+    fs::rename(temp, folder.join(FILE_NAME))?;
     sync(folder)
 }
 
@@ -66,27 +69,27 @@ pub fn note(folder: &Path, note: &RecoveryStep) -> io::Result<()> {
 ///
 /// # Errors
 /// Fails if the disk is unusable.
-pub fn run_pending(folder: &Path, new: impl FnOnce() -> MemberId) -> Result<bool, log_store::Error> {
+pub fn run_pending(folder: &Path, new_id: impl FnOnce() -> MemberId) -> Result<bool, log_store::Error> {
     let failed = |error: io::Error| log_store::Error { attempt: "recover", detail: error.to_string() };
-    let noted = noted(folder).map_err(failed)?;
-    if noted != Some(RecoveryStep::Restored) {
+    let step = read_step(folder).map_err(failed)?;
+    if step != Some(RecoveryStep::Restored) {
         // Discard an incomplete restore. It is fetched again.
         log_store::clear_restored(folder)?;
     }
-    let Some(noted) = noted else { return Ok(false) };
-    match noted {
+    let Some(step) = step else { return Ok(false) };
+    match step {
         RecoveryStep::Held(incarnation) => {
             // The record may be stale if the store has since moved to another incarnation.
-            let own = OfflineStore::open(&folder.join("log"), new)?.genesis()?;
+            let own = OfflineStore::open(&folder.join("log"), new_id)?.genesis()?;
             return Ok(own.is_some_and(|own| own.incarnation == incarnation));
         }
         RecoveryStep::Begin(genesis, member) => {
             tracing::warn!(incarnation = %genesis.incarnation, "starting a new group epoch from the existing log");
-            OfflineStore::open(&folder.join("log"), new)?.begin(&genesis, member)?;
+            OfflineStore::open(&folder.join("log"), new_id)?.begin(&genesis, member)?;
         }
         RecoveryStep::Renew(genesis) => {
             tracing::warn!(incarnation = %genesis.incarnation, "discarding the log to join a new group epoch");
-            log_store::renew(folder, &genesis, new)?;
+            log_store::renew(folder, &genesis, new_id)?;
         }
         RecoveryStep::Restored => {
             tracing::warn!("starting a new group epoch from the restored log");

@@ -34,7 +34,7 @@ const SEALED: &str = "the group is sealed because all its members were shutting 
 /// Timestamps and appends entries while this member is the leader.
 #[derive(Debug)]
 pub struct Sequencer {
-    local: Arc<RaftNode>,
+    node: Arc<RaftNode>,
     /// The log time of the last submitted entry. The lock is held during submission so that log times never
     /// decrease along the log.
     newest: Mutex<i64>,
@@ -43,16 +43,16 @@ pub struct Sequencer {
 impl Sequencer {
     /// Creates the sequencer.
     #[must_use]
-    pub fn new(local: Arc<RaftNode>) -> Self {
-        Self { local, newest: Mutex::new(0) }
+    pub fn new(node: Arc<RaftNode>) -> Self {
+        Self { node, newest: Mutex::new(0) }
     }
 
     /// Appends proposals, subject to the disk and backlog limits. Returns one result per record, in order.
-    pub async fn all(&self, records: Vec<Bytes>) -> Vec<ProposeResult> {
-        if self.local.store.sealed().is_some() {
+    pub async fn append(&self, records: Vec<Bytes>) -> Vec<ProposeResult> {
+        if self.node.store.sealed().is_some() {
             return vec![ProposeResult::NoRoom(SEALED.into()); records.len()];
         }
-        match self.local.room.for_proposals() {
+        match self.node.room.for_proposals() {
             Ok(()) => self.admit(records).await,
             Err(why) => Box::pin(self.admit_only_compaction(records, why)).await,
         }
@@ -62,7 +62,7 @@ impl Sequencer {
     async fn admit_only_compaction(&self, records: Vec<Bytes>, why: String) -> Vec<ProposeResult> {
         let mut results = Vec::with_capacity(records.len());
         for record in records {
-            match self.local.room.for_entries().is_ok() && enables_compaction(&record) {
+            match self.node.room.for_entries().is_ok() && enables_compaction(&record) {
                 true => results.extend(self.admit(vec![record]).await),
                 false => results.push(ProposeResult::NoRoom(why.clone())),
             }
@@ -71,17 +71,17 @@ impl Sequencer {
     }
 
     async fn admit(&self, records: Vec<Bytes>) -> Vec<ProposeResult> {
-        if let Err(why) = self.may_be_published() {
+        if let Err(why) = self.check_publishing() {
             return vec![ProposeResult::NoRoom(why); records.len()];
         }
-        if self.local.store.backlog() > MAX_BACKLOG_BYTES {
+        if self.node.store.backlog() > MAX_BACKLOG_BYTES {
             return vec![ProposeResult::Full; records.len()];
         }
         // Ingested proposals are checked by their sequence numbers instead.
         let are_records = records.iter().all(codec::is_record);
-        let mut results = self.own(records).await;
+        let mut results = self.append_unchecked(records).await;
         for result in results.iter_mut().filter(|_| are_records) {
-            if matches!(result, ProposeResult::Ordered(index) if self.local.store.is_dropped(*index)) {
+            if matches!(result, ProposeResult::Ordered(index) if self.node.store.is_dropped(*index)) {
                 *result = ProposeResult::NoRoom(SEALED.into());
             }
         }
@@ -90,11 +90,11 @@ impl Sequencer {
 
     /// Appends records without checking the limits. The leader's own entries need this, because they drain
     /// the backlog.
-    pub async fn own(&self, records: Vec<Bytes>) -> Vec<ProposeResult> {
+    pub async fn append_unchecked(&self, records: Vec<Bytes>) -> Vec<ProposeResult> {
         let count = records.len();
         let unknown = |why: &str| vec![ProposeResult::Unknown(why.to_owned()); count];
-        match timeout(COMMIT_TIMEOUT, self.handed(records)).await {
-            Ok(Ok(answers)) => answers,
+        match timeout(COMMIT_TIMEOUT, self.submit(records)).await {
+            Ok(Ok(results)) => results,
             Ok(Err(_)) => unknown("this member has shut down"),
             Err(_) => unknown(&format!("a quorum did not persist it within {COMMIT_TIMEOUT:?}")),
         }
@@ -102,14 +102,14 @@ impl Sequencer {
 
     /// Under `Published` durability, fails if publishing is stalled or too far behind to acknowledge a
     /// proposal.
-    fn may_be_published(&self) -> Result<(), String> {
-        if !self.local.is_published() {
+    fn check_publishing(&self) -> Result<(), String> {
+        if !self.node.is_published() {
             return Ok(());
         }
-        if let Some(why) = self.local.mirrored.now().stalled {
+        if let Some(why) = self.node.mirrored.get().stalled {
             return Err(format!("publishing is stalled: {why}"));
         }
-        match self.local.store.unpublished() {
+        match self.node.store.unpublished() {
             waiting if waiting > MAX_UNPUBLISHED => {
                 Err(format!("{waiting} entries are waiting to be published"))
             }
@@ -117,31 +117,31 @@ impl Sequencer {
         }
     }
 
-    async fn handed(&self, records: Vec<Bytes>) -> Result<Vec<ProposeResult>, Fatal> {
+    async fn submit(&self, records: Vec<Bytes>) -> Result<Vec<ProposeResult>, Fatal> {
         let mut results = {
             // A frozen member's log must not change.
-            let Some(_pass) = self.local.hold.pass().await else {
+            let Some(_guard) = self.node.hold.guard().await else {
                 return Ok(vec![ProposeResult::NotLeader; records.len()]);
             };
             let mut newest = self.newest.lock().await;
-            let log_time = next_log_time(now_ms(), *newest, self.local.store.log_time());
+            let log_time = next_log_time(now_ms(), *newest, self.node.store.log_time());
             *newest = log_time;
             let proposals = records.into_iter().map(|record| Proposal { log_time, record });
-            self.local.raft.client_write_many(proposals).await?
+            self.node.raft.client_write_many(proposals).await?
         };
-        let mut answers = Vec::new();
+        let mut outcomes = Vec::new();
         while let Some(result) = results.next().await {
-            answers.push(match result? {
+            outcomes.push(match result? {
                 Ok(written) => ProposeResult::Ordered(written.log_id.index()),
                 Err(error) => refused(error),
             });
         }
-        Ok(answers)
+        Ok(outcomes)
     }
 }
 
 fn enables_compaction(record: &Bytes) -> bool {
-    let Ok(DecodedPayload::Record(record)) = codec::open(record.clone()) else { return false };
+    let Ok(DecodedPayload::Record(record)) = codec::decode(record.clone()) else { return false };
     matches!(record::decode(&record), Body::Control(Control::Settings(_) | Control::Snapshot(_)))
 }
 
@@ -158,8 +158,8 @@ fn refused(error: ClientWriteError<TypeConfig>) -> ProposeResult {
 }
 
 /// Returns the next entry's log time: the local clock, but never earlier than a time already assigned.
-fn next_log_time(now: i64, given: i64, in_log: i64) -> i64 {
-    now.max(given).max(in_log)
+fn next_log_time(now: i64, assigned: i64, in_log: i64) -> i64 {
+    now.max(assigned).max(in_log)
 }
 
 #[cfg(test)]
@@ -167,9 +167,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_clock_that_goes_back_does_not_take_the_log_with_it() {
+    fn log_time_does_not_decrease_when_the_clock_does() {
         assert_eq!(next_log_time(10, 5, 7), 10);
-        assert_eq!(next_log_time(3, 5, 7), 7, "the leader before had a faster clock");
+        assert_eq!(next_log_time(3, 5, 7), 7, "the previous leader had a faster clock");
         assert_eq!(next_log_time(3, 9, 7), 9);
     }
 }

@@ -31,31 +31,31 @@ const CHUNK_BYTES: usize = 256 << 10;
 ///
 /// # Errors
 /// Fails if the disk cannot be read or the leader cannot confirm its leadership.
-pub async fn scan(local: &RaftNode, from: Option<Position>) -> Result<Scanned, Error> {
+pub async fn scan(node: &RaftNode, from: Option<Position>) -> Result<Scanned, Error> {
     let damaged = |error: &dyn std::fmt::Display| Error::Invalid(error.to_string());
-    let end = match local.leader() {
-        Leader::Me => read_index::ordered(local, CONFIRM_TIMEOUT)
+    let end = match node.leader() {
+        Leader::Me => read_index::committed_head(node, CONFIRM_TIMEOUT)
             .await
             .ok_or_else(|| Error::Unreachable("this member could not confirm its leadership".into()))?,
-        Leader::Other(..) | Leader::Unknown => *local.store.certain().borrow(),
+        Leader::Other(..) | Leader::Unknown => *node.store.committed().borrow(),
     };
     // The last purged settings entry stands in for all earlier ones.
-    let purged = local.store.purged_prefix().and_then(|(_, prefix)| prefix.settings);
-    if let Some((index, value)) = purged.filter(|(index, _)| from <= Some(local.position(*index)))
-        && let Some(found) = found(Control::decode(SETTINGS, value.as_bytes()), local.position(index))
+    let purged = node.store.purged_prefix().and_then(|(_, prefix)| prefix.settings);
+    if let Some((index, value)) = purged.filter(|(index, _)| from <= Some(node.position(*index)))
+        && let Some(found) = found(Control::decode(SETTINGS, value.as_bytes()), node.position(index))
     {
         return Ok(found);
     }
-    let first = local.store.first();
-    let mut next = from.map_or(first, |from| local.index(from)).max(first);
-    let (until, last) = (Instant::now() + MAX_DURATION, next.saturating_add(MAX_ENTRIES));
+    let first = node.store.first();
+    let mut next = from.map_or(first, |from| node.index(from)).max(first);
+    let (deadline, last) = (Instant::now() + MAX_DURATION, next.saturating_add(MAX_ENTRIES));
     let mut bytes = 0;
-    while next < end.min(last) && bytes < MAX_BYTES && Instant::now() < until {
+    while next < end.min(last) && bytes < MAX_BYTES && Instant::now() < deadline {
         let read =
-            local.store.read(next..end.min(last), CHUNK_BYTES).await.map_err(|error| damaged(&error))?;
+            node.store.read(next..end.min(last), CHUNK_BYTES).await.map_err(|error| damaged(&error))?;
         if read.is_empty() {
             // The range was trimmed during the scan.
-            next = local.store.first().max(next + 1);
+            next = node.store.first().max(next + 1);
             continue;
         }
         for entry in read {
@@ -63,20 +63,21 @@ pub async fn scan(local: &RaftNode, from: Option<Position>) -> Result<Scanned, E
             next = index + 1;
             let EntryPayload::Normal(Proposal { record, .. }) = entry.payload else { continue };
             bytes += record.len();
-            let position = local.position(index);
+            let position = node.position(index);
             // Ingested proposals are never settings entries.
-            let DecodedPayload::Record(record) = codec::open(record).map_err(|error| damaged(&error))? else {
+            let DecodedPayload::Record(record) = codec::decode(record).map_err(|error| damaged(&error))?
+            else {
                 continue;
             };
             if let Body::Control(control) = record::decode(&record)
-                && let Some(found) = found(control, position).filter(|_| !local.store.is_dropped(index))
+                && let Some(found) = found(control, position).filter(|_| !node.store.is_dropped(index))
             {
                 return Ok(found);
             }
         }
         tokio::task::yield_now().await;
     }
-    let (next, end) = (local.position(next), local.position(end));
+    let (next, end) = (node.position(next), node.position(end));
     Ok(if next < end { Scanned::Unfinished { next, end } } else { Scanned::Nothing { next } })
 }
 

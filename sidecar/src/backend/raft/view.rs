@@ -58,8 +58,8 @@ pub struct MemberProgress {
 
 /// Builds the local member's view of the group.
 #[must_use]
-pub fn view(local: &RaftNode) -> View {
-    let metrics = local.metrics();
+pub fn view(node: &RaftNode) -> View {
+    let metrics = node.metrics();
     let membership = &metrics.membership_config;
     let voters = membership.membership().get_joint_config();
     // After an interrupted change, an incoming voter is in only one set. Report it as a non-voter so that the
@@ -68,17 +68,17 @@ pub fn view(local: &RaftNode) -> View {
     let next = |id: &Option<LogId>| id.map_or(0, |id| id.index() + 1);
     let members = membership.nodes().map(|(id, member)| {
         let matched = metrics.replication.as_ref().and_then(|all| all.get(id)).copied().flatten();
-        let heard = metrics.heartbeat.as_ref().and_then(|all| all.get(id)).copied().flatten();
+        let responded_at = metrics.heartbeat.as_ref().and_then(|all| all.get(id)).copied().flatten();
         MemberProgress {
             id: *id,
             member: member.clone(),
             voter: votes(id),
             matched: matched.map(|matched| matched.index() + 1),
-            seen: heard.map(|heard| heard.elapsed()),
+            seen: responded_at.map(|responded_at| responded_at.elapsed()),
         }
     });
     View {
-        id: local.id(),
+        id: node.id(),
         role: role(&metrics),
         leader: metrics.current_leader,
         term: metrics.current_term,
@@ -90,7 +90,7 @@ pub fn view(local: &RaftNode) -> View {
         voters: voters.clone(),
         members: members.collect(),
         quorum_seen: quorum_seen(&metrics),
-        mirrored: local.mirrored.now(),
+        mirrored: node.mirrored.get(),
     }
 }
 

@@ -66,146 +66,147 @@ const RESPONSE_GRACE: Duration = Duration::from_millis(200);
 /// Opens the local member, and then its log once the disk is assigned to a group. Returns `None` on shutdown.
 pub(super) async fn open(
     agent: &Agent,
-    places: &Locations,
+    locations: &Locations,
     publisher: watch::Sender<Option<Arc<dyn Publish>>>,
     stop: CancellationToken,
 ) -> Result<Option<OpenBackend>, Error> {
-    let disk = Disk::open(places.state.join(RAFT_DIR), agent.metrics().raft().clone()).await?;
-    let allowance =
-        places.effective_state_limit().map(|bytes| VolumeLimit { folder: places.state.clone(), bytes });
-    let seat = LocalMember::new(agent.pod().name.clone(), disk.within(allowance));
-    agent.set_seat(seat.clone());
-    let address = places.peers;
+    let disk = Disk::open(locations.state.join(RAFT_DIR), agent.metrics().raft().clone()).await?;
+    let limit =
+        locations.effective_state_limit().map(|bytes| VolumeLimit { folder: locations.state.clone(), bytes });
+    let member = LocalMember::new(agent.pod().name.clone(), disk.with_limit(limit));
+    agent.set_seat(member.clone());
+    let address = locations.peers;
     let listener = TcpListener::bind(address).await.map_err(|source| Error::Listen { address, source })?;
-    tracing::info!(member = %seat.id(), %address, "opened the local Raft member");
+    tracing::info!(member = %member.id(), %address, "opened the local Raft member");
     let (identity, identities) = watch::channel(None);
     let refusals = Refusals::new(agent.metrics().clone());
     let peers = PeerClient::new(identities.clone(), refusals.clone());
 
-    let (own, heard) = (Arc::new(MemberAdapter(seat.clone())), HeartbeatStore::default());
-    let of_peers = router(own).merge(inbox::router(heard.clone())).merge(discovery::router(seat.clone()));
+    let (adapter, heartbeats) = (Arc::new(MemberAdapter(member.clone())), HeartbeatStore::default());
+    let peer_routes =
+        router(adapter).merge(inbox::router(heartbeats.clone())).merge(discovery::router(member.clone()));
     let snapshots = &agent.features().snapshots;
-    let of_peers = of_peers.merge(raft::compaction::peers::router(seat.clone(), snapshots.clone()));
+    let peer_routes = peer_routes.merge(raft::compaction::peers::router(member.clone(), snapshots.clone()));
     let cluster = agent.document().map(|document| document.cluster.clone()).unwrap_or_default();
-    let of_operator = routes::router(seat.clone(), heard.clone());
-    let of_operator = of_operator.merge(archive::restore::router(snapshots.clone(), cluster));
-    let routes = caller::routes(of_peers, of_operator, &refusals);
+    let operator_routes = routes::router(member.clone(), heartbeats.clone());
+    let operator_routes = operator_routes.merge(archive::restore::router(snapshots.clone(), cluster));
+    let routes = caller::routes(peer_routes, operator_routes, &refusals);
     // Keep serving after `stop`. Peers and in-flight proposals need this member until it has been replaced.
-    let ended = CancellationToken::new();
-    let serving = server::serve(listener, routes, identities, refusals, ended.clone());
-    let certified = Certificates::new(agent.clone(), places, identity).keep(ended.clone());
-    let (salvaging, sitting) = (agent.clone(), seat.clone());
-    let salvaged: BoxFuture<'static, ()> =
-        Box::pin(async move { serve_requests(&salvaging, &sitting).await });
-    let mut beside: BoxFuture<'static, ()> = Box::pin(async {
+    let stopped = CancellationToken::new();
+    let serving = server::serve(listener, routes, identities, refusals, stopped.clone());
+    let renewing = Certificates::new(agent.clone(), locations, identity).run(stopped.clone());
+    let (restore_agent, restore_member) = (agent.clone(), member.clone());
+    let restoring: BoxFuture<'static, ()> =
+        Box::pin(async move { serve_requests(&restore_agent, &restore_member).await });
+    let mut background: BoxFuture<'static, ()> = Box::pin(async {
         tokio::select! {
-            _ = async { tokio::join!(serving, certified) } => {}
-            () = salvaged => {}
+            _ = async { tokio::join!(serving, renewing) } => {}
+            () = restoring => {}
         }
     });
 
     let opening = async {
-        let Some(group) = wait_for_group(agent, &seat).await? else { return Ok(None) };
-        let log =
-            RaftLog::open(seat.disk(), settings(&group), Arc::new(PeerTransport::new(peers.clone()))).await?;
+        let Some(group) = wait_for_group(agent, &member).await? else { return Ok(None) };
+        let log = RaftLog::open(member.disk(), settings(&group), Arc::new(PeerTransport::new(peers.clone())))
+            .await?;
         Ok(Some((group, log)))
     };
     let opened: Result<_, Error> = tokio::select! {
         biased;
         () = stop.cancelled() => Ok(None),
-        () = &mut beside => Ok(None),
-        () = seat.ends() => {
+        () = &mut background => Ok(None),
+        () = member.restart_requested() => {
             tokio::time::sleep(RESPONSE_GRACE).await;
             Err(Error::Renewed)
         }
         opened = opening => opened,
     };
     let Some((group, log)) = opened? else {
-        ended.cancel();
+        stopped.cancel();
         return Ok(None);
     };
-    seat.take(log.clone());
+    member.set_log(log.clone());
     publisher.send_replace(Some(Arc::new(LeaderPublisher::new(
-        MemberAdapter(seat.clone()),
+        MemberAdapter(member.clone()),
         peers.clone(),
-        heard.clone(),
+        heartbeats.clone(),
     ))));
     let compacting: BoxFuture<'static, ()> =
-        Box::pin(compaction::run(agent.clone(), log.clone(), (peers.clone(), heard), stop.clone()));
-    let own = (agent.clone(), seat.clone());
-    let (mirroring, over) = (log.clone(), ended.clone());
-    let forming = group.fixed.map(|fixed| GroupFormation {
-        own: agent.pod().name.clone(),
+        Box::pin(compaction::run(agent.clone(), log.clone(), (peers.clone(), heartbeats), stop.clone()));
+    let context = (agent.clone(), member.clone());
+    let (mirror_log, member_stopped) = (log.clone(), stopped.clone());
+    let formation = group.fixed.map(|fixed| GroupFormation {
+        pod: agent.pod().name.clone(),
         fixed,
-        seat,
+        member,
         log: log.clone(),
         peers,
-        refusals: agent.refusals().clone(),
+        blocked: agent.refusals().clone(),
     });
     let keep = Box::pin(async move {
-        let living = async {
-            let lived = run_member(&own, forming, stop).await;
-            ended.cancel();
-            lived
+        let running = async {
+            let result = run_member(&context, formation, stop).await;
+            stopped.cancel();
+            result
         };
         // Boxed because the combined future exceeds the compiler's depth limit in optimized builds.
-        let mirrored: BoxFuture<'_, ()> = Box::pin(async {
-            let (agent, seat) = &own;
-            let Some(genesis) = seat.genesis() else { return };
+        let mirroring: BoxFuture<'_, ()> = Box::pin(async {
+            let (agent, member) = &context;
+            let Some(genesis) = member.genesis() else { return };
             // Runs past `stop`, because a member that still votes can still become leader.
             tokio::select! {
                 biased;
-                () = over.cancelled() => {}
-                () = run_mirror(agent, &mirroring, genesis) => {}
+                () = member_stopped.cancelled() => {}
+                () = run_mirror(agent, &mirror_log, genesis) => {}
                 () = compacting => {}
             }
         });
         // A failed member exits at once. A graceful stop would wait for responses that may never come.
-        let beside = async {
-            tokio::join!(beside, mirrored);
+        let background = async {
+            tokio::join!(background, mirroring);
             Ok(())
         };
-        tokio::try_join!(beside, living).map(|((), ())| ())
+        tokio::try_join!(background, running).map(|((), ())| ())
     });
     Ok(Some(OpenBackend { log: Arc::new(log), keep }))
 }
 
 /// Runs the member until `stop` is canceled and its vote is no longer needed, or until it fails.
 async fn run_member(
-    (agent, seat): &(Agent, LocalMember),
-    forming: Option<GroupFormation>,
+    (agent, member): &(Agent, LocalMember),
+    formation: Option<GroupFormation>,
     stop: CancellationToken,
 ) -> Result<(), Error> {
-    let Some(member) = seat.log() else { return Ok(()) };
+    let Some(log) = member.log() else { return Ok(()) };
     let working = async {
-        match forming {
-            Some(forming) => Box::pin(forming.run(stop)).await,
+        match formation {
+            Some(formation) => Box::pin(formation.run(stop)).await,
             None => stop.cancelled().await,
         }
-        let handed = member.hand_over(TRANSFER_TIMEOUT).await;
-        if handed {
+        let transferred = log.transfer_leadership(TRANSFER_TIMEOUT).await;
+        if transferred {
             agent.shutdown().hand_over();
         }
-        tracing::info!(handed, "the local member is stepping down for shutdown");
-        if let Some(until) = agent.shutdown().now().votes_until().filter(|_| seat.votes()) {
+        tracing::info!(handed = transferred, "the local member is stepping down for shutdown");
+        if let Some(deadline) = agent.shutdown().now().votes_until().filter(|_| member.needs_replacement()) {
             // Wait for a replacement voter, unless the next pod inherits this disk.
-            let let_go = async {
-                tokio::select! { () = member.let_go() => {} () = seat.goes() => {} }
+            let released = async {
+                tokio::select! { () = log.wait_until_removed() => {} () = member.released() => {} }
             };
-            let let_go = timeout_at(until, let_go).await.is_ok();
-            tracing::info!(let_go, "stopping the local member");
+            let released = timeout_at(deadline, released).await.is_ok();
+            tracing::info!(let_go = released, "stopping the local member");
         }
     };
     tokio::select! {
         biased;
-        why = member.failed() => return Err(Error::Member(why)),
-        () = seat.ends() => {
+        why = log.failed() => return Err(Error::Member(why)),
+        () = member.restart_requested() => {
             tokio::time::sleep(RESPONSE_GRACE).await;
             return Err(Error::Renewed);
         }
         () = working => {}
     }
-    member.close().await;
+    log.close().await;
     Ok(())
 }
 
@@ -222,13 +223,13 @@ struct MemberAdapter(LocalMember);
 
 #[async_trait]
 impl RpcService for MemberAdapter {
-    async fn answer(&self, pod: &str, letter: RpcEnvelope) -> Result<RpcResponse, rpc::Error> {
+    async fn answer(&self, pod: &str, envelope: RpcEnvelope) -> Result<RpcResponse, rpc::Error> {
         let refused = |why: String| Err(rpc::Error::Refused(why));
         let Some(log) = self.0.log() else { return refused("this agent has no Raft log yet".into()) };
-        if !log.speaks_for(pod, letter.from) {
-            return refused(format!("pod {pod} is not authorized to act as member {:016x}", letter.from));
+        if !log.may_act_as(pod, envelope.from) {
+            return refused(format!("pod {pod} is not authorized to act as member {:016x}", envelope.from));
         }
-        log.answer(letter).await
+        log.handle_rpc(envelope).await
     }
 }
 
@@ -240,8 +241,8 @@ impl LeaderLookup for MemberAdapter {
         if leader == view.id {
             return Some(Leader::Own);
         }
-        let logged = view.members.into_iter().find(|seen| seen.id == leader)?.member;
-        let Member { agent, address, .. } = log.places().now(leader, &logged);
+        let configured = view.members.into_iter().find(|progress| progress.id == leader)?.member;
+        let Member { agent, address, .. } = log.addresses().resolve(leader, &configured);
         Some(Leader::Other(Target { pod: agent, address }))
     }
 }

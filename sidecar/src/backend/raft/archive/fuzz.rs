@@ -26,7 +26,7 @@ pub fn archive_head(bytes: &[u8]) -> Option<(impl Debug + PartialEq + use<>, Vec
 /// Restores the uncompressed content of a segment into a new Raft store. Returns whether that succeeds.
 pub fn import_archive_segment(content: &[u8]) -> bool {
     let parts = TempParts::new();
-    let store = OfflineStore::anew(&parts.folder.path().join("log"), 1).expect("create the store");
+    let store = OfflineStore::create(&parts.folder.path().join("log"), 1).expect("create the store");
     restore::append(store, parts.with_content("segment", content), LAST_INDEX).is_ok()
 }
 

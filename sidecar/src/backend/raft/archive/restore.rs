@@ -52,44 +52,46 @@ pub(crate) async fn restore(
     genesis: &Genesis,
     member: Member,
 ) -> Result<bool, Error> {
-    let (Some(s3), Some(decided), Some((end, _))) =
-        (snapshots.s3(), genesis.decided(), ancestor::last(&genesis.ancestors))
+    let (Some(s3), Some(wire_genesis), Some((end, _))) =
+        (snapshots.s3(), genesis.to_wire(), ancestor::last(&genesis.ancestors))
     else {
         return Ok(false);
     };
     let s3 = s3?;
     let covers = |head: &Head| {
-        head.agrees_with(&decided, end) && head.start.as_ref().is_none_or(|(start, _)| start.index <= end)
+        head.agrees_with(&wire_genesis, end)
+            && head.start.as_ref().is_none_or(|(start, _)| start.index <= end)
     };
     let Some(Head { start, segments, .. }) = Head::read_intact(&s3).await?.filter(covers) else {
         return Ok(false);
     };
-    let mut seed = blocking(move || {
-        let mut seed = OfflineStore::anew(&folder, id).map_err(Error::failed)?;
+    let mut store = blocking(move || {
+        let mut store = OfflineStore::create(&folder, id).map_err(Error::failed)?;
         if let Some((last, prefix)) = start {
-            seed.start_after(LogId::new(CommittedLeaderId::new(last.term), last.index), prefix)
+            store
+                .start_after(LogId::new(CommittedLeaderId::new(last.term), last.index), prefix)
                 .map_err(Error::failed)?;
         }
-        Ok(seed)
+        Ok(store)
     })
     .await?;
     for segment in segments.into_iter().filter(|segment| segment.first <= end) {
         let staging = snapshots.staging()?.create()?;
         store::fetch_or_mark(&*s3, &segment.part, &staging).await?;
-        seed = blocking(move || append(seed, PartReader::open(&staging, &segment.part)?, end)).await?;
+        store = blocking(move || append(store, PartReader::open(&staging, &segment.part)?, end)).await?;
     }
     tracing::info!(end, incarnation = %genesis.incarnation, "restored the log from S3");
     let genesis = genesis.clone();
-    blocking(move || seed.begin(&genesis, member).map(|()| true).map_err(Error::failed)).await
+    blocking(move || store.begin(&genesis, member).map(|()| true).map_err(Error::failed)).await
 }
 
 /// Appends the segment's entries that follow the store's last one, up to index `end`.
 pub(super) fn append(
-    mut seed: OfflineStore,
+    mut store: OfflineStore,
     mut segment: PartReader,
     end: u64,
 ) -> Result<OfflineStore, Error> {
-    let wanted = seed.last().map_or(0, |last| last.index() + 1)..=end;
+    let wanted = store.last().map_or(0, |last| last.index() + 1)..=end;
     let (mut batch, mut bytes) = (Vec::new(), 0);
     while let Some(record) = segment.record()? {
         let entry = record
@@ -100,10 +102,10 @@ pub(super) fn append(
         batch.extend(wanted.contains(&entry.log_id.index()).then_some(entry));
         bytes += record.len();
         if bytes >= BATCH_BYTES {
-            seed.append(std::mem::take(&mut batch)).map_err(Error::failed)?;
+            store.append(std::mem::take(&mut batch)).map_err(Error::failed)?;
             bytes = 0;
         }
     }
-    seed.append(batch).map_err(Error::failed)?;
-    Ok(seed)
+    store.append(batch).map_err(Error::failed)?;
+    Ok(store)
 }

@@ -38,7 +38,7 @@ impl Uploader<'_> {
     /// Uploads the committed entries. With `seal`, the index of the log's open seal, also announces that.
     pub(super) async fn upload(&self, seal: Option<u64>) -> Result<(), Error> {
         let (mut head, version) = self.claim().await?;
-        let end = *self.log.certain().borrow();
+        let end = *self.log.committed().borrow();
         if head.next() > end || seal.is_some() && seal <= head.consumed {
             return Err(Error::failed("another leader has written to the archive"));
         }

@@ -2,7 +2,7 @@
 //! leader.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use axum::extract::State;
 use axum::routing::post;
@@ -11,6 +11,7 @@ use bytes::Bytes;
 use decree_wire::heartbeat::{Heartbeat, Told};
 use decree_wire::identity::Peer;
 use http::StatusCode;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// The peer endpoint that receives heartbeats.
@@ -24,36 +25,36 @@ pub struct HeartbeatStore(Arc<Mutex<BTreeMap<String, (Heartbeat, Instant)>>>);
 
 impl HeartbeatStore {
     /// Stores a heartbeat. If the store is full, evicts the pod that has been silent the longest.
-    pub fn take(&self, heartbeat: Heartbeat) {
-        let mut heard = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let oldest = heard.iter().min_by_key(|(_, (_, at))| *at).map(|(pod, _)| pod.clone());
+    pub fn insert(&self, heartbeat: Heartbeat) {
+        let mut heartbeats = self.0.lock();
+        let oldest = heartbeats.iter().min_by_key(|(_, (_, at))| *at).map(|(pod, _)| pod.clone());
         if let Some(oldest) =
-            oldest.filter(|_| heard.len() >= MAX_PODS && !heard.contains_key(&heartbeat.pod))
+            oldest.filter(|_| heartbeats.len() >= MAX_PODS && !heartbeats.contains_key(&heartbeat.pod))
         {
-            heard.remove(&oldest);
+            heartbeats.remove(&oldest);
         }
-        heard.insert(heartbeat.pod.clone(), (heartbeat, Instant::now()));
+        heartbeats.insert(heartbeat.pod.clone(), (heartbeat, Instant::now()));
     }
 
     /// Returns all stored heartbeats with their ages.
     #[must_use]
     pub fn all(&self) -> Vec<Told> {
-        let heard = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let told = |(heartbeat, at): &(Heartbeat, Instant)| Told {
+        let heartbeats = self.0.lock();
+        let with_age = |(heartbeat, at): &(Heartbeat, Instant)| Told {
             heartbeat: heartbeat.clone(),
             age_ms: u64::try_from(at.elapsed().as_millis()).unwrap_or(u64::MAX),
         };
-        heard.values().map(told).collect()
+        heartbeats.values().map(with_age).collect()
     }
 }
 
 /// Builds the router that receives heartbeats.
-pub fn router(heard: HeartbeatStore) -> Router {
-    Router::new().route(PATH, post(take)).with_state(heard)
+pub fn router(heartbeats: HeartbeatStore) -> Router {
+    Router::new().route(PATH, post(receive)).with_state(heartbeats)
 }
 
-async fn take(
-    State(heard): State<HeartbeatStore>,
+async fn receive(
+    State(heartbeats): State<HeartbeatStore>,
     Extension(peer): Extension<Peer>,
     body: Bytes,
 ) -> Result<(), (StatusCode, String)> {
@@ -62,6 +63,6 @@ async fn take(
     if heartbeat.pod != peer.pod {
         return Err(refused(format!("pod {} cannot send heartbeats for pod {}", peer.pod, heartbeat.pod)));
     }
-    heard.take(heartbeat);
+    heartbeats.insert(heartbeat);
     Ok(())
 }

@@ -31,33 +31,33 @@ pub trait LeaderLookup: Send + Sync + fmt::Debug {
 /// Publishes heartbeats to the current leader.
 #[derive(Debug)]
 pub struct LeaderPublisher<L> {
-    leads: L,
+    lookup: L,
     peers: PeerClient,
-    heard: HeartbeatStore,
+    heartbeats: HeartbeatStore,
 }
 
 impl<L: LeaderLookup> LeaderPublisher<L> {
-    /// `heard` is the local heartbeat store, used while this agent is the leader.
+    /// `heartbeats` is the local heartbeat store, used while this agent is the leader.
     #[must_use]
-    pub fn new(leads: L, peers: PeerClient, heard: HeartbeatStore) -> Self {
-        Self { leads, peers, heard }
+    pub fn new(lookup: L, peers: PeerClient, heartbeats: HeartbeatStore) -> Self {
+        Self { lookup, peers, heartbeats }
     }
 }
 
 #[async_trait]
 impl<L: LeaderLookup> Publish for LeaderPublisher<L> {
     async fn publish(&self, heartbeat: &Heartbeat) -> Result<(), String> {
-        let target = match self.leads.leader() {
+        let target = match self.lookup.leader() {
             None => return Err("the group has no leader".into()),
             Some(Leader::Own) => {
-                self.heard.take(heartbeat.clone());
+                self.heartbeats.insert(heartbeat.clone());
                 return Ok(());
             }
             Some(Leader::Other(target)) => target,
         };
         let body =
             serde_json::to_vec(heartbeat).map_err(|error| format!("cannot encode the heartbeat: {error}"))?;
-        let told = self.peers.call(&target, PATH, body.into(), PUBLISH_TIMEOUT).await;
-        told.map(drop).map_err(|error| error.to_string())
+        let sent = self.peers.call(&target, PATH, body.into(), PUBLISH_TIMEOUT).await;
+        sent.map(drop).map_err(|error| error.to_string())
     }
 }

@@ -31,8 +31,11 @@ impl Refused {
 
     /// The request must be sent to the leader.
     pub(super) fn not_leader(leader: Option<u64>) -> Self {
-        let who = leader.map_or_else(|| "unknown".into(), |id| format!("member {}", MemberId(id)));
-        Self(StatusCode::MISDIRECTED_REQUEST, format!("this member is not the leader; the leader is {who}"))
+        let leader = leader.map_or_else(|| "unknown".into(), |id| format!("member {}", MemberId(id)));
+        Self(
+            StatusCode::MISDIRECTED_REQUEST,
+            format!("this member is not the leader; the leader is {leader}"),
+        )
     }
 }
 

@@ -13,41 +13,41 @@ use crate::backend::raft::view::{MemberProgress, View};
 use crate::backend::raft::{Settings, types};
 
 /// Returns the local member's current status.
-pub(super) fn say(seat: &LocalMember) -> Member {
-    let last = seat.disk().last();
-    let blank = Member {
+pub(super) fn status(member: &LocalMember) -> Member {
+    let last = member.disk().last();
+    let unopened = Member {
         level: PROTOCOL_LEVEL,
-        id: seat.id(),
-        pod: seat.pod().to_owned(),
-        genesis: seat.genesis().and_then(Genesis::decided),
+        id: member.id(),
+        pod: member.pod().to_owned(),
+        genesis: member.genesis().and_then(Genesis::to_wire),
         role: Role::Outside,
         term: 0,
         leader: None,
         last: last.map(|last| last.index()),
         last_term: last.map(|last| last.committed_leader_id().term),
-        held: seat.disk().hold().is_held(),
-        restores: seat.salvage().restores(),
-        let_go: Some(seat.is_let_go()),
+        held: member.disk().freeze_state().is_frozen(),
+        restores: member.restore_requests().restoring(),
+        let_go: Some(member.is_released()),
         timings: None,
         places: BTreeMap::new(),
         committed: None,
         membership: None,
         leads: None,
     };
-    let Some(log) = seat.log() else { return blank };
+    let Some(log) = member.log() else { return unopened };
     let view = log.view();
     let membership = view.at.map(|at| membership(at, &view));
-    let leads = (view.role == Role::Leader).then(|| leads(&view));
+    let leads = (view.role == Role::Leader).then(|| leader_status(&view));
     Member {
         role: view.role,
         term: view.term,
         leader: view.leader.map(MemberId),
         timings: Some(timings(log.settings())),
-        places: log.places().all().iter().map(|(id, member)| (MemberId(*id), place(member))).collect(),
+        places: log.addresses().all().iter().map(|(id, address)| (MemberId(*id), place(address))).collect(),
         committed: view.committed.checked_sub(1),
         membership,
         leads,
-        ..blank
+        ..unopened
     }
 }
 
@@ -57,17 +57,21 @@ fn membership(at: types::LogId, view: &View) -> Membership {
         at: LogId { term: at.committed_leader_id().term, index: at.index() },
         committed: view.settled,
         voters: view.voters.iter().map(ids).collect(),
-        members: view.members.iter().map(|seen| (MemberId(seen.id), place(&seen.member))).collect(),
+        members: view
+            .members
+            .iter()
+            .map(|progress| (MemberId(progress.id), place(&progress.member)))
+            .collect(),
     }
 }
 
-fn leads(view: &View) -> Leads {
-    let others = view.members.iter().filter(|seen| seen.id != view.id);
-    let other = |seen: &MemberProgress| Other {
-        matched: seen.matched.and_then(|next| next.checked_sub(1)),
-        seen_ms: seen.seen.map(millis),
+fn leader_status(view: &View) -> Leads {
+    let others = view.members.iter().filter(|progress| progress.id != view.id);
+    let other = |progress: &MemberProgress| Other {
+        matched: progress.matched.and_then(|next| next.checked_sub(1)),
+        seen_ms: progress.seen.map(millis),
     };
-    let others: BTreeMap<_, _> = others.map(|seen| (MemberId(seen.id), other(seen))).collect();
+    let others: BTreeMap<_, _> = others.map(|progress| (MemberId(progress.id), other(progress))).collect();
     Leads { quorum_seen_ms: view.quorum_seen.map(millis), others }
 }
 

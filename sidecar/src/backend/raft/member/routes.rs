@@ -19,7 +19,7 @@ use serde::de::DeserializeOwned;
 
 use super::LocalMember;
 use super::error::Refused;
-use super::report::say;
+use super::report::status;
 use crate::backend::raft::RaftLog;
 use crate::backend::raft::heartbeat::inbox::HeartbeatStore;
 use crate::backend::raft::membership::Change;
@@ -34,203 +34,212 @@ const SURVEY_WAIT: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Debug)]
 struct MemberApi {
-    seat: LocalMember,
-    heard: HeartbeatStore,
+    member: LocalMember,
+    heartbeats: HeartbeatStore,
 }
 
 type ApiResult<T> = Result<T, Refused>;
 
 /// Returns the member management routes.
-pub fn router(seat: LocalMember, heard: HeartbeatStore) -> Router {
+pub fn router(member: LocalMember, heartbeats: HeartbeatStore) -> Router {
     Router::new()
-        .route(path::MEMBER, get(member))
+        .route(path::MEMBER, get(status_handler))
         .route(path::INITIALIZE, post(initialize))
         .route(path::JOIN, post(join))
         .route(path::PLACES, post(places))
-        .route(path::HOLD, post(hold))
+        .route(path::HOLD, post(freeze))
         .route(path::RECOVER, post(recover))
         .route(path::FIND, post(find))
         .route(path::SURVEY, post(survey))
         .route(path::RESTORE, post(restore))
-        .route(path::LET_GO, post(let_go))
+        .route(path::LET_GO, post(release))
         .route(path::LEARNER, post(learner))
         .route(path::PROMOTE, post(promote))
         .route(path::REMOVE, post(remove))
         .route(path::SETTLE, post(settle))
-        .route(path::HAND_OVER, post(hand_over))
+        .route(path::HAND_OVER, post(transfer_leadership))
         .route(path::SCAN, post(scan))
         .route(path::SETTINGS, post(settings))
-        .route(path::HEARTBEATS, get(heartbeats))
-        .with_state(MemberApi { seat, heard })
+        .route(path::HEARTBEATS, get(list_heartbeats))
+        .with_state(MemberApi { member, heartbeats })
 }
 
-async fn member(State(door): State<MemberApi>) -> Json<Member> {
-    Json(say(&door.seat))
+async fn status_handler(State(api): State<MemberApi>) -> Json<Member> {
+    Json(status(&api.member))
 }
 
-async fn initialize(State(MemberApi { seat, .. }): State<MemberApi>, body: Bytes) -> ApiResult<()> {
+async fn initialize(State(MemberApi { member, .. }): State<MemberApi>, body: Bytes) -> ApiResult<()> {
     let Initialize { genesis, place } = read(&body)?;
-    if genesis.first != seat.id() {
-        let (first, own) = (genesis.first, seat.id());
+    if genesis.first != member.id() {
+        let (first, own) = (genesis.first, member.id());
         return Err(Refused::conflict(format!("the founding member is {first}, but this is member {own}")));
     }
-    let has = |fork: &decree_wire::ancestor::Ancestor| fork.fork.is_some();
-    if seat.genesis().is_none() && genesis.ancestors.iter().any(has) {
+    let is_forked = |ancestor: &decree_wire::ancestor::Ancestor| ancestor.fork.is_some();
+    if member.genesis().is_none() && genesis.ancestors.iter().any(is_forked) {
         let why = "this incarnation continues an earlier log, which this member does not have";
         return Err(Refused::conflict(why));
     }
-    seat.decide(genesis.into()).await?;
-    let log =
-        seat.taken(OPEN_TIMEOUT).await.ok_or_else(|| Refused::unavailable("the log is still opening"))?;
-    Ok(log.initialize(found(place)).await?)
+    member.assign(genesis.into()).await?;
+    let log = member
+        .wait_for_log(OPEN_TIMEOUT)
+        .await
+        .ok_or_else(|| Refused::unavailable("the log is still opening"))?;
+    Ok(log.initialize(raft_member(place)).await?)
 }
 
-async fn join(State(MemberApi { seat, .. }): State<MemberApi>, body: Bytes) -> ApiResult<()> {
+async fn join(State(MemberApi { member, .. }): State<MemberApi>, body: Bytes) -> ApiResult<()> {
     let Join { genesis } = read(&body)?;
-    seat.decide(genesis.into()).await?;
-    seat.taken(OPEN_TIMEOUT).await.map(drop).ok_or_else(|| Refused::unavailable("the log is still opening"))
+    member.assign(genesis.into()).await?;
+    member
+        .wait_for_log(OPEN_TIMEOUT)
+        .await
+        .map(drop)
+        .ok_or_else(|| Refused::unavailable("the log is still opening"))
 }
 
-async fn places(State(door): State<MemberApi>, body: Bytes) -> ApiResult<()> {
+async fn places(State(api): State<MemberApi>, body: Bytes) -> ApiResult<()> {
     let Places { incarnation, places } = read(&body)?;
-    if door.seat.genesis().is_none_or(|own| own.incarnation != incarnation) {
+    if api.member.genesis().is_none_or(|own| own.incarnation != incarnation) {
         return Err(Refused::conflict(format!("this member does not belong to incarnation {incarnation}")));
     }
-    door.log()?.places().tell(places.into_iter().map(|(id, place)| (id.0, found(place))).collect());
+    api.log()?
+        .addresses()
+        .set_overrides(places.into_iter().map(|(id, place)| (id.0, raft_member(place))).collect());
     Ok(())
 }
 
-async fn hold(State(MemberApi { seat, .. }): State<MemberApi>, body: Bytes) -> ApiResult<()> {
+async fn freeze(State(MemberApi { member, .. }): State<MemberApi>, body: Bytes) -> ApiResult<()> {
     let Hold { incarnation } = read(&body)?;
-    Ok(seat.hold(&incarnation).await?)
+    Ok(member.freeze(&incarnation).await?)
 }
 
-async fn recover(State(MemberApi { seat, .. }): State<MemberApi>, body: Bytes) -> ApiResult<()> {
+async fn recover(State(MemberApi { member, .. }): State<MemberApi>, body: Bytes) -> ApiResult<()> {
     let Recover { genesis, place } = read(&body)?;
-    Ok(seat.recover(genesis.into(), found(place)).await?)
+    Ok(member.recover(genesis.into(), raft_member(place)).await?)
 }
 
-async fn find(State(MemberApi { seat, .. }): State<MemberApi>, body: Bytes) -> ApiResult<Json<Found>> {
+async fn find(State(MemberApi { member, .. }): State<MemberApi>, body: Bytes) -> ApiResult<Json<Found>> {
     let Find { topic } = read(&body)?;
-    if let Some(own) = seat.genesis() {
+    if let Some(own) = member.genesis() {
         return Err(Refused::conflict(format!(
             "this member already belongs to incarnation {}",
             own.incarnation
         )));
     }
-    scan_response(seat.salvage().find(topic, SURVEY_WAIT).await)
+    scan_response(member.restore_requests().find(topic, SURVEY_WAIT).await)
 }
 
-async fn survey(State(MemberApi { seat, .. }): State<MemberApi>, body: Bytes) -> ApiResult<Json<Surveyed>> {
+async fn survey(State(MemberApi { member, .. }): State<MemberApi>, body: Bytes) -> ApiResult<Json<Surveyed>> {
     let Survey { genesis } = read(&body)?;
-    if seat.salvage().restores().as_ref() == Some(&genesis.incarnation) {
+    if member.restore_requests().restoring().as_ref() == Some(&genesis.incarnation) {
         return Err(Refused::conflict(format!(
             "this member is restoring the log for incarnation {}",
             genesis.incarnation
         )));
     }
-    scan_response(seat.salvage().survey(genesis.into(), SURVEY_WAIT).await)
+    scan_response(member.restore_requests().survey(genesis.into(), SURVEY_WAIT).await)
 }
 
 fn scan_response<T>(outcome: Option<Result<T, String>>) -> ApiResult<Json<T>> {
     match outcome {
-        Some(Ok(seen)) => Ok(Json(seen)),
+        Some(Ok(result)) => Ok(Json(result)),
         Some(Err(why)) => Err(Refused::unavailable(why)),
         None => Err(Refused::unavailable("the decisions topic is still being read; retry later")),
     }
 }
 
-async fn restore(State(MemberApi { seat, .. }): State<MemberApi>, body: Bytes) -> ApiResult<()> {
+async fn restore(State(MemberApi { member, .. }): State<MemberApi>, body: Bytes) -> ApiResult<()> {
     let Recover { genesis, place } = read(&body)?;
-    if genesis.first != seat.id() {
-        let (first, own) = (genesis.first, seat.id());
+    if genesis.first != member.id() {
+        let (first, own) = (genesis.first, member.id());
         return Err(Refused::conflict(format!("the founding member is {first}, but this is member {own}")));
     }
     let genesis = Genesis::from(genesis);
-    match seat.genesis() {
+    match member.genesis() {
         Some(own) if *own == genesis => return Ok(()),
         Some(own) => {
-            let before = genesis.ancestors.iter().any(|life| life.incarnation == own.incarnation);
-            if !before || !seat.disk().hold().is_held() {
+            let is_ancestor =
+                genesis.ancestors.iter().any(|ancestor| ancestor.incarnation == own.incarnation);
+            if !is_ancestor || !member.disk().freeze_state().is_frozen() {
                 let why = format!("this member was not frozen in incarnation {}", own.incarnation);
                 return Err(Refused::conflict(why));
             }
         }
         None => {}
     }
-    seat.salvage().restore(genesis, found(place));
+    member.restore_requests().restore(genesis, raft_member(place));
     Ok(())
 }
 
-async fn let_go(State(MemberApi { seat, .. }): State<MemberApi>) {
-    seat.let_go();
+async fn release(State(MemberApi { member, .. }): State<MemberApi>) {
+    member.release();
 }
 
-async fn learner(State(door): State<MemberApi>, body: Bytes) -> ApiResult<()> {
-    let Learner { seen, id, place } = read(&body)?;
-    door.change(seen, Change::Add(id.0, found(place))).await
+async fn learner(State(api): State<MemberApi>, body: Bytes) -> ApiResult<()> {
+    let Learner { seen: expected, id, place } = read(&body)?;
+    api.change(expected, Change::Add(id.0, raft_member(place))).await
 }
 
-async fn promote(State(door): State<MemberApi>, body: Bytes) -> ApiResult<()> {
-    let Promote { seen, id, instead_of } = read(&body)?;
-    door.change(seen, Change::Promote { id: id.0, instead_of: instead_of.map(|id| id.0) }).await
+async fn promote(State(api): State<MemberApi>, body: Bytes) -> ApiResult<()> {
+    let Promote { seen: expected, id, instead_of } = read(&body)?;
+    api.change(expected, Change::Promote { id: id.0, instead_of: instead_of.map(|id| id.0) }).await
 }
 
-async fn remove(State(door): State<MemberApi>, body: Bytes) -> ApiResult<()> {
-    let Remove { seen, id, stays } = read(&body)?;
-    door.change(seen, Change::Remove { id: id.0, stays }).await
+async fn remove(State(api): State<MemberApi>, body: Bytes) -> ApiResult<()> {
+    let Remove { seen: expected, id, stays } = read(&body)?;
+    api.change(expected, Change::Remove { id: id.0, stays }).await
 }
 
-async fn settle(State(door): State<MemberApi>, body: Bytes) -> ApiResult<()> {
-    let Settle { seen } = read(&body)?;
-    door.change(seen, Change::Settle).await
+async fn settle(State(api): State<MemberApi>, body: Bytes) -> ApiResult<()> {
+    let Settle { seen: expected } = read(&body)?;
+    api.change(expected, Change::Settle).await
 }
 
-async fn hand_over(State(door): State<MemberApi>, body: Bytes) -> ApiResult<()> {
+async fn transfer_leadership(State(api): State<MemberApi>, body: Bytes) -> ApiResult<()> {
     let HandOver { to: MemberId(to) } = read(&body)?;
-    Ok(door.log()?.hand_over_to(to).await?)
+    Ok(api.log()?.transfer_leadership_to(to).await?)
 }
 
-async fn scan(State(door): State<MemberApi>, body: Bytes) -> ApiResult<Json<Scanned>> {
+async fn scan(State(api): State<MemberApi>, body: Bytes) -> ApiResult<Json<Scanned>> {
     let Scan { from } = read(&body)?;
-    Ok(Json(door.log()?.scan(from).await?))
+    Ok(Json(api.log()?.scan(from).await?))
 }
 
-async fn settings(State(door): State<MemberApi>, body: Bytes) -> ApiResult<Json<Ordered>> {
+async fn settings(State(api): State<MemberApi>, body: Bytes) -> ApiResult<Json<Ordered>> {
     let settings: Settings = read(&body)?;
-    let position = door.led()?.append(&NewEntry::Control(Control::Settings(settings))).await?;
+    let position = api.leader_log()?.append(&NewEntry::Control(Control::Settings(settings))).await?;
     Ok(Json(Ordered { position }))
 }
 
-async fn heartbeats(State(door): State<MemberApi>) -> ApiResult<Json<Vec<Told>>> {
-    door.led()?;
-    Ok(Json(door.heard.all()))
+async fn list_heartbeats(State(api): State<MemberApi>) -> ApiResult<Json<Vec<Told>>> {
+    api.leader_log()?;
+    Ok(Json(api.heartbeats.all()))
 }
 
 impl MemberApi {
     fn log(&self) -> ApiResult<&RaftLog> {
-        self.seat.log().ok_or_else(|| Refused::conflict("this member has not joined a group yet"))
+        self.member.log().ok_or_else(|| Refused::conflict("this member has not joined a group yet"))
     }
 
     /// Returns the log if this member considers itself the leader.
-    fn led(&self) -> ApiResult<&RaftLog> {
+    fn leader_log(&self) -> ApiResult<&RaftLog> {
         let log = self.log()?;
         let view = log.view();
         if view.role == Role::Leader { Ok(log) } else { Err(Refused::not_leader(view.leader)) }
     }
 
-    async fn change(&self, seen: LogId, change: Change) -> ApiResult<()> {
+    async fn change(&self, expected: LogId, change: Change) -> ApiResult<()> {
         let log = self.log()?;
         let joint = log.view().voters.len() > 1 && change != Change::Settle;
         if joint {
             return Err(Refused::conflict("a membership change is in progress and must be settled first"));
         }
-        let at = types::LogId::new(types::CommittedLeaderId::new(seen.term), seen.index);
+        let at = types::LogId::new(types::CommittedLeaderId::new(expected.term), expected.index);
         Ok(log.change(Some(at), change).await?)
     }
 }
 
-fn found(place: Place) -> types::Member {
+fn raft_member(place: Place) -> types::Member {
     let Place { pod, address, zone } = place;
     types::Member { agent: pod, address, zone }
 }

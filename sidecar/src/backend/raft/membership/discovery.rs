@@ -20,26 +20,27 @@ const RPC_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Debug, Serialize, Deserialize)]
 struct StatusResponse {
     id: u64,
-    begun: bool,
+    #[serde(rename = "begun")]
+    has_state: bool,
 }
 
 /// Queries a member's status. Returns `None` if it does not respond.
 pub(crate) async fn query(peers: &PeerClient, target: &Target) -> Option<PeerStatus> {
-    let answer = peers.call(target, PATH, Bytes::new(), RPC_TIMEOUT).await.ok()?;
-    let StatusResponse { id, begun } = serde_json::from_slice(&answer).ok()?;
-    Some(PeerStatus { id, begun })
+    let response = peers.call(target, PATH, Bytes::new(), RPC_TIMEOUT).await.ok()?;
+    let StatusResponse { id, has_state } = serde_json::from_slice(&response).ok()?;
+    Some(PeerStatus { id, has_state })
 }
 
 /// The local member's status.
-pub(crate) fn local_status(seat: &LocalMember) -> PeerStatus {
-    PeerStatus { id: seat.disk().id(), begun: seat.disk().begun() }
+pub(crate) fn local_status(member: &LocalMember) -> PeerStatus {
+    PeerStatus { id: member.disk().id(), has_state: member.disk().has_state() }
 }
 
 /// The route that serves the status RPC.
-pub(crate) fn router(seat: LocalMember) -> Router {
-    let tell = |State(seat): State<LocalMember>| async move {
-        let PeerStatus { id, begun } = local_status(&seat);
-        Json(StatusResponse { id, begun })
+pub(crate) fn router(member: LocalMember) -> Router {
+    let respond = |State(member): State<LocalMember>| async move {
+        let PeerStatus { id, has_state } = local_status(&member);
+        Json(StatusResponse { id, has_state })
     };
-    Router::new().route(PATH, post(tell)).with_state(seat)
+    Router::new().route(PATH, post(respond)).with_state(member)
 }

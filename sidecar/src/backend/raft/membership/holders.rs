@@ -3,8 +3,9 @@
 //! Once the log is purged, a voter without them could outlive every member that has them, so it is not promoted.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::backend::raft::types::MemberId;
@@ -16,12 +17,12 @@ pub struct SnapshotHolders(Arc<(Mutex<Option<BTreeSet<MemberId>>>, Notify)>);
 impl SnapshotHolders {
     /// `None` means that members need no snapshots of their own.
     pub(crate) fn set(&self, holders: Option<BTreeSet<MemberId>>) {
-        *self.0.0.lock().unwrap_or_else(PoisonError::into_inner) = holders;
+        *self.0.0.lock() = holders;
     }
 
     /// Whether the member may be promoted. If not, the members are asked again soon.
     pub(crate) fn admits(&self, member: MemberId) -> bool {
-        let holders = self.0.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let holders = self.0.0.lock();
         let admitted = holders.as_ref().is_none_or(|holders| holders.contains(&member));
         if !admitted {
             self.0.1.notify_one();
@@ -30,7 +31,7 @@ impl SnapshotHolders {
     }
 
     /// Waits until a promotion is refused.
-    pub(crate) async fn asked(&self) {
+    pub(crate) async fn promotion_refused(&self) {
         self.0.1.notified().await;
     }
 }

@@ -28,22 +28,22 @@ const FOLLOWER_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Runs the local member's part of group formation.
 pub(crate) struct GroupFormation {
-    pub(crate) own: String,
+    pub(crate) pod: String,
     pub(crate) fixed: Fixed,
-    pub(crate) seat: LocalMember,
+    pub(crate) member: LocalMember,
     pub(crate) log: RaftLog,
     pub(crate) peers: PeerClient,
-    pub(crate) refusals: BlockedOperations,
+    pub(crate) blocked: BlockedOperations,
 }
 
 impl GroupFormation {
     /// Reconciles the membership until `stop` is canceled.
     pub(crate) async fn run(self, stop: CancellationToken) {
         let work = async {
-            let mut settled = false;
+            let mut has_settings = false;
             loop {
-                if self.reconcile(&mut settled).await {
-                    let _ = timeout(FOLLOWER_POLL_INTERVAL, self.log.lead()).await;
+                if self.reconcile(&mut has_settings).await {
+                    let _ = timeout(FOLLOWER_POLL_INTERVAL, self.log.wait_for_leadership()).await;
                 } else {
                     sleep(POLL_INTERVAL).await;
                 }
@@ -57,18 +57,18 @@ impl GroupFormation {
     }
 
     /// Observes the group and takes one step. Returns whether this member is a follower.
-    async fn reconcile(&self, settled: &mut bool) -> bool {
+    async fn reconcile(&self, has_settings: &mut bool) -> bool {
         let facts = self.facts().await;
-        let next = step(&self.own, &self.fixed.members, &facts);
+        let next = step(&self.pod, &self.fixed.members, &facts);
         let why = if let Step::Wait(why) = &next { Some(why.clone()) } else { None };
-        self.refusals.note(Operation::Group, why);
-        if facts.leads && !*settled {
+        self.blocked.note(Operation::Group, why);
+        if facts.is_leader && !*has_settings {
             match ensure_settings(&self.log, &self.fixed).await {
-                Ok(()) => *settled = true,
+                Ok(()) => *has_settings = true,
                 Err(error) => tracing::debug!(%error, "cannot append the initial settings yet"),
             }
         }
-        if next == Step::Rest && !facts.leads {
+        if next == Step::Idle && !facts.is_leader {
             return true;
         }
         if let Err(error) = self.execute(&next).await {
@@ -79,44 +79,48 @@ impl GroupFormation {
 
     async fn facts(&self) -> Facts {
         let view = self.log.view();
-        let own = discovery::local_status(&self.seat);
-        let leads = view.leader == Some(view.id);
-        // Only these two act on the answers. If every member asked, the traffic would grow quadratically.
-        let asks =
-            leads || !own.begun && self.fixed.members.first().is_some_and(|first| first.pod == self.own);
-        let others = self.fixed.members.iter().filter(|member| asks && member.pod != self.own);
-        let asked = others.map(|FixedMember { pod, address }| async move {
+        let own = discovery::local_status(&self.member);
+        let is_leader = view.leader == Some(view.id);
+        // Only these two act on the responses. If every member asked, the traffic would grow quadratically.
+        let should_query = is_leader
+            || !own.has_state && self.fixed.members.first().is_some_and(|first| first.pod == self.pod);
+        let others = self.fixed.members.iter().filter(|listed| should_query && listed.pod != self.pod);
+        let requests = others.map(|FixedMember { pod, address }| async move {
             let target = Target { pod: pod.clone(), address: address.clone() };
             Some((pod.clone(), discovery::query(&self.peers, &target).await?))
         });
-        let mut known: BTreeMap<_, _> = join_all(asked).await.into_iter().flatten().collect();
-        known.insert(self.own.clone(), own);
+        let mut statuses: BTreeMap<_, _> = join_all(requests).await.into_iter().flatten().collect();
+        statuses.insert(self.pod.clone(), own);
         let (members, committed) = (view.members.into_iter(), view.committed);
         Facts {
-            begun: own.begun,
-            leads,
+            has_state: own.has_state,
+            is_leader,
             members: members
-                .map(|seen| {
-                    let fit = seen.matched.is_some_and(|matched| matched + MAX_PROMOTION_LAG >= committed);
-                    (seen.id, Member { agent: seen.member.agent, votes: seen.voter, fit })
+                .map(|progress| {
+                    let caught_up =
+                        progress.matched.is_some_and(|matched| matched + MAX_PROMOTION_LAG >= committed);
+                    (
+                        progress.id,
+                        Member { agent: progress.member.agent, is_voter: progress.voter, caught_up },
+                    )
                 })
                 .collect(),
-            known,
+            statuses,
         }
     }
 
     async fn execute(&self, step: &Step) -> Result<(), membership::Error> {
         match step {
-            Step::Begin => {
+            Step::Bootstrap => {
                 tracing::info!(incarnation = %self.fixed.incarnation, "bootstrapping the group");
-                let own = self.fixed.members.iter().find(|member| member.pod == self.own);
+                let own = self.fixed.members.iter().find(|listed| listed.pod == self.pod);
                 let own =
                     own.ok_or_else(|| membership::Error::Refused("this pod is not a listed member".into()))?;
                 self.log.initialize(raft_member(own)).await
             }
-            Step::Add(id, member) => {
-                tracing::info!(id, pod = member.pod, "adding a member to the group");
-                self.log.change(None, Change::Add(*id, raft_member(member))).await
+            Step::Add(id, listed) => {
+                tracing::info!(id, pod = listed.pod, "adding a member to the group");
+                self.log.change(None, Change::Add(*id, raft_member(listed))).await
             }
             Step::Promote(id, instead_of) => {
                 tracing::info!(id, instead_of, "promoting a member to voter");
@@ -126,7 +130,7 @@ impl GroupFormation {
                 tracing::info!(id, "removing a member that lost its disk");
                 self.log.change(None, Change::Remove { id: *id, stays: false }).await
             }
-            Step::Wait(_) | Step::Rest => Ok(()),
+            Step::Wait(_) | Step::Idle => Ok(()),
         }
     }
 }

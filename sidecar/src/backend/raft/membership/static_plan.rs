@@ -13,35 +13,35 @@ type Id = u64;
 pub(crate) struct PeerStatus {
     pub(super) id: Id,
     /// Its log is not empty.
-    pub(super) begun: bool,
+    pub(super) has_state: bool,
 }
 
 /// A current member of the group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Member {
     pub(super) agent: String,
-    pub(super) votes: bool,
+    pub(super) is_voter: bool,
     /// It has caught up enough to vote without delaying commits.
-    pub(super) fit: bool,
+    pub(super) caught_up: bool,
 }
 
 /// The local member's view of the group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Facts {
     /// Whether the local log is non-empty.
-    pub(super) begun: bool,
+    pub(super) has_state: bool,
     /// Whether the local member is the leader.
-    pub(super) leads: bool,
+    pub(super) is_leader: bool,
     /// The current membership.
     pub(super) members: BTreeMap<Id, Member>,
     /// The status of each pod that responded.
-    pub(super) known: BTreeMap<String, PeerStatus>,
+    pub(super) statuses: BTreeMap<String, PeerStatus>,
 }
 
 /// The local member's next action.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    Begin,
+    Bootstrap,
     Add(Id, FixedMember),
     /// Promotes a learner to voter, optionally replacing a lost voter.
     Promote(Id, Option<Id>),
@@ -49,46 +49,46 @@ pub(super) enum Step {
     /// Waits for other members, for the given reason.
     Wait(String),
     /// Nothing to do: the group is complete, or another member is the leader.
-    Rest,
+    Idle,
 }
 
 /// Chooses the next step that pod `own` takes toward the static membership.
 pub(super) fn step(own: &str, fixed: &[FixedMember], facts: &Facts) -> Step {
-    if !facts.begun {
+    if !facts.has_state {
         return bootstrap_step(own, fixed, facts);
     }
-    if !facts.leads {
-        return Step::Rest;
+    if !facts.is_leader {
+        return Step::Idle;
     }
     let mut missing = Vec::new();
     for member in fixed {
-        let Some(known) = facts.known.get(&member.pod) else {
+        let Some(status) = facts.statuses.get(&member.pod) else {
             missing.push(member.pod.as_str());
             continue;
         };
         // The member id is lost with the disk. The pod returns as a new member, and the old member never
         // does.
         let mut lost =
-            facts.members.iter().filter(|(id, other)| other.agent == member.pod && **id != known.id);
-        match facts.members.get(&known.id) {
-            None => return Step::Add(known.id, member.clone()),
-            Some(Member { votes: false, fit: true, .. }) => {
+            facts.members.iter().filter(|(id, other)| other.agent == member.pod && **id != status.id);
+        match facts.members.get(&status.id) {
+            None => return Step::Add(status.id, member.clone()),
+            Some(Member { is_voter: false, caught_up: true, .. }) => {
                 // Replace the lost voter in one step. Four voters with one lost would tolerate no further
                 // failure.
-                let instead_of = lost.find(|(_, other)| other.votes).map(|(id, _)| *id);
-                return Step::Promote(known.id, instead_of);
+                let instead_of = lost.find(|(_, other)| other.is_voter).map(|(id, _)| *id);
+                return Step::Promote(status.id, instead_of);
             }
-            Some(Member { votes: false, fit: false, .. }) => {
+            Some(Member { is_voter: false, caught_up: false, .. }) => {
                 return Step::Wait(format!("{} is still catching up on the log", member.pod));
             }
-            Some(Member { votes: true, .. }) => {}
+            Some(Member { is_voter: true, .. }) => {}
         }
         if let Some((id, _)) = lost.next() {
             return Step::Remove(*id);
         }
     }
     if missing.is_empty() {
-        Step::Rest
+        Step::Idle
     } else {
         Step::Wait(format!("no response from {}", missing.join(", ")))
     }
@@ -101,18 +101,18 @@ fn bootstrap_step(own: &str, fixed: &[FixedMember], facts: &Facts) -> Step {
         return Step::Wait("waiting for the group's leader to add this member".into());
     }
     let others = || fixed.iter().filter(|member| member.pod != own);
-    let silent: Vec<_> = others()
-        .filter(|member| !facts.known.contains_key(&member.pod))
+    let unresponsive: Vec<_> = others()
+        .filter(|member| !facts.statuses.contains_key(&member.pod))
         .map(|member| member.pod.as_str())
         .collect();
-    if facts.known.values().any(|known| known.begun) {
+    if facts.statuses.values().any(|status| status.has_state) {
         return Step::Wait("the group already exists; waiting for its leader to add this member".into());
     }
-    if !silent.is_empty() {
+    if !unresponsive.is_empty() {
         let why = "the group bootstraps once every member reports an empty log";
-        return Step::Wait(format!("{why}; no response from {}", silent.join(", ")));
+        return Step::Wait(format!("{why}; no response from {}", unresponsive.join(", ")));
     }
-    Step::Begin
+    Step::Bootstrap
 }
 
 #[cfg(test)]
@@ -123,37 +123,42 @@ mod tests {
         ["a", "b", "c"].map(|pod| FixedMember { pod: pod.into(), address: format!("{pod}:1") }).into()
     }
 
-    fn known(of: &[(&str, Id, bool)]) -> BTreeMap<String, PeerStatus> {
-        of.iter().map(|(pod, id, begun)| ((*pod).to_owned(), PeerStatus { id: *id, begun: *begun })).collect()
+    fn statuses(pods: &[(&str, Id, bool)]) -> BTreeMap<String, PeerStatus> {
+        pods.iter()
+            .map(|(pod, id, has_state)| ((*pod).to_owned(), PeerStatus { id: *id, has_state: *has_state }))
+            .collect()
     }
 
     #[test]
-    fn the_first_begins_when_all_others_say_that_nobody_has() {
-        let mut facts = Facts { known: known(&[("a", 1, false), ("b", 2, false)]), ..Facts::default() };
+    fn the_first_member_bootstraps_only_when_all_report_empty_logs() {
+        let mut facts = Facts { statuses: statuses(&[("a", 1, false), ("b", 2, false)]), ..Facts::default() };
         assert!(matches!(step("a", &fixed(), &facts), Step::Wait(why) if why.contains("from c")));
-        facts.known = known(&[("a", 1, false), ("b", 2, false), ("c", 3, false)]);
-        assert_eq!(step("a", &fixed(), &facts), Step::Begin);
+        facts.statuses = statuses(&[("a", 1, false), ("b", 2, false), ("c", 3, false)]);
+        assert_eq!(step("a", &fixed(), &facts), Step::Bootstrap);
         assert!(matches!(step("b", &fixed(), &facts), Step::Wait(_)));
-        facts.known = known(&[("a", 4, false), ("b", 2, true), ("c", 3, true)]);
+        facts.statuses = statuses(&[("a", 4, false), ("b", 2, true), ("c", 3, true)]);
         assert!(matches!(step("a", &fixed(), &facts), Step::Wait(why) if why.contains("already exists")));
     }
 
     #[test]
-    fn it_grows_one_by_one_whoever_leads_and_a_lost_disk_is_another_member() {
+    fn the_leader_adds_members_one_at_a_time_and_replaces_one_that_lost_its_disk() {
         let mut members = BTreeMap::from([(1, "a")]);
         let mut voters = vec![1];
         let mut done = Vec::new();
         loop {
             let facts = Facts {
-                begun: true,
-                leads: true,
+                has_state: true,
+                is_leader: true,
                 members: members
                     .iter()
                     .map(|(id, agent)| {
-                        (*id, Member { agent: (*agent).into(), votes: voters.contains(id), fit: true })
+                        (
+                            *id,
+                            Member { agent: (*agent).into(), is_voter: voters.contains(id), caught_up: true },
+                        )
                     })
                     .collect(),
-                known: known(&[
+                statuses: statuses(&[
                     ("a", 1, true),
                     ("b", 2, true),
                     ("c", if done.len() < 4 { 3 } else { 9 }, true),
@@ -175,20 +180,20 @@ mod tests {
                     voters.retain(|voter| *voter != id);
                 }
                 other => {
-                    assert_eq!(other, Step::Rest);
+                    assert_eq!(other, Step::Idle);
                     break;
                 }
             }
         }
         let grown = "add 2, promote 2 None, add 3, promote 3 None";
         assert_eq!(done.join(", "), format!("{grown}, add 9, promote 9 Some(3), remove 3"));
-        let behind = Member { agent: "b".into(), votes: false, fit: false };
-        let known = known(&[("a", 1, true), ("b", 2, true), ("c", 3, true)]);
-        let own = Member { agent: "a".into(), votes: true, fit: true };
-        let members = BTreeMap::from([(1, own), (2, behind)]);
-        let behind = Facts { begun: true, leads: true, members, known };
-        assert!(matches!(step("a", &fixed(), &behind), Step::Wait(why) if why.contains("b is still")));
-        let idle = Facts { begun: true, ..Facts::default() };
-        assert_eq!(step("a", &fixed(), &idle), Step::Rest, "another one leads");
+        let lagging = Member { agent: "b".into(), is_voter: false, caught_up: false };
+        let statuses = statuses(&[("a", 1, true), ("b", 2, true), ("c", 3, true)]);
+        let own = Member { agent: "a".into(), is_voter: true, caught_up: true };
+        let members = BTreeMap::from([(1, own), (2, lagging)]);
+        let lagging = Facts { has_state: true, is_leader: true, members, statuses };
+        assert!(matches!(step("a", &fixed(), &lagging), Step::Wait(why) if why.contains("b is still")));
+        let idle = Facts { has_state: true, ..Facts::default() };
+        assert_eq!(step("a", &fixed(), &idle), Step::Idle, "another member is the leader");
     }
 }

@@ -33,8 +33,8 @@ pub struct TopicProgress {
     /// The resume point in the most recently used topic.
     next: Option<TopicCursor>,
     /// The resume points in earlier topics, least recently used first. A group may switch back to one.
-    #[serde(default)]
-    before: Vec<TopicCursor>,
+    #[serde(default, rename = "before")]
+    earlier: Vec<TopicCursor>,
     /// All entries before this index are on the decisions topic.
     pub published: u64,
     /// The indexes of proposals that were dropped as out of sequence or after a seal.
@@ -46,7 +46,7 @@ pub struct TopicProgress {
 
 impl TopicProgress {
     /// Processes the next applied entry. Returns whether it is visible to readers.
-    pub fn take(&mut self, index: u64, kind: Kind) -> bool {
+    pub fn apply(&mut self, index: u64, kind: Kind) -> bool {
         match kind {
             Kind::Sealed(sealed) => {
                 self.sealed = sealed.then_some(index);
@@ -68,7 +68,7 @@ impl TopicProgress {
             }
             Kind::Ingested(Ingested { topic, offset, .. }, sum) => {
                 self.taken += 1;
-                self.go_on(TopicCursor { topic, offset: offset.saturating_add(1), sum: Some(sum) });
+                self.advance(TopicCursor { topic, offset: offset.saturating_add(1), sum: Some(sum) });
                 true
             }
         }
@@ -79,12 +79,12 @@ impl TopicProgress {
         self.dropped.clear();
     }
 
-    fn go_on(&mut self, next: TopicCursor) {
-        self.before.retain(|before| before.topic != next.topic);
+    fn advance(&mut self, next: TopicCursor) {
+        self.earlier.retain(|earlier| earlier.topic != next.topic);
         let last = self.next.take().filter(|last| last.topic != next.topic);
-        self.before.extend(last);
-        if self.before.len() == MAX_TOPICS {
-            self.before.remove(0);
+        self.earlier.extend(last);
+        if self.earlier.len() == MAX_TOPICS {
+            self.earlier.remove(0);
         }
         self.next = Some(next);
     }
@@ -92,17 +92,17 @@ impl TopicProgress {
     /// Returns the next offset for a topic ID, or `None` if nothing was ingested from that topic.
     #[must_use]
     pub fn next(&self, topic: &str) -> Option<u64> {
-        self.of(topic).map(|next| next.offset)
+        self.cursor(topic).map(|next| next.offset)
     }
 
-    /// Returns the [checksum](crate::backend::raft::codec::sum) of the last record ingested from a topic ID, if known.
+    /// Returns the [checksum](crate::backend::raft::codec::checksum) of the last record ingested from a topic ID, if known.
     #[must_use]
     pub fn last(&self, topic: &str) -> Option<u64> {
-        self.of(topic)?.sum
+        self.cursor(topic)?.sum
     }
 
-    fn of(&self, topic: &str) -> Option<&TopicCursor> {
-        self.before.iter().chain(&self.next).find(|next| next.topic == topic)
+    fn cursor(&self, topic: &str) -> Option<&TopicCursor> {
+        self.earlier.iter().chain(&self.next).find(|next| next.topic == topic)
     }
 
     /// Whether the applied entry at `index` is a proposal that was dropped.
@@ -121,51 +121,51 @@ mod tests {
     }
 
     #[test]
-    fn a_proposal_out_of_its_turn_is_a_gap_for_ever() {
+    fn an_out_of_sequence_proposal_is_dropped() {
         let mut topics = TopicProgress::default();
-        let taken = [(0, 5), (1, 6), (1, 6), (0, 5), (3, 9), (2, 8)];
-        let read: Vec<_> = (10..)
-            .zip(taken)
-            .map(|(index, (number, offset))| topics.take(index, ingested(number, offset)))
+        let proposals = [(0, 5), (1, 6), (1, 6), (0, 5), (3, 9), (2, 8)];
+        let visible: Vec<_> = (10..)
+            .zip(proposals)
+            .map(|(index, (number, offset))| topics.apply(index, ingested(number, offset)))
             .collect();
-        assert_eq!(read, [true, true, false, false, false, true]);
+        assert_eq!(visible, [true, true, false, false, false, true]);
         assert_eq!((topics.taken, topics.next("t"), topics.last("t")), (3, Some(9), Some(80)));
         let dropped: Vec<_> = (0..20).filter(|index| topics.is_dropped(*index)).collect();
         assert_eq!(dropped, [12, 13, 14]);
     }
 
     #[test]
-    fn another_topic_goes_on_where_the_count_is_and_the_first_where_it_was_left() {
+    fn offsets_are_kept_per_topic_and_the_oldest_topic_is_evicted() {
         let mut topics = TopicProgress::default();
-        let of = |topic: String, number| Kind::Ingested(Ingested { number, topic, offset: 0 }, 0);
-        assert!(topics.take(1, ingested(0, 700)));
-        assert!(topics.take(2, of("u".into(), 1)));
+        let ingested_from = |topic: String, number| Kind::Ingested(Ingested { number, topic, offset: 0 }, 0);
+        assert!(topics.apply(1, ingested(0, 700)));
+        assert!(topics.apply(2, ingested_from("u".into(), 1)));
         assert_eq!(["t", "u", "v"].map(|topic| topics.next(topic)), [Some(701), Some(1), None]);
         for (index, number) in (3..).zip(2..200) {
-            assert!(topics.take(index, of(index.to_string(), number)));
+            assert!(topics.apply(index, ingested_from(index.to_string(), number)));
         }
-        assert_eq!(topics.before.len() + 1, MAX_TOPICS);
+        assert_eq!(topics.earlier.len() + 1, MAX_TOPICS);
         assert_eq!(["t", "199", "200"].map(|topic| topics.next(topic)), [None, Some(1), Some(1)]);
     }
 
     #[test]
-    fn what_members_wrote_when_they_remembered_one_topic_and_no_record_is_read() {
-        let read = |next: &str| -> TopicProgress {
+    fn progress_stored_by_an_older_version_still_decodes() {
+        let visible = |next: &str| -> TopicProgress {
             let row = format!(r#"{{"taken":1,"next":{next},"published":0,"dropped":[]}}"#);
             serde_json::from_str(&row).unwrap()
         };
-        assert_eq!(read("null").next("t"), None);
-        let before = read(r#"{"topic":"t","offset":7}"#);
-        assert_eq!((before.next("t"), before.last("t")), (Some(7), None));
+        assert_eq!(visible("null").next("t"), None);
+        let earlier = visible(r#"{"topic":"t","offset":7}"#);
+        assert_eq!((earlier.next("t"), earlier.last("t")), (Some(7), None));
     }
 
     #[test]
-    fn what_is_published_grows_and_is_never_ahead_of_what_says_so() {
+    fn the_published_index_never_decreases_or_passes_its_marker() {
         let mut topics = TopicProgress::default();
-        for (index, published, then) in [(5, 3, 3), (6, 2, 3), (7, 99, 7)] {
-            assert!(!topics.take(index, Kind::Published(published)));
-            assert_eq!(topics.published, then);
+        for (index, published, expected) in [(5, 3, 3), (6, 2, 3), (7, 99, 7)] {
+            assert!(!topics.apply(index, Kind::Published(published)));
+            assert_eq!(topics.published, expected);
         }
-        assert!(topics.take(8, Kind::Record));
+        assert!(topics.apply(8, Kind::Record));
     }
 }

@@ -19,85 +19,85 @@ use crate::log::failures::{BlockedOperations, Operation};
 const POLL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Ingests proposals whenever this member is the leader. Cancel safe.
-pub async fn run(log: RaftLog, feed: Arc<dyn ProposalSource>, refusals: BlockedOperations) {
+pub async fn run(log: RaftLog, source: Arc<dyn ProposalSource>, blocked: BlockedOperations) {
     loop {
-        let lead = log.lead().await;
-        tracing::info!(?feed, "ingesting from the proposals topic");
+        let leadership = log.wait_for_leadership().await;
+        tracing::info!(feed = ?source, "ingesting from the proposals topic");
         tokio::select! {
             biased;
-            () = lead.lost() => {}
-            () = take(&lead, feed.as_ref(), &refusals) => {}
+            () = leadership.lost() => {}
+            () = ingest(&leadership, source.as_ref(), &blocked) => {}
         }
-        lead.mirrored().taken(None);
-        refusals.note(Operation::Ingest, None);
+        leadership.mirror_status().set_ingested(None);
+        blocked.note(Operation::Ingest, None);
     }
 }
 
 /// Ingests until an append has an unknown outcome. The caller must then wait for all pending entries to
 /// commit before resuming.
-async fn take(lead: &Leadership, feed: &dyn ProposalSource, refusals: &BlockedOperations) {
-    let mut pause = RetryBackoff::new();
+async fn ingest(leadership: &Leadership, source: &dyn ProposalSource, blocked: &BlockedOperations) {
+    let mut backoff = RetryBackoff::new();
     // Commit a no-op first. Uncommitted proposals from another topic would otherwise take the next sequence
     // numbers.
-    while !matches!(lead.say(encode_published(0)).await, Some(ProposeResult::Ordered(_))) {
-        pause.take().await;
+    while !matches!(leadership.append_internal(encode_published(0)).await, Some(ProposeResult::Ordered(_))) {
+        backoff.wait().await;
     }
-    while lead.certainly().await {
-        match ingest_from_topic(lead, feed, refusals, &mut pause).await {
+    while leadership.confirm().await {
+        match ingest_from_topic(leadership, source, blocked, &mut backoff).await {
             Ok(()) => return,
-            Err(error) => refusals.note(Operation::Ingest, Some(error.to_string())),
+            Err(error) => blocked.note(Operation::Ingest, Some(error.to_string())),
         }
-        pause.take().await;
+        backoff.wait().await;
     }
 }
 
 /// Opens the topic at the resume point recorded in the log and ingests from there.
 async fn ingest_from_topic(
-    lead: &Leadership,
-    feed: &dyn ProposalSource,
-    refusals: &BlockedOperations,
-    pause: &mut RetryBackoff,
+    leadership: &Leadership,
+    source: &dyn ProposalSource,
+    blocked: &BlockedOperations,
+    backoff: &mut RetryBackoff,
 ) -> Result<(), Error> {
-    let topics = lead.topics();
+    let topics = leadership.topics();
     let mut number = topics.taken;
-    let mut proposals = feed.open(&topics).await?;
+    let mut proposals = source.open(&topics).await?;
     loop {
-        lead.mirrored().taken(Some(number));
+        leadership.mirror_status().set_ingested(Some(number));
         let batch = proposals.next(POLL_TIMEOUT).await?;
-        refusals.note(Operation::Ingest, None);
+        blocked.note(Operation::Ingest, None);
         if batch.is_empty() {
             continue;
         }
-        *pause = RetryBackoff::new();
-        let sealed: Vec<Bytes> =
-            (number..).zip(&batch).map(|(number, proposal)| seal(number, proposal)).collect();
-        number += sealed.len() as u64;
-        if !append_all(lead, sealed, refusals).await || lead.topics().taken != number {
+        *backoff = RetryBackoff::new();
+        let payloads: Vec<Bytes> =
+            (number..).zip(&batch).map(|(number, proposal)| encode(number, proposal)).collect();
+        number += payloads.len() as u64;
+        if !append_all(leadership, payloads, blocked).await || leadership.topics().taken != number {
             return Ok(());
         }
     }
 }
 
-fn seal(number: u64, Proposal { topic, offset, record }: &Proposal) -> Bytes {
+fn encode(number: u64, Proposal { topic, offset, record }: &Proposal) -> Bytes {
     encode_ingested(&Ingested { number, topic: topic.clone(), offset: *offset }, record)
 }
 
 /// Appends the proposals and returns whether all of them are known to be committed. Retries under
 /// backpressure, because they are safe on the topic meanwhile.
-async fn append_all(lead: &Leadership, mut sealed: Vec<Bytes>, refusals: &BlockedOperations) -> bool {
-    let mut pause = RetryBackoff::new();
+async fn append_all(leadership: &Leadership, mut payloads: Vec<Bytes>, blocked: &BlockedOperations) -> bool {
+    let mut backoff = RetryBackoff::new();
     loop {
-        let answers = lead.order(sealed.clone()).await;
-        let done = answers.iter().take_while(|answer| matches!(answer, ProposeResult::Ordered(_))).count();
-        sealed.drain(..done);
-        match answers.get(done) {
-            None => return sealed.is_empty(),
-            Some(ProposeResult::NoRoom(why)) => refusals.note(Operation::Ingest, Some(why.clone())),
+        let results = leadership.append(payloads.clone()).await;
+        let done = results.iter().take_while(|result| matches!(result, ProposeResult::Ordered(_))).count();
+        payloads.drain(..done);
+        match results.get(done) {
+            None => return payloads.is_empty(),
+            Some(ProposeResult::NoRoom(why)) => blocked.note(Operation::Ingest, Some(why.clone())),
             Some(ProposeResult::Full) => {}
             Some(ProposeResult::NotLeader | ProposeResult::Unknown(_) | ProposeResult::Ordered(_)) => {
                 return false;
             }
         }
-        pause.take().await;
+        backoff.wait().await;
     }
 }

@@ -30,7 +30,7 @@ pub struct Topic {
 
 impl Topic {
     /// Fetches the topic ID and checks it against the expected one.
-    async fn found(&self, admin: &Admin) -> Result<String, Error> {
+    async fn verified_id(&self, admin: &Admin) -> Result<String, Error> {
         let Self { connection, name, id } = self;
         let found = admin.topic(name).await.map_err(from_kafka_error)?;
         let found = found.ok_or_else(|| {

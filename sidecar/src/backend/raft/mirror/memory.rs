@@ -1,11 +1,12 @@
 //! In-memory proposals and decisions topics. They are the reference model for tests.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use decree_wire::position::Position;
 use decree_wire::record::Record;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -61,8 +62,8 @@ struct MemoryProposals {
 impl ProposalReader for MemoryProposals {
     async fn next(&mut self, wait: Duration) -> Result<Vec<Proposal>, Error> {
         let next = usize::try_from(self.next).unwrap_or(usize::MAX);
-        let come = timeout(wait, self.records.wait_for(|records| records.len() > next)).await;
-        let Ok(Ok(records)) = come else { return Ok(Vec::new()) };
+        let arrived = timeout(wait, self.records.wait_for(|records| records.len() > next)).await;
+        let Ok(Ok(records)) = arrived else { return Ok(Vec::new()) };
         let found: Vec<_> = (self.next..)
             .zip(records.iter().skip(next).take(BATCH))
             .map(|(offset, record)| Proposal { topic: ID.to_owned(), offset, record: record.clone() })
@@ -81,32 +82,28 @@ pub struct MemoryDecisions(Arc<Mutex<TopicData>>);
 struct TopicData {
     epoch: u64,
     entries: Vec<CommittedEntry>,
-    away: bool,
+    unavailable: bool,
     /// If set to `n`, every `n`th write fails with an unknown outcome.
-    shaky: Option<u64>,
+    fail_every: Option<u64>,
     writes: u64,
 }
 
 impl MemoryDecisions {
     /// Creates a topic on which one in `every` writes fails. Every second failed write still takes effect.
     #[must_use]
-    pub fn shaky(every: u64) -> Self {
-        Self(Arc::new(Mutex::new(TopicData { shaky: Some(every), ..TopicData::default() })))
+    pub fn flaky(every: u64) -> Self {
+        Self(Arc::new(Mutex::new(TopicData { fail_every: Some(every), ..TopicData::default() })))
     }
 
     /// Makes the topic unavailable, or available again.
-    pub fn away(&self, away: bool) {
-        self.held().away = away;
+    pub fn set_unavailable(&self, is_unavailable: bool) {
+        self.0.lock().unavailable = is_unavailable;
     }
 
     /// Returns all published entries.
     #[must_use]
     pub fn entries(&self) -> Vec<CommittedEntry> {
-        self.held().entries.clone()
-    }
-
-    fn held(&self) -> MutexGuard<'_, TopicData> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().entries.clone()
     }
 }
 
@@ -117,13 +114,13 @@ fn unavailable() -> Error {
 #[async_trait]
 impl Decisions for MemoryDecisions {
     async fn take_over(&self) -> Result<Box<dyn Writer>, Error> {
-        let mut held = self.held();
-        if held.away {
+        let mut data = self.0.lock();
+        if data.unavailable {
             return Err(unavailable());
         }
-        held.epoch += 1;
-        let last = held.entries.last().map(|entry| entry.position);
-        Ok(Box::new(MemoryWriter { topic: self.clone(), epoch: held.epoch, last }))
+        data.epoch += 1;
+        let last = data.entries.last().map(|entry| entry.position);
+        Ok(Box::new(MemoryWriter { topic: self.clone(), epoch: data.epoch, last }))
     }
 }
 
@@ -143,18 +140,18 @@ impl Writer for MemoryWriter {
     async fn write(&mut self, entries: &[CommittedEntry]) -> Result<(), Error> {
         // Simulate transaction latency, so that entries accumulate into batches.
         tokio::time::sleep(Duration::from_millis(5)).await;
-        let mut held = self.topic.held();
-        if held.epoch != self.epoch {
+        let mut data = self.topic.0.lock();
+        if data.epoch != self.epoch {
             return Err(Error::Fenced("another writer has taken over".into()));
         }
-        if held.away {
+        if data.unavailable {
             return Err(unavailable());
         }
-        held.writes += 1;
-        let writes = held.writes;
-        let fails = held.shaky.is_some_and(|every| writes.is_multiple_of(every));
-        if !fails || (writes / held.shaky.unwrap_or(1)).is_multiple_of(2) {
-            held.entries.extend(entries.iter().cloned());
+        data.writes += 1;
+        let writes = data.writes;
+        let fails = data.fail_every.is_some_and(|every| writes.is_multiple_of(every));
+        if !fails || (writes / data.fail_every.unwrap_or(1)).is_multiple_of(2) {
+            data.entries.extend(entries.iter().cloned());
         }
         if fails { Err(Error::Away("simulated write with an unknown outcome".into())) } else { Ok(()) }
     }

@@ -1,6 +1,8 @@
 //! The leader's ingest and publish status, used for metrics, status reports and admitting proposals.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 /// The status shared between the ingest task, the publish task and their observers. Cheap to clone.
 #[derive(Clone, Debug, Default)]
@@ -20,27 +22,23 @@ pub struct State {
 impl MirrorStatus {
     /// Returns the current status.
     #[must_use]
-    pub fn now(&self) -> State {
-        self.state().clone()
+    pub fn get(&self) -> State {
+        self.0.lock().clone()
     }
 
     /// Records publish progress and clears any stall. `None` means that this member stopped publishing.
-    pub fn published(&self, index: Option<u64>) {
-        let mut state = self.state();
+    pub fn set_published(&self, index: Option<u64>) {
+        let mut state = self.0.lock();
         (state.published, state.stalled) = (index, None);
     }
 
     /// Records ingest progress. `None` means that this member stopped ingesting.
-    pub fn taken(&self, count: Option<u64>) {
-        self.state().taken = count;
+    pub fn set_ingested(&self, count: Option<u64>) {
+        self.0.lock().taken = count;
     }
 
     /// Marks publishing as stalled until the next progress update.
-    pub fn stalled(&self, why: String) {
-        self.state().stalled = Some(why);
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    pub fn set_stalled(&self, why: String) {
+        self.0.lock().stalled = Some(why);
     }
 }

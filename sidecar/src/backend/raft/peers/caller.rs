@@ -63,9 +63,9 @@ async fn admit(
     if matches!(caller, Caller::Operator(_)) == operator {
         return next.run(request).await;
     }
-    let whose = if operator { "the operator" } else { "agents" };
-    let message = format!("only {whose} may call {}", request.uri().path());
+    let allowed = if operator { "the operator" } else { "agents" };
+    let message = format!("only {allowed} may call {}", request.uri().path());
     let claimed = Some(caller.to_string());
-    refusals.note(remote, &Refusal { reason: Reason::Forbidden, claimed, message: message.clone() });
+    refusals.record(remote, &Refusal { reason: Reason::Forbidden, claimed, message: message.clone() });
     (StatusCode::FORBIDDEN, message).into_response()
 }

@@ -58,8 +58,8 @@ impl CachedCertificate {
     /// Time until renewal. Never exceeds the original interval, even if the clock was set back.
     #[must_use]
     pub fn due(&self, now: SystemTime) -> Duration {
-        let passed = seconds(now).saturating_sub(self.issued_at);
-        Duration::from_secs(self.renew_after_seconds.saturating_sub(passed)).min(RENEWAL_BOUNDS.1)
+        let elapsed = seconds(now).saturating_sub(self.issued_at);
+        Duration::from_secs(self.renew_after_seconds.saturating_sub(elapsed)).min(RENEWAL_BOUNDS.1)
     }
 }
 
@@ -68,22 +68,22 @@ impl CachedCertificate {
 ///
 /// # Errors
 /// Fails if the write fails or times out.
-pub async fn store(folder: &Path, kept: &CachedCertificate) -> io::Result<()> {
-    match timeout(IO_TIMEOUT, write(folder, &serde_json::to_vec(kept)?)).await? {
+pub async fn store(folder: &Path, cached: &CachedCertificate) -> io::Result<()> {
+    match timeout(IO_TIMEOUT, write(folder, &serde_json::to_vec(cached)?)).await? {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
         written => written,
     }
 }
 
 async fn write(folder: &Path, bytes: &[u8]) -> io::Result<()> {
-    let aside = folder.join(TEMP_FILE);
+    let temp = folder.join(TEMP_FILE);
     let mut options = fs::OpenOptions::new();
-    let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(&aside).await?;
+    let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(&temp).await?;
     file.write_all(bytes).await?;
     // Tokio reports the error of a buffered write on flush.
     file.flush().await?;
     file.sync_all().await?;
-    fs::rename(aside, folder.join(CACHE_FILE)).await
+    fs::rename(temp, folder.join(CACHE_FILE)).await
 }
 
 /// Loads the cached certificate of `own`, if there is one, and checks that peers would accept it at `now`.
@@ -95,15 +95,15 @@ pub async fn load(folder: &Path, own: &Peer, now: SystemTime) -> Result<Option<C
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         read => read?,
     };
-    let kept: CachedCertificate = serde_json::from_slice(&bytes).map_err(io::Error::from)?;
+    let cached: CachedCertificate = serde_json::from_slice(&bytes).map_err(io::Error::from)?;
     let Peer { cluster, namespace, engine, pod, uid: _ } = own.clone();
     let scope = Scope { cluster, namespace, engine, ..Scope::default() };
-    let identity = Identity::read(&kept.material, scope, &pod)?;
+    let identity = Identity::read(&cached.material, scope, &pod)?;
     if identity.own() != own {
         return Err(Error::OtherPod(Box::new(identity.own().clone())));
     }
     identity.vouched(now).map_err(Error::Refused)?;
-    Ok(Some(kept))
+    Ok(Some(cached))
 }
 
 fn seconds(at: SystemTime) -> u64 {

@@ -2,13 +2,14 @@
 //! request.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use h2::RecvStream;
 use http::header::CONTENT_LENGTH;
 use http::{Request, Response};
+use parking_lot::Mutex;
 use tokio::time::{Instant, timeout_at};
 
 use super::identity::Identities;
@@ -59,7 +60,7 @@ impl PeerClient {
             .body(())
             .map_err(|error| not_sent(error.to_string()))?;
         let link = self.link(target);
-        let Ok(Ok(_place)) = timeout_at(deadline, link.calls.acquire()).await else {
+        let Ok(Ok(_permit)) = timeout_at(deadline, link.calls.acquire()).await else {
             return Err(not_sent("too many calls are in flight".into()));
         };
         let sender = timeout_at(deadline, link.sender()).await;
@@ -70,7 +71,7 @@ impl PeerClient {
 
     fn link(&self, target: &Target) -> Arc<Link> {
         let Inner { identities, refusals, links } = &*self.0;
-        let mut links = links.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut links = links.lock();
         if let Some(link) = links.get(target) {
             return link.clone();
         }
@@ -91,8 +92,8 @@ async fn exchange(
     deadline: Instant,
 ) -> Result<Bytes, Error> {
     let not_sent = |why: String| Error::NotSent { target: target.clone(), why };
-    let no_answer = |why: String| Error::NoAnswer { target: target.clone(), why };
-    let late = |_| no_answer("the request timed out".into());
+    let no_response = |why: String| Error::NoAnswer { target: target.clone(), why };
+    let timed_out = |_| no_response("the request timed out".into());
     let ready = timeout_at(deadline, sender.ready()).await;
     let ready = ready.map_err(|_| not_sent("timed out waiting for a free HTTP/2 stream".into()))?;
     let mut sender = ready.map_err(|error| not_sent(error_chain(&error)))?;
@@ -102,9 +103,9 @@ async fn exchange(
         // h2 queues the body. A send failure surfaces as a response error or a timeout.
         let _ = stream.send_data(body, true);
     }
-    let response = timeout_at(deadline, response).await.map_err(late)?;
-    let response = response.map_err(|error| no_answer(error_chain(&error)))?;
-    timeout_at(deadline, read_response(target, response)).await.map_err(late)?
+    let response = timeout_at(deadline, response).await.map_err(timed_out)?;
+    let response = response.map_err(|error| no_response(error_chain(&error)))?;
+    timeout_at(deadline, read_response(target, response)).await.map_err(timed_out)?
 }
 
 async fn read_response(target: &Target, response: Response<RecvStream>) -> Result<Bytes, Error> {
@@ -119,14 +120,14 @@ async fn read_response(target: &Target, response: Response<RecvStream>) -> Resul
 
 async fn read(mut stream: RecvStream) -> Result<Bytes, String> {
     let mut body = BytesMut::new();
-    while let Some(piece) = stream.data().await {
-        let piece = piece.map_err(|error| error_chain(&error))?;
-        if body.len() + piece.len() > MAX_BODY_BYTES {
+    while let Some(chunk) = stream.data().await {
+        let chunk = chunk.map_err(|error| error_chain(&error))?;
+        if body.len() + chunk.len() > MAX_BODY_BYTES {
             return Err(format!("the response exceeds {MAX_BODY_BYTES} bytes"));
         }
-        body.extend_from_slice(&piece);
+        body.extend_from_slice(&chunk);
         // Releasing capacity fails only if the stream has ended.
-        let _ = stream.flow_control().release_capacity(piece.len());
+        let _ = stream.flow_control().release_capacity(chunk.len());
     }
     Ok(body.freeze())
 }

@@ -11,12 +11,14 @@
 use std::future::pending;
 use std::net::SocketAddr;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use backon::{BackoffBuilder, ExponentialBuilder};
 use bytes::Bytes;
 use h2::client::{self, SendRequest};
 use h2::{Ping, PingPong};
+use parking_lot::Mutex;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, Semaphore, watch};
@@ -36,8 +38,12 @@ const MAX_CALLS: usize = 256;
 /// Connect timeout. Waiting longer gains nothing, since a lost handshake packet is retransmitted only after a
 /// second.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// Initial and maximum reconnect backoff.
-const BACKOFF: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(500));
+/// Reconnect backoff.
+const BACKOFF: ExponentialBuilder = ExponentialBuilder::new()
+    .with_min_delay(Duration::from_millis(20))
+    .with_max_delay(MAX_BACKOFF)
+    .without_max_times();
+const MAX_BACKOFF: Duration = Duration::from_millis(500);
 /// Silence after which the peer is pinged, if calls are in flight.
 const PING_AFTER: Duration = Duration::from_millis(500);
 /// Silence after a ping after which the connection counts as lost.
@@ -81,7 +87,7 @@ impl Link {
     pub(super) fn new(target: Target, identities: Identities, refusals: Refusals) -> Self {
         let (sender, state) = watch::channel(State::Idle);
         let (wanted, calls) = (Arc::new(Notify::new()), Arc::new(Semaphore::new(MAX_CALLS)));
-        let keeper = LinkTask {
+        let link_task = LinkTask {
             target,
             identities,
             refusals,
@@ -92,18 +98,18 @@ impl Link {
             chain: Vec::new(),
             old: None,
         };
-        let task = AbortOnDropHandle::new(tokio::spawn(keeper.run()));
+        let task = AbortOnDropHandle::new(tokio::spawn(link_task.run()));
         Self { calls, state, wanted, used: Mutex::new(Instant::now()), _task: task }
     }
 
     /// When the connection was last used.
     pub(super) fn used(&self) -> Instant {
-        *self.used.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.used.lock()
     }
 
     /// Waits for the connection, or returns why connecting failed.
     pub(super) async fn sender(&self) -> Result<Sender, String> {
-        *self.used.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+        *self.used.lock() = Instant::now();
         let mut state = self.state.clone();
         loop {
             match &*state.borrow_and_update() {
@@ -134,7 +140,7 @@ struct LinkTask {
 
 impl LinkTask {
     async fn run(mut self) {
-        let mut pause = BACKOFF.0;
+        let mut backoff = BACKOFF.build();
         let mut replacing = false;
         loop {
             if !replacing {
@@ -153,9 +159,9 @@ impl LinkTask {
             };
             replacing = match dialled {
                 Ok((sender, driver, chain)) => {
-                    pause = BACKOFF.0;
+                    backoff = BACKOFF.build();
                     self.chain = chain;
-                    self.keep(sender, driver).await
+                    self.drive(sender, driver).await
                 }
                 Err(why) => {
                     tracing::debug!(target = %self.target, why, "cannot connect to peer");
@@ -163,8 +169,7 @@ impl LinkTask {
                     if !is_usable {
                         self.state.send_replace(State::Down(why));
                     }
-                    sleep(pause).await;
-                    pause = (pause * 2).min(BACKOFF.1);
+                    sleep(backoff.next().unwrap_or(MAX_BACKOFF)).await;
                     is_usable
                 }
             };
@@ -174,20 +179,20 @@ impl LinkTask {
     /// Whether the current connection is alive and `identity` still trusts the peer.
     fn is_usable(&self, identity: Option<&Identity>) -> bool {
         let works = matches!(&*self.state.borrow(), State::Up(_, driver) if !driver.is_finished());
-        let shown = identity.zip(self.chain.split_first());
-        let trusted = shown.is_some_and(|(identity, (own, intermediates))| {
-            identity.trust().check(Side::Server, own, intermediates, UnixTime::now()).is_ok()
+        let presented = identity.zip(self.chain.split_first());
+        let trusted = presented.is_some_and(|(identity, (leaf, intermediates))| {
+            identity.trust().check(Side::Server, leaf, intermediates, UnixTime::now()).is_ok()
         });
         works && trusted
     }
 
     /// Runs the connection. Returns `false` if it is lost and `true` if it is due for replacement.
-    async fn keep(&mut self, sender: Sender, driver: impl Future<Output = ()> + Send + 'static) -> bool {
+    async fn drive(&mut self, sender: Sender, driver: impl Future<Output = ()> + Send + 'static) -> bool {
         let current = self.drivers.spawn(driver);
         self.state.send_replace(State::Up(sender, current.clone()));
-        let life = sleep(MAX_CONNECTION_AGE);
-        tokio::pin!(life);
-        let mut exchanged = true;
+        let max_age = sleep(MAX_CONNECTION_AGE);
+        tokio::pin!(max_age);
+        let mut may_rotate = true;
         loop {
             tokio::select! {
                 Some(ended) = self.drivers.join_next_with_id() => {
@@ -196,14 +201,14 @@ impl LinkTask {
                         return false;
                     }
                 }
-                changed = self.identities.changed(), if exchanged => {
+                changed = self.identities.changed(), if may_rotate => {
                     if changed.is_ok() {
                         break;
                     }
                     // The identity sender is gone. Stop polling it and keep the connection.
-                    exchanged = false;
+                    may_rotate = false;
                 }
-                () = &mut life => break,
+                () = &mut max_age => break,
             }
         }
         if let Some(old) = self.old.replace(current) {
@@ -225,19 +230,19 @@ impl LinkTask {
         let (config, verifier) = identity.client().map_err(|error| error_chain(&error))?;
         let name = ServerName::try_from(SERVER_NAME).map_err(|error| error.to_string())?;
         let connected = TlsConnector::from(Arc::new(config)).connect(name, stream).await;
-        if let Some(Err(refusal)) = verifier.found() {
+        if let Some(Err(refusal)) = verifier.result() {
             return Err(self.refused(remote, &refusal));
         }
         let stream = connected.map_err(|error| error_chain(&error))?;
-        if let Some(Ok(found)) = verifier.found()
-            && found.peer().is_none_or(|peer| peer.pod != self.target.pod)
+        if let Some(Ok(caller)) = verifier.result()
+            && caller.peer().is_none_or(|peer| peer.pod != self.target.pod)
         {
             let message = format!("a different pod is listening at {}", self.target.address);
-            let refusal = Refusal { reason: Reason::Pod, claimed: Some(found.to_string()), message };
+            let refusal = Refusal { reason: Reason::Pod, claimed: Some(caller.to_string()), message };
             return Err(self.refused(remote, &refusal));
         }
         let chain = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
-        let (stream, heard, times) = ReadTracker::new(stream);
+        let (stream, first_read, reads) = ReadTracker::new(stream);
         let (sender, mut connection) = client::Builder::new()
             .enable_push(false)
             .initial_window_size(WINDOW.0)
@@ -246,12 +251,12 @@ impl LinkTask {
             .handshake(stream)
             .await
             .map_err(|error| error_chain(&error))?;
-        let asking = wait_unresponsive(connection.ping_pong(), times, self.calls.clone());
+        let unresponsive = wait_unresponsive(connection.ping_pong(), reads, self.calls.clone());
         let mut connection = Box::pin(connection);
         tokio::select! {
             biased;
             // The first bytes from the peer prove that it accepted this agent's certificate.
-            Ok(()) = heard => {}
+            Ok(()) = first_read => {}
             ended = &mut connection => {
                 return Err(ended.map_or_else(|error| error_chain(&error), |()| "the peer closed the connection".into()));
             }
@@ -260,7 +265,7 @@ impl LinkTask {
         let driver = async move {
             let error = tokio::select! {
                 ended = connection => ended.err().map(|error| error_chain(&error)),
-                () = asking => Some(format!("no ping response within {PING_TIMEOUT:?}")),
+                () = unresponsive => Some(format!("no ping response within {PING_TIMEOUT:?}")),
             };
             if let Some(error) = error {
                 tracing::debug!(%target, error, "lost the connection to a peer");
@@ -270,25 +275,25 @@ impl LinkTask {
     }
 
     fn refused(&self, remote: SocketAddr, refusal: &Refusal) -> String {
-        self.refusals.note(remote, refusal);
+        self.refusals.record(remote, refusal);
         refusal.to_string()
     }
 }
 
 /// Completes when the peer stops responding while calls are in flight.
-async fn wait_unresponsive(pings: Option<PingPong>, times: ReadCount, calls: Arc<Semaphore>) {
+async fn wait_unresponsive(pings: Option<PingPong>, reads: ReadCount, calls: Arc<Semaphore>) {
     let Some(mut pings) = pings else { return pending().await };
     loop {
-        let mut heard = times.get();
+        let mut last_count = reads.get();
         sleep(PING_AFTER).await;
-        if times.get() != heard || calls.available_permits() == MAX_CALLS {
+        if reads.get() != last_count || calls.available_permits() == MAX_CALLS {
             continue;
         }
-        let mut asked = pin!(pings.ping(Ping::opaque()));
-        while let Err(_late) = timeout(PING_TIMEOUT, &mut asked).await {
+        let mut pong = pin!(pings.ping(Ping::opaque()));
+        while let Err(_elapsed) = timeout(PING_TIMEOUT, &mut pong).await {
             // The pong may be queued behind a large response, so any inbound data counts.
-            let before = std::mem::replace(&mut heard, times.get());
-            if heard == before {
+            let before = std::mem::replace(&mut last_count, reads.get());
+            if last_count == before {
                 return;
             }
         }
@@ -303,12 +308,12 @@ mod tests {
     use crate::telemetry::metrics::Metrics;
 
     #[tokio::test(start_paused = true)]
-    async fn a_connection_rests_when_nobody_exchanges_identities_any_more() {
+    async fn a_link_does_not_busy_loop_after_the_identity_sender_is_dropped() {
         let (stream, _peer) = tokio::io::duplex(64 << 10);
         let (sender, driver) =
             client::handshake(stream).await.expect("the handshake does not wait for the peer");
-        let (exchange, identities) = watch::channel(None);
-        let mut keeper = LinkTask {
+        let (rotate, identities) = watch::channel(None);
+        let mut link_task = LinkTask {
             target: Target { pod: "a-1".into(), address: "a-1:7073".into() },
             identities,
             refusals: Refusals::new(Metrics::default()),
@@ -319,13 +324,13 @@ mod tests {
             chain: Vec::new(),
             old: None,
         };
-        drop(exchange);
+        drop(rotate);
         let mut polls = 0;
-        let mut keeping = pin!(keeper.keep(sender, pending()));
+        let mut driving = pin!(link_task.drive(sender, pending()));
         let counted = std::future::poll_fn(|context| {
             polls += 1;
             assert!(polls < 10, "the task is busy-looping");
-            keeping.poll_unpin(context)
+            driving.poll_unpin(context)
         });
         assert!(counted.await, "the connection is replaced at its maximum age");
         drop(driver);

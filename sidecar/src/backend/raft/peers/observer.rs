@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 pub(super) struct ReadTracker<S> {
     stream: S,
     first: Option<oneshot::Sender<()>>,
-    times: ReadCount,
+    reads: ReadCount,
 }
 
 /// Number of non-empty reads on a stream.
@@ -30,9 +30,9 @@ impl ReadCount {
 
 impl<S> ReadTracker<S> {
     pub(super) fn new(stream: S) -> (Self, oneshot::Receiver<()>, ReadCount) {
-        let (first, heard) = oneshot::channel();
-        let times = ReadCount::default();
-        (Self { stream, first: Some(first), times: times.clone() }, heard, times)
+        let (first, first_read) = oneshot::channel();
+        let reads = ReadCount::default();
+        (Self { stream, first: Some(first), reads: reads.clone() }, first_read, reads)
     }
 }
 
@@ -45,7 +45,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for ReadTracker<S> {
         let before = buf.filled().len();
         ready!(Pin::new(&mut self.stream).poll_read(cx, buf))?;
         if buf.filled().len() > before {
-            self.times.0.fetch_add(1, Ordering::Relaxed);
+            self.reads.0.fetch_add(1, Ordering::Relaxed);
             if let Some(first) = self.first.take() {
                 // The receiver may have timed out.
                 let _ = first.send(());

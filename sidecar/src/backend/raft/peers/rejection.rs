@@ -4,9 +4,10 @@
 use std::collections::HashMap;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use prometheus_client::metrics::counter::Counter;
@@ -91,49 +92,49 @@ impl fmt::Display for Refusal {
 #[derive(Clone, Debug)]
 pub struct Refusals {
     counters: ByReason,
-    told: Arc<Mutex<HashMap<(IpAddr, Reason), LastLogged>>>,
+    logged: Arc<Mutex<HashMap<(IpAddr, Reason), LastLogged>>>,
 }
 
 #[derive(Debug)]
 struct LastLogged {
     at: Instant,
-    unsaid: u64,
+    suppressed: u64,
 }
 
 impl Refusals {
     /// Counts rejections in `counters`.
     pub(crate) fn counted_in(counters: ByReason) -> Self {
-        Self { counters, told: Arc::default() }
+        Self { counters, logged: Arc::default() }
     }
 
     /// Records that the peer at `remote` was rejected.
-    pub fn note(&self, remote: SocketAddr, refusal: &Refusal) {
+    pub fn record(&self, remote: SocketAddr, refusal: &Refusal) {
         self.counters.get_or_create(&[("reason", refusal.reason.label())]).inc();
-        let Some(unsaid) = self.should_log((remote.ip(), refusal.reason), Instant::now()) else { return };
+        let Some(suppressed) = self.should_log((remote.ip(), refusal.reason), Instant::now()) else { return };
         let (reason, claimed) = (refusal.reason.label(), refusal.claimed.as_deref().unwrap_or_default());
-        tracing::warn!(%remote, reason, claimed, unsaid, why = refusal.message, "rejected a peer");
+        tracing::warn!(%remote, reason, claimed, unsaid = suppressed, why = refusal.message, "rejected a peer");
     }
 
     /// Returns how many similar rejections were suppressed since the last log line, or `None` to suppress
     /// this one too.
-    fn should_log(&self, who: (IpAddr, Reason), now: Instant) -> Option<u64> {
-        let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_quiet = |last: &LastLogged| now.saturating_duration_since(last.at) < LOG_INTERVAL;
-        if !told.contains_key(&who) && told.len() >= MAX_LOGGED {
-            told.retain(|_, last| is_quiet(last));
-            if told.len() >= MAX_LOGGED {
+    fn should_log(&self, key: (IpAddr, Reason), now: Instant) -> Option<u64> {
+        let mut logged = self.logged.lock();
+        let is_recent = |last: &LastLogged| now.saturating_duration_since(last.at) < LOG_INTERVAL;
+        if !logged.contains_key(&key) && logged.len() >= MAX_LOGGED {
+            logged.retain(|_, last| is_recent(last));
+            if logged.len() >= MAX_LOGGED {
                 return None;
             }
         }
-        match told.get_mut(&who) {
-            Some(last) if is_quiet(last) => {
-                last.unsaid += 1;
+        match logged.get_mut(&key) {
+            Some(last) if is_recent(last) => {
+                last.suppressed += 1;
                 None
             }
             last => {
-                let unsaid = last.map_or(0, |last| last.unsaid);
-                told.insert(who, LastLogged { at: now, unsaid: 0 });
-                Some(unsaid)
+                let suppressed = last.map_or(0, |last| last.suppressed);
+                logged.insert(key, LastLogged { at: now, suppressed: 0 });
+                Some(suppressed)
             }
         }
     }
@@ -147,7 +148,7 @@ mod tests {
     use crate::telemetry::metrics::Metrics;
 
     #[test]
-    fn a_flood_is_one_line_and_a_count_and_hides_nobody_else() {
+    fn repeated_rejections_are_logged_once_per_interval_address_and_reason() {
         let refusals = Refusals::new(Metrics::default());
         let now = Instant::now();
         let should_log =
@@ -160,8 +161,8 @@ mod tests {
         assert_eq!(should_log(2, Reason::Handshake, now), Some(0), "a different address is logged");
         assert_eq!(should_log(1, Reason::Handshake, now + LOG_INTERVAL), Some(5));
         assert_eq!(should_log(1, Reason::Handshake, now + LOG_INTERVAL * 2), Some(0));
-        let told =
+        let logged =
             (0..255).filter(|host| should_log(*host, Reason::Gone, now + LOG_INTERVAL * 2).is_some()).count();
-        assert!((MAX_LOGGED - 3..=MAX_LOGGED).contains(&told), "{told}");
+        assert!((MAX_LOGGED - 3..=MAX_LOGGED).contains(&logged), "{logged}");
     }
 }

@@ -115,7 +115,7 @@ impl PeerServer {
             handshake.abort();
             let message =
                 format!("handshake aborted: the limit of {MAX_HANDSHAKES} concurrent handshakes was reached");
-            self.refusals.note(oldest, &Refusal { reason: Reason::Crowded, claimed: None, message });
+            self.refusals.record(oldest, &Refusal { reason: Reason::Crowded, claimed: None, message });
         }
         let identity = self.identities.borrow().clone();
         let Some(identity) = identity else {
@@ -128,15 +128,15 @@ impl PeerServer {
 
     fn finish_handshake(&mut self, ended: Result<(Id, HandshakeResult), JoinError>) {
         match ended {
-            Ok((_, Ok(arrived))) => self.admit(arrived),
-            Ok((_, Err((remote, refusal)))) => self.refusals.note(remote, &refusal),
+            Ok((_, Ok(authenticated))) => self.admit(authenticated),
+            Ok((_, Err((remote, refusal)))) => self.refusals.record(remote, &refusal),
             Err(error) if error.is_panic() => tracing::error!(%error, "peer handshake task panicked"),
             Err(_) => {}
         }
     }
 
-    fn admit(&mut self, arrived: handshake::Authenticated) {
-        let of_caller = |(caller, _): &(Caller, AbortHandle)| *caller == arrived.caller;
+    fn admit(&mut self, authenticated: handshake::Authenticated) {
+        let of_caller = |(caller, _): &(Caller, AbortHandle)| *caller == authenticated.caller;
         let is_peer = |(caller, _): &&(Caller, AbortHandle)| caller.peer().is_some();
         if self.open.values().filter(|open| of_caller(open)).count() >= MAX_CONNECTIONS_PER_CALLER {
             // A caller that reconnects has abandoned or lost its older connections.
@@ -144,16 +144,17 @@ impl PeerServer {
             if let Some((_, task)) = oldest.and_then(|id| self.open.get(id)) {
                 task.abort();
             }
-        } else if arrived.caller.peer().is_some()
+        } else if authenticated.caller.peer().is_some()
             && self.open.values().filter(is_peer).count() >= MAX_CONNECTIONS
         {
             let message = format!("the limit of {MAX_CONNECTIONS} peer connections was reached");
-            let claimed = Some(arrived.caller.to_string());
-            self.refusals.note(arrived.remote, &Refusal { reason: Reason::Crowded, claimed, message });
+            let claimed = Some(authenticated.caller.to_string());
+            self.refusals
+                .record(authenticated.remote, &Refusal { reason: Reason::Crowded, claimed, message });
             return;
         }
-        let caller = arrived.caller.clone();
-        let task = self.connections.spawn(connection::run(arrived, self.shared.clone()));
+        let caller = authenticated.caller.clone();
+        let task = self.connections.spawn(connection::run(authenticated, self.shared.clone()));
         self.order.push_back(task.id());
         self.open.insert(task.id(), (caller, task));
     }

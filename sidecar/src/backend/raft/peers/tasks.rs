@@ -1,7 +1,8 @@
 //! A hyper executor whose tasks are aborted when their connection ends.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
 /// Executor for the tasks of one connection. Cheap to clone.
@@ -10,7 +11,7 @@ pub(super) struct Tasks(Arc<Mutex<JoinSet<()>>>);
 
 impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Tasks {
     fn execute(&self, task: F) {
-        let mut tasks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut tasks = self.0.lock();
         while tasks.try_join_next().is_some() {}
         tasks.spawn(task);
     }
@@ -22,6 +23,6 @@ pub(super) struct AbortGuard(pub(super) Tasks);
 
 impl Drop for AbortGuard {
     fn drop(&mut self) {
-        self.0.0.lock().unwrap_or_else(PoisonError::into_inner).abort_all();
+        self.0.0.lock().abort_all();
     }
 }

@@ -29,7 +29,7 @@ pub struct Scope {
 }
 
 impl Scope {
-    fn takes(&self, caller: &Caller) -> Result<(), (Reason, String)> {
+    fn admits(&self, caller: &Caller) -> Result<(), (Reason, String)> {
         let Self { cluster, namespace, engine, gone } = self;
         let peer = match caller {
             Caller::Operator(operator) if operator.cluster == *cluster => return Ok(()),
@@ -87,7 +87,7 @@ impl Trust {
     /// error.
     pub(super) fn check(
         &self,
-        end: Side,
+        side: Side,
         certificate: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
@@ -97,30 +97,30 @@ impl Trust {
         let refuse = |reason, message: String, error| {
             Err((Refusal { reason, claimed: claimed.clone(), message }, error))
         };
-        if let Err(error) = self.vouched(end, certificate, intermediates, now) {
+        if let Err(error) = self.verify_chain(side, certificate, intermediates, now) {
             return refuse(reason(&error), error.to_string(), error);
         }
         // rustls has no more specific error for a valid certificate with the wrong subject.
         let other = || rustls::Error::InvalidCertificate(CertificateError::ApplicationVerificationFailure);
         // The operator is only ever a client on this port.
-        let caller = name.filter(|caller| end == Side::Client || caller.peer().is_some());
+        let caller = name.filter(|caller| side == Side::Client || caller.peer().is_some());
         let Some(caller) = caller else {
             return refuse(Reason::Name, "the certificate does not identify an agent".into(), other());
         };
-        match self.scope.takes(&caller) {
+        match self.scope.admits(&caller) {
             Ok(()) => Ok(caller),
             Err((reason, why)) => refuse(reason, why, other()),
         }
     }
 
-    fn vouched(
+    fn verify_chain(
         &self,
-        end: Side,
+        side: Side,
         certificate: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<(), rustls::Error> {
-        match end {
+        match side {
             Side::Client => self.clients.verify_client_cert(certificate, intermediates, now).map(drop),
             Side::Server => {
                 let parsed = ParsedCertificate::try_from(certificate)?;

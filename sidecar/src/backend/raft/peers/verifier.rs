@@ -16,32 +16,32 @@ use super::trust::{Side, Trust};
 #[derive(Debug)]
 pub(super) struct Verifier {
     trust: Arc<Trust>,
-    found: OnceLock<Result<Caller, Refusal>>,
+    result: OnceLock<Result<Caller, Refusal>>,
 }
 
 impl Verifier {
     pub(super) fn new(trust: Arc<Trust>) -> Self {
-        Self { trust, found: OnceLock::new() }
+        Self { trust, result: OnceLock::new() }
     }
 
     /// The authenticated caller or the rejection. `None` if no certificate was presented.
-    pub(super) fn found(&self) -> Option<Result<Caller, Refusal>> {
-        self.found.get().cloned()
+    pub(super) fn result(&self) -> Option<Result<Caller, Refusal>> {
+        self.result.get().cloned()
     }
 
     fn check(
         &self,
-        end: Side,
+        side: Side,
         certificate: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<(), Error> {
-        let (found, result) = match self.trust.check(end, certificate, intermediates, now) {
+        let (recorded, result) = match self.trust.check(side, certificate, intermediates, now) {
             Ok(caller) => (Ok(caller), Ok(())),
             Err((refusal, error)) => (Err(refusal), Err(error)),
         };
         // Each connection presents only one certificate.
-        let _ = self.found.set(found);
+        let _ = self.result.set(recorded);
         result
     }
 

@@ -14,32 +14,32 @@ pub struct Freeze(Arc<Inner>);
 
 #[derive(Debug, Default)]
 struct Inner {
-    held: AtomicBool,
+    frozen: AtomicBool,
     /// Read-locked by every operation in progress.
-    passes: RwLock<()>,
+    operations: RwLock<()>,
 }
 
-/// A guard that keeps [`Freeze::hold`] from completing until it is dropped.
+/// A guard that keeps [`Freeze::freeze`] from completing until it is dropped.
 #[derive(Debug)]
 pub struct FreezeGuard<'a>(#[allow(dead_code)] RwLockReadGuard<'a, ()>);
 
 impl Freeze {
     /// Acquires a guard for one Raft operation. Returns `None` if the member is frozen.
-    pub async fn pass(&self) -> Option<FreezeGuard<'_>> {
-        let pass = FreezeGuard(self.0.passes.read().await);
-        (!self.is_held()).then_some(pass)
+    pub async fn guard(&self) -> Option<FreezeGuard<'_>> {
+        let guard = FreezeGuard(self.0.operations.read().await);
+        (!self.is_frozen()).then_some(guard)
     }
 
     /// Whether the member is frozen.
     #[must_use]
-    pub fn is_held(&self) -> bool {
-        self.0.held.load(Ordering::SeqCst)
+    pub fn is_frozen(&self) -> bool {
+        self.0.frozen.load(Ordering::SeqCst)
     }
 
     /// Freezes the member permanently and waits for operations in progress to finish.
-    pub async fn hold(&self) {
+    pub async fn freeze(&self) {
         // Reject new operations immediately, then drain the running ones.
-        self.0.held.store(true, Ordering::SeqCst);
-        drop(self.0.passes.write().await);
+        self.0.frozen.store(true, Ordering::SeqCst);
+        drop(self.0.operations.write().await);
     }
 }

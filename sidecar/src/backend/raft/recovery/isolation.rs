@@ -30,9 +30,9 @@ impl IsolationTimer {
     /// Whether the member is isolated: its stored configuration includes it, the timer has expired, and no
     /// leader has sent it a commit index yet. Once a leader has, this stays `false`.
     #[must_use]
-    pub fn is(&self, local: &RaftNode) -> bool {
-        let heard = local.raft.data_metrics().borrow_watched().cluster_committed.is_some();
-        let belongs = || local.metrics().membership_config.get_node(&local.id()).is_some();
-        !heard && self.since.elapsed() >= self.limit && !local.hold.is_held() && belongs()
+    pub fn is_isolated(&self, node: &RaftNode) -> bool {
+        let saw_leader = node.raft.data_metrics().borrow_watched().cluster_committed.is_some();
+        let belongs = || node.metrics().membership_config.get_node(&node.id()).is_some();
+        !saw_leader && self.since.elapsed() >= self.limit && !node.hold.is_frozen() && belongs()
     }
 }

@@ -34,7 +34,7 @@ type Outcome = Result<Surveyed, String>;
 /// The pending request and the latest results.
 #[derive(Debug, Default)]
 pub struct RestoreRequests {
-    wish: watch::Sender<Option<RestoreRequest>>,
+    pending: watch::Sender<Option<RestoreRequest>>,
     surveyed: watch::Sender<Option<(Genesis, Outcome, Instant)>>,
     found: watch::Sender<Option<(String, Result<Found, String>)>>,
 }
@@ -46,19 +46,19 @@ impl RestoreRequests {
     /// Each result is returned only once, so that a later caller gets the topic's state at that time.
     pub async fn find(&self, topic: String, limit: Duration) -> Option<Result<Found, String>> {
         let mut found = self.found.subscribe();
-        let done = |found: &Option<(String, Result<Found, String>)>| {
-            found.as_ref().is_some_and(|(of, _)| *of == topic)
+        let is_done = |found: &Option<(String, Result<Found, String>)>| {
+            found.as_ref().is_some_and(|(subject, _)| *subject == topic)
         };
-        if !done(&found.borrow()) {
-            self.wish(RestoreRequest::Find(topic.clone()));
+        if !is_done(&found.borrow()) {
+            self.submit(RestoreRequest::Find(topic.clone()));
         }
-        timeout(limit, found.wait_for(done)).await.ok()?.ok()?;
-        self.found.send_replace(None).filter(|(of, _)| *of == topic).map(|(_, outcome)| outcome)
+        timeout(limit, found.wait_for(is_done)).await.ok()?.ok()?;
+        self.found.send_replace(None).filter(|(subject, _)| *subject == topic).map(|(_, outcome)| outcome)
     }
 
     /// Records the result of a [`RestoreRequest::Find`] request.
-    pub fn found(&self, topic: String, outcome: Result<Found, String>) {
-        self.done(&RestoreRequest::Find(topic.clone()));
+    pub fn finish_find(&self, topic: String, outcome: Result<Found, String>) {
+        self.clear(&RestoreRequest::Find(topic.clone()));
         self.found.send_replace(Some((topic, outcome)));
     }
 
@@ -69,30 +69,30 @@ impl RestoreRequests {
     pub async fn survey(&self, genesis: Genesis, limit: Duration) -> Option<Outcome> {
         let mut surveyed = self.surveyed.subscribe();
         let is_final = |outcome: &Outcome| outcome.as_ref().is_ok_and(|surveyed| surveyed.whole);
-        let done = |found: &Option<(Genesis, Outcome, Instant)>| {
-            let found = found.as_ref().filter(|(of, ..)| *of == genesis);
+        let is_done = |found: &Option<(Genesis, Outcome, Instant)>| {
+            let found = found.as_ref().filter(|(subject, ..)| *subject == genesis);
             found.is_some_and(|(_, outcome, at)| is_final(outcome) || at.elapsed() < RESULT_TTL)
         };
-        if !done(&surveyed.borrow()) {
-            self.wish(RestoreRequest::Survey(genesis.clone()));
+        if !is_done(&surveyed.borrow()) {
+            self.submit(RestoreRequest::Survey(genesis.clone()));
         }
-        let found = timeout(limit, surveyed.wait_for(done)).await.ok()?.ok()?.clone();
+        let found = timeout(limit, surveyed.wait_for(is_done)).await.ok()?.ok()?.clone();
         let (_, outcome, _) = found.as_ref()?;
         if !is_final(outcome) {
-            self.surveyed.send_if_modified(|now| *now == found && now.take().is_some());
+            self.surveyed.send_if_modified(|current| *current == found && current.take().is_some());
         }
         Some(outcome.clone())
     }
 
     /// Requests a restore, which is retried until it succeeds.
     pub fn restore(&self, genesis: Genesis, member: Member) {
-        self.wish(RestoreRequest::Restore(Box::new(genesis), member));
+        self.submit(RestoreRequest::Restore(Box::new(genesis), member));
     }
 
     /// Returns the incarnation that is being restored, if any.
     #[must_use]
-    pub fn restores(&self) -> Option<Incarnation> {
-        match &*self.wish.borrow() {
+    pub fn restoring(&self) -> Option<Incarnation> {
+        match &*self.pending.borrow() {
             Some(RestoreRequest::Restore(genesis, _)) => Some(genesis.incarnation.clone()),
             Some(RestoreRequest::Find(_) | RestoreRequest::Survey(_)) | None => None,
         }
@@ -100,32 +100,32 @@ impl RestoreRequests {
 
     /// Watches the pending request, for the task that carries it out.
     #[must_use]
-    pub fn wishes(&self) -> watch::Receiver<Option<RestoreRequest>> {
-        self.wish.subscribe()
+    pub fn subscribe(&self) -> watch::Receiver<Option<RestoreRequest>> {
+        self.pending.subscribe()
     }
 
     /// Records the result of a [`RestoreRequest::Survey`] request.
-    pub fn surveyed(&self, genesis: Genesis, outcome: Outcome) {
-        self.done(&RestoreRequest::Survey(genesis.clone()));
+    pub fn finish_survey(&self, genesis: Genesis, outcome: Outcome) {
+        self.clear(&RestoreRequest::Survey(genesis.clone()));
         self.surveyed.send_replace(Some((genesis, outcome, Instant::now())));
     }
 
     /// Clears the pending request, unless another one has replaced it.
-    fn done(&self, done: &RestoreRequest) {
-        self.wish.send_if_modified(|wish| {
-            let own = wish.as_ref() == Some(done);
+    fn clear(&self, request: &RestoreRequest) {
+        self.pending.send_if_modified(|pending| {
+            let own = pending.as_ref() == Some(request);
             if own {
-                *wish = None;
+                *pending = None;
             }
             own
         });
     }
 
-    fn wish(&self, new: RestoreRequest) {
-        self.wish.send_if_modified(|wish| {
-            let changes = wish.as_ref() != Some(&new);
-            *wish = Some(new);
-            changes
+    fn submit(&self, new: RestoreRequest) {
+        self.pending.send_if_modified(|pending| {
+            let changed = pending.as_ref() != Some(&new);
+            *pending = Some(new);
+            changed
         });
     }
 }
@@ -134,42 +134,42 @@ impl RestoreRequests {
 mod tests {
     use super::*;
 
-    const LIMIT: Duration = Duration::from_millis(10);
+    const WAIT: Duration = Duration::from_millis(10);
 
     fn genesis(name: &str) -> Genesis {
         Genesis::fixed(Incarnation(name.into()))
     }
 
     #[tokio::test(start_paused = true)]
-    async fn whose_log_stands_on_a_topic_is_told_once() {
-        let (salvage, nothing) = (RestoreRequests::default(), Ok(Found::Nothing));
-        assert_eq!(salvage.find("a".into(), LIMIT).await, None);
-        assert_eq!(*salvage.wishes().borrow(), Some(RestoreRequest::Find("a".into())));
-        salvage.found("a".into(), nothing.clone());
-        assert_eq!(*salvage.wishes().borrow(), None);
-        assert_eq!(salvage.find("b".into(), LIMIT).await, None, "that was another one");
-        assert_eq!(salvage.find("a".into(), LIMIT).await, Some(nothing));
-        assert_eq!(salvage.find("a".into(), LIMIT).await, None, "it may be another's by now");
+    async fn a_find_result_is_returned_once_and_only_for_its_topic() {
+        let (requests, nothing) = (RestoreRequests::default(), Ok(Found::Nothing));
+        assert_eq!(requests.find("a".into(), WAIT).await, None);
+        assert_eq!(*requests.subscribe().borrow(), Some(RestoreRequest::Find("a".into())));
+        requests.finish_find("a".into(), nothing.clone());
+        assert_eq!(*requests.subscribe().borrow(), None);
+        assert_eq!(requests.find("b".into(), WAIT).await, None, "the result is for another topic");
+        assert_eq!(requests.find("a".into(), WAIT).await, Some(nothing));
+        assert_eq!(requests.find("a".into(), WAIT).await, None, "the result is returned only once");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_survey_is_asked_for_until_it_is_known() {
-        let (salvage, known) = (RestoreRequests::default(), Surveyed { last: None, whole: true });
-        let wishes = salvage.wishes();
-        assert_eq!(salvage.survey(genesis("a"), LIMIT).await, None);
-        assert_eq!(*wishes.borrow(), Some(RestoreRequest::Survey(genesis("a"))));
-        salvage.surveyed(genesis("a"), Err("away".into()));
-        assert_eq!(*wishes.borrow(), None);
-        assert_eq!(salvage.survey(genesis("a"), LIMIT).await, Some(Err("away".into())));
-        assert_eq!(salvage.survey(genesis("a"), LIMIT).await, None, "what failed is tried again");
-        assert_eq!(*wishes.borrow(), Some(RestoreRequest::Survey(genesis("a"))));
-        salvage.surveyed(genesis("a"), Ok(known));
-        assert_eq!(salvage.survey(genesis("a"), LIMIT).await, Some(Ok(known)));
-        assert_eq!(*wishes.borrow(), None, "once");
-        assert_eq!(salvage.survey(genesis("b"), LIMIT).await, None);
-        salvage.restore(genesis("b"), Member::default());
-        assert_eq!(salvage.restores(), Some(Incarnation("b".into())));
-        salvage.surveyed(genesis("b"), Ok(known));
-        assert!(salvage.restores().is_some(), "one that came to its end late takes nobody's place");
+    async fn a_survey_is_requested_again_until_it_has_a_complete_result() {
+        let (requests, complete) = (RestoreRequests::default(), Surveyed { last: None, whole: true });
+        let pending = requests.subscribe();
+        assert_eq!(requests.survey(genesis("a"), WAIT).await, None);
+        assert_eq!(*pending.borrow(), Some(RestoreRequest::Survey(genesis("a"))));
+        requests.finish_survey(genesis("a"), Err("unavailable".into()));
+        assert_eq!(*pending.borrow(), None);
+        assert_eq!(requests.survey(genesis("a"), WAIT).await, Some(Err("unavailable".into())));
+        assert_eq!(requests.survey(genesis("a"), WAIT).await, None, "a failed survey is repeated");
+        assert_eq!(*pending.borrow(), Some(RestoreRequest::Survey(genesis("a"))));
+        requests.finish_survey(genesis("a"), Ok(complete));
+        assert_eq!(requests.survey(genesis("a"), WAIT).await, Some(Ok(complete)));
+        assert_eq!(*pending.borrow(), None, "once");
+        assert_eq!(requests.survey(genesis("b"), WAIT).await, None);
+        requests.restore(genesis("b"), Member::default());
+        assert_eq!(requests.restoring(), Some(Incarnation("b".into())));
+        requests.finish_survey(genesis("b"), Ok(complete));
+        assert!(requests.restoring().is_some(), "a late survey result does not clear the restore request");
     }
 }

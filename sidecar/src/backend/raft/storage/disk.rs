@@ -22,9 +22,9 @@ use crate::log::Error;
 pub struct Disk {
     store: Store,
     folder: PathBuf,
-    allowance: Option<VolumeLimit>,
-    measures: MemberMetrics,
-    hold: Freeze,
+    limit: Option<VolumeLimit>,
+    metrics: MemberMetrics,
+    freeze: Freeze,
 }
 
 impl Disk {
@@ -32,26 +32,26 @@ impl Disk {
     ///
     /// # Errors
     /// Fails if the directory is unusable or its contents are corrupt.
-    pub async fn open(folder: PathBuf, measures: MemberMetrics) -> Result<Self, Error> {
+    pub async fn open(folder: PathBuf, metrics: MemberMetrics) -> Result<Self, Error> {
         let unusable = |error: &dyn std::fmt::Display| Error::Invalid(error.to_string());
-        let (at, synced) = (folder.clone(), measures.synced.clone());
+        let (path, synced) = (folder.clone(), metrics.synced.clone());
         let opened = tokio::task::spawn_blocking(move || {
-            let held = recovery::run_pending(&at, new_id)?;
-            Ok::<_, log_store::Error>((Store::open(&at, synced, new_id)?, held))
+            let frozen = recovery::run_pending(&path, new_id)?;
+            Ok::<_, log_store::Error>((Store::open(&path, synced, new_id)?, frozen))
         });
         let opened = opened.await.map_err(|error| unusable(&error))?;
-        let (store, held) = opened.map_err(|error| unusable(&error))?;
-        let hold = Freeze::default();
-        if held {
-            hold.hold().await;
+        let (store, frozen) = opened.map_err(|error| unusable(&error))?;
+        let freeze = Freeze::default();
+        if frozen {
+            freeze.freeze().await;
         }
-        Ok(Self { store, folder, allowance: None, measures, hold })
+        Ok(Self { store, folder, limit: None, metrics, freeze })
     }
 
     /// Limits how much disk space the member may use.
     #[must_use]
-    pub fn within(self, allowance: Option<VolumeLimit>) -> Self {
-        Self { allowance, ..self }
+    pub fn with_limit(self, limit: Option<VolumeLimit>) -> Self {
+        Self { limit, ..self }
     }
 
     /// Returns the member ID, which is generated when the disk is initialized.
@@ -68,8 +68,8 @@ impl Disk {
 
     /// Whether the disk holds any Raft state: log entries or a vote.
     #[must_use]
-    pub fn begun(&self) -> bool {
-        self.store.begun()
+    pub fn has_state(&self) -> bool {
+        self.store.has_state()
     }
 
     /// Durably assigns the disk to a group. Idempotent.
@@ -82,8 +82,10 @@ impl Disk {
         if *own == genesis {
             return Ok(());
         }
-        let (found, asked) = (&own.incarnation, &genesis.incarnation);
-        Err(Error::Replaced(format!("this disk belongs to incarnation {found}, but the group is {asked}")))
+        let (found, requested) = (&own.incarnation, &genesis.incarnation);
+        Err(Error::Replaced(format!(
+            "this disk belongs to incarnation {found}, but the group is {requested}"
+        )))
     }
 
     /// Returns the ID of the last log entry.
@@ -94,8 +96,8 @@ impl Disk {
 
     /// Returns the member's freeze state.
     #[must_use]
-    pub fn hold(&self) -> &Freeze {
-        &self.hold
+    pub fn freeze_state(&self) -> &Freeze {
+        &self.freeze
     }
 
     /// Durably records that the member is frozen for the rest of this incarnation. Idempotent. If the log is
@@ -103,19 +105,19 @@ impl Disk {
     ///
     /// # Errors
     /// Fails if the disk belongs to another incarnation or cannot be written.
-    pub async fn note_held(&self, incarnation: &Incarnation) -> Result<(), Error> {
+    pub async fn record_frozen(&self, incarnation: &Incarnation) -> Result<(), Error> {
         let own = self.genesis().map(|own| &own.incarnation);
         if own != Some(incarnation) {
             return Err(Error::Replaced(format!("this disk does not belong to incarnation {incarnation}")));
         }
-        let held = RecoveryStep::Held(incarnation.clone());
-        self.note(|noted| match noted {
-            None => Some(held),
+        let step = RecoveryStep::Held(incarnation.clone());
+        self.update_step(|current| match current {
+            None => Some(step),
             // Keep the existing record, which is this step or a later one.
             Some(_) => None,
         })
         .await?;
-        self.hold.hold().await;
+        self.freeze.freeze().await;
         Ok(())
     }
 
@@ -128,7 +130,7 @@ impl Disk {
     /// # Errors
     /// Fails if the disk's incarnation is not an ancestor of the new one, or if the disk cannot be written.
     /// On the founding member, also fails if it is not frozen or its log does not end at the fork point.
-    pub async fn note_next(&self, genesis: Genesis, member: Member) -> Result<bool, Error> {
+    pub async fn schedule_epoch(&self, genesis: Genesis, member: Member) -> Result<bool, Error> {
         let own = self
             .genesis()
             .cloned()
@@ -136,19 +138,20 @@ impl Disk {
         if own == genesis {
             return Ok(false);
         }
-        let (of, next) = (&own.incarnation, &genesis.incarnation);
-        if genesis.ancestors.iter().all(|ancestor| ancestor.incarnation != *of) {
-            let why = format!("this disk belongs to incarnation {of}, which is not an ancestor of {next}");
+        let (current, next) = (&own.incarnation, &genesis.incarnation);
+        if genesis.ancestors.iter().all(|ancestor| ancestor.incarnation != *current) {
+            let why =
+                format!("this disk belongs to incarnation {current}, which is not an ancestor of {next}");
             return Err(Error::Replaced(why));
         }
-        let first = genesis.first == Some(wire::MemberId(self.id()));
+        let is_founder = genesis.first == Some(wire::MemberId(self.id()));
         // If the member was still catching up, its last entry may belong to an earlier incarnation.
         let last = self.last().map(|last| (last.index(), own.position(last.index())));
         let end = ancestor::last(&genesis.ancestors);
-        if first && !self.hold.is_held() {
-            return Err(Error::Replaced(format!("this member was not frozen in incarnation {of}")));
+        if is_founder && !self.freeze.is_frozen() {
+            return Err(Error::Replaced(format!("this member was not frozen in incarnation {current}")));
         }
-        if first && end != last {
+        if is_founder && end != last {
             let [last, end] = [last, end].map(|entry| match entry {
                 Some((index, position)) => format!("position {position} (index {index})"),
                 None => "no entry".to_owned(),
@@ -156,16 +159,16 @@ impl Disk {
             let why = format!("the local log ends with {last}, but {next} starts after {end}");
             return Err(Error::Replaced(why));
         }
-        let told = match first {
+        let step = match is_founder {
             true => RecoveryStep::Begin(Box::new(genesis), member),
             false => RecoveryStep::Renew(Box::new(genesis)),
         };
-        let again = told.clone();
-        let stands = self.note(move |noted| match noted {
-            None | Some(RecoveryStep::Held(_)) => Some(told),
+        let expected = step.clone();
+        let recorded = self.update_step(move |existing| match existing {
+            None | Some(RecoveryStep::Held(_)) => Some(step),
             Some(RecoveryStep::Begin(..) | RecoveryStep::Renew(_) | RecoveryStep::Restored) => None,
         });
-        match stands.await? == Some(again) {
+        match recorded.await? == Some(expected) {
             true => Ok(true),
             false => {
                 Err(Error::Replaced("this disk is already scheduled to start another incarnation".into()))
@@ -175,7 +178,7 @@ impl Disk {
 
     /// Returns the staging directory in which a restored log is assembled for the next incarnation.
     #[must_use]
-    pub fn aside(&self) -> PathBuf {
+    pub fn staging_dir(&self) -> PathBuf {
         self.folder.join(log_store::RESTORED)
     }
 
@@ -184,12 +187,12 @@ impl Disk {
     ///
     /// # Errors
     /// Fails if another incarnation is already scheduled or the disk cannot be written.
-    pub async fn note_restored(&self) -> Result<(), Error> {
-        let stands = self.note(|noted| match noted {
+    pub async fn schedule_restored(&self) -> Result<(), Error> {
+        let recorded = self.update_step(|current| match current {
             None | Some(RecoveryStep::Held(_)) => Some(RecoveryStep::Restored),
             Some(RecoveryStep::Begin(..) | RecoveryStep::Renew(_) | RecoveryStep::Restored) => None,
         });
-        match stands.await? == Some(RecoveryStep::Restored) {
+        match recorded.await? == Some(RecoveryStep::Restored) {
             true => Ok(()),
             false => {
                 Err(Error::Replaced("this disk is already scheduled to start another incarnation".into()))
@@ -199,19 +202,19 @@ impl Disk {
 
     /// Replaces the recovery record with the result of `next`, unless that is `None`. Returns the record now
     /// on disk.
-    async fn note(
+    async fn update_step(
         &self,
         next: impl FnOnce(Option<RecoveryStep>) -> Option<RecoveryStep> + Send + 'static,
     ) -> Result<Option<RecoveryStep>, Error> {
         let folder = self.folder.clone();
-        let noting = tokio::task::spawn_blocking(move || {
-            if let Some(next) = next(recovery::noted(&folder)?) {
-                recovery::note(&folder, &next)?;
+        let update = tokio::task::spawn_blocking(move || {
+            if let Some(next) = next(recovery::read_step(&folder)?) {
+                recovery::write_step(&folder, &next)?;
             }
-            recovery::noted(&folder)
+            recovery::read_step(&folder)
         });
-        let noted = noting.await.map_err(|error| Error::Invalid(error.to_string()))?;
-        noted.map_err(|error| Error::Invalid(format!("write the recovery record: {error}")))
+        let current = update.await.map_err(|error| Error::Invalid(error.to_string()))?;
+        current.map_err(|error| Error::Invalid(format!("write the recovery record: {error}")))
     }
 
     /// Returns the log store.
@@ -220,13 +223,13 @@ impl Disk {
         &self.store
     }
 
-    pub(crate) fn measures(&self) -> &MemberMetrics {
-        &self.measures
+    pub(crate) fn metrics(&self) -> &MemberMetrics {
+        &self.metrics
     }
 
     /// Opens the disk space monitor.
-    pub(crate) fn room(&self) -> std::io::Result<DiskMonitor> {
-        DiskMonitor::open(&self.folder, self.allowance.clone())
+    pub(crate) fn monitor(&self) -> std::io::Result<DiskMonitor> {
+        DiskMonitor::open(&self.folder, self.limit.clone())
     }
 }
 
@@ -248,13 +251,13 @@ mod tests {
     use crate::backend::raft::storage::log_store::OfflineStore;
     use crate::backend::raft::types::{CommittedLeaderId, Entry};
 
-    fn name(of: &str) -> Incarnation {
-        Incarnation(of.into())
+    fn name(text: &str) -> Incarnation {
+        Incarnation(text.into())
     }
 
     /// Returns a frozen disk of the second incarnation, which forked after index 50 of the first. Its log
     /// ends at `last`.
-    async fn held(folder: &Path, last: Option<u64>) -> (Disk, wire::Genesis) {
+    async fn frozen_disk(folder: &Path, last: Option<u64>) -> (Disk, wire::Genesis) {
         let (first, durability) = (wire::MemberId(1), Durability::Quorum);
         let one = wire::Genesis {
             incarnation: name("one"),
@@ -265,30 +268,30 @@ mod tests {
         };
         let two = one.child(name("two"), first, Some((&name("one"), 50)), Position(0));
         log_store::renew(folder, &Genesis::from(two.clone()), || 9).unwrap();
-        let mut seed = OfflineStore::open(&folder.join("log"), || 10).unwrap();
+        let mut store = OfflineStore::open(&folder.join("log"), || 10).unwrap();
         let id = |index| LogId::new(CommittedLeaderId::new(1), index);
-        seed.append(last.map(|last| Entry { log_id: id(last), payload: EntryPayload::Blank })).unwrap();
-        drop(seed);
+        store.append(last.map(|last| Entry { log_id: id(last), payload: EntryPayload::Blank })).unwrap();
+        drop(store);
         let disk = Disk::open(folder.to_owned(), MemberMetrics::default()).await.unwrap();
-        disk.note_held(&name("two")).await.unwrap();
+        disk.record_frozen(&name("two")).await.unwrap();
         (disk, two)
     }
 
     #[tokio::test]
-    async fn one_that_was_still_getting_the_log_begins_the_next_life_with_what_it_has() {
+    async fn a_lagging_member_founds_an_epoch_only_at_its_own_last_entry() {
         for last in [None, Some(30), Some(50), Some(60)] {
             let folder = tempfile::tempdir().unwrap();
-            let (disk, two) = held(folder.path(), last).await;
+            let (disk, two) = frozen_disk(folder.path(), last).await;
             let next = |last: Option<u64>| {
                 let log = last.map(|last| (&two.incarnation, last));
                 Genesis::from(two.child(name("three"), wire::MemberId(9), log, Position(0)))
             };
-            let mut counted_otherwise = next(Some(30));
-            counted_otherwise.ancestors[0].base = Position(1);
-            for other in [next(Some(29)), next(Some(61)), counted_otherwise] {
-                assert!(disk.note_next(other, Member::default()).await.is_err(), "{last:?}");
+            let mut other_base = next(Some(30));
+            other_base.ancestors[0].base = Position(1);
+            for other in [next(Some(29)), next(Some(61)), other_base] {
+                assert!(disk.schedule_epoch(other, Member::default()).await.is_err(), "{last:?}");
             }
-            assert!(disk.note_next(next(last), Member::default()).await.unwrap(), "{last:?}");
+            assert!(disk.schedule_epoch(next(last), Member::default()).await.unwrap(), "{last:?}");
         }
     }
 }

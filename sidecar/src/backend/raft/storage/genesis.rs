@@ -33,7 +33,7 @@ impl Genesis {
 
     /// Converts to the operator's representation. Returns `None` with static membership.
     #[must_use]
-    pub fn decided(&self) -> Option<group::Genesis> {
+    pub fn to_wire(&self) -> Option<group::Genesis> {
         let Self { incarnation, base, first, durability, ancestors } = self.clone();
         Some(group::Genesis { incarnation, base, first: first?, durability, ancestors })
     }
@@ -52,8 +52,8 @@ impl Genesis {
 }
 
 impl From<group::Genesis> for Genesis {
-    fn from(decided: group::Genesis) -> Self {
-        let group::Genesis { incarnation, base, first, durability, ancestors } = decided;
+    fn from(wire: group::Genesis) -> Self {
+        let group::Genesis { incarnation, base, first, durability, ancestors } = wire;
         Self { incarnation, base, first: Some(first), durability, ancestors }
     }
 }

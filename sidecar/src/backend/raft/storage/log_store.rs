@@ -77,23 +77,23 @@ impl fmt::Debug for Store {
 }
 
 impl Store {
-    /// Opens the store in `folder`, or creates it with the member ID that `new` returns. Sync latency is
+    /// Opens the store in `folder`, or creates it with the member ID that `new_id` returns. Sync latency is
     /// recorded in `synced`.
     ///
     /// # Errors
     /// Fails if the directory is unusable or its contents are corrupt.
-    pub fn open(folder: &Path, synced: Histogram, new: impl FnOnce() -> MemberId) -> Result<Self, Error> {
+    pub fn open(folder: &Path, synced: Histogram, new_id: impl FnOnce() -> MemberId) -> Result<Self, Error> {
         let io = Error::io("open");
         let (path, fresh) = (folder.join("log"), folder.join("log.new"));
-        make(folder).map_err(&io)?;
+        create_dir(folder).map_err(&io)?;
         schema::clear(&fresh).map_err(&io)?;
         if !path.exists() {
             // Create under a temporary name and rename, so that a partly created store is never opened.
-            create::make(&fresh, new(), None)?;
+            create::empty_store(&fresh, new_id(), None)?;
             fs::rename(fresh, &path).map_err(&io)?;
             schema::sync(folder).map_err(&io)?;
         }
-        let (mark, marked) = WriteCounter::open(&path.join("mark")).map_err(&io)?;
+        let (counter, counted) = WriteCounter::open(&path.join("mark")).map_err(&io)?;
         journal_check::repair(&path.join("store"))?;
         let rows = Rows::open(&path.join("store"))?;
         let damaged = |what: &str| Error {
@@ -103,11 +103,11 @@ impl Store {
         let Meta { id } = rows.row(row::META)?.ok_or_else(|| damaged("the member ID is missing"))?;
         let genesis: Option<Genesis> = rows.row(row::GENESIS)?;
         let writes: u64 = rows.row(row::WRITES)?.unwrap_or_default();
-        if writes < marked {
-            return Err(damaged(&format!("the store has lost {} of its {marked} writes", marked - writes)));
+        if writes < counted {
+            return Err(damaged(&format!("the store has lost {} of its {counted} writes", counted - writes)));
         }
-        let state = startup::left(&rows, genesis.as_ref())?;
-        if genesis.is_none() && state.begun() {
+        let state = startup::load(&rows, genesis.as_ref())?;
+        if genesis.is_none() && state.has_state() {
             return Err(damaged("the store has Raft state but is not assigned to a group"));
         }
         let first = state.first();
@@ -115,7 +115,7 @@ impl Store {
         let (queue, queued) = mpsc::channel(QUEUE);
         let writer = Writer {
             shared: shared.clone(),
-            mark,
+            counter,
             writes,
             membership_changes: 0,
             topic_changes: 0,
@@ -155,8 +155,8 @@ impl Store {
     /// Watches the index below which all entries are committed, applied and on the local disk. It never
     /// decreases.
     #[must_use]
-    pub fn certain(&self) -> watch::Receiver<u64> {
-        self.shared.certain.subscribe()
+    pub fn committed(&self) -> watch::Receiver<u64> {
+        self.shared.committed.subscribe()
     }
 
     /// Watches the index below which entries are visible to readers: committed and, if the durability mode
@@ -204,8 +204,8 @@ impl Store {
 
     /// Whether the store holds any Raft state: log entries or a vote.
     #[must_use]
-    pub fn begun(&self) -> bool {
-        self.shared.state().begun()
+    pub fn has_state(&self) -> bool {
+        self.shared.state().has_state()
     }
 
     /// Reads the retained entries in `range`, up to about `bytes` bytes. The size limit always admits one
@@ -237,18 +237,18 @@ impl Store {
         &self,
         last: Option<LogId>,
         membership: Option<StoredMembership>,
-        sealed: Vec<(u64, Kind)>,
+        kinds: Vec<(u64, Kind)>,
     ) {
-        let unnoted = self.shared.update(|state| {
+        let needs_flush = self.shared.update(|state| {
             state.apply(last);
-            sealed.into_iter().for_each(|(index, kind)| state.take(index, kind));
+            kinds.into_iter().for_each(|(index, kind)| state.track(index, kind));
             if let Some(membership) = membership {
                 state.membership = membership;
                 state.membership_changes += 1;
             }
-            state.is_unnoted(MAX_UNPERSISTED_APPLIED)
+            state.needs_flush(MAX_UNPERSISTED_APPLIED)
         });
-        if unnoted {
+        if needs_flush {
             // No need to wait. If the queue is full, a queued write persists the state anyway.
             let _ = self.queue.try_send(Write::Flush(oneshot::channel().0));
         }
@@ -256,7 +256,7 @@ impl Store {
 
     /// Whether readers wait for entries to be published, in which case plain records must be tracked too.
     #[must_use]
-    pub fn waits(&self) -> bool {
+    pub fn requires_publishing(&self) -> bool {
         self.shared.state().unpublished.is_some()
     }
 
@@ -336,7 +336,7 @@ fn membership(entry: Entry) -> Option<StoredMembership> {
 }
 
 /// Creates the directory and syncs its parent, so that it survives a power loss.
-fn make(folder: &Path) -> io::Result<()> {
+fn create_dir(folder: &Path) -> io::Result<()> {
     if folder.exists() {
         return Ok(());
     }
@@ -365,16 +365,16 @@ impl RaftLogReader<TypeConfig> for Store {
         &mut self,
         range: RB,
     ) -> impl Stream<Item = io::Result<Entry>> + OptionalSend {
-        let pieces = stream::try_unfold((self.clone(), indexes(&range)), |(store, range)| async move {
+        let chunks = stream::try_unfold((self.clone(), indexes(&range)), |(store, range)| async move {
             if range.is_empty() {
                 return Ok::<_, io::Error>(None);
             }
-            let piece = store.read(range.clone(), CHUNK_BYTES).await?;
-            let Some(last) = piece.last() else { return Ok(None) };
+            let chunk = store.read(range.clone(), CHUNK_BYTES).await?;
+            let Some(last) = chunk.last() else { return Ok(None) };
             let rest = last.log_id.index() + 1..range.end;
-            Ok(Some((stream::iter(piece.into_iter().map(Ok)), (store, rest))))
+            Ok(Some((stream::iter(chunk.into_iter().map(Ok)), (store, rest))))
         });
-        pieces.try_flatten()
+        chunks.try_flatten()
     }
 
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + fmt::Debug + OptionalSend>(
@@ -439,11 +439,11 @@ impl RaftLogStorage<TypeConfig> for Store {
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
         let from = last.map_or(0, |last| last.index() + 1);
-        let to = self.shared.update(|state| state.cut(last));
+        let to = self.shared.update(|state| state.truncate(last));
         if to <= from {
             return Ok(());
         }
-        Ok(self.write(|done| Write::Cut(from, to, done)).await?)
+        Ok(self.write(|done| Write::Truncate(from, to, done)).await?)
     }
 
     async fn purge(&mut self, upto: LogId) -> io::Result<()> {

@@ -27,11 +27,11 @@ impl Prefix {
         let (EntryPayload::Normal(proposal), index) = (&entry.payload, entry.log_id.index()) else { return };
         let Ok(kind) = codec::kind(&proposal.record) else { return };
         let is_record = kind == Kind::Record;
-        let is_visible = self.topics.take(index, kind);
+        let is_visible = self.topics.apply(index, kind);
         self.topics.forget_dropped();
         if is_record
             && is_visible
-            && let Ok(DecodedPayload::Record(record)) = codec::open(proposal.record.clone())
+            && let Ok(DecodedPayload::Record(record)) = codec::decode(proposal.record.clone())
             && let Body::Control(control @ (Control::Settings(_) | Control::Unknown { .. })) =
                 record::decode(&record)
             && control.kind() == SETTINGS

@@ -3,11 +3,12 @@
 //! It does not execute commands. Each replica reads them from the log at its own pace.
 
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use futures::{Stream, TryStreamExt};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
+use parking_lot::Mutex;
 
 use super::log_store::Store;
 use super::prefix::Prefix;
@@ -29,12 +30,12 @@ pub struct SnapshotBound(Arc<Mutex<Option<LogId>>>);
 
 impl SnapshotBound {
     /// Sets or clears the bound.
-    pub fn set(&self, upto: Option<LogId>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = upto;
+    pub fn set(&self, bound: Option<LogId>) {
+        *self.0.lock() = bound;
     }
 
     fn get(&self) -> Option<LogId> {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.0.lock()
     }
 }
 
@@ -42,20 +43,20 @@ impl SnapshotBound {
 #[derive(Debug)]
 pub struct StateMachine {
     store: Store,
-    upto: SnapshotBound,
+    bound: SnapshotBound,
 }
 
 impl StateMachine {
     /// Creates a state machine that resumes from the store's applied state.
     #[must_use]
-    pub fn new(store: Store, upto: SnapshotBound) -> Self {
-        Self { store, upto }
+    pub fn new(store: Store, bound: SnapshotBound) -> Self {
+        Self { store, bound }
     }
 
-    fn note(&self, passed: AppliedBatch) {
-        let AppliedBatch { count, last, membership, sealed, responders } = passed;
+    fn record(&self, batch: AppliedBatch) {
+        let AppliedBatch { count, last, membership, kinds, responders } = batch;
         if count > 0 {
-            self.store.set_applied(last, membership, sealed);
+            self.store.set_applied(last, membership, kinds);
         }
         // Respond last, so that a caller can read the entry that it appended.
         responders.into_iter().for_each(|responder| responder.send(()));
@@ -68,13 +69,13 @@ struct AppliedBatch {
     count: usize,
     last: Option<LogId>,
     membership: Option<StoredMembership>,
-    sealed: Vec<(u64, Kind)>,
+    kinds: Vec<(u64, Kind)>,
     responders: Vec<ApplyResponder<TypeConfig>>,
 }
 
 impl AppliedBatch {
-    /// Adds an entry. With `all`, plain records are tracked in addition to mirror entries. A seal sets it.
-    fn take(&mut self, entry: Entry, all: &mut bool) {
+    /// Adds an entry. With `track_records`, plain records are tracked in addition to mirror entries. A seal sets it.
+    fn push(&mut self, entry: Entry, track_records: &mut bool) {
         self.count += 1;
         self.last = Some(entry.log_id);
         match entry.payload {
@@ -82,10 +83,10 @@ impl AppliedBatch {
                 self.membership = Some(StoredMembership::new(self.last, membership));
             }
             EntryPayload::Normal(proposal) => match codec::kind(&proposal.record) {
-                Ok(Kind::Record) if !*all => {}
+                Ok(Kind::Record) if !*track_records => {}
                 Ok(kind) => {
-                    *all |= kind == Kind::Sealed(true);
-                    self.sealed.push((entry.log_id.index(), kind));
+                    *track_records |= kind == Kind::Sealed(true);
+                    self.kinds.push((entry.log_id.index(), kind));
                 }
                 // Treat it as a gap here. Readers get the decoding error.
                 Err(_) => {}
@@ -107,21 +108,21 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     where
         S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
     {
-        let (mut passed, mut all) =
-            (AppliedBatch::default(), self.store.waits() || self.store.sealed().is_some());
+        let (mut batch, mut track_records) =
+            (AppliedBatch::default(), self.store.requires_publishing() || self.store.sealed().is_some());
         while let Some((entry, responder)) = entries.try_next().await? {
-            passed.take(entry, &mut all);
-            passed.responders.extend(responder);
-            if passed.count >= APPLY_BATCH {
-                self.note(std::mem::take(&mut passed));
+            batch.push(entry, &mut track_records);
+            batch.responders.extend(responder);
+            if batch.count >= APPLY_BATCH {
+                self.record(std::mem::take(&mut batch));
             }
         }
-        self.note(passed);
+        self.record(batch);
         Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> Builder {
-        Builder { store: self.store.clone(), upto: self.upto.get() }
+        Builder { store: self.store.clone(), bound: self.bound.get() }
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, (): ()) -> io::Result<()> {
@@ -140,7 +141,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 #[derive(Debug)]
 pub struct Builder {
     store: Store,
-    upto: Option<LogId>,
+    bound: Option<LogId>,
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for Builder {
@@ -148,9 +149,9 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let (applied, newest) = self.store.applied();
-        let (last, membership) = match self.upto.filter(|upto| Some(*upto) < applied) {
+        let (last, membership) = match self.bound.filter(|bound| Some(*bound) < applied) {
             None => (applied, Some(newest)),
-            Some(upto) => (Some(upto), self.store.membership_at(upto).await?),
+            Some(bound) => (Some(bound), self.store.membership_at(bound).await?),
         };
         // A log that was restored from Kafka has no membership before its new epoch.
         let meta = SnapshotMeta { last_log_id: last, last_membership: membership.unwrap_or_default() };

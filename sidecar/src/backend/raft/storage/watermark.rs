@@ -25,7 +25,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug)]
 pub struct DiskMonitor {
     folder: PathBuf,
-    allowance: Option<Arc<VolumeLimit>>,
+    limit: Option<Arc<VolumeLimit>>,
     free: Arc<AtomicU64>,
     size: Arc<AtomicU64>,
 }
@@ -35,39 +35,39 @@ impl DiskMonitor {
     ///
     /// # Errors
     /// Fails if the file system cannot be queried.
-    pub fn open(folder: &Path, allowance: Option<VolumeLimit>) -> io::Result<Self> {
+    pub fn open(folder: &Path, limit: Option<VolumeLimit>) -> io::Result<Self> {
         let (free, size) = (Arc::default(), Arc::default());
-        let room = Self { folder: folder.to_owned(), allowance: allowance.map(Arc::new), free, size };
-        room.note(room.seen()?);
-        Ok(room)
+        let monitor = Self { folder: folder.to_owned(), limit: limit.map(Arc::new), free, size };
+        monitor.store(monitor.query()?);
+        Ok(monitor)
     }
 
     /// Measures free space periodically, forever.
     pub async fn watch(self) {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
-            let room = self.clone();
+            let monitor = self.clone();
             // A network volume can block until its server returns, and this thread also runs Raft.
-            let _ = tokio::task::spawn_blocking(move || room.look()).await;
+            let _ = tokio::task::spawn_blocking(move || monitor.measure()).await;
         }
     }
 
     /// Takes a measurement. Blocks the calling thread.
-    pub fn look(&self) {
-        match self.seen() {
-            Ok(space) => self.note(space),
+    pub fn measure(&self) {
+        match self.query() {
+            Ok(space) => self.store(space),
             Err(error) => {
                 tracing::warn!(%error, folder = %self.folder.display(), "cannot measure free disk space")
             }
         }
     }
 
-    fn seen(&self) -> io::Result<Space> {
+    fn query(&self) -> io::Result<Space> {
         let disk = Space::of(&self.folder)?;
-        self.allowance.as_deref().map_or(Ok(disk), |allowance| disk.within(allowance))
+        self.limit.as_deref().map_or(Ok(disk), |limit| disk.within(limit))
     }
 
-    fn note(&self, Space { free, size }: Space) {
+    fn store(&self, Space { free, size }: Space) {
         self.free.store(free, Ordering::Relaxed);
         self.size.store(size, Ordering::Relaxed);
     }
@@ -101,9 +101,9 @@ impl DiskMonitor {
             match (self.for_proposals(), self.space().exceeds(RESERVE * 2, RESERVE_DIVISOR / 2)) {
                 (Err(full), _) => (reason::VOLUME_FULL, full),
                 (Ok(()), false) => {
-                    let kept = RESERVE.min(self.space().size / RESERVE_DIVISOR);
-                    let why = format!("New entries will be rejected when only {} MiB remain", kept >> 20);
-                    (reason::VOLUME_NEARLY_FULL, self.told(&why))
+                    let reserve = RESERVE.min(self.space().size / RESERVE_DIVISOR);
+                    let why = format!("New entries will be rejected when only {} MiB remain", reserve >> 20);
+                    (reason::VOLUME_NEARLY_FULL, self.message(&why))
                 }
                 (Ok(()), true) => return None,
             };
@@ -114,13 +114,13 @@ impl DiskMonitor {
         if self.space().exceeds(reserve, part) {
             return Ok(());
         }
-        Err(self.told(&format!("{what} are rejected until more space is available")))
+        Err(self.message(&format!("{what} are rejected until more space is available")))
     }
 
-    fn told(&self, why: &str) -> String {
+    fn message(&self, why: &str) -> String {
         let Space { free, size } = self.space();
-        let (what, remedy) = match &self.allowance {
-            Some(allowance) if size == allowance.bytes => (
+        let (what, remedy) = match &self.limit {
+            Some(limit) if size == limit.bytes => (
                 "volume",
                 "Set spec.snapshots to compact the log, or replace this pod with one that has a larger volume \
                  or ephemeral storage limit",
@@ -139,13 +139,13 @@ impl DiskMonitor {
 mod tests {
     use super::*;
 
-    fn room(free: u64, size: u64) -> DiskMonitor {
+    fn monitor_with(free: u64, size: u64) -> DiskMonitor {
         let atomic = |n| Arc::new(AtomicU64::new(n));
-        DiskMonitor { folder: "/x".into(), allowance: None, free: atomic(free), size: atomic(size) }
+        DiskMonitor { folder: "/x".into(), limit: None, free: atomic(free), size: atomic(size) }
     }
 
     #[test]
-    fn proposals_stop_before_entries_do_and_a_small_disk_keeps_a_part() {
+    fn proposals_are_rejected_before_replicated_entries_on_large_and_small_disks() {
         for (free, size, proposals, entries) in [
             (1 << 30, 100 << 30, true, true),
             (127 << 20, 100 << 30, false, true),
@@ -154,9 +154,9 @@ mod tests {
             (8 << 20, 64 << 20, false, true),
             (4 << 20, 64 << 20, false, false),
         ] {
-            let room = room(free, size);
+            let monitor = monitor_with(free, size);
             assert_eq!(
-                (room.for_proposals().is_ok(), room.for_entries().is_ok()),
+                (monitor.for_proposals().is_ok(), monitor.for_entries().is_ok()),
                 (proposals, entries),
                 "{free}"
             );
@@ -164,8 +164,8 @@ mod tests {
     }
 
     #[test]
-    fn it_is_said_before_proposals_are_refused() {
-        for (free, size, said) in [
+    fn a_warning_precedes_the_rejection_of_proposals() {
+        for (free, size, expected) in [
             (257 << 20, 100 << 30, None),
             (256 << 20, 100 << 30, Some(reason::VOLUME_NEARLY_FULL)),
             (128 << 20, 100 << 30, Some(reason::VOLUME_FULL)),
@@ -173,51 +173,53 @@ mod tests {
             (16 << 20, 64 << 20, Some(reason::VOLUME_NEARLY_FULL)),
             (8 << 20, 64 << 20, Some(reason::VOLUME_FULL)),
         ] {
-            let trouble = room(free, size).trouble();
-            assert_eq!(trouble.as_ref().map(|trouble| trouble.reason.as_str()), said, "{free}");
+            let trouble = monitor_with(free, size).trouble();
+            assert_eq!(trouble.as_ref().map(|trouble| trouble.reason.as_str()), expected, "{free}");
         }
-        let nearly = room(200 << 20, 100 << 30).trouble().unwrap().message;
+        let nearly = monitor_with(200 << 20, 100 << 30).trouble().unwrap().message;
         assert!(nearly.contains("192 MiB left") && nearly.contains("only 128 MiB"), "{nearly}");
     }
 
     #[test]
-    fn another_thread_looks_than_the_one_that_does_all_else() {
+    fn free_space_is_measured_on_a_blocking_thread() {
         let mut runtime = tokio::runtime::Builder::new_current_thread();
         let runtime = runtime.enable_time().max_blocking_threads(1).build().unwrap();
         let folder = tempfile::tempdir().unwrap();
-        let room = DiskMonitor::open(folder.path(), None).unwrap();
+        let monitor = DiskMonitor::open(folder.path(), None).unwrap();
         runtime.block_on(async {
-            let (busy, ends) = std::sync::mpsc::channel::<()>();
-            let other = tokio::task::spawn_blocking(move || ends.recv());
-            room.size.store(0, Ordering::Relaxed);
-            let watching = tokio::spawn(room.clone().watch());
+            let (busy, released) = std::sync::mpsc::channel::<()>();
+            let other = tokio::task::spawn_blocking(move || released.recv());
+            monitor.size.store(0, Ordering::Relaxed);
+            let watching = tokio::spawn(monitor.clone().watch());
             tokio::time::sleep(2 * POLL_INTERVAL).await;
-            assert_eq!(room.space().size, 0, "who looks has no thread yet");
+            assert_eq!(monitor.space().size, 0, "no blocking thread is free yet");
             drop(busy);
             assert!(other.await.unwrap().is_err());
-            let looked = async {
-                while room.space().size == 0 {
+            let measured = async {
+                while monitor.space().size == 0 {
                     tokio::time::sleep(POLL_INTERVAL / 100).await;
                 }
             };
-            tokio::time::timeout(30 * POLL_INTERVAL, looked).await.expect("it looks once there is a thread");
+            tokio::time::timeout(30 * POLL_INTERVAL, measured)
+                .await
+                .expect("it measures once a thread is free");
             watching.abort();
         });
     }
 
     #[test]
-    fn what_a_volume_may_hold_counts_and_not_its_disk() {
+    fn the_volume_limit_applies_instead_of_the_disk_size() {
         let folder = tempfile::tempdir().unwrap();
-        let allowance = VolumeLimit { folder: folder.path().to_owned(), bytes: 8 << 20 };
-        let room = DiskMonitor::open(folder.path(), Some(allowance)).unwrap();
-        assert_eq!(room.trouble(), None);
+        let limit = VolumeLimit { folder: folder.path().to_owned(), bytes: 8 << 20 };
+        let monitor = DiskMonitor::open(folder.path(), Some(limit)).unwrap();
+        assert_eq!(monitor.trouble(), None);
         std::fs::write(folder.path().join("log"), vec![1; 6 << 20]).unwrap();
-        room.look();
-        assert_eq!(room.trouble().unwrap().reason, reason::VOLUME_NEARLY_FULL);
+        monitor.measure();
+        assert_eq!(monitor.trouble().unwrap().reason, reason::VOLUME_NEARLY_FULL);
         std::fs::write(folder.path().join("more"), vec![1; 1 << 20]).unwrap();
-        room.look();
-        let full = room.trouble().unwrap();
+        monitor.measure();
+        let full = monitor.trouble().unwrap();
         assert_eq!(full.reason, reason::VOLUME_FULL);
-        assert!(full.message.contains("larger volume") && room.for_proposals().is_err(), "{full:?}");
+        assert!(full.message.contains("larger volume") && monitor.for_proposals().is_err(), "{full:?}");
     }
 }

@@ -5,10 +5,11 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use parking_lot::Mutex;
 
 use super::rpc::{Error, RaftTransport, RpcEnvelope, RpcResponse};
 use crate::backend::raft::recovery::freeze::Freeze;
@@ -22,35 +23,35 @@ pub struct AddressBook(Arc<Inner>);
 
 #[derive(Default)]
 struct Inner {
-    told: Mutex<BTreeMap<MemberId, AddressOverride>>,
+    overrides: Mutex<BTreeMap<MemberId, AddressOverride>>,
     /// Looks up a member in the latest configuration.
-    known: OnceLock<MemberLookup>,
+    lookup: OnceLock<MemberLookup>,
 }
 
 /// An override, valid as long as the configuration still has the address that it replaces.
 #[derive(Clone, Debug)]
 struct AddressOverride {
     instead_of: Member,
-    found: Member,
+    address: Member,
 }
 
 impl fmt::Debug for AddressBook {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("AddressBook").field(&*self.told()).finish()
+        f.debug_tuple("AddressBook").field(&*self.0.overrides.lock()).finish()
     }
 }
 
 impl AddressBook {
     /// Sets the function that looks up a member in the latest configuration.
-    pub fn follow(&self, known: impl Fn(MemberId) -> Option<Member> + Send + Sync + 'static) {
-        let _ = self.0.known.set(Box::new(known));
+    pub fn set_lookup(&self, lookup: impl Fn(MemberId) -> Option<Member> + Send + Sync + 'static) {
+        let _ = self.0.lookup.set(Box::new(lookup));
     }
 
     /// Sets address overrides. Members that are not in the configuration are ignored.
-    pub fn tell(&self, found: BTreeMap<MemberId, Member>) {
-        for (id, found) in found {
-            if let Some(instead_of) = self.logged(id) {
-                self.told().insert(id, AddressOverride { instead_of, found });
+    pub fn set_overrides(&self, addresses: BTreeMap<MemberId, Member>) {
+        for (id, address) in addresses {
+            if let Some(instead_of) = self.configured(id) {
+                self.0.overrides.lock().insert(id, AddressOverride { instead_of, address });
             }
         }
     }
@@ -58,29 +59,25 @@ impl AddressBook {
     /// Returns the overrides that are still valid.
     #[must_use]
     pub fn all(&self) -> BTreeMap<MemberId, Member> {
-        let told = self.told().clone();
-        let holds = |(id, told): (MemberId, AddressOverride)| {
-            (self.logged(id)? == told.instead_of).then_some((id, told.found))
+        let overrides = self.0.overrides.lock().clone();
+        let if_valid = |(id, entry): (MemberId, AddressOverride)| {
+            (self.configured(id)? == entry.instead_of).then_some((id, entry.address))
         };
-        told.into_iter().filter_map(holds).collect()
+        overrides.into_iter().filter_map(if_valid).collect()
     }
 
-    /// Returns a member's current address, falling back to `known`.
+    /// Returns a member's current address, or `fallback` if the configuration has none.
     #[must_use]
-    pub fn now(&self, id: MemberId, known: &Member) -> Member {
+    pub fn resolve(&self, id: MemberId, fallback: &Member) -> Member {
         // openraft keeps using the address that it had when replication started.
-        let logged = self.logged(id).unwrap_or_else(|| known.clone());
-        let told = self.told();
-        let told = told.get(&id).filter(|told| told.instead_of == logged);
-        told.map_or(logged, |told| told.found.clone())
+        let configured = self.configured(id).unwrap_or_else(|| fallback.clone());
+        let overrides = self.0.overrides.lock();
+        let entry = overrides.get(&id).filter(|entry| entry.instead_of == configured);
+        entry.map_or(configured, |entry| entry.address.clone())
     }
 
-    fn logged(&self, id: MemberId) -> Option<Member> {
-        self.0.known.get()?(id)
-    }
-
-    fn told(&self) -> MutexGuard<'_, BTreeMap<MemberId, AddressOverride>> {
-        self.0.told.lock().unwrap_or_else(PoisonError::into_inner)
+    fn configured(&self, id: MemberId) -> Option<Member> {
+        self.0.lookup.get()?(id)
     }
 }
 
@@ -97,12 +94,12 @@ pub struct ResolvingTransport {
 
 #[async_trait]
 impl RaftTransport for ResolvingTransport {
-    async fn ask(&self, to: &Member, letter: RpcEnvelope, limit: Duration) -> Result<RpcResponse, Error> {
-        if self.hold.is_held() {
+    async fn ask(&self, to: &Member, envelope: RpcEnvelope, limit: Duration) -> Result<RpcResponse, Error> {
+        if self.hold.is_frozen() {
             return Err(Error::NotSent("this member is frozen for recovery".into()));
         }
-        let to = self.places.now(letter.to, to);
-        self.ask.ask(&to, letter, limit).await
+        let to = self.places.resolve(envelope.to, to);
+        self.ask.ask(&to, envelope, limit).await
     }
 }
 
@@ -115,16 +112,20 @@ mod tests {
     }
 
     #[test]
-    fn what_was_told_holds_until_the_log_says_something_else() {
-        let logged = Arc::new(Mutex::new(at("old:1")));
-        let (places, says) = (AddressBook::default(), logged.clone());
-        assert_eq!(places.now(1, &at("old:1")), at("old:1"));
-        places.follow(move |id| (id == 1).then(|| says.lock().unwrap().clone()));
-        places.tell([(1, at("new:1")), (2, at("new:2"))].into());
-        assert_eq!(places.all(), [(1, at("new:1"))].into(), "2 is a stranger");
-        assert_eq!(places.now(1, &at("old:1")), at("new:1"));
-        *logged.lock().unwrap() = at("newer:1");
-        assert_eq!(places.now(1, &at("old:1")), at("newer:1"), "the log knows better by now");
-        assert_eq!(places.all(), BTreeMap::new());
+    fn an_override_applies_until_the_configured_address_changes() {
+        let configured = Arc::new(Mutex::new(at("old:1")));
+        let (addresses, shared) = (AddressBook::default(), configured.clone());
+        assert_eq!(addresses.resolve(1, &at("old:1")), at("old:1"));
+        addresses.set_lookup(move |id| (id == 1).then(|| shared.lock().clone()));
+        addresses.set_overrides([(1, at("new:1")), (2, at("new:2"))].into());
+        assert_eq!(addresses.all(), [(1, at("new:1"))].into(), "2 is not a member");
+        assert_eq!(addresses.resolve(1, &at("old:1")), at("new:1"));
+        *configured.lock() = at("newer:1");
+        assert_eq!(
+            addresses.resolve(1, &at("old:1")),
+            at("newer:1"),
+            "the configuration is newer than the override"
+        );
+        assert_eq!(addresses.all(), BTreeMap::new());
     }
 }

@@ -20,7 +20,7 @@ use crate::backend::raft::types::Member;
 /// The path prefix. The encoding has no field names, so any change to a message type needs a new version.
 const VERSION: &str = "/raft/v1";
 
-/// An [`RaftTransport`] implementation that uses pooled peer connections.
+/// A [`RaftTransport`] implementation that uses pooled peer connections.
 #[derive(Clone, Debug)]
 pub struct PeerTransport(PeerClient);
 
@@ -34,12 +34,12 @@ impl PeerTransport {
 
 #[async_trait]
 impl RaftTransport for PeerTransport {
-    async fn ask(&self, to: &Member, letter: RpcEnvelope, limit: Duration) -> Result<RpcResponse, Error> {
-        let path = format!("{VERSION}/{}", letter.question.kind());
-        let body = postcard::to_stdvec(&letter).map_err(|error| Error::NotSent(error.to_string()))?;
+    async fn ask(&self, to: &Member, envelope: RpcEnvelope, limit: Duration) -> Result<RpcResponse, Error> {
+        let path = format!("{VERSION}/{}", envelope.question.kind());
+        let body = postcard::to_stdvec(&envelope).map_err(|error| Error::NotSent(error.to_string()))?;
         let target = Target { pod: to.agent.clone(), address: to.address.clone() };
-        let answer = self.0.call(&target, &path, body.into(), limit).await.map_err(error)?;
-        postcard::from_bytes(&answer)
+        let response = self.0.call(&target, &path, body.into(), limit).await.map_err(error)?;
+        postcard::from_bytes(&response)
             .map_err(|error| Error::NoAnswer(format!("decode the response: {error}")))
     }
 }
@@ -59,28 +59,28 @@ fn error(error: peers::Error) -> Error {
 #[async_trait]
 pub trait RpcService: Send + Sync {
     /// Handles an RPC from the agent in `pod`. [`Error::Refused`] guarantees that the request has no effect.
-    async fn answer(&self, pod: &str, letter: RpcEnvelope) -> Result<RpcResponse, Error>;
+    async fn answer(&self, pod: &str, envelope: RpcEnvelope) -> Result<RpcResponse, Error>;
 }
 
 /// Returns the routes for Raft RPCs.
-pub fn router(answers: Arc<dyn RpcService>) -> Router {
+pub fn router(service: Arc<dyn RpcService>) -> Router {
     Router::new()
-        .route(&format!("{VERSION}/{{kind}}"), post(take))
+        .route(&format!("{VERSION}/{{kind}}"), post(handle))
         // The peer transport enforces its own body limit.
         .layer(DefaultBodyLimit::disable())
-        .with_state(answers)
+        .with_state(service)
 }
 
-async fn take(
-    State(answers): State<Arc<dyn RpcService>>,
+async fn handle(
+    State(service): State<Arc<dyn RpcService>>,
     Extension(peer): Extension<Peer>,
     body: Bytes,
 ) -> Result<Vec<u8>, impl IntoResponse> {
     let refused = |text: String| (StatusCode::BAD_REQUEST, text);
-    let letter =
+    let envelope =
         postcard::from_bytes(&body).map_err(|error| refused(format!("decode the request: {error}")))?;
-    match answers.answer(&peer.pod, letter).await {
-        Ok(answer) => postcard::to_stdvec(&answer)
+    match service.answer(&peer.pod, envelope).await {
+        Ok(response) => postcard::to_stdvec(&response)
             .map_err(|error| (StatusCode::INTERNAL_SERVER_ERROR, format!("encode the response: {error}"))),
         Err(Error::Refused(why)) => Err((StatusCode::CONFLICT, why)),
         Err(error @ (Error::NotSent(_) | Error::NoAnswer(_))) => {

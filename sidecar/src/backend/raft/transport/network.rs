@@ -1,4 +1,4 @@
-//! Implements openraft's network traits on top of the [`RaftTransport`] transport.
+//! Implements openraft's network traits on top of a [`RaftTransport`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -50,10 +50,11 @@ pub struct MemberClient {
 type RpcFailure = RPCError<TypeConfig>;
 
 impl MemberClient {
-    async fn ask(&self, question: RpcRequest, limit: Duration) -> Result<RpcResponse, RpcFailure> {
-        let Network { incarnation, from, ask, .. } = &self.network;
-        let letter = RpcEnvelope { incarnation: incarnation.clone(), from: *from, to: self.to, question };
-        ask.ask(&self.member, letter, limit).await.map_err(|error| match &error {
+    async fn call(&self, request: RpcRequest, limit: Duration) -> Result<RpcResponse, RpcFailure> {
+        let Network { incarnation, from, ask: transport, .. } = &self.network;
+        let envelope =
+            RpcEnvelope { incarnation: incarnation.clone(), from: *from, to: self.to, question: request };
+        transport.ask(&self.member, envelope, limit).await.map_err(|error| match &error {
             // openraft backs off only after `Unreachable`.
             Error::NotSent(_) | Error::Refused(_) => RPCError::Unreachable(Unreachable::new(&error)),
             Error::NoAnswer(_) => RPCError::Network(NetworkError::new(&error)),
@@ -63,14 +64,14 @@ impl MemberClient {
     /// Sends an `AppendEntries` RPC with entries, a commit index, or both.
     async fn append(&self, request: AppendRequest, limit: Duration) -> Result<AppendResponse, RpcFailure> {
         let limit = if request.entries.is_empty() { limit } else { self.network.patience };
-        match self.ask(RpcRequest::Append(request), limit).await? {
+        match self.call(RpcRequest::Append(request), limit).await? {
             RpcResponse::Append(response) => Ok(response),
-            other => Err(Self::odd(&other)),
+            other => Err(Self::unexpected(&other)),
         }
     }
 
-    fn odd(answer: &RpcResponse) -> RpcFailure {
-        let what = format!("unexpected response type: {answer:?}");
+    fn unexpected(response: &RpcResponse) -> RpcFailure {
+        let what = format!("unexpected response type: {response:?}");
         RPCError::Unreachable(Unreachable::from_string(what))
     }
 }
@@ -95,15 +96,15 @@ impl RaftNetworkV2<TypeConfig> for MemberClient {
     where
         S: Stream<Item = AppendRequest> + OptionalSend + Unpin + 'static,
     {
-        let (way, limit) = (&*self, option.hard_ttl());
-        let answers = piggyback::answers(requests, move |request| way.append(request, limit));
-        Box::pin(async { Ok(answers.boxed()) })
+        let (client, limit) = (&*self, option.hard_ttl());
+        let responses = piggyback::responses(requests, move |request| client.append(request, limit));
+        Box::pin(async { Ok(responses.boxed()) })
     }
 
     async fn vote(&mut self, request: VoteRequest, option: RPCOption) -> Result<VoteResponse, RpcFailure> {
-        match self.ask(RpcRequest::Vote(request), option.hard_ttl()).await? {
+        match self.call(RpcRequest::Vote(request), option.hard_ttl()).await? {
             RpcResponse::Vote(response) => Ok(response),
-            other => Err(Self::odd(&other)),
+            other => Err(Self::unexpected(&other)),
         }
     }
 
@@ -112,9 +113,9 @@ impl RaftNetworkV2<TypeConfig> for MemberClient {
         request: VoteRequest,
         option: RPCOption,
     ) -> Result<VoteResponse, RpcFailure> {
-        match self.ask(RpcRequest::PreVote(request), option.hard_ttl()).await? {
+        match self.call(RpcRequest::PreVote(request), option.hard_ttl()).await? {
             RpcResponse::Vote(response) => Ok(response),
-            other => Err(Self::odd(&other)),
+            other => Err(Self::unexpected(&other)),
         }
     }
 
@@ -125,15 +126,15 @@ impl RaftNetworkV2<TypeConfig> for MemberClient {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _: RPCOption,
     ) -> Result<SnapshotResponse, StreamingError<TypeConfig>> {
-        let asked = self.ask(RpcRequest::Snapshot(vote, snapshot.meta), self.network.patience);
-        let answer = tokio::select! {
+        let call = self.call(RpcRequest::Snapshot(vote, snapshot.meta), self.network.patience);
+        let response = tokio::select! {
             biased;
             closed = cancel => return Err(closed.into()),
-            answer = asked => answer?,
+            response = call => response?,
         };
-        match answer {
+        match response {
             RpcResponse::Snapshot(response) => Ok(response),
-            other => Err(Self::odd(&other).into()),
+            other => Err(Self::unexpected(&other).into()),
         }
     }
 
@@ -142,9 +143,9 @@ impl RaftNetworkV2<TypeConfig> for MemberClient {
         request: TransferRequest,
         option: RPCOption,
     ) -> Result<TransferResponse, RpcFailure> {
-        match self.ask(RpcRequest::Transfer(request), option.hard_ttl()).await? {
+        match self.call(RpcRequest::Transfer(request), option.hard_ttl()).await? {
             RpcResponse::Transfer(response) => Ok(response),
-            other => Err(Self::odd(&other)),
+            other => Err(Self::unexpected(&other)),
         }
     }
 }

@@ -27,18 +27,18 @@ const PIGGYBACK_DELAY: Duration = Duration::from_millis(1);
 struct Exchange<E> {
     prev: Option<LogId>,
     last: Option<LogId>,
-    answer: Result<AppendResponse, E>,
+    response: Result<AppendResponse, E>,
 }
 
 impl<E> Exchange<E> {
     /// Returns the stream result and whether the stream can continue.
     fn result(self) -> (Result<AppendResult, E>, bool) {
-        let Self { prev, last, answer } = self;
-        match answer {
-            Ok(answer) => {
-                let result = answer.into_stream_result(prev, last);
-                let whole = result.as_ref().is_ok_and(|matching| *matching == last);
-                (Ok(result), whole)
+        let Self { prev, last, response } = self;
+        match response {
+            Ok(response) => {
+                let result = response.into_stream_result(prev, last);
+                let is_complete = result.as_ref().is_ok_and(|matching| *matching == last);
+                (Ok(result), is_complete)
             }
             Err(failed) => (Err(failed), false),
         }
@@ -50,49 +50,49 @@ struct Piggyback<'s, S, A, E> {
     requests: S,
     /// Whether `requests` is exhausted.
     ended: bool,
-    ask: A,
-    under_way: FuturesOrdered<BoxFuture<'s, Exchange<E>>>,
+    call: A,
+    in_flight: FuturesOrdered<BoxFuture<'s, Exchange<E>>>,
     /// Whether the last request sent carried entries.
-    entries: bool,
+    sent_entries: bool,
     /// An empty request that is waiting for an earlier empty request to complete, or for entries to supersede
     /// it.
-    held: Option<AppendRequest>,
+    delayed: Option<AppendRequest>,
     /// Whether entries quickly followed the previous empty request.
-    soon: bool,
+    entries_followed: bool,
     /// Fires when the delayed request must be sent without entries.
-    alone: Pin<Box<Sleep>>,
+    delay: Pin<Box<Sleep>>,
     /// Whether the in-flight empty request was followed by another that ends at the same entry.
-    doubled: bool,
+    superseded: bool,
 }
 
 /// Sends the requests and yields the responses in request order, ending after the first one that is not a
 /// full success. One response may cover several requests.
-pub(super) fn answers<'s, A, F, E>(
+pub(super) fn responses<'s, A, F, E>(
     requests: impl Stream<Item = AppendRequest> + Send + Unpin + 's,
-    ask: A,
+    call: A,
 ) -> impl Stream<Item = Result<AppendResult, E>> + Send + 's
 where
     A: Fn(AppendRequest) -> F + Send + 's,
     F: Future<Output = Result<AppendResponse, E>> + Send + 's,
     E: Send + 's,
 {
-    let under_way = FuturesOrdered::new();
-    let (held, alone) = (None, Box::pin(sleep(PIGGYBACK_DELAY)));
-    let all = Piggyback {
+    let in_flight = FuturesOrdered::new();
+    let (delayed, delay) = (None, Box::pin(sleep(PIGGYBACK_DELAY)));
+    let state = Piggyback {
         requests,
         ended: false,
-        ask,
-        under_way,
-        entries: false,
-        held,
-        soon: false,
-        alone,
-        doubled: false,
+        call,
+        in_flight,
+        sent_entries: false,
+        delayed,
+        entries_followed: false,
+        delay,
+        superseded: false,
     };
-    stream::unfold(Some(all), |all| async move {
-        let mut all = all?;
-        let (result, goes_on) = all.next().await?.result();
-        Some((result, goes_on.then_some(all)))
+    stream::unfold(Some(state), |state| async move {
+        let mut state = state?;
+        let (result, continues) = state.next().await?.result();
+        Some((result, continues.then_some(state)))
     })
 }
 
@@ -105,86 +105,87 @@ where
 {
     async fn next(&mut self) -> Option<Exchange<E>> {
         loop {
-            let rests = self.under_way.is_empty();
-            if rests && (self.ended || !self.soon) {
-                match self.held.take() {
-                    Some(held) => {
-                        self.send(held);
+            let is_idle = self.in_flight.is_empty();
+            if is_idle && (self.ended || !self.entries_followed) {
+                match self.delayed.take() {
+                    Some(delayed) => {
+                        self.send(delayed);
                         continue;
                     }
                     None if self.ended => return None,
                     None => {}
                 }
             }
-            let free = rests || self.under_way.len() == 1 && !self.entries;
+            let free = is_idle || self.in_flight.len() == 1 && !self.sent_entries;
             tokio::select! {
                 biased;
-                Some(answered) = self.under_way.next() => {
+                Some(exchange) = self.in_flight.next() => {
                     // openraft matches responses to requests by their last log ID. It would take this
                     // response for the later request's, and wrongly treat a read barrier between the two as
                     // confirmed by a quorum. Drop it, because the next response covers both.
-                    let doubled = std::mem::take(&mut self.doubled);
-                    if !(doubled && matches!(answered.answer, Ok(AppendResponse::Success))) {
-                        return Some(answered);
+                    let superseded = std::mem::take(&mut self.superseded);
+                    if !(superseded && matches!(exchange.response, Ok(AppendResponse::Success))) {
+                        return Some(exchange);
                     }
                 }
                 request = self.requests.next(), if free && !self.ended => match request {
-                    Some(request) if request.entries.is_empty() => self.hold(request),
+                    Some(request) if request.entries.is_empty() => self.delay_request(request),
                     Some(request) => {
-                        self.soon |= !rests;
-                        self.held = None;
+                        self.entries_followed |= !is_idle;
+                        self.delayed = None;
                         self.send(request);
                     }
                     None => self.ended = true,
                 },
-                () = &mut self.alone, if rests && self.held.is_some() => self.soon = false,
+                () = &mut self.delay, if is_idle && self.delayed.is_some() => self.entries_followed = false,
             }
         }
     }
 
-    fn hold(&mut self, request: AppendRequest) {
-        self.doubled = !self.under_way.is_empty();
-        if self.held.replace(request).is_none() {
-            self.alone.as_mut().reset(Instant::now() + PIGGYBACK_DELAY);
+    fn delay_request(&mut self, request: AppendRequest) {
+        self.superseded = !self.in_flight.is_empty();
+        if self.delayed.replace(request).is_none() {
+            self.delay.as_mut().reset(Instant::now() + PIGGYBACK_DELAY);
         }
     }
 
     fn send(&mut self, request: AppendRequest) {
-        self.entries = !request.entries.is_empty();
+        self.sent_entries = !request.entries.is_empty();
         let prev = request.prev_log_id;
         let last = request.entries.last().map_or(prev, |entry| Some(entry.log_id));
-        let answer = (self.ask)(request);
-        self.under_way.push_back(async move { Exchange { prev, last, answer: answer.await } }.boxed());
+        let response = (self.call)(request);
+        self.in_flight.push_back(async move { Exchange { prev, last, response: response.await } }.boxed());
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::sync::{Arc, Mutex};
+    use std::sync::Arc;
     use std::task::Poll;
 
     use futures::channel::{mpsc, oneshot};
     use futures::poll;
     use futures::stream::BoxStream;
     use openraft::EntryPayload;
+    use parking_lot::Mutex;
     use tokio::time::timeout;
 
     use super::*;
     use crate::backend::raft::types::{CommittedLeaderId, Entry, Vote};
 
-    type Answer = Result<AppendResponse, &'static str>;
+    type Response = Result<AppendResponse, &'static str>;
 
     /// A fake follower that holds one response sender per pending request.
     #[derive(Clone, Default)]
-    struct Member(Arc<Mutex<Vec<oneshot::Sender<Answer>>>>);
+    struct Follower(Arc<Mutex<Vec<oneshot::Sender<Response>>>>);
 
-    impl Member {
-        fn asked(&self) -> usize {
-            self.0.lock().unwrap().len()
+    impl Follower {
+        fn pending(&self) -> usize {
+            self.0.lock().len()
         }
 
-        fn answer(&self, answer: Answer) {
-            self.0.lock().unwrap().remove(0).send(answer).unwrap();
+        fn respond(&self, response: Response) {
+            self.0.lock().remove(0).send(response).unwrap();
         }
     }
 
@@ -203,112 +204,120 @@ mod tests {
         }
     }
 
-    fn begun(
-        all: &[AppendRequest],
-    ) -> (Member, mpsc::UnboundedSender<AppendRequest>, BoxStream<'static, Result<AppendResult, &'static str>>)
-    {
+    fn start(
+        initial: &[AppendRequest],
+    ) -> (
+        Follower,
+        mpsc::UnboundedSender<AppendRequest>,
+        BoxStream<'static, Result<AppendResult, &'static str>>,
+    ) {
         let (sender, requests) = mpsc::unbounded();
-        all.iter().for_each(|request| sender.unbounded_send(request.clone()).unwrap());
-        let member = Member::default();
-        let asked = member.clone();
-        let answers = answers(requests, move |_| {
-            let (answer, answered) = oneshot::channel();
-            asked.0.lock().unwrap().push(answer);
-            async { answered.await.unwrap_or(Err("nobody answers")) }
+        initial.iter().for_each(|request| sender.unbounded_send(request.clone()).unwrap());
+        let follower = Follower::default();
+        let shared = follower.clone();
+        let responses = responses(requests, move |_| {
+            let (respond, response) = oneshot::channel();
+            shared.0.lock().push(respond);
+            async { response.await.unwrap_or(Err("no response")) }
         });
-        (member, sender, answers.boxed())
+        (follower, sender, responses.boxed())
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_is_committed_waits_for_entries_where_some_followed_soon_the_last_time() {
-        let (member, sender, mut answers) = begun(&[request(5, 0), request(5, 2)]);
-        assert!(poll!(answers.next()).is_pending());
-        assert_eq!(member.asked(), 2, "at once, and the entries while it is not answered");
-        member.answer(Ok(AppendResponse::Success));
-        member.answer(Ok(AppendResponse::Success));
-        assert_eq!(answers.next().await, Some(Ok(Ok(id(5)))));
-        assert_eq!(answers.next().await, Some(Ok(Ok(id(7)))));
+    async fn a_commit_update_is_delayed_only_if_entries_followed_the_previous_one() {
+        let (follower, sender, mut responses) = start(&[request(5, 0), request(5, 2)]);
+        assert!(poll!(responses.next()).is_pending());
+        assert_eq!(
+            follower.pending(),
+            2,
+            "the update is sent at once, and the entries while it is in flight"
+        );
+        follower.respond(Ok(AppendResponse::Success));
+        follower.respond(Ok(AppendResponse::Success));
+        assert_eq!(responses.next().await, Some(Ok(Ok(id(5)))));
+        assert_eq!(responses.next().await, Some(Ok(Ok(id(7)))));
         sender.unbounded_send(request(7, 0)).unwrap();
-        assert!(poll!(answers.next()).is_pending());
-        assert_eq!(member.asked(), 0);
+        assert!(poll!(responses.next()).is_pending());
+        assert_eq!(follower.pending(), 0);
         sender.unbounded_send(request(7, 1)).unwrap();
-        assert!(poll!(answers.next()).is_pending());
-        assert_eq!(member.asked(), 1);
-        member.answer(Ok(AppendResponse::Success));
-        assert_eq!(answers.next().await, Some(Ok(Ok(id(8)))), "for both");
-        for waits in [true, false] {
+        assert!(poll!(responses.next()).is_pending());
+        assert_eq!(follower.pending(), 1);
+        follower.respond(Ok(AppendResponse::Success));
+        assert_eq!(responses.next().await, Some(Ok(Ok(id(8)))), "one response covers both");
+        for is_delayed in [true, false] {
             sender.unbounded_send(request(8, 0)).unwrap();
-            assert!(poll!(answers.next()).is_pending());
-            assert_eq!(member.asked() == 0, waits);
-            assert!(timeout(PIGGYBACK_DELAY * 2, answers.next()).await.is_err());
-            assert_eq!(member.asked(), 1);
-            member.answer(Ok(AppendResponse::Success));
-            assert_eq!(answers.next().await, Some(Ok(Ok(id(8)))));
+            assert!(poll!(responses.next()).is_pending());
+            assert_eq!(follower.pending() == 0, is_delayed);
+            assert!(timeout(PIGGYBACK_DELAY * 2, responses.next()).await.is_err());
+            assert_eq!(follower.pending(), 1);
+            follower.respond(Ok(AppendResponse::Success));
+            assert_eq!(responses.next().await, Some(Ok(Ok(id(8)))));
         }
     }
 
     #[tokio::test]
-    async fn entries_go_while_a_commit_is_not_answered_and_answers_come_in_order() {
-        let (member, _sender, mut answers) = begun(&[request(5, 0), request(5, 2), request(7, 1)]);
-        assert!(poll!(answers.next()).is_pending());
-        assert_eq!(member.asked(), 2, "the third has entries, and so has the one before it");
-        let first = member.0.lock().unwrap().remove(0);
-        member.answer(Ok(AppendResponse::Success));
-        assert!(poll!(answers.next()).is_pending(), "the first is not answered");
+    async fn entries_are_sent_during_a_commit_update_and_responses_stay_in_order() {
+        let (follower, _sender, mut responses) = start(&[request(5, 0), request(5, 2), request(7, 1)]);
+        assert!(poll!(responses.next()).is_pending());
+        assert_eq!(follower.pending(), 2, "the third has entries, and so has the one before it");
+        let first = follower.0.lock().remove(0);
+        follower.respond(Ok(AppendResponse::Success));
+        assert!(poll!(responses.next()).is_pending(), "the first request has no response yet");
         first.send(Ok(AppendResponse::Success)).unwrap();
-        assert_eq!(answers.next().await, Some(Ok(Ok(id(5)))));
-        assert_eq!(answers.next().await, Some(Ok(Ok(id(7)))));
-        assert!(poll!(answers.next()).is_pending());
-        assert_eq!(member.asked(), 1, "now the third");
+        assert_eq!(responses.next().await, Some(Ok(Ok(id(5)))));
+        assert_eq!(responses.next().await, Some(Ok(Ok(id(7)))));
+        assert!(poll!(responses.next()).is_pending());
+        assert_eq!(follower.pending(), 1, "the third request is sent");
     }
 
     #[tokio::test]
-    async fn entries_do_not_overtake_entries_nor_is_a_commit_sent_behind_them() {
+    async fn nothing_is_sent_while_entries_are_in_flight() {
         for second in [request(7, 1), request(7, 0)] {
-            let (member, _sender, mut answers) = begun(&[request(5, 2), second]);
-            assert!(poll!(answers.next()).is_pending());
-            assert_eq!(member.asked(), 1);
+            let (follower, _sender, mut responses) = start(&[request(5, 2), second]);
+            assert!(poll!(responses.next()).is_pending());
+            assert_eq!(follower.pending(), 1);
         }
     }
 
     #[tokio::test]
-    async fn an_answer_to_a_commit_does_not_pass_for_one_to_the_next_which_ends_at_the_same_entry() {
+    async fn a_response_is_dropped_if_the_next_request_ends_at_the_same_entry() {
         for entries in [0, 1] {
-            let (member, sender, mut answers) = begun(&[request(5, 0), request(5, 0)]);
-            assert!(poll!(answers.next()).is_pending());
-            assert_eq!(member.asked(), 1);
+            let (follower, sender, mut responses) = start(&[request(5, 0), request(5, 0)]);
+            assert!(poll!(responses.next()).is_pending());
+            assert_eq!(follower.pending(), 1);
             if entries > 0 {
                 sender.unbounded_send(request(5, entries)).unwrap();
-                assert!(poll!(answers.next()).is_pending());
+                assert!(poll!(responses.next()).is_pending());
             }
-            member.answer(Ok(AppendResponse::Success));
-            assert!(poll!(answers.next()).is_pending());
-            assert_eq!(member.asked(), 1, "the second, alone or with entries");
-            member.answer(Ok(AppendResponse::Success));
-            assert_eq!(answers.next().await, Some(Ok(Ok(id(5 + entries)))));
+            follower.respond(Ok(AppendResponse::Success));
+            assert!(poll!(responses.next()).is_pending());
+            assert_eq!(follower.pending(), 1, "the second request is sent, alone or with entries");
+            follower.respond(Ok(AppendResponse::Success));
+            assert_eq!(responses.next().await, Some(Ok(Ok(id(5 + entries)))));
         }
     }
 
     #[tokio::test]
-    async fn nothing_is_said_behind_what_is_not_as_it_should_be() {
-        for answer in [Ok(AppendResponse::Conflict), Ok(AppendResponse::PartialSuccess(id(4))), Err("lost")] {
-            let (member, _sender, mut answers) = begun(&[request(5, 0), request(5, 2)]);
-            assert!(poll!(answers.next()).is_pending());
-            member.answer(answer);
-            assert!(answers.next().await.is_some());
-            assert_eq!(answers.next().await, None);
+    async fn the_stream_ends_after_a_conflict_partial_success_or_error() {
+        for response in [Ok(AppendResponse::Conflict), Ok(AppendResponse::PartialSuccess(id(4))), Err("lost")]
+        {
+            let (follower, _sender, mut responses) = start(&[request(5, 0), request(5, 2)]);
+            assert!(poll!(responses.next()).is_pending());
+            follower.respond(response);
+            assert!(responses.next().await.is_some());
+            assert_eq!(responses.next().await, None);
         }
     }
 
     #[tokio::test]
-    async fn it_ends_with_the_last_answer() {
-        let (member, sender, mut answers) = begun(&[request(5, 0), request(5, 1)]);
+    async fn the_stream_ends_after_the_last_response() {
+        let (follower, sender, mut responses) = start(&[request(5, 0), request(5, 1)]);
         drop(sender);
-        assert!(poll!(answers.next()).is_pending());
-        member.answer(Ok(AppendResponse::Success));
-        member.answer(Ok(AppendResponse::Success));
-        assert_eq!(answers.next().await, Some(Ok(Ok(id(5)))));
-        assert_eq!(answers.next().await, Some(Ok(Ok(id(6)))));
-        assert_eq!(poll!(answers.next()), Poll::Ready(None));
+        assert!(poll!(responses.next()).is_pending());
+        follower.respond(Ok(AppendResponse::Success));
+        follower.respond(Ok(AppendResponse::Success));
+        assert_eq!(responses.next().await, Some(Ok(Ok(id(5)))));
+        assert_eq!(responses.next().await, Some(Ok(Ok(id(6)))));
+        assert_eq!(poll!(responses.next()), Poll::Ready(None));
     }
 }

@@ -20,7 +20,7 @@ use crate::backend::raft::types::{
 #[async_trait]
 pub trait RaftTransport: Send + Sync + fmt::Debug {
     /// Sends a request to `to` and returns the response.
-    async fn ask(&self, to: &Member, letter: RpcEnvelope, limit: Duration) -> Result<RpcResponse, Error>;
+    async fn ask(&self, to: &Member, envelope: RpcEnvelope, limit: Duration) -> Result<RpcResponse, Error>;
 }
 
 /// A request with its addressing information.
@@ -130,9 +130,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_kind_is_a_segment_of_a_path() {
-        for question in [RpcRequest::Head, RpcRequest::Propose(vec![])] {
-            assert!(question.kind().bytes().all(|b| b.is_ascii_lowercase() || b == b'-'));
+    fn request_kinds_are_valid_path_segments() {
+        for request in [RpcRequest::Head, RpcRequest::Propose(vec![])] {
+            assert!(request.kind().bytes().all(|b| b.is_ascii_lowercase() || b == b'-'));
         }
     }
 }

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
 use decree_wire::document::Document;
 use decree_wire::identity::Peer;
 use tokio::sync::watch;
@@ -19,8 +20,12 @@ use crate::config::Locations;
 use crate::config::watcher::State;
 use crate::log::failures::Operation;
 
-/// Initial and maximum backoff after a failed certificate request. Renewal starts long before expiry.
-const BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
+/// Backoff after a failed certificate request. Renewal starts long before expiry.
+const BACKOFF: ExponentialBuilder = ExponentialBuilder::new()
+    .with_min_delay(Duration::from_secs(1))
+    .with_max_delay(MAX_BACKOFF)
+    .without_max_times();
+const MAX_BACKOFF: Duration = Duration::from_secs(60);
 /// Interval between checks of the certificate's age.
 const AGE_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -32,38 +37,49 @@ pub(super) struct Certificates {
     folder: PathBuf,
     identity: watch::Sender<Option<Arc<Identity>>>,
     /// The inputs of the last identity that was parsed.
-    seen: Option<(Material, Scope)>,
+    parsed: Option<(Material, Scope)>,
     issued: Option<CachedCertificate>,
     /// The CA bundle last seen in the configuration.
-    named: Option<String>,
+    ca_bundle: Option<String>,
     /// When to request the next certificate.
     due: Instant,
-    pause: Duration,
+    /// Set while requests are failing.
+    backoff: Option<ExponentialBackoff>,
 }
 
 impl Certificates {
     pub(super) fn new(
         agent: Agent,
-        places: &Locations,
+        locations: &Locations,
         identity: watch::Sender<Option<Arc<Identity>>>,
     ) -> Self {
-        let (token, folder) = (places.token.clone(), places.identity.clone());
-        let (due, pause) = (Instant::now(), BACKOFF.0);
-        Self { agent, token, folder, identity, seen: None, issued: None, named: None, due, pause }
+        let (token, folder) = (locations.token.clone(), locations.identity.clone());
+        let due = Instant::now();
+        Self {
+            agent,
+            token,
+            folder,
+            identity,
+            parsed: None,
+            issued: None,
+            ca_bundle: None,
+            due,
+            backoff: None,
+        }
     }
 
     /// Publishes the newest usable identity until `stop` is canceled.
-    pub(super) async fn keep(mut self, stop: CancellationToken) {
+    pub(super) async fn run(mut self, stop: CancellationToken) {
         tokio::select! {
             biased;
             () = stop.cancelled() => return,
             () = self.resume() => {}
         }
-        let mut documents = self.agent.documents();
+        let mut configs = self.agent.documents();
         loop {
-            let State { current, credentials, .. } = documents.borrow_and_update().clone();
-            if let Some(document) = &current {
-                self.check_ca_bundle(document);
+            let State { current, credentials, .. } = configs.borrow_and_update().clone();
+            if let Some(config) = &current {
+                self.check_ca_bundle(config);
             }
             self.check_age(SystemTime::now());
             let issuer = credentials.issuer.as_ref().filter(|_| credentials.identity.is_none());
@@ -71,18 +87,18 @@ impl Certificates {
                 tokio::select! {
                     biased;
                     () = stop.cancelled() => return,
-                    () = self.ask(issuer) => {}
+                    () = self.request(issuer) => {}
                 }
             }
             let material =
                 credentials.identity.clone().or_else(|| Some(self.issued.as_ref()?.material.clone()));
-            if let Some((material, document)) = material.zip(current) {
-                self.take(material, scope(&document));
+            if let Some((material, config)) = material.zip(current) {
+                self.publish(material, scope(&config));
             }
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
-                changed = documents.changed() => if changed.is_err() { return stop.cancelled().await },
+                changed = configs.changed() => if changed.is_err() { return stop.cancelled().await },
                 () = sleep_until(self.due.min(Instant::now() + AGE_CHECK_INTERVAL)), if issuer.is_some() => {}
             }
         }
@@ -90,19 +106,19 @@ impl Certificates {
 
     /// Reuses the cached certificate if it is still valid, because the operator may be unavailable.
     async fn resume(&mut self) {
-        let Some(document) = self.agent.document() else { return };
-        let (pod, engine, now) = (self.agent.pod(), &document.engine, SystemTime::now());
+        let Some(config) = self.agent.document() else { return };
+        let (pod, engine, now) = (self.agent.pod(), &config.engine, SystemTime::now());
         let own = Peer {
-            cluster: document.cluster.clone(),
+            cluster: config.cluster.clone(),
             namespace: engine.namespace.clone(),
             engine: engine.name.clone(),
             pod: pod.name.clone(),
             uid: pod.uid.clone(),
         };
         match certificate_cache::load(&self.folder, &own, now).await {
-            Ok(Some(kept)) => {
-                self.due = Instant::now() + kept.due(now);
-                self.issued = Some(kept);
+            Ok(Some(cached)) => {
+                self.due = Instant::now() + cached.due(now);
+                self.issued = Some(cached);
             }
             Ok(None) => {}
             Err(error) => tracing::warn!(%error, "cannot reuse the cached certificate; requesting a new one"),
@@ -113,18 +129,18 @@ impl Certificates {
     /// operator and peers with the new bundle would reject it.
     ///
     /// Acts once per bundle, because the configuration may be older than the certificate.
-    fn check_ca_bundle(&mut self, document: &Document) {
-        let named = document.group.as_ref().and_then(|group| group.authorities.as_ref());
-        if named == self.named.as_ref() {
+    fn check_ca_bundle(&mut self, config: &Document) {
+        let ca_bundle = config.group.as_ref().and_then(|group| group.authorities.as_ref());
+        if ca_bundle == self.ca_bundle.as_ref() {
             return;
         }
-        self.named = named.cloned();
-        let (Some(named), Some(issued)) = (named, &self.issued) else { return };
-        let material = Material { authorities: named.clone(), ..issued.material.clone() };
-        let read = Identity::read(&material, scope(document), &self.agent.pod().name);
+        self.ca_bundle = ca_bundle.cloned();
+        let (Some(ca_bundle), Some(issued)) = (ca_bundle, &self.issued) else { return };
+        let material = Material { authorities: ca_bundle.clone(), ..issued.material.clone() };
+        let read = Identity::read(&material, scope(config), &self.agent.pod().name);
         if read.map_or(true, |identity| identity.vouched(SystemTime::now()).is_err()) {
             tracing::warn!("the peer CA bundle changed; requesting a new certificate");
-            (self.due, self.pause) = (Instant::now(), BACKOFF.0);
+            (self.due, self.backoff) = (Instant::now(), None);
         }
     }
 
@@ -132,16 +148,16 @@ impl Certificates {
     /// stops during suspend and ignores clock steps.
     fn check_age(&mut self, now: SystemTime) {
         // After a failed request, the backoff decides when to retry.
-        if let Some(issued) = self.issued.as_ref().filter(|_| self.pause == BACKOFF.0) {
+        if let Some(issued) = self.issued.as_ref().filter(|_| self.backoff.is_none()) {
             self.due = self.due.min(Instant::now() + issued.due(now));
         }
     }
 
-    async fn ask(&mut self, issuer: &Issuer) {
+    async fn request(&mut self, issuer: &Issuer) {
         match issue(issuer, &self.token).await {
             Ok((material, after)) => {
                 let issued = CachedCertificate::new(material, after, SystemTime::now());
-                (self.pause, self.due) = (BACKOFF.0, Instant::now() + after);
+                (self.backoff, self.due) = (None, Instant::now() + after);
                 if let Err(error) = certificate_cache::store(&self.folder, &issued).await {
                     tracing::warn!(%error, "cannot cache the certificate; a restart will need a new one");
                 }
@@ -149,15 +165,15 @@ impl Certificates {
             }
             Err(error) => {
                 self.agent.refusals().note(Operation::Identity, Some(error.to_string()));
-                self.due = Instant::now() + self.pause;
-                self.pause = (self.pause * 2).min(BACKOFF.1);
+                let backoff = self.backoff.get_or_insert_with(|| BACKOFF.build());
+                self.due = Instant::now() + backoff.next().unwrap_or(MAX_BACKOFF);
             }
         }
     }
 
-    fn take(&mut self, material: Material, scope: Scope) {
+    fn publish(&mut self, material: Material, scope: Scope) {
         let source = (material, scope);
-        if self.seen.as_ref() == Some(&source) {
+        if self.parsed.as_ref() == Some(&source) {
             return;
         }
         let read = Identity::read(&source.0, source.1.clone(), &self.agent.pod().name);
@@ -166,16 +182,16 @@ impl Certificates {
             tracing::info!(own = %read.own(), "loaded a new peer certificate");
             self.identity.send_replace(Some(Arc::new(read)));
         }
-        self.seen = Some(source);
+        self.parsed = Some(source);
     }
 }
 
-fn scope(document: &Document) -> Scope {
-    let gone = document.group.iter().flat_map(|group| group.gone.iter().cloned());
+fn scope(config: &Document) -> Scope {
+    let gone = config.group.iter().flat_map(|group| group.gone.iter().cloned());
     Scope {
-        cluster: document.cluster.clone(),
-        namespace: document.engine.namespace.clone(),
-        engine: document.engine.name.clone(),
+        cluster: config.cluster.clone(),
+        namespace: config.engine.namespace.clone(),
+        engine: config.engine.name.clone(),
         gone: gone.collect(),
     }
 }
@@ -192,10 +208,10 @@ mod tests {
     const HOUR: Duration = Duration::from_secs(3600);
 
     /// An agent configured with only an issuer.
-    fn agent(documents: &watch::Sender<State>) -> Agent {
+    fn agent(configs: &watch::Sender<State>) -> Agent {
         let issuer = Some(Issuer { address: "localhost:1".into(), authorities: String::new() });
         let credentials = Arc::new(Credentials { issuer, ..Credentials::default() });
-        documents.send_replace(State { credentials, ..State::default() });
+        configs.send_replace(State { credentials, ..State::default() });
         let pod = Pod {
             name: "a-0".into(),
             uid: "u".into(),
@@ -211,13 +227,13 @@ mod tests {
             linger_seconds: 0,
             ip: "127.0.0.1".into(),
         };
-        Agent::new(pod, documents.subscribe(), Metrics::default())
+        Agent::new(pod, configs.subscribe(), Metrics::default())
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_machine_that_has_slept_asks_for_another_one_when_the_clock_on_the_wall_says_so() {
-        let (documents, nowhere) = (watch::Sender::default(), PathBuf::from("/nowhere"));
-        let (agent, stop) = (agent(&documents), CancellationToken::new());
+    async fn renewal_follows_the_wall_clock_after_a_suspend() {
+        let (configs, nowhere) = (watch::Sender::default(), PathBuf::from("/nowhere"));
+        let (agent, stop) = (agent(&configs), CancellationToken::new());
         let [authorities, certificate, key] = [const { String::new() }; 3];
         let material = Material { authorities, certificate, key };
         // Renewal was due after eight hours, and the machine was suspended for nine.
@@ -226,17 +242,17 @@ mod tests {
             token: nowhere.clone(),
             folder: nowhere,
             identity: watch::Sender::default(),
-            seen: None,
+            parsed: None,
             issued: Some(CachedCertificate::new(material, 8 * HOUR, SystemTime::now() - 9 * HOUR)),
-            named: None,
+            ca_bundle: None,
             due: Instant::now() + 8 * HOUR,
-            pause: BACKOFF.0,
+            backoff: None,
         };
-        let keeping = tokio::spawn(certificates.keep(stop.clone()));
+        let running = tokio::spawn(certificates.run(stop.clone()));
         tokio::time::sleep(2 * AGE_CHECK_INTERVAL).await;
         let troubles = agent.refusals().troubles();
         assert!(troubles.iter().any(|trouble| trouble.message.contains("token at /nowhere")), "{troubles:?}");
         stop.cancel();
-        keeping.await.unwrap();
+        running.await.unwrap();
     }
 }

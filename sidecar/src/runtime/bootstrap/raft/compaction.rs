@@ -22,12 +22,12 @@ pub(super) async fn run(
         replica: agent.progress().and_then(|progress| progress.position).unwrap_or_default(),
         publishes: agent
             .document()
-            .is_some_and(|document| document.group.iter().any(|group| group.publish.is_some())),
+            .is_some_and(|config| config.group.iter().any(|group| group.publish.is_some())),
     };
     let archive = async {
         // Only the operator can start a group from the archive, so a static group has none.
-        let Some(genesis) = agent.seat().and_then(|member| member.genesis()?.decided()) else { return };
-        let cluster = agent.document().map(|document| document.cluster.clone()).unwrap_or_default();
+        let Some(genesis) = agent.seat().and_then(|member| member.genesis()?.to_wire()) else { return };
+        let cluster = agent.document().map(|config| config.cluster.clone()).unwrap_or_default();
         let may_seal = || agent.engine().is_some_and(|engine| engine.replica.supports_snapshots());
         Archiver { log, snapshots, genesis, cluster, heartbeats, stopping }.run(may_seal).await;
     };

@@ -15,19 +15,19 @@ use crate::runtime::bootstrap::backend::Error;
 ///
 /// # Errors
 /// With static membership, if this agent is not listed or its disk belongs to another group.
-pub(super) async fn wait_for_group(agent: &Agent, seat: &LocalMember) -> Result<Option<Group>, Error> {
-    let (mut documents, mut decided) = (agent.documents(), seat.decided());
+pub(super) async fn wait_for_group(agent: &Agent, member: &LocalMember) -> Result<Option<Group>, Error> {
+    let (mut configs, mut assigned) = (agent.documents(), member.assigned());
     loop {
-        let document = documents.borrow_and_update().current.clone();
-        let _ = decided.borrow_and_update();
-        if let Some(group) = document.and_then(|document| document.group.clone()) {
+        let config = configs.borrow_and_update().current.clone();
+        let _ = assigned.borrow_and_update();
+        if let Some(group) = config.and_then(|config| config.group.clone()) {
             if let Some(fixed) = &group.fixed {
-                join_fixed(seat, fixed).await?;
+                join_fixed(member, fixed).await?;
                 return Ok(Some(group));
             }
-            let waits = wait_reason(&group, seat.genesis());
-            seat.wait(waits.clone());
-            match waits {
+            let trouble = wait_reason(&group, member.genesis());
+            member.set_wait_reason(trouble.clone());
+            match trouble {
                 None => return Ok(Some(group)),
                 Some(Trouble { reason, message }) => {
                     tracing::warn!(reason, message, "waiting to open the Raft log")
@@ -35,18 +35,18 @@ pub(super) async fn wait_for_group(agent: &Agent, seat: &LocalMember) -> Result<
             }
         }
         tokio::select! {
-            changed = documents.changed() => if changed.is_err() { return Ok(None) },
-            changed = decided.changed() => if changed.is_err() { return Ok(None) },
+            changed = configs.changed() => if changed.is_err() { return Ok(None) },
+            changed = assigned.changed() => if changed.is_err() { return Ok(None) },
         }
     }
 }
 
-async fn join_fixed(seat: &LocalMember, fixed: &Fixed) -> Result<(), Error> {
-    if !fixed.members.iter().any(|member| member.pod == seat.pod()) {
-        return Err(Error::Stranger(seat.pod().to_owned()));
+async fn join_fixed(member: &LocalMember, fixed: &Fixed) -> Result<(), Error> {
+    if !fixed.members.iter().any(|listed| listed.pod == member.pod()) {
+        return Err(Error::Stranger(member.pod().to_owned()));
     }
     let genesis = Genesis { durability: fixed.durability, ..Genesis::fixed(fixed.incarnation.clone()) };
-    Ok(seat.decide(genesis).await?)
+    Ok(member.assign(genesis).await?)
 }
 
 /// Why this disk cannot serve as a member of `group` yet, if there is a reason.
@@ -62,20 +62,20 @@ fn wait_reason(group: &Group, own: Option<&Genesis>) -> Option<Trouble> {
             ),
         ),
         // The disk is already in the next epoch, and the configuration lags behind.
-        (Some(own), Some(named))
-            if own.decided().is_some_and(|own| own.descends_from(&named.incarnation)) =>
+        (Some(own), Some(configured))
+            if own.to_wire().is_some_and(|own| own.descends_from(&configured.incarnation)) =>
         {
             None
         }
-        (Some(own), Some(named)) if named.descends_from(&own.incarnation) => trouble(
+        (Some(own), Some(configured)) if configured.descends_from(&own.incarnation) => trouble(
             "WaitingForRecovery",
             format!(
                 "Group {name} lost its quorum and continues as a new incarnation. This agent is waiting for \
                  the operator to reset it so that it can rejoin."
             ),
         ),
-        (Some(own), Some(named)) if own.decided().as_ref() != Some(named) => {
-            let group::Genesis { incarnation, .. } = named;
+        (Some(own), Some(configured)) if own.to_wire().as_ref() != Some(configured) => {
+            let group::Genesis { incarnation, .. } = configured;
             trouble(
                 "OtherHistory",
                 format!(
@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_disk_decides_and_a_document_that_says_otherwise_is_a_trouble() {
+    fn a_member_waits_while_its_disk_is_unassigned_or_contradicts_the_configuration() {
         let genesis = |name: &str| group::Genesis {
             incarnation: Incarnation(name.into()),
             base: Position(7),
@@ -118,9 +118,9 @@ mod tests {
             publish: None,
             fixed: None,
         };
-        let reason = |named: Option<&str>, own: Option<&str>| {
+        let reason = |configured: Option<&str>, own: Option<&str>| {
             let own = own.map(|own| Genesis::from(genesis(own)));
-            wait_reason(&group(named.map(genesis)), own.as_ref()).map(|trouble| trouble.reason)
+            wait_reason(&group(configured.map(genesis)), own.as_ref()).map(|trouble| trouble.reason)
         };
         assert_eq!(reason(None, None).as_deref(), Some("WaitingForGroup"));
         assert_eq!(reason(Some("a"), None).as_deref(), Some("WaitingForGroup"), "not yet asked to join");

@@ -26,101 +26,102 @@ pub(super) struct Topics {
     proposals: Option<Topic>,
     pub(super) decisions: Option<(Topic, Guarantee)>,
     /// The transactional ids that earlier epochs published with.
-    before: Vec<String>,
+    earlier_ids: Vec<String>,
 }
 
 /// Ingests and publishes whenever this member is the leader. Runs until dropped.
 pub(super) async fn run_mirror(agent: &Agent, log: &RaftLog, genesis: &Genesis) {
-    let mut documents = agent.documents();
+    let mut configs = agent.documents();
     loop {
-        let now = configured_topics(agent, &documents.borrow_and_update().clone(), genesis);
-        let others = async {
-            while documents.changed().await.is_ok() {
-                if configured_topics(agent, &documents.borrow_and_update().clone(), genesis) != now {
+        let current = configured_topics(agent, &configs.borrow_and_update().clone(), genesis);
+        let changed = async {
+            while configs.changed().await.is_ok() {
+                if configured_topics(agent, &configs.borrow_and_update().clone(), genesis) != current {
                     return;
                 }
             }
             std::future::pending().await
         };
         tokio::select! {
-            () = others => {}
-            () = ingest_and_publish((agent.refusals(), &agent.metrics().raft().lost), log, genesis, now.clone()) => {}
+            () = changed => {}
+            () = ingest_and_publish((agent.refusals(), &agent.metrics().raft().lost), log, genesis, current.clone()) => {}
         }
     }
 }
 
 /// Runs until dropped. Records broker rejections and counts lost proposals.
 async fn ingest_and_publish(
-    (refusals, lost): (&BlockedOperations, &Counter),
+    (blocked, lost): (&BlockedOperations, &Counter),
     log: &RaftLog,
     genesis: &Genesis,
     wanted: Topics,
 ) {
-    let Topics { proposals, decisions, before } = wanted;
+    let Topics { proposals, decisions, earlier_ids } = wanted;
     // Clear errors from the previous configuration. They no longer apply, and the tasks that would clear them
     // have stopped.
-    for way in [Operation::Ingest, Operation::Publish] {
-        refusals.note(way, None);
+    for operation in [Operation::Ingest, Operation::Publish] {
+        blocked.note(operation, None);
     }
-    let feeding: BoxFuture<'_, ()> = Box::pin(async {
+    let ingesting: BoxFuture<'_, ()> = Box::pin(async {
         match proposals {
             Some(topic) => {
-                let feed = KafkaProposalSource::new(topic, lost.clone());
-                ingest::run(log.clone(), Arc::new(feed), refusals.clone()).await;
+                let source = KafkaProposalSource::new(topic, lost.clone());
+                ingest::run(log.clone(), Arc::new(source), blocked.clone()).await;
             }
             None => std::future::pending().await,
         }
     });
-    let mirroring: BoxFuture<'_, ()> = Box::pin(async {
+    let publishing: BoxFuture<'_, ()> = Box::pin(async {
         match decisions {
             Some((topic, guarantee)) => {
-                let decisions = KafkaDecisions::new(topic, guarantee, genesis.clone()).after(before);
-                publish::run(log.clone(), Arc::new(decisions), refusals.clone()).await;
+                let decisions =
+                    KafkaDecisions::new(topic, guarantee, genesis.clone()).with_earlier_ids(earlier_ids);
+                publish::run(log.clone(), Arc::new(decisions), blocked.clone()).await;
             }
             None => std::future::pending().await,
         }
     });
-    tokio::join!(feeding, mirroring);
+    tokio::join!(ingesting, publishing);
 }
 
 /// This agent's connection settings for the configured brokers.
 pub(super) fn connection(agent: &Agent, state: &State) -> Option<Connection> {
-    let document = state.current.as_ref()?;
-    let engine = &document.engine;
+    let config = state.current.as_ref()?;
+    let engine = &config.engine;
     let name = format!("decree.{}.{}.{}", engine.namespace, engine.name, agent.pod().name);
-    Some(state.credentials.connection(document.kafka.as_ref()?, name))
+    Some(state.credentials.connection(config.kafka.as_ref()?, name))
 }
 
 /// Resolves the configured topics for the group's current epoch.
 pub(super) fn configured_topics(agent: &Agent, state: &State, genesis: &Genesis) -> Topics {
-    let Some(document) = &state.current else { return Topics::default() };
-    let (Some(connection), Some(group)) = (connection(agent, state), &document.group) else {
+    let Some(config) = &state.current else { return Topics::default() };
+    let (Some(connection), Some(group)) = (connection(agent, state), &config.group) else {
         return Topics::default();
     };
-    let engine = &document.engine;
+    let engine = &config.engine;
     let topic = |name: &String, id: &Option<String>| Topic {
         connection: connection.clone(),
         name: name.clone(),
         id: id.clone(),
     };
-    let id = |life: &Incarnation| transactional_id(engine, life);
+    let id = |incarnation: &Incarnation| transactional_id(engine, incarnation);
     let guarantee = |guarantee: &group::Guarantee| match guarantee {
         group::Guarantee::ExactlyOnce => Guarantee::ExactlyOnce(id(&genesis.incarnation)),
         group::Guarantee::AtLeastOnce => Guarantee::AtLeastOnce,
     };
     let proposals = group.ingest.as_ref().map(|Ingest { topic: name, topic_id }| topic(name, topic_id));
     let decisions = group.publish.as_ref().map(|publish| {
-        let Publish { topic: name, topic_id, guarantee: of } = publish;
-        (topic(name, topic_id), guarantee(of))
+        let Publish { topic: name, topic_id, guarantee: configured } = publish;
+        (topic(name, topic_id), guarantee(configured))
     });
-    let before = match &decisions {
+    let earlier_ids = match &decisions {
         Some((_, Guarantee::ExactlyOnce(_))) => {
-            genesis.ancestors.iter().map(|life| id(&life.incarnation)).collect()
+            genesis.ancestors.iter().map(|incarnation| id(&incarnation.incarnation)).collect()
         }
         // The agent may have no ACL for any transactional id.
         Some((_, Guarantee::AtLeastOnce)) | None => Vec::new(),
     };
-    Topics { proposals, decisions, before }
+    Topics { proposals, decisions, earlier_ids }
 }
 
 #[cfg(test)]
@@ -140,7 +141,7 @@ mod tests {
     use crate::telemetry::metrics::Metrics;
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn what_stalled_other_topics_is_forgotten_with_them() {
+    async fn changing_topics_clears_ingest_and_publish_errors() {
         let folder = tempfile::tempdir().unwrap();
         let disk = Disk::open(folder.path().to_owned(), MemberMetrics::default()).await.unwrap();
         let genesis = Genesis::fixed(Incarnation("i".into()));
@@ -151,15 +152,15 @@ mod tests {
         let settings = Settings { election_timeout, heartbeat_interval };
         let log = RaftLog::open(&disk, settings, Arc::new(PeerTransport::new(peers))).await.unwrap();
 
-        let refusals = BlockedOperations::default();
-        refusals.note(Operation::Connect, Some("refused".into()));
-        refusals.note(Operation::Ingest, Some("topic p is not there".into()));
-        refusals.note(Operation::Publish, Some("topic d is not there".into()));
+        let blocked = BlockedOperations::default();
+        blocked.note(Operation::Connect, Some("refused".into()));
+        blocked.note(Operation::Ingest, Some("topic p is not there".into()));
+        blocked.note(Operation::Publish, Some("topic d is not there".into()));
         let lost = Counter::default();
-        let working = ingest_and_publish((&refusals, &lost), &log, &genesis, Topics::default());
-        assert!(timeout(Duration::from_millis(10), working).await.is_err(), "runs until dropped");
-        let left: Vec<_> = refusals.troubles().into_iter().map(|trouble| trouble.message).collect();
-        assert_eq!(left, ["refused"]);
+        let running = ingest_and_publish((&blocked, &lost), &log, &genesis, Topics::default());
+        assert!(timeout(Duration::from_millis(10), running).await.is_err(), "runs until dropped");
+        let remaining: Vec<_> = blocked.troubles().into_iter().map(|trouble| trouble.message).collect();
+        assert_eq!(remaining, ["refused"]);
         log.close().await;
     }
 }

@@ -30,34 +30,34 @@ use crate::snapshot::manifest::Lineage;
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// Serves the latest request, canceling any earlier one. Runs until dropped.
-pub(super) async fn serve_requests(agent: &Agent, seat: &LocalMember) {
-    let mut wishes = seat.salvage().wishes();
+pub(super) async fn serve_requests(agent: &Agent, member: &LocalMember) {
+    let mut requests = member.restore_requests().subscribe();
     loop {
-        let wish = wishes.borrow_and_update().clone();
+        let request = requests.borrow_and_update().clone();
         tokio::select! {
             biased;
-            changed = wishes.changed() => if changed.is_err() { return },
-            () = serve_request(agent, seat, wish) => {}
+            changed = requests.changed() => if changed.is_err() { return },
+            () = serve_request(agent, member, request) => {}
         }
     }
 }
 
 /// Serves one request, then stays pending until the next request cancels it.
-async fn serve_request(agent: &Agent, seat: &LocalMember, wish: Option<RestoreRequest>) {
-    match wish {
+async fn serve_request(agent: &Agent, member: &LocalMember, request: Option<RestoreRequest>) {
+    match request {
         None => {}
         Some(RestoreRequest::Find(topic)) => {
             let outcome = find(agent, &topic).await;
-            seat.salvage().found(topic, outcome);
+            member.restore_requests().finish_find(topic, outcome);
         }
         Some(RestoreRequest::Survey(genesis)) => {
             let outcome = survey(agent, &genesis).await;
-            seat.salvage().surveyed(genesis, outcome);
+            member.restore_requests().finish_survey(genesis, outcome);
         }
-        Some(RestoreRequest::Restore(genesis, member)) => {
-            while let Err(message) = restore(agent, seat, &genesis, &member).await {
+        Some(RestoreRequest::Restore(genesis, founder)) => {
+            while let Err(message) = restore(agent, member, &genesis, &founder).await {
                 tracing::warn!(message, "cannot restore the group's log; retrying");
-                seat.wait(Some(Trouble { reason: "Restoring".into(), message }));
+                member.set_wait_reason(Some(Trouble { reason: "Restoring".into(), message }));
                 sleep(RETRY_DELAY).await;
             }
         }
@@ -68,11 +68,11 @@ async fn serve_request(agent: &Agent, seat: &LocalMember, wish: Option<RestoreRe
 /// Inspects the topic named in the request, which the configuration may not list yet.
 async fn find(agent: &Agent, topic: &str) -> Result<Found, String> {
     let state = agent.documents().borrow().clone();
-    let document = state.current.clone().ok_or("this agent has no sidecar configuration yet")?;
+    let config = state.current.clone().ok_or("this agent has no sidecar configuration yet")?;
     let connection = mirror::connection(agent, &state);
     let connection = connection.ok_or("this agent's configuration has no Kafka cluster yet")?;
     let topic = Topic { connection, name: topic.to_owned(), id: None };
-    epochs::find(&topic, &document.engine, &document.cluster).await.map_err(|error| error.to_string())
+    epochs::find(&topic, &config.engine, &config.cluster).await.map_err(|error| error.to_string())
 }
 
 async fn survey(agent: &Agent, genesis: &Genesis) -> Result<Surveyed, String> {
@@ -97,24 +97,28 @@ fn decisions_topic(agent: &Agent, genesis: &Genesis) -> Result<KafkaDecisions, S
 /// Restores the entries of earlier epochs and starts the next epoch with them.
 async fn restore(
     agent: &Agent,
-    seat: &LocalMember,
+    member: &LocalMember,
     genesis: &Genesis,
-    member: &Member,
+    founder: &Member,
 ) -> Result<(), String> {
-    let (disk, snapshots) = (seat.disk(), &agent.features().snapshots);
-    let archived =
-        Box::pin(archive::restore::restore(snapshots, (disk.aside(), disk.id()), genesis, member.clone()))
-            .await;
+    let (disk, snapshots) = (member.disk(), &agent.features().snapshots);
+    let archived = Box::pin(archive::restore::restore(
+        snapshots,
+        (disk.staging_dir(), disk.id()),
+        genesis,
+        founder.clone(),
+    ))
+    .await;
     match (archived, decisions_topic(agent, genesis)) {
         (Ok(true), _) => {}
-        (_, Ok(topic)) => restore_from_topic(agent, seat, &topic, genesis, member).await?,
+        (_, Ok(topic)) => restore_from_topic(agent, member, &topic, genesis, founder).await?,
         (Err(error), Err(_)) => return Err(format!("Cannot restore the group's log from S3: {error}.")),
         (Ok(false), Err(_)) if snapshots.s3().is_some() => {
             return Err("The log in S3 lacks entries that the new incarnation starts with.".into());
         }
         (Ok(false), Err(why)) => return Err(why),
     }
-    seat.restored().await.map_err(|error| error.to_string())
+    member.finish_restore().await.map_err(|error| error.to_string())
 }
 
 /// The position before which the snapshots in S3 replace the log that `genesis` inherits.
@@ -127,20 +131,27 @@ async fn covered_by_snapshots(snapshots: &Snapshots, genesis: &Genesis) -> Optio
 
 async fn restore_from_topic(
     agent: &Agent,
-    seat: &LocalMember,
+    member: &LocalMember,
     topic: &KafkaDecisions,
     genesis: &Genesis,
-    member: &Member,
+    founder: &Member,
 ) -> Result<(), String> {
     let start =
         Box::pin(covered_by_snapshots(&agent.features().snapshots, genesis)).await.unwrap_or_default();
-    let far = |at: Option<Position>, last: Position| {
+    let report_progress = |at: Option<Position>, last: Position| {
         let at = at.map_or_else(|| "nothing read yet".to_owned(), |at| format!("at position {at}"));
         let message = format!("Restoring the group's log from Kafka up to position {last}: {at}.");
-        seat.wait(Some(Trouble { reason: "Restoring".into(), message }));
+        member.set_wait_reason(Some(Trouble { reason: "Restoring".into(), message }));
     };
-    let disk = seat.disk();
-    let fetched =
-        restore::restore_from(start, topic, (disk.aside(), disk.id()), genesis, member.clone(), far).await;
+    let disk = member.disk();
+    let fetched = restore::restore_from(
+        start,
+        topic,
+        (disk.staging_dir(), disk.id()),
+        genesis,
+        founder.clone(),
+        report_progress,
+    )
+    .await;
     fetched.map_err(|error| error.to_string())
 }

@@ -32,20 +32,20 @@ pub struct KafkaDecisions {
     guarantee: Guarantee,
     genesis: Genesis,
     /// The transactional IDs of earlier incarnations.
-    before: Vec<String>,
+    earlier_ids: Vec<String>,
 }
 
 impl KafkaDecisions {
     /// Creates a handle for the incarnation that `genesis` describes.
     #[must_use]
     pub fn new(topic: Topic, guarantee: Guarantee, genesis: Genesis) -> Self {
-        Self { topic, guarantee, genesis, before: Vec::new() }
+        Self { topic, guarantee, genesis, earlier_ids: Vec::new() }
     }
 
     /// Sets the transactional IDs to fence before this incarnation first writes to the topic.
     #[must_use]
-    pub fn after(self, before: Vec<String>) -> Self {
-        Self { before, ..self }
+    pub fn with_earlier_ids(self, earlier_ids: Vec<String>) -> Self {
+        Self { earlier_ids, ..self }
     }
 
     /// Ends this incarnation on the topic and reports how much of its log is there. Idempotent.
@@ -58,22 +58,23 @@ impl KafkaDecisions {
     pub async fn survey(&self) -> Result<Surveyed, Error> {
         let Topic { connection, name, .. } = &self.topic;
         let admin = Admin::open(connection, REQUEST_TIMEOUT).map_err(from_kafka_error)?;
-        self.topic.found(&admin).await?;
-        let held = admin.watermarks(name).await.map_err(from_kafka_error)?;
-        if held.low > 0 {
+        self.topic.verified_id(&admin).await?;
+        let watermarks = admin.watermarks(name).await.map_err(from_kafka_error)?;
+        if watermarks.low > 0 {
             return Ok(Surveyed { last: None, whole: false });
         }
         let mirror =
             Mirror::open(connection, name, &self.guarantee, TRANSACTION_TIMEOUT).map_err(from_kafka_error)?;
         mirror.take_over().await.map_err(from_kafka_error)?;
-        let (found, read) = self.tail(&admin).await?;
-        if let Some(why) = found.stranger(&self.genesis) {
-            return Err(self.refused(&why));
+        let (tail, end) = self.tail(&admin).await?;
+        if let Some(why) = tail.foreign_writer(&self.genesis) {
+            return Err(self.inconsistent(&why));
         }
         // A started group has always published something, so this cannot be the topic that it wrote to.
-        let Some(last) = found.last else { return Ok(Surveyed { last: None, whole: false }) };
+        let Some(last) = tail.last else { return Ok(Surveyed { last: None, whole: false }) };
         // Write the marker even if it exists. A successful write proves that the earlier read was complete.
-        let mut writer = KafkaWriter { of: self.clone(), mirror, last: None, next: read, proven: false };
+        let mut writer =
+            KafkaWriter { decisions: self.clone(), mirror, last: None, next: end, verified: false };
         writer.commit(&[record::end(&self.genesis.incarnation, &self.genesis, last, now())]).await?;
         tracing::warn!(
             topic = name,
@@ -92,33 +93,33 @@ impl KafkaDecisions {
     pub async fn entries(&self) -> Result<Entries, Error> {
         let Topic { connection, name, .. } = &self.topic;
         let admin = Admin::open(connection, REQUEST_TIMEOUT).map_err(from_kafka_error)?;
-        self.topic.found(&admin).await?;
+        self.topic.verified_id(&admin).await?;
         let end = admin.watermarks(name).await.map_err(from_kafka_error)?.high;
-        let back = RangeReader::open(&self.topic, 0, end)?;
-        Ok(Entries { genesis: self.genesis.clone(), back, last: None })
+        let range_reader = RangeReader::open(&self.topic, 0, end)?;
+        Ok(Entries { genesis: self.genesis.clone(), range_reader, last: None })
     }
 
     /// Reads from `from` at least up to `to`. Returns a summary of the records and the next offset.
     async fn find(&self, from: i64, to: i64) -> Result<(Tail, i64), Error> {
-        let (mut back, mut found) = (RangeReader::open(&self.topic, from, to)?, Tail::default());
-        while let Some(records) = back.next().await? {
-            records.iter().for_each(|record| found.take(&self.genesis, record));
+        let (mut range_reader, mut tail) = (RangeReader::open(&self.topic, from, to)?, Tail::default());
+        while let Some(records) = range_reader.next().await? {
+            records.iter().for_each(|record| tail.observe(&self.genesis, record));
         }
-        Ok((found, back.position()))
+        Ok((tail, range_reader.position()))
     }
 
     /// Summarizes the end of the topic, reading further back as needed. Also returns the offset after the
     /// last record read.
     async fn tail(&self, admin: &Admin) -> Result<(Tail, i64), Error> {
-        let held = admin.watermarks(&self.topic.name).await.map_err(from_kafka_error)?;
-        let mut tail = INITIAL_LOOKBACK;
+        let watermarks = admin.watermarks(&self.topic.name).await.map_err(from_kafka_error)?;
+        let mut lookback = INITIAL_LOOKBACK;
         loop {
-            let from = held.low.max(held.high - tail);
-            let (found, end) = self.find(from, held.high).await?;
-            if found.is_enough(&self.genesis) || from == held.low {
-                return Ok((found, end));
+            let from = watermarks.low.max(watermarks.high - lookback);
+            let (tail, end) = self.find(from, watermarks.high).await?;
+            if tail.is_enough(&self.genesis) || from == watermarks.low {
+                return Ok((tail, end));
             }
-            tail *= 16;
+            lookback *= 16;
         }
     }
 
@@ -126,7 +127,7 @@ impl KafkaDecisions {
     /// still write.
     async fn fence(&self) -> Result<(), Error> {
         let Topic { connection, name, .. } = &self.topic;
-        for id in &self.before {
+        for id in &self.earlier_ids {
             let guarantee = Guarantee::ExactlyOnce(id.clone());
             let former =
                 Mirror::open(connection, name, &guarantee, TRANSACTION_TIMEOUT).map_err(from_kafka_error)?;
@@ -135,14 +136,14 @@ impl KafkaDecisions {
         Ok(())
     }
 
-    fn refused(&self, why: &str) -> Error {
+    fn inconsistent(&self, why: &str) -> Error {
         Error::Odd(format!("topic {}: {why}", self.topic.name))
     }
 
     /// Returns end markers for all earlier incarnations, which state that this one continues after `last`.
-    fn ends(&self, last: EntryLocation) -> impl Iterator<Item = NewRecord> {
+    fn end_markers(&self, last: EntryLocation) -> impl Iterator<Item = NewRecord> {
         let ancestors = self.genesis.ancestors.iter();
-        ancestors.map(move |of| record::end(&of.incarnation, &self.genesis, last, now()))
+        ancestors.map(move |ancestor| record::end(&ancestor.incarnation, &self.genesis, last, now()))
     }
 }
 
@@ -156,7 +157,7 @@ fn now() -> i64 {
 pub struct Entries {
     genesis: Genesis,
     /// Reads up to the end offset at the time of opening.
-    back: RangeReader,
+    range_reader: RangeReader,
     last: Option<Position>,
 }
 
@@ -167,10 +168,10 @@ impl Entries {
     /// # Errors
     /// Fails if the topic cannot be read or contains a malformed entry.
     pub async fn next(&mut self) -> Result<Option<Vec<CommittedEntry>>, Error> {
-        self.back.next().await?.map(|records| self.take(records)).transpose()
+        self.range_reader.next().await?.map(|records| self.decode(records)).transpose()
     }
 
-    fn take(&mut self, records: Vec<Record>) -> Result<Vec<CommittedEntry>, Error> {
+    fn decode(&mut self, records: Vec<Record>) -> Result<Vec<CommittedEntry>, Error> {
         let mut entries = Vec::with_capacity(records.len());
         for record in records {
             let Some(entry) = record::entry(&self.genesis, record).map_err(Error::Odd)? else { continue };
@@ -188,25 +189,25 @@ impl Decisions for KafkaDecisions {
     async fn take_over(&self) -> Result<Box<dyn Writer>, Error> {
         let Topic { connection, name, .. } = &self.topic;
         let admin = Admin::open(connection, REQUEST_TIMEOUT).map_err(from_kafka_error)?;
-        self.topic.found(&admin).await?;
+        self.topic.verified_id(&admin).await?;
         let mirror =
             Mirror::open(connection, name, &self.guarantee, TRANSACTION_TIMEOUT).map_err(from_kafka_error)?;
         mirror.take_over().await.map_err(from_kafka_error)?;
-        let (mut found, mut end) = self.tail(&admin).await?;
-        if !found.begun && !self.before.is_empty() {
+        let (mut tail, mut end) = self.tail(&admin).await?;
+        if !tail.has_written && !self.earlier_ids.is_empty() {
             self.fence().await?;
-            (found, end) = self.tail(&admin).await?;
+            (tail, end) = self.tail(&admin).await?;
         }
-        if let Some(why) = found.refuses(&self.genesis) {
-            return Err(self.refused(&why));
+        if let Some(why) = tail.write_error(&self.genesis) {
+            return Err(self.inconsistent(&why));
         }
-        let last = found.last.map(|place| place.position);
-        let mut writer = KafkaWriter { of: self.clone(), mirror, last, next: end, proven: false };
-        if !found.begun && !self.genesis.ancestors.is_empty() {
+        let last = tail.last.map(|location| location.position);
+        let mut writer = KafkaWriter { decisions: self.clone(), mirror, last, next: end, verified: false };
+        if !tail.has_written && !self.genesis.ancestors.is_empty() {
             // The markers let a reader that has only the topic determine the latest incarnation, and which
             // earlier entries belong to its log.
-            let last = found.last.unwrap_or(EntryLocation { position: Position(0), term: 0 });
-            writer.commit(&self.ends(last).collect::<Vec<_>>()).await?;
+            let last = tail.last.unwrap_or(EntryLocation { position: Position(0), term: 0 });
+            writer.commit(&self.end_markers(last).collect::<Vec<_>>()).await?;
         }
         tracing::info!(topic = name, ?last, end, "took over the decisions topic");
         Ok(Box::new(writer))
@@ -215,39 +216,39 @@ impl Decisions for KafkaDecisions {
 
 #[derive(Debug)]
 struct KafkaWriter {
-    of: KafkaDecisions,
+    decisions: KafkaDecisions,
     mirror: Mirror,
     last: Option<Position>,
     /// The offset after everything read at takeover or written since.
     next: i64,
     /// Whether the read at takeover is known to be complete. A partitioned broker may have reported a stale
     /// end offset.
-    proven: bool,
+    verified: bool,
 }
 
 impl KafkaWriter {
     /// Verifies that the read at takeover was complete. A new record lands after everything that the brokers
     /// really have, so there must be no entries between the end of that read and `first`.
-    async fn prove(&self, first: Sent) -> Result<(), Error> {
-        let name = &self.of.topic.name;
+    async fn verify_tail(&self, first: Sent) -> Result<(), Error> {
+        let name = &self.decisions.topic.name;
         if first.offset < 0 {
             // A broker that deduplicated a retry may not return the original offset.
             let unknown =
                 || Error::Away(format!("the brokers did not return an offset for a record on topic {name}"));
-            return if self.proven { Ok(()) } else { Err(unknown()) };
+            return if self.verified { Ok(()) } else { Err(unknown()) };
         }
         if first.offset < self.next {
             // Producers address topics by name. The earlier entries are gone and must be published again
             // first.
             return Err(Error::Missing(format!("topic {name} was deleted and recreated")));
         }
-        if self.proven {
+        if self.verified {
             return Ok(());
         }
-        match self.of.find(self.next, first.offset).await? {
-            (found, _) if found.is_blank() => Ok(()),
-            (found, _) => Err(Error::Odd(format!(
-                "topic {name} has records that its broker did not report at takeover: {found:?}"
+        match self.decisions.find(self.next, first.offset).await? {
+            (tail, _) if tail.is_empty() => Ok(()),
+            (tail, _) => Err(Error::Odd(format!(
+                "topic {name} has records that its broker did not report at takeover: {tail:?}"
             ))),
         }
     }
@@ -255,16 +256,16 @@ impl KafkaWriter {
     async fn commit(&mut self, records: &[NewRecord]) -> Result<(), Error> {
         let first = self.mirror.write(records).await.map_err(from_kafka_error)?;
         // At-least-once publishing needs no check: entries that a stale broker missed are just written again.
-        let exactly_once = matches!(self.of.guarantee, Guarantee::ExactlyOnce(_));
+        let exactly_once = matches!(self.decisions.guarantee, Guarantee::ExactlyOnce(_));
         if let Some(first) = first.filter(|_| exactly_once)
-            && let Err(error) = self.prove(first).await
+            && let Err(error) = self.verify_tail(first).await
         {
             // If the abort fails, the next writer aborts the transaction.
             let _ = self.mirror.abort().await;
             return Err(error);
         }
         self.mirror.commit().await.map_err(from_kafka_error)?;
-        self.proven = true;
+        self.verified = true;
         if let Some(Sent { offset, .. }) = first.filter(|first| first.offset >= 0) {
             self.next = offset + i64::try_from(records.len()).unwrap_or(i64::MAX);
         }
@@ -279,14 +280,15 @@ impl Writer for KafkaWriter {
     }
 
     async fn write(&mut self, entries: &[CommittedEntry]) -> Result<(), Error> {
-        let genesis = &self.of.genesis;
+        let genesis = &self.decisions.genesis;
         let mut records: Vec<_> = entries.iter().map(|entry| record::record(genesis, entry)).collect();
         let fork = genesis.ancestors.iter().filter_map(|ancestor| ancestor.fork).max();
-        let of_before = entries.first().is_some_and(|entry| fork.is_some_and(|fork| entry.position <= fork));
-        if let Some(CommittedEntry { position, term, .. }) = entries.last().filter(|_| of_before) {
+        let is_inherited =
+            entries.first().is_some_and(|entry| fork.is_some_and(|fork| entry.position <= fork));
+        if let Some(CommittedEntry { position, term, .. }) = entries.last().filter(|_| is_inherited) {
             // Repeat the end markers, so that an earlier incarnation that finds its own entry at the end of
             // the topic also sees that it has ended.
-            records.extend(self.of.ends(EntryLocation { position: *position, term: *term }));
+            records.extend(self.decisions.end_markers(EntryLocation { position: *position, term: *term }));
         }
         self.commit(&records).await
     }

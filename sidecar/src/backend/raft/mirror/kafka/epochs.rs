@@ -23,17 +23,18 @@ use crate::backend::raft::mirror::Error;
 /// Fails if the topic does not exist, cannot be read or stops returning records.
 pub async fn find(topic: &Topic, engine: &EngineName, cluster: &str) -> Result<Found, Error> {
     let admin = Admin::open(&topic.connection, REQUEST_TIMEOUT).map_err(from_kafka_error)?;
-    topic.found(&admin).await?;
-    let held = admin.watermarks(&topic.name).await.map_err(from_kafka_error)?;
-    let (mut back, mut lives) = (RangeReader::open(topic, held.low, held.high)?, EpochHistory::default());
-    while let Some(records) = back.next().await? {
+    topic.verified_id(&admin).await?;
+    let watermarks = admin.watermarks(&topic.name).await.map_err(from_kafka_error)?;
+    let (mut range_reader, mut history) =
+        (RangeReader::open(topic, watermarks.low, watermarks.high)?, EpochHistory::default());
+    while let Some(records) = range_reader.next().await? {
         for record in &records {
-            if let Err(why) = lives.take(record) {
+            if let Err(why) = history.observe(record) {
                 return Ok(Found::Other { why });
             }
         }
     }
-    let found = lives.found(engine, cluster);
+    let found = history.classify(engine, cluster);
     tracing::info!(topic = topic.name, ?found, "inspected the log on the decisions topic");
     Ok(found)
 }
@@ -42,7 +43,7 @@ pub async fn find(topic: &Topic, engine: &EngineName, cluster: &str) -> Result<F
 #[derive(Debug, Default)]
 struct EpochHistory {
     /// The incarnations, oldest first.
-    lives: Vec<EpochSpan>,
+    epochs: Vec<EpochSpan>,
     /// The highest position ever assigned.
     highest: Position,
     /// The log's first settings entry, which identifies its engine and cluster.
@@ -50,7 +51,7 @@ struct EpochHistory {
     /// The durability mode according to the newest settings entry. Older sidecars did not record it.
     durability: Durability,
     /// Whether the topic has records that no group wrote.
-    odd: bool,
+    has_foreign_records: bool,
 }
 
 #[derive(Debug)]
@@ -65,74 +66,82 @@ impl EpochHistory {
     ///
     /// # Errors
     /// Returns a message if the records cannot all belong to one log.
-    fn take(&mut self, record: &Record) -> Result<(), String> {
-        match record::said(record) {
-            None => self.odd = true,
-            Some(RecordKind::Entry(of, position)) => {
+    fn observe(&mut self, record: &Record) -> Result<(), String> {
+        match record::kind(record) {
+            None => self.has_foreign_records = true,
+            Some(RecordKind::Entry(incarnation, position)) => {
                 if let Some(settings) = record::settings(record) {
                     self.durability = record::durability(record);
                     self.settings.get_or_insert(settings);
                 }
-                self.entry(of, position)?;
+                self.entry(incarnation, position)?;
             }
-            Some(RecordKind::End { of, by, last }) => self.end(of, by, last),
+            Some(RecordKind::End { of: incarnation, by: writer, last }) => {
+                self.end(incarnation, writer, last)
+            }
         }
         Ok(())
     }
 
-    fn entry(&mut self, of: Incarnation, position: Position) -> Result<(), String> {
-        let known = self.lives.iter().position(|life| life.incarnation == of);
-        let at = match known {
+    fn entry(&mut self, incarnation: Incarnation, position: Position) -> Result<(), String> {
+        let existing = self.epochs.iter().position(|epoch| epoch.incarnation == incarnation);
+        let at = match existing {
             Some(at) => at,
-            None if self.lives.is_empty() => self.add(0, of.clone()),
-            None => return Err(multiple_logs(&of, position)),
+            None if self.epochs.is_empty() => self.add(0, incarnation.clone()),
+            None => return Err(multiple_logs(&incarnation, position)),
         };
         self.highest = self.highest.max(position);
-        let last = self.lives.iter().filter_map(|life| Some(life.entries?.1)).max();
+        let last = self.epochs.iter().filter_map(|epoch| Some(epoch.entries?.1)).max();
         if last >= Some(position) {
             // A duplicate.
             return Ok(());
         }
-        if self.lives.iter().skip(at + 1).any(|later| later.entries.is_some()) {
-            return Err(multiple_logs(&of, position));
+        if self.epochs.iter().skip(at + 1).any(|later| later.entries.is_some()) {
+            return Err(multiple_logs(&incarnation, position));
         }
-        if let Some(life) = self.lives.get_mut(at) {
-            life.entries = Some((life.entries.map_or(position, |(first, _)| first), position));
+        if let Some(epoch) = self.epochs.get_mut(at) {
+            epoch.entries = Some((epoch.entries.map_or(position, |(first, _)| first), position));
         }
         Ok(())
     }
 
-    fn end(&mut self, of: Incarnation, by: Incarnation, last: Position) {
-        for life in &mut self.lives {
-            life.entries =
-                life.entries.filter(|(first, _)| *first <= last).map(|(first, end)| (first, end.min(last)));
+    fn end(&mut self, incarnation: Incarnation, writer: Incarnation, last: Position) {
+        for epoch in &mut self.epochs {
+            epoch.entries =
+                epoch.entries.filter(|(first, _)| *first <= last).map(|(first, end)| (first, end.min(last)));
         }
-        let at = |lives: &[EpochSpan], which: &Incarnation| {
-            lives.iter().position(|life| life.incarnation == *which)
+        let at = |epochs: &[EpochSpan], wanted: &Incarnation| {
+            epochs.iter().position(|epoch| epoch.incarnation == *wanted)
         };
-        let next = at(&self.lives, &by).unwrap_or_else(|| self.add(self.lives.len(), by));
-        if at(&self.lives, &of).is_none() {
-            self.add(next, of);
+        let next = at(&self.epochs, &writer).unwrap_or_else(|| self.add(self.epochs.len(), writer));
+        if at(&self.epochs, &incarnation).is_none() {
+            self.add(next, incarnation);
         }
     }
 
     fn add(&mut self, at: usize, incarnation: Incarnation) -> usize {
-        self.lives.insert(at, EpochSpan { incarnation, entries: None });
+        self.epochs.insert(at, EpochSpan { incarnation, entries: None });
         at
     }
 
-    fn found(self, engine: &EngineName, cluster: &str) -> Found {
+    fn classify(self, engine: &EngineName, cluster: &str) -> Found {
         let other = |why: String| Found::Other { why };
         let Some(genesis) = self.genesis() else {
-            return if self.odd { other("records that no group has written".into()) } else { Found::Nothing };
+            return if self.has_foreign_records {
+                other("records that no group has written".into())
+            } else {
+                Found::Nothing
+            };
         };
         match self.settings {
-            Some(Control::Settings(of)) if of.engine == *engine && of.cluster == cluster => {
+            Some(Control::Settings(settings))
+                if settings.engine == *engine && settings.cluster == cluster =>
+            {
                 Found::Log { genesis, last: self.highest }
             }
-            Some(Control::Settings(of)) => other(format!(
+            Some(Control::Settings(settings)) => other(format!(
                 "the log of engine {} of the cluster whose kube-system has uid {}",
-                of.engine, of.cluster
+                settings.engine, settings.cluster
             )),
             Some(Control::Unknown { reason, .. }) => {
                 other(format!("a log whose settings this version of Decree cannot read ({reason})"))
@@ -148,15 +157,15 @@ impl EpochHistory {
     fn genesis(&self) -> Option<Genesis> {
         // Index 0 is the group's bootstrap entry.
         let (mut base, mut next) = (0, 1);
-        let lives = self.lives.iter().map(|life| {
-            if let Some((first, last)) = life.entries {
+        let epochs = self.epochs.iter().map(|epoch| {
+            if let Some((first, last)) = epoch.entries {
                 base = first.0.saturating_sub(next);
                 next = last.0 - base + 1;
             }
-            let fork = life.entries.map(|(_, last)| last);
-            Ancestor { incarnation: life.incarnation.clone(), base: Position(base), fork }
+            let fork = epoch.entries.map(|(_, last)| last);
+            Ancestor { incarnation: epoch.incarnation.clone(), base: Position(base), fork }
         });
-        let mut ancestors: Vec<Ancestor> = lives.collect();
+        let mut ancestors: Vec<Ancestor> = epochs.collect();
         let own = ancestors.pop()?;
         let base = match own.fork {
             Some(_) => own.base,
@@ -168,9 +177,9 @@ impl EpochHistory {
     }
 }
 
-fn multiple_logs(of: &Incarnation, position: Position) -> String {
+fn multiple_logs(incarnation: &Incarnation, position: Position) -> String {
     format!(
-        "more than one log: position {position} of incarnation {of} does not continue the earlier entries"
+        "more than one log: position {position} of incarnation {incarnation} does not continue the earlier entries"
     )
 }
 
@@ -199,9 +208,9 @@ mod tests {
         }
     }
 
-    fn next(of: &Genesis, name: &str, last: Option<u64>, known: u64) -> Genesis {
-        let log = last.map(|last| (&of.incarnation, last));
-        of.child(Incarnation(name.into()), MemberId(2), log, Position(known))
+    fn next(genesis: &Genesis, name: &str, last: Option<u64>, highest: u64) -> Genesis {
+        let log = last.map(|last| (&genesis.incarnation, last));
+        genesis.child(Incarnation(name.into()), MemberId(2), log, Position(highest))
     }
 
     /// A simulated topic that groups write to.
@@ -209,7 +218,7 @@ mod tests {
     struct Written(EpochHistory, BTreeSet<Position>);
 
     impl Written {
-        fn settings(mut self, by: &Genesis, at: u64) -> Self {
+        fn settings(mut self, writer: &Genesis, at: u64) -> Self {
             let (engine, classes) = (name(), [].into());
             let settings = Settings {
                 engine,
@@ -223,22 +232,24 @@ mod tests {
             };
             let record = encode_control(&Control::Settings(settings)).unwrap();
             let settings = crate::backend::raft::leader::CommittedEntry { record, ..entry(at, None) };
-            self.0.take(&read(record::record(&by.clone().into(), &settings))).unwrap();
+            self.0.observe(&read(record::record(&writer.clone().into(), &settings))).unwrap();
             self
         }
 
-        fn entries(mut self, by: &Genesis, indexes: std::ops::Range<u64>) -> Self {
-            for at in indexes.map(|index| by.position(index)) {
-                self.0.take(&read(record::record(&by.clone().into(), &entry(at.0, None)))).unwrap();
+        fn entries(mut self, writer: &Genesis, indexes: std::ops::Range<u64>) -> Self {
+            for at in indexes.map(|index| writer.position(index)) {
+                self.0.observe(&read(record::record(&writer.clone().into(), &entry(at.0, None)))).unwrap();
                 self.1.insert(at);
             }
             self
         }
 
-        fn ends(mut self, by: &Genesis, last: Position) -> Self {
+        fn end_markers(mut self, writer: &Genesis, last: Position) -> Self {
             let last = EntryLocation { position: last, term: 1 };
-            for of in &by.ancestors {
-                self.0.take(&read(record::end(&of.incarnation, &by.clone().into(), last, 0))).unwrap();
+            for ancestor in &writer.ancestors {
+                self.0
+                    .observe(&read(record::end(&ancestor.incarnation, &writer.clone().into(), last, 0)))
+                    .unwrap();
             }
             self
         }
@@ -246,16 +257,16 @@ mod tests {
         /// Returns the reconstructed genesis, after checking that every entry has a distinct index and its
         /// original incarnation.
         fn log(self, of: &Genesis) -> Genesis {
-            let found = self.0.found(&name(), "c");
+            let found = self.0.classify(&name(), "c");
             let Found::Log { genesis, last } = found else { panic!("{found:?}") };
             assert_eq!((&genesis.incarnation, genesis.first), (&of.incarnation, MemberId::NOBODY));
             assert_eq!(Some(last), self.1.last().copied());
-            let life = |of: &Genesis, at| ancestor::life(&of.incarnation, &of.ancestors, at).clone();
+            let epoch_of = |of: &Genesis, at| ancestor::life(&of.incarnation, &of.ancestors, at).clone();
             let index = |of: &Genesis, at| ancestor::index(of.base, &of.ancestors, at);
             let mut before = 0;
             for at in self.1.into_iter().filter(|at| of.position(index(of, *at)) == *at) {
                 let own = index(&genesis, at);
-                assert_eq!((genesis.position(own), life(&genesis, at)), (at, life(of, at)));
+                assert_eq!((genesis.position(own), epoch_of(&genesis, at)), (at, epoch_of(of, at)));
                 assert!(own > before, "{at} {genesis:?}");
                 before = own;
             }
@@ -266,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_of_one_life_is_known_again() {
+    fn the_genesis_of_a_single_epoch_is_reconstructed() {
         let one = first();
         let genesis =
             Written::default().settings(&one, 2).entries(&one, 3..50).entries(&one, 40..60).log(&one);
@@ -274,52 +285,62 @@ mod tests {
         assert_eq!(genesis.durability, Durability::Published);
         let quorum = Genesis { durability: Durability::Quorum, ..first() };
         let genesis = Written::default().settings(&quorum, 2).entries(&quorum, 3..50).log(&quorum);
-        assert_eq!(genesis.durability, Durability::Quorum, "the topic may lack what was acknowledged last");
-        assert_eq!(EpochHistory::default().found(&name(), "c"), Found::Nothing);
+        assert_eq!(
+            genesis.durability,
+            Durability::Quorum,
+            "the topic may lack the last acknowledged entries"
+        );
+        assert_eq!(EpochHistory::default().classify(&name(), "c"), Found::Nothing);
     }
 
     #[test]
-    fn lives_follow_one_another_as_they_did_in_the_group() {
+    fn successive_epochs_are_reconstructed_with_their_fork_points() {
         let one = first();
         let two = next(&one, "two", Some(60), 60);
         let three = next(&two, "three", Some(80), 0);
-        let written = Written::default().settings(&one, 2).entries(&one, 3..50).ends(&two, Position(49));
+        let written =
+            Written::default().settings(&one, 2).entries(&one, 3..50).end_markers(&two, Position(49));
         // Publishing was lagging when the first incarnation ended.
-        let written = written.entries(&two, 50..70).ends(&two, two.position(69)).entries(&two, 70..81);
-        let genesis = written.ends(&three, two.position(80)).entries(&three, 82..90).log(&three);
+        let written = written.entries(&two, 50..70).end_markers(&two, two.position(69)).entries(&two, 70..81);
+        let genesis = written.end_markers(&three, two.position(80)).entries(&three, 82..90).log(&three);
         assert_eq!(
-            genesis.ancestors.iter().map(|life| life.fork).collect::<Vec<_>>(),
+            genesis.ancestors.iter().map(|epoch| epoch.fork).collect::<Vec<_>>(),
             [Some(Position(60)), Some(two.position(80))]
         );
     }
 
     #[test]
-    fn what_was_given_up_stays_so() {
+    fn discarded_entries_stay_discarded_and_their_positions_are_not_reused() {
         let one = first();
         let two = next(&one, "two", Some(40), 60);
-        let written = || Written::default().settings(&one, 2).entries(&one, 3..60).ends(&two, Position(40));
+        let written =
+            || Written::default().settings(&one, 2).entries(&one, 3..60).end_markers(&two, Position(40));
         assert_eq!(written().entries(&two, 41..50).log(&two).ancestors[0].fork, Some(Position(40)));
         let three = next(&written().log(&two), "three", None, 0);
-        assert!(three.position(0) > two.position(60), "it may have given some positions");
+        assert!(three.position(0) > two.position(60), "the last epoch may have assigned positions");
         let two = next(&one, "two", None, 60);
-        let written = Written::default().settings(&one, 2).entries(&one, 3..60).ends(&two, Position(0));
+        let written =
+            Written::default().settings(&one, 2).entries(&one, 3..60).end_markers(&two, Position(0));
         let three = next(&written.log(&two), "three", None, 0);
-        assert!(three.position(0) > two.position(1 << 39), "and many where it began with nothing");
+        assert!(
+            three.position(0) > two.position(1 << 39),
+            "an epoch that inherited nothing leaves a wide margin"
+        );
     }
 
     #[test]
-    fn what_is_not_this_engines_log_is_none() {
+    fn foreign_logs_and_records_are_not_taken_for_this_engines_log() {
         let (one, other) = (first(), Genesis { incarnation: Incarnation("other".into()), ..first() });
         let written = || Written::default().settings(&one, 2).entries(&one, 3..50).0;
         let is_other =
             |found: &Found, part: &str| matches!(found, Found::Other { why } if why.contains(part));
-        assert!(is_other(&written().found(&name(), "another"), "shop/policy"));
-        let unsettled = Written::default().entries(&one, 3..50).0;
-        assert!(is_other(&unsettled.found(&name(), "c"), "without"));
+        assert!(is_other(&written().classify(&name(), "another"), "shop/policy"));
+        let without_settings = Written::default().entries(&one, 3..50).0;
+        assert!(is_other(&without_settings.classify(&name(), "c"), "without"));
         let mut two = written();
-        assert!(two.take(&read(record::record(&other.into(), &entry(60, None)))).is_err());
-        let mut odd = EpochHistory::default();
-        odd.take(&read(decree_kafka::NewRecord::default())).unwrap();
-        assert!(is_other(&odd.found(&name(), "c"), "no group"));
+        assert!(two.observe(&read(record::record(&other.into(), &entry(60, None)))).is_err());
+        let mut foreign = EpochHistory::default();
+        foreign.observe(&read(decree_kafka::NewRecord::default())).unwrap();
+        assert!(is_other(&foreign.classify(&name(), "c"), "no group"));
     }
 }

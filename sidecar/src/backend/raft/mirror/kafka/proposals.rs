@@ -12,7 +12,7 @@ use decree_wire::record::{MAX_HEADERS, Record};
 use prometheus_client::metrics::counter::Counter;
 
 use super::{REQUEST_TIMEOUT, Topic, from_kafka_error};
-use crate::backend::raft::codec::sum;
+use crate::backend::raft::codec::checksum;
 use crate::backend::raft::mirror::Error;
 use crate::backend::raft::mirror::cursors::TopicProgress;
 use crate::backend::raft::mirror::proposals::{Proposal, ProposalReader, ProposalSource};
@@ -50,7 +50,7 @@ impl KafkaProposalSource {
 
     /// Reports that the offsets in `from..to` were deleted before they were ingested. Each is counted only
     /// once.
-    fn dropped(&self, from: i64, to: i64) {
+    fn count_deleted(&self, from: i64, to: i64) {
         let from = from.max(self.counted.fetch_max(to, Ordering::Relaxed));
         let Some(count) = u64::try_from(to - from).ok().filter(|count| *count > 0) else { return };
         tracing::error!(
@@ -64,19 +64,24 @@ impl KafkaProposalSource {
 
     /// Returns the offset to resume from, after checking that the last ingested record is unchanged unless
     /// retention deleted it.
-    async fn behind(&self, topics: &TopicProgress, id: &str, held: Watermarks) -> Result<i64, Error> {
+    async fn resume_offset(
+        &self,
+        topics: &TopicProgress,
+        id: &str,
+        watermarks: Watermarks,
+    ) -> Result<i64, Error> {
         let Topic { connection, name, .. } = &self.topic;
-        let Some(next) = topics.next(id) else { return Ok(held.low) };
+        let Some(next) = topics.next(id) else { return Ok(watermarks.low) };
         let next = i64::try_from(next).unwrap_or(i64::MAX);
-        self.dropped(next, held.low);
-        check_not_truncated(name, next, held.high)?;
-        if let Some(taken) = topics.last(id).filter(|_| next > held.low) {
+        self.count_deleted(next, watermarks.low);
+        check_not_truncated(name, next, watermarks.high)?;
+        if let Some(expected) = topics.last(id).filter(|_| next > watermarks.low) {
             let found =
                 read_one(connection, name, next - 1, REQUEST_TIMEOUT).await.map_err(from_kafka_error)?;
             // Compaction may have removed the record.
-            found.map_or(Ok(()), |found| check_unchanged(name, found, taken))?;
+            found.map_or(Ok(()), |found| check_unchanged(name, found, expected))?;
         }
-        Ok(next.max(held.low))
+        Ok(next.max(watermarks.low))
     }
 }
 
@@ -85,9 +90,9 @@ impl ProposalSource for KafkaProposalSource {
     async fn open(&self, topics: &TopicProgress) -> Result<Box<dyn ProposalReader>, Error> {
         let Topic { connection, name, .. } = &self.topic;
         let admin = Admin::open(connection, REQUEST_TIMEOUT).map_err(from_kafka_error)?;
-        let id = self.topic.found(&admin).await?;
-        let held = admin.watermarks(name).await.map_err(from_kafka_error)?;
-        let from = self.behind(topics, &id, held).await?;
+        let id = self.topic.verified_id(&admin).await?;
+        let watermarks = admin.watermarks(name).await.map_err(from_kafka_error)?;
+        let from = self.resume_offset(topics, &id, watermarks).await?;
         let settings = ReaderSettings::new(name, from, &connection.client_id).of_incarnation(&id);
         let reader = Reader::open(connection, settings).map_err(from_kafka_error)?;
         let (lost, measured) = (self.lost.clone(), self.measured.clone());
@@ -108,9 +113,9 @@ fn check_not_truncated(topic: &str, next: i64, end: i64) -> Result<(), Error> {
 }
 
 /// Checks a record against the checksum recorded when its offset was ingested.
-fn check_unchanged(topic: &str, found: decree_kafka::Record, taken: u64) -> Result<(), Error> {
+fn check_unchanged(topic: &str, found: decree_kafka::Record, expected: u64) -> Result<(), Error> {
     let Proposal { offset, record, .. } = proposal(topic, found)?;
-    if sum(&record) == taken {
+    if checksum(&record) == expected {
         return Ok(());
     }
     Err(truncation_error(
@@ -121,9 +126,9 @@ fn check_unchanged(topic: &str, found: decree_kafka::Record, taken: u64) -> Resu
 
 /// Builds the error for a truncated topic. It is unknown which of its records were ingested, so an
 /// administrator must intervene.
-fn truncation_error(topic: &str, how: &str) -> Error {
+fn truncation_error(topic: &str, detail: &str) -> Error {
     Error::Odd(format!(
-        "Topic {topic} {how}. Unless the broker is out of date, the topic was truncated. Set \
+        "Topic {topic} {detail}. Unless the broker is out of date, the topic was truncated. Set \
          spec.ingest.topic of the ConsensusGroup to another topic and resend the proposals produced \
          since the truncation."
     ))
@@ -206,28 +211,28 @@ mod tests {
     }
 
     #[test]
-    fn what_can_be_no_decision_is_void_and_keeps_its_place() {
-        let taken = |bytes: usize, headers: usize| {
+    fn an_oversized_proposal_becomes_void_and_keeps_its_offset() {
+        let is_command = |bytes: usize, headers: usize| {
             let proposal = proposal("t", found(vec![0; bytes], headers)).unwrap();
             assert_eq!(proposal.offset, 7);
             matches!(decode(&proposal.record), Body::Command(_))
         };
-        assert!(taken(1 << 20, 0) && taken(1, 4000));
-        assert!(!taken(5 << 20, 0) && !taken(1, 4092));
+        assert!(is_command(1 << 20, 0) && is_command(1, 4000));
+        assert!(!is_command(5 << 20, 0) && !is_command(1, 4092));
     }
 
     #[test]
-    fn what_was_dropped_is_counted_once_however_often_the_topic_is_opened() {
+    fn deleted_proposals_are_counted_once_across_reopens() {
         let (connection, lost) = (decree_kafka::Connection::plain(["b:1"], "test"), Counter::default());
-        let feed = KafkaProposalSource::new(Topic { connection, name: "t".into(), id: None }, lost.clone());
+        let source = KafkaProposalSource::new(Topic { connection, name: "t".into(), id: None }, lost.clone());
         for (next, low, count) in [(5, 3, 0), (5, 9, 4), (5, 9, 4), (5, 12, 7), (20, 12, 7), (20, 21, 8)] {
-            feed.dropped(next, low);
+            source.count_deleted(next, low);
             assert_eq!(lost.get(), count, "{next} {low}");
         }
     }
 
     #[test]
-    fn a_topic_that_has_lost_its_end_is_found_out() {
+    fn a_truncated_proposals_topic_is_detected() {
         let why = |found: Result<(), Error>| match found {
             Err(Error::Odd(why)) => why,
             other => panic!("{other:?}"),
@@ -240,11 +245,11 @@ mod tests {
         let mut topics = TopicProgress::default();
         for value in [vec![1], vec![0; 5 << 20]] {
             let Proposal { topic, offset, record } = proposal("t", found(value.clone(), 1)).unwrap();
-            let sealed = encode_ingested(&Ingested { number: topics.taken, topic, offset }, &record);
-            assert!(topics.take(1, kind(&sealed).unwrap()));
-            let taken = topics.last("t").unwrap();
-            assert_eq!(check_unchanged("t", found(value, 1), taken), Ok(()));
-            let other = why(check_unchanged("t", found(vec![2], 1), taken));
+            let payload = encode_ingested(&Ingested { number: topics.taken, topic, offset }, &record);
+            assert!(topics.apply(1, kind(&payload).unwrap()));
+            let expected = topics.last("t").unwrap();
+            assert_eq!(check_unchanged("t", found(value, 1), expected), Ok(()));
+            let other = why(check_unchanged("t", found(vec![2], 1), expected));
             assert!(other.contains("at offset 7"), "{other}");
         }
     }

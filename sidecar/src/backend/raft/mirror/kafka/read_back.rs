@@ -32,7 +32,7 @@ impl RangeReader {
     /// Returns the next records, or `None` at the end. Fails on the inactivity timeout, after which it can be
     /// called again.
     pub(super) async fn next(&mut self) -> Result<Option<Vec<Record>>, Error> {
-        let (mut at, mut until) = (self.position(), Instant::now() + IDLE_TIMEOUT);
+        let (mut at, mut deadline) = (self.position(), Instant::now() + IDLE_TIMEOUT);
         while self.position() < self.end {
             match self.reader.next(RECORDS, BYTES, Duration::from_secs(1)).await {
                 Ok(fetched) if !fetched.records.is_empty() => return Ok(Some(fetched.records)),
@@ -42,8 +42,8 @@ impl RangeReader {
                 Err(error) => return Err(from_kafka_error(error)),
             }
             if self.position() > at {
-                (at, until) = (self.position(), Instant::now() + IDLE_TIMEOUT);
-            } else if Instant::now() >= until {
+                (at, deadline) = (self.position(), Instant::now() + IDLE_TIMEOUT);
+            } else if Instant::now() >= deadline {
                 let Self { topic, end, .. } = self;
                 let why = format!("reading topic {topic} stalled at offset {at} of {end}");
                 return Err(Error::Away(why));

@@ -52,12 +52,14 @@ pub(super) enum RecordKind {
 }
 
 /// Parses a record's headers. Returns `None` if no group wrote it.
-pub(super) fn said(record: &Record) -> Option<RecordKind> {
+pub(super) fn kind(record: &Record) -> Option<RecordKind> {
     let position = text(record, header::POSITION)?.parse().ok().map(Position)?;
-    let life = Incarnation(text(record, header::INCARNATION)?.to_owned());
+    let writer = Incarnation(text(record, header::INCARNATION)?.to_owned());
     Some(match ended(record) {
-        Some(of) => RecordKind::End { of: Incarnation(of.to_owned()), by: life, last: position },
-        None => RecordKind::Entry(life, position),
+        Some(incarnation) => {
+            RecordKind::End { of: Incarnation(incarnation.to_owned()), by: writer, last: position }
+        }
+        None => RecordKind::Entry(writer, position),
     })
 }
 
@@ -80,13 +82,14 @@ fn is_settings(headers: &[Header]) -> bool {
 
 /// The kind of a control entry. An ingested proposal is never one.
 fn control_kind(headers: &[Header]) -> Option<&str> {
-    let kind = last(headers, &format!("{RECORD_PREFIX}{}", name::TYPE))?.strip_prefix(TYPE_CONTROL_PREFIX);
-    kind.filter(|_| last(headers, header::PROPOSAL).is_none())
+    let event_type =
+        last(headers, &format!("{RECORD_PREFIX}{}", name::TYPE))?.strip_prefix(TYPE_CONTROL_PREFIX);
+    event_type.filter(|_| last(headers, header::PROPOSAL).is_none())
 }
 
 /// The `ce_source` of the records that a group originates.
-fn source(of: &Incarnation) -> String {
-    format!("/decree/log/{of}")
+fn source(incarnation: &Incarnation) -> String {
+    format!("/decree/log/{incarnation}")
 }
 
 /// Returns the durability mode recorded on a settings entry. Older sidecars did not record it, so the default
@@ -100,11 +103,11 @@ pub(super) fn durability(settings: &Record) -> Durability {
 
 /// Encodes an entry, labeled with the incarnation that assigned its position. That may be an earlier one.
 pub(super) fn record(genesis: &Genesis, entry: &CommittedEntry) -> NewRecord {
-    let of = life(&genesis.incarnation, &genesis.ancestors, entry.position);
-    let mut written = with_headers(of, entry);
+    let incarnation = life(&genesis.incarnation, &genesis.ancestors, entry.position);
+    let mut written = with_headers(incarnation, entry);
     if control_kind(&written.headers).is_some() {
         // These follow the position, so they are dropped when the entry is restored.
-        let identity = record::event_identity(&source(of), &entry.position.to_string());
+        let identity = record::event_identity(&source(incarnation), &entry.position.to_string());
         written.headers.extend(identity.into_iter().map(|(name, value)| Header { name, value }));
     }
     if genesis.durability == Durability::Published && is_settings(&written.headers) {
@@ -113,31 +116,31 @@ pub(super) fn record(genesis: &Genesis, entry: &CommittedEntry) -> NewRecord {
     written
 }
 
-fn with_headers(of: &Incarnation, entry: &CommittedEntry) -> NewRecord {
+fn with_headers(incarnation: &Incarnation, entry: &CommittedEntry) -> NewRecord {
     let CommittedEntry { position, log_time, term, record, proposal } = entry;
     let own = record.headers.iter().map(|(name, value)| Header { name: name.clone(), value: value.clone() });
     let mut headers: Vec<Header> = own.collect();
-    let mut mark = |name: &str, value: String| headers.push(Header::new(name, value));
-    mark(header::POSITION, position.to_string());
-    mark(header::TIME, format_time(*log_time));
-    mark(header::TERM, term.to_string());
-    mark(header::INCARNATION, of.to_string());
+    let mut push = |name: &str, value: String| headers.push(Header::new(name, value));
+    push(header::POSITION, position.to_string());
+    push(header::TIME, format_time(*log_time));
+    push(header::TERM, term.to_string());
+    push(header::INCARNATION, incarnation.to_string());
     if let Some((topic, offset)) = proposal {
-        mark(header::PROPOSAL, format!("{topic}/{offset}"));
+        push(header::PROPOSAL, format!("{topic}/{offset}"));
     }
     NewRecord { key: None, value: record.value.clone(), headers, timestamp: None }
 }
 
 /// Locates a record in the log that `genesis` describes. Returns `None` if it is not an entry of that log.
-pub(super) fn place(genesis: &Genesis, record: &Record) -> Option<EntryLocation> {
+pub(super) fn location(genesis: &Genesis, record: &Record) -> Option<EntryLocation> {
     if ended(record).is_some() {
         return None;
     }
     let position = text(record, header::POSITION)?.parse().ok().map(Position)?;
-    let of = life(&genesis.incarnation, &genesis.ancestors, position);
-    let own = text(record, header::INCARNATION)? == of.0;
+    let incarnation = life(&genesis.incarnation, &genesis.ancestors, position);
+    let is_own = text(record, header::INCARNATION)? == incarnation.0;
     let term = text(record, header::TERM)?.parse().ok()?;
-    own.then_some(EntryLocation { position, term })
+    is_own.then_some(EntryLocation { position, term })
 }
 
 /// Decodes a record back into an entry. Returns `None` if it is not part of this log.
@@ -145,53 +148,58 @@ pub(super) fn place(genesis: &Genesis, record: &Record) -> Option<EntryLocation>
 /// # Errors
 /// Fails if Decree's headers are malformed.
 pub(super) fn entry(genesis: &Genesis, found: Record) -> Result<Option<CommittedEntry>, String> {
-    let Some(EntryLocation { position, term }) = place(genesis, &found) else { return Ok(None) };
-    let odd = |what: &str| format!("the record of position {position} at offset {}: {what}", found.offset);
+    let Some(EntryLocation { position, term }) = location(genesis, &found) else { return Ok(None) };
+    let malformed =
+        |what: &str| format!("the record of position {position} at offset {}: {what}", found.offset);
     let time = text(&found, header::TIME).and_then(parse_time);
-    let log_time = time.ok_or_else(|| odd("the time header is missing or invalid"))?;
+    let log_time = time.ok_or_else(|| malformed("the time header is missing or invalid"))?;
     // Decree's headers come last, starting with the position, and each appears once there.
-    let ours = found.headers.iter().rposition(|header| header.name == header::POSITION).unwrap_or_default();
-    let marks = found.headers.get(ours..).unwrap_or_default();
-    let proposal = match marks.iter().find(|mark| mark.name == header::PROPOSAL) {
+    let reserved_from =
+        found.headers.iter().rposition(|header| header.name == header::POSITION).unwrap_or_default();
+    let reserved_headers = found.headers.get(reserved_from..).unwrap_or_default();
+    let proposal = match reserved_headers.iter().find(|reserved| reserved.name == header::PROPOSAL) {
         None => None,
-        Some(mark) => {
-            let at = mark.value.as_deref().and_then(|value| std::str::from_utf8(value).ok());
-            let at = at.and_then(|at| at.rsplit_once('/')).and_then(|(of, at)| Some((of, at.parse().ok()?)));
-            let (topic, offset) = at.ok_or_else(|| odd("the proposal header is invalid"))?;
+        Some(reserved) => {
+            let at = reserved.value.as_deref().and_then(|value| std::str::from_utf8(value).ok());
+            let at =
+                at.and_then(|at| at.rsplit_once('/')).and_then(|(topic, at)| Some((topic, at.parse().ok()?)));
+            let (topic, offset) = at.ok_or_else(|| malformed("the proposal header is invalid"))?;
             Some((topic.to_owned(), offset))
         }
     };
-    let headers = found.headers.into_iter().take(ours).map(|Header { name, value }| (name, value)).collect();
+    let headers =
+        found.headers.into_iter().take(reserved_from).map(|Header { name, value }| (name, value)).collect();
     let record = record::Record { value: found.value, headers };
     Ok(Some(CommittedEntry { position, log_time, term, record, proposal }))
 }
 
-/// Builds the end marker for incarnation `of`.
+/// Builds the end marker for incarnation `incarnation`.
 ///
 /// The marker is a control entry that reuses the position of `last`, the last entry that is kept. A consumer
 /// that deduplicates by position therefore drops the marker and nothing else.
-pub(super) fn end(of: &Incarnation, genesis: &Genesis, last: EntryLocation, now: i64) -> NewRecord {
-    let value = json!({"ended": of}).to_string();
-    let (kind, id) = (format!("{TYPE_CONTROL_PREFIX}ended"), format!("ended-{of}-{}", last.position));
-    let headers = record::json_event(&kind, &source(&genesis.incarnation), &id);
+pub(super) fn end(incarnation: &Incarnation, genesis: &Genesis, last: EntryLocation, now: i64) -> NewRecord {
+    let value = json!({"ended": incarnation}).to_string();
+    let (event_type, id) =
+        (format!("{TYPE_CONTROL_PREFIX}ended"), format!("ended-{incarnation}-{}", last.position));
+    let headers = record::json_event(&event_type, &source(&genesis.incarnation), &id);
     let EntryLocation { position, term } = last;
     let record = record::Record { value: Some(value.into()), headers };
     let entry = CommittedEntry { position, log_time: now, term, record, proposal: None };
     let mut written = with_headers(&genesis.incarnation, &entry);
-    written.headers.push(Header::new(header::ENDED, of.to_string()));
+    written.headers.push(Header::new(header::ENDED, incarnation.to_string()));
     written
 }
 
 /// Returns the incarnation that the record ends, if it is an end marker. Only the last header counts, so a
 /// client cannot forge one.
 fn ended(record: &Record) -> Option<&str> {
-    let mark = record.headers.last().filter(|header| header.name == header::ENDED)?;
-    std::str::from_utf8(mark.value.as_deref()?).ok()
+    let reserved = record.headers.last().filter(|header| header.name == header::ENDED)?;
+    std::str::from_utf8(reserved.value.as_deref()?).ok()
 }
 
-/// Whether the record is an end marker for incarnation `of`.
-pub(super) fn ends(of: &Incarnation, record: &Record) -> bool {
-    ended(record) == Some(&of.0)
+/// Whether the record is an end marker for incarnation `incarnation`.
+pub(super) fn ends(incarnation: &Incarnation, record: &Record) -> bool {
+    ended(record) == Some(&incarnation.0)
 }
 
 fn text<'a>(record: &'a Record, name: &str) -> Option<&'a str> {
@@ -200,8 +208,8 @@ fn text<'a>(record: &'a Record, name: &str) -> Option<&'a str> {
 
 /// Returns the last header with this name. That one is Decree's, because client headers come first.
 fn last<'a>(headers: &'a [Header], name: &str) -> Option<&'a str> {
-    let mark = headers.iter().rev().find(|header| header.name == name)?;
-    std::str::from_utf8(mark.value.as_deref()?).ok()
+    let reserved = headers.iter().rev().find(|header| header.name == name)?;
+    std::str::from_utf8(reserved.value.as_deref()?).ok()
 }
 
 #[cfg(test)]
@@ -232,7 +240,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_record_says_where_its_entry_stands_whatever_a_client_wrote() {
+    fn a_record_is_located_by_decrees_headers_and_not_the_clients() {
         let written = super::record(&genesis(), &entry(7, Some(("id".into(), 8))));
         let line = |header: &Header| {
             let value = header.value.clone().unwrap_or_default();
@@ -249,24 +257,28 @@ pub(super) mod tests {
         ];
         assert_eq!(written.headers.iter().map(line).collect::<Vec<_>>(), expected);
         let read = read(written);
-        let there = Some(EntryLocation { position: Position(7), term: 3 });
-        assert_eq!(place(&genesis(), &read), there);
-        assert_eq!(place(&Genesis::fixed(Incarnation("i".into())), &read), there, "in that life, too");
-        assert_eq!(place(&Genesis::fixed(Incarnation("another".into())), &read), None);
-        assert_eq!(place(&genesis(), &Record { headers: vec![], ..read }), None);
+        let location_of_entry = Some(EntryLocation { position: Position(7), term: 3 });
+        assert_eq!(location(&genesis(), &read), location_of_entry);
+        assert_eq!(
+            location(&Genesis::fixed(Incarnation("i".into())), &read),
+            location_of_entry,
+            "also in the epoch that wrote it"
+        );
+        assert_eq!(location(&Genesis::fixed(Incarnation("another".into())), &read), None);
+        assert_eq!(location(&genesis(), &Record { headers: vec![], ..read }), None);
         let beyond = self::read(super::record(&Genesis::fixed(Incarnation("i".into())), &entry(8, None)));
-        assert_eq!(place(&genesis(), &beyond), None, "what did not live on");
+        assert_eq!(location(&genesis(), &beyond), None, "the entry is past the fork point");
     }
 
     #[test]
-    fn an_entry_comes_back_as_it_was() {
+    fn an_entry_round_trips_through_its_record() {
         for entry in [entry(7, Some(("a/b".into(), 8))), entry(7, None), entry(1008, None)] {
             let read = read(super::record(&genesis(), &entry));
             assert_eq!(super::entry(&genesis(), read), Ok(Some(entry)));
         }
-        let mut odd = read(super::record(&genesis(), &entry(7, Some(("id".into(), 8)))));
-        odd.headers.last_mut().unwrap().value = Some(Bytes::from_static(b"id/x"));
-        assert!(super::entry(&genesis(), odd).is_err());
+        let mut malformed = read(super::record(&genesis(), &entry(7, Some(("id".into(), 8)))));
+        malformed.headers.last_mut().unwrap().value = Some(Bytes::from_static(b"id/x"));
+        assert!(super::entry(&genesis(), malformed).is_err());
     }
 
     #[test]
@@ -279,13 +291,13 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_life_ends_by_no_word_of_a_client() {
+    fn an_end_marker_is_recognized_and_cannot_be_forged_by_a_client() {
         let (one, other) = (Incarnation("i".into()), Incarnation("j".into()));
-        let place_of = EntryLocation { position: Position(7), term: 3 };
-        let end = read(end(&one, &Genesis::fixed(one.clone()), place_of, 2000));
-        assert!(ends(&one, &end) && !ends(&other, &end) && place(&genesis(), &end).is_none());
-        assert_eq!(place(&Genesis::fixed(one.clone()), &end), None, "it is no entry");
-        assert_eq!(said(&end), Some(RecordKind::End { of: one.clone(), by: one.clone(), last: Position(7) }));
+        let last = EntryLocation { position: Position(7), term: 3 };
+        let end = read(end(&one, &Genesis::fixed(one.clone()), last, 2000));
+        assert!(ends(&one, &end) && !ends(&other, &end) && location(&genesis(), &end).is_none());
+        assert_eq!(location(&Genesis::fixed(one.clone()), &end), None, "a marker is not an entry");
+        assert_eq!(kind(&end), Some(RecordKind::End { of: one.clone(), by: one.clone(), last: Position(7) }));
         let mut forged = entry(7, None);
         forged.record.headers.push((header::ENDED.to_owned(), Some(Bytes::from_static(b"i"))));
         assert!(!ends(&one, &read(super::record(&genesis(), &forged))));

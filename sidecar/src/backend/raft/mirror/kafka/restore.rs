@@ -34,7 +34,7 @@ const MAX_ATTEMPTS: u32 = 10;
 
 /// Builds the initial store of the incarnation `genesis` for member `id`, replacing anything in `folder`.
 ///
-/// The store gets the topic's entries from earlier incarnations, up to the fork point. `far` is called with
+/// The store gets the topic's entries from earlier incarnations, up to the fork point. `report_progress` is called with
 /// the current and the final position.
 ///
 /// # Errors
@@ -44,9 +44,9 @@ pub async fn restore(
     (folder, id): (PathBuf, MemberId),
     genesis: &Genesis,
     member: Member,
-    far: impl Fn(Option<Position>, Position),
+    report_progress: impl Fn(Option<Position>, Position),
 ) -> Result<(), Error> {
-    restore_from(Position(0), topic, (folder, id), genesis, member, far).await
+    restore_from(Position(0), topic, (folder, id), genesis, member, report_progress).await
 }
 
 /// Like [`restore`], but leaves out the entries before `start`, which snapshots cover.
@@ -56,17 +56,17 @@ pub(crate) async fn restore_from(
     (folder, id): (PathBuf, MemberId),
     genesis: &Genesis,
     member: Member,
-    far: impl Fn(Option<Position>, Position),
+    report_progress: impl Fn(Option<Position>, Position),
 ) -> Result<(), Error> {
     let last = genesis.ancestors.iter().filter_map(|ancestor| ancestor.fork).max();
     let last = last.ok_or_else(|| Error::Odd("the new incarnation inherits no entries to restore".into()))?;
-    let mut seed = blocking(move || OfflineStore::anew(&folder, id)).await?;
-    seed.omit_before(genesis.index(start));
-    let mut found = topic.entries().await?;
-    let (mut taken, mut at, mut time, mut looks) = (0, None, 0, 0);
+    let mut store = blocking(move || OfflineStore::create(&folder, id)).await?;
+    store.omit_before(genesis.index(start));
+    let mut reader = topic.entries().await?;
+    let (mut ingested, mut at, mut time, mut failures) = (0, None, 0, 0);
     while at < Some(last) {
-        far(at, last);
-        let Some(entries) = retry_if_unavailable(found.next().await, &mut looks)? else {
+        report_progress(at, last);
+        let Some(entries) = retry_if_unavailable(reader.next().await, &mut failures)? else {
             tokio::time::sleep(RETRY_DELAY).await;
             continue;
         };
@@ -83,14 +83,14 @@ pub(crate) async fn restore_from(
         }
         at = entries.last().map(|entry| entry.position).max(at);
         time = entries.last().map_or(time, |entry| entry.log_time);
-        let entries = to_raft_entries(genesis, seed.last(), entries, &mut taken);
-        seed = blocking(move || seed.append(entries).map(|()| seed)).await?;
+        let entries = to_raft_entries(genesis, store.last(), entries, &mut ingested);
+        store = blocking(move || store.append(entries).map(|()| store)).await?;
     }
-    let published = published(genesis, seed.last(), time);
-    seed = blocking(move || seed.append(published).map(|()| seed)).await?;
+    let published = published(genesis, store.last(), time);
+    store = blocking(move || store.append(published).map(|()| store)).await?;
     tracing::info!(%last, incarnation = %genesis.incarnation, "restored the log from the decisions topic");
     let genesis = genesis.clone();
-    blocking(move || seed.begin(&genesis, member)).await
+    blocking(move || store.begin(&genesis, member)).await
 }
 
 fn marks_gap(entry: &CommittedEntry) -> bool {
@@ -103,14 +103,14 @@ fn marks_gap(entry: &CommittedEntry) -> bool {
 ///
 /// Retries are limited so that the caller starts over with a new client. The sidecar configuration may have
 /// changed, and a client that was rejected once stays rejected.
-fn retry_if_unavailable<T>(found: Result<T, Error>, looks: &mut u32) -> Result<Option<T>, Error> {
-    *looks = if found.is_ok() { 0 } else { *looks + 1 };
-    match found {
-        Err(Error::Away(why)) if *looks < MAX_ATTEMPTS => {
+fn retry_if_unavailable<T>(result: Result<T, Error>, failures: &mut u32) -> Result<Option<T>, Error> {
+    *failures = if result.is_ok() { 0 } else { *failures + 1 };
+    match result {
+        Err(Error::Away(why)) if *failures < MAX_ATTEMPTS => {
             tracing::warn!(why, "waiting for the decisions topic");
             Ok(None)
         }
-        found => found.map(Some),
+        result => result.map(Some),
     }
 }
 
@@ -120,14 +120,14 @@ fn to_raft_entries(
     genesis: &Genesis,
     mut last: Option<LogId>,
     entries: Vec<CommittedEntry>,
-    taken: &mut u64,
+    ingested: &mut u64,
 ) -> Vec<Entry> {
     let mut log = Vec::with_capacity(entries.len());
     for entry in entries {
         let log_time = entry.log_time;
-        let entry = to_raft_entry(genesis, entry, taken);
-        let said = published(genesis, last, log_time);
-        log.extend(said.filter(|said| said.log_id.index() < entry.log_id.index()));
+        let entry = to_raft_entry(genesis, entry, ingested);
+        let marker = published(genesis, last, log_time);
+        log.extend(marker.filter(|marker| marker.log_id.index() < entry.log_id.index()));
         last = Some(entry.log_id);
         log.push(entry);
     }
@@ -145,15 +145,15 @@ fn published(genesis: &Genesis, last: Option<LogId>, log_time: i64) -> Option<En
         .then(|| Entry { log_id, payload: EntryPayload::Normal(Proposal { log_time, record }) })
 }
 
-/// Rebuilds the Raft entry. `taken` counts ingested proposals and supplies their sequence numbers.
-fn to_raft_entry(genesis: &Genesis, entry: CommittedEntry, taken: &mut u64) -> Entry {
+/// Rebuilds the Raft entry. `ingested` counts ingested proposals and supplies their sequence numbers.
+fn to_raft_entry(genesis: &Genesis, entry: CommittedEntry, ingested: &mut u64) -> Entry {
     let CommittedEntry { position, log_time, term, record, proposal } = entry;
     let record = match proposal {
         None => encode_record(&record),
         Some((topic, offset)) => {
-            let of = Ingested { number: *taken, topic, offset };
-            *taken += 1;
-            encode_ingested(&of, &record)
+            let origin = Ingested { number: *ingested, topic, offset };
+            *ingested += 1;
+            encode_ingested(&origin, &record)
         }
     };
     let log_id = LogId::new(CommittedLeaderId::new(term), genesis.index(position));
@@ -179,40 +179,50 @@ mod tests {
     /// Restores a topic with gaps. Returns all indexes, and those of the published markers.
     fn log(durability: Durability) -> (Vec<u64>, Vec<u64>) {
         let genesis = Genesis { durability, ..Genesis::fixed(Incarnation("i".into())) };
-        let (mut log, mut taken) = (Vec::new(), 0);
+        let (mut log, mut ingested) = (Vec::new(), 0);
         for positions in [[2, 3, 5], [6, 9, 10], [12, 13, 14]] {
             let last = log.last().map(|entry: &Entry| entry.log_id);
             let entries = positions.into_iter().map(|position| entry(position, None)).collect();
-            log.extend(to_raft_entries(&genesis, last, entries, &mut taken));
+            log.extend(to_raft_entries(&genesis, last, entries, &mut ingested));
         }
-        let says = |entry: &&Entry| {
+        let is_marker = |entry: &&Entry| {
             let EntryPayload::Normal(proposal) = &entry.payload else { return false };
             kind(&proposal.record) == Ok(Kind::Published(entry.log_id.index()))
         };
         let indexes = |entry: &Entry| entry.log_id.index();
-        (log.iter().map(indexes).collect(), log.iter().filter(says).map(indexes).collect())
+        (log.iter().map(indexes).collect(), log.iter().filter(is_marker).map(indexes).collect())
     }
 
     #[test]
-    fn a_topic_that_stays_away_is_looked_for_another_way() {
-        let away = || Err::<(), _>(Error::Away("refused".into()));
-        let mut looks = 0;
+    fn an_unavailable_topic_is_retried_a_limited_number_of_times() {
+        let unavailable = || Err::<(), _>(Error::Away("refused".into()));
+        let mut failures = 0;
         for _ in 0..2 {
-            (1..MAX_ATTEMPTS).for_each(|_| assert_eq!(retry_if_unavailable(away(), &mut looks), Ok(None)));
-            assert_eq!(retry_if_unavailable(Ok(()), &mut looks), Ok(Some(())), "it went on");
+            (1..MAX_ATTEMPTS)
+                .for_each(|_| assert_eq!(retry_if_unavailable(unavailable(), &mut failures), Ok(None)));
+            assert_eq!(
+                retry_if_unavailable(Ok(()), &mut failures),
+                Ok(Some(())),
+                "a successful read resets the count"
+            );
         }
-        (1..MAX_ATTEMPTS).for_each(|_| assert_eq!(retry_if_unavailable(away(), &mut looks), Ok(None)));
-        assert_eq!(retry_if_unavailable(away(), &mut looks), Err(Error::Away("refused".into())));
-        let odd = Err::<(), _>(Error::Odd("another one's".into()));
-        assert_eq!(retry_if_unavailable(odd.clone(), &mut 0), odd.map(Some), "that is no matter of time");
+        (1..MAX_ATTEMPTS)
+            .for_each(|_| assert_eq!(retry_if_unavailable(unavailable(), &mut failures), Ok(None)));
+        assert_eq!(retry_if_unavailable(unavailable(), &mut failures), Err(Error::Away("refused".into())));
+        let inconsistent = Err::<(), _>(Error::Odd("another group's topic".into()));
+        assert_eq!(
+            retry_if_unavailable(inconsistent.clone(), &mut 0),
+            inconsistent.map(Some),
+            "other errors are not retried"
+        );
     }
 
     #[test]
-    fn who_gets_the_log_hears_all_the_way_that_it_is_published() {
+    fn gaps_get_published_markers_only_under_published_durability() {
         let (all, published) = log(Durability::Published);
         assert_eq!(all, [2, 3, 4, 5, 6, 7, 9, 10, 11, 12, 13, 14]);
         assert_eq!(published, [4, 7, 11], "one in each gap");
         let (all, published) = log(Durability::Quorum);
-        assert_eq!((all.len(), published), (9, vec![]), "nobody waits for it");
+        assert_eq!((all.len(), published), (9, vec![]), "quorum durability needs no markers");
     }
 }

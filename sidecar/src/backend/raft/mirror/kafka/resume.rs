@@ -15,48 +15,51 @@ pub(super) struct Tail {
     /// The highest position of any entry, whether or not it belongs to this log.
     highest: Option<Position>,
     /// The incarnation that wrote last.
-    by: Option<Incarnation>,
+    last_writer: Option<Incarnation>,
     /// Whether this incarnation has written an entry or an end marker.
-    pub(super) begun: bool,
+    pub(super) has_written: bool,
     /// Whether the topic has an end marker for this incarnation.
     ended: bool,
 }
 
 impl Tail {
     /// Processes the next record.
-    pub(super) fn take(&mut self, genesis: &Genesis, record: &Record) {
-        let Some(said) = record::said(record) else { return };
-        self.last = self.last.max(record::place(genesis, record));
+    pub(super) fn observe(&mut self, genesis: &Genesis, record: &Record) {
+        let Some(kind) = record::kind(record) else { return };
+        self.last = self.last.max(record::location(genesis, record));
         self.ended |= record::ends(&genesis.incarnation, record);
-        let by = match said {
-            RecordKind::Entry(of, position) => {
+        let writer = match kind {
+            RecordKind::Entry(incarnation, position) => {
                 self.highest = self.highest.max(Some(position));
-                of
+                incarnation
             }
-            RecordKind::End { by, .. } => by,
+            RecordKind::End { by: writer, .. } => writer,
         };
-        self.begun |= by == genesis.incarnation;
-        self.by = Some(by);
+        self.has_written |= writer == genesis.incarnation;
+        self.last_writer = Some(writer);
     }
 
     /// Whether no record from any group was seen.
-    pub(super) fn is_blank(&self) -> bool {
-        self.by.is_none()
+    pub(super) fn is_empty(&self) -> bool {
+        self.last_writer.is_none()
     }
 
     /// Whether reading further back is unnecessary: the resume point is known, no earlier entries are
     /// inherited, or the topic belongs to another group.
     pub(super) fn is_enough(&self, genesis: &Genesis) -> bool {
-        let lives_on = genesis.ancestors.iter().any(|ancestor| ancestor.fork.is_some());
+        let inherits = genesis.ancestors.iter().any(|ancestor| ancestor.fork.is_some());
         self.last.is_some()
-            || self.by.as_ref().is_some_and(|by| !lives_on || !is_own_or_ancestor(genesis, by))
+            || self
+                .last_writer
+                .as_ref()
+                .is_some_and(|writer| !inherits || !is_own_or_ancestor(genesis, writer))
     }
 
     /// Returns an error message if the last writer is neither this incarnation nor an ancestor.
-    pub(super) fn stranger(&self, genesis: &Genesis) -> Option<String> {
-        let by = self.by.as_ref().filter(|by| !is_own_or_ancestor(genesis, by))?;
+    pub(super) fn foreign_writer(&self, genesis: &Genesis) -> Option<String> {
+        let writer = self.last_writer.as_ref().filter(|writer| !is_own_or_ancestor(genesis, writer))?;
         Some(format!(
-            "the last writer was incarnation {by}, which this group (incarnation {}) does not know. Either \
+            "the last writer was incarnation {writer}, which this group (incarnation {}) does not know. Either \
              that incarnation replaced this one, or the topic belongs to another group. In the second case, \
              set spec.publish.topic of the ConsensusGroup to another topic, or delete this one if it is no \
              longer needed.",
@@ -65,7 +68,7 @@ impl Tail {
     }
 
     /// Returns why this incarnation must not write to the topic, or `None` if it may.
-    pub(super) fn refuses(&self, genesis: &Genesis) -> Option<String> {
+    pub(super) fn write_error(&self, genesis: &Genesis) -> Option<String> {
         if self.ended {
             return Some(format!(
                 "incarnation {} of this group has ended. It lost its quorum and was replaced by a new one.",
@@ -73,7 +76,7 @@ impl Tail {
             ));
         }
         let next = genesis.position(self.last.map_or(0, |last| genesis.index(last.position) + 1));
-        self.stranger(genesis).or_else(|| {
+        self.foreign_writer(genesis).or_else(|| {
             let highest = self.highest.filter(|highest| *highest >= next)?;
             Some(format!(
                 "the highest position is {highest}, but this group would resume at position {next}. Set \
@@ -83,9 +86,9 @@ impl Tail {
     }
 }
 
-fn is_own_or_ancestor(genesis: &Genesis, life: &Incarnation) -> bool {
-    let before = || genesis.ancestors.iter().any(|ancestor| ancestor.incarnation == *life);
-    genesis.incarnation == *life || before()
+fn is_own_or_ancestor(genesis: &Genesis, incarnation: &Incarnation) -> bool {
+    let is_ancestor = || genesis.ancestors.iter().any(|ancestor| ancestor.incarnation == *incarnation);
+    genesis.incarnation == *incarnation || is_ancestor()
 }
 
 #[cfg(test)]
@@ -105,56 +108,62 @@ mod tests {
         }
     }
 
-    /// Returns the incarnation after `of`, which inherits its log up to index `last`.
-    fn next(of: &group::Genesis, name: &str, last: Option<u64>) -> group::Genesis {
-        let log = last.map(|last| (&of.incarnation, last));
-        of.child(Incarnation(name.into()), MemberId(2), log, Position(100))
+    /// Returns the incarnation after `genesis`, which inherits its log up to index `last`.
+    fn next(genesis: &group::Genesis, name: &str, last: Option<u64>) -> group::Genesis {
+        let log = last.map(|last| (&genesis.incarnation, last));
+        genesis.child(Incarnation(name.into()), MemberId(2), log, Position(100))
     }
 
-    /// Returns the summary that incarnation `of` builds from entries that `by` wrote at these positions.
-    fn found(by: &group::Genesis, positions: &[u64], of: &group::Genesis) -> Tail {
-        let (by, of) = (Genesis::from(by.clone()), Genesis::from(of.clone()));
+    /// Returns the summary that incarnation `genesis` builds from entries that `writer` wrote at these positions.
+    fn tail_of(writer: &group::Genesis, positions: &[u64], genesis: &group::Genesis) -> Tail {
+        let (writer, genesis) = (Genesis::from(writer.clone()), Genesis::from(genesis.clone()));
         let mut tail = Tail::default();
         for position in positions {
-            tail.take(&of, &read(record::record(&by, &entry(*position, None))));
+            tail.observe(&genesis, &read(record::record(&writer, &entry(*position, None))));
         }
         tail
     }
 
     #[test]
-    fn a_life_goes_on_behind_its_own_and_those_before() {
+    fn an_epoch_resumes_after_its_own_or_inherited_entries() {
         let one = first("one");
         let two = next(&one, "two", Some(90));
-        for (of, begun) in [(&one, true), (&two, false)] {
-            let (tail, of) = (found(&one, &[88, 89, 90], of), Genesis::from(of.clone()));
-            assert_eq!((tail.last.unwrap().position, tail.begun), (Position(90), begun));
-            assert!(tail.is_enough(&of) && tail.refuses(&of).is_none(), "{tail:?}");
+        for (genesis, has_written) in [(&one, true), (&two, false)] {
+            let (tail, genesis) = (tail_of(&one, &[88, 89, 90], genesis), Genesis::from(genesis.clone()));
+            assert_eq!((tail.last.unwrap().position, tail.has_written), (Position(90), has_written));
+            assert!(tail.is_enough(&genesis) && tail.write_error(&genesis).is_none(), "{tail:?}");
         }
-        let lost = found(&one, &[95, 96], &two);
-        assert!(!lost.is_enough(&two.into()), "what lives on stands before it");
+        let lost = tail_of(&one, &[95, 96], &two);
+        assert!(!lost.is_enough(&two.into()), "the inherited entries are further back");
     }
 
     #[test]
-    fn what_nobody_of_the_log_lives_on_of_is_not_searched_for_a_place() {
+    fn an_epoch_that_inherits_nothing_needs_no_resume_point_but_rejects_higher_positions() {
         let one = first("one");
-        let anew = next(&one, "two", None);
-        let (tail, far) = (found(&one, &[95, 96], &anew), found(&one, &[1 << 41], &anew));
-        let of = Genesis::from(anew);
-        assert!(tail.is_enough(&of) && tail.last.is_none() && tail.refuses(&of).is_none(), "{tail:?}");
-        assert!(far.refuses(&of).unwrap().contains("position"), "positions never run back");
+        let empty = next(&one, "two", None);
+        let (tail, ahead) = (tail_of(&one, &[95, 96], &empty), tail_of(&one, &[1 << 41], &empty));
+        let genesis = Genesis::from(empty);
+        assert!(
+            tail.is_enough(&genesis) && tail.last.is_none() && tail.write_error(&genesis).is_none(),
+            "{tail:?}"
+        );
+        assert!(ahead.write_error(&genesis).unwrap().contains("position"), "positions never decrease");
     }
 
     #[test]
-    fn nobody_writes_where_another_log_stands() {
+    fn writing_is_refused_on_a_foreign_topic_and_after_the_epoch_has_ended() {
         let (one, other) = (first("one"), first("other"));
-        let tail = found(&other, &[3], &one);
+        let tail = tail_of(&other, &[3], &one);
         let own = Genesis::from(one.clone());
-        assert!(tail.is_enough(&own) && tail.refuses(&own).unwrap().contains(" spec.publish.topic"));
+        assert!(tail.is_enough(&own) && tail.write_error(&own).unwrap().contains(" spec.publish.topic"));
         let two = next(&one, "two", Some(90));
         let end =
             record::end(&one.incarnation, &two.into(), EntryLocation { position: Position(90), term: 1 }, 0);
-        let mut tail = found(&one, &[90], &one);
-        tail.take(&own, &read(end));
-        assert!(tail.refuses(&own).unwrap().contains("has ended"), "another life goes on there");
+        let mut tail = tail_of(&one, &[90], &one);
+        tail.observe(&own, &read(end));
+        assert!(
+            tail.write_error(&own).unwrap().contains("has ended"),
+            "a later epoch has taken over the topic"
+        );
     }
 }

@@ -57,19 +57,19 @@ pub(super) struct SharedState {
 
 /// Serves the connection until the caller disconnects, its certificate becomes invalid or the listener
 /// closes.
-pub(super) async fn run(arrived: Authenticated, mut shared: SharedState) {
-    let Authenticated { stream, remote, caller, chain } = arrived;
+pub(super) async fn run(authenticated: Authenticated, mut shared: SharedState) {
+    let Authenticated { stream, remote, caller, chain } = authenticated;
     let tasks = Tasks::default();
     let _owner = AbortGuard(tasks.clone());
     let (peers, operator) = shared.memory.clone();
-    let (router, known) = (shared.router.clone(), caller.clone());
-    let (memory, most) = match &caller {
+    let (router, authenticated_caller) = (shared.router.clone(), caller.clone());
+    let (memory, max_bytes) = match &caller {
         Caller::Peer(_) => (peers, MAX_BODY_BYTES),
         Caller::Operator(_) => (operator, OPERATOR_BYTES),
     };
     let service = service_fn(move |mut request: Request<Incoming>| {
         request.extensions_mut().insert(Remote(remote));
-        handle_request(router.clone(), (memory.clone(), most), known.clone(), request)
+        handle_request(router.clone(), (memory.clone(), max_bytes), authenticated_caller.clone(), request)
     });
     let connection = http2::Builder::new(tasks)
         .timer(TokioTimer::new())
@@ -102,12 +102,12 @@ pub(super) async fn run(arrived: Authenticated, mut shared: SharedState) {
             _ = check.tick() => {}
         }
         let identity = shared.identities.borrow_and_update().clone();
-        if let (Some(identity), Some((own, intermediates))) = (identity, chain.split_first())
+        if let (Some(identity), Some((leaf, intermediates))) = (identity, chain.split_first())
             && let Err((refusal, _)) =
-                identity.trust().check(Side::Client, own, intermediates, UnixTime::now())
+                identity.trust().check(Side::Client, leaf, intermediates, UnixTime::now())
             && !closing
         {
-            shared.refusals.note(remote, &refusal);
+            shared.refusals.record(remote, &refusal);
             return;
         }
     }
@@ -115,23 +115,23 @@ pub(super) async fn run(arrived: Authenticated, mut shared: SharedState) {
 
 async fn handle_request(
     router: Router,
-    (memory, most): (Arc<Semaphore>, usize),
+    (memory, max_bytes): (Arc<Semaphore>, usize),
     caller: Caller,
     request: Request<Incoming>,
 ) -> Result<Response<Body>, Infallible> {
-    let answered = timeout(REQUEST_TIMEOUT, async {
+    let handled = timeout(REQUEST_TIMEOUT, async {
         let (mut head, body) = request.into_parts();
         let length = body.size_hint().exact().and_then(|length| usize::try_from(length).ok());
         let length = length.or((head.method == Method::GET).then_some(0));
-        let Some(length) = length.filter(|length| *length <= most) else {
+        let Some(length) = length.filter(|length| *length <= max_bytes) else {
             return error_response(
                 StatusCode::PAYLOAD_TOO_LARGE,
-                format!("the body must have a known length of at most {most} bytes"),
+                format!("the body must have a known length of at most {max_bytes} bytes"),
             );
         };
         // Reserve memory for the whole body before reading. Flow control bounds what is buffered while
         // waiting.
-        let Ok(_room) = memory.acquire_many(u32::try_from(length).unwrap_or(u32::MAX)).await else {
+        let Ok(_permit) = memory.acquire_many(u32::try_from(length).unwrap_or(u32::MAX)).await else {
             return error_response(StatusCode::SERVICE_UNAVAILABLE, "this agent is shutting down".into());
         };
         let body = match Limited::new(body, length).collect().await {
@@ -148,13 +148,13 @@ async fn handle_request(
             .await
             .unwrap_or_else(|never| match never {})
     });
-    let late = |_| {
+    let timed_out = |_| {
         error_response(
             StatusCode::GATEWAY_TIMEOUT,
             format!("the request timed out after {REQUEST_TIMEOUT:?}"),
         )
     };
-    Ok(answered.await.unwrap_or_else(late))
+    Ok(handled.await.unwrap_or_else(timed_out))
 }
 
 fn error_response(status: StatusCode, text: String) -> Response<Body> {

@@ -39,14 +39,14 @@ pub(super) async fn authenticate(
     // If the peer has already closed the socket, the handshake fails anyway.
     let _ = stream.set_nodelay(true);
     let (config, verifier) = match identity.server() {
-        Ok(made) => made,
+        Ok(server) => server,
         Err(error) => return refuse(Reason::Handshake, error_chain(&error)),
     };
     let accepted = timeout(HANDSHAKE_TIMEOUT, TlsAcceptor::from(Arc::new(config)).accept(stream)).await;
-    if let Some(Err(refusal)) = verifier.found() {
+    if let Some(Err(refusal)) = verifier.result() {
         return Err((remote, refusal));
     }
-    match (accepted, verifier.found()) {
+    match (accepted, verifier.result()) {
         (Ok(Ok(stream)), Some(Ok(caller))) => {
             let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
             let chain = chain.iter().map(|certificate| certificate.clone().into_owned()).collect();

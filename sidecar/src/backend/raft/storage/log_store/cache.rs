@@ -79,9 +79,9 @@ impl Tail {
     /// Marks the entries below `next` as flushed, and evicts any excess.
     pub(super) fn flushed(&mut self, next: u64) {
         let flushed = self.flushed.max(next.min(self.next()));
-        let of = |index: u64| usize::try_from(index.saturating_sub(self.start)).unwrap_or(usize::MAX);
-        let news = self.entries.range(of(self.flushed)..of(flushed));
-        self.unflushed -= news.map(size).sum::<usize>();
+        let offset = |index: u64| usize::try_from(index.saturating_sub(self.start)).unwrap_or(usize::MAX);
+        let newly_flushed = self.entries.range(offset(self.flushed)..offset(flushed));
+        self.unflushed -= newly_flushed.map(size).sum::<usize>();
         self.flushed = flushed;
         while self.bytes > CACHE_BYTES && self.start < self.flushed && self.pop() {}
     }
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_on_disk_stays_and_the_rest_is_bounded() {
+    fn unflushed_entries_stay_cached_and_flushed_ones_are_evicted() {
         let mut tail = Tail::new(5);
         (5..15).for_each(|index| tail.push(entry(index, CACHE_BYTES / 4)));
         assert_eq!((tail.start(), tail.next()), (5, 15));
@@ -175,11 +175,11 @@ mod tests {
         tail.flushed(15);
         assert!(tail.start() > 10 && tail.next() == 15, "{}", tail.start());
         assert_eq!(indexes(&tail, 13..20, usize::MAX), [13, 14]);
-        assert_eq!(indexes(&tail, 13..20, 0), [13], "one at least");
+        assert_eq!(indexes(&tail, 13..20, 0), [13], "at least one entry is returned");
     }
 
     #[test]
-    fn it_is_known_how_much_is_not_on_disk() {
+    fn unflushed_bytes_track_flushes_truncations_and_purges() {
         let mut tail = Tail::new(0);
         (0..10).for_each(|index| tail.push(entry(index, 100)));
         let each = size(&entry(0, 100));
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_cut_at_both_ends() {
+    fn truncating_and_purging_move_the_cache_bounds() {
         let mut tail = Tail::new(0);
         (0..10).for_each(|index| tail.push(entry(index, 1)));
         tail.flushed(10);

@@ -20,7 +20,7 @@ pub(super) struct Meta {
 }
 
 /// Creates an empty store, assigned to a group if `genesis` is given.
-pub(super) fn make(path: &Path, id: MemberId, genesis: Option<&Genesis>) -> Result<(), Error> {
+pub(super) fn empty_store(path: &Path, id: MemberId, genesis: Option<&Genesis>) -> Result<(), Error> {
     let io = Error::io("create");
     fs::create_dir_all(path).map_err(&io)?;
     let rows = Rows::open(&path.join("store"))?;

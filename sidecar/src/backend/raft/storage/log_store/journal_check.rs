@@ -48,7 +48,7 @@ pub(super) fn repair(store: &Path) -> std::result::Result<(), Error> {
             None => {}
             Some(Damage { at, inner: false }) if newest => {
                 tracing::warn!(journal = %journal.display(), at, "truncating a torn write");
-                cut(journal, at).map_err(Error::io("open"))?;
+                truncate(journal, at).map_err(Error::io("open"))?;
             }
             Some(Damage { at, .. }) => {
                 let detail = format!(
@@ -107,15 +107,15 @@ fn inspect(journal: &Path) -> Result<(Range<u64>, Option<Damage>)> {
 
 /// Returns the number of bytes up to the last nonzero one. Journal files are preallocated with zeros.
 fn written(input: &mut impl Read) -> Result<u64> {
-    let (mut read, mut written, mut piece) = (0, 0, ZEROS);
+    let (mut read, mut written, mut chunk) = (0, 0, ZEROS);
     loop {
-        let count = input.read(&mut piece)?;
+        let count = input.read(&mut chunk)?;
         if count == 0 {
             return Ok(written);
         }
         // Up to 64 MiB is usually all zeros, so compare whole chunks for speed.
-        if piece[..count] != ZEROS[..count]
-            && let Some(last) = piece[..count].iter().rposition(|byte| *byte != 0)
+        if chunk[..count] != ZEROS[..count]
+            && let Some(last) = chunk[..count].iter().rposition(|byte| *byte != 0)
         {
             written = read + last as u64 + 1;
         }
@@ -123,7 +123,7 @@ fn written(input: &mut impl Read) -> Result<u64> {
     }
 }
 
-fn cut(journal: &Path, at: u64) -> Result<()> {
+fn truncate(journal: &Path, at: u64) -> Result<()> {
     let file = OpenOptions::new().write(true).open(journal)?;
     file.set_len(at)?;
     file.sync_all()
@@ -173,11 +173,11 @@ fn item(input: &mut impl Read, hash: &mut Xxh3) -> Option<u64> {
 
 /// Feeds `length` bytes to the hash. Returns `None` if the input ends first.
 fn hashed(input: &mut impl Read, mut length: u64, hash: &mut Xxh3) -> Option<()> {
-    let mut piece = [0; 4 << 10];
+    let mut chunk = [0; 4 << 10];
     while length > 0 {
-        let count = usize::try_from(length).unwrap_or(usize::MAX).min(piece.len());
-        input.read_exact(&mut piece[..count]).ok()?;
-        hash.update(&piece[..count]);
+        let count = usize::try_from(length).unwrap_or(usize::MAX).min(chunk.len());
+        input.read_exact(&mut chunk[..count]).ok()?;
+        hash.update(&chunk[..count]);
         length -= count as u64;
     }
     Some(())

@@ -257,7 +257,7 @@ mod tests {
     use crate::backend::raft::types::{Member, Members};
 
     #[test]
-    fn every_kind_of_entry_comes_back_and_garbage_does_not() {
+    fn every_entry_kind_round_trips_and_malformed_rows_are_rejected() {
         let member = Member { agent: "a".into(), address: "h:1".into(), zone: "z".into() };
         let membership = Membership::new(vec![[1].into()], Members::from([(1, member)])).unwrap();
         let proposal = Proposal { log_time: -5, record: Bytes::from_static(b"record") };

@@ -35,7 +35,7 @@ pub const RESTORED: &str = "log.restored";
 pub struct OfflineStore {
     rows: Rows,
     /// Declared after `rows`, so that the lock is released after the database closes.
-    mark: WriteCounter,
+    counter: WriteCounter,
     id: MemberId,
     writes: u64,
     last: Option<LogId>,
@@ -54,31 +54,31 @@ impl fmt::Debug for OfflineStore {
 }
 
 impl OfflineStore {
-    /// Opens the store in `folder`, or creates one with the member ID that `new` returns.
+    /// Opens the store in `folder`, or creates one with the member ID that `new_id` returns.
     ///
     /// # Errors
     /// Fails if the store is unusable or corrupt.
-    pub fn open(folder: &Path, new: impl FnOnce() -> MemberId) -> Result<Self, Error> {
+    pub fn open(folder: &Path, new_id: impl FnOnce() -> MemberId) -> Result<Self, Error> {
         let io = Error::io("open");
         if !folder.exists() {
-            create::make(folder, new(), None)?;
+            create::empty_store(folder, new_id(), None)?;
         }
-        let (mark, marked) = WriteCounter::open(&folder.join("mark")).map_err(&io)?;
+        let (counter, counted) = WriteCounter::open(&folder.join("mark")).map_err(&io)?;
         journal_check::repair(&folder.join("store"))?;
         let rows = Rows::open(&folder.join("store"))?;
         let damaged = |detail: &str| Error { attempt: "open", detail: detail.to_owned() };
         let Meta { id } = rows.row(row::META)?.ok_or_else(|| damaged("the member ID is missing"))?;
         let writes: u64 = rows.row(row::WRITES)?.unwrap_or_default();
-        if writes < marked {
+        if writes < counted {
             return Err(damaged(
                 "the store has lost writes; replace this member with a new one that has an empty data directory",
             ));
         }
-        let state = startup::left(&rows, None)?;
+        let state = startup::load(&rows, None)?;
         let topics = (state.applied == state.last).then_some(state.topics);
         Ok(Self {
             rows,
-            mark,
+            counter,
             id,
             writes,
             last: state.last,
@@ -93,7 +93,7 @@ impl OfflineStore {
     ///
     /// # Errors
     /// Fails if the store cannot be written.
-    pub fn anew(folder: &Path, id: MemberId) -> Result<Self, Error> {
+    pub fn create(folder: &Path, id: MemberId) -> Result<Self, Error> {
         schema::clear(folder).map_err(Error::io("open"))?;
         Self::open(folder, || id)
     }
@@ -133,7 +133,7 @@ impl OfflineStore {
         self.writes = count_write(&mut batch, self.writes)?;
         batch.commit()?;
         (self.last, self.topics, self.prefix) = (Some(last), Some(prefix.topics.clone()), prefix);
-        self.mark.set(self.writes).map_err(Error::io("write"))
+        self.counter.set(self.writes).map_err(Error::io("write"))
     }
 
     /// Appends restored entries in order. Gaps, such as those left by openraft's internal entries, are filled
@@ -166,14 +166,14 @@ impl OfflineStore {
             if let (EntryPayload::Normal(proposal), Some(topics)) = (&entry.payload, &mut topics)
                 && let Ok(kind) = codec::kind(&proposal.record)
             {
-                topics.take(at.index(), kind);
+                topics.apply(at.index(), kind);
             }
             last = Some(at);
         }
         self.writes = count_write(&mut batch, self.writes)?;
         batch.commit()?;
         (self.last, self.topics) = (last, topics);
-        self.mark.set(self.writes).map_err(Error::io("write"))
+        self.counter.set(self.writes).map_err(Error::io("write"))
     }
 
     /// Assigns the store to a new incarnation, with this member as the only voter at the given address.
@@ -191,11 +191,11 @@ impl OfflineStore {
             Some(last) => {
                 // Use a term above all that this member has seen, so that the log ID matches no other
                 // member's entry.
-                let seen =
+                let term =
                     self.vote.map_or(0, |vote| vote.leader_id.term).max(last.committed_leader_id().term);
-                let at = LogId::new(CommittedLeaderId::new(seen + 1), last.index() + 1);
+                let at = LogId::new(CommittedLeaderId::new(term + 1), last.index() + 1);
                 put(&mut batch, &Entry { log_id: at, payload: single_voter(self.id, member)? })?;
-                batch.put(row::VOTE, &Vote::new(seen + 1, self.id))?;
+                batch.put(row::VOTE, &Vote::new(term + 1, self.id))?;
                 // Mark the earlier entries as committed and applied, or the first start would scan and apply
                 // them all.
                 if let Some(topics) = &self.topics {
@@ -211,7 +211,7 @@ impl OfflineStore {
         }
         let writes = count_write(&mut batch, self.writes)?;
         batch.commit()?;
-        self.mark.set(writes).map_err(Error::io("write"))
+        self.counter.set(writes).map_err(Error::io("write"))
     }
 }
 
@@ -236,12 +236,12 @@ fn count_write(batch: &mut Batch<'_>, writes: u64) -> Result<u64, Error> {
 ///
 /// # Errors
 /// Fails if the directory cannot be written.
-pub fn renew(folder: &Path, genesis: &Genesis, new: impl FnOnce() -> MemberId) -> Result<(), Error> {
+pub fn renew(folder: &Path, genesis: &Genesis, new_id: impl FnOnce() -> MemberId) -> Result<(), Error> {
     let io = Error::io("reset");
     let [path, fresh, old] = ["log", "log.new", "log.old"].map(|name| folder.join(name));
     if !(old.exists() && path.exists()) {
         schema::clear(&fresh).map_err(&io)?;
-        create::make(&fresh, new(), Some(genesis))?;
+        create::empty_store(&fresh, new_id(), Some(genesis))?;
         if !old.exists() && path.exists() {
             fs::rename(&path, &old).map_err(&io)?;
         }

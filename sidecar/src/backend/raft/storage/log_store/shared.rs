@@ -3,10 +3,11 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::OnceLock;
 use std::time::Instant;
 
 use openraft::EntryPayload;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
 use super::cache::{ByteBudget, Tail, size};
@@ -35,7 +36,7 @@ pub(super) struct State {
     /// The last applied entry.
     pub(super) applied: Option<LogId>,
     /// The index after the last applied entry that is persisted or queued to be.
-    pub(super) noted: u64,
+    pub(super) persisted: u64,
     /// The latest applied membership. Earlier ones are kept only in the log, because their number is
     /// unbounded.
     pub(super) membership: StoredMembership,
@@ -54,8 +55,8 @@ pub(super) struct State {
     /// The highest log time seen so far, which is the lower bound for later proposals.
     pub(super) log_time: i64,
     /// The number of truncations so far, followed by how many of them are not on disk yet.
-    pub(super) cuts: u64,
-    pub(super) cutting: usize,
+    pub(super) truncations: u64,
+    pub(super) pending_truncations: usize,
     /// When the current disk write started, or `None` if the writer is idle.
     pub(super) writing: Option<Instant>,
 }
@@ -72,7 +73,7 @@ impl State {
     }
 
     /// Whether there is any Raft state: log entries or a vote.
-    pub(super) fn begun(&self) -> bool {
+    pub(super) fn has_state(&self) -> bool {
         self.next() > 0 || self.vote.is_some()
     }
 
@@ -100,26 +101,26 @@ impl State {
         }
     }
 
-    /// Whether at least `many` entries were applied since the applied index was persisted. If so, the caller
+    /// Whether at least `threshold` entries were applied since the applied index was persisted. If so, the caller
     /// must flush.
-    pub(super) fn is_unnoted(&mut self, many: u64) -> bool {
+    pub(super) fn needs_flush(&mut self, threshold: u64) -> bool {
         let applied = self.applied.map_or(0, |last| last.index() + 1);
-        let far = applied.saturating_sub(self.noted) >= many;
-        if far {
-            self.noted = applied;
+        let is_due = applied.saturating_sub(self.persisted) >= threshold;
+        if is_due {
+            self.persisted = applied;
         }
-        far
+        is_due
     }
 
     /// Updates the ingest and publish progress for a newly applied entry.
-    pub(super) fn take(&mut self, index: u64, kind: Kind) {
+    pub(super) fn track(&mut self, index: u64, kind: Kind) {
         if kind != Kind::Record || self.topics.sealed.is_some() {
             self.topic_changes += 1;
         }
-        let entry = self.topics.take(index, kind);
+        let is_visible = self.topics.apply(index, kind);
         let published = self.topics.published;
         let Some(unpublished) = &mut self.unpublished else { return };
-        if entry {
+        if is_visible {
             unpublished.push_back(index);
         }
         while unpublished.pop_front_if(|index| *index < published).is_some() {}
@@ -131,7 +132,7 @@ impl State {
     }
 
     /// Truncates the log after `last`. Returns the index after the previous last entry.
-    pub(super) fn cut(&mut self, last: Option<LogId>) -> u64 {
+    pub(super) fn truncate(&mut self, last: Option<LogId>) -> u64 {
         let (from, to) = (last.map_or(0, |last| last.index() + 1), self.next());
         if to > from {
             self.tail.truncate(from);
@@ -139,8 +140,8 @@ impl State {
                 self.waiting_bytes -= size;
             }
             self.last = last;
-            self.cuts += 1;
-            self.cutting += 1;
+            self.truncations += 1;
+            self.pending_truncations += 1;
         }
         to
     }
@@ -158,7 +159,7 @@ impl State {
     }
 
     /// Returns the index below which all entries are applied and on disk.
-    fn certain(&self) -> u64 {
+    fn committed_end(&self) -> u64 {
         let applied = self.applied.map_or(0, |last| last.index() + 1);
         applied.min(self.tail.on_disk())
     }
@@ -166,7 +167,7 @@ impl State {
     /// Returns the index below which entries are visible to readers: committed and, if required, published.
     fn readable(&self) -> u64 {
         let unpublished = self.unpublished.as_ref().and_then(|unpublished| unpublished.front().copied());
-        self.certain().min(unpublished.unwrap_or(u64::MAX))
+        self.committed_end().min(unpublished.unwrap_or(u64::MAX))
     }
 }
 
@@ -177,7 +178,7 @@ pub(super) struct Shared {
     /// The group's genesis. Only the writer sets it, once it is durable.
     pub(super) genesis: OnceLock<Genesis>,
     /// The index below which all entries are applied and on disk.
-    pub(super) certain: watch::Sender<u64>,
+    pub(super) committed: watch::Sender<u64>,
     /// The index below which entries are visible to readers.
     pub(super) readable: watch::Sender<u64>,
     /// The first fatal storage error, if any.
@@ -186,53 +187,61 @@ pub(super) struct Shared {
 
 impl Shared {
     pub(super) fn new(rows: Rows, state: State, genesis: Option<Genesis>) -> Self {
-        let (certain, readable) = (watch::Sender::new(state.certain()), watch::Sender::new(state.readable()));
+        let (committed, readable) =
+            (watch::Sender::new(state.committed_end()), watch::Sender::new(state.readable()));
         let genesis = genesis.map(OnceLock::from).unwrap_or_default();
-        Self { rows, state: Mutex::new(state), genesis, certain, readable, failed: watch::Sender::new(None) }
+        Self {
+            rows,
+            state: Mutex::new(state),
+            genesis,
+            committed,
+            readable,
+            failed: watch::Sender::new(None),
+        }
     }
 
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Reports a fatal error to watchers. Only the first error is kept.
     pub(super) fn fail(&self, error: &Error) {
-        self.failed.send_if_modified(|known| {
-            let news = known.is_none();
-            known.get_or_insert_with(|| error.clone());
-            news
+        self.failed.send_if_modified(|current| {
+            let changed = current.is_none();
+            current.get_or_insert_with(|| error.clone());
+            changed
         });
     }
 
     /// Changes the state and notifies watchers of the new committed and readable indexes.
     pub(super) fn update<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
-        let (changed, certain, readable) = {
+        let (result, committed, readable) = {
             let mut state = self.state();
-            (change(&mut state), state.certain(), state.readable())
+            (change(&mut state), state.committed_end(), state.readable())
         };
         // The indexes never decrease, because anything readable was committed. Update `readable` first, so
         // that a task that sees the new committed index also sees the matching readable one.
-        for (watched, now) in [(&self.readable, readable), (&self.certain, certain)] {
-            watched.send_if_modified(|known| {
-                let news = now > *known;
-                *known = now.max(*known);
-                news
+        for (watched, index) in [(&self.readable, readable), (&self.committed, committed)] {
+            watched.send_if_modified(|current| {
+                let changed = index > *current;
+                *current = index.max(*current);
+                changed
             });
         }
-        changed
+        result
     }
 
     /// Reads the retained entries in `range`, up to `bytes` bytes. The size limit always admits one entry.
     pub(super) fn read(&self, range: Range<u64>, bytes: usize) -> Result<Vec<Entry>, Error> {
         loop {
-            let (from, to, cuts, rest) = {
+            let (from, to, truncations, rest) = {
                 let state = self.state();
                 let (from, to) = (range.start.max(state.first()), range.end.min(state.next()));
                 if from >= to {
                     return Ok(Vec::new());
                 }
                 let tail = state.tail.start().clamp(from, to);
-                (from, tail, state.cuts, state.tail.range(tail..to, bytes))
+                (from, tail, state.truncations, state.tail.range(tail..to, bytes))
             };
             let mut limit = ByteBudget::new(bytes);
             // Skip the database for an empty range. Even that read could block the runtime thread behind a
@@ -244,7 +253,7 @@ impl Shared {
             };
             {
                 let state = self.state();
-                if state.cuts != cuts || state.first() > from {
+                if state.truncations != truncations || state.first() > from {
                     // The log was truncated or purged during the read.
                     continue;
                 }

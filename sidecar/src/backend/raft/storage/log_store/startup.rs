@@ -17,7 +17,7 @@ use crate::backend::raft::types::{LogId, StoredMembership};
 const CHUNK_BYTES: usize = 1 << 20;
 
 /// Rebuilds the in-memory state from disk.
-pub(super) fn left(rows: &Rows, genesis: Option<&Genesis>) -> Result<State, Error> {
+pub(super) fn load(rows: &Rows, genesis: Option<&Genesis>) -> Result<State, Error> {
     let purged: Option<LogId> = rows.row(row::PURGED)?;
     // Older versions stored every past membership in this row.
     let mut memberships: Vec<StoredMembership> = rows.row(row::MEMBERSHIPS)?.unwrap_or_default();
@@ -30,14 +30,14 @@ pub(super) fn left(rows: &Rows, genesis: Option<&Genesis>) -> Result<State, Erro
         snapshot: rows.row(row::SNAPSHOT)?,
         prefix: rows.row(row::PREFIX)?.unwrap_or_default(),
         applied,
-        noted: applied.map_or(0, |last| last.index() + 1),
+        persisted: applied.map_or(0, |last| last.index() + 1),
         membership: memberships.pop().unwrap_or_default(),
         log_time: rows.row(row::LOG_TIME)?.unwrap_or_default(),
         topics: rows.row(row::TOPICS)?.unwrap_or_default(),
         ..State::default()
     };
-    let held = rows.ends(state.first())?;
-    if let Some((first, last)) = held {
+    let bounds = rows.ends(state.first())?;
+    if let Some((first, last)) = bounds {
         if first.log_id.index() != state.first() {
             let detail = format!("entry {} is missing", state.first());
             return Err(Error { attempt: "open", detail });

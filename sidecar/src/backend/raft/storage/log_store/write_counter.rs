@@ -20,10 +20,10 @@ pub(super) struct WriteCounter(FileLock);
 impl WriteCounter {
     /// Creates the file with a count of zero and syncs it.
     pub(super) fn create(path: &Path) -> Result<Self> {
-        let mark = Self(FileLock::acquire(File::create(path)?)?);
-        mark.set(0)?;
-        mark.0.sync_all()?;
-        Ok(mark)
+        let counter = Self(FileLock::acquire(File::create(path)?)?);
+        counter.set(0)?;
+        counter.0.sync_all()?;
+        Ok(counter)
     }
 
     /// Opens the file and returns it with the stored count. The file stays locked until it is dropped.
@@ -33,12 +33,12 @@ impl WriteCounter {
             .map_err(|error| Error::new(error.kind(), "the store is locked by another process"))?;
         let mut bytes = [0; SIZE];
         file.read_exact_at(&mut bytes, 0)?;
-        let [number, turned] = [0, 8].map(|at| {
+        let [number, complement] = [0, 8].map(|at| {
             let mut half = [0; 8];
             half.copy_from_slice(&bytes[at..at + 8]);
             u64::from_be_bytes(half)
         });
-        if number != !turned {
+        if number != !complement {
             return Err(Error::new(ErrorKind::InvalidData, "the store's write counter file is damaged"));
         }
         Ok((Self(file), number))
@@ -59,16 +59,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_says_what_was_set_last_and_damage_is_an_error() {
+    fn the_counter_persists_is_locked_and_detects_corruption() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("mark");
-        let mark = WriteCounter::create(&path).unwrap();
-        mark.set(7).unwrap();
-        drop(mark);
-        let (mark, said) = WriteCounter::open(&path).unwrap();
-        assert_eq!(said, 7);
+        let counter = WriteCounter::create(&path).unwrap();
+        counter.set(7).unwrap();
+        drop(counter);
+        let (counter, stored) = WriteCounter::open(&path).unwrap();
+        assert_eq!(stored, 7);
         assert!(WriteCounter::open(&path).unwrap_err().to_string().contains("locked"));
-        drop(mark);
+        drop(counter);
         std::fs::write(&path, [7; SIZE]).unwrap();
         assert!(WriteCounter::open(&path).is_err());
         std::fs::write(&path, []).unwrap();

@@ -32,7 +32,7 @@ pub(super) enum Write {
     /// Assigns the store to a group. Only the first one takes effect.
     Genesis(Genesis, Done),
     /// Deletes the entries in the half-open index range.
-    Cut(u64, u64, Done),
+    Truncate(u64, u64, Done),
     /// Purges all entries up to and including this one.
     Purge(LogId, Done),
     Snapshot(Box<(SnapshotMeta, Prefix)>, Done),
@@ -44,7 +44,7 @@ pub(super) enum Write {
 pub(super) struct Writer {
     pub(super) shared: Arc<Shared>,
     /// Declared after `shared`, so that the lock is released after the database closes.
-    pub(super) mark: WriteCounter,
+    pub(super) counter: WriteCounter,
     /// The number of batches written.
     pub(super) writes: u64,
     /// The number of membership changes persisted.
@@ -68,11 +68,11 @@ struct WriteGroup {
     genesis: Option<Genesis>,
     purge: Option<LogId>,
     snapshot: Option<Box<(SnapshotMeta, Prefix)>>,
-    cuts: usize,
+    truncations: usize,
     /// The index after the last entry once this group is written, if the group appends or truncates.
     next: Option<u64>,
     /// The callbacks, in submission order.
-    answers: Vec<Callback>,
+    callbacks: Vec<Callback>,
 }
 
 enum Callback {
@@ -92,7 +92,7 @@ impl Callback {
 
 impl WriteGroup {
     fn add(&mut self, write: Write) {
-        let answer = match write {
+        let callback = match write {
             Write::Append(rows, flushed) => {
                 for (index, row) in rows {
                     self.next = Some(index + 1);
@@ -110,10 +110,10 @@ impl WriteGroup {
                 self.genesis.get_or_insert(genesis);
                 Callback::Done(done)
             }
-            Write::Cut(from, to, done) => {
+            Write::Truncate(from, to, done) => {
                 self.entries.extend((from..to).map(|index| (index, None)));
                 self.next = Some(from);
-                self.cuts += 1;
+                self.truncations += 1;
                 Callback::Done(done)
             }
             Write::Purge(upto, done) => {
@@ -126,11 +126,11 @@ impl WriteGroup {
             }
             Write::Flush(done) => Callback::Done(done),
         };
-        self.answers.push(answer);
+        self.callbacks.push(callback);
     }
 
     fn is_full(&self) -> bool {
-        self.answers.len() >= GROUP_WRITES || self.bytes >= GROUP_BYTES
+        self.callbacks.len() >= GROUP_WRITES || self.bytes >= GROUP_BYTES
     }
 }
 
@@ -154,7 +154,7 @@ impl Writer {
             {
                 group.add(next);
             }
-            let answers = std::mem::take(&mut group.answers);
+            let callbacks = std::mem::take(&mut group.callbacks);
             self.shared.state().writing = Some(Instant::now());
             let result = self.write(group);
             self.shared.state().writing = None;
@@ -164,7 +164,7 @@ impl Writer {
                 self.shared.fail(error);
                 tracing::error!(%error, "cannot write the Raft log; this member is stopping");
             }
-            answers.into_iter().for_each(|answer| answer.send(result.clone()));
+            callbacks.into_iter().for_each(|callback| callback.send(result.clone()));
         }
     }
 
@@ -199,24 +199,24 @@ impl Writer {
             batch.put(row::SNAPSHOT, meta)?;
             batch.put(row::PREFIX, prefix)?;
         }
-        let (next, memberships, topics) = self.beside(&group, &mut batch)?;
+        let (next, memberships, topics) = self.put_lazy_state(&group, &mut batch)?;
         for (index, value) in group.entries {
             batch.entry(index, value);
         }
-        let begun = Instant::now();
+        let started = Instant::now();
         batch.commit()?;
-        self.synced.observe(begun.elapsed().as_secs_f64());
+        self.synced.observe(started.elapsed().as_secs_f64());
         self.writes += 1;
         (self.membership_changes, self.topic_changes) = (memberships, topics);
-        self.mark.set(self.writes).map_err(Error::io("write"))?;
+        self.counter.set(self.writes).map_err(Error::io("write"))?;
         let published = genesis.as_ref().is_some_and(|genesis| genesis.durability == Durability::Published);
         genesis.into_iter().for_each(|genesis| _ = self.shared.genesis.set(genesis));
         self.shared.update(|state| {
             if published {
                 state.unpublished.get_or_insert_default();
             }
-            state.cutting -= group.cuts;
-            if state.cutting == 0 {
+            state.pending_truncations -= group.truncations;
+            if state.pending_truncations == 0 {
                 state.tail.flushed(next);
             }
         });
@@ -230,10 +230,10 @@ impl Writer {
     ///
     /// Returns the values that hold after the batch: the index after the last durable entry, and the
     /// persisted change counts for the membership and the topics.
-    fn beside(&self, group: &WriteGroup, batch: &mut Batch<'_>) -> Result<(u64, u64, u64), Error> {
+    fn put_lazy_state(&self, group: &WriteGroup, batch: &mut Batch<'_>) -> Result<(u64, u64, u64), Error> {
         let state = self.shared.state();
         // Entries with a pending truncation do not count as durable.
-        let settled = state.cutting == group.cuts;
+        let settled = state.pending_truncations == group.truncations;
         let next = group.next.filter(|_| settled).unwrap_or(state.tail.on_disk()).max(state.first());
         let on_disk = |id: Option<LogId>| id.is_some_and(|id| id.index() < next);
         if on_disk(state.committed) {
