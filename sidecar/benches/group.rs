@@ -19,13 +19,13 @@ use tokio::time::Instant;
 
 use group::{Group, append, command, shared};
 
-fn at(sorted: &[Duration], share: f64) -> Duration {
+fn percentile(sorted: &[Duration], share: f64) -> Duration {
     sorted[((sorted.len() - 1) as f64 * share) as usize]
 }
 
 fn print(what: &str, mut times: Vec<Duration>) {
     times.sort();
-    let [p50, p90, p99] = [0.5, 0.9, 0.99].map(|share| at(&times, share));
+    let [p50, p90, p99] = [0.5, 0.9, 0.99].map(|share| percentile(&times, share));
     println!("{what}: {} times, p50 {p50:.1?}, p90 {p90:.1?}, p99 {p99:.1?}", times.len());
 }
 
@@ -33,18 +33,18 @@ async fn appends() {
     for size in [1, 3] {
         let group = Group::of(size).await;
         let leader = group.leader().await;
-        for (where_, member) in [("leader", leader), ("another", (leader + 1) % size)] {
+        for (role, member) in [("leader", leader), ("another", (leader + 1) % size)] {
             for clients in [1, 64, 256] {
-                let begun = Instant::now();
+                let started = Instant::now();
                 let tasks = (0..clients).map(|client| {
                     let log: Arc<dyn Log> = shared(group.at(member));
                     tokio::spawn(async move {
                         let mut times = Vec::new();
-                        while begun.elapsed() < Duration::from_secs(3) {
+                        while started.elapsed() < Duration::from_secs(3) {
                             let id = format!("{client:0>190}-{}", times.len());
-                            let begun = Instant::now();
+                            let started = Instant::now();
                             log.append(&command(id)).await.unwrap();
-                            times.push(begun.elapsed());
+                            times.push(started.elapsed());
                         }
                         times
                     })
@@ -53,39 +53,39 @@ async fn appends() {
                 for task in tasks.collect::<Vec<_>>() {
                     times.extend(task.await.unwrap());
                 }
-                let rate = times.len() as f64 / begun.elapsed().as_secs_f64();
-                print(&format!("{size} members, at the {where_}, {clients} clients: {rate:.0}/s"), times);
+                let rate = times.len() as f64 / started.elapsed().as_secs_f64();
+                print(&format!("{size} members, at the {role}, {clients} clients: {rate:.0}/s"), times);
             }
         }
         group.close().await;
     }
 }
 
-async fn fail_over() {
+async fn failover() {
     let mut group = Group::of(3).await;
     let mut times = Vec::new();
     for n in 0..20 {
         let leader = group.leader().await;
         append(group.at((leader + 1) % 3), format!("before-{n}")).await;
-        let begun = Instant::now();
+        let started = Instant::now();
         let other = shared(group.at((leader + 1) % 3));
         group.kill(leader);
         append(&*other, format!("after-{n}")).await;
-        times.push(begun.elapsed());
+        times.push(started.elapsed());
         drop(other);
-        group.revive(leader).await;
+        group.restart(leader).await;
         append(group.at(leader), format!("revived-{n}")).await;
     }
     print("from a kill to the next append, at a timeout of 500 ms", times);
     let mut times = Vec::new();
     for _ in 0..20 {
         let leader = group.leader().await;
-        let begun = Instant::now();
-        assert!(group.at(leader).hand_over(Duration::from_secs(10)).await);
+        let started = Instant::now();
+        assert!(group.at(leader).transfer_leadership(Duration::from_secs(10)).await);
         append(group.at(leader), "handed over").await;
-        times.push(begun.elapsed());
+        times.push(started.elapsed());
     }
-    print("from a hand-over to the next append", times);
+    print("from a leadership transfer to the next append", times);
     group.close().await;
 }
 
@@ -109,7 +109,7 @@ fn main() {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().unwrap();
     runtime.block_on(async {
         appends().await;
-        fail_over().await;
+        failover().await;
         memory().await;
     });
 }

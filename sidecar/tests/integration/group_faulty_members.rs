@@ -22,23 +22,21 @@ const PER_LEADER: usize = 10;
 const MINUTE: Duration = Duration::from_secs(60);
 
 #[test]
-fn members_an_hour_ahead_and_behind_order_and_apply_as_the_others_do() {
+fn members_with_clocks_an_hour_off_agree_on_order_and_log_times() {
     let mut members = Members::new(3);
     for (n, clock) in [(0, "+1h"), (1, "-1h")] {
-        members.all[n].environment = off(clock);
+        members.all[n].environment = clock_skew(clock);
     }
     for n in 0..3 {
         members.certify_as(n, &peer(&members.all[n].pod), When::Today);
     }
-    members.start();
-    members.until_ready();
-    until("all three vote", || members.voters() == 3);
+    let mut members = members.running();
 
     let operator = Operator::new(&members.authority.sign_name("decree://c", When::Today));
     let mut expected = Vec::new();
     // Each member leads in turn, and the fast clock comes before the slow one.
     for next in [2, 0, 1, 2] {
-        lead(&members, &operator, next);
+        transfer_leadership(&members, &operator, next);
         for n in 0..PER_LEADER {
             let id = format!("{}-{n}", expected.len());
             members.all[n % 3].orders(&id, &id);
@@ -46,7 +44,7 @@ fn members_an_hour_ahead_and_behind_order_and_apply_as_the_others_do() {
         }
     }
     for member in &members.all {
-        until("all is applied", || member.application.taken() == expected);
+        until("all commands are applied", || member.application.taken() == expected);
     }
     let logs: Vec<_> = members.all.iter().map(|member| decisions(member, expected.len())).collect();
     assert_eq!(logs[0], logs[1]);
@@ -61,26 +59,32 @@ fn members_an_hour_ahead_and_behind_order_and_apply_as_the_others_do() {
     members.all[1].orders("without", "without");
     members.all[0].start();
     expected.push("without".into());
-    let takes = &mut members.all[0];
-    until("it is applied there too", || !takes.heal() && takes.application.taken() == expected);
+    let restarted = &mut members.all[0];
+    until("the restarted member applies it", || {
+        !restarted.heal() && restarted.application.taken() == expected
+    });
 }
 
-fn off(clock: &str) -> Vec<(&'static str, String)> {
+fn clock_skew(clock: &str) -> Vec<(&'static str, String)> {
     assert!(Path::new(FAKETIME).exists(), "{FAKETIME} is missing: apt-get install libfaketime");
-    let of = |name, value: &str| (name, value.to_owned());
+    let variable = |name, value: &str| (name, value.to_owned());
     // Skew only the wall clock, so that durations are the same for all members.
-    vec![of("LD_PRELOAD", FAKETIME), of("FAKETIME", clock), of("FAKETIME_DONT_FAKE_MONOTONIC", "1")]
+    vec![
+        variable("LD_PRELOAD", FAKETIME),
+        variable("FAKETIME", clock),
+        variable("FAKETIME_DONT_FAKE_MONOTONIC", "1"),
+    ]
 }
 
 /// Transfers leadership to member `next`.
-fn lead(members: &Members, operator: &Operator, next: usize) {
-    until("it leads", || {
+fn transfer_leadership(members: &Members, operator: &Operator, next: usize) {
+    until("the member is the leader", || {
         let leader = members.leader();
         let id = members.all[next].status()["group"]["member"].as_u64();
         if let (Some(leader), Some(id)) = (leader.filter(|leader| *leader != next), id) {
-            let said =
+            let response =
                 operator.post(members.all[leader].peers(), path::HAND_OVER, &HandOver { to: MemberId(id) });
-            assert!(matches!(said.0, 200 | 409 | 421 | 503 | 504), "{said:?}");
+            assert!(matches!(response.0, 200 | 409 | 421 | 503 | 504), "{response:?}");
         }
         leader == Some(next)
     });
@@ -108,16 +112,15 @@ fn decisions(member: &Member, count: usize) -> Vec<String> {
 }
 
 #[test]
-fn another_engines_certificate_is_refused_and_named_whoever_has_it() {
-    let mut members = Members::new(3);
-    members.start();
-    members.until_ready();
-    until("all three vote", || members.voters() == 3);
+fn another_engines_certificate_is_rejected_from_a_caller_and_as_a_members_own() {
+    let mut members = Members::new(3).running();
     let other = Peer { engine: "other".into(), ..peer("a-2") };
-    let stranger = Operator::new(&members.authority.sign(&other, When::Now));
+    let foreign = Operator::new(&members.authority.sign(&other, When::Now));
     for member in &members.all {
-        assert_eq!(stranger.get(member.peers(), path::MEMBER).0, 0);
-        until("it is refused by name", || refused(member, "engine", "decree://c/shop/other/a-2"));
+        assert_eq!(foreign.get(member.peers(), path::MEMBER).0, 0);
+        until("the rejection is logged with the name", || {
+            was_rejected(member, "engine", "decree://c/shop/other/a-2")
+        });
     }
 
     // A member given that certificate does not use it, and the others continue.
@@ -126,59 +129,58 @@ fn another_engines_certificate_is_refused_and_named_whoever_has_it() {
     members.all[2].start();
     members.all[0].orders("first", "first");
     let why = "the certificate identifies decree://c/shop/other/a-2";
-    until("it says what is wrong", || members.all[2].said().contains(why));
+    until("the member logs the mismatch", || members.all[2].said().contains(why));
     members.certify(2);
     for member in &mut members.all {
-        until("with its own it belongs", || !member.heal() && member.application.taken() == ["first"]);
+        until("the member catches up with its own certificate", || {
+            !member.heal() && member.application.taken() == ["first"]
+        });
     }
 }
 
 #[test]
-fn a_member_whose_disk_takes_nothing_ends_and_the_next_one_goes_on() {
-    let mut members = Members::new(3);
-    members.start();
-    members.until_ready();
-    until("all three vote", || members.voters() == 3);
-    let follower = (members.until_led() + 1) % 3;
+fn a_member_whose_writes_fail_exits_and_catches_up_after_a_restart() {
+    let mut members = Members::new(3).running();
+    let follower = (members.until_leader() + 1) % 3;
     let other = (follower + 1) % 3;
     members.all[follower].refuse_writes();
     members.all[other].orders("without", "it");
-    until("its process ends, so that somebody starts it again", || members.all[follower].has_failed());
+    until("the process exits with an error", || members.all[follower].has_failed());
     members.all[follower].kill();
     members.all[follower].start();
     for member in &mut members.all {
-        until("all is applied", || !member.heal() && member.application.taken() == ["it"]);
+        until("all commands are applied", || !member.heal() && member.application.taken() == ["it"]);
     }
 }
 
 #[test]
-fn a_deleted_pods_certificate_is_refused_and_named() {
+fn a_deleted_pods_certificate_is_rejected_and_logged() {
     let mut members = Members::new(3);
     members.start();
     members.until_ready();
     let stolen = Operator::new(&members.authority.sign(&peer("a-9"), When::Now));
-    let knock = |member: &Member| stolen.get(member.peers(), path::MEMBER).0;
-    assert_eq!(knock(&members.all[0]), 403, "an agent of the engine, though no member");
+    let status = |member: &Member| stolen.get(member.peers(), path::MEMBER).0;
+    assert_eq!(status(&members.all[0]), 403, "an agent is authenticated but may not use the route");
     for member in &members.all {
         member.amend(|group| group.gone = vec![peer("a-9").uid]);
     }
     for member in &members.all {
-        until("it is refused", || knock(member) == 0);
-        until("it is refused by name", || refused(member, "gone", "a-9"));
+        until("the peer is rejected", || status(member) == 0);
+        until("the rejection is logged with the name", || was_rejected(member, "gone", "a-9"));
     }
     members.all[0].orders("still", "here");
 }
 
 /// Whether the member has both counted and logged a rejection for `reason`.
-fn refused(member: &Member, reason: &str, claimed: &str) -> bool {
+fn was_rejected(member: &Member, reason: &str, claimed: &str) -> bool {
     let counted = member
         .metrics()
         .lines()
         .any(|line| line.contains(&format!("reason=\"{reason}\"")) && !line.ends_with(" 0"));
-    let told = |line: &str| {
+    let is_logged = |line: &str| {
         line.contains("rejected a peer")
             && line.contains(&format!("\"reason\":\"{reason}\""))
             && line.contains(claimed)
     };
-    counted && member.said().lines().any(told)
+    counted && member.said().lines().any(is_logged)
 }

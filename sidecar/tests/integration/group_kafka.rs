@@ -17,7 +17,7 @@ use uuid::Uuid;
 use crate::support::client::until;
 use crate::support::member::Members;
 
-const LIMIT: Duration = Duration::from_secs(60);
+const KAFKA_TIMEOUT: Duration = Duration::from_secs(60);
 const PROPOSALS: usize = 300;
 
 struct Topics {
@@ -27,13 +27,14 @@ struct Topics {
 }
 
 impl Topics {
-    async fn made() -> Self {
+    async fn create() -> Self {
         let servers = std::env::var("DECREE_KAFKA").expect("DECREE_KAFKA names the bootstrap servers");
         let connection = Connection::plain(servers.split(','), "decree-mirrored-test");
         let run = Uuid::new_v4();
-        let [proposals, decisions] = ["proposals", "decisions"].map(|of| format!("mirrored-{run}.{of}"));
-        let admin = Admin::open(&connection, LIMIT).unwrap();
-        let everywhere = Everywhere::open(&connection, LIMIT).unwrap();
+        let [proposals, decisions] =
+            ["proposals", "decisions"].map(|suffix| format!("mirrored-{run}.{suffix}"));
+        let admin = Admin::open(&connection, KAFKA_TIMEOUT).unwrap();
+        let everywhere = Everywhere::open(&connection, KAFKA_TIMEOUT).unwrap();
         for topic in [&proposals, &decisions] {
             let config = BTreeMap::from([("min.insync.replicas".to_owned(), "2".to_owned())]);
             admin.create_topic(topic, &NewTopic { partitions: 1, replication: 3, config }).await.unwrap();
@@ -60,7 +61,7 @@ impl Topics {
     }
 
     async fn propose(&self) {
-        let settings = ProducerSettings { delivery_limit: LIMIT, ..ProducerSettings::default() };
+        let settings = ProducerSettings { delivery_limit: KAFKA_TIMEOUT, ..ProducerSettings::default() };
         let producer = Producer::open(&self.connection, &settings).unwrap();
         for n in 0..PROPOSALS {
             let record = NewRecord { value: Some(format!(r#"{{"n":{n}}}"#).into()), ..NewRecord::default() };
@@ -69,12 +70,12 @@ impl Topics {
         }
     }
 
-    async fn decided(&self) -> Vec<Record> {
+    async fn published(&self) -> Vec<Record> {
         let settings = ReaderSettings::new(&self.decisions, 0, "decree-mirrored-test");
         let mut reader = Reader::open(&self.connection, settings).unwrap();
         let mut all = Vec::new();
         loop {
-            let fetched = reader.next(1000, 1 << 20, LIMIT).await.unwrap();
+            let fetched = reader.next(1000, 1 << 20, KAFKA_TIMEOUT).await.unwrap();
             let end = fetched.caught_up();
             all.extend(fetched.records);
             if end {
@@ -88,29 +89,26 @@ fn text(record: &Record) -> String {
     String::from_utf8(record.value.clone().unwrap_or_default().to_vec()).unwrap()
 }
 
-fn marked(record: &Record, name: &str) -> Option<String> {
+fn header_value(record: &Record, name: &str) -> Option<String> {
     let header = record.headers.iter().find(|header| header.name == name)?;
     Some(String::from_utf8(header.value.clone().unwrap().to_vec()).unwrap())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs Kafka: cargo verify"]
-async fn proposals_on_kafka_are_applied_everywhere_and_published_once_whoever_is_killed() {
-    let topics = Topics::made().await;
-    let mut members = topics.members();
-    members.start();
-    members.until_ready();
-    until("all three vote", || members.voters() == 3);
+async fn kafka_proposals_are_applied_and_published_once_despite_leader_kills() {
+    let topics = Topics::create().await;
+    let mut members = topics.members().running();
     members.all[0].orders("direct", "direct");
 
     let killing = tokio::task::spawn_blocking(move || {
         for _ in 0..2 {
             std::thread::sleep(Duration::from_secs(3));
-            let leader = members.until_led();
+            let leader = members.until_leader();
             members.all[leader].kill();
             std::thread::sleep(Duration::from_secs(2));
             members.all[leader].start();
-            until("it is back", || {
+            until("the restarted member is ready", || {
                 members.all[leader].heal();
                 members.all[leader].status()["ready"] == true
             });
@@ -122,20 +120,27 @@ async fn proposals_on_kafka_are_applied_everywhere_and_published_once_whoever_is
     let proposed: Vec<String> = (0..PROPOSALS).map(|n| format!(r#"{{"n":{n}}}"#)).collect();
     let expected = [vec!["direct".to_owned()], proposed.clone()].concat();
     for member in &mut members.all {
-        until("all is applied", || !member.heal() && member.application.taken().len() >= expected.len());
+        until("all commands are applied", || {
+            !member.heal() && member.application.taken().len() >= expected.len()
+        });
         assert_eq!(member.application.taken(), expected, "{}", member.pod);
     }
 
-    let decided = topics.decided().await;
-    let positions: Vec<u64> =
-        decided.iter().map(|record| marked(record, header::POSITION).unwrap().parse().unwrap()).collect();
+    let published = topics.published().await;
+    let positions: Vec<u64> = published
+        .iter()
+        .map(|record| header_value(record, header::POSITION).unwrap().parse().unwrap())
+        .collect();
     assert!(positions.windows(2).all(|pair| pair[0] < pair[1]), "{positions:?}");
-    let fed: Vec<String> =
-        decided.iter().filter(|record| marked(record, header::PROPOSAL).is_some()).map(text).collect();
-    assert_eq!(fed, proposed);
-    let leader = &members.all[members.until_led()];
+    let ingested: Vec<String> = published
+        .iter()
+        .filter(|record| header_value(record, header::PROPOSAL).is_some())
+        .map(text)
+        .collect();
+    assert_eq!(ingested, proposed);
+    let leader = &members.all[members.until_leader()];
     assert_eq!(leader.status()["group"]["ingested"], PROPOSALS);
     let metrics = leader.metrics();
     assert!(metrics.contains("decree_raft_unpublished"), "{metrics}");
-    println!("{} decisions, {} of them proposed on Kafka", decided.len(), fed.len());
+    println!("{} decisions, {} of them proposed on Kafka", published.len(), ingested.len());
 }

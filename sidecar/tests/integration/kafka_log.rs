@@ -16,7 +16,7 @@ use decree_wire::record::Record;
 use tokio::sync::Mutex;
 use uuid::Uuid;
 
-const LIMIT: Duration = Duration::from_secs(30);
+const KAFKA_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Creates the test's topics and deletes them afterwards.
 #[derive(Debug)]
@@ -25,7 +25,7 @@ struct Topics {
     admin: Admin,
     everywhere: Everywhere,
     producer: Producer,
-    made: Mutex<Vec<String>>,
+    created: Mutex<Vec<String>>,
 }
 
 impl Topics {
@@ -33,15 +33,15 @@ impl Topics {
         let servers = std::env::var("DECREE_KAFKA").expect("DECREE_KAFKA names the bootstrap servers");
         let connection = Connection::plain(servers.split(','), "decree-kafka-log-test");
         Self {
-            admin: Admin::open(&connection, LIMIT).unwrap(),
-            everywhere: Everywhere::open(&connection, LIMIT).unwrap(),
+            admin: Admin::open(&connection, KAFKA_TIMEOUT).unwrap(),
+            everywhere: Everywhere::open(&connection, KAFKA_TIMEOUT).unwrap(),
             producer: Producer::open(&connection, &ProducerSettings::default()).unwrap(),
-            made: Mutex::default(),
+            created: Mutex::default(),
             connection,
         }
     }
 
-    async fn make(&self, topic: &str) {
+    async fn create_topic(&self, topic: &str) {
         let config = [("retention.ms", "-1"), ("message.timestamp.type", "LogAppendTime")];
         let config = BTreeMap::from(config.map(|(key, value)| (key.to_owned(), value.to_owned())));
         self.admin.create_topic(topic, &NewTopic { partitions: 1, replication: 1, config }).await.unwrap();
@@ -50,12 +50,12 @@ impl Topics {
 
     fn log(&self, topic: &str) -> KafkaLog {
         let (connection, topic) = (self.connection.clone(), topic.to_owned());
-        let refusals = BlockedOperations::default();
-        KafkaLog::new(Settings { connection, group: topic.clone(), topic, refusals }).unwrap()
+        let blocked = BlockedOperations::default();
+        KafkaLog::new(Settings { connection, group: topic.clone(), topic, refusals: blocked }).unwrap()
     }
 
     async fn clean(self) {
-        for topic in self.made.into_inner() {
+        for topic in self.created.into_inner() {
             self.admin.delete_topic(&topic).await.unwrap();
         }
     }
@@ -65,22 +65,22 @@ impl Topics {
 impl Factory for Topics {
     async fn create(&self) -> Arc<dyn Log> {
         let topic = format!("sidecar-log-{}", Uuid::new_v4());
-        self.make(&topic).await;
-        self.made.lock().await.push(topic.clone());
+        self.create_topic(&topic).await;
+        self.created.lock().await.push(topic.clone());
         Arc::new(self.log(&topic))
     }
 
     async fn recreate(&self, log: Arc<dyn Log>) -> Arc<dyn Log> {
         drop(log);
-        let topic = self.made.lock().await.last().unwrap().clone();
+        let topic = self.created.lock().await.last().unwrap().clone();
         self.admin.delete_topic(&topic).await.unwrap();
         self.everywhere.gone(&topic).await.unwrap();
-        self.make(&topic).await;
+        self.create_topic(&topic).await;
         Arc::new(self.log(&topic))
     }
 
     async fn plain(&self, _: &Arc<dyn Log>, record: Record) -> Position {
-        let topic = self.made.lock().await.last().unwrap().clone();
+        let topic = self.created.lock().await.last().unwrap().clone();
         let headers =
             record.headers.into_iter().map(|(name, value)| Header { name, value }).collect::<Vec<_>>();
         let record = NewRecord { value: record.value, headers, ..NewRecord::default() };
@@ -91,7 +91,7 @@ impl Factory for Topics {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs Kafka: cargo verify"]
-async fn it_is_a_log() {
+async fn the_kafka_log_passes_the_conformance_suite() {
     let topics = Topics::new();
     conformance::all(&topics).await;
     topics.clean().await;
@@ -99,7 +99,7 @@ async fn it_is_a_log() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs Kafka: cargo verify"]
-async fn kafkas_own_tools_see_where_a_reader_is() {
+async fn a_reader_commits_its_offset_to_its_consumer_group() {
     let topics = Topics::new();
     let log = topics.create().await;
     for _ in 0..3 {
@@ -108,8 +108,8 @@ async fn kafkas_own_tools_see_where_a_reader_is() {
     let mut reader = log.read(Position(0)).await.unwrap();
     let batch = next(reader.as_mut()).await;
     reader.commit(batch).await.unwrap();
-    let topic = topics.made.lock().await[0].clone();
-    let deadline = tokio::time::Instant::now() + LIMIT;
+    let topic = topics.created.lock().await[0].clone();
+    let deadline = tokio::time::Instant::now() + KAFKA_TIMEOUT;
     while topics.admin.committed(&topic, &topic).await.unwrap() != Some(batch.0 as i64) {
         assert!(tokio::time::Instant::now() < deadline, "nothing was committed");
         // Keep polling, as a replica does, because commits are sent during polls.
@@ -119,9 +119,9 @@ async fn kafkas_own_tools_see_where_a_reader_is() {
 }
 
 async fn next(reader: &mut dyn Reader) -> Position {
-    let mut batch = reader.next(LIMIT).await.unwrap();
+    let mut batch = reader.next(KAFKA_TIMEOUT).await.unwrap();
     while batch.entries.is_empty() {
-        batch = reader.next(LIMIT).await.unwrap();
+        batch = reader.next(KAFKA_TIMEOUT).await.unwrap();
     }
     batch.next
 }

@@ -1,8 +1,8 @@
 //! The Pulsar backend against a real broker, whose ledgers roll over every few entries.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -14,6 +14,7 @@ use decree_wire::command::Command;
 use decree_wire::entry::Body;
 use decree_wire::position::Position;
 use decree_wire::record::Record;
+use parking_lot::Mutex;
 use pulsar::compression::Compression;
 use pulsar::{ProducerOptions, Pulsar, TokioExecutor};
 use tokio::task::block_in_place;
@@ -40,7 +41,7 @@ impl Topics {
     }
 
     fn topic(&self) -> String {
-        self.topic.lock().unwrap().clone()
+        self.topic.lock().clone()
     }
 
     fn log(&self) -> Arc<dyn Log> {
@@ -72,7 +73,7 @@ impl Topics {
 #[async_trait]
 impl Factory for Topics {
     async fn create(&self) -> Arc<dyn Log> {
-        *self.topic.lock().unwrap() = format!("persistent://public/default/log-{}", uuid::Uuid::new_v4());
+        *self.topic.lock() = format!("persistent://public/default/log-{}", uuid::Uuid::new_v4());
         self.start_log().await
     }
 
@@ -120,7 +121,7 @@ async fn read(log: &Arc<dyn Log>, from: u64, to: u64) -> Vec<StoredEntry> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs Pulsar: cargo verify"]
-async fn it_is_a_log_before_during_and_after_a_broker_kill() {
+async fn the_pulsar_log_conforms_and_keeps_acknowledged_entries_across_a_broker_kill() {
     let mut topics = Topics::start().await;
     conformance::all(&topics).await;
 
@@ -138,7 +139,7 @@ async fn it_is_a_log_before_during_and_after_a_broker_kill() {
                 {
                     match log.append(&command(&text)).await {
                         Ok(position) => {
-                            assert_eq!(acknowledged.lock().unwrap().insert(position.0, text), None)
+                            assert_eq!(acknowledged.lock().insert(position.0, text), None)
                         }
                         Err(Error::Unknown(_)) => {}
                         Err(Error::Unreachable(_)) => refused.push(text),
@@ -164,11 +165,11 @@ async fn it_is_a_log_before_during_and_after_a_broker_kill() {
     let mut refused: Vec<String> = futures::future::try_join_all(writers).await.unwrap().concat();
     refused.push("refused".into());
 
-    let again = topics.log();
-    assert_eq!(again.incarnation().await.unwrap(), id);
-    let all = read(&again, 0, again.head().await.unwrap().0).await;
+    let reopened = topics.log();
+    assert_eq!(reopened.incarnation().await.unwrap(), id);
+    let all = read(&reopened, 0, reopened.head().await.unwrap().0).await;
     assert_eq!(all[..followed.len()], followed);
-    for (position, text) in &*acknowledged.lock().unwrap() {
+    for (position, text) in &*acknowledged.lock() {
         assert_eq!(payload(&all[usize::try_from(*position).unwrap()]), *text, "at {position}");
     }
     assert_eq!(all.iter().map(payload).find(|text| refused.contains(text)), None);
@@ -177,7 +178,7 @@ async fn it_is_a_log_before_during_and_after_a_broker_kill() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs Pulsar: cargo verify"]
-async fn it_copes_with_what_other_clients_and_administrators_do() {
+async fn the_pulsar_log_handles_foreign_batches_replaced_topics_and_bad_tokens() {
     let topics = Topics::start().await;
     batches_are_commands_and_get_indexed(&topics).await;
     a_truncated_or_recreated_topic_is_another_log(&topics).await;
@@ -251,8 +252,8 @@ async fn unusable_tokens_and_topics_are_refused(topics: &Topics) {
     assert!(matches!(large, Err(Error::TooLarge(_))), "{large:?}");
     assert_eq!(log.append(&command(&"x".repeat(4 << 20))).await.unwrap(), Position(0));
 
-    let stranger = Connection { token: Some(Token("not.a.token".into())), ..topics.connection.clone() };
-    let found = LogTopic::find(&stranger, &topics.topic()).await;
+    let unauthorized = Connection { token: Some(Token("not.a.token".into())), ..topics.connection.clone() };
+    let found = LogTopic::find(&unauthorized, &topics.topic()).await;
     assert!(matches!(found, Err(Refused(_))), "{found:?}");
     let created = topics.admin.provision("persistent://public/missing/log", Retention::Unlimited).await;
     assert!(matches!(created, Err(Invalid(_))), "{created:?}");

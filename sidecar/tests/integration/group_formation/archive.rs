@@ -9,8 +9,8 @@ use super::*;
 use crate::support::s3::{Conditions, S3Server};
 
 /// A group of one member that has applied a command.
-fn start(server: &S3Server) -> Forming {
-    let mut group = Forming::new(1);
+fn start(server: &S3Server) -> Formation {
+    let mut group = Formation::new(1);
     group.members.all[0].kill();
     server.configure(&group.members.all[0]);
     group.members.start();
@@ -24,7 +24,7 @@ fn start(server: &S3Server) -> Forming {
 }
 
 /// Replaces the member with a new one, and returns what that finds in the archive.
-fn archived(group: &mut Forming) -> Archived {
+fn archived(group: &mut Formation) -> Archived {
     group.members.all[0].kill();
     group.members.all[0].lose_disk();
     group.members.start();
@@ -37,13 +37,13 @@ fn archived(group: &mut Forming) -> Archived {
     found.unwrap()
 }
 
-fn shut_down(group: &mut Forming) {
+fn shut_down(group: &mut Formation) {
     group.members.all[0].signal();
-    until("the member exits", || group.members.all[0].has_ended());
+    until("the member exits", || group.members.all[0].has_exited());
 }
 
 #[test]
-fn the_log_is_sealed_with_either_form_of_etag_but_that_seal_needs_enforced_conditions() {
+fn the_log_is_sealed_with_either_etag_form_and_the_seal_needs_conditional_writes() {
     for conditions in [Conditions::Enforced, Conditions::Unquoted] {
         let server = S3Server::start(conditions);
         let mut group = start(&server);

@@ -8,55 +8,55 @@ use tokio::runtime::Runtime;
 
 use super::*;
 use crate::support::authority::peer;
-use crate::support::issuer::{TOKEN, issues};
+use crate::support::issuer::{TOKEN, serve_issuer};
 
 /// Issues certificates until it is dropped.
-struct Issuing {
+struct IssuerServer {
     address: String,
     _runtime: Runtime,
 }
 
-impl Issuing {
+impl IssuerServer {
     /// Starts issuing certificates to the first member.
-    fn begin(authority: &Arc<Authority>, serving: &Authority) -> Self {
+    fn start(authority: &Arc<Authority>, serving: &Authority) -> Self {
         let runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
-        let address = runtime.block_on(issues(authority.clone(), serving, peer("a-0")));
+        let address = runtime.block_on(serve_issuer(authority.clone(), serving, peer("a-0")));
         Self { address: format!("localhost:{}", address.port()), _runtime: runtime }
     }
 }
 
 #[test]
-fn a_member_is_known_after_a_start_without_an_issuer_and_another_authority_brings_another_certificate() {
+fn a_certificate_survives_a_restart_without_the_issuer_and_is_renewed_when_the_ca_changes() {
     let mut members = Members::unformed(1);
     let member = &mut members.all[0];
-    let own = tempfile::tempdir().unwrap();
-    let (token, kept) = (own.path().join("token"), own.path().display().to_string());
+    let folder = tempfile::tempdir().unwrap();
+    let (token, cache_dir) = (folder.path().join("token"), folder.path().display().to_string());
     std::fs::write(&token, TOKEN).unwrap();
-    member.environment = vec![("DECREE_TOKEN", token.display().to_string()), ("DECREE_IDENTITY", kept)];
+    member.environment = vec![("DECREE_TOKEN", token.display().to_string()), ("DECREE_IDENTITY", cache_dir)];
     let (authority, serving) = (Arc::new(Authority::new("peers")), Authority::new("serving"));
-    let issuing = Issuing::begin(&authority, &serving);
+    let server = IssuerServer::start(&authority, &serving);
     member.put("issuer-ca.crt", &serving.certificate);
-    let names = |issuing: &Issuing, authority: &Authority| {
-        let issuer = Issuer { address: issuing.address.clone(), authorities: "issuer-ca.crt".into() };
+    let use_issuer = |server: &IssuerServer, authority: &Authority| {
+        let issuer = Issuer { address: server.address.clone(), authorities: "issuer-ca.crt".into() };
         let authorities = Some(authority.certificate.clone());
         move |group: &mut Group| {
             (group.identity, group.issuer, group.authorities) = (None, Some(issuer), authorities);
         }
     };
-    member.amend(names(&issuing, &authority));
+    member.amend(use_issuer(&server, &authority));
     let operator = Operator::new(&authority.sign_name("decree://c", When::Now));
 
     member.start();
     until("it has a certificate", || operator.member(member.peers()).is_some());
-    drop(issuing);
+    drop(server);
     member.kill();
     member.start();
-    until("it has the same one", || operator.member(member.peers()).is_some());
+    until("it reuses the cached certificate", || operator.member(member.peers()).is_some());
 
     let other = Arc::new(Authority::new("other peers"));
-    let issuing = Issuing::begin(&other, &serving);
-    member.amend(names(&issuing, &other));
+    let server = IssuerServer::start(&other, &serving);
+    member.amend(use_issuer(&server, &other));
     let operator = Operator::new(&other.sign_name("decree://c", When::Now));
-    until("it has another one, long before it is due", || operator.member(member.peers()).is_some());
+    until("it renews the certificate early", || operator.member(member.peers()).is_some());
 }

@@ -10,30 +10,33 @@ use openraft::EntryPayload;
 use super::*;
 
 const ENTRIES: u64 = 256;
-const ENTRY: usize = 1 << 20;
+const ENTRY_BYTES: usize = 1 << 20;
 /// The sidecar container's memory limit.
-const MOST_KIB: u64 = 128 << 10;
+const MEMORY_LIMIT_KIB: u64 = 128 << 10;
 
 fn entry(index: u64) -> Entry {
-    let record = encode_record(&Record { value: Some(Bytes::from(vec![b'x'; ENTRY])), headers: Vec::new() });
+    let record =
+        encode_record(&Record { value: Some(Bytes::from(vec![b'x'; ENTRY_BYTES])), headers: Vec::new() });
     let log_id = types::LogId::new(CommittedLeaderId::new(1), index);
     Entry { log_id, payload: EntryPayload::Normal(Proposal { log_time: 0, record }) }
 }
 
 #[test]
-fn a_member_begins_with_a_log_that_does_not_fit_into_memory() {
-    let mut group = Forming::new(1);
+fn a_member_starts_with_a_log_larger_than_its_memory_limit() {
+    let mut group = Formation::new(1);
     // There is no publisher here, so every entry stays unpublished.
     let genesis = Genesis { durability: Durability::Published, ..group.genesis(0, "one") };
     let Place { pod, address, zone } = group.place(0);
     group.members.all[0].kill();
-    let mut seed = OfflineStore::open(&group.members.all[0].log(), || 0).unwrap();
-    (0..ENTRIES).for_each(|index| seed.append([entry(index)]).unwrap());
-    seed.begin(&genesis.into(), types::Member { agent: pod, address, zone }).unwrap();
+    let mut store = OfflineStore::open(&group.members.all[0].log(), || 0).unwrap();
+    (0..ENTRIES).for_each(|index| store.append([entry(index)]).unwrap());
+    store.begin(&genesis.into(), types::Member { agent: pod, address, zone }).unwrap();
 
     group.members.all[0].start();
-    until("it leads", || group.operator.post(group.at(0), path::SCAN, &Scan { from: None }).0 == 200);
-    let most = group.members.all[0].most_kib();
-    println!("{most} KiB at most");
-    assert!(most < MOST_KIB, "{most} KiB");
+    until("the member is the leader", || {
+        group.operator.post(group.at(0), path::SCAN, &Scan { from: None }).0 == 200
+    });
+    let peak = group.members.all[0].peak_rss_kib();
+    println!("{peak} KiB at most");
+    assert!(peak < MEMORY_LIMIT_KIB, "{peak} KiB");
 }

@@ -9,20 +9,20 @@ use decree_wire::member::{Hold, Places, Recover};
 
 use super::*;
 
-impl Forming {
-    fn hold(&self, n: usize, incarnation: &str) -> Said {
-        let what = Hold { incarnation: Incarnation(incarnation.into()) };
-        self.operator.post(self.at(n), path::HOLD, &what)
+impl Formation {
+    fn freeze(&self, n: usize, incarnation: &str) -> Response {
+        let body = Hold { incarnation: Incarnation(incarnation.into()) };
+        self.operator.post(self.at(n), path::HOLD, &body)
     }
 
-    fn recover(&self, n: usize, genesis: &Genesis) -> Said {
-        let what = Recover { genesis: genesis.clone(), place: self.place(n) };
-        self.operator.post(self.at(n), path::RECOVER, &what)
+    fn recover(&self, n: usize, genesis: &Genesis) -> Response {
+        let body = Recover { genesis: genesis.clone(), place: self.place(n) };
+        self.operator.post(self.at(n), path::RECOVER, &body)
     }
 
     /// Forms a group with the given numbers of voters, learners and commands. Learners have the highest
     /// indexes.
-    fn of(voters: usize, learners: usize, commands: usize) -> (Self, Genesis) {
+    fn formed(voters: usize, learners: usize, commands: usize) -> (Self, Genesis) {
         let group = Self::new(voters + learners);
         let genesis = group.genesis(0, "one");
         assert_eq!(group.initialize(0, &genesis).0, 200);
@@ -34,7 +34,11 @@ impl Forming {
         for n in voters..voters + learners {
             assert_eq!(group.join(n, &genesis).0, 200);
             let (id, place) = (group.id(n), group.place(n));
-            group.lead(&all, path::LEARNER, |seen| Learner { seen, id, place: place.clone() });
+            group.change(&all, path::LEARNER, |expected| Learner {
+                seen: expected,
+                id,
+                place: place.clone(),
+            });
         }
         for n in 0..commands {
             group.members.all[n % voters].orders(&format!("id-{n}"), &n.to_string());
@@ -43,10 +47,10 @@ impl Forming {
     }
 
     /// The genesis of a new epoch that continues from member `n`.
-    fn child(&self, of: &Genesis, name: &str, n: usize) -> Genesis {
+    fn child(&self, parent: &Genesis, name: &str, n: usize) -> Genesis {
         let own = self.member(n);
         let log = (&own.genesis.as_ref().unwrap().incarnation, own.last.unwrap());
-        of.child(Incarnation(name.into()), own.id, Some(log), Position(0))
+        parent.child(Incarnation(name.into()), own.id, Some(log), Position(0))
     }
 }
 
@@ -55,45 +59,49 @@ fn tokens(count: usize) -> Vec<String> {
 }
 
 #[test]
-fn members_that_are_all_elsewhere_find_each_other_when_they_are_told() {
-    let (mut group, genesis) = Forming::of(3, 0, 5);
+fn members_that_all_moved_reconnect_once_the_operator_sends_their_addresses() {
+    let (mut group, genesis) = Formation::formed(3, 0, 5);
     group.members.all.iter_mut().for_each(|member| {
         member.kill();
         member.another_life(); // the last delivery may be in doubt
-        member.moves();
+        member.change_peer_port();
         member.start();
     });
-    let led = |group: &Forming| (0..3).any(|n| group.member(n).role == Role::Leader);
+    let has_leader = |group: &Formation| (0..3).any(|n| group.member(n).role == Role::Leader);
     std::thread::sleep(Duration::from_secs(4));
-    assert!(!led(&group), "nobody can be elected at addresses where nobody is");
+    assert!(!has_leader(&group), "no leader is elected with stale addresses");
     let places: BTreeMap<MemberId, Place> = (0..3).map(|n| (group.id(n), group.place(n))).collect();
-    let tell = |operator: &Operator, n, incarnation: &str| {
-        let what = Places { incarnation: Incarnation(incarnation.into()), places: places.clone() };
-        operator.post(group.at(n), path::PLACES, &what).0
+    let send_addresses = |operator: &Operator, n, incarnation: &str| {
+        let body = Places { incarnation: Incarnation(incarnation.into()), places: places.clone() };
+        operator.post(group.at(n), path::PLACES, &body).0
     };
     let peer = Operator::new(&group.members.authority.sign(&authority::peer("a-1"), When::Now));
-    assert_eq!((tell(&peer, 0, "one"), tell(&group.operator, 0, "other")), (403, 409));
+    assert_eq!((send_addresses(&peer, 0, "one"), send_addresses(&group.operator, 0, "other")), (403, 409));
     for n in 0..3 {
-        until("its log is open, and it is told", || tell(&group.operator, n, "one") == 200);
-        assert_eq!(group.member(n).places, places, "{n} says what it was told");
+        until("the member accepts the addresses", || send_addresses(&group.operator, n, "one") == 200);
+        assert_eq!(group.member(n).places, places, "{n} reports the overrides");
     }
     group.leader(&[0, 1, 2]);
     // Make the new addresses permanent by committing them to the log.
     for n in 0..3 {
         let (id, place) = (group.id(n), group.place(n));
-        group.lead(&[0, 1, 2], path::LEARNER, |seen| Learner { seen, id, place: place.clone() });
+        group.change(&[0, 1, 2], path::LEARNER, |expected| Learner {
+            seen: expected,
+            id,
+            place: place.clone(),
+        });
     }
     group.members.all[0].orders("after", "5");
     for n in 0..3 {
-        until("all is applied", || group.members.all[n].application.taken() == tokens(6));
-        until("the log says it", || group.member(n).places.is_empty());
+        until("all commands are applied", || group.members.all[n].application.taken() == tokens(6));
+        until("the configuration has the new addresses", || group.member(n).places.is_empty());
     }
     assert_eq!(group.leader(&[0, 1, 2]).1.genesis, Some(genesis));
 }
 
 #[test]
-fn who_comes_back_first_is_ready_with_what_its_disk_has_and_the_rest_follows() {
-    let (mut group, _) = Forming::of(3, 0, 20);
+fn the_first_member_to_restart_becomes_ready_from_its_own_log_without_a_quorum() {
+    let (mut group, _) = Formation::formed(3, 0, 20);
     for member in &mut group.members.all {
         // All pods are replaced at once, and the new ones reuse the volumes.
         member.kill();
@@ -103,20 +111,22 @@ fn who_comes_back_first_is_ready_with_what_its_disk_has_and_the_rest_follows() {
     let first = &mut group.members.all[0];
     first.start();
     until("it is ready", || request(first.health(), "GET", "/readyz", &[], "").status == 200);
-    let held = first.application.taken();
-    assert!(!held.is_empty() && tokens(20).starts_with(&held), "{held:?}");
+    let applied = first.application.taken();
+    assert!(!applied.is_empty() && tokens(20).starts_with(&applied), "{applied:?}");
     group.members.all[1..].iter_mut().for_each(member::Member::start);
     group.members.all[0].orders("after", "20");
     for n in 0..3 {
-        until("all is applied, once", || group.members.all[n].application.taken() == tokens(21));
+        until("all commands are applied once", || group.members.all[n].application.taken() == tokens(21));
     }
 }
 
 #[test]
-fn the_survivor_goes_on_alone_with_all_that_it_has_and_the_others_begin_anew() {
-    let (mut group, genesis) = Forming::of(3, 1, 20);
+fn a_survivor_founds_a_new_epoch_from_its_log_and_the_others_rejoin_empty() {
+    let (mut group, genesis) = Formation::formed(3, 1, 20);
     for n in [2, 3] {
-        until("it has all", || group.members.all[n].application.taken() == tokens(20));
+        until("the member has applied all commands", || {
+            group.members.all[n].application.taken() == tokens(20)
+        });
     }
     for n in [0, 1] {
         // The pod is gone, including its application.
@@ -125,37 +135,40 @@ fn the_survivor_goes_on_alone_with_all_that_it_has_and_the_others_begin_anew() {
         group.members.all[n].another_life();
     }
     let child = group.child(&genesis, "two", 2);
-    assert_eq!(group.recover(2, &child).0, 409, "it may be asked for its vote still");
-    assert_eq!((group.hold(2, "other").0, group.hold(2, "one").0, group.hold(2, "one").0), (409, 200, 200));
-    assert_eq!(group.hold(3, "one").0, 200);
-    let held = group.member(2);
-    assert!(held.held && held.last == Some(child.parent().unwrap().fork.unwrap().0), "{held:?}");
+    assert_eq!(group.recover(2, &child).0, 409, "it is not frozen yet");
+    assert_eq!(
+        (group.freeze(2, "other").0, group.freeze(2, "one").0, group.freeze(2, "one").0),
+        (409, 200, 200)
+    );
+    assert_eq!(group.freeze(3, "one").0, 200);
+    let frozen = group.member(2);
+    assert!(frozen.held && frozen.last == Some(child.parent().unwrap().fork.unwrap().0), "{frozen:?}");
     // The member stays frozen after a restart.
     group.members.all[2].kill();
     group.members.all[2].start();
     let again = group.member(2);
-    assert_eq!((again.held, again.last, again.last_term), (true, held.last, held.last_term));
-    let less = group.child(&genesis, "two", 2);
-    let less = Genesis {
-        ancestors: vec![decree_wire::ancestor::Ancestor { fork: None, ..less.ancestors[0].clone() }],
-        ..less
+    assert_eq!((again.held, again.last, again.last_term), (true, frozen.last, frozen.last_term));
+    let shorter = group.child(&genesis, "two", 2);
+    let shorter = Genesis {
+        ancestors: vec![decree_wire::ancestor::Ancestor { fork: None, ..shorter.ancestors[0].clone() }],
+        ..shorter
     };
-    assert_eq!(group.recover(2, &less).0, 409, "it has more than that");
-    let stranger = Genesis { ancestors: vec![], ..child.clone() };
-    assert_eq!(group.recover(2, &stranger).0, 409, "not the life that it is of");
+    assert_eq!(group.recover(2, &shorter).0, 409, "its log extends past the fork point");
+    let foreign = Genesis { ancestors: vec![], ..child.clone() };
+    assert_eq!(group.recover(2, &foreign).0, 409, "its epoch is not an ancestor");
 
     assert_eq!(group.recover(2, &child).0, 200);
-    group.members.all[2].until_started_again();
+    group.members.all[2].restart_after_exit();
     let (_, leader) = group.leader(&[2]);
     assert_eq!((leader.genesis, leader.id, leader.held), (Some(child.clone()), child.first, false));
-    assert_eq!(group.recover(2, &child).0, 200, "again is no error");
-    assert_eq!((group.hold(2, "one").0, group.recover(2, &stranger).0), (409, 409));
+    assert_eq!(group.recover(2, &child).0, 200, "the request is idempotent");
+    assert_eq!((group.freeze(2, "one").0, group.recover(2, &foreign).0), (409, 409));
     let old = group.id(3);
     assert_eq!(group.recover(3, &child).0, 200);
-    group.members.all[3].until_started_again();
+    group.members.all[3].restart_after_exit();
     let renewed = group.member(3);
     assert_eq!((renewed.genesis.as_ref(), renewed.last), (Some(&child), None));
-    assert_ne!(renewed.id, old, "its log is another");
+    assert_ne!(renewed.id, old, "a member with a new log has a new ID");
 
     group.grow(&[2], 3, &child, None);
     for n in [0, 1] {
@@ -163,25 +176,30 @@ fn the_survivor_goes_on_alone_with_all_that_it_has_and_the_others_begin_anew() {
         group.member(n);
     }
     group.grow(&[2, 3], 0, &child, None);
-    let answer = group.members.all[0].orders("after", "20");
-    let position: u64 = answer.header("decree-position").unwrap().parse().unwrap();
+    let response = group.members.all[0].orders("after", "20");
+    let position: u64 = response.header("decree-position").unwrap().parse().unwrap();
     let fork = child.parent().unwrap().fork.unwrap();
-    assert!(position > fork.0 + MARGIN, "{position} is behind all that the life before may have given");
+    assert!(
+        position > fork.0 + MARGIN,
+        "{position} must be past all that the previous epoch may have assigned"
+    );
     let again = group.members.all[3].propose("id-7", "7");
     assert_eq!((again.status, again.header("decree-duplicate")), (200, Some("true")), "{again:?}");
     for n in [0, 2, 3] {
-        until("all is applied, once", || group.members.all[n].application.taken() == tokens(21));
+        until("all commands are applied once", || group.members.all[n].application.taken() == tokens(21));
     }
     let digest = |n: usize| group.members.all[n].status()["replica"]["digest"].clone();
-    until("all have one digest", || digest(0) == digest(2) && digest(2) == digest(3) && !digest(0).is_null());
+    until("all members have the same digest", || {
+        digest(0) == digest(2) && digest(2) == digest(3) && !digest(0).is_null()
+    });
 }
 
 #[test]
-fn a_member_that_is_killed_while_it_begins_the_next_life_begins_it_with_its_next_start() {
-    let (mut group, genesis) = Forming::of(1, 1, 3);
+fn a_recovery_interrupted_by_kills_completes_at_the_next_start() {
+    let (mut group, genesis) = Formation::formed(1, 1, 3);
     let child = group.child(&genesis, "two", 0);
     for n in [0, 1] {
-        assert_eq!(group.hold(n, "one").0, 200);
+        assert_eq!(group.freeze(n, "one").0, 200);
         assert_eq!(group.recover(n, &child).0, 200);
         // Kill it immediately, then at several points during startup.
         group.members.all[n].kill();
@@ -198,6 +216,6 @@ fn a_member_that_is_killed_while_it_begins_the_next_life_begins_it_with_its_next
     group.grow(&[0], 1, &child, None);
     group.members.all[1].orders("after", "3");
     for n in [0, 1] {
-        until("all is applied", || group.members.all[n].application.taken() == tokens(4));
+        until("all commands are applied", || group.members.all[n].application.taken() == tokens(4));
     }
 }

@@ -6,12 +6,12 @@ use decree_sidecar::backend::raft::peers::identity::Identity;
 use decree_sidecar::backend::raft::peers::issuance::{Error, Issuer, issue};
 
 use crate::support::authority::{Authority, peer, scope};
-use crate::support::issuer::{TOKEN, issues};
+use crate::support::issuer::{TOKEN, serve_issuer};
 
 #[tokio::test]
-async fn a_token_brings_a_certificate_whose_key_was_made_here() {
+async fn a_certificate_is_issued_only_with_a_valid_token_and_a_trusted_issuer() {
     let (peers, serving) = (Arc::new(Authority::new("peers")), Authority::new("serving"));
-    let address = issues(peers, &serving, peer("a-1")).await;
+    let address = serve_issuer(peers, &serving, peer("a-1")).await;
     let folder = tempfile::tempdir().unwrap();
     let token = folder.path().join("token");
     let issuer = |authorities: &Authority| Issuer {
@@ -23,8 +23,8 @@ async fn a_token_brings_a_certificate_whose_key_was_made_here() {
     let refused = issue(&issuer(&serving), &token).await;
     assert!(matches!(refused, Err(Error::Refused { status: 401, .. })), "{refused:?}");
     std::fs::write(&token, format!("{TOKEN}\n")).unwrap();
-    let stranger = issue(&issuer(&Authority::new("stranger")), &token).await;
-    assert!(matches!(stranger, Err(Error::Unreachable(..))), "{stranger:?}");
+    let foreign = issue(&issuer(&Authority::new("stranger")), &token).await;
+    assert!(matches!(foreign, Err(Error::Unreachable(..))), "{foreign:?}");
     let (material, after) = issue(&issuer(&serving), &token).await.unwrap();
     assert_eq!(after.as_secs(), 3600);
     let identity = Identity::read(&material, scope(&peer("a-1")), "a-1").unwrap();

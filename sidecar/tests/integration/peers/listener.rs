@@ -14,40 +14,42 @@ use decree_sidecar::backend::raft::peers::server::serve;
 use decree_sidecar::backend::raft::peers::{Error, Target};
 use decree_sidecar::telemetry::metrics::Metrics;
 use decree_wire::identity::Peer;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-pub(crate) const LIMIT: Duration = Duration::from_secs(5);
+pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A peer listener that runs until it is dropped.
-pub(crate) struct Door {
+pub(crate) struct Listener {
     pub(crate) address: SocketAddr,
     pub(crate) metrics: Metrics,
     pub(crate) identity: watch::Sender<Option<Arc<Identity>>>,
+    slow_call: Arc<Notify>,
     stop: CancellationToken,
     task: JoinHandle<()>,
 }
 
-impl Drop for Door {
+impl Drop for Listener {
     fn drop(&mut self) {
         self.task.abort();
     }
 }
 
-impl Door {
+impl Listener {
     pub(crate) async fn open(identity: Arc<Identity>) -> Self {
         Self::open_at(([127, 0, 0, 1], 0).into(), identity).await
     }
 
     pub(crate) async fn open_at(address: SocketAddr, identity: Arc<Identity>) -> Self {
-        let listener = crate::support::ports::listen_async(address.port());
-        let address = listener.local_addr().unwrap();
+        let socket = crate::support::ports::listen_async(address.port());
+        let address = socket.local_addr().unwrap();
         let (identity, identities) = watch::channel(Some(identity));
         let (metrics, stop) = (Metrics::default(), CancellationToken::new());
         let refusals = Refusals::new(metrics.clone());
-        let task = tokio::spawn(serve(listener, router(), identities, refusals, stop.clone()));
-        Self { address, metrics, identity, stop, task }
+        let slow_call = Arc::new(Notify::new());
+        let task = tokio::spawn(serve(socket, router(slow_call.clone()), identities, refusals, stop.clone()));
+        Self { address, metrics, identity, slow_call, stop, task }
     }
 
     pub(crate) async fn close(mut self) {
@@ -55,9 +57,14 @@ impl Door {
         (&mut self.task).await.unwrap();
     }
 
+    /// Waits until the next call to `/slow` has reached its handler.
+    pub(crate) async fn wait_for_slow_call(&self) {
+        tokio::time::timeout(CALL_TIMEOUT, self.slow_call.notified()).await.expect("the slow call arrives");
+    }
+
     /// The number of peers rejected for `reason`.
-    pub(crate) fn refused(&self, reason: &str) -> u64 {
-        refused(&self.metrics, reason)
+    pub(crate) fn rejections(&self, reason: &str) -> u64 {
+        rejections(&self.metrics, reason)
     }
 
     pub(crate) fn target(&self, pod: &str) -> Target {
@@ -65,7 +72,7 @@ impl Door {
     }
 }
 
-pub(crate) fn refused(metrics: &Metrics, reason: &str) -> u64 {
+pub(crate) fn rejections(metrics: &Metrics, reason: &str) -> u64 {
     let text = metrics.encode("e", "c", None, None);
     let label = format!("reason=\"{reason}\"}}");
     let line =
@@ -89,21 +96,25 @@ impl Caller {
     }
 
     /// Retries until a call succeeds. On a busy machine the handshake can exceed the connect timeout.
-    pub(crate) async fn reach(&self, target: &Target) {
-        let begun = Instant::now();
-        while let Err(error) = self.peers.call(target, "/echo", Bytes::new(), LIMIT).await {
-            assert!(matches!(error, Error::NotSent { .. }) && begun.elapsed() < 4 * LIMIT, "{error:?}");
+    pub(crate) async fn wait_until_reachable(&self, target: &Target) {
+        let started = Instant::now();
+        while let Err(error) = self.peers.call(target, "/echo", Bytes::new(), CALL_TIMEOUT).await {
+            assert!(
+                matches!(error, Error::NotSent { .. }) && started.elapsed() < 4 * CALL_TIMEOUT,
+                "{error:?}"
+            );
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     }
 }
 
-fn router() -> Router {
+fn router(slow_call: Arc<Notify>) -> Router {
     let echo = |Extension(peer): Extension<Peer>, body: Bytes| async move {
         format!("{} says {}", peer.pod, String::from_utf8_lossy(&body))
     };
     let size = |body: Bytes| async move { body.len().to_string() };
-    let slow = || async {
+    let slow = move || async move {
+        slow_call.notify_one();
         tokio::time::sleep(Duration::from_secs(2)).await;
         "at last"
     };
@@ -111,5 +122,5 @@ fn router() -> Router {
         .route("/echo", post(echo))
         .route("/size", post(size).layer(axum::extract::DefaultBodyLimit::disable()))
         .route("/slow", post(slow))
-        .route("/raw", post(|body: Bytes| async move { body }))
+        .route("/hang", post(std::future::pending::<()>))
 }

@@ -11,7 +11,7 @@ use tokio::sync::watch;
 
 pub(crate) struct Proxy {
     address: SocketAddr,
-    silent: watch::Sender<bool>,
+    partitioned: watch::Sender<bool>,
     connections: Arc<AtomicUsize>,
 }
 
@@ -19,7 +19,7 @@ impl Proxy {
     pub(crate) async fn start(to: SocketAddr) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let (silent, heard) = watch::channel(false);
+        let (partitioned, state) = watch::channel(false);
         let connections = Arc::new(AtomicUsize::new(0));
         let count = connections.clone();
         tokio::spawn(async move {
@@ -28,11 +28,11 @@ impl Proxy {
                 count.fetch_add(1, Ordering::SeqCst);
                 let to = TcpStream::connect(to).await.unwrap();
                 let ((from_read, from_write), (to_read, to_write)) = (from.into_split(), to.into_split());
-                tokio::spawn(pass(from_read, to_write, heard.clone()));
-                tokio::spawn(pass(to_read, from_write, heard.clone()));
+                tokio::spawn(forward(from_read, to_write, state.clone()));
+                tokio::spawn(forward(to_read, from_write, state.clone()));
             }
         });
-        Self { address, silent, connections }
+        Self { address, partitioned, connections }
     }
 
     pub(crate) fn target(&self, pod: &str) -> Target {
@@ -43,25 +43,25 @@ impl Proxy {
         self.connections.load(Ordering::SeqCst)
     }
 
-    /// Stops forwarding data on all connections until [`Self::speak`] is called.
-    pub(crate) fn silence(&self) {
-        self.silent.send_replace(true);
+    /// Stops forwarding data on all connections until [`Self::heal`] is called.
+    pub(crate) fn partition(&self) {
+        self.partitioned.send_replace(true);
     }
 
-    pub(crate) fn speak(&self) {
-        self.silent.send_replace(false);
+    pub(crate) fn heal(&self) {
+        self.partitioned.send_replace(false);
     }
 }
 
-async fn pass(
+async fn forward(
     mut from: impl AsyncRead + Unpin,
     mut to: impl AsyncWrite + Unpin,
-    mut silent: watch::Receiver<bool>,
+    mut partitioned: watch::Receiver<bool>,
 ) -> Option<()> {
     let mut bytes = vec![0; 1 << 16];
     loop {
         let count = from.read(&mut bytes).await.ok().filter(|count| *count > 0)?;
-        silent.wait_for(|silent| !silent).await.ok()?;
+        partitioned.wait_for(|partitioned| !partitioned).await.ok()?;
         to.write_all(&bytes[..count]).await.ok()?;
     }
 }

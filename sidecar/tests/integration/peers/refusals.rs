@@ -12,31 +12,31 @@ use decree_wire::identity::Peer;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use super::listener::{Caller, Door, LIMIT, refused};
+use super::listener::{CALL_TIMEOUT, Caller, Listener, rejections};
 use crate::support::authority::{Authority, When, identity, peer, scope};
 use crate::support::insecure_client;
 
-async fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    let begun = Instant::now();
-    while !holds() {
-        assert!(begun.elapsed() < LIMIT, "not in time: {what}");
+async fn until(what: &str, mut condition: impl FnMut() -> bool) {
+    let started = Instant::now();
+    while !condition() {
+        assert!(started.elapsed() < CALL_TIMEOUT, "not in time: {what}");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }
 
 /// Asserts that the listener rejects `identity` for `reason` and that the call is reported as not sent.
-async fn is_refused(door: &Door, identity: Arc<Identity>, reason: &str) {
-    let before = door.refused(reason);
+async fn assert_rejected(listener: &Listener, identity: Arc<Identity>, reason: &str) {
+    let before = listener.rejections(reason);
     let caller = Caller::new(identity);
-    let answer = caller.peers.call(&door.target("a-0"), "/echo", Bytes::new(), LIMIT).await;
-    assert!(matches!(answer, Err(Error::NotSent { .. })), "{reason}: {answer:?}");
-    until(reason, || door.refused(reason) == before + 1).await;
+    let response = caller.peers.call(&listener.target("a-0"), "/echo", Bytes::new(), CALL_TIMEOUT).await;
+    assert!(matches!(response, Err(Error::NotSent { .. })), "{reason}: {response:?}");
+    until(reason, || listener.rejections(reason) == before + 1).await;
 }
 
 #[tokio::test]
-async fn strangers_and_certificates_out_of_time_are_refused_with_a_count() {
+async fn untrusted_expired_and_not_yet_valid_certificates_are_rejected_and_counted() {
     let authority = Authority::new("ca");
-    let door = Door::open(authority.agent("a-0")).await;
+    let listener = Listener::open(authority.agent("a-0")).await;
     let own = peer("a-1");
     let signed = |by: &Authority, own: &Peer, when| {
         // The callers trust the listener, but the listener must not trust them.
@@ -44,121 +44,122 @@ async fn strangers_and_certificates_out_of_time_are_refused_with_a_count() {
         material.authorities.clone_from(&authority.certificate);
         identity(&material, own)
     };
-    is_refused(&door, signed(&Authority::new("ca"), &own, When::Now), "authority").await;
-    is_refused(&door, signed(&authority, &own, When::LongAgo), "expired").await;
-    is_refused(&door, signed(&authority, &own, When::InTheFuture), "not_yet_valid").await;
+    assert_rejected(&listener, signed(&Authority::new("ca"), &own, When::Now), "authority").await;
+    assert_rejected(&listener, signed(&authority, &own, When::LongAgo), "expired").await;
+    assert_rejected(&listener, signed(&authority, &own, When::InTheFuture), "not_yet_valid").await;
     let caller = Caller::new(signed(&authority, &own, When::Now));
-    caller.reach(&door.target("a-0")).await;
+    caller.wait_until_reachable(&listener.target("a-0")).await;
 }
 
 #[tokio::test]
-async fn another_engine_is_refused_by_both_ends() {
+async fn another_engine_is_rejected_by_both_client_and_server() {
     let authority = Authority::new("ca");
-    let door = Door::open(authority.agent("a-0")).await;
-    for stranger in [
+    let listener = Listener::open(authority.agent("a-0")).await;
+    for foreign in [
         Peer { engine: "other".into(), ..peer("a-1") },
         Peer { namespace: "other".into(), ..peer("a-1") },
         Peer { cluster: "other".into(), ..peer("a-1") },
     ] {
-        let caller = Caller::new(identity(&authority.sign(&stranger, When::Now), &stranger));
-        let answer = caller.peers.call(&door.target("a-0"), "/echo", Bytes::new(), LIMIT).await;
-        assert!(matches!(answer, Err(Error::NotSent { .. })), "{answer:?}");
-        assert_eq!(refused(&caller.metrics, "engine"), 1, "it does not take the door for its peer");
+        let caller = Caller::new(identity(&authority.sign(&foreign, When::Now), &foreign));
+        let response = caller.peers.call(&listener.target("a-0"), "/echo", Bytes::new(), CALL_TIMEOUT).await;
+        assert!(matches!(response, Err(Error::NotSent { .. })), "{response:?}");
+        assert_eq!(rejections(&caller.metrics, "engine"), 1, "the client rejects the server");
     }
     // The listener also rejects a client that skips server verification.
-    let stranger = Peer { engine: "other".into(), ..peer("a-1") };
-    let status = knock_with(&door, &authority, &stranger).await;
+    let foreign = Peer { engine: "other".into(), ..peer("a-1") };
+    let status = connect_as(&listener, &authority, &foreign).await;
     assert!(status.is_err(), "{status:?}");
-    until("a count", || door.refused("engine") == 1).await;
+    until("the rejection is counted", || listener.rejections("engine") == 1).await;
 }
 
 /// Connects with a plain rustls client that trusts any server. Returns the result of the first read.
-async fn knock_with(door: &Door, authority: &Authority, peer: &Peer) -> std::io::Result<usize> {
+async fn connect_as(listener: &Listener, authority: &Authority, peer: &Peer) -> std::io::Result<usize> {
     let material = authority.sign(peer, When::Now);
     let config = insecure_client::config(Some(&material));
-    let stream = TcpStream::connect(door.address).await?;
+    let stream = TcpStream::connect(listener.address).await?;
     let name = "peer.decree.invalid".try_into().unwrap();
     let mut stream = tokio_rustls::TlsConnector::from(Arc::new(config)).connect(name, stream).await?;
     stream.read(&mut [0; 64]).await
 }
 
 #[tokio::test]
-async fn without_a_certificate_nobody_comes_in() {
+async fn a_client_without_a_certificate_is_rejected() {
     let authority = Authority::new("ca");
-    let door = Door::open(authority.agent("a-0")).await;
-    let stream = TcpStream::connect(door.address).await.unwrap();
+    let listener = Listener::open(authority.agent("a-0")).await;
+    let stream = TcpStream::connect(listener.address).await.unwrap();
     let name = "peer.decree.invalid".try_into().unwrap();
     let connector = tokio_rustls::TlsConnector::from(Arc::new(insecure_client::config(None)));
     if let Ok(mut stream) = connector.connect(name, stream).await {
         assert!(stream.read(&mut [0; 64]).await.is_err());
     }
-    until("a count", || door.refused("no_certificate") == 1).await;
+    until("the rejection is counted", || listener.rejections("no_certificate") == 1).await;
 }
 
 #[tokio::test]
-async fn a_deleted_pods_certificate_is_refused_and_its_connection_ended() {
+async fn the_server_closes_the_connection_of_a_deleted_pod() {
     let authority = Authority::new("ca");
     let own = peer("a-0");
     let material = authority.sign(&own, When::Now);
-    let door = Door::open(identity(&material, &own)).await;
+    let listener = Listener::open(identity(&material, &own)).await;
     let caller = Caller::new(authority.agent("a-1"));
-    let target = door.target("a-0");
-    caller.reach(&target).await;
+    let target = listener.target("a-0");
+    caller.wait_until_reachable(&target).await;
     let gone = Scope { gone: BTreeSet::from([peer("a-1").uid]), ..scope(&own) };
-    door.identity.send_replace(Some(Arc::new(Identity::read(&material, gone, "a-0").unwrap())));
-    until("its connection is refused", || door.refused("gone") > 0).await;
-    let refused = caller.peers.call(&target, "/echo", Bytes::new(), LIMIT).await;
-    assert!(refused.is_err(), "{refused:?}");
+    listener.identity.send_replace(Some(Arc::new(Identity::read(&material, gone, "a-0").unwrap())));
+    until("the connection is rejected", || listener.rejections("gone") > 0).await;
+    let response = caller.peers.call(&target, "/echo", Bytes::new(), CALL_TIMEOUT).await;
+    assert!(response.is_err(), "{response:?}");
 }
 
 #[tokio::test]
-async fn a_deleted_pod_is_called_no_more_though_the_connection_to_it_works() {
+async fn the_client_stops_using_its_connection_to_a_deleted_pod() {
     let authority = Authority::new("ca");
     let own = peer("a-1");
     let material = authority.sign(&own, When::Now);
-    let door = Door::open(authority.agent("a-0")).await;
+    let listener = Listener::open(authority.agent("a-0")).await;
     let caller = Caller::new(identity(&material, &own));
-    let target = door.target("a-0");
-    caller.reach(&target).await;
+    let target = listener.target("a-0");
+    caller.wait_until_reachable(&target).await;
     let gone = Scope { gone: BTreeSet::from([peer("a-0").uid]), ..scope(&own) };
     caller.identity.send_replace(Some(Arc::new(Identity::read(&material, gone, "a-1").unwrap())));
-    until("it is refused", || refused(&caller.metrics, "gone") > 0).await;
-    let answer = caller.peers.call(&target, "/echo", Bytes::new(), LIMIT).await;
-    assert!(matches!(answer, Err(Error::NotSent { .. })), "{answer:?}");
+    until("the peer is rejected", || rejections(&caller.metrics, "gone") > 0).await;
+    let response = caller.peers.call(&target, "/echo", Bytes::new(), CALL_TIMEOUT).await;
+    assert!(matches!(response, Err(Error::NotSent { .. })), "{response:?}");
 }
 
 #[tokio::test]
-async fn another_pod_at_a_peers_address_is_not_that_peer() {
+async fn a_different_pod_at_the_target_address_is_rejected() {
     let authority = Authority::new("ca");
-    let door = Door::open(authority.agent("a-0")).await;
+    let listener = Listener::open(authority.agent("a-0")).await;
     let caller = Caller::new(authority.agent("a-1"));
-    let answer = caller.peers.call(&door.target("a-2"), "/echo", Bytes::new(), LIMIT).await;
-    assert!(matches!(&answer, Err(Error::NotSent { why, .. }) if why.contains("a-0")), "{answer:?}");
-    assert_eq!(refused(&caller.metrics, "pod"), 1);
+    let response = caller.peers.call(&listener.target("a-2"), "/echo", Bytes::new(), CALL_TIMEOUT).await;
+    assert!(matches!(&response, Err(Error::NotSent { why, .. }) if why.contains("a-0")), "{response:?}");
+    assert_eq!(rejections(&caller.metrics, "pod"), 1);
 }
 
 #[tokio::test]
-async fn nonsense_is_cut_off_and_keeps_nobody_out() {
+async fn garbage_and_idle_connections_are_dropped_and_do_not_block_peers() {
     let authority = Authority::new("ca");
-    let door = Door::open(authority.agent("a-0")).await;
-    let mut silent = Vec::new();
+    let listener = Listener::open(authority.agent("a-0")).await;
+    let mut idle = Vec::new();
     for _ in 0..200 {
-        silent.push(TcpStream::connect(door.address).await.unwrap());
+        idle.push(TcpStream::connect(listener.address).await.unwrap());
     }
-    let mut taken = 0;
+    let mut written = 0;
     for _ in 0..8 {
-        let mut stream = TcpStream::connect(door.address).await.unwrap();
-        let nonsense = vec![0xd6; 1 << 16];
-        while taken < 1 << 30 && stream.write_all(&nonsense).await.is_ok() {
-            taken += nonsense.len();
+        let mut stream = TcpStream::connect(listener.address).await.unwrap();
+        let garbage = vec![0xd6; 1 << 16];
+        while written < 1 << 30 && stream.write_all(&garbage).await.is_ok() {
+            written += garbage.len();
         }
     }
-    assert!(taken < 64 << 20, "{taken} bytes of nonsense were taken");
-    until("a count", || door.refused("handshake") >= 8).await;
-    assert!(door.refused("crowded") >= 200 - 32, "who had to make room is counted too");
+    assert!(written < 64 << 20, "{written} bytes of garbage were accepted");
+    until("the rejection is counted", || listener.rejections("handshake") >= 8).await;
+    assert!(listener.rejections("crowded") >= 200 - 32, "evicted handshakes are counted too");
     let caller = Caller::new(authority.agent("a-1"));
-    caller.reach(&door.target("a-0")).await;
-    let answer = caller.peers.call(&door.target("a-0"), "/echo", Bytes::from("me"), LIMIT).await.unwrap();
-    assert_eq!(answer, "a-1 says me");
-    drop(silent);
+    caller.wait_until_reachable(&listener.target("a-0")).await;
+    let response =
+        caller.peers.call(&listener.target("a-0"), "/echo", Bytes::from("me"), CALL_TIMEOUT).await.unwrap();
+    assert_eq!(response, "a-1 says me");
+    drop(idle);
 }

@@ -11,7 +11,7 @@ use crate::support::authority::{Authority, When, peer};
 const HOUR: Duration = Duration::from_secs(3600);
 
 #[tokio::test]
-async fn what_was_issued_is_taken_up_again_by_the_same_pod_alone_and_while_it_is_good() {
+async fn a_cached_certificate_is_reused_only_by_the_same_pod_and_while_valid() {
     let (folder, authority, now) = (tempfile::tempdir().unwrap(), Authority::new("ca"), SystemTime::now());
     let (own, folder) = (peer("a-1"), folder.path());
     assert!(load(folder, &own, now).await.unwrap().is_none(), "nothing was issued yet");
@@ -27,17 +27,17 @@ async fn what_was_issued_is_taken_up_again_by_the_same_pod_alone_and_while_it_is
     let next = Peer { uid: "uid-of-the-next".into(), ..own.clone() };
     assert!(matches!(load(folder, &next, now).await, Err(Error::OtherPod(_))));
     assert!(matches!(load(folder, &peer("a-2"), now).await, Err(Error::Unusable(_))));
-    let late = load(folder, &own, now + 30 * HOUR).await;
-    assert!(matches!(late, Err(Error::Refused(_))), "{late:?}");
+    let expired = load(folder, &own, now + 30 * HOUR).await;
+    assert!(matches!(expired, Err(Error::Refused(_))), "{expired:?}");
 
     std::fs::write(files[0].path(), "{").unwrap();
     assert!(matches!(load(folder, &own, now).await, Err(Error::Unreadable(_))));
     store(folder, &issued(When::Now)).await.unwrap();
-    assert!(load(folder, &own, now).await.unwrap().is_some(), "what was damaged is written over");
+    assert!(load(folder, &own, now).await.unwrap().is_some(), "a damaged cache is overwritten");
 }
 
 #[tokio::test]
-async fn a_pod_that_was_made_before_there_was_a_folder_keeps_nothing_and_goes_on() {
+async fn caching_does_nothing_if_the_directory_is_missing() {
     let (authority, now) = (Authority::new("ca"), SystemTime::now());
     let folder = tempfile::tempdir().unwrap().path().join("none");
     store(&folder, &CachedCertificate::new(authority.sign(&peer("a-1"), When::Now), HOUR, now))
@@ -47,11 +47,11 @@ async fn a_pod_that_was_made_before_there_was_a_folder_keeps_nothing_and_goes_on
 }
 
 #[test]
-fn the_next_one_is_due_when_it_was_whatever_the_clock_does() {
+fn time_until_renewal_counts_down_and_never_exceeds_the_interval() {
     let now = SystemTime::now();
-    let kept = CachedCertificate::new(Authority::new("ca").sign(&peer("a-1"), When::Now), 8 * HOUR, now);
+    let cached = CachedCertificate::new(Authority::new("ca").sign(&peer("a-1"), When::Now), 8 * HOUR, now);
     for (later, due) in [(0, 8), (3, 5), (8, 0), (20, 0)] {
-        assert_eq!(kept.due(now + later * HOUR), due * HOUR, "{later} hours later");
+        assert_eq!(cached.due(now + later * HOUR), due * HOUR, "{later} hours later");
     }
-    assert_eq!(kept.due(now - 5 * HOUR), 8 * HOUR, "the clock was set back");
+    assert_eq!(cached.due(now - 5 * HOUR), 8 * HOUR, "the clock was set back");
 }

@@ -16,23 +16,15 @@ use decree_wire::settings::{Dedup, Settings};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::group::{Group, LIMIT, append, command, eventually, shared};
+use super::group::{Group, WAIT_TIMEOUT, append, command, eventually, shared};
+use crate::support::member::settings;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_barrier_is_no_entry_and_waits_for_all_that_was_ordered_anywhere() {
-    let group = Group::calm(3, 0).await;
+async fn a_barrier_appends_no_entry_and_waits_for_appends_on_any_member() {
+    let group = Group::without_elections(3, 0).await;
     let engine = EngineName { namespace: "n".into(), name: "e".into() };
     let dedup = Dedup { window: 500, outcomes: 100, outcome_bytes: 1 << 20 };
-    let settings = Settings {
-        engine: engine.clone(),
-        cluster: "c".into(),
-        version: None,
-        level: None,
-        totals: None,
-        events: None,
-        dedup,
-        classes: [].into(),
-    };
+    let settings = Settings { engine: engine.clone(), dedup, classes: [].into(), ..settings() };
     group.at(0).append(&NewEntry::Control(Control::Settings(settings))).await.unwrap();
 
     let folder = tempfile::tempdir().unwrap();
@@ -50,32 +42,35 @@ async fn a_barrier_is_no_entry_and_waits_for_all_that_was_ordered_anywhere() {
         skips: watch::channel(Default::default()).1,
     };
     let app = Arc::new(ScriptedApp::default());
-    let life = Arc::new(ScriptedDetector::new(1));
-    let (replica, handle) = Replica::open(config, log.clone(), app.clone(), life).unwrap();
+    let detector = Arc::new(ScriptedDetector::new(1));
+    let (replica, handle) = Replica::open(config, log.clone(), app.clone(), detector).unwrap();
     let (barriers, barrier) = Barriers::new("a".into(), log.clone(), handle);
     let stop = CancellationToken::new();
     let running = tokio::spawn(replica.run(stop.clone()));
     let passing = tokio::spawn(barriers.run(stop.clone()));
 
     for n in 0..20 {
-        let told = append(group.at(n % 2), n).await;
-        barrier.pass(LIMIT).await.unwrap();
-        assert!(app.positions().contains(&told.0), "{told} was not applied");
+        let position = append(group.at(n % 2), n).await;
+        barrier.pass(WAIT_TIMEOUT).await.unwrap();
+        assert!(app.positions().contains(&position.0), "{position} was not applied");
     }
     let head = log.head().await.unwrap();
     for _ in 0..20 {
-        barrier.pass(LIMIT).await.unwrap();
+        barrier.pass(WAIT_TIMEOUT).await.unwrap();
     }
-    assert_eq!(log.head().await.unwrap(), head, "a barrier is no entry");
+    assert_eq!(log.head().await.unwrap(), head, "a barrier appends no entry");
 
     // A new leader appends a blank entry. It is the last in the log, and the replica has nothing to apply for
     // it.
     let leader = group.at(group.leader().await);
-    eventually("another one leads", async || leader.hand_over(Duration::from_secs(10)).await).await;
-    barrier.pass(LIMIT).await.unwrap();
-    let told = log.append(&command("last")).await.unwrap();
-    barrier.pass(LIMIT).await.unwrap();
-    assert!(app.positions().contains(&told.0));
+    eventually("another member is the leader", async || {
+        leader.transfer_leadership(Duration::from_secs(10)).await
+    })
+    .await;
+    barrier.pass(WAIT_TIMEOUT).await.unwrap();
+    let position = log.append(&command("last")).await.unwrap();
+    barrier.pass(WAIT_TIMEOUT).await.unwrap();
+    assert!(app.positions().contains(&position.0));
 
     stop.cancel();
     running.await.unwrap().unwrap();

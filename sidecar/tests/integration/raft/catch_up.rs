@@ -13,11 +13,11 @@ use super::group::{Group, address, append, eventually, id, read, shared};
 
 const ENTRIES: usize = 100_000;
 /// Maximum size of a replication batch: 1 MiB plus one entry.
-const PIECE: usize = (1 << 20) + ENTRY;
+const MAX_BATCH_BYTES: usize = (1 << 20) + ENTRY_BYTES;
 /// Allowance for entries that are in flight during the kill and are sent again.
-const AGAIN: u64 = 3 * 4_096;
+const MAX_RESENT: u64 = 3 * 4_096;
 /// Payload size. Payloads are typical JSON, with the same keys in each.
-const ENTRY: usize = 200;
+const ENTRY_BYTES: usize = 200;
 const CLIENTS: usize = 256;
 
 fn entry(n: usize) -> NewEntry {
@@ -27,7 +27,7 @@ fn entry(n: usize) -> NewEntry {
         "amount": n * 31 % 100_000, "currency": "EUR", "channel": "web", "approved": n.is_multiple_of(3),
     });
     let mut payload = event.to_string();
-    payload.extend(std::iter::repeat_n(' ', ENTRY.saturating_sub(payload.len())));
+    payload.extend(std::iter::repeat_n(' ', ENTRY_BYTES.saturating_sub(payload.len())));
     NewEntry::Command(Command { id: Some(n.to_string()), payload: payload.into(), ..Command::default() })
 }
 
@@ -48,7 +48,7 @@ async fn fill(group: &Group) {
 }
 
 /// The total file sizes of a store's tables and of its write-ahead journal.
-fn used(folder: &Path) -> (u64, u64) {
+fn disk_usage(folder: &Path) -> (u64, u64) {
     let (mut tables, mut journal) = (0, 0);
     let mut folders = vec![folder.to_owned()];
     while let Some(folder) = folders.pop() {
@@ -67,34 +67,41 @@ fn used(folder: &Path) -> (u64, u64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_new_member_that_is_killed_on_the_way_goes_on_where_it_was() {
+async fn a_learner_killed_during_catch_up_resumes_where_it_stopped() {
     let mut group = Group::of(1).await;
     fill(&group).await;
     let last = append(group.at(0), "last").await;
 
     // Slow replication down so that the kill lands during catch-up, even if this thread is scheduled late.
-    group.lines.slow(Duration::from_millis(200));
-    let new = group.admit().await;
+    group.network.delay_appends(Duration::from_millis(200));
+    let new = group.add_learner().await;
     let half = Position(last.0 / 2);
-    let held = async |group: &Group| group.at(new).view().last.unwrap_or_default();
-    eventually("the new member has half of the log", async || held(&group).await > half.0).await;
+    let last_index = async |group: &Group| group.at(new).view().last.unwrap_or_default();
+    eventually("the new member has half of the log", async || last_index(&group).await > half.0).await;
     group.kill(new);
-    let killed = group.lines.sent(&address(new));
+    let killed = group.network.sent(&address(new));
     assert!(killed.entries < last.0, "{killed:?}");
-    group.lines.slow(Duration::ZERO);
-    group.revive(new).await;
-    eventually("the new member has all of the log", async || held(&group).await >= last.0).await;
+    group.network.delay_appends(Duration::ZERO);
+    group.restart(new).await;
+    eventually("the new member has all of the log", async || last_index(&group).await >= last.0).await;
 
-    let sent = group.lines.sent(&address(new));
+    let sent = group.network.sent(&address(new));
     println!("{} entries; killed after {}; sent {} in all", last.0 + 1, killed.entries, sent.entries);
-    println!("the largest piece had {} bytes", sent.largest);
-    assert!(sent.entries <= last.0 + 1 + AGAIN, "it was not sent from the start: {sent:?}");
-    assert!(sent.largest <= PIECE, "{sent:?}");
+    println!("the largest batch had {} bytes", sent.largest);
+    assert!(sent.entries <= last.0 + 1 + MAX_RESENT, "replication resumes instead of restarting: {sent:?}");
+    assert!(sent.largest <= MAX_BATCH_BYTES, "{sent:?}");
     let entries = read(group.at(new), Position(0), last.next()).await;
-    assert_eq!(entries.iter().filter(|stored| id(stored) != "last").count(), ENTRIES, "all, and each once");
-    let (tables, journal) = used(&group.folder(0));
-    println!("{} bytes of tables for each entry of {ENTRY}; {journal} of a journal", tables / (last.0 + 1));
+    assert_eq!(
+        entries.iter().filter(|stored| id(stored) != "last").count(),
+        ENTRIES,
+        "every entry appears once"
+    );
+    let (tables, journal) = disk_usage(&group.folder(0));
+    println!(
+        "{} bytes of tables for each entry of {ENTRY_BYTES}; {journal} of a journal",
+        tables / (last.0 + 1)
+    );
     assert!(tables > 1 << 20, "most of it is in tables by now: {tables}");
-    assert!(tables < (ENTRIES * ENTRY / 2) as u64, "they are compressed: {tables}");
+    assert!(tables < (ENTRIES * ENTRY_BYTES / 2) as u64, "they are compressed: {tables}");
     group.close().await;
 }

@@ -12,7 +12,7 @@ use decree_wire::heartbeat::reason;
 use decree_wire::position::Position;
 
 use super::group::{Group, append, eventually, genesis, member, open_member, read};
-use super::network::Lines;
+use super::network::Network;
 
 const FOLDER: &str = "DECREE_TEST_RAFT_ROOM";
 
@@ -21,9 +21,9 @@ const FOLDER: &str = "DECREE_TEST_RAFT_ROOM";
 #[ignore = "run by the test below, in a process of its own"]
 async fn child_on_a_small_disk() {
     let Some(folder) = std::env::var_os(FOLDER).map(PathBuf::from) else { return };
-    let log = open_member(&folder.join("0"), &genesis(0), Lines::default().of("x")).await.unwrap();
+    let log = open_member(&folder.join("0"), &genesis(0), Network::default().transport("x")).await.unwrap();
     log.initialize(member(0)).await.unwrap();
-    let mut told = vec![append(&log, "first").await];
+    let mut acknowledged = vec![append(&log, "first").await];
     let large = |n: usize| {
         // Incompressible data.
         let payload: Vec<u8> = (0..8_usize << 10).flat_map(|_| uuid::Uuid::new_v4().into_bytes()).collect();
@@ -34,36 +34,38 @@ async fn child_on_a_small_disk() {
             ..command::Command::default()
         })
     };
-    let (mut refused, mut said) = (None, None);
+    let (mut refused, mut warning) = (None, None);
     for n in 0..1000 {
         match log.append(&large(n)).await {
-            Ok(position) => told.push(position),
+            Ok(position) => acknowledged.push(position),
             Err(error) => {
                 refused = Some(error);
                 break;
             }
         }
-        said = said.or(log.fills_up());
+        warning = warning.or(log.disk_warning());
         // Free space is checked once a second, and an unthrottled client would outrun the check.
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    let Some(Error::Unreachable(why)) = refused else { panic!("the disk is full, and: {refused:?}") };
+    let Some(Error::Unreachable(why)) = refused else {
+        panic!("unexpected result on a full disk: {refused:?}")
+    };
     assert!(why.contains("MiB left"), "{why}");
-    assert!(log.room().is_err());
-    assert_eq!(said.unwrap().reason, reason::VOLUME_NEARLY_FULL, "it was said before");
-    assert_eq!(log.fills_up().unwrap().reason, reason::VOLUME_FULL);
+    assert!(log.check_disk_space().is_err());
+    assert_eq!(warning.unwrap().reason, reason::VOLUME_NEARLY_FULL, "a warning came first");
+    assert_eq!(log.disk_warning().unwrap().reason, reason::VOLUME_FULL);
     // Reads and head queries are unaffected.
     let head = log.head().await.unwrap();
-    let seen = read(&log, Position(0), head).await;
-    assert_eq!(seen.iter().map(|stored| stored.entry.position).collect::<Vec<_>>(), told);
+    let entries = read(&log, Position(0), head).await;
+    assert_eq!(entries.iter().map(|stored| stored.entry.position).collect::<Vec<_>>(), acknowledged);
     // Free space by deleting an unrelated file.
     std::fs::remove_file(folder.join("ballast")).unwrap();
-    eventually("proposals are taken again", async || log.append(&large(0)).await.is_ok()).await;
+    eventually("proposals are accepted again", async || log.append(&large(0)).await.is_ok()).await;
     log.close().await;
 }
 
 #[test]
-fn a_full_disk_stops_proposals_alone_until_there_is_room() {
+fn a_full_disk_blocks_only_proposals_until_space_is_freed() {
     let folder = tempfile::tempdir().unwrap();
     let test = std::env::current_exe().unwrap();
     let script = "mount -t tmpfs -o size=64m none \"$1\" && head -c 20M /dev/zero > \"$1/ballast\" \
@@ -78,15 +80,15 @@ fn a_full_disk_stops_proposals_alone_until_there_is_room() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_without_room_lets_one_lead_that_has_some() {
-    let group = Group::calm(3, 0).await;
+async fn a_leader_with_a_full_disk_transfers_leadership_to_a_voter_with_space() {
+    let group = Group::without_elections(3, 0).await;
     let leader = group.leader().await;
     let mut others = [0, 1, 2].into_iter().filter(|n| *n != leader).collect::<Vec<_>>();
     let own = group.at(leader).id();
     others.sort_by_key(|n| (group.at(*n).id() < own, group.at(*n).id()));
     group.fill(leader);
     group.fill(others[0]);
-    eventually("the one with room leads", async || group.leader().await == others[1]).await;
+    eventually("the member with free space is the leader", async || group.leader().await == others[1]).await;
     append(group.at(leader), "more").await;
     group.close().await;
 }

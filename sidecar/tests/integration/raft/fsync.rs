@@ -14,29 +14,32 @@ use decree_wire::position::Incarnation;
 use openraft::storage::RaftLogStorage;
 use tokio::time::{sleep, timeout};
 
-use super::group::{LIMIT, append, eventually, member, open_member};
-use super::network::Lines;
+use super::group::{WAIT_TIMEOUT, append, eventually, member, open_member};
+use super::network::Network;
 
 const FOLDER: &str = "DECREE_TEST_RAFT_SYNCED";
 /// An operation that did not wait for fsync would complete within this time.
-const MEANWHILE: Duration = Duration::from_millis(300);
+const STALL: Duration = Duration::from_millis(300);
 
-/// Stalls fsync, asserts that `answer` completes only after it resumes, and returns the result.
-async fn kept<T: Send + 'static>(folder: &Path, answer: impl Future<Output = T> + Send + 'static) -> T {
+/// Stalls fsync, asserts that `operation` completes only after it resumes, and returns the result.
+async fn assert_waits_for_fsync<T: Send + 'static>(
+    folder: &Path,
+    operation: impl Future<Output = T> + Send + 'static,
+) -> T {
     let (hold, held) = (folder.join("hold"), folder.join("held"));
     fs::write(&hold, "").unwrap();
-    let answer = tokio::spawn(answer);
-    eventually("the disk is asked to keep it", async || {
-        assert!(!answer.is_finished(), "it was answered, and the disk was never asked to keep it");
+    let operation = tokio::spawn(operation);
+    eventually("fsync is called", async || {
+        assert!(!operation.is_finished(), "it completed without calling fsync");
         held.exists()
     })
     .await;
-    sleep(MEANWHILE).await;
-    assert!(!answer.is_finished(), "it was answered before the disk had it");
+    sleep(STALL).await;
+    assert!(!operation.is_finished(), "it completed before fsync returned");
     fs::remove_file(hold).unwrap();
-    let answer = timeout(LIMIT, answer).await.expect("it is answered once the disk has it").unwrap();
+    let operation = timeout(WAIT_TIMEOUT, operation).await.expect("it completes once fsync returns").unwrap();
     fs::remove_file(held).unwrap();
-    answer
+    operation
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -44,33 +47,34 @@ async fn kept<T: Send + 'static>(folder: &Path, answer: impl Future<Output = T> 
 async fn child_on_a_stalled_disk() {
     let Some(folder) = std::env::var_os(FOLDER).map(PathBuf::from) else { return };
     let mut store = Store::open(&folder.join("votes"), MemberMetrics::default().synced, || 7).unwrap();
-    kept(&folder, async move { store.save_vote(&Vote::new(3, 7)).await }).await.unwrap();
+    assert_waits_for_fsync(&folder, async move { store.save_vote(&Vote::new(3, 7)).await }).await.unwrap();
 
     let genesis = Genesis::fixed(Incarnation("synced".into()));
-    let log = open_member(&folder.join("log"), &genesis, Lines::default().of("x")).await.unwrap();
+    let log = open_member(&folder.join("log"), &genesis, Network::default().transport("x")).await.unwrap();
     log.initialize(member(0)).await.unwrap();
     let before = append(&log, "before").await;
     let proposer = log.clone();
-    let position = kept(&folder, async move { append(&proposer, "held").await }).await;
+    let position = assert_waits_for_fsync(&folder, async move { append(&proposer, "held").await }).await;
     assert!(position > before);
     log.close().await;
 }
 
 #[test]
-fn votes_and_appends_are_answered_once_the_disk_has_them() {
+fn votes_and_appends_are_acknowledged_only_after_fsync() {
     let folder = tempfile::tempdir().unwrap();
     let [source, library] = ["hold.c", "hold.so"].map(|name| folder.path().join(name));
     fs::write(&source, include_str!("hold.c")).unwrap();
     let compiled = Command::new("cc").args(["-shared", "-fPIC", "-o"]).args([&library, &source]).output();
     let compiled = compiled.unwrap();
     assert!(compiled.status.success(), "{}", String::from_utf8_lossy(&compiled.stderr));
-    let ended = Command::new(std::env::current_exe().unwrap())
+    let output = Command::new(std::env::current_exe().unwrap())
         .args(["--exact", "raft::fsync::child_on_a_stalled_disk", "--ignored", "--nocapture"])
         .current_dir(folder.path())
         .env(FOLDER, folder.path())
         .env("LD_PRELOAD", &library)
         .output()
         .unwrap();
-    let said = [ended.stdout, ended.stderr].map(|said| String::from_utf8_lossy(&said).into_owned()).concat();
-    assert!(ended.status.success() && said.contains("1 passed"), "{said}");
+    let text =
+        [output.stdout, output.stderr].map(|text| String::from_utf8_lossy(&text).into_owned()).concat();
+    assert!(output.status.success() && text.contains("1 passed"), "{text}");
 }

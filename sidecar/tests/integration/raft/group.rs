@@ -23,32 +23,32 @@ use tempfile::TempDir;
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::network::Lines;
+use super::network::Network;
 
 /// Timeout for every wait in a test.
-pub(crate) const LIMIT: Duration = Duration::from_secs(60);
-pub(crate) const TIMEOUT: Duration = Duration::from_millis(500);
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const ELECTION_TIMEOUT: Duration = Duration::from_millis(500);
 /// Election timeout for tests that must avoid elections, even if a busy machine stalls the leader.
-const CALM: Duration = Duration::from_secs(5);
+const LONG_ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) struct Group {
-    pub(crate) lines: Lines,
+    pub(crate) network: Network,
     folder: TempDir,
     genesis: Genesis,
     /// The election timeout.
     timeout: Duration,
     /// `None` for a killed member.
-    members: Vec<Option<Life>>,
+    members: Vec<Option<RunningMember>>,
 }
 
 /// A running member. It has its own runtime, so that it can be paused or killed at any point.
-struct Life {
+struct RunningMember {
     log: RaftLog,
     disk: Disk,
     runtime: Option<Runtime>,
 }
 
-impl Drop for Life {
+impl Drop for RunningMember {
     fn drop(&mut self) {
         // Do not wait for running tasks.
         self.runtime.take().into_iter().for_each(Runtime::shutdown_background);
@@ -67,26 +67,26 @@ pub(crate) fn member(n: usize) -> Member {
 pub(crate) async fn open_member(
     folder: &Path,
     genesis: &Genesis,
-    ask: Arc<dyn RaftTransport>,
+    transport: Arc<dyn RaftTransport>,
 ) -> Result<RaftLog, log::Error> {
     let disk = Disk::open(folder.to_owned(), MemberMetrics::default()).await?;
-    open_patient(&disk, genesis, ask, TIMEOUT).await
+    open_log(&disk, genesis, transport, ELECTION_TIMEOUT).await
 }
 
-async fn open_patient(
+async fn open_log(
     disk: &Disk,
     genesis: &Genesis,
-    ask: Arc<dyn RaftTransport>,
+    transport: Arc<dyn RaftTransport>,
     election_timeout: Duration,
 ) -> Result<RaftLog, log::Error> {
     disk.adopt(genesis.clone()).await?;
     let settings = Settings { election_timeout, heartbeat_interval: Duration::from_millis(50) };
-    RaftLog::open(disk, settings, ask).await
+    RaftLog::open(disk, settings, transport).await
 }
 
 /// The volume limit of a member. Usage is measured in a directory next to its log.
-fn allowance(folder: &Path) -> VolumeLimit {
-    VolumeLimit { folder: folder.with_extension("taken"), bytes: 8 << 20 }
+fn volume_limit(folder: &Path) -> VolumeLimit {
+    VolumeLimit { folder: folder.with_extension("usage"), bytes: 8 << 20 }
 }
 
 pub(crate) fn genesis(base: u64) -> Genesis {
@@ -97,38 +97,42 @@ pub(crate) fn genesis(base: u64) -> Genesis {
 impl Group {
     /// Initializes a group with one member and adds the rest one by one.
     pub(crate) async fn of(count: usize) -> Self {
-        Self::patient(count, TIMEOUT).await
+        Self::with_timeout(count, ELECTION_TIMEOUT).await
     }
 
     /// A group whose leader changes only if it stops or transfers leadership.
-    pub(crate) async fn calm(count: usize, base: u64) -> Self {
-        Self::grown(count, (genesis(base), CALM), |_, _| {}).await
+    pub(crate) async fn without_elections(count: usize, base: u64) -> Self {
+        Self::build(count, (genesis(base), LONG_ELECTION_TIMEOUT), |_, _| {}).await
     }
 
     /// A group with the given election timeout.
-    pub(crate) async fn patient(count: usize, timeout: Duration) -> Self {
-        Self::grown(count, (genesis(0), timeout), |_, _| {}).await
+    pub(crate) async fn with_timeout(count: usize, timeout: Duration) -> Self {
+        Self::build(count, (genesis(0), timeout), |_, _| {}).await
     }
 
-    /// A group with the given durability. `attend` is called for each member to start its background tasks.
-    pub(crate) async fn lasting(count: usize, durability: Durability, attend: impl Fn(&Self, usize)) -> Self {
-        Self::grown(count, (Genesis { durability, ..genesis(0) }, TIMEOUT), attend).await
+    /// A group with the given durability. `start_tasks` is called for each member to start its background tasks.
+    pub(crate) async fn with_durability(
+        count: usize,
+        durability: Durability,
+        start_tasks: impl Fn(&Self, usize),
+    ) -> Self {
+        Self::build(count, (Genesis { durability, ..genesis(0) }, ELECTION_TIMEOUT), start_tasks).await
     }
 
-    async fn grown(
+    async fn build(
         count: usize,
         (genesis, timeout): (Genesis, Duration),
-        attend: impl Fn(&Self, usize),
+        start_tasks: impl Fn(&Self, usize),
     ) -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let mut group = Self { lines: Lines::default(), folder, genesis, timeout, members: Vec::new() };
+        let mut group = Self { network: Network::default(), folder, genesis, timeout, members: Vec::new() };
         for n in 0..count {
-            let life = group.open(n).await;
+            let running = group.open(n).await;
             if n == 0 {
-                life.log.initialize(member(0)).await.unwrap();
+                running.log.initialize(member(0)).await.unwrap();
             }
-            group.members.push(Some(life));
-            attend(&group, n);
+            group.members.push(Some(running));
+            start_tasks(&group, n);
             if n > 0 {
                 group.join(n).await;
             }
@@ -153,7 +157,7 @@ impl Group {
 
     /// The logs of all running members.
     pub(crate) fn all(&self) -> impl Iterator<Item = &RaftLog> {
-        self.members.iter().flatten().map(|life| &life.log)
+        self.members.iter().flatten().map(|running| &running.log)
     }
 
     /// Adds a voter.
@@ -164,7 +168,7 @@ impl Group {
     }
 
     /// Adds a learner and returns its index.
-    pub(crate) async fn admit(&mut self) -> usize {
+    pub(crate) async fn add_learner(&mut self) -> usize {
         let n = self.members.len();
         self.members.push(Some(self.open(n).await));
         let change = Change::Add(self.at(n).id(), member(n));
@@ -178,20 +182,20 @@ impl Group {
 
     /// Fills a member's disk so that it rejects proposals but still accepts replicated entries.
     pub(crate) fn fill(&self, n: usize) {
-        let VolumeLimit { folder, bytes } = allowance(&self.folder(n));
+        let VolumeLimit { folder, bytes } = volume_limit(&self.folder(n));
         std::fs::create_dir(&folder).unwrap();
         std::fs::write(folder.join("ballast"), vec![1; bytes as usize / 32 * 29]).unwrap();
     }
 
     /// Opens or reopens a member.
-    async fn open(&self, n: usize) -> Life {
+    async fn open(&self, n: usize) -> RunningMember {
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
         let (folder, genesis) = (self.folder(n), self.genesis.clone());
-        let (ask, timeout) = (self.lines.of(&address(n)), self.timeout);
-        let opened = runtime.spawn(async move { open(&folder, &genesis, ask, timeout).await });
+        let (transport, timeout) = (self.network.transport(&address(n)), self.timeout);
+        let opened = runtime.spawn(async move { open(&folder, &genesis, transport, timeout).await });
         let (log, disk) = opened.await.unwrap();
-        self.lines.connect(&address(n), Some(log.clone()));
-        Life { log, disk, runtime: Some(runtime) }
+        self.network.connect(&address(n), Some(log.clone()));
+        RunningMember { log, disk, runtime: Some(runtime) }
     }
 
     /// Freezes a member for `pause`, like SIGSTOP followed by SIGCONT. Not even its timers run.
@@ -213,7 +217,7 @@ impl Group {
     /// Adds member `n` to the group and promotes it to voter.
     pub(crate) async fn join(&self, n: usize) {
         let id = self.at(n).id();
-        let until = Instant::now() + LIMIT;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         let mut added = false;
         loop {
             let leader = self.at(self.leader().await);
@@ -226,58 +230,58 @@ impl Group {
                     Error::NotLeader(_) | Error::Refused(_) | Error::LacksSnapshots(_) | Error::Unknown(_),
                 ) => {}
             }
-            assert!(Instant::now() < until, "the group does not take the member");
+            assert!(Instant::now() < deadline, "the member was not added in time");
             sleep(Duration::from_millis(10)).await;
         }
     }
 
     /// Waits for a leader and returns its index.
     pub(crate) async fn leader(&self) -> usize {
-        self.leader_but(usize::MAX).await
+        self.leader_except(usize::MAX).await
     }
 
-    /// Waits for a leader other than member `but`.
-    pub(crate) async fn leader_but(&self, but: usize) -> usize {
-        let until = Instant::now() + LIMIT;
+    /// Waits for a leader other than member `excluded`.
+    pub(crate) async fn leader_except(&self, excluded: usize) -> usize {
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         loop {
-            let others = self.members.iter().enumerate().filter(|(n, _)| *n != but);
-            for (n, log) in others.filter_map(|(n, life)| Some((n, &life.as_ref()?.log))) {
+            let others = self.members.iter().enumerate().filter(|(n, _)| *n != excluded);
+            for (n, log) in others.filter_map(|(n, running)| Some((n, &running.as_ref()?.log))) {
                 if log.view().leader == Some(log.id()) {
                     return n;
                 }
             }
-            assert!(Instant::now() < until, "nobody leads");
+            assert!(Instant::now() < deadline, "no leader was elected in time");
             sleep(Duration::from_millis(10)).await;
         }
     }
 
     /// Simulates a process kill: disconnects the member immediately and stops its tasks.
     pub(crate) fn kill(&mut self, n: usize) {
-        self.lines.connect(&address(n), None);
+        self.network.connect(&address(n), None);
         for other in 0..self.members.len() {
-            self.lines.cut(&address(n), &address(other));
+            self.network.cut(&address(n), &address(other));
         }
         self.members[n] = None;
     }
 
     /// Restarts a killed member.
-    pub(crate) async fn revive(&mut self, n: usize) {
-        self.lines.mend();
+    pub(crate) async fn restart(&mut self, n: usize) {
+        self.network.heal();
         self.members[n] = Some(self.open(n).await);
     }
 
     pub(crate) fn cut_off(&self, n: usize) {
         for other in (0..self.members.len()).filter(|other| *other != n) {
-            self.lines.cut(&address(n), &address(other));
-            self.lines.cut(&address(other), &address(n));
+            self.network.cut(&address(n), &address(other));
+            self.network.cut(&address(other), &address(n));
         }
     }
 
     pub(crate) async fn close(self) {
-        for (n, life) in self.members.into_iter().enumerate() {
-            self.lines.connect(&address(n), None);
-            if let Some(life) = life {
-                life.log.close().await;
+        for (n, running) in self.members.into_iter().enumerate() {
+            self.network.connect(&address(n), None);
+            if let Some(running) = running {
+                running.log.close().await;
             }
         }
     }
@@ -287,19 +291,19 @@ impl Group {
 async fn open(
     folder: &Path,
     genesis: &Genesis,
-    ask: Arc<dyn RaftTransport>,
+    transport: Arc<dyn RaftTransport>,
     timeout: Duration,
 ) -> (RaftLog, Disk) {
-    let until = Instant::now() + LIMIT;
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     loop {
         let opened = async {
             let disk = Disk::open(folder.to_owned(), MemberMetrics::default()).await?;
-            let disk = disk.within(Some(allowance(folder)));
-            Ok::<_, log::Error>((open_patient(&disk, genesis, ask.clone(), timeout).await?, disk))
+            let disk = disk.with_limit(Some(volume_limit(folder)));
+            Ok::<_, log::Error>((open_log(&disk, genesis, transport.clone(), timeout).await?, disk))
         };
         match opened.await {
             Ok(opened) => return opened,
-            Err(error) if error.to_string().contains("ock") && Instant::now() < until => {
+            Err(error) if error.to_string().contains("ock") && Instant::now() < deadline => {
                 sleep(Duration::from_millis(20)).await;
             }
             Err(error) => panic!("{error}"),
@@ -307,10 +311,10 @@ async fn open(
     }
 }
 
-pub(crate) async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool) {
-    let until = Instant::now() + LIMIT;
-    while !holds().await {
-        assert!(Instant::now() < until, "not in time: {what}");
+pub(crate) async fn eventually(what: &str, mut condition: impl AsyncFnMut() -> bool) {
+    let deadline = Instant::now() + WAIT_TIMEOUT;
+    while !condition().await {
+        assert!(Instant::now() < deadline, "not in time: {what}");
         sleep(Duration::from_millis(20)).await;
     }
 }
@@ -323,14 +327,14 @@ pub(crate) fn command(id: impl ToString) -> NewEntry {
 /// Retries until the append is acknowledged. The id may then appear in the log twice.
 pub(crate) async fn append(log: &dyn Log, id: impl ToString) -> Position {
     let entry = command(id);
-    let until = Instant::now() + LIMIT;
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     loop {
         match log.append(&entry).await {
             Ok(position) => return position,
             Err(log::Error::Unreachable(_) | log::Error::Unknown(_) | log::Error::Full) => {}
             Err(error) => panic!("append: {error}"),
         }
-        assert!(Instant::now() < until, "it is never ordered");
+        assert!(Instant::now() < deadline, "the append was not committed in time");
     }
 }
 
@@ -338,7 +342,7 @@ pub(crate) async fn append(log: &dyn Log, id: impl ToString) -> Position {
 pub(crate) async fn read(log: &dyn Log, from: Position, to: Position) -> Vec<StoredEntry> {
     let mut reader = log.read(from).await.unwrap();
     let mut read = Vec::new();
-    timeout(LIMIT, async {
+    timeout(WAIT_TIMEOUT, async {
         loop {
             let batch = reader.next(Duration::from_millis(200)).await.unwrap();
             read.extend(batch.entries);

@@ -1,5 +1,5 @@
-/* For LD_PRELOAD: a disk that takes what is written, and does not say that it has it while `hold` is in the working folder.
- * It makes `held` there when somebody waits for that. */
+/* For LD_PRELOAD: stalls fsync while the file `hold` exists in the working directory.
+ * Creates the file `held` there when a call is stalled. */
 #include <fcntl.h>
 #include <sys/syscall.h>
 #include <unistd.h>

@@ -13,7 +13,7 @@ use decree_sidecar::log::Log;
 use decree_wire::position::{Incarnation, Position};
 
 use super::group::{append, id, member, open_member, read};
-use super::network::Lines;
+use super::network::Network;
 
 const FOLDER: &str = "DECREE_TEST_RAFT_KILL";
 const KILLS: u64 = 15;
@@ -23,7 +23,7 @@ fn genesis() -> Genesis {
 }
 
 async fn open(folder: PathBuf) -> RaftLog {
-    let log = open_member(&folder, &genesis(), Lines::default().of("x")).await.unwrap();
+    let log = open_member(&folder, &genesis(), Network::default().transport("x")).await.unwrap();
     log.initialize(member(0)).await.unwrap();
     log
 }
@@ -34,15 +34,15 @@ async fn open(folder: PathBuf) -> RaftLog {
 async fn child_victim() {
     let Some(folder) = std::env::var_os(FOLDER).map(PathBuf::from) else { return };
     let log = open(folder.join("0")).await;
-    let life = std::process::id();
+    let pid = std::process::id();
     let clients = (0..8).map(|client| {
-        let (log, told) = (log.clone(), folder.join("told"));
+        let (log, file) = (log.clone(), folder.join("acknowledged"));
         tokio::spawn(async move {
-            let mut told = OpenOptions::new().append(true).create(true).open(told).unwrap();
+            let mut file = OpenOptions::new().append(true).create(true).open(file).unwrap();
             for n in 0_u64.. {
-                let id = format!("{life}-{client}-{n}");
+                let id = format!("{pid}-{client}-{n}");
                 let position = append(&log, &id).await;
-                told.write_all(format!("{id} {position}\n").as_bytes()).unwrap();
+                file.write_all(format!("{id} {position}\n").as_bytes()).unwrap();
             }
         })
     });
@@ -51,8 +51,8 @@ async fn child_victim() {
     }
 }
 
-fn told(folder: &Path) -> BTreeMap<String, Position> {
-    let text = fs::read_to_string(folder.join("told")).unwrap_or_default();
+fn read_acknowledged(folder: &Path) -> BTreeMap<String, Position> {
+    let text = fs::read_to_string(folder.join("acknowledged")).unwrap_or_default();
     let line = |line: &str| {
         let (id, position) = line.split_once(' ').unwrap();
         (id.to_owned(), Position(position.parse().unwrap()))
@@ -61,36 +61,37 @@ fn told(folder: &Path) -> BTreeMap<String, Position> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_was_acknowledged_survives_a_sigkill_at_any_instruction() {
+async fn acknowledged_entries_survive_sigkill_at_random_times() {
     let folder = tempfile::tempdir().unwrap();
     let seed = u64::from(std::process::id());
     println!("seed {seed}");
     for kill in 0..KILLS {
-        let before = told(folder.path()).len();
+        let before = read_acknowledged(folder.path()).len();
         let mut victim = Command::new(std::env::current_exe().unwrap())
             .args(["--exact", "raft::kill::child_victim", "--ignored", "--nocapture"])
             .env(FOLDER, folder.path())
             .stdout(Stdio::null())
             .spawn()
             .unwrap();
-        super::group::eventually("the victim appends", async || {
-            assert!(victim.try_wait().unwrap().is_none(), "the victim ended by itself");
-            told(folder.path()).len() > before + 20
+        super::group::eventually("the child process appends", async || {
+            assert!(victim.try_wait().unwrap().is_none(), "the child process exited by itself");
+            read_acknowledged(folder.path()).len() > before + 20
         })
         .await;
         tokio::time::sleep(Duration::from_micros((seed * 7919 + kill * 104_729) % 50_000)).await;
         victim.kill().unwrap();
         victim.wait().unwrap();
     }
-    let told = told(folder.path());
+    let acknowledged = read_acknowledged(folder.path());
     let log = open(folder.path().join("0")).await;
     let last = append(&log, "last").await;
-    let seen = read(&log, Position(0), last.next()).await;
-    let places: BTreeMap<_, _> = seen.iter().map(|stored| (id(stored), stored.entry.position)).collect();
-    for (id, position) in &told {
-        assert_eq!(places.get(id), Some(position), "{id} was acknowledged");
+    let entries = read(&log, Position(0), last.next()).await;
+    let positions: BTreeMap<_, _> =
+        entries.iter().map(|stored| (id(stored), stored.entry.position)).collect();
+    for (id, position) in &acknowledged {
+        assert_eq!(positions.get(id), Some(position), "{id} was acknowledged");
     }
-    println!("{} acknowledged, {} there, {KILLS} kills", told.len(), seen.len());
+    println!("{} acknowledged, {} stored, {KILLS} kills", acknowledged.len(), entries.len());
     assert!(log.head().await.unwrap() > last);
     log.close().await;
 }

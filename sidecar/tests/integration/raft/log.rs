@@ -13,8 +13,8 @@ use decree_wire::position::Position;
 use decree_wire::record::Record;
 use tokio::sync::Mutex;
 
-use super::group::{Group, LIMIT, append, command, genesis, id, open_member, read, shared};
-use super::network::Lines;
+use super::group::{Group, WAIT_TIMEOUT, append, command, genesis, id, open_member, read, shared};
+use super::network::Network;
 
 /// Creates groups of `size` members and exposes one member of each to the suite.
 struct Groups {
@@ -26,7 +26,7 @@ struct Groups {
 #[async_trait]
 impl Factory for Groups {
     async fn create(&self) -> Arc<dyn Log> {
-        let group = Group::calm(self.size, 0).await;
+        let group = Group::without_elections(self.size, 0).await;
         let log = shared(group.at(self.member));
         let before = self.last.lock().await.replace(group);
         if let Some(before) = before {
@@ -44,11 +44,11 @@ impl Factory for Groups {
         let group = self.last.lock().await;
         let group = group.as_ref().unwrap();
         let leader = group.at(group.leader().await);
-        let question = RpcRequest::Propose(vec![codec::encode_record(&record)]);
+        let request = RpcRequest::Propose(vec![codec::encode_record(&record)]);
         let incarnation = leader.incarnation().await.unwrap().0;
-        let letter = RpcEnvelope { incarnation, from: 0, to: leader.id(), question };
-        match leader.answer(letter).await.unwrap() {
-            RpcResponse::Propose(answers) => match answers.as_slice() {
+        let envelope = RpcEnvelope { incarnation, from: 0, to: leader.id(), question: request };
+        match leader.handle_rpc(envelope).await.unwrap() {
+            RpcResponse::Propose(results) => match results.as_slice() {
                 [ProposeResult::Ordered(index)] => Position(*index),
                 other => panic!("{other:?}"),
             },
@@ -57,107 +57,107 @@ impl Factory for Groups {
     }
 }
 
-async fn suite_of(size: usize, member: usize) {
+async fn run_suite(size: usize, member: usize) {
     conformance::all(&Groups { size, member, last: Mutex::default() }).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_member_is_a_log() {
-    suite_of(1, 0).await;
+async fn a_single_member_passes_the_conformance_suite() {
+    run_suite(1, 0).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn three_members_are_a_log_at_the_first() {
-    suite_of(3, 0).await;
+async fn the_first_of_three_members_passes_the_conformance_suite() {
+    run_suite(3, 0).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn three_members_are_a_log_at_the_last() {
-    suite_of(3, 2).await;
+async fn the_last_of_three_members_passes_the_conformance_suite() {
+    run_suite(3, 2).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_member_appends_and_all_read_the_same() {
-    let group = Group::calm(3, 1_000_000).await;
+async fn every_member_accepts_appends_and_reads_the_same_entries() {
+    let group = Group::without_elections(3, 1_000_000).await;
     let mut last = Position(0);
     for n in 0..60 {
         let at = append(group.at(n % 3), n).await;
         assert!(at > last && at.0 >= 1_000_000, "{at} after {last}");
         last = at;
     }
-    let mut seen = Vec::new();
+    let mut entries = Vec::new();
     for member in group.all() {
         let head = member.head().await.unwrap();
         assert!(head > last);
-        seen.push(read(member, Position(1_000_000), head).await);
+        entries.push(read(member, Position(1_000_000), head).await);
     }
     assert_eq!(
-        seen[0].iter().map(id).collect::<Vec<_>>(),
+        entries[0].iter().map(id).collect::<Vec<_>>(),
         (0..60).map(|n| n.to_string()).collect::<Vec<_>>()
     );
-    assert!(seen[0].windows(2).all(|pair| pair[0].entry.log_time <= pair[1].entry.log_time));
-    assert!(seen[0].iter().all(|stored| stored.mark.leader_epoch.is_some()));
-    assert_eq!(seen[0], seen[1]);
-    assert_eq!(seen[0], seen[2]);
+    assert!(entries[0].windows(2).all(|pair| pair[0].entry.log_time <= pair[1].entry.log_time));
+    assert!(entries[0].iter().all(|stored| stored.mark.leader_epoch.is_some()));
+    assert_eq!(entries[0], entries[1]);
+    assert_eq!(entries[0], entries[2]);
     group.close().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_head_is_behind_whatever_any_member_was_told() {
-    let group = Group::calm(3, 0).await;
+async fn the_head_on_every_member_is_past_all_acknowledged_entries() {
+    let group = Group::without_elections(3, 0).await;
     let appender = tokio::spawn({
         let logs: Vec<_> = group.all().map(shared).collect();
-        let (told, seen) = tokio::sync::watch::channel(Position(0));
+        let (latest, watched) = tokio::sync::watch::channel(Position(0));
         let heads = tokio::spawn(async move {
-            let mut asked = 0;
-            while seen.has_changed().is_ok() {
-                let told = *seen.borrow();
-                let head = logs[asked % 3].head().await.unwrap();
-                assert!(head > told, "{told} was acknowledged, the head is {head}");
-                asked += 1;
+            let mut requests = 0;
+            while watched.has_changed().is_ok() {
+                let latest = *watched.borrow();
+                let head = logs[requests % 3].head().await.unwrap();
+                assert!(head > latest, "{latest} was acknowledged, the head is {head}");
+                requests += 1;
             }
-            asked
+            requests
         });
         let log = shared(group.at(1));
         async move {
             for n in 0..300 {
-                told.send_replace(log.append(&command(n)).await.unwrap());
+                latest.send_replace(log.append(&command(n)).await.unwrap());
             }
-            drop(told);
+            drop(latest);
             heads.await.unwrap()
         }
     });
-    let asked = tokio::time::timeout(LIMIT, appender).await.unwrap().unwrap();
-    assert!(asked > 10, "only {asked} heads were asked for");
+    let requests = tokio::time::timeout(WAIT_TIMEOUT, appender).await.unwrap().unwrap();
+    assert!(requests > 10, "only {requests} head requests were made");
     group.close().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn another_groups_member_is_refused() {
+async fn an_rpc_for_another_group_or_member_is_rejected() {
     let (one, other) = (Group::of(1).await, Group::of(1).await);
     let member = one.at(0);
     let incarnation = other.at(0).incarnation().await.unwrap().0;
-    let letter = RpcEnvelope { incarnation, from: 7, to: member.id(), question: RpcRequest::Head };
-    let refused = member.answer(letter).await.unwrap_err().to_string();
+    let envelope = RpcEnvelope { incarnation, from: 7, to: member.id(), question: RpcRequest::Head };
+    let refused = member.handle_rpc(envelope).await.unwrap_err().to_string();
     assert!(refused.contains("incarnation"), "{refused}");
     let incarnation = member.incarnation().await.unwrap().0;
-    let letter = RpcEnvelope { incarnation, from: 7, to: member.id() + 1, question: RpcRequest::Head };
-    assert!(member.answer(letter).await.is_err(), "an address may have become another member's");
+    let envelope = RpcEnvelope { incarnation, from: 7, to: member.id() + 1, question: RpcRequest::Head };
+    assert!(member.handle_rpc(envelope).await.is_err(), "an address may have become another member's");
     one.close().await;
     other.close().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn whoever_belongs_to_no_group_says_so_and_keeps_few_waiting() {
+async fn a_member_without_a_leader_fails_appends_and_bounds_its_queue() {
     let folder = tempfile::tempdir().unwrap();
-    let log = open_member(folder.path(), &genesis(0), Lines::default().of("x")).await.unwrap();
+    let log = open_member(folder.path(), &genesis(0), Network::default().transport("x")).await.unwrap();
     let appends = (0..20_000).map(|n| {
         let log = log.clone();
         tokio::spawn(async move { log.append(&command(n)).await })
     });
     let (mut full, mut unreachable) = (0, 0);
     for append in appends.collect::<Vec<_>>() {
-        match tokio::time::timeout(LIMIT, append).await.expect("in time").unwrap() {
+        match tokio::time::timeout(WAIT_TIMEOUT, append).await.expect("in time").unwrap() {
             Err(Error::Full) => full += 1,
             Err(Error::Unreachable(why)) if why.contains("has no leader") => unreachable += 1,
             other => panic!("{other:?}"),
@@ -170,25 +170,27 @@ async fn whoever_belongs_to_no_group_says_so_and_keeps_few_waiting() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_disk_of_another_incarnation_is_not_taken() {
+async fn a_disk_cannot_be_opened_for_another_incarnation() {
     let folder = tempfile::tempdir().unwrap();
-    let open = async |genesis: &Genesis| open_member(folder.path(), genesis, Lines::default().of("x")).await;
+    let open = async |genesis: &Genesis| {
+        open_member(folder.path(), genesis, Network::default().transport("x")).await
+    };
     let (one, other) = (genesis(0), genesis(0));
     let log = open(&one).await.unwrap();
     let id = log.id();
     log.close().await;
     drop(log);
-    let until = tokio::time::Instant::now() + LIMIT;
+    let deadline = tokio::time::Instant::now() + WAIT_TIMEOUT;
     let error = loop {
         match open(&other).await {
-            Err(Error::Invalid(why)) if why.contains("locked") && tokio::time::Instant::now() < until => {}
+            Err(Error::Invalid(why)) if why.contains("locked") && tokio::time::Instant::now() < deadline => {}
             other => break other.unwrap_err(),
         }
     };
     assert!(matches!(error, Error::Replaced(_)), "{error}");
     let again = loop {
         match open(&one).await {
-            Err(Error::Invalid(why)) if why.contains("locked") && tokio::time::Instant::now() < until => {}
+            Err(Error::Invalid(why)) if why.contains("locked") && tokio::time::Instant::now() < deadline => {}
             other => break other.unwrap(),
         }
     };

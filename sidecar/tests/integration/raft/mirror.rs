@@ -20,20 +20,20 @@ use decree_wire::position::Position;
 use decree_wire::record::Record;
 use tokio::time::{sleep, timeout};
 
-use super::group::{Group, LIMIT, TIMEOUT, append, command, eventually, read};
+use super::group::{ELECTION_TIMEOUT, Group, WAIT_TIMEOUT, append, command, eventually, read};
 
 const PROPOSALS: u64 = 2000;
 
 /// A proposals topic and a decisions topic.
 #[async_trait]
 pub(crate) trait Topics: Clone + Send + Sync + 'static {
-    fn ports(&self) -> (Arc<dyn ProposalSource>, Arc<dyn Decisions>);
+    fn endpoints(&self) -> (Arc<dyn ProposalSource>, Arc<dyn Decisions>);
     /// Writes a proposal and returns its offset once it is acknowledged.
     async fn propose(&self, record: Record) -> u64;
     /// The offsets of all proposals on the topic.
     async fn proposed(&self) -> Vec<u64>;
     /// All decisions visible to a `read_committed` consumer, each with its proposal's offset.
-    async fn decided(&self) -> Vec<(Decision, Option<u64>)>;
+    async fn published(&self) -> Vec<(Decision, Option<u64>)>;
 }
 
 /// Position, log time and payload.
@@ -41,25 +41,25 @@ pub(crate) type Decision = (Position, String, String);
 
 #[derive(Clone, Debug, Default)]
 struct InMemory {
-    feed: MemoryProposalSource,
+    source: MemoryProposalSource,
     decisions: MemoryDecisions,
 }
 
 #[async_trait]
 impl Topics for InMemory {
-    fn ports(&self) -> (Arc<dyn ProposalSource>, Arc<dyn Decisions>) {
-        (Arc::new(self.feed.clone()), Arc::new(self.decisions.clone()))
+    fn endpoints(&self) -> (Arc<dyn ProposalSource>, Arc<dyn Decisions>) {
+        (Arc::new(self.source.clone()), Arc::new(self.decisions.clone()))
     }
 
     async fn propose(&self, record: Record) -> u64 {
-        self.feed.append(record)
+        self.source.append(record)
     }
 
     async fn proposed(&self) -> Vec<u64> {
-        (0..self.feed.count()).collect()
+        (0..self.source.count()).collect()
     }
 
-    async fn decided(&self) -> Vec<(Decision, Option<u64>)> {
+    async fn published(&self) -> Vec<(Decision, Option<u64>)> {
         let offset = |entry: &CommittedEntry| entry.proposal.as_ref().map(|(_, offset)| *offset);
         self.decisions.entries().iter().map(|entry| (as_published(entry), offset(entry))).collect()
     }
@@ -88,13 +88,13 @@ async fn all(group: &Group, n: usize, end: Position) -> Vec<Decision> {
 }
 
 /// Asserts equality, and prints only the first difference instead of thousands of entries.
-fn ensure_same(found: &[Decision], expected: &[Decision], what: &str) {
-    let parted = found.iter().zip(expected).position(|(found, expected)| found != expected);
-    let parted = parted.unwrap_or(found.len().min(expected.len()));
-    let rest = |all: &[Decision]| all[parted..].iter().take(3).cloned().collect::<Vec<_>>();
+fn assert_same(found: &[Decision], expected: &[Decision], what: &str) {
+    let diverged = found.iter().zip(expected).position(|(found, expected)| found != expected);
+    let diverged = diverged.unwrap_or(found.len().min(expected.len()));
+    let rest = |all: &[Decision]| all[diverged..].iter().take(3).cloned().collect::<Vec<_>>();
     assert!(
         found == expected,
-        "{what}: {} and {}, that part behind {parted}: {:?} and {:?}",
+        "{what}: {} and {} entries that diverge at {diverged}: {:?} and {:?}",
         found.len(),
         expected.len(),
         rest(found),
@@ -103,42 +103,43 @@ fn ensure_same(found: &[Decision], expected: &[Decision], what: &str) {
 }
 
 /// Starts the ingest and publish tasks of a member. They are active while it is the leader.
-pub(crate) fn attend(
+pub(crate) fn start_mirror(
     group: &Group,
     n: usize,
-    (feed, decisions): &(Arc<dyn ProposalSource>, Arc<dyn Decisions>),
+    (source, decisions): &(Arc<dyn ProposalSource>, Arc<dyn Decisions>),
 ) {
     let log = group.at(n).clone();
-    group.run_at(n, ingest::run(log.clone(), feed.clone(), BlockedOperations::default()));
+    group.run_at(n, ingest::run(log.clone(), source.clone(), BlockedOperations::default()));
     group.run_at(n, publish::run(log, decisions.clone(), BlockedOperations::default()));
 }
 
 /// Kills, partitions or pauses the leader, then undoes the fault after a while.
-async fn fault(group: &mut Group, round: usize, attend: impl Fn(&Group, usize)) {
+async fn fault(group: &mut Group, round: usize, start_mirror: impl Fn(&Group, usize)) {
     let leader = group.leader().await;
     match round % 3 {
         0 => {
             group.kill(leader);
-            sleep(2 * TIMEOUT).await;
-            group.revive(leader).await;
-            attend(group, leader);
+            sleep(2 * ELECTION_TIMEOUT).await;
+            group.restart(leader).await;
+            start_mirror(group, leader);
         }
         1 => {
             group.cut_off(leader);
-            sleep(4 * TIMEOUT).await;
-            group.lines.mend();
+            sleep(4 * ELECTION_TIMEOUT).await;
+            group.network.heal();
         }
         _ => {
-            group.pause(leader, 3 * TIMEOUT);
-            sleep(4 * TIMEOUT).await;
+            group.pause(leader, 3 * ELECTION_TIMEOUT);
+            sleep(4 * ELECTION_TIMEOUT).await;
         }
     }
 }
 
 /// Injects leader faults under a steady stream of proposals, then checks the log and both topics.
 pub(crate) async fn under_faults(topics: impl Topics, durability: Durability) {
-    let ports = topics.ports();
-    let mut group = Group::lasting(3, durability, |group, n| attend(group, n, &ports)).await;
+    let endpoints = topics.endpoints();
+    let mut group =
+        Group::with_durability(3, durability, |group, n| start_mirror(group, n, &endpoints)).await;
     let proposer = topics.clone();
     let producer = tokio::spawn(async move {
         let mut offsets = Vec::new();
@@ -150,65 +151,66 @@ pub(crate) async fn under_faults(topics: impl Topics, durability: Durability) {
         offsets
     });
     for round in 0..5 {
-        fault(&mut group, round, |group, n| attend(group, n, &ports)).await;
+        fault(&mut group, round, |group, n| start_mirror(group, n, &endpoints)).await;
         append(group.at(round % 3), format!("direct-{round}")).await;
     }
     let acknowledged = producer.await.unwrap();
     let offsets = topics.proposed().await;
-    assert!(acknowledged.iter().all(|offset| offsets.contains(offset)), "the topic itself has lost some");
+    assert!(acknowledged.iter().all(|offset| offsets.contains(offset)), "the topic lost proposals");
     let last = append(group.at(0), "last").await;
-    eventually("all is published", async || {
-        let decided = topics.decided().await;
-        let fed = decided.iter().filter(|(_, offset)| offset.is_some()).count();
-        fed >= offsets.len() && decided.iter().any(|((position, ..), _)| *position == last)
+    eventually("all entries are published", async || {
+        let on_topic = topics.published().await;
+        let ingested = on_topic.iter().filter(|(_, offset)| offset.is_some()).count();
+        ingested >= offsets.len() && on_topic.iter().any(|((position, ..), _)| *position == last)
     })
     .await;
 
-    let (decided, proposals): (Vec<_>, Vec<_>) = topics.decided().await.into_iter().unzip();
-    let published = decided.last().unwrap().0;
+    let (on_topic, proposals): (Vec<_>, Vec<_>) = topics.published().await.into_iter().unzip();
+    let last_published = on_topic.last().unwrap().0;
     // The group learns that an entry is published only after it is on the topic, so wait for the head to
     // advance.
-    eventually("the group knows what is published", async || {
-        group.at(0).head().await.is_ok_and(|head| head > published)
+    eventually("the head passes the last published entry", async || {
+        group.at(0).head().await.is_ok_and(|head| head > last_published)
     })
     .await;
     let end = group.at(0).head().await.unwrap();
-    let seen = all(&group, 0, end).await;
+    let entries = all(&group, 0, end).await;
     for n in 1..3 {
-        ensure_same(&all(&group, n, end).await, &seen, "one order");
+        assert_same(&all(&group, n, end).await, &entries, "all members have the same order");
     }
-    ensure_same(&decided, &seen, "no gap, no repeat, and the order of the group");
-    let fed: Vec<u64> = proposals.into_iter().flatten().collect();
-    assert_eq!(fed, offsets, "each proposal once, as they stood on the topic");
+    assert_same(&on_topic, &entries, "the topic matches the log");
+    let ingested: Vec<u64> = proposals.into_iter().flatten().collect();
+    assert_eq!(ingested, offsets, "each proposal appears once, in topic order");
     for round in 0..5 {
         let direct = format!("direct-{round}");
-        assert!(seen.iter().any(|(.., payload)| *payload == direct), "{direct} was acknowledged");
+        assert!(entries.iter().any(|(.., payload)| *payload == direct), "{direct} was acknowledged");
     }
-    println!("{} entries up to position {end}, {} of them fed", seen.len(), fed.len());
+    println!("{} entries up to position {end}, {} of them ingested", entries.len(), ingested.len());
     group.close().await;
 }
 
-fn shaky() -> InMemory {
-    InMemory { decisions: MemoryDecisions::shaky(5), ..InMemory::default() }
+fn flaky() -> InMemory {
+    InMemory { decisions: MemoryDecisions::flaky(5), ..InMemory::default() }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_proposal_is_decided_and_published_once_whoever_leads() {
-    under_faults(shaky(), Durability::Quorum).await;
+async fn every_proposal_is_committed_and_published_once_despite_leader_faults() {
+    under_faults(flaky(), Durability::Quorum).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_same_where_nothing_counts_before_it_is_published() {
-    under_faults(shaky(), Durability::Published).await;
+async fn published_durability_commits_and_publishes_every_proposal_once_despite_leader_faults() {
+    under_faults(flaky(), Durability::Published).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_is_acknowledged_or_read_before_it_is_published() {
     let topics = InMemory::default();
-    let (topic, ports) = (topics.decisions.clone(), topics.ports());
-    let mut group = Group::lasting(3, Durability::Published, |group, n| attend(group, n, &ports)).await;
+    let (topic, endpoints) = (topics.decisions.clone(), topics.endpoints());
+    let mut group =
+        Group::with_durability(3, Durability::Published, |group, n| start_mirror(group, n, &endpoints)).await;
     let ids = async |group: &Group, n: usize| -> Vec<String> {
-        let head = timeout(LIMIT, async {
+        let head = timeout(WAIT_TIMEOUT, async {
             loop {
                 if let Ok(head) = group.at(n).head().await {
                     return head;
@@ -220,15 +222,15 @@ async fn nothing_is_acknowledged_or_read_before_it_is_published() {
         ids.dedup(); // an append interrupted by an election was retried
         ids
     };
-    let told = append(group.at(1), "first").await;
-    assert!(topic.entries().iter().any(|entry| entry.position == told));
+    let position = append(group.at(1), "first").await;
+    assert!(topic.entries().iter().any(|entry| entry.position == position));
 
-    topic.away(true);
+    topic.set_unavailable(true);
     let refused = group.at(2).append(&command("second")).await;
     assert!(matches!(refused, Err(Error::Unknown(_) | Error::Unreachable(_))), "{refused:?}");
-    eventually("proposers are told at once", async || {
-        let soon = timeout(Duration::from_secs(1), group.at(2).append(&command("third"))).await;
-        matches!(soon, Ok(Err(Error::Unreachable(_))))
+    eventually("proposals are rejected immediately", async || {
+        let attempt = timeout(Duration::from_secs(1), group.at(2).append(&command("third"))).await;
+        matches!(attempt, Ok(Err(Error::Unreachable(_))))
     })
     .await;
     // Reads still work, because unpublished entries were never acknowledged.
@@ -236,18 +238,18 @@ async fn nothing_is_acknowledged_or_read_before_it_is_published() {
     // They also work on a member that restarted meanwhile.
     let leader = group.leader().await;
     group.kill(leader);
-    group.revive(leader).await;
-    attend(&group, leader, &ports);
+    group.restart(leader).await;
+    start_mirror(&group, leader, &endpoints);
     assert_eq!(ids(&group, leader).await, ["first"]);
 
-    topic.away(false);
+    topic.set_unavailable(false);
     append(group.at(0), "last").await;
     let published: Vec<_> = topic.entries().iter().map(as_published).collect();
     let head = group.at(0).head().await.unwrap();
     assert_eq!(all(&group, 0, head).await, published);
     assert!(
         published.iter().any(|(.., id)| id == "second"),
-        "what was ordered is published once that can be"
+        "a committed entry is published once the topic is available"
     );
     group.close().await;
 }

@@ -1,7 +1,7 @@
 //! An in-process network with links that can be cut.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -11,10 +11,11 @@ use decree_sidecar::backend::raft::transport::rpc::{
 };
 use decree_sidecar::backend::raft::types::{Entry, Member};
 use openraft::EntryPayload;
+use parking_lot::Mutex;
 
 /// The links between all members.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Lines(Arc<Mutex<State>>);
+pub(crate) struct Network(Arc<Mutex<State>>);
 
 #[derive(Debug, Default)]
 struct State {
@@ -22,7 +23,7 @@ struct State {
     /// Cut links, as (from, to) addresses.
     cut: BTreeSet<(String, String)>,
     /// Delay before appended entries are acknowledged, which simulates slow disks.
-    slow: Duration,
+    delay: Duration,
     /// Keyed by destination address.
     sent: BTreeMap<String, Sent>,
 }
@@ -36,37 +37,33 @@ pub(crate) struct Sent {
     pub(crate) largest: usize,
 }
 
-impl Lines {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap()
-    }
-
+impl Network {
     /// The transport for the member at `address`.
-    pub(crate) fn of(&self, address: &str) -> Arc<dyn RaftTransport> {
-        Arc::new(Line { lines: self.clone(), own: address.to_owned() })
+    pub(crate) fn transport(&self, address: &str) -> Arc<dyn RaftTransport> {
+        Arc::new(Transport { network: self.clone(), own: address.to_owned() })
     }
 
     /// Attaches a member to `address`, or detaches it with `None`.
     pub(crate) fn connect(&self, address: &str, log: Option<RaftLog>) {
         match log {
-            Some(log) => _ = self.state().members.insert(address.to_owned(), log),
-            None => _ = self.state().members.remove(address),
+            Some(log) => _ = self.0.lock().members.insert(address.to_owned(), log),
+            None => _ = self.0.lock().members.remove(address),
         }
     }
 
     /// Drops all traffic in one direction.
     pub(crate) fn cut(&self, from: &str, to: &str) {
-        self.state().cut.insert((from.to_owned(), to.to_owned()));
+        self.0.lock().cut.insert((from.to_owned(), to.to_owned()));
     }
 
-    /// Delays the acknowledgment of all further appends by `slow`.
-    pub(crate) fn slow(&self, slow: Duration) {
-        self.state().slow = slow;
+    /// Delays the acknowledgment of all further appends by `delay`.
+    pub(crate) fn delay_appends(&self, delay: Duration) {
+        self.0.lock().delay = delay;
     }
 
     /// Statistics for the address `to` so far.
     pub(crate) fn sent(&self, to: &str) -> Sent {
-        self.state().sent.get(to).copied().unwrap_or_default()
+        self.0.lock().sent.get(to).copied().unwrap_or_default()
     }
 
     fn count(&self, to: &str, entries: &[Entry]) {
@@ -75,60 +72,62 @@ impl Lines {
             EntryPayload::Blank | EntryPayload::Membership(_) => 0,
         });
         let (count, bytes) = (entries.len() as u64, bytes.sum());
-        let mut state = self.state();
+        let mut state = self.0.lock();
         let sent = state.sent.entry(to.to_owned()).or_default();
         *sent = Sent { entries: sent.entries + count, largest: sent.largest.max(bytes) };
     }
 
     /// Restores all cut links.
-    pub(crate) fn mend(&self) {
-        self.state().cut.clear();
+    pub(crate) fn heal(&self) {
+        self.0.lock().cut.clear();
     }
 
     fn is_cut(&self, from: &str, to: &str) -> bool {
-        self.state().cut.contains(&(from.to_owned(), to.to_owned()))
+        self.0.lock().cut.contains(&(from.to_owned(), to.to_owned()))
     }
 }
 
 #[derive(Debug)]
-struct Line {
-    lines: Lines,
+struct Transport {
+    network: Network,
     own: String,
 }
 
 #[async_trait]
-impl RaftTransport for Line {
-    async fn ask(&self, to: &Member, letter: RpcEnvelope, limit: Duration) -> Result<RpcResponse, Error> {
-        let silence = async {
+impl RaftTransport for Transport {
+    async fn ask(&self, to: &Member, envelope: RpcEnvelope, limit: Duration) -> Result<RpcResponse, Error> {
+        let time_out = async {
             tokio::time::sleep(limit).await;
-            Err(Error::NoAnswer("nothing came back".into()))
+            Err(Error::NoAnswer("the link is cut".into()))
         };
-        if self.lines.is_cut(&self.own, &to.address) {
-            return silence.await;
+        if self.network.is_cut(&self.own, &to.address) {
+            return time_out.await;
         }
-        let there = self.lines.state().members.get(&to.address).cloned();
-        let Some(there) = there else { return Err(Error::NotSent("nobody is there".into())) };
-        let entries = matches!(&letter.question, RpcRequest::Append(append) if !append.entries.is_empty());
-        if let RpcRequest::Append(append) = &letter.question {
-            self.lines.count(&to.address, &append.entries);
+        let receiver = self.network.0.lock().members.get(&to.address).cloned();
+        let Some(receiver) = receiver else {
+            return Err(Error::NotSent("no member is at this address".into()));
+        };
+        let entries = matches!(&envelope.question, RpcRequest::Append(append) if !append.entries.is_empty());
+        if let RpcRequest::Append(append) = &envelope.question {
+            self.network.count(&to.address, &append.entries);
         }
-        let slow = if entries { self.lines.state().slow } else { Duration::ZERO };
+        let delay = if entries { self.network.0.lock().delay } else { Duration::ZERO };
         // The receiver handles the request even if the caller stops waiting.
-        let answer = tokio::spawn(async move {
-            let answer = there.answer(letter).await;
+        let response = tokio::spawn(async move {
+            let response = receiver.handle_rpc(envelope).await;
             // Even a zero sleep takes a millisecond.
-            if !slow.is_zero() {
-                tokio::time::sleep(slow).await;
+            if !delay.is_zero() {
+                tokio::time::sleep(delay).await;
             }
-            answer
+            response
         });
-        let answer = tokio::time::timeout(limit, answer).await;
-        if self.lines.is_cut(&to.address, &self.own) {
-            return silence.await;
+        let response = tokio::time::timeout(limit, response).await;
+        if self.network.is_cut(&to.address, &self.own) {
+            return time_out.await;
         }
-        match answer {
-            Ok(Ok(answer)) => answer,
-            Ok(Err(_)) | Err(_) => Err(Error::NoAnswer("it takes too long".into())),
+        match response {
+            Ok(Ok(response)) => response,
+            Ok(Err(_)) | Err(_) => Err(Error::NoAnswer("the request timed out".into())),
         }
     }
 }

@@ -15,7 +15,7 @@ use decree_sidecar::backend::raft::storage::disk::Disk;
 use decree_sidecar::backend::raft::storage::genesis::Genesis;
 use decree_sidecar::backend::raft::storage::log_store::{OfflineStore, renew};
 use decree_sidecar::backend::raft::types::{CommittedLeaderId, Entry, LogId, Proposal};
-use decree_sidecar::backend::raft::{RaftLog, Settings as Pace, codec};
+use decree_sidecar::backend::raft::{RaftLog, Settings as RaftSettings, codec};
 use decree_sidecar::log::{self, Log, NewEntry};
 use decree_sidecar::replica::{Config, Handle, Progress, Replica};
 use decree_wire::ancestor::MARGIN;
@@ -31,11 +31,12 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::group::{LIMIT, TIMEOUT, append, command, eventually, id, member, read};
-use super::network::Lines;
+use super::group::{ELECTION_TIMEOUT, WAIT_TIMEOUT, append, command, eventually, id, member, read};
+use super::network::Network;
+use crate::support::member::settings;
 
-fn name(of: &str) -> Incarnation {
-    Incarnation(of.into())
+fn name(epoch: &str) -> Incarnation {
+    Incarnation(epoch.into())
 }
 
 fn engine() -> EngineName {
@@ -44,10 +45,10 @@ fn engine() -> EngineName {
 
 /// Retries while a closed store still holds the directory lock.
 async fn disk(folder: &Path) -> Disk {
-    let until = Instant::now() + LIMIT;
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     loop {
         match Disk::open(folder.to_owned(), MemberMetrics::default()).await {
-            Err(error) if error.to_string().contains("ock") && Instant::now() < until => {
+            Err(error) if error.to_string().contains("ock") && Instant::now() < deadline => {
                 sleep(Duration::from_millis(20)).await;
             }
             opened => return opened.unwrap(),
@@ -57,14 +58,22 @@ async fn disk(folder: &Path) -> Disk {
 
 /// Opens the only member of a single-member group.
 async fn open(disk: &Disk) -> RaftLog {
-    let pace = Pace { election_timeout: TIMEOUT, heartbeat_interval: Duration::from_millis(50) };
-    let log = RaftLog::open(disk, pace, Lines::default().of("x")).await.unwrap();
+    let settings =
+        RaftSettings { election_timeout: ELECTION_TIMEOUT, heartbeat_interval: Duration::from_millis(50) };
+    let log = RaftLog::open(disk, settings, Network::default().transport("x")).await.unwrap();
     log.initialize(member(0)).await.unwrap();
     log
 }
 
+async fn append_settings(log: &RaftLog) {
+    let dedup = Dedup { window: 1_000_000, outcomes: 100, outcome_bytes: 1 << 20 };
+    let settings = Settings { engine: engine(), dedup, classes: [].into(), ..settings() };
+    let settings = NewEntry::Control(Control::Settings(settings));
+    timeout(WAIT_TIMEOUT, async { while log.append(&settings).await.is_err() {} }).await.unwrap();
+}
+
 /// Starts a log with the settings as its first entry and leaves it open.
-async fn begun(folder: &Path) -> (Disk, RaftLog, group::Genesis) {
+async fn new_log(folder: &Path) -> (Disk, RaftLog, group::Genesis) {
     let disk = disk(folder).await;
     let genesis = group::Genesis {
         incarnation: name("one"),
@@ -75,33 +84,21 @@ async fn begun(folder: &Path) -> (Disk, RaftLog, group::Genesis) {
     };
     disk.adopt(genesis.clone().into()).await.unwrap();
     let log = open(&disk).await;
-    let dedup = Dedup { window: 1_000_000, outcomes: 100, outcome_bytes: 1 << 20 };
-    let settings = Settings {
-        engine: engine(),
-        cluster: "c".into(),
-        version: None,
-        level: None,
-        totals: None,
-        events: None,
-        dedup,
-        classes: [].into(),
-    };
-    let settings = NewEntry::Control(Control::Settings(settings));
-    timeout(LIMIT, async { while log.append(&settings).await.is_err() {} }).await.unwrap();
+    append_settings(&log).await;
     (disk, log, genesis)
 }
 
 /// The genesis of a new epoch that continues the log on `disk`.
-fn child(disk: &Disk, of: &group::Genesis, name: &str) -> group::Genesis {
-    let log = disk.last().map(|last| (&of.incarnation, last.index()));
-    of.child(Incarnation(name.into()), MemberId(disk.id()), log, Position(0))
+fn child(disk: &Disk, parent: &group::Genesis, name: &str) -> group::Genesis {
+    let log = disk.last().map(|last| (&parent.incarnation, last.index()));
+    parent.child(Incarnation(name.into()), MemberId(disk.id()), log, Position(0))
 }
 
 /// Ends the current epoch and starts `next`.
-async fn go_on(disk: Disk, log: RaftLog, next: &group::Genesis, folder: &Path) -> (Disk, RaftLog) {
-    log.hold().await.unwrap();
-    disk.note_held(&next.parent().unwrap().incarnation).await.unwrap();
-    assert!(disk.note_next(next.clone().into(), member(0)).await.unwrap());
+async fn start_epoch(disk: Disk, log: RaftLog, next: &group::Genesis, folder: &Path) -> (Disk, RaftLog) {
+    log.freeze().await.unwrap();
+    disk.record_frozen(&next.parent().unwrap().incarnation).await.unwrap();
+    assert!(disk.schedule_epoch(next.clone().into(), member(0)).await.unwrap());
     log.close().await;
     drop((disk, log));
     let disk = self::disk(folder).await;
@@ -123,125 +120,150 @@ fn copy(from: &Path, to: &Path) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_lives_on_keeps_its_positions_and_what_comes_has_others_over_two_lives() {
+async fn inherited_entries_keep_their_positions_across_two_new_epochs() {
     let folder = tempfile::tempdir().unwrap();
-    let (mut disk, mut log, mut genesis) = begun(folder.path()).await;
-    let mut told = Vec::new();
-    for life in ["two", "three", "last"] {
+    let (mut disk, mut log, mut genesis) = new_log(folder.path()).await;
+    let mut acknowledged = Vec::new();
+    for epoch in ["two", "three", "last"] {
         for n in 0..5 {
-            let id = format!("{life}-{n}");
-            told.push((append(&log, &id).await, id));
+            let id = format!("{epoch}-{n}");
+            acknowledged.push((append(&log, &id).await, id));
         }
-        if life == "last" {
+        if epoch == "last" {
             break;
         }
-        log.hold().await.unwrap();
+        log.freeze().await.unwrap();
         let late = command("late");
         let late = timeout(Duration::from_secs(1), log.append(&late)).await;
-        assert!(late.is_err(), "a member that is held orders nothing");
-        let next = child(&disk, &genesis, life);
-        (disk, log) = go_on(disk, log, &next, folder.path()).await;
+        assert!(late.is_err(), "a frozen member commits nothing");
+        let next = child(&disk, &genesis, epoch);
+        (disk, log) = start_epoch(disk, log, &next, folder.path()).await;
         assert_eq!(log.incarnation().await.unwrap(), next.incarnation);
         genesis = next;
     }
     let head = log.head().await.unwrap();
-    let entries = read(&log, told[0].0, head).await;
+    let entries = read(&log, acknowledged[0].0, head).await;
     let found: Vec<_> = entries.iter().map(|stored| (stored.entry.position, id(stored))).collect();
-    assert_eq!(found, told, "each where it was told to be");
-    assert!(told[5].0.0 > told[4].0.0 + MARGIN && told[10].0.0 > told[9].0.0 + MARGIN, "{told:?}");
-    for (n, (position, _)) in told.iter().enumerate() {
+    assert_eq!(found, acknowledged, "every entry keeps its acknowledged position");
+    assert!(
+        acknowledged[5].0.0 > acknowledged[4].0.0 + MARGIN
+            && acknowledged[10].0.0 > acknowledged[9].0.0 + MARGIN,
+        "{acknowledged:?}"
+    );
+    for (n, (position, _)) in acknowledged.iter().enumerate() {
         let rest: Vec<_> = read(&log, *position, head).await.iter().map(id).collect();
-        assert_eq!(rest, told[n..].iter().map(|(_, id)| id.clone()).collect::<Vec<_>>());
+        assert_eq!(rest, acknowledged[n..].iter().map(|(_, id)| id.clone()).collect::<Vec<_>>());
     }
-    let gap = Position(told[4].0.0 + 100);
-    assert_eq!(id(&read(&log, gap, head).await[0]), told[5].1, "between two lives nothing stands");
-    log.trim(told[7].0).await.unwrap();
-    assert_eq!(log.earliest().await.unwrap(), told[7].0);
+    let gap = Position(acknowledged[4].0.0 + 100);
+    assert_eq!(
+        id(&read(&log, gap, head).await[0]),
+        acknowledged[5].1,
+        "there are no entries between two epochs"
+    );
+    log.trim(acknowledged[7].0).await.unwrap();
+    assert_eq!(log.earliest().await.unwrap(), acknowledged[7].0);
     assert!(matches!(log.trim(Position(head.0 + 1)).await, Err(log::Error::Invalid(_))));
     log.close().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nobody_is_told_to_begin_with_another_log_than_it_has() {
+async fn a_new_epoch_is_rejected_unless_it_continues_the_disks_log() {
     let folder = tempfile::tempdir().unwrap();
-    let (disk, log, genesis) = begun(folder.path()).await;
+    let (disk, log, genesis) = new_log(folder.path()).await;
     append(&log, "a").await;
-    log.hold().await.unwrap();
+    log.freeze().await.unwrap();
     let next = child(&disk, &genesis, "two");
     let refused = |next: group::Genesis| {
         let disk = disk.clone();
-        async move { matches!(disk.note_next(next.into(), member(0)).await, Err(log::Error::Replaced(_))) }
+        async move { matches!(disk.schedule_epoch(next.into(), member(0)).await, Err(log::Error::Replaced(_))) }
     };
-    assert!(matches!(disk.note_held(&name("other")).await, Err(log::Error::Replaced(_))));
-    disk.note_held(&name("one")).await.unwrap();
+    assert!(matches!(disk.record_frozen(&name("other")).await, Err(log::Error::Replaced(_))));
+    disk.record_frozen(&name("one")).await.unwrap();
     let last = disk.last().unwrap().index();
-    let less = genesis.child(name("two"), MemberId(disk.id()), Some((&name("one"), last - 1)), Position(0));
+    let shorter =
+        genesis.child(name("two"), MemberId(disk.id()), Some((&name("one"), last - 1)), Position(0));
     assert!(
-        refused(less).await
+        refused(shorter).await
             && refused(genesis.child(name("two"), MemberId(disk.id()), None, Position(0))).await
     );
     assert!(
         refused(group::Genesis { ancestors: vec![], ..next.clone() }).await,
-        "it is of no life before that one"
+        "the disk's epoch is not an ancestor"
     );
-    assert!(disk.note_next(next.clone().into(), member(0)).await.unwrap());
-    assert!(disk.note_next(next.clone().into(), member(0)).await.unwrap(), "again is no error");
-    assert!(refused(group::Genesis { incarnation: name("three"), ..next }).await, "it was told already");
+    assert!(disk.schedule_epoch(next.clone().into(), member(0)).await.unwrap());
+    assert!(disk.schedule_epoch(next.clone().into(), member(0)).await.unwrap(), "the request is idempotent");
+    assert!(
+        refused(group::Genesis { incarnation: name("three"), ..next }).await,
+        "another epoch is already scheduled"
+    );
     log.close().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_disk_is_renewed_whole_wherever_that_was_cut_short() {
+async fn an_interrupted_disk_reset_completes_at_the_next_start() {
     let next = Genesis { base: Position(7), ..Genesis::fixed(name("two")) };
-    for state in ["nothing done", "the old one aside", "both there", "half of the old one left", "noted only"]
-    {
+    for state in [
+        "nothing done",
+        "old log renamed",
+        "both logs present",
+        "old log partly deleted",
+        "step recorded only",
+    ] {
         let folder = tempfile::tempdir().unwrap();
-        let (disk, log, _) = begun(folder.path()).await;
+        let (disk, log, _) = new_log(folder.path()).await;
         append(&log, "a").await;
         let old = disk.id();
         log.close().await;
         drop((disk, log));
         self::disk(folder.path()).await;
         let at = |name: &str| folder.path().join(name);
-        recovery::note(folder.path(), &RecoveryStep::Renew(Box::new(next.clone()))).unwrap();
+        recovery::write_step(folder.path(), &RecoveryStep::Renew(Box::new(next.clone()))).unwrap();
         match state {
-            "the old one aside" => fs::rename(at("log"), at("log.old")).unwrap(),
-            "both there" | "half of the old one left" => {
+            "old log renamed" => fs::rename(at("log"), at("log.old")).unwrap(),
+            "both logs present" | "old log partly deleted" => {
                 renew(folder.path(), &next, || 77).unwrap();
                 fs::create_dir_all(at("log.old/store")).unwrap();
             }
             _ => {}
         }
         let disk = self::disk(folder.path()).await;
-        assert_eq!((disk.genesis(), disk.last(), disk.begun()), (Some(&next), None, false), "{state}");
+        assert_eq!((disk.genesis(), disk.last(), disk.has_state()), (Some(&next), None, false), "{state}");
         assert_ne!(disk.id(), old, "{state}");
         assert!(!at("log.old").exists() && !at("log.new").exists() && !at("recovery").exists(), "{state}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_log_that_others_made_is_seeded_with_blanks_between() {
+async fn a_restored_log_has_its_gaps_filled_with_blank_entries() {
     let folder = tempfile::tempdir().unwrap();
     let proposal = |index: u64, term: u64| {
         let NewEntry::Command(command) = command(index) else { unreachable!() };
         let record = NewEntry::Command(command).record().unwrap();
-        let of = Ingested { number: 0, topic: "t".into(), offset: 70 };
-        let record = if index == 7 { encode_ingested(&of, &record) } else { codec::encode_record(&record) };
+        let origin = Ingested { number: 0, topic: "t".into(), offset: 70 };
+        let record =
+            if index == 7 { encode_ingested(&origin, &record) } else { codec::encode_record(&record) };
         let log_time = i64::try_from(index).unwrap();
         let log_id = LogId::new(CommittedLeaderId::new(term), index);
         Entry { log_id, payload: EntryPayload::Normal(Proposal { log_time, record }) }
     };
-    let mut seed = OfflineStore::open(&folder.path().join("log"), || 9).unwrap();
-    seed.append([proposal(2, 1), proposal(3, 1)]).unwrap();
-    seed.append([proposal(7, 4)]).unwrap();
-    assert!(seed.append([proposal(7, 4)]).is_err() && seed.append([proposal(9, 3)]).is_err(), "not in order");
-    assert_eq!((seed.id(), seed.last().unwrap().index()), (9, 7));
+    let mut store = OfflineStore::open(&folder.path().join("log"), || 9).unwrap();
+    store.append([proposal(2, 1), proposal(3, 1)]).unwrap();
+    store.append([proposal(7, 4)]).unwrap();
+    assert!(
+        store.append([proposal(7, 4)]).is_err() && store.append([proposal(9, 3)]).is_err(),
+        "not in order"
+    );
+    assert_eq!((store.id(), store.last().unwrap().index()), (9, 7));
     let genesis = Genesis::fixed(name("restored"));
-    seed.begin(&genesis, member(0)).unwrap();
+    store.begin(&genesis, member(0)).unwrap();
     OfflineStore::open(&folder.path().join("log"), || 10).unwrap().begin(&genesis, member(0)).unwrap();
     let disk = self::disk(folder.path()).await;
     assert_eq!((disk.id(), disk.genesis()), (9, Some(&genesis)));
-    assert_eq!(*disk.store().certain().borrow(), 8, "all of it is certain, and need not be applied at once");
+    assert_eq!(
+        *disk.store().committed().borrow(),
+        8,
+        "all entries count as committed without being applied again"
+    );
     assert_eq!((disk.store().topics().taken, disk.store().topics().next("t")), (1, Some(71)));
     let log = open(&disk).await;
     let after = append(&log, "after").await;
@@ -263,8 +285,8 @@ impl Agent {
     fn start(
         folder: &Path,
         log: &RaftLog,
-        of: &str,
-        (app, life): (&Arc<ScriptedApp>, &Arc<ScriptedDetector>),
+        epoch: &str,
+        (app, detector): (&Arc<ScriptedApp>, &Arc<ScriptedDetector>),
     ) -> Self {
         let config = Config {
             engine: engine(),
@@ -275,27 +297,28 @@ impl Agent {
             restart: Restart::Container,
             pod: "pod".into(),
             state: folder.join("state"),
-            expected: watch::channel(Some(name(of))).1,
+            expected: watch::channel(Some(name(epoch))).1,
             skips: watch::channel(Default::default()).1,
         };
         let log: Arc<dyn Log> = Arc::new(log.clone());
-        let (replica, handle) = Replica::open(config, log, app.clone(), life.clone()).unwrap();
+        let (replica, handle) = Replica::open(config, log, app.clone(), detector.clone()).unwrap();
         let stop = CancellationToken::new();
         let running = tokio::spawn(replica.run(stop.clone()));
         Self { handle, stop, running }
     }
 
-    async fn until(&self, what: &str, holds: impl Fn(&Progress) -> bool) -> Progress {
+    async fn until(&self, what: &str, condition: impl Fn(&Progress) -> bool) -> Progress {
         let mut progress = self.handle.progress();
-        let seen = timeout(LIMIT, progress.wait_for(|progress| holds(progress))).await;
-        match seen {
+        let waited = timeout(WAIT_TIMEOUT, progress.wait_for(|progress| condition(progress))).await;
+        match waited {
             Ok(progress) => progress.unwrap().clone(),
             Err(_) => panic!("never {what}: {:#?}", self.handle.progress().borrow().clone()),
         }
     }
 
     async fn at(&self, position: Position) -> Progress {
-        self.until("there", |p| p.position >= Some(position) && p.state == State::Running).await
+        self.until("reached the position", |p| p.position >= Some(position) && p.state == State::Running)
+            .await
     }
 
     async fn stop(self) {
@@ -305,17 +328,17 @@ impl Agent {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_replica_that_has_no_more_than_lives_on_goes_on_and_one_that_has_more_is_rebuilt() {
+async fn after_a_recovery_only_a_replica_ahead_of_the_recovered_log_is_rebuilt() {
     let folder = tempfile::tempdir().unwrap();
     let raft = folder.path().join("raft");
-    let (disk, log, genesis) = begun(&raft).await;
-    let both = |of: &str| {
-        (folder.path().join(of), Arc::new(ScriptedApp::default()), Arc::new(ScriptedDetector::new(1)))
+    let (disk, log, genesis) = new_log(&raft).await;
+    let fixture = |epoch: &str| {
+        (folder.path().join(epoch), Arc::new(ScriptedApp::default()), Arc::new(ScriptedDetector::new(1)))
     };
-    let (short, long) = (both("short"), both("long"));
-    let start = |(folder, app, life): &(std::path::PathBuf, Arc<ScriptedApp>, Arc<ScriptedDetector>),
+    let (short, long) = (fixture("short"), fixture("long"));
+    let start = |(folder, app, detector): &(std::path::PathBuf, Arc<ScriptedApp>, Arc<ScriptedDetector>),
                  log: &RaftLog,
-                 of: &str| { Agent::start(folder, log, of, (app, life)) };
+                 epoch: &str| { Agent::start(folder, log, epoch, (app, detector)) };
     let (first, second) = (start(&short, &log, "one"), start(&long, &log, "one"));
     let mut at = Position(0);
     for n in 0..10 {
@@ -327,9 +350,9 @@ async fn a_replica_that_has_no_more_than_lives_on_goes_on_and_one_that_has_more_
     second.stop().await;
     log.close().await;
     drop((disk, log));
-    let kept = folder.path().join("kept");
+    let backup = folder.path().join("kept");
     self::disk(&raft).await;
-    copy(&raft, &kept);
+    copy(&raft, &backup);
 
     // Only the second replica applies these entries, and the recovery loses them.
     let disk = self::disk(&raft).await;
@@ -342,48 +365,48 @@ async fn a_replica_that_has_no_more_than_lives_on_goes_on_and_one_that_has_more_
     second.stop().await;
     log.close().await;
     drop((disk, log));
-    let disk = self::disk(&kept).await;
+    let disk = self::disk(&backup).await;
     let log = open(&disk).await;
     append(&log, "last").await;
-    log.hold().await.unwrap();
+    log.freeze().await.unwrap();
     let next = child(&disk, &genesis, "two");
-    let (_, log) = go_on(disk, log, &next, &kept).await;
+    let (_, log) = start_epoch(disk, log, &next, &backup).await;
 
     let first = start(&short, &log, "two");
     let resent = append(&log, 12).await;
     let progress = first.at(resent).await;
     assert_eq!((progress.incarnation, progress.tally.rebuilds), (Some(name("two")), 0));
-    assert_eq!(short.1.alive().len(), 12, "ten, the last, and the one that came again");
+    assert_eq!(short.1.alive().len(), 12, "ten, the last, and the resent one");
     assert_ne!(progress.digest, digest);
     let second = start(&long, &log, "two");
-    let called = second.until("called for a restart", |p| p.calls_for.is_some()).await;
-    assert_eq!(called.calls_for, Some(CallsFor::ContainerRestart));
-    assert!(called.unknown.unwrap().message.contains("lost its quorum"));
+    let progress_after = second.until("requested a restart", |p| p.calls_for.is_some()).await;
+    assert_eq!(progress_after.calls_for, Some(CallsFor::ContainerRestart));
+    assert!(progress_after.unknown.unwrap().message.contains("lost its quorum"));
     // The restart request survives a sidecar restart.
     second.stop().await;
     let second = start(&long, &log, "two");
-    second.until("called for a restart again", |p| p.calls_for.is_some()).await;
+    second.until("requested a restart again", |p| p.calls_for.is_some()).await;
     long.1.restart();
     long.2.restart(2);
     second.at(resent).await;
-    eventually("both have one digest", async || {
+    eventually("both replicas have the same digest", async || {
         let digest = |agent: &Agent| agent.handle.progress().borrow().digest.clone();
         digest(&first).is_some() && digest(&first) == digest(&second)
     })
     .await;
-    assert_eq!(long.1.alive(), short.1.alive(), "the same, and what came again is no repeat of what is lost");
+    assert_eq!(long.1.alive(), short.1.alive(), "a resent command is not a duplicate of a lost one");
     first.stop().await;
     second.stop().await;
     log.close().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn with_nothing_left_a_replica_begins_anew_in_an_empty_log() {
+async fn a_replica_is_rebuilt_when_the_new_epoch_inherits_no_entries() {
     let folder = tempfile::tempdir().unwrap();
     let (old, new) = (folder.path().join("old"), folder.path().join("new"));
-    let (disk, log, genesis) = begun(&old).await;
-    let (app, life) = (Arc::new(ScriptedApp::default()), Arc::new(ScriptedDetector::new(1)));
-    let agent = Agent::start(folder.path(), &log, "one", (&app, &life));
+    let (disk, log, genesis) = new_log(&old).await;
+    let (app, detector) = (Arc::new(ScriptedApp::default()), Arc::new(ScriptedDetector::new(1)));
+    let agent = Agent::start(folder.path(), &log, "one", (&app, &detector));
     let at = append(&log, "a").await;
     agent.at(at).await;
     agent.stop().await;
@@ -393,25 +416,13 @@ async fn with_nothing_left_a_replica_begins_anew_in_an_empty_log() {
     let next = genesis.child(name("two"), MemberId(disk.id()), None, at);
     disk.adopt(next.clone().into()).await.unwrap();
     let log = open(&disk).await;
-    let dedup = Dedup { window: 1_000_000, outcomes: 100, outcome_bytes: 1 << 20 };
-    let settings = Settings {
-        engine: engine(),
-        cluster: "c".into(),
-        version: None,
-        level: None,
-        totals: None,
-        events: None,
-        dedup,
-        classes: [].into(),
-    };
-    let settings = NewEntry::Control(Control::Settings(settings));
-    timeout(LIMIT, async { while log.append(&settings).await.is_err() {} }).await.unwrap();
+    append_settings(&log).await;
     let again = append(&log, "a").await;
     assert!(again.0 > at.0 + MARGIN);
-    let agent = Agent::start(folder.path(), &log, "two", (&app, &life));
-    agent.until("called for a restart", |p| p.calls_for.is_some()).await;
+    let agent = Agent::start(folder.path(), &log, "two", (&app, &detector));
+    agent.until("requested a restart", |p| p.calls_for.is_some()).await;
     app.restart();
-    life.restart(2);
+    detector.restart(2);
     agent.at(again).await;
     assert_eq!(app.alive(), [again.0], "the same command is new");
     agent.stop().await;

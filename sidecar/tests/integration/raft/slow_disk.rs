@@ -16,7 +16,7 @@ use super::group::{Group, append};
 
 /// Longer than the quorum timeout, but short enough for a few writes to finish before a barrier times out.
 const WRITE: Duration = Duration::from_millis(1_100);
-const TIMEOUT: Duration = Duration::from_secs(2);
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A waker that stalls the log writer thread, and no other, when it announces a write.
 struct Slow;
@@ -46,8 +46,8 @@ fn slow(store: &Store, stop: &Arc<AtomicBool>) -> thread::JoinHandle<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn barriers_pass_while_each_write_of_the_leaders_disk_takes_longer_than_a_quorum() {
-    let group = Group::patient(3, TIMEOUT).await;
+async fn barriers_pass_while_the_leaders_disk_writes_exceed_the_quorum_timeout() {
+    let group = Group::with_timeout(3, ELECTION_TIMEOUT).await;
     let leader = group.leader().await;
     let stop = Arc::new(AtomicBool::new(false));
     let slowing = slow(group.disk(leader).store(), &stop);

@@ -4,7 +4,7 @@ use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::{Context, Wake, Waker};
 
 use bytes::Bytes;
@@ -23,6 +23,7 @@ use openraft::storage::{RaftLogStorage, RaftStateMachine};
 use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::type_config::TypeConfigExt;
 use openraft::{EntryPayload, RaftLogReader, StorageError};
+use parking_lot::Mutex;
 use tempfile::TempDir;
 use tokio::sync::watch;
 
@@ -38,7 +39,7 @@ impl StoreBuilder<TypeConfig, Store, StateMachine, TempDir> for Builder {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn it_is_what_openraft_wants() {
+async fn the_store_passes_openrafts_storage_suite() {
     Suite::test_all(Builder).await.unwrap();
 }
 
@@ -48,10 +49,10 @@ fn open(folder: &Path) -> Result<Store, Error> {
 
 /// Retries while the dropped store's writer thread still holds the lock.
 async fn reopen(folder: &Path) -> Result<Store, Error> {
-    let until = std::time::Instant::now() + super::group::LIMIT;
+    let deadline = std::time::Instant::now() + super::group::WAIT_TIMEOUT;
     loop {
         match open(folder) {
-            Err(error) if error.to_string().contains("ock") && std::time::Instant::now() < until => {
+            Err(error) if error.to_string().contains("ock") && std::time::Instant::now() < deadline => {
                 tokio::time::sleep(std::time::Duration::from_millis(10)).await;
             }
             other => return other,
@@ -86,7 +87,7 @@ async fn terms(store: &mut Store) -> Vec<(u64, u64)> {
 }
 
 #[tokio::test]
-async fn everything_is_there_again() {
+async fn entries_vote_and_commit_index_survive_a_reopen() {
     let folder = tempfile::tempdir().unwrap();
     let mut store = open(folder.path()).unwrap();
     let vote = Vote::new(3, 7);
@@ -105,13 +106,13 @@ async fn everything_is_there_again() {
     assert_eq!(store.read_vote().await.unwrap(), Some(vote));
     assert_eq!(store.read_committed().await.unwrap(), Some(id(2, 7)));
     assert_eq!(terms(&mut store).await, [(1, 3), (1, 4), (1, 5), (2, 6), (2, 7), (2, 8)]);
-    assert_eq!(store.log_time(), 9, "also of an entry that was cut off: time never goes back");
+    assert_eq!(store.log_time(), 9, "log time includes truncated entries");
     let state = store.get_log_state().await.unwrap();
     assert_eq!((state.last_purged_log_id, state.last_log_id), (Some(id(1, 2)), Some(id(2, 8))));
 }
 
 #[tokio::test]
-async fn the_newest_log_time_outlives_the_entries() {
+async fn the_newest_log_time_survives_purging_all_entries() {
     let folder = tempfile::tempdir().unwrap();
     let mut store = open(folder.path()).unwrap();
     store.adopt(genesis()).await.unwrap();
@@ -124,7 +125,7 @@ async fn the_newest_log_time_outlives_the_entries() {
 }
 
 #[tokio::test]
-async fn a_store_is_of_the_group_that_was_first_decided() {
+async fn a_store_keeps_the_first_genesis_that_it_adopts() {
     let folder = tempfile::tempdir().unwrap();
     let store = open(folder.path()).unwrap();
     assert_eq!(store.genesis(), None);
@@ -136,7 +137,7 @@ async fn a_store_is_of_the_group_that_was_first_decided() {
 }
 
 #[tokio::test]
-async fn what_is_not_certain_is_counted() {
+async fn the_backlog_counts_the_bytes_of_uncommitted_entries() {
     let folder = tempfile::tempdir().unwrap();
     let mut store = open(folder.path()).unwrap();
     append(&mut store, (0..10).map(|index| entry(1, index, 1_000_000))).await;
@@ -148,32 +149,32 @@ async fn what_is_not_certain_is_counted() {
 }
 
 #[tokio::test]
-async fn more_than_fits_into_memory_comes_in_pieces() {
+async fn a_large_range_is_read_in_bounded_chunks() {
     let folder = tempfile::tempdir().unwrap();
     let mut store = open(folder.path()).unwrap();
     for round in 0..20_u64 {
         append(&mut store, (0..100).map(|n| entry(1, round * 100 + n, 10_000))).await;
     }
     for mut store in [store.clone(), store] {
-        let (mut next, mut pieces) = (0, 0);
+        let (mut next, mut chunks) = (0, 0);
         while next < 2000 {
-            let piece = store.limited_get_log_entries(next, 2000).await.unwrap();
-            assert!(piece.len() < 200 && piece[0].log_id.index() == next, "{} from {next}", piece.len());
-            next += piece.len() as u64;
-            pieces += 1;
+            let chunk = store.limited_get_log_entries(next, 2000).await.unwrap();
+            assert!(chunk.len() < 200 && chunk[0].log_id.index() == next, "{} from {next}", chunk.len());
+            next += chunk.len() as u64;
+            chunks += 1;
         }
-        assert!(pieces >= 19, "{pieces}");
+        assert!(chunks >= 19, "{chunks}");
         assert_eq!(store.try_get_log_entries(..).await.unwrap().len(), 2000);
     }
 }
 
 #[tokio::test]
-async fn what_is_to_be_applied_is_read_as_that_goes_on_and_noted_on_the_way() {
+async fn entries_are_streamed_and_recorded_as_applied_incrementally() {
     let folder = tempfile::tempdir().unwrap();
     let mut store = open(folder.path()).unwrap();
     append(&mut store, (0..5_000).map(|index| entry(1, index, 1_000))).await;
-    let (mut reader, noted) = (store.clone(), store.clone());
-    let applied = move || noted.applied().0.map_or(0, |last| last.index() + 1);
+    let (mut reader, observer) = (store.clone(), store.clone());
+    let applied = move || observer.applied().0.map_or(0, |last| last.index() + 1);
     // Entries appended meanwhile are also read, which shows that the stream does not load everything up
     // front.
     let stream = reader.entries_stream(0..10_000).await.enumerate().then(|(n, read)| {
@@ -191,7 +192,7 @@ async fn what_is_to_be_applied_is_read_as_that_goes_on_and_noted_on_the_way() {
 }
 
 #[tokio::test]
-async fn a_long_way_that_was_applied_is_not_gone_again_though_nothing_else_was_written() {
+async fn the_applied_index_is_persisted_periodically_without_other_writes() {
     let folder = tempfile::tempdir().unwrap();
     let mut store = open(folder.path()).unwrap();
     store.adopt(genesis()).await.unwrap();
@@ -203,28 +204,28 @@ async fn a_long_way_that_was_applied_is_not_gone_again_though_nothing_else_was_w
 }
 
 /// A waker that records the readable index each time it is woken.
-struct Looks(watch::Receiver<u64>, Mutex<Vec<u64>>);
+struct Recorder(watch::Receiver<u64>, Mutex<Vec<u64>>);
 
-impl Wake for Looks {
+impl Wake for Recorder {
     fn wake(self: Arc<Self>) {
-        self.1.lock().unwrap().push(*self.0.borrow());
+        self.1.lock().push(*self.0.borrow());
     }
 }
 
 #[tokio::test]
-async fn whoever_hears_that_an_entry_is_certain_can_read_what_was_published_by_then() {
+async fn the_readable_index_is_updated_before_commit_watchers_wake() {
     let folder = tempfile::tempdir().unwrap();
     let mut store = open(folder.path()).unwrap();
     store.adopt(Genesis { durability: Durability::Published, ..genesis() }).await.unwrap();
     append(&mut store, (0..3).map(|index| entry(1, index, 10))).await;
-    let looks = Arc::new(Looks(store.readable(), Mutex::default()));
-    let mut certain = store.certain();
-    let mut changed = pin!(certain.changed());
-    let waker = Waker::from(looks.clone());
+    let recorder = Arc::new(Recorder(store.readable(), Mutex::default()));
+    let mut committed = store.committed();
+    let mut changed = pin!(committed.changed());
+    let waker = Waker::from(recorder.clone());
     assert!(changed.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
-    let sealed = vec![(0, Kind::Record), (1, Kind::Record), (2, Kind::Published(2))];
-    store.set_applied(Some(id(1, 2)), None, sealed);
-    assert_eq!(*looks.1.lock().unwrap(), [3]);
+    let kinds = vec![(0, Kind::Record), (1, Kind::Record), (2, Kind::Published(2))];
+    store.set_applied(Some(id(1, 2)), None, kinds);
+    assert_eq!(*recorder.1.lock(), [3]);
 }
 
 /// The journal file that holds the newest writes.
@@ -255,7 +256,7 @@ async fn filled(folder: &Path) -> u64 {
 }
 
 #[tokio::test]
-async fn a_torn_end_that_was_never_acknowledged_is_cut_off() {
+async fn an_unacknowledged_torn_write_is_truncated() {
     for torn in [1, 9, 100, 400] {
         let folder = tempfile::tempdir().unwrap();
         let end = filled(folder.path()).await;
@@ -263,7 +264,7 @@ async fn a_torn_end_that_was_never_acknowledged_is_cut_off() {
         // Simulate a power failure during the last write: it is partly on disk, and the write counter was not
         // updated.
         file.set_len(end + torn).unwrap();
-        set_mark(folder.path(), 21);
+        set_write_counter(folder.path(), 21);
         let mut store = reopen(folder.path()).await.unwrap();
         assert_eq!(terms(&mut store).await.len(), 20, "torn after {torn} bytes");
         append(&mut store, [entry(2, 20, 10)]).await;
@@ -275,20 +276,20 @@ async fn a_torn_end_that_was_never_acknowledged_is_cut_off() {
 
 /// Pages reach the disk in any order, so a torn write may have its end but not its middle.
 #[tokio::test]
-async fn a_torn_write_with_a_hole_is_cut_off() {
+async fn a_torn_write_with_a_hole_is_truncated_only_if_unacknowledged() {
     let folder = tempfile::tempdir().unwrap();
     let end = filled(folder.path()).await;
     let file = OpenOptions::new().write(true).open(journal(folder.path())).unwrap();
     file.write_all_at(&[0; 300], end + 40).unwrap();
     let error = reopen(folder.path()).await.unwrap_err().to_string();
     assert!(error.contains("lost 1 of its 22 writes"), "it was acknowledged: {error}");
-    set_mark(folder.path(), 21);
+    set_write_counter(folder.path(), 21);
     let mut store = reopen(folder.path()).await.unwrap();
     assert_eq!(terms(&mut store).await.len(), 20);
 }
 
 #[tokio::test]
-async fn a_store_is_of_one_process() {
+async fn an_open_store_cannot_be_opened_again() {
     let folder = tempfile::tempdir().unwrap();
     let store = open(folder.path()).unwrap();
     let error = open(folder.path()).unwrap_err().to_string();
@@ -297,13 +298,13 @@ async fn a_store_is_of_one_process() {
     reopen(folder.path()).await.unwrap();
 }
 
-fn set_mark(folder: &Path, writes: u64) {
-    let mark = OpenOptions::new().write(true).open(folder.join("log/mark")).unwrap();
-    mark.write_all_at(&[writes.to_be_bytes(), (!writes).to_be_bytes()].concat(), 0).unwrap();
+fn set_write_counter(folder: &Path, writes: u64) {
+    let counter = OpenOptions::new().write(true).open(folder.join("log/mark")).unwrap();
+    counter.write_all_at(&[writes.to_be_bytes(), (!writes).to_be_bytes()].concat(), 0).unwrap();
 }
 
 #[tokio::test]
-async fn a_write_that_was_acknowledged_and_is_gone_is_an_error() {
+async fn opening_fails_if_an_acknowledged_write_is_lost() {
     let folder = tempfile::tempdir().unwrap();
     let end = filled(folder.path()).await;
     let file = OpenOptions::new().append(true).open(journal(folder.path())).unwrap();
@@ -313,7 +314,7 @@ async fn a_write_that_was_acknowledged_and_is_gone_is_an_error() {
 }
 
 #[tokio::test]
-async fn damage_anywhere_is_an_error_and_no_entry_less() {
+async fn opening_fails_on_corruption_anywhere_in_the_journal() {
     for part in 1..16 {
         let folder = tempfile::tempdir().unwrap();
         let end = filled(folder.path()).await;

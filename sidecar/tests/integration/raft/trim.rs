@@ -16,20 +16,23 @@ use super::group::{Group, append, command, eventually, id, read};
 use crate::support::member::settings;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_new_member_gets_what_the_others_have_kept() {
+async fn a_new_member_receives_only_the_entries_after_a_trim() {
     let mut group = Group::of(1).await;
-    let mut told = Vec::new();
+    let mut positions = Vec::new();
     for n in 0..20 {
-        told.push(append(group.at(0), n).await);
+        positions.push(append(group.at(0), n).await);
     }
-    group.at(0).trim(told[12]).await.unwrap();
-    assert_eq!(group.at(0).earliest().await.unwrap(), told[12]);
+    group.at(0).trim(positions[12]).await.unwrap();
+    assert_eq!(group.at(0).earliest().await.unwrap(), positions[12]);
     group.grow().await;
     let newcomer = group.at(1);
     let last = append(newcomer, "last").await;
-    let seen = read(newcomer, told[12], last).await;
-    assert_eq!(seen.iter().map(id).collect::<Vec<_>>(), (12..20).map(|n| n.to_string()).collect::<Vec<_>>());
-    assert_eq!(newcomer.earliest().await.unwrap(), told[12]);
+    let entries = read(newcomer, positions[12], last).await;
+    assert_eq!(
+        entries.iter().map(id).collect::<Vec<_>>(),
+        (12..20).map(|n| n.to_string()).collect::<Vec<_>>()
+    );
+    assert_eq!(newcomer.earliest().await.unwrap(), positions[12]);
     let mut reader = newcomer.read(Position(0)).await.unwrap();
     let trimmed = reader.next(Duration::from_secs(1)).await;
     assert!(matches!(trimmed, Err(Error::Trimmed { .. })), "{trimmed:?}");
@@ -37,39 +40,39 @@ async fn a_new_member_gets_what_the_others_have_kept() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_trim_outlives_the_member_and_comes_again() {
+async fn a_trim_is_idempotent_and_survives_a_restart() {
     let mut group = Group::of(1).await;
-    let mut told = Vec::new();
+    let mut positions = Vec::new();
     for n in 0..30 {
-        told.push(append(group.at(0), n).await);
+        positions.push(append(group.at(0), n).await);
     }
-    for at in [told[5], told[5], told[3], told[20]] {
+    for at in [positions[5], positions[5], positions[3], positions[20]] {
         group.at(0).trim(at).await.unwrap();
     }
     group.kill(0);
-    group.revive(0).await;
-    assert_eq!(group.at(0).earliest().await.unwrap(), told[20]);
+    group.restart(0).await;
+    assert_eq!(group.at(0).earliest().await.unwrap(), positions[20]);
     let last = append(group.at(0), "last").await;
-    let seen = read(group.at(0), told[20], last).await;
-    assert_eq!(seen.len(), 10);
-    let behind = group.at(0).trim(Position(last.0 + 10)).await;
-    assert!(matches!(behind, Err(Error::Invalid(_))), "{behind:?}");
+    let entries = read(group.at(0), positions[20], last).await;
+    assert_eq!(entries.len(), 10);
+    let past_end = group.at(0).trim(Position(last.0 + 10)).await;
+    assert!(matches!(past_end, Err(Error::Invalid(_))), "{past_end:?}");
     group.close().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_leaves_and_the_others_go_on() {
-    let group = Group::calm(3, 0).await;
+async fn the_group_accepts_appends_after_a_voter_is_removed() {
+    let group = Group::without_elections(3, 0).await;
     let leader = group.leader().await;
-    let leaver = (leader + 1) % 3;
+    let removed = (leader + 1) % 3;
     eventually("the member is removed", async || {
-        let gone = Change::Remove { id: group.at(leaver).id(), stays: false };
+        let gone = Change::Remove { id: group.at(removed).id(), stays: false };
         group.at(group.leader().await).change(None, gone).await.is_ok()
     })
     .await;
     let view = group.at(leader).view();
-    assert_eq!(view.members.iter().filter(|seen| seen.voter).count(), 2);
-    assert!(view.members.iter().all(|seen| seen.id != group.at(leaver).id()), "{view:?}");
+    assert_eq!(view.members.iter().filter(|progress| progress.voter).count(), 2);
+    assert!(view.members.iter().all(|progress| progress.id != group.at(removed).id()), "{view:?}");
     append(group.at(leader), "after").await;
     group.close().await;
 }
@@ -83,17 +86,17 @@ fn ingested(number: u64) -> Bytes {
 async fn a_new_member_learns_the_ingest_progress_and_settings_of_the_purged_entries() {
     let mut group = Group::of(1).await;
     let position = group.at(0).append(&NewEntry::Control(Control::Settings(settings()))).await.unwrap();
-    group.at(0).lead().await.order(vec![ingested(0), ingested(1)]).await;
+    group.at(0).wait_for_leadership().await.append(vec![ingested(0), ingested(1)]).await;
     let first = append(group.at(0), "first").await;
     group.at(0).trim(first).await.unwrap();
     group.grow().await;
     group.kill(1);
-    group.revive(1).await;
-    group.at(group.leader().await).lead().await.order(vec![ingested(1), ingested(2)]).await;
+    group.restart(1).await;
+    group.at(group.leader().await).wait_for_leadership().await.append(vec![ingested(1), ingested(2)]).await;
     let last = append(group.at(0), "last").await;
     for member in group.all() {
-        let seen = read(member, first, last).await;
-        assert_eq!(seen.iter().map(id).collect::<Vec<_>>(), ["first", "ingested-2"]);
+        let entries = read(member, first, last).await;
+        assert_eq!(entries.iter().map(id).collect::<Vec<_>>(), ["first", "ingested-2"]);
         assert_eq!(
             member.scan(None).await.unwrap(),
             Scanned::Settings { position, settings: Box::new(settings()) }
@@ -108,17 +111,17 @@ async fn nothing_is_acknowledged_or_read_between_a_seal_and_an_unseal() {
     let mut group = Group::of(1).await;
     let first = append(group.at(0), "first").await;
     let record = |id: &str| encode_record(&command(id).record().unwrap());
-    let lead = group.at(0).lead().await;
+    let leadership = group.at(0).wait_for_leadership().await;
     // The proposal passes the leader's check before the seal is committed.
-    let (_, raced) = tokio::join!(lead.say(seal), lead.order(vec![record("raced")]));
+    let (_, raced) = tokio::join!(leadership.append_internal(seal), leadership.append(vec![record("raced")]));
     assert!(matches!(raced[..], [ProposeResult::NoRoom(_)]), "{raced:?}");
-    drop(lead);
+    drop(leadership);
     group.grow().await;
     group.kill(0);
-    group.revive(0).await;
+    group.restart(0).await;
     let refused = group.at(group.leader().await).append(&command("refused")).await;
     assert!(matches!(refused, Err(Error::Unreachable(_))), "{refused:?}");
-    group.at(group.leader().await).lead().await.say(unseal).await;
+    group.at(group.leader().await).wait_for_leadership().await.append_internal(unseal).await;
     append(group.at(0), "second").await;
     let last = append(group.at(0), "last").await;
     for member in group.all() {

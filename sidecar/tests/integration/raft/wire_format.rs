@@ -48,7 +48,7 @@ fn requests_keep_their_released_encoding() {
     let ballot = VoteRequest { vote: vote(), last_log_id: Some(log_id(5)), leadership_transfer: false };
     let last_membership = StoredMembership::new(Some(log_id(1)), membership);
     let snapshot = SnapshotMeta { last_log_id: Some(log_id(5)), last_membership };
-    for (question, expected) in [
+    for (request, expected) in [
         (RpcRequest::Vote(ballot.clone()), "00 03010701 010205 00"),
         (RpcRequest::PreVote(ballot), "01 03010701 010205 00"),
         (
@@ -61,7 +61,7 @@ fn requests_keep_their_released_encoding() {
         (RpcRequest::Head, "06"),
         (RpcRequest::Needed, "07"),
     ] {
-        let envelope = RpcEnvelope { incarnation: "i".into(), from: 1, to: 300, question };
+        let envelope = RpcEnvelope { incarnation: "i".into(), from: 1, to: 300, question: request };
         check(&envelope, &format!("0169 01 ac02 {expected}"));
     }
 }

@@ -17,18 +17,18 @@ pub(crate) const TOKEN: &str = "token-of-an-agent";
 
 /// Serves certificates for `agent`, signed by `authority`. `serving` signs the server's own certificate for
 /// `localhost`.
-pub(crate) async fn issues(authority: Arc<Authority>, serving: &Authority, agent: Peer) -> SocketAddr {
-    let answer = move |headers: HeaderMap, Json(request): Json<Request>| async move {
+pub(crate) async fn serve_issuer(authority: Arc<Authority>, serving: &Authority, agent: Peer) -> SocketAddr {
+    let handler = move |headers: HeaderMap, Json(request): Json<Request>| async move {
         if headers["authorization"] != format!("Bearer {TOKEN}") {
-            return Err((StatusCode::UNAUTHORIZED, "the token is not good"));
+            return Err((StatusCode::UNAUTHORIZED, "the token is invalid"));
         }
-        let asked = CertificateSigningRequestParams::from_pem(&request.signing_request).unwrap();
-        let certificate = authority.sign_key(&agent, &asked.public_key);
+        let csr = CertificateSigningRequestParams::from_pem(&request.signing_request).unwrap();
+        let certificate = authority.sign_key(&agent, &csr.public_key);
         Ok(Json(Issued {
             certificate,
             authorities: authority.certificate.clone(),
             renew_after_seconds: 3600,
         }))
     };
-    web::serve_tls(Router::new().route(PATH, post(answer)), serving).await
+    web::serve_tls(Router::new().route(PATH, post(handler)), serving).await
 }

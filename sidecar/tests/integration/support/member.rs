@@ -39,7 +39,7 @@ impl Drop for Member {
     fn drop(&mut self) {
         self.kill();
         if std::thread::panicking() {
-            println!("{} said:\n{}", self.pod, self.said());
+            println!("output of {}:\n{}", self.pod, self.said());
         }
     }
 }
@@ -50,8 +50,8 @@ impl Members {
         Self::fixed(count, Durability::Quorum, |_| {})
     }
 
-    /// Creates members with static membership. `more` adjusts each sidecar configuration.
-    pub(crate) fn fixed(count: usize, durability: Durability, more: impl Fn(&mut Document)) -> Self {
+    /// Creates members with static membership. `adjust` adjusts each sidecar configuration.
+    pub(crate) fn fixed(count: usize, durability: Durability, adjust: impl Fn(&mut Document)) -> Self {
         let members = Self::unformed(count);
         let all = members.all.iter();
         let fixed =
@@ -65,9 +65,9 @@ impl Members {
             durability,
         };
         for member in &members.all {
-            member.instructed(|document| {
+            member.configure(|document| {
                 document.group.as_mut().unwrap().fixed = Some(fixed.clone());
-                more(document);
+                adjust(document);
             });
         }
         members
@@ -96,7 +96,7 @@ impl Members {
     /// Creates members that wait for the operator to form their group.
     pub(crate) fn unformed(count: usize) -> Self {
         let all: Vec<_> = (0..count).map(|n| Member::new(format!("a-{n}"))).collect();
-        all.iter().for_each(|member| member.told(|_| {}));
+        all.iter().for_each(|member| member.configure_group(|_| {}));
         let members = Self { authority: Authority::new("group"), all };
         (0..count).for_each(|n| members.certify(n));
         members
@@ -107,10 +107,10 @@ impl Members {
         self.certify_as(n, &peer(&self.all[n].pod), When::Now);
     }
 
-    /// Gives member `n` a certificate for the identity `of`.
-    pub(crate) fn certify_as(&self, n: usize, of: &Peer, when: When) {
+    /// Gives member `n` a certificate for the identity `identity`.
+    pub(crate) fn certify_as(&self, n: usize, identity: &Peer, when: When) {
         let member = &self.all[n];
-        let material = self.authority.sign(of, when);
+        let material = self.authority.sign(identity, when);
         member.put("peers.crt", &material.authorities);
         member.put("own.key", &material.key);
         member.put("own.crt", &material.certificate);
@@ -137,9 +137,9 @@ impl Members {
     }
 
     /// Waits for a leader, since there is none during an election.
-    pub(crate) fn until_led(&self) -> usize {
+    pub(crate) fn until_leader(&self) -> usize {
         let mut leader = None;
-        until("one leads", || {
+        until("a leader is elected", || {
             leader = self.leader();
             leader.is_some()
         });
@@ -182,12 +182,12 @@ impl Member {
     }
 
     /// Writes the default sidecar configuration, with its group section adjusted by `group`.
-    pub(crate) fn told(&self, group: impl FnOnce(&mut Group)) {
-        self.instructed(|document| group(document.group.as_mut().unwrap()));
+    pub(crate) fn configure_group(&self, group: impl FnOnce(&mut Group)) {
+        self.configure(|document| group(document.group.as_mut().unwrap()));
     }
 
     /// Writes the default sidecar configuration, adjusted by `change`.
-    pub(crate) fn instructed(&self, change: impl FnOnce(&mut Document)) {
+    pub(crate) fn configure(&self, change: impl FnOnce(&mut Document)) {
         let mut document = document(self.application.port());
         change(&mut document);
         self.put("document.json", &serde_json::to_string(&document).unwrap());
@@ -223,11 +223,11 @@ impl Member {
 
     /// The output of all of this member's processes so far.
     pub(crate) fn said(&self) -> String {
-        std::fs::read_to_string(self.path("said")).unwrap_or_default()
+        std::fs::read_to_string(self.path("output")).unwrap_or_default()
     }
 
-    fn address(&self, door: usize) -> SocketAddr {
-        ([127, 0, 0, 1], self.ports[door]).into()
+    fn address(&self, listener: usize) -> SocketAddr {
+        ([127, 0, 0, 1], self.ports[listener]).into()
     }
 
     /// The address of the local API.
@@ -268,15 +268,15 @@ impl Member {
             .envs(self.environment.iter().map(|(name, value)| (*name, value)));
         // Capture output through a pipe, like a container runtime, so that the file size limit does not
         // affect logging.
-        let (mut reads, writes) = std::io::pipe().unwrap();
-        let mut said = File::options().create(true).append(true).open(self.path("said")).unwrap();
-        command.stdout(writes.try_clone().unwrap()).stderr(writes);
-        std::thread::spawn(move || std::io::copy(&mut reads, &mut said));
+        let (mut reader, writer) = std::io::pipe().unwrap();
+        let mut output = File::options().create(true).append(true).open(self.path("output")).unwrap();
+        command.stdout(writer.try_clone().unwrap()).stderr(writer);
+        std::thread::spawn(move || std::io::copy(&mut reader, &mut output));
         for (flag, folder) in [("--document", "document"), ("--state", "state"), ("--run", "run")] {
             command.arg(flag).arg(self.path(folder));
         }
-        for (door, flag) in ["--api", "--health", "--replicate", "--peers"].into_iter().enumerate() {
-            command.arg(flag).arg(self.address(door).to_string());
+        for (listener, flag) in ["--api", "--health", "--replicate", "--peers"].into_iter().enumerate() {
+            command.arg(flag).arg(self.address(listener).to_string());
         }
         self.child = Some(command.spawn().unwrap());
     }
@@ -307,29 +307,29 @@ impl Member {
     }
 
     /// Whether the process has exited successfully.
-    pub(crate) fn has_ended(&mut self) -> bool {
+    pub(crate) fn has_exited(&mut self) -> bool {
         self.child.as_mut().unwrap().try_wait().unwrap().is_some_and(|status| status.success())
     }
 
     /// Sends SIGTERM, asserts a clean exit and returns how long it took.
     pub(crate) fn terminate(&mut self) -> Duration {
         let mut child = self.child.take().unwrap();
-        let begun = Instant::now();
+        let started = Instant::now();
         let sent = Command::new("kill").arg("-TERM").arg(child.id().to_string()).status().unwrap();
         assert!(sent.success() && child.wait().unwrap().success());
-        begun.elapsed()
+        started.elapsed()
     }
 
     /// Waits for the process to exit by itself and restarts it, like the kubelet.
-    pub(crate) fn until_started_again(&mut self) {
+    pub(crate) fn restart_after_exit(&mut self) {
         let child = self.child.as_mut().unwrap();
-        until("it ends by itself", || child.try_wait().unwrap().is_some());
+        until("the process exits by itself", || child.try_wait().unwrap().is_some());
         self.child = None;
         self.start();
     }
 
     /// Changes the peer port that the next start uses.
-    pub(crate) fn moves(&mut self) {
+    pub(crate) fn change_peer_port(&mut self) {
         self.ports[3] = free_port();
     }
 
@@ -355,8 +355,8 @@ impl Member {
     }
 
     pub(crate) fn status(&self) -> serde_json::Value {
-        let answer = request(self.health(), "GET", "/status", &[], "");
-        if answer.status == 200 { answer.json() } else { serde_json::Value::Null }
+        let response = request(self.health(), "GET", "/status", &[], "");
+        if response.status == 200 { response.json() } else { serde_json::Value::Null }
     }
 
     pub(crate) fn metrics(&self) -> String {
@@ -366,14 +366,14 @@ impl Member {
     /// Proposes a command and retries with the same id until it is committed, since leaders change on a busy
     /// machine.
     pub(crate) fn orders(&self, id: &str, body: &str) -> Answer {
-        let mut ordered = None;
-        until("it is ordered", || {
-            let answer = self.propose(id, body);
-            assert!(matches!(answer.status, 200 | 202 | 503 | 504), "{}, {id}: {answer:?}", self.pod);
-            ordered = matches!(answer.status, 200 | 202).then_some(answer);
-            ordered.is_some()
+        let mut committed = None;
+        until("the command is committed", || {
+            let response = self.propose(id, body);
+            assert!(matches!(response.status, 200 | 202 | 503 | 504), "{}, {id}: {response:?}", self.pod);
+            committed = matches!(response.status, 200 | 202).then_some(response);
+            committed.is_some()
         });
-        ordered.unwrap()
+        committed.unwrap()
     }
 
     /// Sends a request to the local API.
@@ -395,18 +395,18 @@ impl Member {
 
     /// Restarts the application if its sidecar requests that, like the kubelet. Returns whether it did.
     pub(crate) fn heal(&mut self) -> bool {
-        let called = self.status()["replica"]["callsFor"] == "ContainerRestart";
-        if called {
+        let requested = self.status()["replica"]["callsFor"] == "ContainerRestart";
+        if requested {
             self.another_life();
         }
-        called
+        requested
     }
 
     /// Peak resident memory.
-    pub(crate) fn most_kib(&self) -> u64 {
+    pub(crate) fn peak_rss_kib(&self) -> u64 {
         let pid = self.child.as_ref().unwrap().id();
         let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
-        let line = status.lines().find(|own| own.starts_with("VmHWM:")).unwrap();
+        let line = status.lines().find(|line| line.starts_with("VmHWM:")).unwrap();
         line.split_whitespace().nth(1).unwrap().parse().unwrap()
     }
 }

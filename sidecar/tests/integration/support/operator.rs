@@ -18,7 +18,7 @@ use tokio::runtime::Runtime;
 
 use super::insecure_client;
 
-const LIMIT: Duration = Duration::from_secs(20);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Opens a new connection for each request.
 pub(crate) struct Operator {
@@ -28,9 +28,9 @@ pub(crate) struct Operator {
 
 /// A response's status and body.
 #[derive(Debug)]
-pub(crate) struct Said(pub(crate) u16, pub(crate) String);
+pub(crate) struct Response(pub(crate) u16, pub(crate) String);
 
-impl Said {
+impl Response {
     pub(crate) fn read<T: DeserializeOwned>(&self) -> T {
         assert_eq!(self.0, 200, "{self:?}");
         serde_json::from_str(&self.1).unwrap()
@@ -46,29 +46,29 @@ impl Operator {
 
     /// The state that a member reports, if it responds.
     pub(crate) fn member(&self, at: SocketAddr) -> Option<member::Member> {
-        let said = self.get(at, path::MEMBER);
-        (said.0 == 200).then(|| said.read())
+        let response = self.get(at, path::MEMBER);
+        (response.0 == 200).then(|| response.read())
     }
 
-    pub(crate) fn get(&self, at: SocketAddr, path: &str) -> Said {
-        self.ask(at, "GET", path, Bytes::new())
+    pub(crate) fn get(&self, at: SocketAddr, path: &str) -> Response {
+        self.send(at, "GET", path, Bytes::new())
     }
 
-    pub(crate) fn post(&self, at: SocketAddr, path: &str, what: &impl Serialize) -> Said {
-        self.post_bytes(at, path, serde_json::to_vec(what).unwrap())
+    pub(crate) fn post(&self, at: SocketAddr, path: &str, body: &impl Serialize) -> Response {
+        self.post_bytes(at, path, serde_json::to_vec(body).unwrap())
     }
 
-    pub(crate) fn post_bytes(&self, at: SocketAddr, path: &str, what: Vec<u8>) -> Said {
-        self.ask(at, "POST", path, what.into())
+    pub(crate) fn post_bytes(&self, at: SocketAddr, path: &str, body: Vec<u8>) -> Response {
+        self.send(at, "POST", path, body.into())
     }
 
     /// The status is 0 if there is no response.
-    fn ask(&self, at: SocketAddr, method: &str, path: &str, body: Bytes) -> Said {
+    fn send(&self, at: SocketAddr, method: &str, path: &str, body: Bytes) -> Response {
         let request = Request::builder().method(method).uri(format!("https://sidecar{path}"));
         let request = request.body(Full::new(body)).unwrap();
-        let asked = async { tokio::time::timeout(LIMIT, exchange(&self.config, at, request)).await };
-        let failed = |error: Box<dyn std::error::Error>| Said(0, error.to_string());
-        self.runtime.block_on(asked).unwrap_or_else(|late| Err(late.into())).unwrap_or_else(failed)
+        let sent = async { tokio::time::timeout(REQUEST_TIMEOUT, exchange(&self.config, at, request)).await };
+        let failed = |error: Box<dyn std::error::Error>| Response(0, error.to_string());
+        self.runtime.block_on(sent).unwrap_or_else(|elapsed| Err(elapsed.into())).unwrap_or_else(failed)
     }
 }
 
@@ -76,7 +76,7 @@ async fn exchange(
     config: &Arc<ClientConfig>,
     at: SocketAddr,
     request: Request<Full<Bytes>>,
-) -> Result<Said, Box<dyn std::error::Error>> {
+) -> Result<Response, Box<dyn std::error::Error>> {
     let stream = TcpStream::connect(at).await?;
     let name = "peer.decree.invalid".try_into()?;
     let stream = tokio_rustls::TlsConnector::from(config.clone()).connect(name, stream).await?;
@@ -87,5 +87,5 @@ async fn exchange(
     let status = response.status().as_u16();
     let body = response.into_body().collect().await?.to_bytes();
     driver.abort();
-    Ok(Said(status, String::from_utf8_lossy(&body).into_owned()))
+    Ok(Response(status, String::from_utf8_lossy(&body).into_owned()))
 }

@@ -16,7 +16,7 @@ pub(crate) const ENTRIES_PER_LEDGER: u64 = 16;
 
 /// Killed on drop.
 pub(crate) struct Broker {
-    part: PathBuf,
+    jars: PathBuf,
     folder: tempfile::TempDir,
     /// The ports of the binary protocol, the admin API and the bookie.
     ports: [u16; 3],
@@ -25,20 +25,20 @@ pub(crate) struct Broker {
 
 impl Broker {
     pub(crate) fn start() -> Self {
-        let part = PathBuf::from(std::env::var("DECREE_PULSAR").expect("DECREE_PULSAR names Pulsar's jars"));
+        let jars = PathBuf::from(std::env::var("DECREE_PULSAR").expect("DECREE_PULSAR names Pulsar's jars"));
         let (folder, ports) = (tempfile::tempdir().unwrap(), std::array::from_fn(|_| free_port()));
         let settings = format!(
             "{}\nbindAddress=127.0.0.1\nadvertisedAddress=127.0.0.1\nlisteningInterface=lo\n\
              brokerServicePort={}\nwebServicePort={}\n\
              managedLedgerMaxEntriesPerLedger={ENTRIES_PER_LEDGER}\nmanagedLedgerMinLedgerRolloverTimeMinutes=0\n",
-            fs::read_to_string(part.join("standalone.conf")).unwrap(),
+            fs::read_to_string(jars.join("standalone.conf")).unwrap(),
             ports[0],
             ports[1],
         );
         fs::write(folder.path().join("standalone.conf"), settings).unwrap();
         let host = fs::read_to_string("/proc/sys/kernel/hostname").unwrap();
         fs::write(folder.path().join("hosts"), format!("127.0.0.1 localhost {host}")).unwrap();
-        let mut broker = Self { part, folder, ports, child: None };
+        let mut broker = Self { jars, folder, ports, child: None };
         broker.restart();
         broker
     }
@@ -49,7 +49,7 @@ impl Broker {
         let mut command = Command::new("java");
         command
             .args(["-Djdk.net.hosts.file=hosts", "-XX:TieredStopAtLevel=1", "-cp"])
-            .args([format!("{}/*", self.part.display()), format!("@{}/java.options", self.part.display())])
+            .args([format!("{}/*", self.jars.display()), format!("@{}/java.options", self.jars.display())])
             .args(["--config=standalone.conf", "--metadata-dir=metadata", "--bookkeeper-dir=bookkeeper"])
             .arg(format!("--bookkeeper-port={}", self.ports[2]))
             .current_dir(self.folder.path())
@@ -73,7 +73,7 @@ impl Broker {
     }
 
     pub(crate) fn connection(&self) -> Connection {
-        let token = fs::read_to_string(self.part.join("token")).unwrap().trim().to_owned();
+        let token = fs::read_to_string(self.jars.join("token")).unwrap().trim().to_owned();
         Connection {
             service_url: format!("pulsar://127.0.0.1:{}", self.ports[0]),
             ca: None,
