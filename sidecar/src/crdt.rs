@@ -11,7 +11,7 @@
 //! into the others by maximum. Any of them can therefore repair another, and no repair can count twice.
 
 use std::path::PathBuf;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use decree_wire::crdt::ObjectId;
@@ -62,7 +62,7 @@ impl Crdts {
 
     /// Runs the worker, with its files in `folder`, until `stop` is canceled.
     pub(crate) async fn run(self, folder: PathBuf, stop: CancellationToken) {
-        let operations = self.0.operations.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let operations = self.0.operations.lock().take();
         if let Some(operations) = operations {
             stop.run_until_cancelled(worker::run(self.0, operations, folder)).await;
         }
@@ -87,7 +87,7 @@ impl Crdts {
 
     /// `None` while the feature is off.
     pub(crate) fn status(&self) -> Option<CrdtStatus> {
-        self.is_enabled().then(|| self.0.status().clone())
+        self.is_enabled().then(|| self.0.status.lock().clone())
     }
 
     /// Problems to report in heartbeats. None of them makes the agent unready.

@@ -1,12 +1,13 @@
 //! Calls from the application to named upstreams, each behind a circuit breaker.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 use axum::body::Body;
 use decree_kafka::Tls;
 use decree_wire::document::features::Upstream as Settings;
 use http::{Request, Response};
+use parking_lot::RwLock;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -29,7 +30,7 @@ pub(crate) struct Upstreams(RwLock<BTreeMap<String, Arc<Upstream>>>);
 impl Upstreams {
     /// Replaces the set of upstreams. An unchanged upstream keeps its breaker and its connections.
     pub(crate) fn configure(&self, wanted: &[Settings], certificates: &BTreeMap<String, Tls>) {
-        let mut current = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.0.write();
         let next = wanted.iter().map(|settings| {
             let tls = certificates.get(&settings.name).cloned().unwrap_or_default();
             let kept = current.get(&settings.name).filter(|old| old.settings == *settings && old.tls == tls);
@@ -46,12 +47,12 @@ impl Upstreams {
         target: &str,
         request: Request<Body>,
     ) -> Result<Response<Body>, Error> {
-        let upstream = self.0.read().unwrap_or_else(PoisonError::into_inner).get(name).cloned();
+        let upstream = self.0.read().get(name).cloned();
         upstream.ok_or(Error::Unknown)?.send(target, request).await
     }
 
     pub(crate) fn status(&self) -> Vec<UpstreamStatus> {
-        let all = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let all = self.0.read();
         all.values().map(|upstream| upstream.guard.status()).collect()
     }
 

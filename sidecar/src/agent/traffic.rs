@@ -1,13 +1,14 @@
 //! What the proxy has learned from clients' requests: writes that no rule matches, and forms that are ordered as a
 //! precaution.
 
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use decree_wire::document::Rule;
 use decree_wire::heartbeat::{Trouble, reason};
 use decree_wire::shown::shown;
 use http::Method;
+use parking_lot::{Mutex, MutexGuard};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::registry::Registry;
 use tokio::time::Instant;
@@ -57,7 +58,7 @@ impl Traffic {
 
     /// Locks the warning, and drops it if it has expired or the rules have changed.
     fn warning(&self, rules: &[Rule]) -> MutexGuard<'_, Option<Warning>> {
-        let mut warning = self.warning.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut warning = self.warning.lock();
         warning.take_if(|warning| warning.rules != rules || warning.latest.elapsed() >= WARNING_TTL);
         warning
     }

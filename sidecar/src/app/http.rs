@@ -2,7 +2,7 @@
 
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
@@ -12,6 +12,7 @@ use decree_wire::position::Position;
 use http::{HeaderMap, Request, Response};
 use http_body_util::Full;
 use hyper::body::{Body, Incoming};
+use parking_lot::RwLock;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
@@ -75,7 +76,7 @@ impl HttpApp {
 
     /// Replaces the settings, starting with the next call.
     pub fn configure(&self, settings: Settings) {
-        let mut held = self.settings.write().unwrap_or_else(PoisonError::into_inner);
+        let mut held = self.settings.write();
         let (now, before) = &mut *held;
         if now.deliver_headers != settings.deliver_headers && !now.deliver_headers.is_empty() {
             *before = Some(now.deliver_headers.clone());
@@ -95,7 +96,7 @@ impl HttpApp {
     }
 
     fn settings(&self) -> Arc<Settings> {
-        Arc::clone(&self.settings.read().unwrap_or_else(PoisonError::into_inner).0)
+        Arc::clone(&self.settings.read().0)
     }
 
     /// Discards the previous credentials once the application has accepted the current ones.
@@ -103,7 +104,7 @@ impl HttpApp {
         if self.swapped.load(Ordering::Relaxed) {
             return;
         }
-        let mut held = self.settings.write().unwrap_or_else(PoisonError::into_inner);
+        let mut held = self.settings.write();
         if Arc::ptr_eq(&held.0, used) {
             held.1 = None;
         }
@@ -254,7 +255,7 @@ impl App for HttpApp {
     }
 
     fn swap_credentials(&self) -> bool {
-        let mut held = self.settings.write().unwrap_or_else(PoisonError::into_inner);
+        let mut held = self.settings.write();
         let (now, Some(before)) = &mut *held else { return false };
         std::mem::swap(&mut Arc::make_mut(now).deliver_headers, before);
         self.swapped.fetch_xor(true, Ordering::Relaxed);

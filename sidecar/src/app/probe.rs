@@ -8,10 +8,10 @@
 //! Checks run only while the kubelet is probing, which starts once the container is up and its initial delay
 //! has passed.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use decree_wire::probe::Liveness;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -47,7 +47,7 @@ impl Probe {
     /// Returns why the application must be restarted.
     pub fn ask(&self, now: Instant) -> Result<(), String> {
         let Some(liveness) = &self.liveness else { return Ok(()) };
-        let mut count = self.count();
+        let mut count = self.count.lock();
         if count.due(liveness, now) {
             self.asked.notify_one();
         }
@@ -64,7 +64,7 @@ impl Probe {
                 () = stop.cancelled() => return,
                 () = self.asked.notified() => {}
             }
-            self.count().begins(Instant::now());
+            self.count.lock().begins(Instant::now());
             let checked = tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
@@ -74,11 +74,7 @@ impl Probe {
             if let Err(why) = &result {
                 tracing::warn!(why, "the application's liveness check failed");
             }
-            self.count().checked(result);
+            self.count.lock().checked(result);
         }
-    }
-
-    fn count(&self) -> MutexGuard<'_, FailureCounter> {
-        self.count.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,12 +1,12 @@
 //! A fake application for tests. It follows a script and records its deliveries.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use decree_wire::position::Position;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::{App, Connected, Delivery, DeliveryError, HealthError, Omitted, Outcome};
@@ -55,34 +55,34 @@ struct State {
 impl ScriptedApp {
     /// Appends to the script.
     pub fn then(&self, acts: impl IntoIterator<Item = ScriptedResponse>) {
-        self.state().acts.extend(acts);
+        self.state.lock().acts.extend(acts);
     }
 
     /// Makes the application unhealthy, or healthy with `None`.
     pub fn set_unwell(&self, unwell: Option<HealthError>) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.connected = false;
         state.unwell = unwell;
     }
 
     /// Makes deliveries carry credentials.
     pub fn give_credentials(&self) {
-        self.state().has_credentials = true;
+        self.state.lock().has_credentials = true;
     }
 
     /// Simulates a credential rotation, after which previous credentials exist.
     pub fn change_credentials(&self) {
-        self.state().has_others = true;
+        self.state.lock().has_others = true;
     }
 
     /// Closes the keep-alive connection, as a restarting application would.
     pub fn hang_up(&self) {
-        self.state().connected = false;
+        self.state.lock().connected = false;
     }
 
     /// Simulates a restart: closes the connection and loses everything delivered so far.
     pub fn restart(&self) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.connected = false;
         state.lost = state.delivered.len();
     }
@@ -90,13 +90,13 @@ impl ScriptedApp {
     /// Number of connections opened so far.
     #[must_use]
     pub fn connections(&self) -> usize {
-        self.state().connections
+        self.state.lock().connections
     }
 
     /// The positions delivered to the current instance.
     #[must_use]
     pub fn alive(&self) -> Vec<u64> {
-        let state = self.state();
+        let state = self.state.lock();
         state.delivered.iter().skip(state.lost).map(|(position, _)| position.0).collect()
     }
 
@@ -108,17 +108,13 @@ impl ScriptedApp {
     /// Every delivery received so far, in order, including retries.
     #[must_use]
     pub fn delivered(&self) -> Vec<(Position, Bytes)> {
-        self.state().delivered.clone()
+        self.state.lock().delivered.clone()
     }
 
     /// The positions of [`ScriptedApp::delivered`].
     #[must_use]
     pub fn positions(&self) -> Vec<u64> {
-        self.state().delivered.iter().map(|(position, _)| position.0).collect()
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().delivered.iter().map(|(position, _)| position.0).collect()
     }
 }
 
@@ -129,7 +125,7 @@ fn outcome_of(status: u16, body: Bytes) -> Outcome {
 #[async_trait]
 impl App for ScriptedApp {
     async fn connect(&self) -> Result<Connected, HealthError> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let connected = match state.unwell.clone() {
             None => Connected::Fresh,
             Some(silent @ HealthError::Silent { .. }) => Connected::Silent(silent),
@@ -146,7 +142,7 @@ impl App for ScriptedApp {
 
     async fn deliver(&self, delivery: &Delivery<'_>) -> Result<Outcome, DeliveryError> {
         let act = {
-            let mut state = self.state();
+            let mut state = self.state.lock();
             let act = state.acts.pop_front();
             if act == Some(ScriptedResponse::NotConnected) {
                 state.connected = false;
@@ -180,15 +176,15 @@ impl App for ScriptedApp {
     }
 
     async fn healthy(&self) -> Result<(), HealthError> {
-        self.state().unwell.clone().map_or(Ok(()), Err)
+        self.state.lock().unwell.clone().map_or(Ok(()), Err)
     }
 
     fn has_credentials(&self) -> bool {
-        self.state().has_credentials
+        self.state.lock().has_credentials
     }
 
     fn swap_credentials(&self) -> bool {
-        self.state().has_others
+        self.state.lock().has_others
     }
 
     fn overdue_after(&self) -> Duration {

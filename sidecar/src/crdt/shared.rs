@@ -1,9 +1,10 @@
 //! What the request handlers and the worker exchange.
 
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use decree_wire::crdt::ObjectId;
+use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -69,7 +70,7 @@ pub(super) struct Shared {
     /// The queue's receiver, until the worker takes it.
     pub(super) operations: Mutex<Option<mpsc::Receiver<Operation>>>,
     pub(super) log: OnceLock<LogAccess>,
-    status: Mutex<CrdtStatus>,
+    pub(super) status: Mutex<CrdtStatus>,
 }
 
 impl Default for Shared {
@@ -77,11 +78,5 @@ impl Default for Shared {
         let (queue, operations) = mpsc::channel(MAX_PENDING);
         let (settings, operations) = (watch::Sender::new(None), Mutex::new(Some(operations)));
         Self { settings, queue, operations, log: OnceLock::new(), status: Mutex::default() }
-    }
-}
-
-impl Shared {
-    pub(super) fn status(&self) -> MutexGuard<'_, CrdtStatus> {
-        self.status.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -5,10 +5,11 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use decree_wire::crdt::{Fields, Kind, ObjectId, Shards};
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 use tokio::time::{MissedTickBehavior, interval, sleep};
@@ -56,7 +57,7 @@ async fn open_disk(
             Ok(file) => return file,
             Err(error) => error.to_string(),
         };
-        shared.status().trouble =
+        shared.status.lock().trouble =
             Some(format!("Cannot open the counters and sets on the sidecar's disk: {error}."));
         let refusing = async {
             while let Some(operation) = operations.recv().await {
@@ -90,7 +91,7 @@ impl Worker {
     fn new(shared: Arc<Shared>, file: ShardFile) -> Self {
         let (shard, mut view) = (file.shard().to_owned(), View::default());
         view.merge(file.own());
-        shared.status().shard = Some(shard.clone());
+        shared.status.lock().shard = Some(shard.clone());
         let (file, aggregator) = (Arc::new(Mutex::new(file)), Aggregator::default());
         Self { shared, file, shard, view, logged: Arc::default(), synced: None, redis: None, aggregator }
     }
@@ -140,7 +141,7 @@ impl Worker {
             }
         }
         self.redis = None;
-        self.shared.status().connected = false;
+        self.shared.status.lock().connected = false;
     }
 
     async fn handle(&mut self, batch: Vec<Operation>) {
@@ -173,7 +174,7 @@ impl Worker {
             return Ok(());
         }
         let (file, copy) = (Arc::clone(&self.file), changes.clone());
-        let written = blocking(move || file.lock().unwrap_or_else(PoisonError::into_inner).append(&copy));
+        let written = blocking(move || file.lock().append(&copy));
         written.await.map_err(|error| Error::Disk(error.to_string()))?;
         self.view.merge(changes);
         Ok(())
@@ -196,7 +197,7 @@ impl Worker {
     fn reply(&self, operation: &Operation) -> Reply {
         let is_shared = self.redis.is_some();
         if operation.update.is_some() {
-            let mut status = self.shared.status();
+            let mut status = self.shared.status.lock();
             *(if is_shared { &mut status.updates_shared } else { &mut status.updates_deferred }) += 1;
         }
         let empty = Fields::default();
@@ -231,7 +232,7 @@ impl Worker {
         if let Err(error) = self.repair_and_aggregate(settings).await {
             self.disconnect(error);
         }
-        let mut status = self.shared.status();
+        let mut status = self.shared.status.lock();
         status.connected = self.redis.is_some();
         if status.connected && status.redis_trouble.take().is_some() {
             tracing::info!("Redis is available");
@@ -258,7 +259,7 @@ impl Worker {
 
     fn disconnect(&mut self, error: String) {
         self.redis = None;
-        let mut status = self.shared.status();
+        let mut status = self.shared.status.lock();
         if status.redis_trouble.is_none() {
             tracing::warn!(error, "Redis is unavailable; keeping updates on the sidecar's disk");
         }

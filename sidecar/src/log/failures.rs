@@ -2,9 +2,10 @@
 //! succeeds again.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use decree_wire::heartbeat::{Trouble, reason};
+use parking_lot::Mutex;
 
 /// An operation that can be rejected or blocked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -49,7 +50,7 @@ pub struct BlockedOperations(Arc<Mutex<BTreeMap<Operation, String>>>);
 impl BlockedOperations {
     /// Records why an operation is blocked, or clears it if `why` is `None`.
     pub fn note(&self, way: Operation, why: Option<String>) {
-        let mut refusals = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut refusals = self.0.lock();
         match why {
             Some(why) => {
                 if refusals.get(&way) != Some(&why) {
@@ -63,13 +64,13 @@ impl BlockedOperations {
 
     /// Clears everything. Called after a reconnect, when failures on the old connection no longer apply.
     pub fn clear(&self) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        self.0.lock().clear();
     }
 
     /// Returns a user-facing report for each blocked operation.
     #[must_use]
     pub fn troubles(&self) -> Vec<Trouble> {
-        let refusals = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let refusals = self.0.lock();
         let trouble =
             |(way, why): (&Operation, &String)| Trouble { reason: way.reason().into(), message: why.clone() };
         refusals.iter().map(trouble).collect()

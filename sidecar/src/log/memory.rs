@@ -1,13 +1,14 @@
 //! An in-memory log with fault injection. It is the reference model for tests.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use async_trait::async_trait;
 use decree_wire::entry::Entry;
 use decree_wire::position::{Incarnation, Position};
 use decree_wire::record::{self, Record};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
 use super::{Batch, EntryFingerprint, Error, Log, NewEntry, Reader, StoredEntry};
@@ -99,7 +100,7 @@ impl MemoryLog {
     /// Appends a raw record with the given log time, as an external producer would.
     pub fn append_record(&self, record: Record, log_time: i64) -> Position {
         let position = {
-            let mut held = self.held();
+            let mut held = self.inner.held.lock();
             held.records.push((log_time, record));
             Position(held.head().0 - 1)
         };
@@ -110,7 +111,7 @@ impl MemoryLog {
     /// Replaces the log with an empty one that has a new incarnation.
     pub fn recreate(&self) {
         {
-            let mut held = self.held();
+            let mut held = self.inner.held.lock();
             *held = LogData { life: held.life + 1, ..LogData::default() };
         }
         self.inner.changed.send_modify(|count| *count += 1);
@@ -119,7 +120,7 @@ impl MemoryLog {
     /// Truncates the log at `from`, like an unclean leader election. Returns the lost records and their log
     /// times.
     pub fn lose_end(&self, from: Position) -> Vec<(i64, Record)> {
-        let mut held = self.held();
+        let mut held = self.inner.held.lock();
         let keep = from.0.saturating_sub(held.base) as usize;
         let keep = keep.min(held.records.len());
         held.records.split_off(keep)
@@ -134,13 +135,13 @@ impl MemoryLog {
     /// Simulates a group member that has had no leader for a long time and holds only the entries before
     /// `end`. `None` ends the simulation.
     pub fn set_alone(&self, end: Option<Position>) {
-        self.held().alone = end;
+        self.inner.held.lock().alone = end;
         self.inner.changed.send_modify(|count| *count += 1);
     }
 
     /// Loses the acknowledgments of the next `count` appends, like a backend that crashes after committing.
     pub fn lose_answers(&self, count: usize) {
-        self.held().unanswered = count;
+        self.inner.held.lock().unanswered = count;
     }
 
     /// Appends every later entry twice and returns the second position, like a Kafka producer that retries
@@ -152,18 +153,14 @@ impl MemoryLog {
     /// Returns the position that a reader last committed.
     #[must_use]
     pub fn committed(&self) -> Position {
-        self.held().committed
-    }
-
-    fn held(&self) -> MutexGuard<'_, LogData> {
-        self.inner.held.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.held.lock().committed
     }
 
     fn reach(&self) -> Result<MutexGuard<'_, LogData>, Error> {
         if self.inner.away.load(Ordering::SeqCst) {
             return Err(Error::Unreachable("simulated outage".into()));
         }
-        Ok(self.held())
+        Ok(self.inner.held.lock())
     }
 }
 
@@ -178,7 +175,7 @@ impl Log for MemoryLog {
             self.append_record(record.clone(), now);
         }
         let position = self.append_record(record, now);
-        let mut held = self.held();
+        let mut held = self.inner.held.lock();
         if held.unanswered > 0 {
             held.unanswered -= 1;
             return Err(Error::Unknown("simulated loss of the acknowledgment".into()));
@@ -209,7 +206,7 @@ impl Log for MemoryLog {
     }
 
     fn own_end(&self) -> Option<Position> {
-        self.held().alone
+        self.inner.held.lock().alone
     }
 
     async fn incarnation(&self) -> Result<Incarnation, Error> {

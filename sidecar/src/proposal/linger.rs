@@ -4,9 +4,9 @@
 //! pay for a round of replication and an fsync. A new command has to wait for the backlog anyway. It can spend
 //! part of that time here, and share a round with others.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// With fewer pending proposals, there is little to group, and the replica could run out of work.
@@ -29,7 +29,7 @@ struct State {
 impl Linger {
     /// Records how long a committed command waited for its outcome.
     pub(super) fn observe(&self, apply_wait: Duration) {
-        self.state().apply_wait = apply_wait;
+        self.0.lock().apply_wait = apply_wait;
     }
 
     /// Until when to hold a new proposal, given how many are pending.
@@ -37,16 +37,12 @@ impl Linger {
         if pending < MIN_PENDING {
             return None;
         }
-        let (mut state, now) = (self.state(), Instant::now());
+        let (mut state, now) = (self.0.lock(), Instant::now());
         if state.release <= Some(now) {
             let delay = (state.apply_wait / 2).min(MAX_DELAY);
             state.release = (delay >= MIN_DELAY).then_some(now + delay);
         }
         state.release
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -2,10 +2,11 @@
 //! entry.
 
 use std::collections::{HashMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use decree_wire::command::{Fingerprint, Identity};
 use decree_wire::position::Position;
+use parking_lot::Mutex;
 
 /// Maximum number of tracked commands.
 const MAX_TRACKED: usize = 4096;
@@ -25,7 +26,7 @@ struct PendingIndex {
 impl PendingCommands {
     /// The first position recorded for an identity, regardless of content.
     pub(super) fn position(&self, identity: &Identity) -> Option<Position> {
-        self.lock().places.get(identity)?.first().map(|(position, _)| *position)
+        self.0.lock().places.get(identity)?.first().map(|(position, _)| *position)
     }
 
     /// The position of an identical command at or after `next`. A command with the same identity but
@@ -38,7 +39,7 @@ impl PendingCommands {
         next: Position,
     ) -> Option<Position> {
         let same = |own: &&(Position, Fingerprint)| own.0 >= next && own.1 == fingerprint;
-        self.lock().places.get(identity)?.iter().find(same).map(|(position, _)| *position)
+        self.0.lock().places.get(identity)?.iter().find(same).map(|(position, _)| *position)
     }
 
     /// Records a command. Drops those before `next`, which are applied, and the oldest if the limit is
@@ -50,17 +51,13 @@ impl PendingCommands {
         position: Position,
         next: Position,
     ) {
-        let mut kept = self.lock();
+        let mut kept = self.0.lock();
         while kept.order.front().is_some_and(|(_, old)| *old < next) || kept.order.len() >= MAX_TRACKED {
             kept.forget_oldest();
         }
         let identity = Arc::new(identity.clone());
         kept.order.push_back((Arc::clone(&identity), position));
         kept.places.entry(identity).or_default().push((position, fingerprint));
-    }
-
-    fn lock(&self) -> MutexGuard<'_, PendingIndex> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -98,7 +95,7 @@ mod tests {
         }
         assert_eq!(own.position(&identity(0)), None, "evicted");
         assert_eq!(own.position(&identity(1)), Some(Position(7)));
-        let kept = own.lock();
+        let kept = own.0.lock();
         assert_eq!((kept.order.len(), kept.places.len()), (MAX_TRACKED, MAX_TRACKED));
     }
 }

@@ -1,10 +1,11 @@
 //! The agent's quota: token buckets for commands and for bytes.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use decree_wire::command::Command;
 use decree_wire::document::features::Quota;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::error::Error;
@@ -36,14 +37,14 @@ impl RateLimit {
                 *bucket = rate.map(Bucket::full);
             }
         };
-        let mut buckets = self.buckets();
+        let mut buckets = self.0.lock();
         keep(&mut buckets.commands, quota.commands_per_second);
         keep(&mut buckets.bytes, quota.bytes_per_second);
     }
 
     /// Takes the tokens for `command` from both buckets, or from neither.
     pub(super) fn admit(&self, command: &Command) -> Result<(), Error> {
-        let Buckets { commands, bytes } = &mut *self.buckets();
+        let Buckets { commands, bytes } = &mut *self.0.lock();
         let mut charges = [
             commands.as_mut().map(|bucket| (bucket, 1.0, "commands")),
             bytes.as_mut().map(|bucket| (bucket, size(command) as f64, "bytes")),
@@ -54,10 +55,6 @@ impl RateLimit {
         }
         charges.into_iter().flatten().for_each(|(bucket, cost, _)| bucket.tokens -= cost);
         Ok(())
-    }
-
-    fn buckets(&self) -> MutexGuard<'_, Buckets> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -6,11 +6,12 @@
 //!
 //! The trace context travels in the command's `traceparent`, so no span depends on task-local state.
 
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use opentelemetry::trace::{SpanKind, TraceId, TracerProvider};
 use opentelemetry_sdk::trace::{SdkTracer, SdkTracerProvider};
+use parking_lot::RwLock;
 use serde::Serialize;
 
 mod exporter;
@@ -49,7 +50,7 @@ impl Tracing {
     /// Starts, replaces or stops the exporter if `settings` differ from the current ones.
     pub(crate) async fn configure(&self, settings: Option<Settings>) {
         let replaced = {
-            let mut current = self.0.write().unwrap_or_else(PoisonError::into_inner);
+            let mut current = self.0.write();
             if current.as_ref().map(|pipeline| &pipeline.settings) == settings.as_ref() {
                 return;
             }
@@ -82,13 +83,13 @@ impl Tracing {
     }
 
     pub(crate) fn status(&self) -> Option<TracingStatus> {
-        let current = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let current = self.0.read();
         let Pipeline { settings, health, .. } = current.as_ref()?;
         Some(TracingStatus { endpoint: settings.endpoint.clone(), trouble: health.last_error() })
     }
 
     fn tracer(&self) -> Option<Arc<SdkTracer>> {
-        let current = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let current = self.0.read();
         current.as_ref()?.sdk.as_ref().map(|(_, tracer)| Arc::clone(tracer))
     }
 }

@@ -1,8 +1,9 @@
 //! Admission to one upstream: its circuit breaker, its concurrency limit and its call counts.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use decree_wire::document::features::Breaker as Settings;
+use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::time::Instant;
 
@@ -47,7 +48,7 @@ impl Guard {
     }
 
     pub(super) fn admit(&self) -> Result<Call, Error> {
-        let (breaker, status) = &mut *self.lock();
+        let (breaker, status) = &mut *self.0.lock();
         let admitted = match status.in_flight < MAX_IN_FLIGHT {
             true => breaker.admit(Instant::now()).map_err(|retry_after| Error::Open { retry_after }),
             false => Err(Error::Busy(MAX_IN_FLIGHT)),
@@ -58,18 +59,14 @@ impl Guard {
     }
 
     pub(super) fn status(&self) -> UpstreamStatus {
-        let (breaker, status) = &mut *self.lock();
+        let (breaker, status) = &mut *self.0.lock();
         UpstreamStatus { state: breaker.state(Instant::now()), ..status.clone() }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, (Breaker, UpstreamStatus)> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Drop for Call {
     fn drop(&mut self) {
-        let (breaker, status) = &mut *self.guard.lock();
+        let (breaker, status) = &mut *self.guard.0.lock();
         status.in_flight -= 1;
         status.successes += u64::from(self.success == Some(true));
         status.failures += u64::from(self.success == Some(false));

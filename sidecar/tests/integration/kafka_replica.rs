@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
@@ -21,6 +21,7 @@ use decree_wire::heartbeat::State;
 use decree_wire::position::{EngineName, Incarnation, Position};
 use decree_wire::probe::Restart;
 use decree_wire::settings::{Dedup, Settings};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinHandle};
 use tokio_util::sync::CancellationToken;
@@ -36,7 +37,7 @@ fn application(port: u16, applied: Applied) -> (u16, AbortHandle) {
     let listener = crate::support::ports::listen_async(port);
     let port = listener.local_addr().unwrap().port();
     let take = move |body: String| async move {
-        let mut applied = applied.lock().unwrap();
+        let mut applied = applied.lock();
         applied.push(body);
         applied.len().to_string()
     };
@@ -151,10 +152,10 @@ async fn a_command_goes_its_whole_way() {
     }
     agent.until(|p| p.position == Some(last)).await;
     let all: Vec<_> = (0..25).map(|n| n.to_string()).collect();
-    assert_eq!(*applied.lock().unwrap(), all, "each once, and in order");
+    assert_eq!(*applied.lock(), all, "each once, and in order");
     assert_eq!(agent.handle.application_known(), Ok(()));
 
-    applied.lock().unwrap().clear();
+    applied.lock().clear();
     listening.abort();
     let (_, _again) = loop {
         // The old connections may take a moment to release the port.
@@ -164,7 +165,7 @@ async fn a_command_goes_its_whole_way() {
         tokio::time::sleep(Duration::from_millis(20)).await;
     };
     agent.until(|p| p.tally.rebuilds == 1 && p.state == State::Running && p.position == Some(last)).await;
-    assert_eq!(*applied.lock().unwrap(), all, "rebuilt from the log");
+    assert_eq!(*applied.lock(), all, "rebuilt from the log");
     admin.delete_topic(&topic).await.unwrap();
     everywhere.gone(&topic).await.unwrap();
     let trouble = |p: &Progress, reason: &str| p.trouble.as_ref().is_some_and(|t| t.reason == reason);
@@ -187,7 +188,7 @@ async fn a_command_goes_its_whole_way() {
     assert!(trouble(&halted, "LogReplaced") && halted.shared && halted.reached, "{halted:?}");
     expected.send_replace(Some(again));
     agent.until(|p| !p.shared).await; // an administrator has abandoned the old log
-    assert_eq!(*applied.lock().unwrap(), all, "nothing of the new log was applied");
+    assert_eq!(*applied.lock(), all, "nothing of the new log was applied");
     agent.stop().await;
     admin.delete_topic(&topic).await.unwrap();
 }

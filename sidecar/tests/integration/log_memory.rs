@@ -8,7 +8,7 @@ use decree_sidecar::log::conformance::{self, Factory};
 use decree_sidecar::log::memory::MemoryLog;
 use decree_wire::position::Position;
 use decree_wire::record::Record;
-use tokio::sync::Mutex;
+use parking_lot::Mutex;
 
 /// Keeps the latest log as its concrete type, which the trait object hides.
 #[derive(Debug, Default)]
@@ -18,17 +18,17 @@ struct Memory(Mutex<MemoryLog>);
 impl Factory for Memory {
     async fn create(&self) -> Arc<dyn Log> {
         let log = MemoryLog::new();
-        *self.0.lock().await = log.clone();
+        *self.0.lock() = log.clone();
         Arc::new(log)
     }
 
     async fn recreate(&self, log: Arc<dyn Log>) -> Arc<dyn Log> {
-        self.0.lock().await.recreate();
+        self.0.lock().recreate();
         log
     }
 
     async fn plain(&self, _: &Arc<dyn Log>, record: Record) -> Position {
-        self.0.lock().await.append_record(record, 0)
+        self.0.lock().append_record(record, 0)
     }
 }
 

@@ -1,11 +1,12 @@
 //! The spans that sidecar processes export over OTLP/HTTP. The cluster tests export to Jaeger over gRPC.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use axum::Router;
 use axum::routing::post;
 use bytes::Bytes;
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
+use parking_lot::Mutex;
 use prost::Message;
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
@@ -49,7 +50,7 @@ impl Collector {
                     state: span.trace_state.clone(),
                     resource: format!("{:?}", batch.resource),
                 });
-                received.lock().unwrap().extend(spans);
+                received.lock().extend(spans);
             }
         };
         let runtime = Runtime::new().unwrap();
@@ -58,7 +59,7 @@ impl Collector {
     }
 
     fn named(&self, name: &str) -> Vec<Span> {
-        self.spans.lock().unwrap().iter().filter(|span| span.name == name).cloned().collect()
+        self.spans.lock().iter().filter(|span| span.name == name).cloned().collect()
     }
 }
 
@@ -135,7 +136,7 @@ fn the_environment_configures_export_and_sampling() {
     assert_eq!(parents.iter().map(|parent| &parent[53..]).collect::<Vec<_>>(), ["00", "00", "01"]);
     // Only the flush at shutdown exports.
     group.all[0].terminate();
-    let spans = collector.spans.lock().unwrap().clone();
+    let spans = collector.spans.lock().clone();
     assert_eq!(spans.len(), 3, "{spans:?}");
     assert!(spans[0].resource.contains("\"pricing\"") && spans[0].resource.contains("\"risk\""), "{spans:?}");
 }

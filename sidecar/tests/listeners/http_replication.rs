@@ -2,7 +2,7 @@
 //! the application's state is unknown.
 
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::agent::{Running, apply, replicating, settings, start};
@@ -21,6 +21,7 @@ use http::Response;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpListener;
 
@@ -38,7 +39,7 @@ async fn application() -> (u16, Seen) {
         let names: Vec<_> = parts.headers.keys().map(|name| name.as_str()).collect();
         let line =
             format!("{} {} {} {}", parts.method, parts.uri, String::from_utf8_lossy(&body), names.join(","));
-        seen.lock().unwrap().push(line.clone());
+        seen.lock().push(line.clone());
         ([("x-app", "1"), ("keep-alive", "timeout=5"), ("connection", "close")], line)
     }
     let seen = Seen::default();
@@ -80,7 +81,7 @@ async fn what_matches_is_ordered_and_answered_by_the_application() {
     );
     let tricked = request(&agent, "PUT", "/x/%2e%2e/v1/data", &[], "6").await;
     assert!(tricked.header("decree-position").is_some(), "{tricked:?}");
-    assert!(seen.lock().unwrap().is_empty(), "nothing passed by the log");
+    assert!(seen.lock().is_empty(), "nothing passed by the log");
 }
 
 #[tokio::test]
@@ -193,7 +194,7 @@ async fn an_unknown_state_answers_nothing_reads_included() {
         assert_eq!((refused.status.as_u16(), refused.problem().as_str()), (503, "unavailable"), "{method}");
         assert!(refused.header("retry-after").is_some());
     }
-    assert!(seen.lock().unwrap().is_empty());
+    assert!(seen.lock().is_empty());
 }
 
 #[tokio::test]
@@ -209,7 +210,7 @@ async fn an_agent_behind_the_logs_version_sends_clients_to_others_and_tells_its_
     }
     let own = send("POST", &format!("{}/v1/commands", agent.api), &[], "x").await;
     assert_eq!((own.status.as_u16(), own.problem().as_str()), (409, "version-behind"));
-    assert!(seen.lock().unwrap().is_empty());
+    assert!(seen.lock().is_empty());
 }
 
 #[tokio::test]
@@ -389,7 +390,7 @@ async fn a_changed_rule_holds_from_then_on_and_the_application_stays_as_it_is() 
     let passed = request(&agent, "PUT", "/v1/data", &[], "7").await;
     let ordered = request(&agent, "PUT", "/v2/data", &[], "8").await;
     assert_eq!((ordered.header("decree-position"), passed.header("decree-position")), (Some("2"), None));
-    assert_eq!(seen.lock().unwrap().len(), 2, "what no rule named at its time");
+    assert_eq!(seen.lock().len(), 2, "what no rule named at its time");
     assert_eq!(agent.app.positions(), [1, 2], "a new life would be sent all again");
 }
 
@@ -408,5 +409,5 @@ async fn a_pod_from_before_its_class_applied_answers_reads_and_lets_no_change_pa
     assert_eq!(request(&agent, "GET", "/v1/data", &[], "").await.status, 200);
     let change = request(&agent, "PUT", "/v1/data", &[], "5").await;
     assert_eq!((change.status.as_u16(), change.problem().as_str()), (503, "unavailable"));
-    assert_eq!(seen.lock().unwrap().len(), 1, "the read alone");
+    assert_eq!(seen.lock().len(), 1, "the read alone");
 }

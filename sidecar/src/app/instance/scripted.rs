@@ -1,7 +1,8 @@
 //! A fake instance detector for tests.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 use super::{Error, InstanceDetector, InstanceId};
 
@@ -27,7 +28,7 @@ impl ScriptedDetector {
     }
 
     fn set(&self, life: Option<InstanceId>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = life;
+        *self.0.lock() = life;
     }
 }
 
@@ -39,7 +40,7 @@ const BOOT: &str = "boot";
 
 impl InstanceDetector for ScriptedDetector {
     fn current(&self) -> Result<Option<InstanceId>, Error> {
-        Ok(self.0.lock().unwrap_or_else(PoisonError::into_inner).clone())
+        Ok(self.0.lock().clone())
     }
 
     fn boot(&self) -> Result<String, Error> {

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::util::observed_stream::Observer;
@@ -77,7 +78,7 @@ impl BusyGuard {
     /// Records whether the response is waiting for the client to accept more. With HTTP/1, the socket shows that.
     pub(super) fn waits_for_client(&self, waits: bool) {
         if let Some(stream) = self.stream {
-            self.activity.state().streams.insert(stream, waits.then(Instant::now));
+            self.activity.0.lock().streams.insert(stream, waits.then(Instant::now));
         }
     }
 }
@@ -96,7 +97,7 @@ impl Observer for Arc<Activity> {
 
 impl Drop for BusyGuard {
     fn drop(&mut self) {
-        let mut state = self.activity.state();
+        let mut state = self.activity.0.lock();
         self.stream.and_then(|stream| state.streams.remove(&stream));
         if state.streams.is_empty() {
             state.enter(Phase::Idle);
@@ -112,14 +113,14 @@ impl Activity {
 
     /// Records that the client speaks HTTP/2. It also sends frames between requests, and those start no timeout.
     pub(super) fn switch_to_http2(&self) {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         state.is_http2 = true;
         state.enter(Phase::Idle);
     }
 
     /// Marks the connection busy once a request head is complete.
     pub(super) fn busy(pace: &Arc<Self>) -> BusyGuard {
-        let mut state = pace.state();
+        let mut state = pace.0.lock();
         state.enter(Phase::Busy);
         state.requests += 1;
         let stream = state.is_http2.then_some(state.requests);
@@ -129,7 +130,7 @@ impl Activity {
 
     /// Records that bytes were received.
     fn read(&self) {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         if state.phase == Phase::Idle && !state.is_http2 {
             state.enter(Phase::Head);
         }
@@ -137,7 +138,7 @@ impl Activity {
 
     /// Records whether a write made progress.
     fn taken(&self, taken: bool) {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         if taken {
             state.stalled = None;
         } else {
@@ -148,13 +149,13 @@ impl Activity {
     /// When the connection became idle. `None` while it handles a request or still has response bytes to
     /// write.
     pub(super) fn idle_since(&self) -> Option<Instant> {
-        let state = self.state();
+        let state = self.0.lock();
         (state.phase != Phase::Busy && state.stalled.is_none()).then_some(state.since)
     }
 
     /// Returns the reason to close the connection if a timeout has expired.
     pub(super) fn late(&self, now: Instant, patience: Timeouts) -> Option<&'static str> {
-        let state = self.state();
+        let state = self.0.lock();
         let over = |since: Instant, limit| now.saturating_duration_since(since) > limit;
         if state.streams.values().chain([&state.stalled]).flatten().any(|since| over(*since, patience.pause))
         {
@@ -165,10 +166,6 @@ impl Activity {
             Phase::Head => over(state.since, patience.head).then_some("timed out reading the request head"),
             Phase::Busy => None,
         }
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -1,6 +1,5 @@
 //! Asks a forward-auth endpoint whether a client's request may be ordered. Anything but a 2xx response refuses it.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use axum::body::Body;
@@ -10,6 +9,7 @@ use decree_wire::command::Command;
 use decree_wire::document::proxy::Authorize;
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, StatusCode, Uri, header};
+use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use super::forward::Forwarder;
@@ -78,7 +78,7 @@ impl Authorizer {
     }
 
     fn client(&self, url: &Uri, tls: &Tls) -> Result<HttpsClient, String> {
-        let mut cached = self.remote.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cached = self.remote.lock();
         if let Some((_, _, client)) = cached.as_ref().filter(|(at, with, _)| at == url && with == tls) {
             return Ok(client.clone());
         }

@@ -1,6 +1,6 @@
 //! Forwards non-replicated requests to the application, streaming both bodies.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
@@ -10,6 +10,7 @@ use http::uri::{Authority, Scheme};
 use http::{HeaderValue, Request, Response, StatusCode, Uri, Version, header};
 use http_body_util::BodyExt;
 use hyper::body::Body as _;
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
@@ -100,7 +101,7 @@ impl Forwarder {
 
     /// Whether it is time to close a connection so that the application can serve others.
     fn should_yield(&self) -> bool {
-        let mut last = self.turn.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.turn.lock();
         let others = last.elapsed() >= YIELD_INTERVAL;
         if others {
             *last = Instant::now();
@@ -145,11 +146,11 @@ impl LastChunk {
     }
 
     fn touch(&self) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+        *self.0.lock() = Instant::now();
     }
 
     fn get(&self) -> Instant {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.0.lock()
     }
 }
 

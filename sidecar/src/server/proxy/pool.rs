@@ -6,7 +6,7 @@
 use std::convert::Infallible;
 use std::future::{Ready, ready};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -19,6 +19,7 @@ use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::connect::dns::Name;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use parking_lot::Mutex;
 use tokio::net::TcpStream;
 use tower::Service;
 use tower::util::{ServiceFn, service_fn};
@@ -58,7 +59,7 @@ pub(super) struct Pools(Mutex<Option<Arc<Pool>>>);
 
 impl Pools {
     pub(super) fn get(&self, to: &Destination) -> Arc<Pool> {
-        let mut latest = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut latest = self.0.lock();
         latest.take_if(|pool| pool.instance != to.instance);
         Arc::clone(latest.get_or_insert_with(|| Arc::new(Pool::new(to))))
     }

@@ -1,7 +1,7 @@
 //! Builds the OTLP exporter. The SDK batches spans on its own thread and drops them when its queue is full, so
 //! a slow or missing collector never delays a request.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -18,6 +18,7 @@ use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::error::OTelSdkResult;
 use opentelemetry_sdk::resource::{EnvResourceDetector, TelemetryResourceDetector};
 use opentelemetry_sdk::trace::{Sampler, SdkTracerProvider, SpanData, SpanExporter};
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
 use super::ids::Ids;
@@ -34,7 +35,7 @@ pub(super) struct ExportHealth(Arc<Mutex<Option<String>>>);
 impl ExportHealth {
     /// Stores the result, and logs only the start of an outage.
     pub(super) fn record(&self, error: Option<String>) {
-        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.0.lock();
         if let (None, Some(error)) = (&*last, &error) {
             tracing::warn!(error, "cannot export spans; dropping them until the collector accepts them");
         }
@@ -42,7 +43,7 @@ impl ExportHealth {
     }
 
     pub(super) fn last_error(&self) -> Option<String> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.lock().clone()
     }
 }
 

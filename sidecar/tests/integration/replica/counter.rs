@@ -2,13 +2,13 @@
 //! only the commands that it received.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use decree_sidecar::app::instance::{self, InstanceDetector, InstanceId};
 use decree_sidecar::app::{App, Connected, Delivery, DeliveryError, HealthError, Outcome};
+use parking_lot::Mutex;
 
 /// A deterministic pseudorandom number generator.
 #[derive(Debug)]
@@ -49,32 +49,28 @@ impl Counter {
     }
 
     pub(crate) fn trouble(&self, percent: u64) {
-        self.state().trouble = percent;
+        self.0.lock().trouble = percent;
     }
 
     /// Kills the process, which loses its state.
     pub(crate) fn die(&self) {
-        self.state().die();
+        self.0.lock().die();
     }
 
     pub(crate) fn alive(&self) -> bool {
-        self.state().alive
+        self.0.lock().alive
     }
 
     /// Restarts the container.
     pub(crate) fn start(&self) {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         state.die();
         state.life += 1;
         state.alive = true;
     }
 
     pub(crate) fn given(&self) -> Vec<u64> {
-        self.state().given.clone()
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().given.clone()
     }
 }
 
@@ -93,7 +89,7 @@ impl State {
 #[async_trait]
 impl App for Counter {
     async fn connect(&self) -> Result<Connected, HealthError> {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         if !state.alive {
             return Err(HealthError::Unreachable { port: 80, detail: "refused".into() });
         }
@@ -102,12 +98,12 @@ impl App for Counter {
     }
 
     async fn disconnect(&self) {
-        self.state().connected = None;
+        self.0.lock().connected = None;
     }
 
     async fn deliver(&self, delivery: &Delivery<'_>) -> Result<Outcome, DeliveryError> {
         let (life, fate) = {
-            let mut state = self.state();
+            let mut state = self.0.lock();
             let Some(life) = state.connected.filter(|life| state.alive && *life == state.life) else {
                 return Err(DeliveryError::NotConnected("it ended".into()));
             };
@@ -117,20 +113,20 @@ impl App for Counter {
         };
         match fate {
             0 => {
-                self.state().connected = None;
+                self.0.lock().connected = None;
                 return Err(DeliveryError::NotConnected("closed at rest".into()));
             }
             1 => {
                 self.die();
                 return Err(DeliveryError::Lost("it died of it".into()));
             }
-            2 => return Err(self.state().lost("it hung up before it counted")),
+            2 => return Err(self.0.lock().lost("it hung up before it counted")),
             _ => {}
         }
         // The sidecar or the counter may be killed here.
         tokio::time::sleep(Duration::from_micros(300)).await;
         let count = {
-            let mut state = self.state();
+            let mut state = self.0.lock();
             if !state.alive || state.life != life {
                 return Err(state.lost("it was killed"));
             }
@@ -142,7 +138,7 @@ impl App for Counter {
             state.given.len()
         };
         tokio::time::sleep(Duration::from_micros(300)).await;
-        let mut state = self.state();
+        let mut state = self.0.lock();
         match fate {
             4 => {
                 state.die();
@@ -167,7 +163,7 @@ impl App for Counter {
 
 impl InstanceDetector for Counter {
     fn current(&self) -> Result<Option<InstanceId>, instance::Error> {
-        let state = self.state();
+        let state = self.0.lock();
         let listeners = BTreeSet::from([state.life]);
         Ok(state.alive.then(|| InstanceId { boot: "boot".into(), listeners }))
     }

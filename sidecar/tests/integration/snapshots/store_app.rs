@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
-use std::sync::{Arc, Mutex};
 
 use axum::extract::{DefaultBodyLimit, Path, State};
 use axum::http::StatusCode;
@@ -12,6 +12,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post, put};
 use axum::{Json, Router};
 use futures::{StreamExt, stream};
+use parking_lot::Mutex;
 use tokio::runtime::Runtime;
 
 pub(super) type Data = BTreeMap<String, String>;
@@ -47,10 +48,7 @@ impl StoreApp {
             .route("/data/{key}", put(replace).post(append).delete(remove))
             .route("/data/guarded", put(guarded))
             .route("/data/stream", post(subscribe))
-            .route(
-                "/state",
-                get(async |State(app): State<Arc<AppState>>| Json(app.data.lock().unwrap().clone())),
-            )
+            .route("/state", get(async |State(app): State<Arc<AppState>>| Json(app.data.lock().clone())))
             .route("/snapshot", get(save))
             .route("/restore", post(load))
             .layer(DefaultBodyLimit::disable())
@@ -63,14 +61,14 @@ impl StoreApp {
     }
 
     pub(super) fn data(&self) -> Data {
-        self.state.data.lock().unwrap().clone()
+        self.state.data.lock().clone()
     }
 }
 
 impl AppState {
     fn update(&self, key: String, change: impl FnOnce(&mut String)) -> String {
         self.commands.fetch_add(1, SeqCst);
-        let mut data = self.data.lock().unwrap();
+        let mut data = self.data.lock();
         let value = data.entry(key.clone()).or_default();
         change(value);
         self.folder.iter().for_each(|folder| std::fs::write(folder.join(&key), &value).unwrap());
@@ -91,7 +89,7 @@ async fn append(State(app): State<Arc<AppState>>, Path(key): Path<String>, body:
 }
 
 async fn remove(State(app): State<Arc<AppState>>, Path(key): Path<String>) -> StatusCode {
-    app.data.lock().unwrap().remove(&key).map_or(StatusCode::NOT_FOUND, |_| StatusCode::OK)
+    app.data.lock().remove(&key).map_or(StatusCode::NOT_FOUND, |_| StatusCode::OK)
 }
 
 /// Succeeds only after 30 other commands, so `compact` is wrong for it.
@@ -116,14 +114,14 @@ async fn subscribe(State(app): State<Arc<AppState>>) -> Response {
 
 async fn save(State(app): State<Arc<AppState>>) -> Json<Data> {
     app.transfers.fetch_add(1, SeqCst);
-    let data = app.data.lock().unwrap().clone();
+    let data = app.data.lock().clone();
     app.respond(Json(data)).await
 }
 
 /// Appends instead of replacing, so that a second import into the same instance is noticed.
 async fn load(State(app): State<Arc<AppState>>, Json(loaded): Json<Data>) {
     for (key, value) in loaded.into_iter().skip(app.is_lossy.load(SeqCst).into()) {
-        app.data.lock().unwrap().entry(key).or_default().push_str(&value);
+        app.data.lock().entry(key).or_default().push_str(&value);
     }
     app.transfers.fetch_add(1, SeqCst);
     app.respond(()).await;

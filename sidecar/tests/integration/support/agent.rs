@@ -1,7 +1,7 @@
 //! An in-process agent: an in-memory log, a scripted application and a replica between them.
 
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -20,6 +20,7 @@ use decree_wire::heartbeat::{State, Trouble};
 use decree_wire::position::{EngineName, Incarnation, Position};
 use decree_wire::probe::Restart;
 use decree_wire::settings::{ClassSettings, Dedup, DigestOf, Settings};
+use parking_lot::Mutex;
 use tempfile::TempDir;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;

@@ -2,9 +2,11 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, TcpStream};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 /// Runs until it is stopped or the test process exits.
 pub(crate) struct Application {
@@ -37,7 +39,7 @@ impl Application {
                 if own.stopped.load(Ordering::SeqCst) {
                     return; // drops the listener
                 }
-                own.open.lock().unwrap().extend(stream.try_clone());
+                own.open.lock().extend(stream.try_clone());
                 let own = Arc::clone(&own);
                 std::thread::spawn(move || serve(stream, &own));
             }
@@ -51,12 +53,12 @@ impl Application {
 
     /// Every payload received so far, in order and including duplicates.
     pub(crate) fn taken(&self) -> Vec<String> {
-        self.shared.taken.lock().unwrap().clone()
+        self.shared.taken.lock().clone()
     }
 
     /// Every `traceparent` header received so far.
     pub(crate) fn traceparents(&self) -> Vec<String> {
-        self.shared.traceparents.lock().unwrap().clone()
+        self.shared.traceparents.lock().clone()
     }
 
     /// Makes the application record further requests without responding.
@@ -74,7 +76,7 @@ impl Application {
         self.shared.stopped.store(true, Ordering::SeqCst);
         drop(TcpStream::connect(("127.0.0.1", self.port)));
         std::thread::sleep(Duration::from_millis(50));
-        for stream in self.shared.open.lock().unwrap().drain(..) {
+        for stream in self.shared.open.lock().drain(..) {
             drop(stream.shutdown(Shutdown::Both));
         }
     }
@@ -90,7 +92,7 @@ fn serve(mut stream: TcpStream, shared: &Shared) -> Option<()> {
                 length = value.trim().parse().ok()?;
             }
             if let Some(value) = lower.strip_prefix("traceparent:") {
-                shared.traceparents.lock().unwrap().push(value.trim().to_owned());
+                shared.traceparents.lock().push(value.trim().to_owned());
             }
             line.clear();
         }
@@ -104,7 +106,7 @@ fn serve(mut stream: TcpStream, shared: &Shared) -> Option<()> {
             "{body} taken{}",
             if shared.diverges.load(Ordering::SeqCst) { " differently" } else { "" }
         );
-        shared.taken.lock().unwrap().push(body);
+        shared.taken.lock().push(body);
         if shared.hangs.load(Ordering::SeqCst) {
             continue;
         }

@@ -1,11 +1,12 @@
 //! Turns a test application into one that takes batches.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use decree_sidecar::app::{App, BatchResponse, Connected, Delivery, DeliveryError, HealthError, Outcome};
+use parking_lot::Mutex;
 
 #[derive(Debug, Default)]
 pub(crate) struct Batches {
@@ -38,7 +39,7 @@ impl App for Batching {
 
     async fn deliver_batch(&self, batch: &[Delivery<'_>]) -> Result<BatchResponse, DeliveryError> {
         let rejection = {
-            let mut batches = self.batches.lock().unwrap();
+            let mut batches = self.batches.lock();
             batches.received.push(batch.iter().map(|delivery| delivery.place.position.0).collect());
             batches.rejections.pop_front()
         };

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::{Query, State};
@@ -10,6 +10,7 @@ use axum::http::{HeaderMap, Method, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use decree_wire::document::snapshots::S3;
+use parking_lot::Mutex;
 use tokio::runtime::Runtime;
 
 use super::member::Member;
@@ -64,20 +65,20 @@ impl S3Server {
     }
 
     pub(crate) fn set_conditions(&self, conditions: Conditions) {
-        self.bucket.lock().unwrap().conditions = conditions;
+        self.bucket.lock().conditions = conditions;
     }
 
     /// Responds with 412 to every PUT of a key with this suffix.
     pub(crate) fn refuse_puts_of(&self, suffix: Option<&'static str>) {
-        self.bucket.lock().unwrap().refused_suffix = suffix;
+        self.bucket.lock().refused_suffix = suffix;
     }
 
     pub(crate) fn refusals(&self) -> usize {
-        self.bucket.lock().unwrap().refusals
+        self.bucket.lock().refusals
     }
 
     pub(crate) fn count(&self, part_of_key: &str) -> usize {
-        self.bucket.lock().unwrap().objects.keys().filter(|key| key.contains(part_of_key)).count()
+        self.bucket.lock().objects.keys().filter(|key| key.contains(part_of_key)).count()
     }
 }
 
@@ -87,7 +88,7 @@ async fn handle(
     (method, uri, headers): (Method, Uri, HeaderMap),
     body: Bytes,
 ) -> Response {
-    let (bucket, key) = (&mut *bucket.lock().unwrap(), uri.path().trim_start_matches("/bucket/"));
+    let (bucket, key) = (&mut *bucket.lock(), uri.path().trim_start_matches("/bucket/"));
     match (method, query.get("prefix"), bucket.objects.get(key)) {
         (Method::GET, Some(prefix), _) => {
             let objects = bucket.objects.iter().filter(|(key, _)| key.starts_with(prefix));
