@@ -4,6 +4,9 @@
 
 #![allow(clippy::unwrap_used, clippy::panic)] // clippy does not treat test helpers as tests
 
+#[path = "integration/support/settings.rs"]
+mod settings;
+
 mod listeners {
     pub(crate) mod agent;
     mod authorize;
@@ -15,4 +18,5 @@ mod listeners {
     mod protocols;
     pub(crate) mod raw;
     mod real_clients;
+    pub(crate) mod wait;
 }

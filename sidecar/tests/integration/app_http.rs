@@ -12,8 +12,10 @@ use decree_wire::delivery::Place;
 use decree_wire::position::{Incarnation, Position};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
+
+use crate::support::replica::app_settings;
 
 const OK: &str =
     "HTTP/1.1 200 OK\r\ncontent-length: 2\r\ncontent-type: text/plain\r\nconnection: keep-alive\r\n\r\nok";
@@ -23,6 +25,8 @@ struct Server {
     port: u16,
     requests: mpsc::Receiver<String>,
     connections: Arc<AtomicUsize>,
+    /// How many connections the server has closed after a response.
+    closed: watch::Sender<usize>,
 }
 
 impl Server {
@@ -34,23 +38,25 @@ impl Server {
         let port = listener.local_addr().unwrap().port();
         let (sender, requests) = mpsc::channel(256);
         let connections = Arc::new(AtomicUsize::new(0));
-        let count = Arc::clone(&connections);
+        let (count, closed) = (Arc::clone(&connections), watch::Sender::new(0));
+        let closes = closed.clone();
         tokio::spawn(async move {
             while let Ok((mut stream, _)) = listener.accept().await {
                 count.fetch_add(1, Ordering::SeqCst);
-                let sender = sender.clone();
+                let (sender, closes) = (sender.clone(), closes.clone());
                 tokio::spawn(async move {
                     while let Some(request) = read(&mut stream).await {
                         sender.send(request).await.unwrap();
                         stream.write_all(answer.as_bytes()).await.unwrap();
                         if close {
-                            return;
+                            drop(stream);
+                            return closes.send_modify(|count| *count += 1);
                         }
                     }
                 });
             }
         });
-        Self { port, requests, connections }
+        Self { port, requests, connections, closed }
     }
 
     /// A server that handles one connection at a time, until the client closes it.
@@ -69,16 +75,14 @@ impl Server {
                 }
             }
         });
-        Self { port, requests, connections }
+        Self { port, requests, connections, closed: watch::Sender::new(0) }
     }
 
     fn app(&self, target: Target, health_path: Option<&str>) -> HttpApp {
         HttpApp::new(Settings {
-            port: self.port,
             target,
             health_path: health_path.map(str::to_owned),
-            overdue_after: Duration::from_secs(30),
-            deliver_headers: http::HeaderMap::new(),
+            ..app_settings(self.port)
         })
     }
 
@@ -170,14 +174,14 @@ async fn a_command_is_posted_and_its_answer_is_the_outcome() {
 async fn deliveries_get_the_engines_headers_and_the_health_check_does_not() {
     let mut server = Server::start(OK, true).await;
     let app = server.app(Target::Apply { path: "/decisions".into() }, Some("/health"));
+    let port = server.port;
     let settings = |token| Settings {
-        port: server.port,
-        target: Target::Apply { path: "/decisions".into() },
         health_path: Some("/health".into()),
-        overdue_after: Duration::from_secs(30),
+
         deliver_headers: [(http::header::AUTHORIZATION, http::HeaderValue::from_static(token))]
             .into_iter()
             .collect(),
+        ..app_settings(port)
     };
     let (one, two) = ("Bearer one", "Bearer two");
     // Columns: new token, whether to swap credentials, whether previous ones exist, expected token.
@@ -326,9 +330,10 @@ async fn a_connection_that_the_application_closed_is_not_used() {
     let server = Server::start(OK, true).await;
     let app = server.apply();
     app.connect().await.unwrap();
-    for _ in 0..50 {
+    let mut closed = server.closed.subscribe();
+    for n in 1..=50 {
         deliver(&app, &command()).await.unwrap();
-        tokio::time::sleep(Duration::from_millis(1)).await;
+        timeout(Duration::from_secs(20), closed.wait_for(|count| *count == n)).await.unwrap().unwrap();
         assert_eq!(app.connect().await, Ok(Connected::Fresh));
     }
 }
@@ -337,20 +342,14 @@ async fn a_connection_that_the_application_closed_is_not_used() {
 async fn closed_before_the_first_byte_is_not_connected() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
-    let target = Target::Apply { path: "/".into() };
-    let app = HttpApp::new(Settings {
-        port,
-        target,
-        health_path: None,
-        overdue_after: Duration::from_secs(1),
-        deliver_headers: http::HeaderMap::new(),
-    });
+    let app = HttpApp::new(app_settings(port));
     assert!(
         matches!(deliver(&app, &command()).await, Err(DeliveryError::NotConnected(_))),
         "nothing was connected"
     );
     app.connect().await.unwrap();
     drop(listener.accept().await.unwrap());
+    // Outlast the time for which the client assumes that a new connection is still open.
     tokio::time::sleep(Duration::from_millis(10)).await;
     assert!(matches!(deliver(&app, &command()).await, Err(DeliveryError::NotConnected(_))));
 }
@@ -379,13 +378,7 @@ async fn a_server_that_closes_after_each_answer_costs_one_doubt() {
             }
         }
     });
-    let app = HttpApp::new(Settings {
-        port,
-        target: Target::Apply { path: "/".into() },
-        health_path: None,
-        overdue_after: Duration::from_secs(30),
-        deliver_headers: http::HeaderMap::new(),
-    });
+    let app = HttpApp::new(app_settings(port));
     let mut lost = 0;
     for _ in 0..20 {
         app.connect().await.unwrap();
@@ -406,13 +399,7 @@ async fn one_that_is_too_busy_to_accept_is_there() {
     while let Ok(queued) = timeout(Duration::from_millis(500), TcpStream::connect(address)).await {
         queue.push(queued.unwrap());
     }
-    let app = HttpApp::new(Settings {
-        port: address.port(),
-        target: Target::Replicate,
-        health_path: None,
-        overdue_after: Duration::from_secs(30),
-        deliver_headers: http::HeaderMap::new(),
-    });
+    let app = HttpApp::new(app_settings(address.port()));
     assert!(matches!(app.connect().await, Err(HealthError::Silent { .. })));
 }
 
@@ -420,14 +407,7 @@ async fn one_that_is_too_busy_to_accept_is_there() {
 async fn delivery_waits_behind_health() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
-    let target = Target::Apply { path: "/".into() };
-    let app = HttpApp::new(Settings {
-        port,
-        target,
-        health_path: None,
-        overdue_after: Duration::from_secs(1),
-        deliver_headers: http::HeaderMap::new(),
-    });
+    let app = HttpApp::new(app_settings(port));
     assert_eq!(app.healthy().await, Ok(()), "its port accepts");
     drop(listener);
     assert!(matches!(app.connect().await, Err(HealthError::Unreachable { .. })));

@@ -1,23 +1,16 @@
 //! An application that serves only HTTPS is reported as such.
 
-use std::time::Duration;
-
 use axum::Router;
-use decree_sidecar::app::http::{HttpApp, Settings, Target};
+use decree_sidecar::app::http::{HttpApp, Settings};
 use decree_sidecar::app::{App, HealthError};
 use http::StatusCode;
 
 use crate::support::authority::Authority;
+use crate::support::replica::app_settings;
 use crate::support::web;
 
 fn client(port: u16) -> HttpApp {
-    HttpApp::new(Settings {
-        port,
-        target: Target::Replicate,
-        health_path: Some("/health".into()),
-        overdue_after: Duration::from_secs(30),
-        deliver_headers: Default::default(),
-    })
+    HttpApp::new(Settings { health_path: Some("/health".into()), ..app_settings(port) })
 }
 
 #[tokio::test]

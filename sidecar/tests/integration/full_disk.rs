@@ -17,17 +17,13 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use decree_sidecar::app::instance::scripted::ScriptedDetector;
 use decree_sidecar::app::{App, Connected, Delivery, DeliveryError, HealthError, Outcome};
-use decree_sidecar::log::NewEntry;
 use decree_sidecar::log::memory::MemoryLog;
-use decree_sidecar::replica::{Config, Replica};
-use decree_wire::command::Command;
-use decree_wire::control::Control;
-use decree_wire::position::{EngineName, Incarnation};
-use decree_wire::probe::Restart;
-use decree_wire::record;
+use decree_sidecar::replica::Replica;
 use decree_wire::settings::{Dedup, Settings};
-use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
+
+use crate::support::replica::{filled_log, replica_config};
+use crate::support::settings::log_settings;
 
 const FOLDER: &str = "DECREE_TEST_FULL_DISK";
 const LIFE: &str = "DECREE_TEST_LIFE";
@@ -76,30 +72,10 @@ impl App for Lines {
     }
 }
 
-fn engine() -> EngineName {
-    EngineName { namespace: "n".into(), name: "e".into() }
-}
-
 /// Builds the same log for every sidecar run.
 fn log() -> MemoryLog {
-    let log = MemoryLog::new();
     let dedup = Dedup { window: 1 << 20, outcomes: 1 << 20, outcome_bytes: 1 << 30 };
-    let settings = Settings {
-        engine: engine(),
-        cluster: "c".into(),
-        version: None,
-        level: None,
-        totals: None,
-        events: None,
-        dedup,
-        classes: [].into(),
-    };
-    log.append_record(NewEntry::Control(Control::Settings(settings)).record().unwrap(), 1);
-    for n in 0..COMMANDS {
-        let command = Command { id: Some(n.to_string()), ..Command::default() };
-        log.append_record(record::encode_command(&command), 1);
-    }
-    log
+    filled_log(Settings { dedup, ..log_settings() }, 0..COMMANDS)
 }
 
 /// Runs the sidecar until the log is applied, the application must restart, or the journal fails.
@@ -108,18 +84,7 @@ fn log() -> MemoryLog {
 async fn child_sidecar() {
     let Some(folder) = std::env::var_os(FOLDER).map(PathBuf::from) else { return };
     let life = std::env::var(LIFE).unwrap().parse().unwrap();
-    let config = Config {
-        engine: engine(),
-        cluster: watch::channel("c".into()).1,
-        class: "x".into(),
-        version: 1,
-        replicates: false,
-        restart: Restart::Container,
-        pod: String::new(),
-        state: folder.join("disk/state"),
-        expected: watch::channel(Some(Incarnation("memory-1".into()))).1,
-        skips: watch::channel(Default::default()).1,
-    };
+    let config = replica_config(&folder.join("disk/state"));
     let app = Arc::new(Lines(folder.join("lines")));
     let opened = Replica::open(config, Arc::new(log()), app, Arc::new(ScriptedDetector::new(life)));
     let ended = async {

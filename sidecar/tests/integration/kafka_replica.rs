@@ -9,7 +9,7 @@ use axum::Router;
 use axum::routing::post;
 use bytes::Bytes;
 use decree_kafka::{Admin, Connection, Everywhere, NewTopic};
-use decree_sidecar::app::http::{HttpApp, Settings as AppSettings, Target};
+use decree_sidecar::app::http::HttpApp;
 use decree_sidecar::app::instance::system::KernelDetector;
 use decree_sidecar::backend::kafka::{KafkaLog, Settings as LogSettings};
 use decree_sidecar::log::failures::BlockedOperations;
@@ -18,14 +18,15 @@ use decree_sidecar::replica::{Config, Handle, Progress, Replica, Resolution};
 use decree_wire::command::Command;
 use decree_wire::control::Control;
 use decree_wire::heartbeat::State;
-use decree_wire::position::{EngineName, Incarnation, Position};
-use decree_wire::probe::Restart;
-use decree_wire::settings::{Dedup, Settings};
+use decree_wire::position::{Incarnation, Position};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinHandle};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
+
+use crate::support::replica::{app_settings, replica_config};
+use crate::support::settings::log_settings;
 
 const LIMIT: Duration = Duration::from_secs(60);
 
@@ -65,22 +66,8 @@ impl Agent {
         state: &Path,
         expected: &watch::Sender<Option<Incarnation>>,
     ) -> Self {
-        let config = Config {
-            engine: EngineName { namespace: "n".into(), name: "e".into() },
-            cluster: watch::channel("c".into()).1,
-            class: "x".into(),
-            version: 1,
-            replicates: false,
-            restart: Restart::Container,
-            pod: String::new(),
-            state: state.to_owned(),
-            expected: expected.subscribe(),
-            skips: watch::channel(Default::default()).1,
-        };
-        let target = Target::Apply { path: "/apply".into() };
-        let deliver_headers = http::HeaderMap::new();
-        let app = AppSettings { port, target, health_path: None, overdue_after: LIMIT, deliver_headers };
-        let (app, life) = (Arc::new(HttpApp::new(app)), Arc::new(KernelDetector::new(port)));
+        let config = Config { expected: expected.subscribe(), ..replica_config(state) };
+        let (app, life) = (Arc::new(HttpApp::new(app_settings(port))), Arc::new(KernelDetector::new(port)));
         let (replica, handle) = Replica::open(config, log.clone(), app, life).unwrap();
         let stop = CancellationToken::new();
         let run = replica.run(stop.clone());
@@ -120,19 +107,7 @@ async fn a_command_goes_its_whole_way() {
     let refusals = BlockedOperations::default();
     let log = LogSettings { connection, topic: topic.clone(), group: topic.clone(), refusals };
     let log = Arc::new(KafkaLog::new(log).unwrap());
-    let engine = EngineName { namespace: "n".into(), name: "e".into() };
-    let dedup = Dedup::default();
-    let settings = Settings {
-        engine,
-        cluster: "c".into(),
-        version: None,
-        level: None,
-        totals: None,
-        events: None,
-        dedup,
-        classes: [].into(),
-    };
-    log.append(&NewEntry::Control(Control::Settings(settings))).await.unwrap();
+    log.append(&NewEntry::Control(Control::Settings(log_settings()))).await.unwrap();
     let (applied, folder) = (Applied::default(), tempfile::tempdir().unwrap());
     let (port, listening) = application(0, applied.clone());
 
@@ -157,13 +132,7 @@ async fn a_command_goes_its_whole_way() {
 
     applied.lock().clear();
     listening.abort();
-    let (_, _again) = loop {
-        // The old connections may take a moment to release the port.
-        if std::net::TcpListener::bind(("127.0.0.1", port)).is_ok() {
-            break application(port, applied.clone());
-        }
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    };
+    application(port, applied.clone());
     agent.until(|p| p.tally.rebuilds == 1 && p.state == State::Running && p.position == Some(last)).await;
     assert_eq!(*applied.lock(), all, "rebuilt from the log");
     admin.delete_topic(&topic).await.unwrap();

@@ -128,7 +128,9 @@ fn its_application_goes_first() -> Duration {
         let waiting = scope.spawn(|| pod.propose("a", "a"));
         until("the application has it", || application.taken() == ["a"]);
         scope.spawn(|| pod.pre_stop());
-        std::thread::sleep(Duration::from_millis(300));
+        until("the sidecar drains", || {
+            request(pod.health(), "GET", "/status", &[], "").json()["shutdown"] == "draining"
+        });
         application.stop();
         let answer = waiting.join().unwrap();
         assert_eq!(answer.status, 504, "{answer:?}");

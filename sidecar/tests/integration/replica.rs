@@ -231,9 +231,7 @@ async fn an_application_at_work_that_leaves_its_health_check_unanswered_is_well(
     agent.until(|p| p.application == ApplicationHealth::Healthy).await;
     world.app.then([ScriptedResponse::Hang]);
     let position = world.command("a", "1").await;
-    while world.app.positions().is_empty() {
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    world.until_first_delivery().await;
     let silent = || Some(HealthError::Silent { detail: "no answer".into() });
     world.app.set_unwell(silent());
     tokio::time::sleep(Duration::from_secs(20)).await;

@@ -14,16 +14,12 @@ use bytes::Bytes;
 use decree_sidecar::app::instance::scripted::ScriptedDetector;
 use decree_sidecar::app::{App, Connected, Delivery, DeliveryError, HealthError, Outcome};
 use decree_sidecar::log::memory::MemoryLog;
-use decree_sidecar::log::{Log, NewEntry};
-use decree_sidecar::replica::{Config, Replica};
-use decree_wire::command::Command;
-use decree_wire::control::Control;
-use decree_wire::position::{EngineName, Incarnation};
-use decree_wire::probe::Restart;
-use decree_wire::record;
+use decree_sidecar::replica::Replica;
 use decree_wire::settings::{Dedup, Settings};
-use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
+
+use crate::support::replica::{filled_log, replica_config};
+use crate::support::settings::log_settings;
 
 const FOLDER: &str = "DECREE_TEST_SIGKILL";
 const COMMANDS: u64 = 50_000;
@@ -88,44 +84,14 @@ impl App for Away {
 }
 
 /// Builds the same log for every sidecar run.
-async fn log() -> MemoryLog {
-    let log = MemoryLog::new();
-    let engine = EngineName { namespace: "n".into(), name: "e".into() };
+fn log() -> MemoryLog {
     let dedup = Dedup { window: 500, outcomes: 100, outcome_bytes: 1 << 20 };
-    let settings = Settings {
-        engine,
-        cluster: "c".into(),
-        version: None,
-        level: None,
-        totals: None,
-        events: None,
-        dedup,
-        classes: [].into(),
-    };
-    let settings = NewEntry::Control(Control::Settings(settings)).record().unwrap();
-    log.append_record(settings, 1);
-    for n in 0..COMMANDS {
-        let command = Command { id: Some(n.to_string()), ..Command::default() };
-        log.append_record(record::encode_command(&command), 1);
-    }
-    log
+    filled_log(Settings { dedup, ..log_settings() }, 0..COMMANDS)
 }
 
-async fn open(folder: &Path, app: Arc<dyn App>) -> (Replica, decree_sidecar::replica::Handle) {
-    let log: Arc<dyn Log> = Arc::new(log().await);
-    let config = Config {
-        engine: EngineName { namespace: "n".into(), name: "e".into() },
-        cluster: watch::channel("c".into()).1,
-        class: "x".into(),
-        version: 1,
-        replicates: false,
-        restart: Restart::Container,
-        pod: String::new(),
-        state: folder.join("state"),
-        expected: watch::channel(Some(Incarnation("memory-1".into()))).1,
-        skips: watch::channel(Default::default()).1,
-    };
-    Replica::open(config, log, app, Arc::new(ScriptedDetector::new(1))).unwrap()
+fn open(folder: &Path, app: Arc<dyn App>) -> (Replica, decree_sidecar::replica::Handle) {
+    let config = replica_config(&folder.join("state"));
+    Replica::open(config, Arc::new(log()), app, Arc::new(ScriptedDetector::new(1))).unwrap()
 }
 
 #[tokio::test]
@@ -133,7 +99,7 @@ async fn open(folder: &Path, app: Arc<dyn App>) -> (Replica, decree_sidecar::rep
 async fn child_sidecar() {
     let Some(folder) = std::env::var_os(FOLDER).map(PathBuf::from) else { return };
     let lines = OpenOptions::new().create(true).append(true).open(folder.join("lines")).unwrap();
-    let (replica, _handle) = open(&folder, Arc::new(Lines(lines))).await;
+    let (replica, _handle) = open(&folder, Arc::new(Lines(lines)));
     replica.run(CancellationToken::new()).await.unwrap();
 }
 
@@ -166,7 +132,7 @@ fn delivered_in(folder: &Path) -> Vec<u64> {
 /// Returns whether the killed sidecar left a delivery in doubt, and how many positions it recorded as
 /// processed.
 async fn left(folder: &Path) -> (bool, u64) {
-    let (replica, handle) = open(folder, Arc::new(Away)).await;
+    let (replica, handle) = open(folder, Arc::new(Away));
     let stop = CancellationToken::new();
     let mut progress = handle.progress();
     let dealt = progress.borrow().next.0;

@@ -9,55 +9,30 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use decree_sidecar::app::http::{HttpApp, Settings as AppSettings, Target};
+use decree_sidecar::app::http::HttpApp;
 use decree_sidecar::app::instance::system::KernelDetector;
-use decree_sidecar::log::NewEntry;
 use decree_sidecar::log::memory::MemoryLog;
-use decree_sidecar::replica::{Config, Progress, Replica};
-use decree_wire::command::Command;
-use decree_wire::control::Control;
+use decree_sidecar::replica::{Progress, Replica};
 use decree_wire::heartbeat::{CallsFor, State};
-use decree_wire::position::{EngineName, Incarnation};
-use decree_wire::probe::Restart;
-use decree_wire::record;
 use decree_wire::settings::{ClassSettings, Dedup, Settings};
-use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use crate::support::client::until;
 use crate::support::ports;
+use crate::support::replica::{app_settings, filled_log, replica_config};
+use crate::support::settings::log_settings;
 
 const FOLDER: &str = "DECREE_TEST_SIGKILL_BOTH";
 const COMMANDS: u64 = 1_500;
 const KILLS: u64 = 24;
 const LIMIT: Duration = Duration::from_secs(120);
 
-fn engine() -> EngineName {
-    EngineName { namespace: "n".into(), name: "e".into() }
-}
-
 /// Builds the same log for every sidecar run. Every third command is a duplicate.
 fn log() -> MemoryLog {
-    let log = MemoryLog::new();
     let dedup = Dedup { window: 100_000, outcomes: 1_000, outcome_bytes: 1 << 20 };
     let class = ClassSettings { max_attempts: 1_000, ..ClassSettings::default() };
-    let classes = [("x".to_owned(), class)].into();
-    let settings = Settings {
-        engine: engine(),
-        cluster: "c".into(),
-        version: None,
-        level: None,
-        totals: None,
-        events: None,
-        dedup,
-        classes,
-    };
-    log.append_record(NewEntry::Control(Control::Settings(settings)).record().unwrap(), 1);
-    for n in 0..COMMANDS {
-        let id = if n % 3 == 2 { n - 1 } else { n };
-        let command = Command { id: Some(id.to_string()), ..Command::default() };
-        log.append_record(record::encode_command(&command), 1);
-    }
-    log
+    let settings = Settings { dedup, classes: [("a".to_owned(), class)].into(), ..log_settings() };
+    filled_log(settings, (0..COMMANDS).map(|n| if n % 3 == 2 { n - 1 } else { n }))
 }
 
 /// Counts POST requests in memory and responds to every request with the count.
@@ -106,27 +81,8 @@ fn serve(mut stream: TcpStream, count: &AtomicU64) -> std::io::Result<()> {
 async fn child_sidecar() {
     let Some(folder) = std::env::var_os(FOLDER).map(PathBuf::from) else { return };
     let port: u16 = std::fs::read_to_string(folder.join("port")).unwrap().parse().unwrap();
-    let config = Config {
-        engine: engine(),
-        cluster: watch::channel("c".into()).1,
-        class: "x".into(),
-        version: 1,
-        replicates: false,
-        restart: Restart::Container,
-        pod: String::new(),
-        state: folder.join("state"),
-        expected: watch::channel(Some(Incarnation("memory-1".into()))).1,
-        skips: watch::channel(Default::default()).1,
-    };
-    let target = Target::Apply { path: "/".into() };
-    let app = AppSettings {
-        port,
-        target,
-        health_path: None,
-        overdue_after: LIMIT,
-        deliver_headers: Default::default(),
-    };
-    let app = Arc::new(HttpApp::new(app));
+    let config = replica_config(&folder.join("state"));
+    let app = Arc::new(HttpApp::new(app_settings(port)));
     let (replica, handle) =
         Replica::open(config, Arc::new(log()), app, Arc::new(KernelDetector::new(port))).unwrap();
     let stop = CancellationToken::new();
@@ -207,10 +163,11 @@ fn the_last_life_has_the_count_that_the_log_gives() {
     let deadline = Instant::now() + LIMIT;
     while !told().starts_with("done") || count(port).is_none() {
         assert!(Instant::now() < deadline && !told().starts_with("suspicious"), "{}", told());
-        if told().starts_with("restart") {
+        let before = told();
+        if before.starts_with("restart") {
             kill(&mut application);
             application = start(folder.path(), "application");
-            std::thread::sleep(Duration::from_millis(200));
+            until("the sidecar notices the restart", || told() != before);
         }
         std::thread::sleep(Duration::from_millis(20));
     }

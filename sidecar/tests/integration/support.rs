@@ -13,5 +13,7 @@ pub(crate) mod operator;
 pub(crate) mod ports;
 pub(crate) mod pulsar;
 pub(crate) mod redis;
+pub(crate) mod replica;
 pub(crate) mod s3;
+pub(crate) mod settings;
 pub(crate) mod web;

@@ -17,15 +17,17 @@ use decree_sidecar::server::{admin, api, proxy};
 use decree_sidecar::telemetry::metrics::Metrics;
 use decree_wire::command::Command;
 use decree_wire::control::Control;
-use decree_wire::document::{Class, Document, Kafka, Mode, Reads, Rule};
+use decree_wire::document::{Document, Mode, Reads, Rule};
 use decree_wire::entry::Body;
-use decree_wire::position::{EngineName, Position};
-use decree_wire::settings::Settings;
+use decree_wire::position::Position;
+use decree_wire::settings::{Dedup, Settings};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::http::send;
+use super::wait::eventually;
+use crate::settings;
 
 /// A running agent.
 #[derive(Debug)]
@@ -59,54 +61,15 @@ pub(crate) fn replicating(reads: Reads) -> Mode {
     Mode::Replicate { rules: vec![rule], reads }
 }
 
-fn engine() -> EngineName {
-    EngineName { namespace: "shop".into(), name: "policy".into() }
-}
-
 fn document(mode: Mode, port: u16) -> Document {
-    let class = Class {
-        name: "a".into(),
-        port,
-        health_path: None,
-        overdue_after_ms: 30_000,
-        mode,
-        deliver_headers: None,
-        batch: None,
-        state_check: None,
-        proxy: Default::default(),
-    };
-    Document {
-        level: 1,
-        engine: engine(),
-        cluster: "c".into(),
-        group: None,
-        pulsar: None,
-        kafka: Some(Kafka {
-            bootstrap_servers: vec!["nowhere:1".into()],
-            topic: "t".into(),
-            topic_id: Some("memory-1".into()),
-            heartbeats: "h".into(),
-            tls: None,
-            sasl: None,
-        }),
-        classes: vec![class],
-        heartbeat_ms: 1000,
-        skips: Default::default(),
-        features: Default::default(),
-    }
+    settings::document(settings::kafka("nowhere:1", "t", "memory-1"), mode, port)
 }
 
 /// The settings in the log's first entry.
 pub(crate) fn settings() -> Settings {
     Settings {
-        engine: engine(),
-        cluster: "c".into(),
-        version: None,
-        level: None,
-        totals: None,
-        events: None,
-        dedup: decree_wire::settings::Dedup { window: 1000, outcomes: 3, outcome_bytes: 1 << 20 },
-        classes: [("a".to_owned(), decree_wire::settings::ClassSettings::default())].into(),
+        dedup: Dedup { window: 1000, outcomes: 3, outcome_bytes: 1 << 20 },
+        ..settings::log_settings()
     }
 }
 
@@ -124,13 +87,11 @@ pub(crate) async fn start_within(mode: Mode, port: u16, limits: Limits) -> Runni
     std::fs::write(&file, serde_json::to_vec(&document(mode.clone(), port)).unwrap()).unwrap();
     let running = doors_within(log, folder, limits, Some((port, mode))).await;
     running.engine().await;
-    for _ in 0..400 {
-        if send("GET", &format!("{}/readyz", running.health), &[], "").await.status == 200 {
-            return running;
-        }
-        tokio::time::sleep(Duration::from_millis(25)).await;
-    }
-    panic!("the agent did not become ready: {:?}", running.agent.unready());
+    let url = format!("{}/readyz", running.health);
+    let is_ready =
+        eventually(Duration::from_secs(10), async || send("GET", &url, &[], "").await.status == 200).await;
+    assert!(is_ready, "the agent did not become ready: {:?}", running.agent.unready());
+    running
 }
 
 /// Starts only the listeners, as before the engine is configured.
@@ -221,13 +182,12 @@ impl Running {
     async fn install(&self, document: &Document) {
         let file = self.folder.path().join("document.json");
         std::fs::write(&file, serde_json::to_vec(document).unwrap()).unwrap();
-        for _ in 0..400 {
-            if self.agent.class().is_ok_and(|class| class == document.classes[0]) {
-                return;
-            }
-            tokio::time::sleep(Duration::from_millis(25)).await;
-        }
-        panic!("the agent did not read its document again: {:?}", self.agent.class());
+        let is_loaded = async || self.agent.class().is_ok_and(|class| class == document.classes[0]);
+        assert!(
+            eventually(Duration::from_secs(10), is_loaded).await,
+            "the configuration was not reloaded: {:?}",
+            self.agent.class()
+        );
     }
 
     async fn engine(&self) {
@@ -253,7 +213,7 @@ impl Running {
         let ports =
             Dependencies { log: Arc::new(self.log.clone()), app: self.app.clone(), life: self.life.clone() };
         let told = LiveConfig {
-            cluster: watch::Sender::new("c".into()),
+            cluster: watch::Sender::new(settings::CLUSTER.into()),
             expected: watch::Sender::new(Some(self.log.incarnation().await.unwrap())),
             skips: watch::Sender::default(),
         };

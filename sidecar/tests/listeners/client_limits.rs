@@ -6,11 +6,12 @@ use decree_sidecar::app::scripted::ScriptedResponse;
 use decree_sidecar::server::listener::{Limits, Timeouts};
 use decree_wire::document::Reads;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::net::{TcpSocket, TcpStream};
 
-use super::agent::{apply, replicating, start_within};
+use super::agent::{apply, replicating, serve_application, start_within};
 use super::http::send;
 use super::raw::{closes, connect, exchange, read_until};
+use super::wait::{eventually, until};
 
 const SHORT: Timeouts =
     Timeouts { head: Duration::from_secs(1), idle: Duration::from_secs(3), pause: Duration::from_secs(2) };
@@ -57,10 +58,8 @@ async fn a_dribbled_head_and_an_idle_connection_are_ended_and_a_working_one_is_n
 
 #[tokio::test]
 async fn a_body_that_stops_coming_is_not_waited_for() {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let port = listener.local_addr().unwrap().port();
     let router = axum::Router::new().fallback(|body: String| async move { body });
-    tokio::spawn(async move { axum::serve(listener, router).await });
+    let port = serve_application(router).await;
     let agent = start_within(replicating(Reads::Local), port, limits(64)).await;
     for (line, status) in [("PUT /v1/x", "400 Bad Request"), ("PUT /other", "408 Request Timeout")] {
         let half = format!("{line} HTTP/1.1\r\nhost: a\r\nconnection: close\r\ncontent-length: 9\r\n\r\nx");
@@ -76,8 +75,8 @@ async fn the_one_that_is_idle_for_longest_makes_room_and_among_working_ones_the_
     let agent = start_within(apply(), 1, usual).await;
     let mut idle = Vec::new();
     for _ in 0..4 {
+        // The listener accepts in order, so the first connection is the longest idle.
         idle.push(connect(&agent.health).await);
-        tokio::time::sleep(Duration::from_millis(20)).await;
     }
     assert_eq!(send("GET", &format!("{}/livez", agent.health), &[], "").await.status, 200);
     assert!(closes(&mut idle[0]).await, "the oldest made room");
@@ -94,10 +93,8 @@ async fn the_one_that_is_idle_for_longest_makes_room_and_among_working_ones_the_
         stream.write_all(request).await.unwrap();
         works.push(stream);
     }
-    let proposals = || agent.agent.engine().unwrap().proposer.outstanding();
-    while proposals() < 4 {
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    until("all four proposals are pending", || agent.agent.engine().unwrap().proposer.outstanding() >= 4)
+        .await;
     let refused = exchange(&agent.api, b"GET /v1/status HTTP/1.1\r\nhost: a\r\n\r\n").await;
     assert!(refused.starts_with("HTTP/1.1 503 Service Unavailable\r\n"), "{refused}");
     assert!(refused.contains("retry-after: 1\r\n") && refused.contains("urn:decree:problem:unavailable"));
@@ -154,12 +151,11 @@ async fn who_does_not_read_loses_the_stream_and_others_get_its_place() {
     }
     let decisions = format!("{}/v1/decisions?from=99", agent.api);
     let full = || async { send("GET", &decisions, &[], "").await.status == 429 };
-    while !full().await {
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
-    while full().await {
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
+    assert!(eventually(Duration::from_secs(60), &full).await, "the stream limit was never reached");
+    assert!(
+        eventually(Duration::from_secs(120), async || !full().await).await,
+        "no stalled stream was closed"
+    );
     let beyond = send("GET", &decisions, &[], "").await;
     assert_eq!(beyond.problem(), "behind-the-end", "there is a place again");
 }

@@ -63,7 +63,8 @@ pub(crate) async fn send(
     tokio::time::timeout(Duration::from_secs(20), exchange).await.unwrap()
 }
 
-/// Sends one request and reads the response body until `enough` returns true.
+/// Sends one request and reads the response body until `enough` returns true. `enough` is first called when the
+/// response head has arrived.
 pub(crate) async fn stream(url: &str, headers: &[(&str, &str)], enough: impl Fn(&str) -> bool) -> String {
     let mut request = Request::builder().uri(url);
     for (name, value) in headers {

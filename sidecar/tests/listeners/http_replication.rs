@@ -5,9 +5,10 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::agent::{Running, apply, replicating, settings, start};
+use super::agent::{Running, apply, replicating, serve_application, settings, start};
 use super::http::{Answer, send};
 use super::raw;
+use super::wait::until;
 use axum::Router;
 use axum::extract::{Request, State};
 use decree_sidecar::app::scripted::ScriptedResponse;
@@ -43,11 +44,8 @@ async fn application() -> (u16, Seen) {
         ([("x-app", "1"), ("keep-alive", "timeout=5"), ("connection", "close")], line)
     }
     let seen = Seen::default();
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let port = listener.local_addr().unwrap().port();
     let router = Router::new().fallback(answer).with_state(seen.clone());
-    tokio::spawn(async move { axum::serve(listener, router).await });
-    (port, seen)
+    (serve_application(router).await, seen)
 }
 
 async fn request(
@@ -253,16 +251,6 @@ async fn a_log_that_is_gone_takes_nothing_more_and_reads_go_on() {
     assert_eq!(request(&agent, "GET", "/v1/data", &[], "").await.status, 503);
     until("it is not ready", || !agent.agent.unready().is_empty()).await;
     assert_eq!(send("GET", &readyz, &[], "").await.json()["reasons"][0]["reason"], "LogReplaced");
-}
-
-async fn until(what: &str, holds: impl Fn() -> bool) {
-    for _ in 0..400 {
-        if holds() {
-            return;
-        }
-        tokio::time::sleep(Duration::from_millis(25)).await;
-    }
-    panic!("not in time: {what}");
 }
 
 #[tokio::test]

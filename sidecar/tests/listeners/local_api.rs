@@ -4,10 +4,12 @@ use std::time::Duration;
 
 use super::agent::{Running, apply, doors, start};
 use super::http::{Answer, send, stream};
+use super::wait::{eventually, until};
 use decree_sidecar::app::scripted::ScriptedResponse;
 use decree_sidecar::log::Log;
 use decree_sidecar::log::memory::MemoryLog;
 use serde_json::Value;
+use tokio::sync::Notify;
 
 async fn propose(agent: &Running, headers: &[(&str, &str)], body: &'static str) -> Answer {
     send("POST", &format!("{}/v1/commands", agent.api), headers, body).await
@@ -99,11 +101,11 @@ async fn a_repeat_of_what_is_not_applied_yet_is_the_first_one() {
     assert_eq!((late.status.as_u16(), late.json()["position"].as_u64()), (504, Some(1)));
     let other = propose(&agent, &asynchronously, "other").await;
     assert_eq!((other.status.as_u16(), other.json()["position"].as_u64()), (202, Some(2)), "the log decides");
-    let waits = async {
-        tokio::time::sleep(Duration::from_millis(50)).await;
+    let release = async {
+        until("the retry is pending", || agent.agent.engine().unwrap().proposer.outstanding() > 0).await;
         agent.app.release();
     };
-    let (again, ()) = tokio::join!(propose(&agent, &[("ce-id", "a")], "x"), waits);
+    let (again, ()) = tokio::join!(propose(&agent, &[("ce-id", "a")], "x"), release);
     assert_eq!((again.status.as_u16(), again.header("decree-position")), (200, Some("1")));
     assert_eq!(agent.app.positions(), [1], "appended and delivered once");
     let refused = propose(&agent, &[("ce-id", "a")], "other").await;
@@ -138,12 +140,8 @@ async fn what_an_orderer_did_not_answer_is_ordered_again_and_applied_once() {
     assert_eq!((late.status.as_u16(), late.problem().as_str()), (504, "not-ordered-in-time"));
     let before = agent.log.head().await.unwrap();
     let goes = async {
-        for _ in 0..1_000 {
-            if agent.log.head().await.unwrap() > before {
-                break;
-            }
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+        let is_appended = async || agent.log.head().await.unwrap() > before;
+        assert!(eventually(Duration::from_secs(10), is_appended).await, "the first attempt was not appended");
         agent.log.set_away(true);
     };
     let (unknown, ()) = tokio::join!(propose(&agent, &[("ce-id", "c")], "z"), goes);
@@ -178,13 +176,12 @@ async fn with_the_log_away_proposals_wait_for_nobody_and_the_agent_stays_ready()
     assert!(away.header("retry-after").is_some());
     assert_eq!(send("GET", &format!("{}/readyz", agent.health), &[], "").await.status, 200);
     agent.log.set_away(false);
-    for _ in 0..200 {
-        if propose(&agent, &[("ce-id", "a")], "x").await.status == 200 {
-            return;
-        }
-        tokio::time::sleep(Duration::from_millis(25)).await;
-    }
-    panic!("proposals did not recover: {:?}", agent.agent.troubles());
+    let is_accepted = async || propose(&agent, &[("ce-id", "a")], "x").await.status == 200;
+    assert!(
+        eventually(Duration::from_secs(5), is_accepted).await,
+        "proposals did not recover: {:?}",
+        agent.agent.troubles()
+    );
 }
 
 #[tokio::test]
@@ -217,6 +214,7 @@ async fn a_barrier_is_passed_behind_what_was_ordered_before() {
     assert_eq!((late.status.as_u16(), late.problem().as_str()), (504, "not-applied-in-time"));
     let (first, second) = (send("POST", &url, &[], ""), send("POST", &url, &[], ""));
     let release = async {
+        // The agent does not expose how many requests wait for the next barrier.
         tokio::time::sleep(Duration::from_millis(50)).await;
         agent.app.release();
     };
@@ -245,12 +243,17 @@ async fn decisions_are_followed_from_anywhere() {
     let resumed = stream(&url("earliest"), &[("last-event-id", "1")], |text| text.contains("\n\n")).await;
     assert!(resumed.starts_with("id: 2\n"), "{resumed}");
 
+    let opened = Notify::new();
+    let has_live = |text: &str| {
+        opened.notify_one();
+        text.contains("live")
+    };
     let propose_later = async {
-        tokio::time::sleep(Duration::from_millis(100)).await;
+        opened.notified().await;
         propose(&agent, &[], "live").await
     };
     let url_now = url("now");
-    let (live, _) = tokio::join!(stream(&url_now, &ndjson, |text| text.contains("live")), propose_later);
+    let (live, _) = tokio::join!(stream(&url_now, &ndjson, has_live), propose_later);
     assert_eq!(live.lines().count(), 1);
 
     let beyond = send("GET", &url("99"), &[], "").await;
@@ -290,14 +293,14 @@ async fn an_agent_in_doubt_says_why_takes_nothing_and_has_its_application_restar
 }
 
 async fn propose_until_taken(agent: &Running, id: &str) -> Answer {
-    for _ in 0..400 {
-        let answer = propose(agent, &[("ce-id", id)], "x").await;
-        if answer.status != 503 {
-            return answer;
-        }
-        tokio::time::sleep(std::time::Duration::from_millis(25)).await;
-    }
-    panic!("it is not taken: {:?}", agent.agent.unready());
+    let mut last = None;
+    let is_accepted = async || last.insert(propose(agent, &[("ce-id", id)], "x").await).status != 503;
+    assert!(
+        eventually(Duration::from_secs(10), is_accepted).await,
+        "the proposal is still rejected: {:?}",
+        agent.agent.unready()
+    );
+    last.unwrap()
 }
 
 #[tokio::test]

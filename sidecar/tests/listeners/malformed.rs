@@ -4,9 +4,8 @@ use axum::Router;
 use decree_sidecar::server::listener::HEADERS;
 use decree_wire::document::Reads;
 use tokio::io::AsyncWriteExt;
-use tokio::net::TcpListener;
 
-use super::agent::{Running, apply, replicating, start};
+use super::agent::{Running, apply, replicating, serve_application, start};
 use super::http::send;
 use super::raw::{connect, exchange, read_until, resident_mib, send_first};
 
@@ -80,11 +79,8 @@ async fn every_door_answers_what_is_no_request() {
 }
 
 async fn application() -> u16 {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let port = listener.local_addr().unwrap().port();
     let router = Router::new().fallback(|body: String| async move { body });
-    tokio::spawn(async move { axum::serve(listener, router).await });
-    port
+    serve_application(router).await
 }
 
 #[tokio::test]

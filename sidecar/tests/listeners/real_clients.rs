@@ -16,6 +16,7 @@ use serde_json::json;
 
 use super::agent::{Running, serve_application, settings, start};
 use super::http::send;
+use super::wait::until;
 
 const FORM: [(&str, &str); 1] = [("content-type", "application/x-www-form-urlencoded")];
 
@@ -65,9 +66,7 @@ async fn a_structured_event_is_applied_once() {
 async fn the_first_precautionary_form_waits_for_the_rules_and_the_precaution_can_be_turned_off() {
     let (agent, url) = agent().await;
     let operator = async {
-        while !heartbeat(&agent.agent, 0).needs_rules {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+        until("the agent requests the rules", || heartbeat(&agent.agent, 0).needs_rules).await;
         let mut settings = Settings { level: Some(5), ..settings() };
         let rule = OutcomeRule {
             methods: vec!["PUT".into()],

@@ -9,15 +9,14 @@ use std::time::{Duration, Instant};
 
 use decree_kafka::{Admin, Connection, Everywhere, Header, NewRecord, NewTopic, Producer, ProducerSettings};
 use decree_wire::control::Control;
-use decree_wire::document::{Class, Document, Kafka, Mode};
-use decree_wire::position::EngineName;
+use decree_wire::document::{Document, Mode};
 use decree_wire::record::encode_control;
-use decree_wire::settings::{ClassSettings, Settings};
 
 use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
 
 use crate::support::client::{Answer, request, until};
 use crate::support::ports::free_port;
+use crate::support::settings::{document, kafka, log_settings};
 
 pub(crate) struct Pod {
     folder: tempfile::TempDir,
@@ -64,7 +63,9 @@ impl Pod {
         for folder in ["document", "state", "run"] {
             std::fs::create_dir(pod.folder.path().join(folder)).unwrap();
         }
-        let document = document(&pod.brokers, &pod.topic, pod.topic_id.clone(), application);
+        let (kafka, mode) =
+            (kafka(&pod.brokers, &pod.topic, &pod.topic_id), Mode::Apply { path: "/".into() });
+        let document = Document { heartbeat_ms: 200, ..document(kafka, mode, application) };
         pod.put_document(&serde_json::to_string(&document).unwrap());
         pod
     }
@@ -215,23 +216,9 @@ impl Pod {
     }
 }
 
-fn engine() -> EngineName {
-    EngineName { namespace: "shop".into(), name: "policy".into() }
-}
-
 /// Creates single-partition topics and writes the settings entry, as the operator does.
 fn provision(brokers: &str, topic: &str) -> String {
-    let settings = Settings {
-        engine: engine(),
-        cluster: "c".into(),
-        version: None,
-        level: None,
-        totals: None,
-        events: None,
-        dedup: decree_wire::settings::Dedup::default(),
-        classes: [("a".to_owned(), ClassSettings::default())].into(),
-    };
-    let record = encode_control(&Control::Settings(settings)).unwrap();
+    let record = encode_control(&Control::Settings(log_settings())).unwrap();
     let headers = record.headers.into_iter();
     let record = NewRecord {
         value: record.value,
@@ -257,36 +244,4 @@ fn provision(brokers: &str, topic: &str) -> String {
         producer.send(topic, &record).await.unwrap();
         everywhere.known(topic).await.unwrap()
     })
-}
-
-fn document(brokers: &str, topic: &str, topic_id: String, port: u16) -> Document {
-    Document {
-        level: 1,
-        engine: engine(),
-        cluster: "c".into(),
-        group: None,
-        pulsar: None,
-        kafka: Some(Kafka {
-            bootstrap_servers: brokers.split(',').map(str::to_owned).collect(),
-            topic: topic.into(),
-            topic_id: Some(topic_id),
-            heartbeats: format!("{topic}.heartbeats"),
-            tls: None,
-            sasl: None,
-        }),
-        classes: vec![Class {
-            name: "a".into(),
-            port,
-            health_path: None,
-            overdue_after_ms: 30_000,
-            mode: Mode::Apply { path: "/".into() },
-            deliver_headers: None,
-            batch: None,
-            state_check: None,
-            proxy: Default::default(),
-        }],
-        heartbeat_ms: 200,
-        skips: Default::default(),
-        features: Default::default(),
-    }
 }

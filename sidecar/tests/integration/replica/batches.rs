@@ -42,7 +42,7 @@ fn idempotent() -> ClassSettings {
 
 /// The batches since the last call.
 fn received(world: &World) -> Vec<Vec<u64>> {
-    std::mem::take(&mut world.batches.lock().unwrap().received)
+    std::mem::take(&mut world.batches.lock().received)
 }
 
 fn place(position: u64) -> Place {
@@ -143,7 +143,7 @@ async fn a_sidecar_that_is_killed_during_a_batch_rebuilds_the_application() {
 async fn only_some_statuses_show_that_no_command_of_a_batch_was_applied() {
     for (status, is_in_doubt) in [(413, false), (429, false), (503, false), (400, true), (500, true)] {
         let world = world(attempts(3), 3).await;
-        world.batches.lock().unwrap().rejections.push_back(status);
+        world.batches.lock().rejections.push_back(status);
         let progress =
             world.start().until(|p| p.calls_for.is_some() || p.position == Some(Position(3))).await;
         let applied: &[u64] = if is_in_doubt { &[1] } else { &[1, 2, 3] };
@@ -158,7 +158,7 @@ async fn only_some_statuses_show_that_no_command_of_a_batch_was_applied() {
 #[tokio::test(start_paused = true)]
 async fn the_status_of_a_whole_batch_is_never_an_outcome() {
     let world = world(ClassSettings { final_statuses: vec![500], ..attempts(2) }, 2).await;
-    world.batches.lock().unwrap().rejections.extend([404, 500]);
+    world.batches.lock().rejections.extend([404, 500]);
     let halted = world.start().until(|p| p.state == State::Halted).await;
     assert_eq!((halted.position, halted.poisoned), (Some(Position(1)), Some(Position(2))));
 }

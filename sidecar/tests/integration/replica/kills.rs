@@ -119,7 +119,7 @@ async fn survives_kills(batch: Option<BatchLimits>) {
             *sum += more;
         }
         agent.stop().await;
-        let has_batches = world.batches.lock().unwrap().received.iter().any(|batch| batch.len() > 1);
+        let has_batches = world.batches.lock().received.iter().any(|batch| batch.len() > 1);
         assert_eq!(has_batches, batch.is_some(), "seed {seed}");
     }
     let [doubts, rebuilds, seeds] = sum;

@@ -14,7 +14,8 @@ use decree_wire::position::{Incarnation, Position};
 use decree_wire::settings::{Dedup, Settings};
 use tokio_util::sync::CancellationToken;
 
-use crate::support::agent::{UNDERSTOOD, World, command, engine, settings};
+use crate::support::agent::{UNDERSTOOD, World, command, settings};
+use crate::support::settings::engine;
 
 fn place(position: Position) -> Place {
     Place { log: Incarnation("memory-1".into()), position }
@@ -175,9 +176,7 @@ async fn nothing_is_said_while_it_is_being_delivered() {
     let agent = world.start();
     let slow = world.command("a", "1").await;
     let next = world.command("b", "2").await;
-    while world.app.positions().is_empty() {
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    world.until_first_delivery().await;
     world.skips.send_replace(withheld(slow, 1));
     tokio::time::sleep(Duration::from_secs(60)).await;
     assert_eq!(agent.handle.progress().borrow().withheld, None);

@@ -15,7 +15,8 @@ use decree_wire::position::Position;
 use decree_wire::settings::Settings;
 use tokio_util::sync::CancellationToken;
 
-use crate::support::agent::{UNDERSTOOD, World, command, engine, settings};
+use crate::support::agent::{UNDERSTOOD, World, command, settings};
+use crate::support::settings::engine;
 
 fn barrier(version: u32) -> Control {
     Control::Settings(Settings { version: Some(version), ..settings() })

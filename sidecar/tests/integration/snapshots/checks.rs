@@ -26,7 +26,7 @@ fn a_replica_that_lost_its_state_but_responds_alike_provides_no_snapshot() {
     let mut stores = with_one_provider();
     stores.overwrite("lost", 1);
     stores.until_equal();
-    stores.app(2).state.data.lock().unwrap().clear();
+    stores.app(2).state.data.lock().clear();
     stores.overwrite("later", 45);
     until("its snapshot is refused", || stores.has_trouble(2, "SnapshotFailed"));
     assert!((0..3).all(|n| stores.kept(n).is_empty()));

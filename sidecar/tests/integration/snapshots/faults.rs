@@ -2,6 +2,8 @@
 
 use std::sync::atomic::Ordering::SeqCst;
 
+use decree_wire::document::features::Quota;
+
 use super::fixture::{Stores, compacted, enable, endpoints};
 use crate::support::client::until;
 
@@ -77,12 +79,19 @@ fn a_flipped_byte_in_any_part_is_reported_and_the_previous_snapshot_is_used() {
 fn a_diverged_replica_never_provides_a_snapshot() {
     let mut stores = Stores::of(&endpoints());
     stores.write_snapshots(1);
-    stores.app(2).state.data.lock().unwrap().insert("history".into(), "tampered".into());
+    stores.app(2).state.data.lock().insert("history".into(), "tampered".into());
     // Only the diverged agent finds a snapshot due.
     for member in &stores.members.all[..2] {
-        member.reconfigure(|document| enable(document, 1_000_000, &endpoints()));
+        member.reconfigure(|document| {
+            enable(document, 1_000_000, &endpoints());
+            // The quota is never reached. Unlike the snapshot interval, it shows in the status.
+            document.features.quota =
+                Some(Quota { commands_per_second: Some(10_000), bytes_per_second: None });
+        });
     }
-    std::thread::sleep(std::time::Duration::from_secs(2));
+    until("both agents have reloaded their configuration", || {
+        stores.members.all[..2].iter().all(|member| member.status()["quota"].is_object())
+    });
     let kept = stores.kept(0);
     stores.write(45);
     until("its snapshot is rejected", || stores.has_trouble(2, "SnapshotFailed"));

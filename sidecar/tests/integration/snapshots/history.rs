@@ -8,7 +8,7 @@ fn a_replay_that_fails_an_acknowledged_command_halts_until_that_is_accepted() {
     let mut stores = Stores::new(3, |_| {}).running();
     stores.write(3);
     // Like a generated ID, this exists only in the replica that the client reaches.
-    stores.app(1).state.data.lock().unwrap().insert("generated".into(), String::new());
+    stores.app(1).state.data.lock().insert("generated".into(), String::new());
     let position =
         stores.send(1, "DELETE", ("update", "generated"), "").header("decree-position").unwrap().to_owned();
     until("the record", || stores.members.all[1].status()["proposals"]["unrecorded"].is_null());

@@ -17,7 +17,7 @@ use decree_wire::control::Control;
 use decree_wire::document::batch::BatchLimits;
 use decree_wire::document::skips::Skips;
 use decree_wire::heartbeat::{State, Trouble};
-use decree_wire::position::{EngineName, Incarnation, Position};
+use decree_wire::position::{Incarnation, Position};
 use decree_wire::probe::Restart;
 use decree_wire::settings::{ClassSettings, Dedup, DigestOf, Settings};
 use parking_lot::Mutex;
@@ -27,6 +27,8 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use super::batching::{Batches, Batching};
+use super::replica::replica_config;
+use super::settings::{CLUSTER, engine, log_settings};
 
 /// Timeout in paused time, long enough for every backoff.
 const LIMIT: Duration = Duration::from_secs(600);
@@ -34,21 +36,12 @@ const LIMIT: Duration = Duration::from_secs(600);
 /// The command version that the application understands.
 pub(crate) const UNDERSTOOD: u32 = 2;
 
-pub(crate) fn engine() -> EngineName {
-    EngineName { namespace: "shop".into(), name: "policy".into() }
-}
-
 pub(crate) fn settings() -> Settings {
     let class = ClassSettings { digest: DigestOf::Outcome, max_attempts: 3, ..ClassSettings::default() };
     Settings {
-        engine: engine(),
-        cluster: "cluster".into(),
-        version: None,
-        level: None,
-        totals: None,
-        events: None,
         dedup: Dedup { window: 1000, outcomes: 100, outcome_bytes: 1 << 20 },
         classes: [("opa".to_owned(), class)].into(),
+        ..log_settings()
     }
 }
 
@@ -87,7 +80,7 @@ impl World {
             log,
             app: Arc::new(ScriptedApp::default()),
             life: Arc::new(ScriptedDetector::new(1)),
-            cluster: watch::Sender::new("cluster".into()),
+            cluster: watch::Sender::new(CLUSTER.into()),
             expected: watch::Sender::new(Some(Incarnation("memory-1".into()))),
             skips: watch::Sender::default(),
             batch: None,
@@ -109,6 +102,15 @@ impl World {
 
     pub(crate) async fn control(&self, control: Control) -> Position {
         self.log.append(&NewEntry::Control(control)).await.unwrap()
+    }
+
+    /// Waits until the application has received its first delivery.
+    pub(crate) async fn until_first_delivery(&self) {
+        let deadline = tokio::time::Instant::now() + LIMIT;
+        while self.app.positions().is_empty() {
+            assert!(tokio::time::Instant::now() < deadline, "nothing was delivered");
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
     }
 
     pub(crate) fn start(&self) -> Agent {
@@ -157,16 +159,15 @@ impl World {
         life: Arc<dyn InstanceDetector>,
     ) -> Agent {
         let config = Config {
-            engine: engine(),
             cluster: self.cluster.subscribe(),
             class: "opa".into(),
             version: UNDERSTOOD,
             replicates,
             restart,
-            pod: String::new(),
-            state: state.to_owned(),
+
             expected: self.expected.subscribe(),
             skips: self.skips.subscribe(),
+            ..replica_config(state)
         };
         let app = match self.batch {
             Some(_) => Arc::new(Batching { app, batches: self.batches.clone() }),

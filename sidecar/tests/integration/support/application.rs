@@ -4,14 +4,17 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::thread::JoinHandle;
 
 use parking_lot::Mutex;
+
+use super::client::until;
 
 /// Runs until it is stopped or the test process exits.
 pub(crate) struct Application {
     port: u16,
     shared: Arc<Shared>,
+    acceptor: JoinHandle<()>,
 }
 
 #[derive(Default)]
@@ -34,7 +37,7 @@ impl Application {
         let port = listener.local_addr().unwrap().port();
         let shared = Arc::<Shared>::default();
         let own = Arc::clone(&shared);
-        std::thread::spawn(move || {
+        let acceptor = std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
                 if own.stopped.load(Ordering::SeqCst) {
                     return; // drops the listener
@@ -44,7 +47,7 @@ impl Application {
                 std::thread::spawn(move || serve(stream, &own));
             }
         });
-        Self { port, shared }
+        Self { port, shared, acceptor }
     }
 
     pub(crate) fn port(&self) -> u16 {
@@ -75,7 +78,7 @@ impl Application {
     pub(crate) fn stop(&self) {
         self.shared.stopped.store(true, Ordering::SeqCst);
         drop(TcpStream::connect(("127.0.0.1", self.port)));
-        std::thread::sleep(Duration::from_millis(50));
+        until("the listener is closed", || self.acceptor.is_finished());
         for stream in self.shared.open.lock().drain(..) {
             drop(stream.shutdown(Shutdown::Both));
         }

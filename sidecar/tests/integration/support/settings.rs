@@ -1,0 +1,65 @@
+//! The engine that tests run: its name, its log's settings and its sidecar configuration. The `listeners` tests
+//! share this file.
+
+use decree_wire::document::{Class, Document, Kafka, Mode};
+use decree_wire::position::EngineName;
+use decree_wire::settings::{ClassSettings, Dedup, Settings};
+
+pub(crate) const CLUSTER: &str = "c";
+
+pub(crate) fn engine() -> EngineName {
+    EngineName { namespace: "shop".into(), name: "policy".into() }
+}
+
+/// Default settings for one class, `a`.
+pub(crate) fn log_settings() -> Settings {
+    Settings {
+        engine: engine(),
+        cluster: CLUSTER.into(),
+        version: None,
+        level: None,
+        totals: None,
+        events: None,
+        dedup: Dedup::default(),
+        classes: [("a".to_owned(), ClassSettings::default())].into(),
+    }
+}
+
+/// The Kafka section of a sidecar configuration. `brokers` is `HOST:PORT,…`.
+pub(crate) fn kafka(brokers: &str, topic: &str, topic_id: &str) -> Kafka {
+    Kafka {
+        bootstrap_servers: brokers.split(',').map(str::to_owned).collect(),
+        topic: topic.into(),
+        topic_id: Some(topic_id.into()),
+        heartbeats: format!("{topic}.heartbeats"),
+        tls: None,
+        sasl: None,
+    }
+}
+
+/// A sidecar configuration for class `a`, whose application listens on `port`.
+pub(crate) fn document(kafka: Kafka, mode: Mode, port: u16) -> Document {
+    let class = Class {
+        name: "a".into(),
+        port,
+        health_path: None,
+        overdue_after_ms: 30_000,
+        mode,
+        deliver_headers: None,
+        batch: None,
+        state_check: None,
+        proxy: Default::default(),
+    };
+    Document {
+        level: 1,
+        engine: engine(),
+        cluster: CLUSTER.into(),
+        group: None,
+        pulsar: None,
+        kafka: Some(kafka),
+        classes: vec![class],
+        heartbeat_ms: 1000,
+        skips: Default::default(),
+        features: Default::default(),
+    }
+}
