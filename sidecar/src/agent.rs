@@ -58,16 +58,16 @@ pub struct Agent(Arc<Inner>);
 #[derive(Debug)]
 struct Inner {
     pod: Pod,
-    documents: ConfigUpdates,
+    config_updates: ConfigUpdates,
     shutdown: shutdown::Handle,
     metrics: Metrics,
     probe: Probe,
     engine: watch::Sender<Option<Arc<Engine>>>,
-    seat: OnceLock<LocalMember>,
+    member: OnceLock<LocalMember>,
     heartbeats: watch::Sender<Heartbeats>,
     was_ready: AtomicBool,
-    given_up: CancellationToken,
-    refusals: BlockedOperations,
+    cancel_waits: CancellationToken,
+    blocked_operations: BlockedOperations,
     features: Features,
 }
 
@@ -84,7 +84,7 @@ pub struct Heartbeats {
 impl Agent {
     /// Creates an agent that has no engine yet.
     #[must_use]
-    pub fn new(pod: Pod, documents: ConfigUpdates, metrics: Metrics) -> Self {
+    pub fn new(pod: Pod, config_updates: ConfigUpdates, metrics: Metrics) -> Self {
         Self(Arc::new(Inner {
             probe: Probe::new(pod.liveness.clone(), pod.ip.clone()),
             shutdown: shutdown::Handle::new(
@@ -92,14 +92,14 @@ impl Agent {
                 Duration::from_secs(pod.linger_seconds),
             ),
             pod,
-            documents,
+            config_updates,
             metrics,
             engine: watch::Sender::new(None),
-            seat: OnceLock::new(),
+            member: OnceLock::new(),
             heartbeats: watch::Sender::default(),
             was_ready: AtomicBool::new(false),
-            given_up: CancellationToken::new(),
-            refusals: BlockedOperations::default(),
+            cancel_waits: CancellationToken::new(),
+            blocked_operations: BlockedOperations::default(),
             features: Features::default(),
         }))
     }
@@ -133,7 +133,7 @@ impl Agent {
         &self.0.probe
     }
 
-    /// Answers the liveness probe of the application container.
+    /// Responds to the liveness probe of the application container.
     ///
     /// # Errors
     /// Returns why the container must restart. The kubelet copies the text into an Event.
@@ -141,19 +141,19 @@ impl Agent {
         let progress = self.progress();
         match progress.as_ref().map(|progress| (progress.calls_for, &progress.unknown)) {
             Some((Some(CallsFor::ContainerRestart), Some(unknown))) => Err(unknown.message.clone()),
-            _ => self.0.probe.ask(Instant::now()),
+            _ => self.0.probe.poll(Instant::now()),
         }
     }
 
     /// Stores the local Raft member. It is opened once per process, so later calls are ignored.
-    pub fn set_seat(&self, seat: LocalMember) {
-        let _ = self.0.seat.set(seat);
+    pub fn set_member(&self, member: LocalMember) {
+        let _ = self.0.member.set(member);
     }
 
     /// The local Raft member. `None` until it is opened, and with the Kafka backend.
     #[must_use]
-    pub fn seat(&self) -> Option<&LocalMember> {
-        self.0.seat.get()
+    pub fn member(&self) -> Option<&LocalMember> {
+        self.0.member.get()
     }
 
     /// Makes the opened engine available to the listeners.
@@ -170,19 +170,19 @@ impl Agent {
     /// The latest valid sidecar configuration.
     #[must_use]
     pub fn document(&self) -> Option<Arc<Document>> {
-        self.0.documents.borrow().current.clone()
+        self.0.config_updates.borrow().current.clone()
     }
 
     /// Subscribes to changes of the sidecar configuration.
     #[must_use]
-    pub fn documents(&self) -> ConfigUpdates {
-        self.0.documents.clone()
+    pub fn config_updates(&self) -> ConfigUpdates {
+        self.0.config_updates.clone()
     }
 
     /// Headers added to every delivery to the application.
     #[must_use]
     pub fn deliver_headers(&self) -> HeaderMap {
-        self.0.documents.borrow().credentials.deliver_headers.clone()
+        self.0.config_updates.borrow().credentials.deliver_headers.clone()
     }
 
     /// This agent's class in the latest valid configuration.
@@ -190,7 +190,7 @@ impl Agent {
     /// # Errors
     /// Returns a user-facing message if no configuration is loaded or it lacks the class.
     pub fn class(&self) -> Result<Class, String> {
-        class(&self.0.documents.borrow(), self.0.pod.class.as_deref())
+        class(&self.0.config_updates.borrow(), self.0.pod.class.as_deref())
     }
 
     /// Checks whether the given listener currently accepts proposals.
@@ -198,7 +198,7 @@ impl Agent {
     /// # Errors
     /// Fails if the agent is shutting down.
     pub fn accepts(&self, listener: ProposalListener) -> Result<(), proposal::Error> {
-        let shutdown = self.0.shutdown.now();
+        let shutdown = self.0.shutdown.current();
         let application = shutdown.phase == Phase::Running || !self.application_gone();
         let accepts = shutdown.accepts(listener, application, Instant::now());
         if accepts { Ok(()) } else { Err(proposal::Error::Draining) }
@@ -206,8 +206,8 @@ impl Agent {
 
     /// Canceled when pending proposals can no longer get an outcome from this agent.
     #[must_use]
-    pub fn given_up(&self) -> &CancellationToken {
-        &self.0.given_up
+    pub fn cancel_waits(&self) -> &CancellationToken {
+        &self.0.cancel_waits
     }
 
     /// Cancels pending waits for outcomes if the agent is shutting down and the application has already
@@ -215,37 +215,40 @@ impl Agent {
     ///
     /// Many applications close their port first and then finish in-flight requests, so a delivery in progress
     /// is awaited.
-    pub fn give_up_if_gone(&self) {
-        let delivers = || self.engine().is_some_and(|engine| engine.replica.delivers());
-        let shutdown = self.0.shutdown.now();
+    pub fn cancel_waits_if_application_gone(&self) {
+        let is_delivering = || self.engine().is_some_and(|engine| engine.replica.delivers());
+        let shutdown = self.0.shutdown.current();
         // The application keeps serving during its `preStop` sleep, and an unhealthy one may recover.
-        let gone =
-            || if shutdown.lingers(Instant::now()) { self.is_alone() } else { self.application_gone() };
-        if shutdown.phase >= Phase::Flushed || (shutdown.phase == Phase::Draining && gone() && !delivers()) {
-            self.0.given_up.cancel();
+        let is_gone = || {
+            if shutdown.lingers(Instant::now()) { self.application_exited() } else { self.application_gone() }
+        };
+        if shutdown.phase >= Phase::Flushed
+            || (shutdown.phase == Phase::Draining && is_gone() && !is_delivering())
+        {
+            self.0.cancel_waits.cancel();
         }
     }
 
     /// Whether the application process has exited.
     #[must_use]
-    pub fn is_alone(&self) -> bool {
+    pub fn application_exited(&self) -> bool {
         self.engine().is_none_or(|engine| engine.replica.application_known().is_err())
     }
 
     /// Whether the application has exited, is unhealthy or refuses deliveries.
     fn application_gone(&self) -> bool {
-        let is_unwell = |engine: &Engine| {
+        let is_unhealthy = |engine: &Engine| {
             let progress = engine.replica.progress();
             let application = &progress.borrow().application;
             matches!(application, ApplicationHealth::Unwell(_) | ApplicationHealth::Refusing(_))
         };
-        self.is_alone() || self.engine().is_some_and(|engine| is_unwell(&engine))
+        self.application_exited() || self.engine().is_some_and(|engine| is_unhealthy(&engine))
     }
 
     /// Reasons why the agent is not ready. Empty if it is ready.
     #[must_use]
     pub fn unready(&self) -> Vec<Trouble> {
-        let mut troubles = self.with_facts(|facts, _| readiness::unready(facts));
+        let mut troubles = self.with_readiness_inputs(|inputs, _| readiness::unready(inputs));
         // A new, empty instance passes its health check before the apply loop has noticed it.
         if let Some(engine) = self.engine().filter(|_| troubles.is_empty())
             && let Err(unknown) = engine.replica.answerer_known()
@@ -263,9 +266,9 @@ impl Agent {
     /// All current problems, including those that do not affect readiness.
     #[must_use]
     pub fn troubles(&self) -> Vec<Trouble> {
-        let mut troubles = self.with_facts(readiness::troubles);
-        troubles.extend(self.0.refusals.troubles());
-        troubles.extend(self.seat().and_then(LocalMember::log).and_then(RaftLog::fills_up));
+        let mut troubles = self.with_readiness_inputs(readiness::troubles);
+        troubles.extend(self.0.blocked_operations.troubles());
+        troubles.extend(self.member().and_then(LocalMember::log).and_then(RaftLog::fills_up));
         troubles.extend(self.0.features.crdts.troubles());
         troubles.extend(self.0.features.snapshots.troubles());
         troubles.extend(self.0.features.events.trouble());
@@ -277,14 +280,14 @@ impl Agent {
 
     /// Operations that the Kafka brokers currently deny.
     #[must_use]
-    pub fn refusals(&self) -> &BlockedOperations {
-        &self.0.refusals
+    pub fn blocked_operations(&self) -> &BlockedOperations {
+        &self.0.blocked_operations
     }
 
     /// The current shutdown phase.
     #[must_use]
     pub fn phase(&self) -> Phase {
-        self.0.shutdown.now().phase
+        self.0.shutdown.current().phase
     }
 
     /// The replica's progress. `None` until the replica is opened.
@@ -300,25 +303,25 @@ impl Agent {
     }
 
     /// Records the result of publishing a heartbeat.
-    pub fn heartbeat_ended(&self, sequence: u64, result: Result<(), String>) {
+    pub fn record_heartbeat(&self, sequence: u64, result: Result<(), String>) {
         self.0.heartbeats.send_modify(|state| match result {
             Ok(()) => *state = Heartbeats { sequence: Some(sequence), trouble: None },
             Err(trouble) => state.trouble = Some(trouble),
         });
     }
 
-    fn with_facts<T>(&self, judge: impl FnOnce(ReadinessInputs<'_>, Option<&str>) -> T) -> T {
-        let documents = self.0.documents.borrow().clone();
-        let class = class(&documents, self.0.pod.class.as_deref());
+    fn with_readiness_inputs<T>(&self, evaluate: impl FnOnce(ReadinessInputs<'_>, Option<&str>) -> T) -> T {
+        let config_updates = self.0.config_updates.borrow().clone();
+        let class = class(&config_updates, self.0.pod.class.as_deref());
         let progress = self.progress();
-        let group = self.seat().and_then(LocalMember::waits);
-        let facts = ReadinessInputs {
+        let group = self.member().and_then(LocalMember::waits);
+        let inputs = ReadinessInputs {
             phase: self.phase(),
             document: class.as_ref().map(drop).map_err(String::as_str),
             group: group.as_ref(),
             progress: progress.as_ref(),
         };
-        judge(facts, documents.trouble.as_deref())
+        evaluate(inputs, config_updates.trouble.as_deref())
     }
 }
 

@@ -77,7 +77,7 @@ impl Pod {
     /// Changes to them apply only to new pods. With a different path, the running application would respond
     /// 404 to every command, which counts as applied.
     #[must_use]
-    pub fn keeps(&self, class: Class) -> Class {
+    pub fn override_class(&self, class: Class) -> Class {
         let Some(port) = self.app_port else { return class };
         let mode = match (&self.apply_path, class.mode) {
             (Some(path), _) => Mode::Apply { path: path.clone() },
@@ -169,7 +169,7 @@ mod tests {
     use super::*;
 
     #[derive(Parser)]
-    struct Told {
+    struct PodFlags {
         #[command(flatten)]
         pod: Pod,
     }
@@ -181,20 +181,20 @@ mod tests {
             #[command(flatten)]
             pod: Pod,
             #[command(flatten)]
-            places: Locations,
+            locations: Locations,
         }
         let limit = |disk: u64| {
             let flags =
                 ["sidecar", "--pod", "a-0", "--state-limit", "1073741824", "--disk-limit", &disk.to_string()];
-            Flags::parse_from(flags).places.effective_state_limit().unwrap()
+            Flags::parse_from(flags).locations.effective_state_limit().unwrap()
         };
         assert_eq!([64 << 20, 1 << 30, 100 << 30, 0].map(limit), [32 << 20, 960 << 20, 1 << 30, 1 << 30]);
     }
 
     #[test]
-    fn how_commands_reach_the_application_lasts_as_long_as_its_pod() {
-        let told = |more: &[&str]| {
-            Told::try_parse_from([&["sidecar", "--pod", "a-0"], more].concat())
+    fn a_pod_keeps_the_port_and_delivery_mode_that_it_was_created_with() {
+        let parse = |flags: &[&str]| {
+            PodFlags::try_parse_from([&["sidecar", "--pod", "a-0"], flags].concat())
                 .unwrap_or_else(|e| panic!("{e}"))
                 .pod
         };
@@ -204,16 +204,16 @@ mod tests {
         };
         let apply = |path: &str| json!({"apply": {"path": path}});
         let replicate = json!({"replicate": {"rules": [], "reads": "Local"}});
-        let made = told(&["--app-port", "80", "--apply-path", "/a"]);
-        for now in [class(80, apply("/b")), class(81, apply("/a")), class(80, replicate.clone())] {
-            assert_eq!(made.keeps(now), class(80, apply("/a")));
+        let pod = parse(&["--app-port", "80", "--apply-path", "/a"]);
+        for updated in [class(80, apply("/b")), class(81, apply("/a")), class(80, replicate.clone())] {
+            assert_eq!(pod.override_class(updated), class(80, apply("/a")));
         }
-        assert_eq!(told(&["--app-port", "80"]).keeps(class(81, apply("/a"))), class(80, replicate));
+        assert_eq!(parse(&["--app-port", "80"]).override_class(class(81, apply("/a"))), class(80, replicate));
         let batching = Class { batch: "5,99".parse().ok(), ..class(80, apply("/a")) };
-        assert_eq!(made.keeps(batching.clone()), class(80, apply("/a")));
-        let made = told(&["--app-port", "80", "--apply-path", "/a", "--apply-batch", "5,99"]);
-        assert_eq!(made.keeps(class(80, apply("/a"))), batching);
-        assert_eq!(told(&[]).keeps(class(81, apply("/b"))), class(81, apply("/b")));
+        assert_eq!(pod.override_class(batching.clone()), class(80, apply("/a")));
+        let pod = parse(&["--app-port", "80", "--apply-path", "/a", "--apply-batch", "5,99"]);
+        assert_eq!(pod.override_class(class(80, apply("/a"))), batching);
+        assert_eq!(parse(&[]).override_class(class(81, apply("/b"))), class(81, apply("/b")));
     }
 
     #[derive(Parser)]
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_page_without_kubernetes_has_people_copy_fits_together() {
+    fn the_examples_in_the_standalone_guide_are_consistent() {
         let page = include_str!("../../docs/how-to/standalone.md");
         let between = |begin: &str, end: &str| {
             let (_, rest) = page.split_once(begin).unwrap();
@@ -235,12 +235,13 @@ mod tests {
         assert!(fixed.settings.classes.contains_key(&document.class(None).unwrap().name));
         assert_eq!(fixed.members.len(), 3);
         for (n, member) in fixed.members.iter().enumerate() {
-            let own = |text: &str| text.replace("$n", &n.to_string());
-            let line = own(between("  decree-sidecar ", " &\n")).replace('\\', "");
+            let substitute = |text: &str| text.replace("$n", &n.to_string());
+            let line = substitute(between("  decree-sidecar ", " &\n")).replace('\\', "");
             let run = Run::try_parse_from(["sidecar"].into_iter().chain(line.split_whitespace()));
-            let Config { pod, places } = run.unwrap_or_else(|e| panic!("{e}")).config;
-            assert_eq!((&pod.name, &places.peers.to_string()), (&member.pod, &member.address));
-            let Peer { cluster, namespace, engine, pod, .. } = own(between("URI:", "\"")).parse().unwrap();
+            let Config { pod, places: locations } = run.unwrap_or_else(|e| panic!("{e}")).config;
+            assert_eq!((&pod.name, &locations.peers.to_string()), (&member.pod, &member.address));
+            let Peer { cluster, namespace, engine, pod, .. } =
+                substitute(between("URI:", "\"")).parse().unwrap();
             assert_eq!((&cluster, &pod), (&document.cluster, &member.pod));
             assert_eq!(EngineName { namespace, name: engine }, document.engine);
         }

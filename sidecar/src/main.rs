@@ -57,12 +57,12 @@ fn main() -> ExitCode {
 /// Parses the command line. The subcommand defaults to `run`.
 fn arguments() -> Command {
     let mut arguments: Vec<_> = std::env::args_os().collect();
-    let named = |argument: &std::ffi::OsString| {
+    let is_subcommand = |argument: &std::ffi::OsString| {
         let known =
             ["run", pod::PRE_STOP, pod::ALIVE, pod::WAIT_VOLUME, "help", "--help", "-h", "--version", "-V"];
         argument.to_str().is_some_and(|argument| known.contains(&argument))
     };
-    if !arguments.get(1).is_some_and(named) {
+    if !arguments.get(1).is_some_and(is_subcommand) {
         arguments.insert(arguments.len().min(1), "run".into());
     }
     Arguments::parse_from(arguments).command
@@ -74,7 +74,7 @@ fn start(command: Command) -> anyhow::Result<()> {
         Command::PreStop { run, linger_seconds } => {
             let socket = run.join(std::path::Path::new(path::SOCKET).file_name().unwrap_or_default());
             process::block_on(
-                api::ask_to_drain(&socket, Duration::from_secs(linger_seconds)),
+                api::request_drain(&socket, Duration::from_secs(linger_seconds)),
                 "cannot drain the sidecar",
             )
         }

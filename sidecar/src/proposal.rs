@@ -30,7 +30,7 @@ use linger::Linger;
 use pending::PendingCommands;
 pub(crate) use rate_limit::RateLimit;
 
-/// Maximum number of pending proposals. Their total size is limited by [`Intake`](crate::server::body::BodyBudget).
+/// Maximum number of pending proposals. Their total size is limited by [`BodyBudget`](crate::server::body::BodyBudget).
 pub const MAX_PENDING: usize = 512;
 /// Maximum payload size, unless the class sets `replicate.maxBodySize`.
 pub const MAX_PAYLOAD: usize = decree_wire::document::proxy::DEFAULT_MAX_BODY;
@@ -98,8 +98,8 @@ pub struct Proposer {
     metrics: Metrics,
     slots: Semaphore,
     /// Canceled when no more outcomes can arrive: the agent is shutting down and the application has stopped.
-    given_up: CancellationToken,
-    ordered: PendingCommands,
+    cancel_waits: CancellationToken,
+    pending: PendingCommands,
     linger: Linger,
     quota: RateLimit,
     tracing: Tracing,
@@ -108,7 +108,7 @@ pub struct Proposer {
 
 impl Proposer {
     /// Creates a proposer that appends to `log` and gets outcomes from `replica`. `version` is the command
-    /// version that the application supports. Canceling `given_up` aborts every wait for an outcome.
+    /// version that the application supports. Canceling `cancel_waits` aborts every wait for an outcome.
     #[must_use]
     pub fn new(
         engine: EngineName,
@@ -116,7 +116,7 @@ impl Proposer {
         log: Arc<dyn Log>,
         replica: replica::Handle,
         metrics: Metrics,
-        given_up: CancellationToken,
+        cancel_waits: CancellationToken,
     ) -> Self {
         Self {
             source: engine_source(&engine),
@@ -126,8 +126,8 @@ impl Proposer {
             replica,
             metrics,
             slots: Semaphore::new(MAX_PENDING),
-            given_up,
-            ordered: PendingCommands::default(),
+            cancel_waits,
+            pending: PendingCommands::default(),
             linger: Linger::default(),
             quota: RateLimit::default(),
             tracing: Tracing::default(),
@@ -161,24 +161,24 @@ impl Proposer {
         mut command: Command,
         wait: Wait,
     ) -> Result<ProposalResponse, Error> {
-        let begun = Instant::now();
+        let started = Instant::now();
         let span = spans::start(&self.tracing, &mut command);
         let result = match command.payload.len() {
             size if size > limit => Err(Error::TooLarge(format!("{size} bytes exceed the limit of {limit}"))),
-            _ => self.answer(command, wait, begun + wait.limit(), span.as_ref()).await,
+            _ => self.submit(command, wait, started + wait.limit(), span.as_ref()).await,
         };
         let result = result.and_then(require_body);
         if let Ok(ProposalResponse { position, outcome: Some(_), .. }) = &result {
             self.replica.acknowledge(*position);
         }
-        self.metrics.proposed(proposed(&result), begun.elapsed());
+        self.metrics.record_proposal(metric_result(&result), started.elapsed());
         if let Some(span) = span {
             spans::end(span, result.as_ref().map(|response| (response.id.as_str(), response.position)));
         }
         result
     }
 
-    async fn answer(
+    async fn submit(
         &self,
         mut command: Command,
         wait: Wait,
@@ -193,21 +193,21 @@ impl Proposer {
             sleep_until(release.min(deadline)).await;
         }
         // A generated id cannot be a duplicate.
-        let named = command.id.is_some();
-        let identity = self.complete(&mut command);
-        if named && let Some(known) = self.known(&identity, deadline).await? {
+        let has_client_id = command.id.is_some();
+        let identity = self.fill_identity(&mut command);
+        if has_client_id && let Some(known) = self.look_up(&identity, deadline).await? {
             return resolve_duplicate(&command, identity.id, known);
         }
-        self.following(deadline).await?;
+        self.require_following(deadline).await?;
         let head = self.head();
         (command.head, command.version) = (Some(head), Some(self.proposal_version()));
         // A retry of a command that this agent has committed but not yet applied needs no second entry.
         let fingerprint = command.fingerprint();
-        let ordered = match named {
-            true => self.ordered.same(&identity, fingerprint, self.next()),
+        let ordered = match has_client_id {
+            true => self.pending.find_identical(&identity, fingerprint, self.next()),
             false => None,
         };
-        let (position, duplicate, repeated) = match ordered {
+        let (position, duplicate, retried) = match ordered {
             Some(position) => (position, true, false),
             None => {
                 // Only new entries count, so a client can always fetch the outcome of a retried command.
@@ -220,34 +220,37 @@ impl Proposer {
                 if let Some(span) = span {
                     spans::end_append(span, appended.as_ref().map(|(position, _)| *position));
                 }
-                let (position, repeated) = appended?;
-                (position, false, repeated)
+                let (position, retried) = appended?;
+                (position, false, retried)
             }
         };
         match wait {
             Wait::Ordered(_) => Ok(ProposalResponse { id: identity.id, position, outcome: None, duplicate }),
             Wait::Applied(_) => {
                 let committed = Instant::now();
-                let answer = self.applied(identity.id, position, deadline).await?;
+                let response = self.wait_until_applied(identity.id, position, deadline).await?;
                 self.linger.observe(committed.elapsed());
                 // A client that sent the command once must not see `duplicate` because of an internal retry.
                 // Retries made here are tracked. The log's client retries silently, which can be inferred
                 // only for a generated id, since no other client can use that id.
-                let own = !named || repeated && answer.position >= head;
-                Ok(ProposalResponse { duplicate: duplicate || answer.duplicate && !own, ..answer })
+                let is_internal_retry = !has_client_id || retried && response.position >= head;
+                Ok(ProposalResponse {
+                    duplicate: duplicate || response.duplicate && !is_internal_retry,
+                    ..response
+                })
             }
         }
     }
 
     /// Looks for an earlier command with this identity in the journal. On a timeout, deduplication is left to
     /// the apply loop.
-    async fn known(&self, identity: &Identity, deadline: Instant) -> Result<Option<KnownCommand>, Error> {
+    async fn look_up(&self, identity: &Identity, deadline: Instant) -> Result<Option<KnownCommand>, Error> {
         let limit = deadline.min(Instant::now() + LOOKUP_TIMEOUT);
         Ok(timeout_at(limit, self.replica.known(identity)).await.unwrap_or(Ok(None))?)
     }
 
     /// Fills in a missing id and source.
-    fn complete(&self, command: &mut Command) -> Identity {
+    fn fill_identity(&self, command: &mut Command) -> Identity {
         let id = command.id.get_or_insert_with(|| uuid::Uuid::now_v7().to_string()).clone();
         let source = command.source.get_or_insert_with(|| self.source.clone()).clone();
         Identity { source, id }
@@ -271,7 +274,7 @@ impl Proposer {
 
     /// Fails unless the replica follows the log. Proposals at a halted replica would only time out. A waiting
     /// replica has not identified its log yet, but after a restart that takes only a moment, so wait briefly.
-    async fn following(&self, deadline: Instant) -> Result<(), Error> {
+    async fn require_following(&self, deadline: Instant) -> Result<(), Error> {
         if self.progress.borrow().state == State::Waiting {
             let mut progress = self.progress.clone();
             let limit = deadline.min(Instant::now() + FIND_LOG_TIMEOUT);
@@ -304,7 +307,7 @@ impl Proposer {
         let entry = NewEntry::Command(command);
         let reached = self.next();
         // Set if an earlier attempt may have been committed.
-        let mut doubt = None;
+        let mut unknown_result = None;
         loop {
             match timeout_at(deadline, self.log.append(&entry)).await {
                 // Kafka producers address topics by name, so a recreated topic returns positions that were
@@ -316,35 +319,35 @@ impl Proposer {
                     )));
                 }
                 Ok(Ok(position)) => {
-                    self.ordered.remember(identity, fingerprint, position, self.next());
-                    return Ok((position, doubt.is_some()));
+                    self.pending.insert(identity, fingerprint, position, self.next());
+                    return Ok((position, unknown_result.is_some()));
                 }
                 Ok(Err(log::Error::Unknown(why))) => {
-                    if !self.may_repeat(deadline).await {
+                    if !self.wait_before_retry(deadline).await {
                         return Err(not_ordered(why));
                     }
-                    doubt = Some(why);
+                    unknown_result = Some(why);
                 }
                 // This attempt failed, but an earlier one may still have been committed.
-                Ok(Err(error)) if doubt.is_some() => return Err(not_ordered(error.to_string())),
+                Ok(Err(error)) if unknown_result.is_some() => return Err(not_ordered(error.to_string())),
                 Ok(Err(error)) => return Err(append_error(identity, error)),
                 Err(_) => {
-                    return Err(not_ordered(doubt.unwrap_or_else(|| "the append timed out".into())));
+                    return Err(not_ordered(unknown_result.unwrap_or_else(|| "the append timed out".into())));
                 }
             }
         }
     }
 
     /// Waits for the retry delay. Returns `false` if the deadline passes or shutdown cancels the wait.
-    async fn may_repeat(&self, deadline: Instant) -> bool {
+    async fn wait_before_retry(&self, deadline: Instant) -> bool {
         tokio::select! {
             biased;
-            () = self.given_up.cancelled() => false,
+            () = self.cancel_waits.cancelled() => false,
             paused = timeout_at(deadline, sleep(RETRY_DELAY)) => paused.is_ok(),
         }
     }
 
-    async fn applied(
+    async fn wait_until_applied(
         &self,
         id: String,
         position: Position,
@@ -353,7 +356,7 @@ impl Proposer {
         let resolution = tokio::select! {
             biased;
             resolution = timeout_at(deadline, self.replica.resolved(position)) => resolution,
-            () = self.given_up.cancelled() => {
+            () = self.cancel_waits.cancelled() => {
                 let why = "this agent is shutting down; use another agent".into();
                 return Err(Error::NotApplied { id, position, why });
             }
@@ -404,10 +407,10 @@ impl Proposer {
     ///
     /// # Errors
     /// Fails if the replica's store cannot be read.
-    pub async fn whereabouts(&self, id: String, source: Option<String>) -> Result<CommandState, Error> {
+    pub async fn command_state(&self, id: String, source: Option<String>) -> Result<CommandState, Error> {
         let identity = Identity { source: source.unwrap_or_else(|| self.source.clone()), id };
         // Check pending commands first, so that one applied between the two lookups is found by the second.
-        let ordered = self.ordered.position(&identity);
+        let ordered = self.pending.position(&identity);
         Ok(match (self.replica.known(&identity).await?, ordered) {
             (Some(known), _) => CommandState::Applied(known),
             (None, Some(position)) => CommandState::Ordered(position),
@@ -431,10 +434,10 @@ fn append_error(identity: &Identity, error: log::Error) -> Error {
 }
 
 /// Turns an outcome whose body was too large to retain into [`Error::Gone`].
-fn require_body(answer: ProposalResponse) -> Result<ProposalResponse, Error> {
-    match &answer.outcome {
-        Some(Outcome { omitted: Some(_), .. }) => Err(Error::Gone { id: answer.id, of: answer.position }),
-        Some(_) | None => Ok(answer),
+fn require_body(response: ProposalResponse) -> Result<ProposalResponse, Error> {
+    match &response.outcome {
+        Some(Outcome { omitted: Some(_), .. }) => Err(Error::Gone { id: response.id, of: response.position }),
+        Some(_) | None => Ok(response),
     }
 }
 
@@ -450,7 +453,7 @@ fn resolve_duplicate(command: &Command, id: String, known: KnownCommand) -> Resu
     }
 }
 
-fn proposed(result: &Result<ProposalResponse, Error>) -> ProposalResult {
+fn metric_result(result: &Result<ProposalResponse, Error>) -> ProposalResult {
     match result {
         Ok(ProposalResponse { duplicate: true, .. }) => ProposalResult::Duplicate,
         Ok(ProposalResponse { outcome: Some(_), .. }) => ProposalResult::Applied,

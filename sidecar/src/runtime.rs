@@ -103,38 +103,38 @@ pub enum Error {
 /// the journal.
 pub async fn run(config: Config) -> Result<(), Error> {
     fd_limit::raise();
-    let Config { pod, places } = config;
-    let (watch, documents) = Watch::new(places.document.clone(), pod.class.clone());
-    let agent = Agent::new(pod, documents, Metrics::default());
+    let Config { pod, places: locations } = config;
+    let (watch, config_updates) = Watch::new(locations.document.clone(), pod.class.clone());
+    let agent = Agent::new(pod, config_updates, Metrics::default());
     agent.features().watch_extensions(watch.extensions());
     let (flushed, stopped) = (CancellationToken::new(), CancellationToken::new());
-    let proxy_threads = ProxyThreads::start(places.proxy_threads).map_err(Error::Threads)?;
+    let proxy_threads = ProxyThreads::start(locations.proxy_threads).map_err(Error::Threads)?;
     let mut tasks = Tasks::default();
 
     tasks.add("document", watch.run(stopped.clone()));
     // Before the listeners open, so that no request bypasses the quota or finds a feature missing.
     features::configure(&agent).await;
     tasks.add("features", features::run(agent.clone(), stopped.clone()));
-    tasks.add("crdts", agent.features().crdts.clone().run(places.state.join(CRDT_DIR), stopped.clone()));
-    start_listeners(&mut tasks, &agent, &places, &proxy_threads.handle(), &stopped).await?;
+    tasks.add("crdts", agent.features().crdts.clone().run(locations.state.join(CRDT_DIR), stopped.clone()));
+    start_listeners(&mut tasks, &agent, &locations, &proxy_threads.handle(), &stopped).await?;
     let probing = agent.clone();
     let probe_stop = stopped.clone();
     tasks.add("probe", async move { probing.probe().run(probe_stop).await });
     tasks.add("memory", decree_kafka::give_back(stopped.clone().cancelled_owned()));
     let (publisher, published) = watch::channel(None);
     tasks.add("heartbeats", heartbeat::run(agent.clone(), published, stopped.clone()));
-    let engine = bootstrap::run(agent.clone(), places.clone(), publisher, flushed.clone());
+    let engine = bootstrap::run(agent.clone(), locations.clone(), publisher, flushed.clone());
     tasks.add_fallible(ENGINE, async { engine.await.map_err(Error::from) });
 
-    let ended = supervise(&mut tasks, &agent, &flushed).await;
+    let result = supervise(&mut tasks, &agent, &flushed).await;
     flushed.cancel();
     stopped.cancel();
-    if timeout(CLOSE_TIMEOUT, tasks.all()).await.is_err() {
+    if timeout(CLOSE_TIMEOUT, tasks.join_all()).await.is_err() {
         tracing::warn!("abandoning tasks that did not stop in time");
     }
     // Remove the socket so that clients do not mistake it for that of a starting sidecar.
-    let _ = std::fs::remove_file(places.socket());
-    ended
+    let _ = std::fs::remove_file(locations.socket());
+    result
 }
 
 /// Calls [`run`] on a runtime of its own.
@@ -153,24 +153,24 @@ pub fn wait_for_volume(volume: &Path, pod_uid: &str) {
 async fn start_listeners(
     tasks: &mut Tasks,
     agent: &Agent,
-    places: &Locations,
+    locations: &Locations,
     proxy_runtime: &Handle,
     stop: &CancellationToken,
 ) -> Result<(), Error> {
-    let intake = BodyBudget::default();
-    let (local, socket) = api::routers(agent.clone(), intake.clone());
+    let budget = BodyBudget::default();
+    let (local, socket) = api::routers(agent.clone(), budget.clone());
     let health = admin::router(agent.clone());
-    let replicate = proxy::router(agent.clone(), intake);
-    let (api_at, health_at, replicate_at) =
-        (listen(places.api).await?, listen(places.health).await?, listen(places.replicate).await?);
-    let socket_at = listen_unix(&places.socket())?;
-    tasks.add("api", serve(api_at, local, Limits::of(api::CONNECTIONS), stop.clone()));
-    tasks.add("socket", serve(socket_at, socket, Limits::of(api::CONNECTIONS), stop.clone()));
-    tasks.add("health", serve(health_at, health, Limits::of(admin::CONNECTIONS), stop.clone()));
+    let replicate = proxy::router(agent.clone(), budget);
+    let (api_listener, health_listener, proxy_listener) =
+        (listen(locations.api).await?, listen(locations.health).await?, listen(locations.replicate).await?);
+    let socket_listener = listen_unix(&locations.socket())?;
+    tasks.add("api", serve(api_listener, local, Limits::new(api::CONNECTIONS), stop.clone()));
+    tasks.add("socket", serve(socket_listener, socket, Limits::new(api::CONNECTIONS), stop.clone()));
+    tasks.add("health", serve(health_listener, health, Limits::new(admin::CONNECTIONS), stop.clone()));
     tasks.add_on(
         proxy_runtime,
         "replicate",
-        serve(replicate_at, replicate, Limits::of(proxy::CONNECTIONS), stop.clone()),
+        serve(proxy_listener, replicate, Limits::new(proxy::CONNECTIONS), stop.clone()),
     );
     Ok(())
 }
@@ -179,32 +179,37 @@ async fn start_listeners(
 async fn supervise(tasks: &mut Tasks, agent: &Agent, flushed: &CancellationToken) -> Result<(), Error> {
     let mut terminate = signal(SignalKind::terminate()).map_err(Error::Signals)?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(Error::Signals)?;
-    let mut ended = false;
+    let mut engine_stopped = false;
     loop {
         let phase = agent.phase();
         tokio::select! {
             biased;
             (task, result) = tasks.next() => match result {
-                Ok(()) if task == ENGINE && flushed.is_cancelled() => ended = true,
+                Ok(()) if task == ENGINE && flushed.is_cancelled() => engine_stopped = true,
                 Ok(()) => return Err(Error::Ended(task)),
                 Err(error) => return Err(error),
             },
             _ = terminate.recv() => agent.shutdown().terminate(),
             _ = interrupt.recv() => agent.shutdown().terminate(),
-            () = agent.shutdown().reached(Phase::Draining), if phase == Phase::Running => {}
+            () = agent.shutdown().wait_for(Phase::Draining), if phase == Phase::Running => {}
             () = tokio::time::sleep(SHUTDOWN_POLL_INTERVAL), if phase != Phase::Running => {}
         }
-        let quiet = agent.engine().is_none_or(|engine| {
+        let idle = agent.engine().is_none_or(|engine| {
             engine.proposer.outstanding() == 0 && !engine.replica.awaits_history_record()
         });
-        agent.give_up_if_gone();
-        let votes = agent.seat().is_some_and(LocalMember::votes);
-        agent.shutdown().step(StepInputs { quiet, ended, votes, alone: agent.is_alone() });
-        let now = agent.phase();
-        if now != phase {
-            tracing::info!(phase = ?now, "shutdown");
+        agent.cancel_waits_if_application_gone();
+        let votes = agent.member().is_some_and(LocalMember::votes);
+        agent.shutdown().step(StepInputs {
+            quiet: idle,
+            ended: engine_stopped,
+            votes,
+            alone: agent.application_exited(),
+        });
+        let next_phase = agent.phase();
+        if next_phase != phase {
+            tracing::info!(phase = ?next_phase, "shutdown");
         }
-        match now {
+        match next_phase {
             Phase::Running | Phase::Draining => {}
             Phase::Flushed | Phase::HandedOver => flushed.cancel(),
             Phase::Stopped => return Ok(()),
@@ -272,16 +277,16 @@ impl Tasks {
 
     /// Waits for the next task to exit. Never completes if the set is empty.
     async fn next(&mut self) -> (&'static str, Result<(), Error>) {
-        let Some(ended) = self.set.join_next_with_id().await else { return std::future::pending().await };
-        let id = ended.as_ref().map_or_else(tokio::task::JoinError::id, |(id, _)| *id);
+        let Some(joined) = self.set.join_next_with_id().await else { return std::future::pending().await };
+        let id = joined.as_ref().map_or_else(tokio::task::JoinError::id, |(id, _)| *id);
         let task = self.names.remove(&id).unwrap_or("unknown");
-        match ended {
+        match joined {
             Ok((_, result)) => (task, result),
             Err(error) => (task, Err(Error::Broke { task, detail: error.to_string() })),
         }
     }
 
-    async fn all(&mut self) {
+    async fn join_all(&mut self) {
         while !self.set.is_empty() {
             if let (task, Err(error)) = self.next().await {
                 tracing::warn!(task, %error, "task failed during shutdown");

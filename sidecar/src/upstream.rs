@@ -33,8 +33,10 @@ impl Upstreams {
         let mut current = self.0.write();
         let next = wanted.iter().map(|settings| {
             let tls = certificates.get(&settings.name).cloned().unwrap_or_default();
-            let kept = current.get(&settings.name).filter(|old| old.settings == *settings && old.tls == tls);
-            let upstream = kept.cloned().unwrap_or_else(|| Arc::new(Upstream::new(settings.clone(), tls)));
+            let unchanged =
+                current.get(&settings.name).filter(|old| old.settings == *settings && old.tls == tls);
+            let upstream =
+                unchanged.cloned().unwrap_or_else(|| Arc::new(Upstream::new(settings.clone(), tls)));
             (settings.name.clone(), upstream)
         });
         *current = next.collect();

@@ -23,18 +23,18 @@ pub struct ReadinessInputs<'a> {
 /// Failures that affect all agents do not count. If Kafka is unavailable, for example, a ready agent stays
 /// ready and keeps serving local reads.
 #[must_use]
-pub fn unready(facts: ReadinessInputs<'_>) -> Vec<Trouble> {
+pub fn unready(inputs: ReadinessInputs<'_>) -> Vec<Trouble> {
     let mut troubles = Vec::new();
-    if facts.phase != Phase::Running {
+    if inputs.phase != Phase::Running {
         troubles.push(trouble("Draining", "this agent is shutting down"));
     }
-    let Some(progress) = facts.progress else {
-        troubles.push(waiting(facts));
+    let Some(progress) = inputs.progress else {
+        troubles.push(waiting(inputs));
         return troubles;
     };
     troubles.extend(serving_blocker(progress));
-    if let Some(unwell) = application(progress) {
-        troubles.push(unwell);
+    if let Some(unhealthy) = application(progress) {
+        troubles.push(unhealthy);
     }
     troubles.dedup();
     troubles
@@ -43,16 +43,18 @@ pub fn unready(facts: ReadinessInputs<'_>) -> Vec<Trouble> {
 /// Returns why the application must not serve requests: its state is behind the log or unknown.
 #[must_use]
 pub fn serving_blocker(progress: &Progress) -> Option<Trouble> {
-    let told = |or: Trouble| Some(progress.trouble.clone().unwrap_or(or));
+    let reported_or = |fallback: Trouble| Some(progress.trouble.clone().unwrap_or(fallback));
     match progress.state {
-        State::Rebuilding => told(trouble("Rebuilding", "the application is being rebuilt from the log")),
+        State::Rebuilding => {
+            reported_or(trouble("Rebuilding", "the application is being rebuilt from the log"))
+        }
         // All agents halt at the same position, so reads continue and only proposals fail. A failing command
         // does not qualify: an agent cannot tell whether it fails everywhere, and one that halted alone would
         // serve stale state indefinitely.
         State::Halted if progress.shared && progress.reached => None,
-        State::Halted => told(trouble("Halted", "this agent has stopped applying")),
+        State::Halted => reported_or(trouble("Halted", "this agent has stopped applying")),
         State::Waiting | State::CatchingUp | State::Running | State::Draining if !progress.reached => {
-            told(catching_up(progress))
+            reported_or(catching_up(progress))
         }
         State::Waiting | State::CatchingUp | State::Running | State::Draining => None,
     }
@@ -60,14 +62,14 @@ pub fn serving_blocker(progress: &Progress) -> Option<Trouble> {
 
 /// Returns all current problems, including those that do not affect readiness.
 #[must_use]
-pub fn troubles(facts: ReadinessInputs<'_>, stale_document: Option<&str>) -> Vec<Trouble> {
-    let mut troubles = unready(facts);
-    let mut add = |more: Trouble| {
-        if !troubles.contains(&more) {
-            troubles.push(more);
+pub fn troubles(inputs: ReadinessInputs<'_>, stale_document: Option<&str>) -> Vec<Trouble> {
+    let mut troubles = unready(inputs);
+    let mut add = |problem: Trouble| {
+        if !troubles.contains(&problem) {
+            troubles.push(problem);
         }
     };
-    if let Some(progress) = facts.progress {
+    if let Some(progress) = inputs.progress {
         progress
             .trouble
             .iter()
@@ -75,21 +77,22 @@ pub fn troubles(facts: ReadinessInputs<'_>, stale_document: Option<&str>) -> Vec
             .chain(&progress.warnings)
             .cloned()
             .for_each(&mut add);
-        if let ApplicationHealth::Overdue(waits) | ApplicationHealth::Refusing(waits) = &progress.application
+        if let ApplicationHealth::Overdue(problem) | ApplicationHealth::Refusing(problem) =
+            &progress.application
         {
-            add(waits.clone());
+            add(problem.clone());
         }
     }
-    if let (Some(fault), Ok(())) = (stale_document, facts.document) {
+    if let (Some(fault), Ok(())) = (stale_document, inputs.document) {
         add(trouble("DocumentRefused", &format!("{fault}; the last valid configuration stays in use")));
     }
     troubles
 }
 
-fn waiting(facts: ReadinessInputs<'_>) -> Trouble {
-    match (facts.document, facts.group) {
+fn waiting(inputs: ReadinessInputs<'_>) -> Trouble {
+    match (inputs.document, inputs.group) {
         (Err(why), _) => trouble("WaitingForDocument", why),
-        (Ok(()), Some(waits)) => waits.clone(),
+        (Ok(()), Some(group_trouble)) => group_trouble.clone(),
         (Ok(()), None) => trouble("Starting", "the replica is starting"),
     }
 }
@@ -97,9 +100,11 @@ fn waiting(facts: ReadinessInputs<'_>) -> Trouble {
 fn catching_up(progress: &Progress) -> Trouble {
     match progress.start_head {
         Some(head) => {
-            let left = progress.remaining_ms.map(|ms| format!(", about {} s remaining", ms.div_ceil(1000)));
-            let (next, left) = (progress.next, left.unwrap_or_default());
-            let message = format!("catching up: at position {next} of {head} (the head at startup){left}");
+            let remaining =
+                progress.remaining_ms.map(|ms| format!(", about {} s remaining", ms.div_ceil(1000)));
+            let (next, remaining) = (progress.next, remaining.unwrap_or_default());
+            let message =
+                format!("catching up: at position {next} of {head} (the head at startup){remaining}");
             trouble("CatchingUp", &message)
         }
         None => trouble("WaitingForLog", "waiting for the backend to report the head of the log"),
@@ -111,7 +116,7 @@ fn catching_up(progress: &Progress) -> Trouble {
 fn application(progress: &Progress) -> Option<Trouble> {
     match &progress.application {
         ApplicationHealth::Healthy | ApplicationHealth::Overdue(_) | ApplicationHealth::Refusing(_) => None,
-        ApplicationHealth::Unwell(unwell) => Some(unwell.clone()),
+        ApplicationHealth::Unwell(unhealthy) => Some(unhealthy.clone()),
         ApplicationHealth::Unknown => {
             Some(trouble("WaitingForApplication", "the application's health is not known yet"))
         }
@@ -128,7 +133,7 @@ mod tests {
 
     use super::*;
 
-    fn well() -> Progress {
+    fn healthy() -> Progress {
         Progress {
             state: State::Running,
             reached: true,
@@ -145,10 +150,10 @@ mod tests {
     }
 
     #[test]
-    fn ready_once_the_head_of_the_start_was_reached() {
-        assert!(reasons(Phase::Running, Some(&well())).is_empty());
+    fn an_agent_is_ready_once_it_reaches_the_head_seen_at_startup() {
+        assert!(reasons(Phase::Running, Some(&healthy())).is_empty());
         let behind =
-            Progress { state: State::CatchingUp, reached: false, start_head: Some(Position(9)), ..well() };
+            Progress { state: State::CatchingUp, reached: false, start_head: Some(Position(9)), ..healthy() };
         assert_eq!(reasons(Phase::Running, Some(&behind)), ["CatchingUp"]);
         let paced = Progress { remaining_ms: Some(89_100), ..behind };
         assert!(
@@ -158,72 +163,81 @@ mod tests {
     }
 
     #[test]
-    fn what_all_share_makes_nobody_unready() {
-        let away =
-            Progress { trouble: Some(trouble("LogUnreachable", "…")), lag: None, end: None, ..well() };
-        assert!(reasons(Phase::Running, Some(&away)).is_empty());
-        let facts =
-            ReadinessInputs { phase: Phase::Running, document: Ok(()), group: None, progress: Some(&away) };
-        assert_eq!(troubles(facts, Some("no JSON")).len(), 2, "still reported");
+    fn an_unreachable_log_is_reported_but_does_not_affect_readiness() {
+        let unreachable =
+            Progress { trouble: Some(trouble("LogUnreachable", "…")), lag: None, end: None, ..healthy() };
+        assert!(reasons(Phase::Running, Some(&unreachable)).is_empty());
+        let inputs = ReadinessInputs {
+            phase: Phase::Running,
+            document: Ok(()),
+            group: None,
+            progress: Some(&unreachable),
+        };
+        assert_eq!(troubles(inputs, Some("no JSON")).len(), 2, "still reported");
     }
 
     #[test]
-    fn a_log_that_is_gone_leaves_those_ready_that_were() {
+    fn a_ready_agent_stays_ready_when_the_log_is_replaced_or_missing() {
         let replaced = Some(trouble("LogReplaced", "…"));
-        let halted = Progress { state: State::Halted, shared: true, trouble: replaced, ..well() };
+        let halted = Progress { state: State::Halted, shared: true, trouble: replaced, ..healthy() };
         assert!(reasons(Phase::Running, Some(&halted)).is_empty());
-        let facts =
+        let inputs =
             ReadinessInputs { phase: Phase::Running, document: Ok(()), group: None, progress: Some(&halted) };
-        assert_eq!(troubles(facts, None)[0].reason, "LogReplaced", "still reported");
+        assert_eq!(troubles(inputs, None)[0].reason, "LogReplaced", "still reported");
         for other in
             [Progress { reached: false, ..halted.clone() }, Progress { shared: false, ..halted.clone() }]
         {
             assert_eq!(reasons(Phase::Running, Some(&other)), ["LogReplaced"], "{other:?}");
         }
-        let missing = Progress { trouble: Some(trouble("LogMissing", "…")), ..well() };
+        let missing = Progress { trouble: Some(trouble("LogMissing", "…")), ..healthy() };
         assert!(reasons(Phase::Running, Some(&missing)).is_empty());
-        let unwell = ApplicationHealth::Unwell(trouble("ApplicationUnreachable", "…"));
-        let unwell = Progress { application: unwell, ..halted };
-        assert_eq!(reasons(Phase::Running, Some(&unwell)), ["ApplicationUnreachable"]);
+        let unhealthy = ApplicationHealth::Unwell(trouble("ApplicationUnreachable", "…"));
+        let unhealthy = Progress { application: unhealthy, ..halted };
+        assert_eq!(reasons(Phase::Running, Some(&unhealthy)), ["ApplicationUnreachable"]);
     }
 
     #[test]
-    fn what_is_this_agents_own_does() {
-        for own in ["LogTrimmed", "Poisoned", "UnknownControl"] {
-            let halted = Progress { state: State::Halted, trouble: Some(trouble(own, "…")), ..well() };
-            assert_eq!(reasons(Phase::Running, Some(&halted)), [own]);
+    fn local_failures_make_an_agent_unready_but_slow_deliveries_do_not() {
+        for reason in ["LogTrimmed", "Poisoned", "UnknownControl"] {
+            let halted =
+                Progress { state: State::Halted, trouble: Some(trouble(reason, "…")), ..healthy() };
+            assert_eq!(reasons(Phase::Running, Some(&halted)), [reason]);
         }
-        let halted = Progress { state: State::Halted, trouble: Some(trouble("InDoubt", "…")), ..well() };
+        let halted = Progress { state: State::Halted, trouble: Some(trouble("InDoubt", "…")), ..healthy() };
         assert_eq!(reasons(Phase::Running, Some(&halted)), ["InDoubt"]);
-        let unwell = Progress {
+        let unhealthy = Progress {
             application: ApplicationHealth::Unwell(trouble("ApplicationUnreachable", "…")),
-            ..well()
+            ..healthy()
         };
-        assert_eq!(reasons(Phase::Running, Some(&unwell)), ["ApplicationUnreachable"]);
+        assert_eq!(reasons(Phase::Running, Some(&unhealthy)), ["ApplicationUnreachable"]);
         let overdue =
-            Progress { application: ApplicationHealth::Overdue(trouble("Overdue", "…")), ..well() };
+            Progress { application: ApplicationHealth::Overdue(trouble("Overdue", "…")), ..healthy() };
         assert!(reasons(Phase::Running, Some(&overdue)).is_empty());
         let refusing = ApplicationHealth::Refusing(trouble("ApplicationNotProcessing", "…"));
-        let refusing = Progress { application: refusing, ..well() };
+        let refusing = Progress { application: refusing, ..healthy() };
         assert!(reasons(Phase::Running, Some(&refusing)).is_empty());
-        let facts = ReadinessInputs {
+        let inputs = ReadinessInputs {
             phase: Phase::Running,
             document: Ok(()),
             group: None,
             progress: Some(&refusing),
         };
-        assert_eq!(troubles(facts, None)[0].reason, "ApplicationNotProcessing", "still reported");
-        assert_eq!(reasons(Phase::Draining, Some(&well())), ["Draining"]);
+        assert_eq!(troubles(inputs, None)[0].reason, "ApplicationNotProcessing", "still reported");
+        assert_eq!(reasons(Phase::Draining, Some(&healthy())), ["Draining"]);
         assert_eq!(reasons(Phase::Running, None), ["Starting"]);
     }
 
     #[test]
-    fn without_a_log_it_says_what_its_seat_in_the_group_waits_for() {
-        let waits = trouble("WaitingForGroup", "…");
-        let facts =
-            ReadinessInputs { phase: Phase::Running, document: Ok(()), group: Some(&waits), progress: None };
-        assert_eq!(unready(facts), std::slice::from_ref(&waits));
-        let unknown = ReadinessInputs { document: Err("…"), ..facts };
+    fn without_a_log_the_agent_reports_what_its_raft_member_waits_for() {
+        let waiting = trouble("WaitingForGroup", "…");
+        let inputs = ReadinessInputs {
+            phase: Phase::Running,
+            document: Ok(()),
+            group: Some(&waiting),
+            progress: None,
+        };
+        assert_eq!(unready(inputs), std::slice::from_ref(&waiting));
+        let unknown = ReadinessInputs { document: Err("…"), ..inputs };
         assert_eq!(unready(unknown)[0].reason, "WaitingForDocument");
     }
 }

@@ -132,12 +132,17 @@ impl Shutdown {
     }
 
     /// Advances to the next phase if its conditions are met.
-    pub fn step(&mut self, StepInputs { quiet, ended, votes, alone }: StepInputs, now: Instant) {
-        let serves = votes && self.votes_until().is_some_and(|until| now < until);
+    pub fn step(
+        &mut self,
+        StepInputs { quiet: idle, ended: engine_stopped, votes, alone: app_exited }: StepInputs,
+        now: Instant,
+    ) {
+        let keeps_voting = votes && self.votes_until().is_some_and(|until| now < until);
         match self.phase {
-            Phase::Draining if self.over(quiet, alone, now) => self.phase = Phase::Flushed,
+            Phase::Draining if self.is_drained(idle, app_exited, now) => self.phase = Phase::Flushed,
             Phase::Flushed | Phase::HandedOver
-                if self.terminated_at.is_some() && (ended || (self.late(now) && !serves)) =>
+                if self.terminated_at.is_some()
+                    && (engine_stopped || (self.is_sigterm_timeout_over(now) && !keeps_voting)) =>
             {
                 self.phase = Phase::Stopped;
             }
@@ -145,12 +150,12 @@ impl Shutdown {
         }
     }
 
-    /// Whether a new proposal is accepted. `application` is true while the application responds.
+    /// Whether a new proposal is accepted. `app_responds` is true while the application responds.
     #[must_use]
-    pub fn accepts(&self, listener: ProposalListener, application: bool, now: Instant) -> bool {
+    pub fn accepts(&self, listener: ProposalListener, app_responds: bool, now: Instant) -> bool {
         match self.phase {
             Phase::Running => true,
-            Phase::Draining => application && !self.past(self.served(listener), now),
+            Phase::Draining => app_responds && !self.has_elapsed(self.accept_window(listener), now),
             Phase::Flushed | Phase::HandedOver | Phase::Stopped => false,
         }
     }
@@ -164,11 +169,11 @@ impl Shutdown {
     /// Whether the application is still in its `preStop` sleep.
     #[must_use]
     pub fn lingers(&self, now: Instant) -> bool {
-        !self.past(self.linger, now)
+        !self.has_elapsed(self.linger, now)
     }
 
     /// How long a listener keeps accepting proposals after draining starts.
-    fn served(&self, listener: ProposalListener) -> Duration {
+    fn accept_window(&self, listener: ProposalListener) -> Duration {
         match listener {
             ProposalListener::Local => self.linger,
             ProposalListener::Service => self.linger.max(GRACE),
@@ -176,18 +181,19 @@ impl Shutdown {
     }
 
     /// Whether draining started at least `time` ago, or SIGTERM was received.
-    fn past(&self, time: Duration, now: Instant) -> bool {
+    fn has_elapsed(&self, time: Duration, now: Instant) -> bool {
         let waited = self.draining_since.is_none_or(|since| now.duration_since(since) >= time);
         waited || self.terminated_at.is_some()
     }
 
-    fn over(&self, quiet: bool, alone: bool, now: Instant) -> bool {
-        let served = if alone { GRACE } else { self.served(ProposalListener::Service) };
-        let limit = self.draining_since.is_none_or(|since| now.duration_since(since) >= self.drain_limit());
-        (quiet && self.past(served, now)) || limit || self.late(now)
+    fn is_drained(&self, idle: bool, app_exited: bool, now: Instant) -> bool {
+        let window = if app_exited { GRACE } else { self.accept_window(ProposalListener::Service) };
+        let timed_out =
+            self.draining_since.is_none_or(|since| now.duration_since(since) >= self.drain_limit());
+        (idle && self.has_elapsed(window, now)) || timed_out || self.is_sigterm_timeout_over(now)
     }
 
-    fn late(&self, now: Instant) -> bool {
+    fn is_sigterm_timeout_over(&self, now: Instant) -> bool {
         self.terminated_at.is_some_and(|at| now.duration_since(at) >= SIGTERM_TIMEOUT)
     }
 }
@@ -206,7 +212,7 @@ impl Handle {
 
     /// Returns the current state.
     #[must_use]
-    pub fn now(&self) -> Shutdown {
+    pub fn current(&self) -> Shutdown {
         *self.0.borrow()
     }
 
@@ -226,16 +232,16 @@ impl Handle {
     }
 
     /// See [`Shutdown::step`].
-    pub fn step(&self, seen: StepInputs) {
+    pub fn step(&self, inputs: StepInputs) {
         self.0.send_if_modified(|state| {
             let before = state.phase;
-            state.step(seen, Instant::now());
+            state.step(inputs, Instant::now());
             state.phase != before
         });
     }
 
     /// Waits until `phase` is reached or passed. Has no timeout.
-    pub async fn reached(&self, phase: Phase) {
+    pub async fn wait_for(&self, phase: Phase) {
         // Cannot fail, because `self` owns the sender.
         let _ = self.0.subscribe().wait_for(|state| state.phase >= phase).await;
     }
@@ -249,12 +255,12 @@ mod tests {
         start + Duration::from_millis(millis)
     }
 
-    fn seen(quiet: bool, ended: bool) -> StepInputs {
-        StepInputs { quiet, ended, votes: false, alone: false }
+    fn inputs(idle: bool, engine_stopped: bool) -> StepInputs {
+        StepInputs { quiet: idle, ended: engine_stopped, votes: false, alone: false }
     }
 
     #[test]
-    fn pre_stop_keeps_the_services_door_open_for_its_grace() {
+    fn the_proxy_accepts_proposals_during_the_grace_period_after_pre_stop() {
         let start = Instant::now();
         let mut shutdown = Shutdown::running(Duration::from_secs(30), Duration::ZERO);
         shutdown.begin(start);
@@ -264,20 +270,20 @@ mod tests {
             !shutdown.accepts(ProposalListener::Service, false, at(start, 1)),
             "the application has stopped"
         );
-        shutdown.step(seen(true, false), at(start, 3999));
+        shutdown.step(inputs(true, false), at(start, 3999));
         assert_eq!(shutdown.phase, Phase::Draining);
         assert!(!shutdown.accepts(ProposalListener::Service, true, at(start, 4000)));
-        shutdown.step(seen(true, false), at(start, 4000));
+        shutdown.step(inputs(true, false), at(start, 4000));
         assert_eq!(shutdown.phase, Phase::Flushed);
-        shutdown.step(seen(true, true), at(start, 60_000));
+        shutdown.step(inputs(true, true), at(start, 60_000));
         assert_eq!(shutdown.phase, Phase::Flushed, "only SIGTERM stops the agent");
         shutdown.terminate(at(start, 60_000));
-        shutdown.step(seen(true, true), at(start, 60_000));
+        shutdown.step(inputs(true, true), at(start, 60_000));
         assert_eq!(shutdown.phase, Phase::Stopped);
     }
 
     #[test]
-    fn while_the_applications_own_pre_stop_sleeps_it_is_served_as_before() {
+    fn both_listeners_accept_proposals_during_the_applications_pre_stop_sleep() {
         let start = Instant::now();
         let mut shutdown = Shutdown::running(Duration::from_secs(60), Duration::from_secs(20));
         shutdown.begin(start);
@@ -289,56 +295,56 @@ mod tests {
             );
             assert!(!shutdown.accepts(listener, true, at(start, 20_000)), "{listener:?}");
         }
-        shutdown.step(seen(true, false), at(start, 19_999));
+        shutdown.step(inputs(true, false), at(start, 19_999));
         assert_eq!(shutdown.phase, Phase::Draining);
-        shutdown.step(seen(false, false), at(start, 34_999));
+        shutdown.step(inputs(false, false), at(start, 34_999));
         assert_eq!(shutdown.phase, Phase::Draining, "pending proposals still get the full drain timeout");
-        let (mut quiet, mut alone) = (shutdown, shutdown);
-        quiet.step(seen(true, false), at(start, 20_000));
-        assert_eq!(quiet.phase, Phase::Flushed);
-        alone.step(StepInputs { alone: true, ..seen(true, false) }, at(start, 4000));
-        assert_eq!(alone.phase, Phase::Flushed, "the application exited, so its sleep is over");
-        shutdown.step(seen(false, false), at(start, 35_000));
+        let (mut idle, mut app_exited) = (shutdown, shutdown);
+        idle.step(inputs(true, false), at(start, 20_000));
+        assert_eq!(idle.phase, Phase::Flushed);
+        app_exited.step(StepInputs { alone: true, ..inputs(true, false) }, at(start, 4000));
+        assert_eq!(app_exited.phase, Phase::Flushed, "the application exited, so its sleep is over");
+        shutdown.step(inputs(false, false), at(start, 35_000));
         assert_eq!(shutdown.phase, Phase::Flushed);
     }
 
     #[test]
-    fn a_long_sleep_leaves_room_for_the_end_within_the_pods_grace() {
+    fn a_long_pre_stop_sleep_is_capped_to_fit_the_pods_grace_period() {
         let start = Instant::now();
         let mut shutdown = Shutdown::running(Duration::from_secs(30), Duration::from_secs(300));
         shutdown.begin(start);
         assert!(shutdown.accepts(ProposalListener::Service, true, at(start, 24_999)));
         assert!(!shutdown.accepts(ProposalListener::Service, true, at(start, 25_000)));
-        shutdown.step(seen(false, false), at(start, 25_000));
+        shutdown.step(inputs(false, false), at(start, 25_000));
         assert_eq!(shutdown.phase, Phase::Flushed);
     }
 
     #[test]
-    fn what_hangs_is_not_waited_for_beyond_the_limit() {
+    fn pending_proposals_delay_the_drain_only_until_its_timeout() {
         let start = Instant::now();
         let mut shutdown = Shutdown::running(Duration::from_secs(30), Duration::ZERO);
         shutdown.begin(start);
-        shutdown.step(seen(false, false), at(start, 14_999));
+        shutdown.step(inputs(false, false), at(start, 14_999));
         assert_eq!(shutdown.phase, Phase::Draining);
-        shutdown.step(seen(false, false), at(start, 15_000));
+        shutdown.step(inputs(false, false), at(start, 15_000));
         assert_eq!(shutdown.phase, Phase::Flushed);
     }
 
     #[test]
-    fn sigterm_alone_ends_within_two_seconds() {
+    fn sigterm_without_pre_stop_stops_the_agent_within_two_seconds() {
         let start = Instant::now();
         let mut shutdown = Shutdown::running(Duration::from_secs(30), Duration::ZERO);
         shutdown.terminate(start);
         assert!(!shutdown.accepts(ProposalListener::Service, true, start));
-        shutdown.step(seen(false, false), at(start, 1499));
+        shutdown.step(inputs(false, false), at(start, 1499));
         assert_eq!(shutdown.phase, Phase::Draining);
-        shutdown.step(seen(false, false), at(start, 1500));
-        shutdown.step(seen(false, false), at(start, 1500));
+        shutdown.step(inputs(false, false), at(start, 1500));
+        shutdown.step(inputs(false, false), at(start, 1500));
         assert_eq!(shutdown.phase, Phase::Stopped);
     }
 
     #[test]
-    fn a_member_votes_until_it_is_let_go_or_the_grace_is_nearly_over() {
+    fn a_member_votes_until_it_is_removed_or_the_grace_period_nearly_ends() {
         let start = Instant::now();
         let votes = StepInputs { quiet: true, ended: false, votes: true, alone: false };
         let mut shutdown = Shutdown::running(Duration::from_secs(30), Duration::ZERO);

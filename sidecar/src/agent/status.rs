@@ -146,9 +146,9 @@ struct Proposals {
 /// Builds the agent's current status.
 #[must_use]
 pub fn status(agent: &Agent) -> Status {
-    let documents = agent.documents().borrow().clone();
-    let kafka = documents.current.as_ref().and_then(|document| document.kafka.as_ref());
-    let pulsar = documents.current.as_ref().and_then(|document| document.pulsar.as_ref());
+    let config_updates = agent.config_updates().borrow().clone();
+    let kafka = config_updates.current.as_ref().and_then(|document| document.kafka.as_ref());
+    let pulsar = config_updates.current.as_ref().and_then(|document| document.pulsar.as_ref());
     let topic = kafka
         .map(|kafka| (&kafka.topic, &kafka.topic_id))
         .or(pulsar.map(|pulsar| (&pulsar.topic, &pulsar.topic_id)));
@@ -159,7 +159,7 @@ pub fn status(agent: &Agent) -> Status {
         build: env!("CARGO_PKG_VERSION"),
         pod: agent.pod().name.clone(),
         uid: agent.pod().uid.clone(),
-        engine: documents.current.as_ref().map(|document| document.engine.to_string()),
+        engine: config_updates.current.as_ref().map(|document| document.engine.to_string()),
         class: agent.class().ok().map(|class| class.name),
         version: agent.pod().version,
         shutdown: agent.phase(),
@@ -167,12 +167,12 @@ pub fn status(agent: &Agent) -> Status {
         unready,
         troubles: agent.troubles(),
         document: ConfigStatus {
-            known: documents.current.is_some(),
-            trouble: documents.trouble,
+            known: config_updates.current.is_some(),
+            trouble: config_updates.trouble,
             topic: topic.map(|(name, _)| name.clone()),
             topic_id: topic.and_then(|(_, id)| id.clone()),
         },
-        group: agent.seat().map(group),
+        group: agent.member().map(group),
         replica: agent.progress().map(replica),
         proposals: engine.map(|engine| Proposals {
             outstanding: engine.proposer.outstanding(),
@@ -183,16 +183,17 @@ pub fn status(agent: &Agent) -> Status {
         conflict_free: agent.features().crdts.status(),
         upstreams: agent.features().upstreams.status(),
         tracing: agent.features().tracing.status(),
-        quota: documents.current.as_ref().and_then(|document| document.features.quota),
+        quota: config_updates.current.as_ref().and_then(|document| document.features.quota),
         snapshots: agent.features().snapshots.status(),
         events: agent.features().events.status(),
     }
 }
 
-fn group(seat: &LocalMember) -> Group {
-    let (member, incarnation) = (seat.disk().id(), seat.genesis().map(|genesis| genesis.incarnation.clone()));
-    let first = seat.disk().store().first();
-    let Some(view) = seat.log().map(|log| log.view()) else {
+fn group(local: &LocalMember) -> Group {
+    let (member, incarnation) =
+        (local.disk().id(), local.genesis().map(|genesis| genesis.incarnation.clone()));
+    let first = local.disk().store().first();
+    let Some(view) = local.log().map(|log| log.view()) else {
         let (role, members) = (Role::Outside, Vec::new());
         let (published, ingested) = (None, None);
         return Group {
@@ -210,14 +211,14 @@ fn group(seat: &LocalMember) -> Group {
     };
     let View { role, leader, term, committed, members, mirrored, .. } = view;
     let (published, ingested) = (mirrored.published, mirrored.taken);
-    let seen = |seen: MemberProgress| Member {
-        id: seen.id,
-        pod: seen.member.agent,
-        voter: seen.voter,
-        matched: seen.matched,
-        seen_ms: seen.seen.and_then(|seen| u64::try_from(seen.as_millis()).ok()),
+    let to_status = |progress: MemberProgress| Member {
+        id: progress.id,
+        pod: progress.member.agent,
+        voter: progress.voter,
+        matched: progress.matched,
+        seen_ms: progress.seen.and_then(|age| u64::try_from(age.as_millis()).ok()),
     };
-    let members = members.into_iter().map(seen).collect();
+    let members = members.into_iter().map(to_status).collect();
     Group { member, incarnation, first, role, leader, term, committed, members, published, ingested }
 }
 

@@ -63,8 +63,8 @@ impl Traffic {
         warning
     }
 
-    /// Asks the operator, through heartbeats, to add the rules to the log's settings. Returns when this agent first
-    /// asked.
+    /// Asks the operator, through heartbeats, to add the rules to the log's settings. Returns the time of the first
+    /// request.
     pub(crate) fn request_rules(&self) -> Instant {
         *self.rules_needed.get_or_init(Instant::now)
     }

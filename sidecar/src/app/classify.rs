@@ -39,11 +39,13 @@ pub enum Counted {
     Yes,
 }
 
-/// Classifies `end`, a response status or a transport error, for a delivery that lasted `took`.
+/// Classifies `result`, a response status or a transport error, for a delivery that lasted `elapsed`.
 #[must_use]
-pub fn classify(way: DeliveryMode, end: Result<u16, &DeliveryError>, took: Duration) -> Disposition {
-    match (way, end) {
-        (_, Ok(408 | 503)) | (DeliveryMode::Apply, Ok(504)) if took >= SLOW_REJECTION => Disposition::InDoubt,
+pub fn classify(mode: DeliveryMode, result: Result<u16, &DeliveryError>, elapsed: Duration) -> Disposition {
+    match (mode, result) {
+        (_, Ok(408 | 503)) | (DeliveryMode::Apply, Ok(504)) if elapsed >= SLOW_REJECTION => {
+            Disposition::InDoubt
+        }
         (_, Err(DeliveryError::NotConnected(_)) | Ok(408 | 429)) => Disposition::Again(Counted::No),
         (_, Ok(503)) => Disposition::Again(Counted::UnlessUnwell),
         (DeliveryMode::Apply, Ok(500..=599)) => Disposition::Again(Counted::Yes),
@@ -54,8 +56,8 @@ pub fn classify(way: DeliveryMode, end: Result<u16, &DeliveryError>, took: Durat
 
 /// Whether `status`, as the response to a whole batch, shows that none of its commands was applied. Any other
 /// error may have interrupted the application halfway through.
-pub(crate) fn precedes_batch(status: u16, took: Duration) -> bool {
-    matches!(status, 401 | 413 | 415 | 429) || matches!(status, 408 | 503) && took < SLOW_REJECTION
+pub(crate) fn precedes_batch(status: u16, elapsed: Duration) -> bool {
+    matches!(status, 401 | 413 | 415 | 429) || matches!(status, 408 | 503) && elapsed < SLOW_REJECTION
 }
 
 /// How many commands at the start of a batch of `size` were applied, given the dispositions of the outcomes.
@@ -83,16 +85,16 @@ mod tests {
     #[test]
     fn a_batch_may_end_early_only_at_a_command_that_is_retried() {
         use Disposition::{InDoubt, Outcome};
-        let again = Disposition::Again(Counted::Yes);
+        let retry = Disposition::Again(Counted::Yes);
         for (outcomes, applied) in [
             (&[Outcome, Outcome, Outcome][..], Some(3)),
-            (&[Outcome, again], Some(1)),
-            (&[Outcome, again, again], Some(1)),
-            (&[again], Some(0)),
+            (&[Outcome, retry], Some(1)),
+            (&[Outcome, retry, retry], Some(1)),
+            (&[retry], Some(0)),
             (&[], None),
             (&[Outcome, Outcome], None),
-            (&[Outcome, Outcome, Outcome, again], None),
-            (&[Outcome, again, Outcome], None),
+            (&[Outcome, Outcome, Outcome, retry], None),
+            (&[Outcome, retry, Outcome], None),
             (&[Outcome, InDoubt], None),
         ] {
             assert_eq!(applied_prefix(3, outcomes).ok(), applied, "{outcomes:?}");
@@ -100,10 +102,11 @@ mod tests {
     }
 
     #[test]
-    fn the_table() {
+    fn results_are_classified_by_status_and_delivery_mode() {
         use Counted::{No, UnlessUnwell, Yes};
         use Disposition::{Again, InDoubt, Outcome};
-        let (gone, lost) = (DeliveryError::NotConnected(String::new()), DeliveryError::Lost(String::new()));
+        let (not_connected, lost) =
+            (DeliveryError::NotConnected(String::new()), DeliveryError::Lost(String::new()));
         let table: [(Result<u16, &DeliveryError>, Disposition, Disposition); 14] = [
             // end                apply                 replicate
             (Ok(200), Outcome, Outcome),
@@ -118,24 +121,24 @@ mod tests {
             (Ok(500), Again(Yes), Outcome),
             (Ok(502), Again(Yes), Outcome),
             (Ok(599), Again(Yes), Outcome),
-            (Err(&gone), Again(No), Again(No)),
+            (Err(&not_connected), Again(No), Again(No)),
             (Err(&lost), InDoubt, InDoubt),
         ];
-        for (end, apply, replicate) in table {
-            let took = SLOW_REJECTION - Duration::from_millis(1);
-            assert_eq!(classify(DeliveryMode::Apply, end, took), apply, "apply {end:?}");
-            assert_eq!(classify(DeliveryMode::Replicate, end, took), replicate, "replicate {end:?}");
+        for (result, apply, replicate) in table {
+            let elapsed = SLOW_REJECTION - Duration::from_millis(1);
+            assert_eq!(classify(DeliveryMode::Apply, result, elapsed), apply, "apply {result:?}");
+            assert_eq!(classify(DeliveryMode::Replicate, result, elapsed), replicate, "replicate {result:?}");
         }
     }
 
     #[test]
-    fn a_refusal_is_believed_only_if_it_comes_at_once() {
+    fn a_slow_rejection_leaves_the_delivery_in_doubt() {
         for status in [408, 503] {
-            for way in [DeliveryMode::Apply, DeliveryMode::Replicate] {
+            for mode in [DeliveryMode::Apply, DeliveryMode::Replicate] {
                 assert_eq!(
-                    classify(way, Ok(status), SLOW_REJECTION),
+                    classify(mode, Ok(status), SLOW_REJECTION),
                     Disposition::InDoubt,
-                    "{way:?} {status}"
+                    "{mode:?} {status}"
                 );
             }
         }

@@ -52,7 +52,7 @@ pub struct HttpApp {
     connection: Mutex<Option<Connection>>,
     /// The application closes connections after a response without announcing it, so keep-alive is off. Stays
     /// set across application restarts.
-    closes: AtomicBool,
+    closes_after_response: AtomicBool,
     /// Deliveries currently carry the previous credentials.
     swapped: AtomicBool,
     tls: TlsDetector,
@@ -67,7 +67,7 @@ impl HttpApp {
         Self {
             settings: RwLock::new((Arc::new(settings), None)),
             connection: Mutex::new(None),
-            closes: AtomicBool::new(false),
+            closes_after_response: AtomicBool::new(false),
             swapped: AtomicBool::new(false),
             tls: TlsDetector::default(),
             arbiter: OnceLock::new(),
@@ -76,13 +76,13 @@ impl HttpApp {
 
     /// Replaces the settings, starting with the next call.
     pub fn configure(&self, settings: Settings) {
-        let mut held = self.settings.write();
-        let (now, before) = &mut *held;
-        if now.deliver_headers != settings.deliver_headers && !now.deliver_headers.is_empty() {
-            *before = Some(now.deliver_headers.clone());
+        let mut guard = self.settings.write();
+        let (current, previous) = &mut *guard;
+        if current.deliver_headers != settings.deliver_headers && !current.deliver_headers.is_empty() {
+            *previous = Some(current.deliver_headers.clone());
             self.swapped.store(false, Ordering::Relaxed);
         }
-        *now = Arc::new(settings);
+        *current = Arc::new(settings);
     }
 
     /// Limits responses of unknown length. Only the first call has an effect.
@@ -100,13 +100,13 @@ impl HttpApp {
     }
 
     /// Discards the previous credentials once the application has accepted the current ones.
-    fn accepted(&self, used: &Arc<Settings>) {
+    fn drop_previous_credentials(&self, used: &Arc<Settings>) {
         if self.swapped.load(Ordering::Relaxed) {
             return;
         }
-        let mut held = self.settings.write();
-        if Arc::ptr_eq(&held.0, used) {
-            held.1 = None;
+        let mut guard = self.settings.write();
+        if Arc::ptr_eq(&guard.0, used) {
+            guard.1 = None;
         }
     }
 
@@ -117,9 +117,9 @@ impl HttpApp {
         position: Option<Position>,
         build: impl FnOnce(&Settings) -> Option<Request<Full<Bytes>>>,
     ) -> Result<Outcome, DeliveryError> {
-        let mut kept = self.connection.lock().await;
+        let mut slot = self.connection.lock().await;
         // Take the connection, so that it is not reused if this future ends before the response does.
-        let Some(mut connection) = kept.take() else {
+        let Some(mut connection) = slot.take() else {
             return Err(DeliveryError::NotConnected("no connection is open".into()));
         };
         if !connection.usable().await {
@@ -132,31 +132,32 @@ impl HttpApp {
             ));
         };
         let sent = Instant::now();
-        let answer = match connection.send(request).await {
-            Ok(answer) => answer,
+        let response = match connection.send(request).await {
+            Ok(response) => response,
             Err(Failure::Unsent(detail)) => return Err(DeliveryError::NotConnected(detail)),
             Err(Failure::Sent(detail)) => {
                 self.tls.observe(None);
                 // Rule out a crash caused by the command: a crashed server stops listening, and a crashed
                 // worker takes longer to drop the connection.
-                let at_once = connection.has_answered() && sent.elapsed() < IMMEDIATE_CLOSE_WINDOW;
-                if at_once && Connection::open(settings.port).await.is_ok() {
-                    self.closes.store(true, Ordering::Relaxed);
+                let closed_immediately =
+                    connection.has_responded() && sent.elapsed() < IMMEDIATE_CLOSE_WINDOW;
+                if closed_immediately && Connection::open(settings.port).await.is_ok() {
+                    self.closes_after_response.store(true, Ordering::Relaxed);
                 }
                 return Err(DeliveryError::Lost(detail));
             }
         };
-        let status = answer.status();
+        let status = response.status();
         self.tls.observe(Some(status.as_u16()));
         let outcome =
-            connection.drive(self.read_outcome(answer, position)).await.map_err(DeliveryError::Lost)?;
-        connection.rest();
+            connection.drive(self.read_outcome(response, position)).await.map_err(DeliveryError::Lost)?;
+        connection.mark_idle();
         // A rejection proves nothing about the credentials: it may have preceded authentication.
         if status.is_success() && !settings.deliver_headers.is_empty() {
-            self.accepted(&settings);
+            self.drop_previous_credentials(&settings);
         }
-        *kept =
-            Some(connection).filter(|_| !self.closes.load(Ordering::Relaxed) && !outcome.is_stopped_stream());
+        *slot = Some(connection)
+            .filter(|_| !self.closes_after_response.load(Ordering::Relaxed) && !outcome.is_stopped_stream());
         Ok(outcome)
     }
 
@@ -170,22 +171,23 @@ impl HttpApp {
         let (body, omitted) = match self.arbiter.get().filter(|_| body.size_hint().exact().is_none()) {
             None => response::body(body).await.map_err(|error| connection::describe(&error))?,
             Some(arbiter) => {
-                let mut out = response::Collector::default();
+                let mut collector = response::Collector::default();
                 let stopped =
-                    Box::pin(stream::read((&head.headers, body), &mut out, &**arbiter, position)).await?;
+                    Box::pin(stream::read((&head.headers, body), &mut collector, &**arbiter, position))
+                        .await?;
                 headers.extend(stopped.map(|events| (STREAM_STOPPED.to_owned(), events.to_string().into())));
-                let (body, omitted) = out.finish();
+                let (body, omitted) = collector.finish();
                 (body, omitted.filter(|_| stopped.is_none()))
             }
         };
         Ok(Outcome { status: head.status.as_u16(), headers, body, omitted })
     }
 
-    /// Closes the keep-alive connection if it has been idle for `rest`. Does not wait for a delivery in
+    /// Closes the keep-alive connection if it has been idle for `idle_for`. Does not wait for a delivery in
     /// flight.
-    fn close_rested(&self, rest: Duration) {
-        if let Ok(mut kept) = self.connection.try_lock() {
-            kept.take_if(|connection| connection.rested() >= rest);
+    fn close_if_idle(&self, idle_for: Duration) {
+        if let Ok(mut slot) = self.connection.try_lock() {
+            slot.take_if(|connection| connection.idle_time() >= idle_for);
         }
     }
 }
@@ -193,15 +195,15 @@ impl HttpApp {
 #[async_trait]
 impl App for HttpApp {
     async fn connect(&self) -> Result<Connected, HealthError> {
-        let mut kept = self.connection.lock().await;
+        let mut slot = self.connection.lock().await;
         let mut usable = false;
-        if let Some(connection) = kept.as_mut() {
+        if let Some(connection) = slot.as_mut() {
             usable = connection.usable().await;
-            if usable && !connection.had_its_turn() {
+            if usable && !connection.is_expired() {
                 return Ok(Connected::Kept);
             }
         }
-        *kept = None;
+        *slot = None;
         let settings = self.settings();
         // Skip the health check during a run of deliveries: the application is evidently responding.
         let health = match settings.health_path.is_some() && !usable {
@@ -211,11 +213,11 @@ impl App for HttpApp {
         let connected = match health {
             Ok(()) => Connected::Fresh,
             Err(silent @ HealthError::Silent { .. }) => Connected::Silent(silent),
-            Err(unwell) => return Err(unwell),
+            Err(unhealthy) => return Err(unhealthy),
         };
         let port = settings.port;
         let connection = Connection::open(port).await.map_err(|error| health::connect_error(port, &error))?;
-        *kept = Some(connection);
+        *slot = Some(connection);
         Ok(connected)
     }
 
@@ -240,13 +242,13 @@ impl App for HttpApp {
     async fn healthy(&self) -> Result<(), HealthError> {
         // An expired connection is never reused, and would block an application that serves one connection at
         // a time.
-        self.close_rested(IDLE_TIMEOUT);
+        self.close_if_idle(IDLE_TIMEOUT);
         let settings = self.settings();
         let mut check = pin!(health::check(&settings, &self.tls));
         if let Ok(healthy) = timeout(HEALTH_CHECK_STALL, &mut check).await {
             return healthy;
         }
-        self.close_rested(IDLE_THRESHOLD);
+        self.close_if_idle(IDLE_THRESHOLD);
         check.await
     }
 
@@ -255,9 +257,9 @@ impl App for HttpApp {
     }
 
     fn swap_credentials(&self) -> bool {
-        let mut held = self.settings.write();
-        let (now, Some(before)) = &mut *held else { return false };
-        std::mem::swap(&mut Arc::make_mut(now).deliver_headers, before);
+        let mut guard = self.settings.write();
+        let (current, Some(previous)) = &mut *guard else { return false };
+        std::mem::swap(&mut Arc::make_mut(current).deliver_headers, previous);
         self.swapped.fetch_xor(true, Ordering::Relaxed);
         true
     }

@@ -22,7 +22,7 @@ pub trait InstanceDetector: Send + Sync + fmt::Debug {
 
     /// The instance that was already listening when the sidecar started, if any. It may hold earlier commands.
     fn at_startup(&self) -> Option<InstanceId> {
-        self.current().unwrap_or_else(|_| Some(InstanceId::unseen()))
+        self.current().unwrap_or_else(|_| Some(InstanceId::unidentified()))
     }
 
     /// The current boot id. Writes that only reached the page cache during another boot may be lost.
@@ -41,13 +41,13 @@ pub struct InstanceId {
 impl InstanceId {
     /// Whether this is the placeholder for an instance that could not be identified.
     #[must_use]
-    pub fn is_unseen(&self) -> bool {
+    pub fn is_unidentified(&self) -> bool {
         self.listeners.is_empty()
     }
 
     /// The placeholder for an unidentifiable instance. It matches no observed instance.
     #[must_use]
-    pub fn unseen() -> Self {
+    pub fn unidentified() -> Self {
         Self { boot: String::new(), listeners: BTreeSet::new() }
     }
 
@@ -55,8 +55,8 @@ impl InstanceId {
     /// its state.
     #[must_use]
     pub fn succeeds(&self, other: &Self) -> bool {
-        let seen = !self.listeners.is_empty() && !other.listeners.is_empty();
-        seen && (self.boot != other.boot || self.listeners.is_disjoint(&other.listeners))
+        let both_identified = !self.listeners.is_empty() && !other.listeners.is_empty();
+        both_identified && (self.boot != other.boot || self.listeners.is_disjoint(&other.listeners))
     }
 }
 

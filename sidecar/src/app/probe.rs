@@ -1,7 +1,7 @@
 //! Runs the application's original liveness probe, since the kubelet probes the sidecar instead.
 //!
 //! ```text
-//!   kubelet ─ every second ─▶ ask ─▶ (cached result)
+//!   kubelet ─ every second ─▶ poll ─▶ (cached result)
 //!                              └─▶ run: one check per probe period ─▶ failure count
 //! ```
 //!
@@ -30,28 +30,28 @@ pub struct Probe {
     liveness: Option<Liveness>,
     /// The target address for probes that specify no host.
     ip: String,
-    count: Mutex<FailureCounter>,
-    asked: Notify,
+    failures: Mutex<FailureCounter>,
+    due_signal: Notify,
 }
 
 impl Probe {
     /// Without `liveness`, the application always counts as alive.
     #[must_use]
     pub fn new(liveness: Option<Liveness>, ip: String) -> Self {
-        Self { liveness, ip, count: Mutex::default(), asked: Notify::new() }
+        Self { liveness, ip, failures: Mutex::default(), due_signal: Notify::new() }
     }
 
     /// Returns the cached result without blocking, and triggers a check if one is due.
     ///
     /// # Errors
     /// Returns why the application must be restarted.
-    pub fn ask(&self, now: Instant) -> Result<(), String> {
+    pub fn poll(&self, now: Instant) -> Result<(), String> {
         let Some(liveness) = &self.liveness else { return Ok(()) };
-        let mut count = self.count.lock();
-        if count.due(liveness, now) {
-            self.asked.notify_one();
+        let mut failures = self.failures.lock();
+        if failures.due(liveness, now) {
+            self.due_signal.notify_one();
         }
-        count.told(liveness)
+        failures.report(liveness)
     }
 
     /// Runs each check that becomes due, until `stop` is canceled.
@@ -62,19 +62,19 @@ impl Probe {
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
-                () = self.asked.notified() => {}
+                () = self.due_signal.notified() => {}
             }
-            self.count.lock().begins(Instant::now());
-            let checked = tokio::select! {
+            self.failures.lock().start_check(Instant::now());
+            let outcome = tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
-                checked = tokio::time::timeout(limit, check(&liveness.check, &self.ip)) => checked,
+                outcome = tokio::time::timeout(limit, check(&liveness.check, &self.ip)) => outcome,
             };
-            let result = checked.unwrap_or_else(|_| Err(format!("no response within {limit:?}")));
+            let result = outcome.unwrap_or_else(|_| Err(format!("no response within {limit:?}")));
             if let Err(why) = &result {
                 tracing::warn!(why, "the application's liveness check failed");
             }
-            self.count.lock().checked(result);
+            self.failures.lock().record(result);
         }
     }
 }

@@ -40,10 +40,10 @@ pub struct ScriptedApp {
 
 #[derive(Debug, Default)]
 struct State {
-    acts: VecDeque<ScriptedResponse>,
-    unwell: Option<HealthError>,
+    script: VecDeque<ScriptedResponse>,
+    health_error: Option<HealthError>,
     has_credentials: bool,
-    has_others: bool,
+    has_previous_credentials: bool,
     connected: bool,
     /// Number of connections opened.
     connections: usize,
@@ -54,29 +54,29 @@ struct State {
 
 impl ScriptedApp {
     /// Appends to the script.
-    pub fn then(&self, acts: impl IntoIterator<Item = ScriptedResponse>) {
-        self.state.lock().acts.extend(acts);
+    pub fn then(&self, script: impl IntoIterator<Item = ScriptedResponse>) {
+        self.state.lock().script.extend(script);
     }
 
     /// Makes the application unhealthy, or healthy with `None`.
-    pub fn set_unwell(&self, unwell: Option<HealthError>) {
+    pub fn set_health_error(&self, health_error: Option<HealthError>) {
         let mut state = self.state.lock();
         state.connected = false;
-        state.unwell = unwell;
+        state.health_error = health_error;
     }
 
     /// Makes deliveries carry credentials.
-    pub fn give_credentials(&self) {
+    pub fn enable_credentials(&self) {
         self.state.lock().has_credentials = true;
     }
 
     /// Simulates a credential rotation, after which previous credentials exist.
-    pub fn change_credentials(&self) {
-        self.state.lock().has_others = true;
+    pub fn rotate_credentials(&self) {
+        self.state.lock().has_previous_credentials = true;
     }
 
     /// Closes the keep-alive connection, as a restarting application would.
-    pub fn hang_up(&self) {
+    pub fn close_connection(&self) {
         self.state.lock().connected = false;
     }
 
@@ -95,7 +95,7 @@ impl ScriptedApp {
 
     /// The positions delivered to the current instance.
     #[must_use]
-    pub fn alive(&self) -> Vec<u64> {
+    pub fn current_positions(&self) -> Vec<u64> {
         let state = self.state.lock();
         state.delivered.iter().skip(state.lost).map(|(position, _)| position.0).collect()
     }
@@ -126,36 +126,36 @@ fn outcome_of(status: u16, body: Bytes) -> Outcome {
 impl App for ScriptedApp {
     async fn connect(&self) -> Result<Connected, HealthError> {
         let mut state = self.state.lock();
-        let connected = match state.unwell.clone() {
+        let connected = match state.health_error.clone() {
             None => Connected::Fresh,
             Some(silent @ HealthError::Silent { .. }) => Connected::Silent(silent),
-            Some(unwell) => return Err(unwell),
+            Some(health_error) => return Err(health_error),
         };
-        let kept = std::mem::replace(&mut state.connected, true);
-        state.connections += usize::from(!kept);
-        Ok(if kept { Connected::Kept } else { connected })
+        let reused = std::mem::replace(&mut state.connected, true);
+        state.connections += usize::from(!reused);
+        Ok(if reused { Connected::Kept } else { connected })
     }
 
     async fn disconnect(&self) {
-        self.hang_up();
+        self.close_connection();
     }
 
     async fn deliver(&self, delivery: &Delivery<'_>) -> Result<Outcome, DeliveryError> {
-        let act = {
+        let step = {
             let mut state = self.state.lock();
-            let act = state.acts.pop_front();
-            if act == Some(ScriptedResponse::NotConnected) {
+            let step = state.script.pop_front();
+            if step == Some(ScriptedResponse::NotConnected) {
                 state.connected = false;
                 return Err(DeliveryError::NotConnected("scripted failure".into()));
             }
             state.delivered.push((delivery.place.position, delivery.command.payload.clone()));
-            if act == Some(ScriptedResponse::Lost) {
+            if step == Some(ScriptedResponse::Lost) {
                 state.connected = false;
                 return Err(DeliveryError::Lost("scripted failure".into()));
             }
-            act
+            step
         };
-        match act {
+        match step {
             Some(ScriptedResponse::Answer(status, body)) => {
                 Ok(outcome_of(status, Bytes::from_static(body.as_bytes())))
             }
@@ -176,7 +176,7 @@ impl App for ScriptedApp {
     }
 
     async fn healthy(&self) -> Result<(), HealthError> {
-        self.state.lock().unwell.clone().map_or(Ok(()), Err)
+        self.state.lock().health_error.clone().map_or(Ok(()), Err)
     }
 
     fn has_credentials(&self) -> bool {
@@ -184,7 +184,7 @@ impl App for ScriptedApp {
     }
 
     fn swap_credentials(&self) -> bool {
-        self.state.lock().has_others
+        self.state.lock().has_previous_credentials
     }
 
     fn overdue_after(&self) -> Duration {

@@ -62,7 +62,7 @@ impl Credentials {
     }
 }
 
-/// Loads the credentials that a pod of `class` needs, reading files through `beside`. Ignores other classes'
+/// Loads the credentials that a pod of `class` needs, reading files through `read_sibling`. Ignores other classes'
 /// files.
 ///
 /// # Errors
@@ -70,9 +70,9 @@ impl Credentials {
 pub fn load<'a>(
     document: &Document,
     class: Option<&str>,
-    beside: impl Fn(&str) -> Option<&'a [u8]>,
+    read_sibling: impl Fn(&str) -> Option<&'a [u8]>,
 ) -> Result<Credentials, Error> {
-    let text = text_of(&beside);
+    let text = text_of(&read_sibling);
     let kafka = document.kafka.as_ref();
     let tls = kafka.and_then(|kafka| kafka.tls.as_ref()).map(|files| load_tls(files, &text)).transpose()?;
     let sasl =
@@ -117,10 +117,10 @@ pub fn load<'a>(
 type ReadText<'a> = &'a dyn Fn(&String) -> Result<String, Error>;
 
 pub(super) fn text_of<'a>(
-    beside: &impl Fn(&str) -> Option<&'a [u8]>,
+    read_sibling: &impl Fn(&str) -> Option<&'a [u8]>,
 ) -> impl Fn(&String) -> Result<String, Error> + Copy {
     move |name| {
-        let bytes = beside(name).ok_or_else(|| Error::Missing(name.clone()))?;
+        let bytes = read_sibling(name).ok_or_else(|| Error::Missing(name.clone()))?;
         let text = String::from_utf8(bytes.to_vec());
         text.map_err(|error| Error::Invalid(name.clone(), error.utf8_error().to_string()))
     }
@@ -189,10 +189,10 @@ fn load_features(features: &Features, text: ReadText<'_>) -> Result<FeatureCrede
 
 fn headers(file: &str, text: &str) -> Result<HeaderMap, Error> {
     let invalid = |why: String| Error::Invalid(file.to_owned(), why);
-    let named: BTreeMap<String, String> =
+    let values: BTreeMap<String, String> =
         serde_json::from_str(text).map_err(|error| invalid(error.to_string()))?;
     let mut headers = HeaderMap::new();
-    for (name, value) in named {
+    for (name, value) in values {
         let header = HeaderName::from_bytes(name.as_bytes()).map_err(|error| invalid(error.to_string()))?;
         let mut value = HeaderValue::from_str(&value).map_err(|error| invalid(error.to_string()))?;
         value.set_sensitive(true);

@@ -53,12 +53,12 @@ enum Error {
     Document(#[from] document::Error),
 }
 
-/// Polls the configuration at `place`, which is a file or the directory of a mounted Secret.
+/// Polls the configuration at `path`, which is a file or the directory of a mounted Secret.
 #[derive(Debug)]
 pub struct Watch {
-    place: PathBuf,
+    path: PathBuf,
     class: Option<String>,
-    seen: Option<Result<Files, String>>,
+    last_read: Option<Result<Files, String>>,
     sender: watch::Sender<State>,
     extensions: watch::Sender<LoadedExtensions>,
 }
@@ -67,11 +67,11 @@ impl Watch {
     /// Creates the watcher and loads the configuration synchronously. `class` is this pod's class, or `None`
     /// if the engine has only one.
     #[must_use]
-    pub fn new(place: PathBuf, class: Option<String>) -> (Self, ConfigUpdates) {
-        let (sender, documents) = watch::channel(State::default());
-        let mut watch = Self { place, class, seen: None, sender, extensions: watch::Sender::default() };
+    pub fn new(path: PathBuf, class: Option<String>) -> (Self, ConfigUpdates) {
+        let (sender, config_updates) = watch::channel(State::default());
+        let mut watch = Self { path, class, last_read: None, sender, extensions: watch::Sender::default() };
         watch.reload();
-        (watch, documents)
+        (watch, config_updates)
     }
 
     pub(crate) fn extensions(&self) -> watch::Receiver<LoadedExtensions> {
@@ -90,15 +90,15 @@ impl Watch {
     }
 
     fn reload(&mut self) {
-        let read = read(&self.place).map_err(|error| error.to_string());
-        if self.seen.as_ref() == Some(&read) {
+        let read = read(&self.path).map_err(|error| error.to_string());
+        if self.last_read.as_ref() == Some(&read) {
             return;
         }
-        let taken = match &read {
+        let parsed = match &read {
             Ok(files) => parse(files, self.class.as_deref()).map_err(|error| error.to_string()),
             Err(error) => Err(error.clone()),
         };
-        match taken {
+        match parsed {
             Ok((document, credentials, extensions)) => {
                 self.extensions.send_replace(extensions);
                 tracing::info!(engine = %document.engine, "loaded the sidecar configuration");
@@ -110,7 +110,7 @@ impl Watch {
                 self.sender.send_modify(|state| state.trouble = Some(trouble));
             }
         }
-        self.seen = Some(read);
+        self.last_read = Some(read);
     }
 }
 
@@ -121,27 +121,27 @@ type Files = Vec<(String, Option<Vec<u8>>)>;
 fn parse(files: &Files, class: Option<&str>) -> Result<(Document, Credentials, LoadedExtensions), Error> {
     let bytes = files.first().and_then(|(_, bytes)| bytes.as_deref()).unwrap_or_default();
     let document = Document::read(bytes)?;
-    let beside = |name: &str| {
+    let read_sibling = |name: &str| {
         let file = files.iter().skip(1).find(|(file, _)| file == name);
         file.and_then(|(_, bytes)| bytes.as_deref())
     };
-    let credentials = credentials::load(&document, class, beside)?;
+    let credentials = credentials::load(&document, class, read_sibling)?;
     let extensions = Extensions::read(bytes)?;
-    let text = credentials::text_of(&beside);
+    let text = credentials::text_of(&read_sibling);
     let previous_buckets = extensions.previous_buckets.iter().map(|s3| credentials::load_bucket(s3, &text));
     let previous_buckets = previous_buckets.collect::<Result<_, _>>()?;
     Ok((document, credentials, LoadedExtensions { extensions, previous_buckets }))
 }
 
-fn read(place: &Path) -> Result<Files, Error> {
-    let io = |source| Error::Io { path: place.to_owned(), source };
-    let (folder, file) = if std::fs::metadata(place).map_err(io)?.is_dir() {
+fn read(path: &Path) -> Result<Files, Error> {
+    let io = |source| Error::Io { path: path.to_owned(), source };
+    let (folder, file) = if std::fs::metadata(path).map_err(io)?.is_dir() {
         // The kubelet replaces all files atomically through this symlink. Resolve it once for a consistent
         // read.
-        let data = std::fs::canonicalize(place.join("..data")).unwrap_or_else(|_| place.to_owned());
+        let data = std::fs::canonicalize(path.join("..data")).unwrap_or_else(|_| path.to_owned());
         (data.clone(), data.join(document::FILE))
     } else {
-        (place.parent().map(Path::to_owned).unwrap_or_default(), place.to_owned())
+        (path.parent().map(Path::to_owned).unwrap_or_default(), path.to_owned())
     };
     let bytes = read_file(&file)?.ok_or_else(|| io(std::io::ErrorKind::NotFound.into()))?;
     let mut files = vec![(document::FILE.to_owned(), Some(bytes.clone()))];
@@ -174,10 +174,10 @@ mod tests {
         "classes":[{"name":"x","port":80,"overdueAfterMs":1,"mode":{"apply":{"path":"/"}}}]}"#;
 
     #[test]
-    fn the_last_good_document_is_kept_and_a_bad_one_is_a_trouble() {
+    fn an_invalid_configuration_is_reported_and_the_last_valid_one_is_kept() {
         let folder = tempfile::tempdir().unwrap();
-        let (mut watch, documents) = Watch::new(folder.path().to_owned(), None);
-        assert!(documents.borrow().current.is_none() && documents.borrow().trouble.is_some());
+        let (mut watch, config_updates) = Watch::new(folder.path().to_owned(), None);
+        assert!(config_updates.borrow().current.is_none() && config_updates.borrow().trouble.is_some());
 
         let swap = |text: &str, generation: &str| {
             // Like the kubelet: write a new directory, then rename a symlink over the old one.
@@ -190,7 +190,7 @@ mod tests {
         std::os::unix::fs::symlink("..data/document.json", folder.path().join(document::FILE)).unwrap();
         swap(GOOD, "..1");
         watch.reload();
-        assert!(documents.borrow().current.is_some() && documents.borrow().trouble.is_none());
+        assert!(config_updates.borrow().current.is_some() && config_updates.borrow().trouble.is_none());
 
         let sasl = GOOD.replace(
             r#""heartbeats":"h""#,
@@ -198,14 +198,18 @@ mod tests {
         );
         swap(&sasl, "..1a");
         watch.reload();
-        assert!(documents.borrow().credentials.sasl.is_none(), "the last good one");
-        let trouble = documents.borrow().trouble.clone().unwrap();
+        assert!(
+            config_updates.borrow().credentials.sasl.is_none(),
+            "the last valid configuration stays in use"
+        );
+        let trouble = config_updates.borrow().trouble.clone().unwrap();
         assert!(trouble.contains("file u"), "{trouble}");
         for (file, text) in [("u", "name"), ("p", "word")] {
             std::fs::write(folder.path().join("..1a").join(file), text).unwrap();
         }
         watch.reload();
-        let password = |word: &str| documents.borrow().credentials.sasl.as_ref().unwrap().password == word;
+        let password =
+            |expected: &str| config_updates.borrow().credentials.sasl.as_ref().unwrap().password == expected;
         assert!(password("word"));
         std::fs::write(folder.path().join("..1a/p"), "another").unwrap();
         watch.reload();
@@ -213,14 +217,19 @@ mod tests {
 
         swap("{}", "..2");
         watch.reload();
-        assert!(documents.borrow().current.is_some());
+        assert!(config_updates.borrow().current.is_some());
         assert!(
-            documents.borrow().trouble.as_deref().unwrap().contains("cannot parse the sidecar configuration")
+            config_updates
+                .borrow()
+                .trouble
+                .as_deref()
+                .unwrap()
+                .contains("cannot parse the sidecar configuration")
         );
     }
 
     #[test]
-    fn only_the_headers_of_the_own_class_have_to_be_there() {
+    fn only_the_pods_own_class_needs_its_delivery_headers_file() {
         let folder = tempfile::tempdir().unwrap();
         let class = |name: &str| {
             format!(
@@ -231,10 +240,10 @@ mod tests {
         let document = format!(r#"{classes}"classes":[{},{}]}}"#, class("x"), class("y"));
         std::fs::write(folder.path().join(document::FILE), document).unwrap();
         std::fs::write(folder.path().join("of-x"), r#"{"Authorization":"a"}"#).unwrap();
-        let of = |class: &str| Watch::new(folder.path().to_owned(), Some(class.into())).1.borrow().clone();
-        let known = of("x");
-        assert!(known.current.is_some() && known.trouble.is_none(), "{:?}", known.trouble);
-        assert_eq!(known.credentials.deliver_headers["authorization"], "a");
-        assert!(of("y").trouble.unwrap().contains("file of-y"));
+        let load = |class: &str| Watch::new(folder.path().to_owned(), Some(class.into())).1.borrow().clone();
+        let state = load("x");
+        assert!(state.current.is_some() && state.trouble.is_none(), "{:?}", state.trouble);
+        assert_eq!(state.credentials.deliver_headers["authorization"], "a");
+        assert!(load("y").trouble.unwrap().contains("file of-y"));
     }
 }

@@ -93,9 +93,9 @@ fn next_record(known: &Shards, logged: &LogTotals) -> Option<TotalsRecord> {
 fn truncated(changes: Shards) -> Shards {
     let mut bytes = 0;
     let mut fits = |size: usize| {
-        let has_room = bytes < MAX_CHANGE_BYTES;
+        let fits_limit = bytes < MAX_CHANGE_BYTES;
         bytes += size;
-        has_room
+        fits_limit
     };
     let objects = changes.0.into_iter().map_while(|(id, fields)| {
         // In reverse order, a set's removals come before its additions. A partial record then never shows a

@@ -41,7 +41,7 @@ async fn primary(settings: &Settings) -> RedisResult<Client> {
         }),
     });
     if let Some(sentinel) = &redis.sentinel {
-        return ask_sentinels(settings, sentinel, &info, certificates).await;
+        return discover_primary(settings, sentinel, &info, certificates).await;
     }
     let mut login = info.redis_settings().clone();
     if let Some(Login { username, password }) = &settings.login {
@@ -54,7 +54,7 @@ async fn primary(settings: &Settings) -> RedisResult<Client> {
     }
 }
 
-async fn ask_sentinels(
+async fn discover_primary(
     settings: &Settings,
     sentinel: &Sentinel,
     first: &ConnectionInfo,

@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn other_damage_starts_a_new_shard_and_a_newer_format_is_refused() {
+    fn a_damaged_line_starts_a_new_shard_and_a_newer_format_is_rejected() {
         let (shard, own) = reopened(&FORMAT_1.replace(":2}", ":?}")).unwrap();
         assert_eq!((shard.len(), own), (16, count(1)));
         assert!(reopened(&FORMAT_1.replace("format\":1", "format\":2")).is_err());

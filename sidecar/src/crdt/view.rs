@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn counters_and_names_are_limited() {
+    fn counter_values_and_the_number_of_objects_are_limited() {
         let mut view = View::default();
         for number in 0..MAX_OBJECTS {
             apply(&mut view, &format!("counter:{number}"), &[Update::Increment(MAX_COUNT - 1)]).unwrap();

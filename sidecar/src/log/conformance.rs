@@ -39,16 +39,16 @@ const WAIT: Duration = Duration::from_millis(500);
 /// Panics if a check fails.
 pub async fn all(factory: &dyn Factory) {
     appends_are_read_in_order(factory).await;
-    reading_begins_anywhere(factory).await;
+    reading_starts_at_any_position(factory).await;
     an_empty_log_is_caught_up(factory).await;
-    a_reader_follows(factory).await;
-    the_same_entry_twice_is_two_entries(factory).await;
-    concurrent_appends_have_positions_of_their_own(factory).await;
-    every_kind_of_entry_comes_back(factory).await;
-    what_was_trimmed_is_an_error(factory).await;
+    a_reader_receives_new_entries(factory).await;
+    appending_an_entry_twice_stores_it_twice(factory).await;
+    concurrent_appends_get_distinct_positions(factory).await;
+    every_kind_of_entry_round_trips(factory).await;
+    reading_a_trimmed_position_is_an_error(factory).await;
     reading_past_the_end_is_an_error(factory).await;
     recreating_changes_the_incarnation(factory).await;
-    marks_are_stable(factory).await;
+    fingerprints_are_stable_and_distinct(factory).await;
 }
 
 async fn appends_are_read_in_order(factory: &dyn Factory) {
@@ -64,7 +64,7 @@ async fn appends_are_read_in_order(factory: &dyn Factory) {
     assert!(log.head().await.expect("head") > positions[19]);
 }
 
-async fn reading_begins_anywhere(factory: &dyn Factory) {
+async fn reading_starts_at_any_position(factory: &dyn Factory) {
     let log = factory.create().await;
     let mut positions = Vec::new();
     for n in 0..5 {
@@ -92,7 +92,7 @@ async fn an_empty_log_is_caught_up(factory: &dyn Factory) {
     }
 }
 
-async fn a_reader_follows(factory: &dyn Factory) {
+async fn a_reader_receives_new_entries(factory: &dyn Factory) {
     let log = factory.create().await;
     let mut reader = log.read(Position(0)).await.expect("read");
     for n in 0..3 {
@@ -119,7 +119,7 @@ async fn a_reader_follows(factory: &dyn Factory) {
     }
 }
 
-async fn the_same_entry_twice_is_two_entries(factory: &dyn Factory) {
+async fn appending_an_entry_twice_stores_it_twice(factory: &dyn Factory) {
     let log = factory.create().await;
     let (first, second) = (append(&log, 7).await, append(&log, 7).await);
     assert_ne!(first, second);
@@ -127,7 +127,7 @@ async fn the_same_entry_twice_is_two_entries(factory: &dyn Factory) {
     assert_eq!(read[0].entry.body, read[1].entry.body);
 }
 
-async fn concurrent_appends_have_positions_of_their_own(factory: &dyn Factory) {
+async fn concurrent_appends_get_distinct_positions(factory: &dyn Factory) {
     let log = factory.create().await;
     let appends = (0..50).map(|n| {
         let log = Arc::clone(&log);
@@ -142,7 +142,7 @@ async fn concurrent_appends_have_positions_of_their_own(factory: &dyn Factory) {
     assert_eq!(read.iter().map(|s| (s.entry.position, number(s))).collect::<Vec<_>>(), appended);
 }
 
-async fn every_kind_of_entry_comes_back(factory: &dyn Factory) {
+async fn every_kind_of_entry_round_trips(factory: &dyn Factory) {
     let log = factory.create().await;
     let request = Command {
         id: Some("r".into()),
@@ -173,7 +173,7 @@ async fn every_kind_of_entry_comes_back(factory: &dyn Factory) {
     );
 }
 
-async fn what_was_trimmed_is_an_error(factory: &dyn Factory) {
+async fn reading_a_trimmed_position_is_an_error(factory: &dyn Factory) {
     let log = factory.create().await;
     let mut positions = Vec::new();
     for n in 0..6 {
@@ -205,14 +205,14 @@ async fn recreating_changes_the_incarnation(factory: &dyn Factory) {
     let first = log.incarnation().await.expect("incarnation");
     append(&log, 0).await;
     assert_eq!(log.incarnation().await.expect("incarnation"), first);
-    let again = factory.recreate(log).await;
-    let second = again.incarnation().await.expect("incarnation");
+    let recreated = factory.recreate(log).await;
+    let second = recreated.incarnation().await.expect("incarnation");
     assert_ne!(first, second);
-    let head = again.head().await.expect("head");
-    assert_eq!(again.earliest().await.expect("earliest"), head, "a recreated log must be empty");
+    let head = recreated.head().await.expect("head");
+    assert_eq!(recreated.earliest().await.expect("earliest"), head, "a recreated log must be empty");
 }
 
-async fn marks_are_stable(factory: &dyn Factory) {
+async fn fingerprints_are_stable_and_distinct(factory: &dyn Factory) {
     let log = factory.create().await;
     append(&log, 0).await;
     append(&log, 1).await;

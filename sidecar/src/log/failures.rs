@@ -49,16 +49,16 @@ pub struct BlockedOperations(Arc<Mutex<BTreeMap<Operation, String>>>);
 
 impl BlockedOperations {
     /// Records why an operation is blocked, or clears it if `why` is `None`.
-    pub fn note(&self, way: Operation, why: Option<String>) {
-        let mut refusals = self.0.lock();
+    pub fn record(&self, operation: Operation, why: Option<String>) {
+        let mut blocked = self.0.lock();
         match why {
             Some(why) => {
-                if refusals.get(&way) != Some(&why) {
-                    tracing::warn!(?way, %why, "an operation is rejected or blocked");
+                if blocked.get(&operation) != Some(&why) {
+                    tracing::warn!(way = ?operation, %why, "an operation is rejected or blocked");
                 }
-                refusals.insert(way, why);
+                blocked.insert(operation, why);
             }
-            None => _ = refusals.remove(&way),
+            None => _ = blocked.remove(&operation),
         }
     }
 
@@ -70,10 +70,12 @@ impl BlockedOperations {
     /// Returns a user-facing report for each blocked operation.
     #[must_use]
     pub fn troubles(&self) -> Vec<Trouble> {
-        let refusals = self.0.lock();
-        let trouble =
-            |(way, why): (&Operation, &String)| Trouble { reason: way.reason().into(), message: why.clone() };
-        refusals.iter().map(trouble).collect()
+        let blocked = self.0.lock();
+        let trouble = |(operation, why): (&Operation, &String)| Trouble {
+            reason: operation.reason().into(),
+            message: why.clone(),
+        };
+        blocked.iter().map(trouble).collect()
     }
 }
 
@@ -82,15 +84,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_way_is_refused_until_it_is_open_again() {
-        let refusals = BlockedOperations::default();
-        refusals.note(Operation::Append, Some("WRITE on topic t".into()));
-        refusals.note(Operation::Commit, Some("READ on group g".into()));
-        refusals.note(Operation::Heartbeat, None);
-        refusals.note(Operation::Append, None);
-        let messages: Vec<_> = refusals.troubles().into_iter().map(|trouble| trouble.message).collect();
+    fn an_operation_is_reported_until_it_succeeds() {
+        let blocked = BlockedOperations::default();
+        blocked.record(Operation::Append, Some("WRITE on topic t".into()));
+        blocked.record(Operation::Commit, Some("READ on group g".into()));
+        blocked.record(Operation::Heartbeat, None);
+        blocked.record(Operation::Append, None);
+        let messages: Vec<_> = blocked.troubles().into_iter().map(|trouble| trouble.message).collect();
         assert_eq!(messages, ["READ on group g"]);
-        refusals.clear();
-        assert!(refusals.troubles().is_empty());
+        blocked.clear();
+        assert!(blocked.troubles().is_empty());
     }
 }

@@ -24,25 +24,25 @@ pub struct MemoryLog {
 
 #[derive(Debug)]
 struct Inner {
-    held: Mutex<LogData>,
+    data: Mutex<LogData>,
     /// Incremented on every change to wake readers.
     changed: watch::Sender<u64>,
-    away: AtomicBool,
+    unavailable: AtomicBool,
     /// Whether each entry is appended twice.
-    twice: AtomicBool,
+    duplicate_appends: AtomicBool,
 }
 
 #[derive(Debug, Default)]
 struct LogData {
-    life: u64,
+    epoch: u64,
     /// The position of the oldest retained record.
     base: u64,
     records: Vec<(i64, Record)>,
     committed: Position,
     /// When set, only entries before this position are readable and the head is unavailable.
-    alone: Option<Position>,
+    isolated_end: Option<Position>,
     /// The number of upcoming appends whose acknowledgment is lost.
-    unanswered: usize,
+    acks_to_drop: usize,
 }
 
 impl LogData {
@@ -63,11 +63,11 @@ impl LogData {
 
     fn batch(&self, from: Position) -> Batch {
         let skip = (from.0 - self.base) as usize;
-        let most = self.alone.map_or(BATCH, |end| BATCH.min(end.0.saturating_sub(from.0) as usize));
+        let limit = self.isolated_end.map_or(BATCH, |end| BATCH.min(end.0.saturating_sub(from.0) as usize));
         let entries: Vec<_> =
-            self.records.iter().zip(self.base..).skip(skip).take(most).map(stored).collect();
+            self.records.iter().zip(self.base..).skip(skip).take(limit).map(stored).collect();
         let next = Position(from.0 + entries.len() as u64);
-        Batch { entries, next, end: self.alone.is_none().then(|| self.head()) }
+        Batch { entries, next, end: self.isolated_end.is_none().then(|| self.head()) }
     }
 }
 
@@ -89,10 +89,10 @@ impl MemoryLog {
     #[must_use]
     pub fn new() -> Self {
         let inner = Inner {
-            held: Mutex::new(LogData { life: 1, ..LogData::default() }),
+            data: Mutex::new(LogData { epoch: 1, ..LogData::default() }),
             changed: watch::channel(0).0,
-            away: AtomicBool::new(false),
-            twice: AtomicBool::new(false),
+            unavailable: AtomicBool::new(false),
+            duplicate_appends: AtomicBool::new(false),
         };
         Self { inner: Arc::new(inner) }
     }
@@ -100,9 +100,9 @@ impl MemoryLog {
     /// Appends a raw record with the given log time, as an external producer would.
     pub fn append_record(&self, record: Record, log_time: i64) -> Position {
         let position = {
-            let mut held = self.inner.held.lock();
-            held.records.push((log_time, record));
-            Position(held.head().0 - 1)
+            let mut data = self.inner.data.lock();
+            data.records.push((log_time, record));
+            Position(data.head().0 - 1)
         };
         self.inner.changed.send_modify(|count| *count += 1);
         position
@@ -111,56 +111,56 @@ impl MemoryLog {
     /// Replaces the log with an empty one that has a new incarnation.
     pub fn recreate(&self) {
         {
-            let mut held = self.inner.held.lock();
-            *held = LogData { life: held.life + 1, ..LogData::default() };
+            let mut data = self.inner.data.lock();
+            *data = LogData { epoch: data.epoch + 1, ..LogData::default() };
         }
         self.inner.changed.send_modify(|count| *count += 1);
     }
 
     /// Truncates the log at `from`, like an unclean leader election. Returns the lost records and their log
     /// times.
-    pub fn lose_end(&self, from: Position) -> Vec<(i64, Record)> {
-        let mut held = self.inner.held.lock();
-        let keep = from.0.saturating_sub(held.base) as usize;
-        let keep = keep.min(held.records.len());
-        held.records.split_off(keep)
+    pub fn truncate(&self, from: Position) -> Vec<(i64, Record)> {
+        let mut data = self.inner.data.lock();
+        let keep = from.0.saturating_sub(data.base) as usize;
+        let keep = keep.min(data.records.len());
+        data.records.split_off(keep)
     }
 
     /// Makes the log unreachable, or reachable again.
-    pub fn set_away(&self, away: bool) {
-        self.inner.away.store(away, Ordering::SeqCst);
+    pub fn set_unavailable(&self, unavailable: bool) {
+        self.inner.unavailable.store(unavailable, Ordering::SeqCst);
         self.inner.changed.send_modify(|count| *count += 1);
     }
 
     /// Simulates a group member that has had no leader for a long time and holds only the entries before
     /// `end`. `None` ends the simulation.
-    pub fn set_alone(&self, end: Option<Position>) {
-        self.inner.held.lock().alone = end;
+    pub fn set_isolated(&self, end: Option<Position>) {
+        self.inner.data.lock().isolated_end = end;
         self.inner.changed.send_modify(|count| *count += 1);
     }
 
     /// Loses the acknowledgments of the next `count` appends, like a backend that crashes after committing.
-    pub fn lose_answers(&self, count: usize) {
-        self.inner.held.lock().unanswered = count;
+    pub fn drop_acks(&self, count: usize) {
+        self.inner.data.lock().acks_to_drop = count;
     }
 
     /// Appends every later entry twice and returns the second position, like a Kafka producer that retries
     /// after a lost acknowledgment.
-    pub fn order_twice(&self) {
-        self.inner.twice.store(true, Ordering::SeqCst);
+    pub fn duplicate_appends(&self) {
+        self.inner.duplicate_appends.store(true, Ordering::SeqCst);
     }
 
     /// Returns the position that a reader last committed.
     #[must_use]
     pub fn committed(&self) -> Position {
-        self.inner.held.lock().committed
+        self.inner.data.lock().committed
     }
 
-    fn reach(&self) -> Result<MutexGuard<'_, LogData>, Error> {
-        if self.inner.away.load(Ordering::SeqCst) {
+    fn lock_if_available(&self) -> Result<MutexGuard<'_, LogData>, Error> {
+        if self.inner.unavailable.load(Ordering::SeqCst) {
             return Err(Error::Unreachable("simulated outage".into()));
         }
-        Ok(self.inner.held.lock())
+        Ok(self.inner.data.lock())
     }
 }
 
@@ -168,59 +168,59 @@ impl MemoryLog {
 impl Log for MemoryLog {
     async fn append(&self, entry: &NewEntry) -> Result<Position, Error> {
         let record = entry.record()?;
-        drop(self.reach()?);
+        drop(self.lock_if_available()?);
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
         let now = i64::try_from(now).unwrap_or(i64::MAX);
-        if self.inner.twice.load(Ordering::SeqCst) {
+        if self.inner.duplicate_appends.load(Ordering::SeqCst) {
             self.append_record(record.clone(), now);
         }
         let position = self.append_record(record, now);
-        let mut held = self.inner.held.lock();
-        if held.unanswered > 0 {
-            held.unanswered -= 1;
+        let mut data = self.inner.data.lock();
+        if data.acks_to_drop > 0 {
+            data.acks_to_drop -= 1;
             return Err(Error::Unknown("simulated loss of the acknowledgment".into()));
         }
         Ok(position)
     }
 
     async fn read(&self, from: Position) -> Result<Box<dyn Reader>, Error> {
-        let life = {
-            let held = self.reach()?;
-            held.check(from)?;
-            held.life
+        let epoch = {
+            let data = self.lock_if_available()?;
+            data.check(from)?;
+            data.epoch
         };
         let changed = self.inner.changed.subscribe();
-        Ok(Box::new(MemoryReader { log: self.clone(), life, next: from, changed }))
+        Ok(Box::new(MemoryReader { log: self.clone(), epoch, next: from, changed }))
     }
 
     async fn earliest(&self) -> Result<Position, Error> {
-        Ok(Position(self.reach()?.base))
+        Ok(Position(self.lock_if_available()?.base))
     }
 
     async fn head(&self) -> Result<Position, Error> {
-        let held = self.reach()?;
-        match held.alone {
+        let data = self.lock_if_available()?;
+        match data.isolated_end {
             Some(_) => Err(Error::Unreachable("simulated isolation".into())),
-            None => Ok(held.head()),
+            None => Ok(data.head()),
         }
     }
 
     fn own_end(&self) -> Option<Position> {
-        self.inner.held.lock().alone
+        self.inner.data.lock().isolated_end
     }
 
     async fn incarnation(&self) -> Result<Incarnation, Error> {
-        Ok(Incarnation(format!("memory-{}", self.reach()?.life)))
+        Ok(Incarnation(format!("memory-{}", self.lock_if_available()?.epoch)))
     }
 
     async fn trim(&self, before: Position) -> Result<(), Error> {
-        let mut held = self.reach()?;
-        if before > held.head() {
+        let mut data = self.lock_if_available()?;
+        if before > data.head() {
             return Err(Error::Invalid(format!("position {before} is past the end of the log")));
         }
-        let drop = before.0.saturating_sub(held.base) as usize;
-        held.records.drain(..drop);
-        held.base += drop as u64;
+        let drop = before.0.saturating_sub(data.base) as usize;
+        data.records.drain(..drop);
+        data.base += drop as u64;
         Ok(())
     }
 }
@@ -228,7 +228,7 @@ impl Log for MemoryLog {
 #[derive(Debug)]
 struct MemoryReader {
     log: MemoryLog,
-    life: u64,
+    epoch: u64,
     next: Position,
     changed: watch::Receiver<u64>,
 }
@@ -236,13 +236,13 @@ struct MemoryReader {
 impl MemoryReader {
     fn batch(&mut self) -> Result<Batch, Error> {
         self.changed.mark_unchanged();
-        let held = self.log.reach()?;
-        if held.life != self.life {
-            return Err(Error::Replaced(format!("memory-{} is now memory-{}", self.life, held.life)));
+        let data = self.log.lock_if_available()?;
+        if data.epoch != self.epoch {
+            return Err(Error::Replaced(format!("memory-{} is now memory-{}", self.epoch, data.epoch)));
         }
-        held.check(self.next)?;
-        let batch = held.batch(self.next);
-        drop(held);
+        data.check(self.next)?;
+        let batch = data.batch(self.next);
+        drop(data);
         self.next = batch.next;
         Ok(batch)
     }
@@ -262,7 +262,7 @@ impl Reader for MemoryReader {
     }
 
     async fn commit(&mut self, next: Position) -> Result<(), Error> {
-        self.log.reach()?.committed = next;
+        self.log.lock_if_available()?.committed = next;
         Ok(())
     }
 }

@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn the_encoding_is_stable() {
+    fn the_encoding_of_notes_is_stable() {
         let statuses = vec![(Position(3), 200), (Position(9), 404)];
         let record =
             HistoryRecord { statuses, last: Position(9), digest: Some(7), ..HistoryRecord::default() };

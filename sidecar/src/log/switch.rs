@@ -27,11 +27,11 @@ impl SwitchableLog {
 
     /// Replaces the connection. The caller must verify that it leads to the same log, or positions from
     /// different logs would be mixed up.
-    pub fn to(&self, log: Arc<dyn Log>) {
+    pub fn switch_to(&self, log: Arc<dyn Log>) {
         self.0.send_replace(log);
     }
 
-    fn now(&self) -> Arc<dyn Log> {
+    fn current(&self) -> Arc<dyn Log> {
         self.0.borrow().clone()
     }
 }
@@ -39,47 +39,47 @@ impl SwitchableLog {
 #[async_trait]
 impl Log for SwitchableLog {
     async fn append(&self, entry: &NewEntry) -> Result<Position, Error> {
-        self.now().append(entry).await
+        self.current().append(entry).await
     }
 
     async fn read(&self, from: Position) -> Result<Box<dyn Reader>, Error> {
-        let mut newest = self.0.subscribe();
-        let log = newest.borrow_and_update().clone();
-        Ok(Box::new(SwitchReader { newest, reader: log.read(from).await? }))
+        let mut connection = self.0.subscribe();
+        let log = connection.borrow_and_update().clone();
+        Ok(Box::new(SwitchReader { connection, reader: log.read(from).await? }))
     }
 
     async fn earliest(&self) -> Result<Position, Error> {
-        self.now().earliest().await
+        self.current().earliest().await
     }
 
     async fn head(&self) -> Result<Position, Error> {
-        self.now().head().await
+        self.current().head().await
     }
 
     async fn barrier(&self) -> Result<Option<Position>, Error> {
-        self.now().barrier().await
+        self.current().barrier().await
     }
 
     fn own_end(&self) -> Option<Position> {
-        self.now().own_end()
+        self.current().own_end()
     }
 
     async fn incarnation(&self) -> Result<Incarnation, Error> {
-        self.now().incarnation().await
+        self.current().incarnation().await
     }
 
     async fn ancestors(&self) -> Result<Vec<Ancestor>, Error> {
-        self.now().ancestors().await
+        self.current().ancestors().await
     }
 
     async fn trim(&self, before: Position) -> Result<(), Error> {
-        self.now().trim(before).await
+        self.current().trim(before).await
     }
 }
 
 #[derive(Debug)]
 struct SwitchReader {
-    newest: watch::Receiver<Arc<dyn Log>>,
+    connection: watch::Receiver<Arc<dyn Log>>,
     reader: Box<dyn Reader>,
 }
 
@@ -87,15 +87,15 @@ struct SwitchReader {
 impl Reader for SwitchReader {
     async fn next(&mut self, wait: Duration) -> Result<Batch, Error> {
         // Report a lost connection, so that the caller revalidates the log as usual and opens a new reader.
-        let exchanged = || Error::Unreachable("the broker addresses changed".into());
-        if self.newest.has_changed().unwrap_or(true) {
-            return Err(exchanged());
+        let switched = || Error::Unreachable("the broker addresses changed".into());
+        if self.connection.has_changed().unwrap_or(true) {
+            return Err(switched());
         }
         tokio::select! {
             biased;
-            _ = self.newest.changed() => {
-                self.newest.mark_changed();
-                Err(exchanged())
+            _ = self.connection.changed() => {
+                self.connection.mark_changed();
+                Err(switched())
             }
             batch = self.reader.next(wait) => batch,
         }
@@ -114,7 +114,7 @@ mod tests {
     use crate::log::memory::MemoryLog;
 
     #[tokio::test]
-    async fn a_reader_of_the_old_connection_is_told_and_the_next_one_goes_on() {
+    async fn switching_fails_the_old_reader_and_a_new_reader_resumes() {
         let log = MemoryLog::new();
         let switch = SwitchableLog::new(Arc::new(log.clone()));
         let command = NewEntry::Command(Command::default());
@@ -123,10 +123,10 @@ mod tests {
         let batch = reader.next(Duration::from_secs(1)).await.unwrap();
         assert_eq!(batch.next, Position(1));
 
-        switch.to(Arc::new(log));
+        switch.switch_to(Arc::new(log));
         for _ in 0..2 {
-            let told = reader.next(Duration::from_secs(1)).await;
-            assert!(matches!(told, Err(Error::Unreachable(_))), "{told:?}");
+            let result = reader.next(Duration::from_secs(1)).await;
+            assert!(matches!(result, Err(Error::Unreachable(_))), "{result:?}");
         }
         switch.append(&command).await.unwrap();
         let mut reader = switch.read(batch.next).await.unwrap();

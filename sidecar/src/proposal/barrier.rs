@@ -57,13 +57,13 @@ impl Handle {
     ///
     /// # Errors
     /// See [`Error`]. After an error, a read may be stale.
-    pub async fn pass(&self, limit: Duration) -> Result<Position, Error> {
-        let (waiter, answer) = oneshot::channel();
+    pub async fn wait(&self, limit: Duration) -> Result<Position, Error> {
+        let (waiter, receiver) = oneshot::channel();
         self.0.try_send(waiter).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => Error::Busy,
             mpsc::error::TrySendError::Closed(_) => Error::Ended,
         })?;
-        match timeout(limit, answer).await {
+        match timeout(limit, receiver).await {
             Ok(Ok(result)) => result,
             Ok(Err(_)) => Err(Error::Ended),
             Err(_) => Err(Error::Late),
@@ -104,7 +104,7 @@ impl Barriers {
             let result = tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
-                result = timeout(BARRIER_TIMEOUT, self.one()) => result.unwrap_or(Err(Error::Late)),
+                result = timeout(BARRIER_TIMEOUT, self.run_barrier()) => result.unwrap_or(Err(Error::Late)),
             };
             for waiter in waiters.drain(..) {
                 // A caller that timed out has dropped its receiver.
@@ -113,7 +113,7 @@ impl Barriers {
         }
     }
 
-    async fn one(&self) -> Result<Position, Error> {
+    async fn run_barrier(&self) -> Result<Position, Error> {
         let reached = {
             let progress = self.replica.progress();
             let progress = progress.borrow();

@@ -1,6 +1,6 @@
 //! Groups proposals while the local replica has a backlog.
 //!
-//! The replica answers waiting clients one by one, so their next proposals also arrive one by one, and each would
+//! The replica responds to waiting clients one by one, so their next proposals also arrive one by one, and each would
 //! pay for a round of replication and an fsync. A new command has to wait for the backlog anyway. It can spend
 //! part of that time here, and share a round with others.
 
@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn proposals_are_held_together_and_only_for_part_of_a_backlog() {
+    async fn proposals_are_delayed_as_a_group_for_half_the_apply_backlog() {
         let (linger, ms) = (Linger::default(), Duration::from_millis);
         let delay = |pending| linger.release_time(pending).map(|release| release - Instant::now());
         assert_eq!(delay(100), None, "no command has had to wait");

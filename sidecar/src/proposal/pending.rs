@@ -20,54 +20,54 @@ struct PendingIndex {
     /// In insertion order.
     order: VecDeque<(Arc<Identity>, Position)>,
     /// An identity has several positions only if the commands differ in content.
-    places: HashMap<Arc<Identity>, Vec<(Position, Fingerprint)>>,
+    positions: HashMap<Arc<Identity>, Vec<(Position, Fingerprint)>>,
 }
 
 impl PendingCommands {
     /// The first position recorded for an identity, regardless of content.
     pub(super) fn position(&self, identity: &Identity) -> Option<Position> {
-        self.0.lock().places.get(identity)?.first().map(|(position, _)| *position)
+        self.0.lock().positions.get(identity)?.first().map(|(position, _)| *position)
     }
 
     /// The position of an identical command at or after `next`. A command with the same identity but
     /// different content must go through the log, because which one owns the identity is decided only when
     /// they are applied.
-    pub(super) fn same(
+    pub(super) fn find_identical(
         &self,
         identity: &Identity,
         fingerprint: Fingerprint,
         next: Position,
     ) -> Option<Position> {
-        let same = |own: &&(Position, Fingerprint)| own.0 >= next && own.1 == fingerprint;
-        self.0.lock().places.get(identity)?.iter().find(same).map(|(position, _)| *position)
+        let is_identical = |entry: &&(Position, Fingerprint)| entry.0 >= next && entry.1 == fingerprint;
+        self.0.lock().positions.get(identity)?.iter().find(is_identical).map(|(position, _)| *position)
     }
 
     /// Records a command. Drops those before `next`, which are applied, and the oldest if the limit is
     /// reached.
-    pub(super) fn remember(
+    pub(super) fn insert(
         &self,
         identity: &Identity,
         fingerprint: Fingerprint,
         position: Position,
         next: Position,
     ) {
-        let mut kept = self.0.lock();
-        while kept.order.front().is_some_and(|(_, old)| *old < next) || kept.order.len() >= MAX_TRACKED {
-            kept.forget_oldest();
+        let mut index = self.0.lock();
+        while index.order.front().is_some_and(|(_, old)| *old < next) || index.order.len() >= MAX_TRACKED {
+            index.evict_oldest();
         }
         let identity = Arc::new(identity.clone());
-        kept.order.push_back((Arc::clone(&identity), position));
-        kept.places.entry(identity).or_default().push((position, fingerprint));
+        index.order.push_back((Arc::clone(&identity), position));
+        index.positions.entry(identity).or_default().push((position, fingerprint));
     }
 }
 
 impl PendingIndex {
-    fn forget_oldest(&mut self) {
+    fn evict_oldest(&mut self) {
         let Some((identity, position)) = self.order.pop_front() else { return };
-        if let Some(places) = self.places.get_mut(&identity) {
-            places.retain(|(at, _)| *at != position);
-            if places.is_empty() {
-                self.places.remove(&identity);
+        if let Some(positions) = self.positions.get_mut(&identity) {
+            positions.retain(|(at, _)| *at != position);
+            if positions.is_empty() {
+                self.positions.remove(&identity);
             }
         }
     }
@@ -78,24 +78,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_command_is_found_by_its_identity_until_it_is_applied_or_makes_room() {
-        let own = PendingCommands::default();
+    fn a_command_is_tracked_until_it_is_applied_or_evicted() {
+        let pending = PendingCommands::default();
         let identity = |id: u64| Identity { source: "s".into(), id: id.to_string() };
         let (one, other) = (Fingerprint([1; 32]), Fingerprint([2; 32]));
-        own.remember(&identity(0), one, Position(5), Position(0));
-        own.remember(&identity(0), other, Position(6), Position(0));
-        assert_eq!(own.position(&identity(0)), Some(Position(5)));
-        assert_eq!(own.same(&identity(0), other, Position(0)), Some(Position(6)));
-        assert_eq!(own.same(&identity(0), one, Position(6)), None, "already applied");
-        assert_eq!(own.same(&identity(1), one, Position(0)), None);
-        own.remember(&identity(1), one, Position(7), Position(6));
-        assert_eq!(own.position(&identity(0)), Some(Position(6)));
+        pending.insert(&identity(0), one, Position(5), Position(0));
+        pending.insert(&identity(0), other, Position(6), Position(0));
+        assert_eq!(pending.position(&identity(0)), Some(Position(5)));
+        assert_eq!(pending.find_identical(&identity(0), other, Position(0)), Some(Position(6)));
+        assert_eq!(pending.find_identical(&identity(0), one, Position(6)), None, "already applied");
+        assert_eq!(pending.find_identical(&identity(1), one, Position(0)), None);
+        pending.insert(&identity(1), one, Position(7), Position(6));
+        assert_eq!(pending.position(&identity(0)), Some(Position(6)));
         for id in 2..=MAX_TRACKED as u64 {
-            own.remember(&identity(id), one, Position(6 + id), Position(6));
+            pending.insert(&identity(id), one, Position(6 + id), Position(6));
         }
-        assert_eq!(own.position(&identity(0)), None, "evicted");
-        assert_eq!(own.position(&identity(1)), Some(Position(7)));
-        let kept = own.0.lock();
-        assert_eq!((kept.order.len(), kept.places.len()), (MAX_TRACKED, MAX_TRACKED));
+        assert_eq!(pending.position(&identity(0)), None, "evicted");
+        assert_eq!(pending.position(&identity(1)), Some(Position(7)));
+        let index = pending.0.lock();
+        assert_eq!((index.order.len(), index.positions.len()), (MAX_TRACKED, MAX_TRACKED));
     }
 }

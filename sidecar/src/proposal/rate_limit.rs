@@ -32,14 +32,14 @@ struct Bucket {
 impl RateLimit {
     /// Applies a new quota. A bucket whose rate is unchanged keeps its tokens.
     pub(crate) fn configure(&self, quota: Quota) {
-        let keep = |bucket: &mut Option<Bucket>, rate: Option<u64>| {
+        let update = |bucket: &mut Option<Bucket>, rate: Option<u64>| {
             if bucket.as_ref().map(|bucket| bucket.per_second) != rate {
                 *bucket = rate.map(Bucket::full);
             }
         };
         let mut buckets = self.0.lock();
-        keep(&mut buckets.commands, quota.commands_per_second);
-        keep(&mut buckets.bytes, quota.bytes_per_second);
+        update(&mut buckets.commands, quota.commands_per_second);
+        update(&mut buckets.bytes, quota.bytes_per_second);
     }
 
     /// Takes the tokens for `command` from both buckets, or from neither.
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn one_second_of_commands_may_burst_and_then_the_rate_holds() {
+    async fn a_burst_is_limited_to_one_seconds_worth_of_commands() {
         let limit = limit(Some(4), None);
         advance(Duration::from_secs(60)).await;
         assert_eq!((0..100).filter(|_| refused(&limit, 0).is_none()).count(), 4);
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_command_larger_than_the_bucket_is_admitted_and_paid_off() {
+    async fn a_command_larger_than_the_bucket_is_admitted_and_delays_later_ones() {
         let limit = limit(Some(2), Some(1024));
         assert_eq!(refused(&limit, 4096), None);
         for _ in 0..10 {

@@ -65,7 +65,7 @@ pub type Publisher = watch::Sender<Option<Arc<dyn Publish>>>;
 /// If the state directory is unusable or fails, or the backend fails.
 pub async fn run(
     agent: Agent,
-    places: Locations,
+    locations: Locations,
     publisher: Publisher,
     stop: CancellationToken,
 ) -> Result<(), Error> {
@@ -75,11 +75,11 @@ pub async fn run(
         found = wait_for_config(&agent) => found,
     };
     let Some((document, class)) = found else { return Ok(()) };
-    let class = agent.pod().keeps(class);
-    tracing::info!(engine = %document.engine, class = class.name, order = ?document.order().map(|order| order.name()), "starting the engine");
-    let life = Arc::new(KernelDetector::new(class.port));
+    let class = agent.pod().override_class(class);
+    tracing::info!(engine = %document.engine, class = class.name, order = ?document.order().map(|kind| kind.name()), "starting the engine");
+    let detector = Arc::new(KernelDetector::new(class.port));
 
-    features::open_snapshots(&agent, &places);
+    features::open_snapshots(&agent, &locations);
     let opened = match document.order() {
         #[cfg(feature = "kafka")]
         Some(Order::Kafka(_)) | None => kafka::open(&agent, publisher, stop.clone()).await,
@@ -91,26 +91,26 @@ pub async fn run(
         Some(Order::Pulsar(_)) => pulsar::open(&agent, publisher, stop.clone()).await,
         #[cfg(not(feature = "pulsar"))]
         Some(Order::Pulsar(_)) => return Err(backend::Error::NoPulsar.into()),
-        Some(Order::Group(_)) => raft::open(&agent, &places, publisher, stop.clone()).await?,
+        Some(Order::Group(_)) => raft::open(&agent, &locations, publisher, stop.clone()).await?,
     };
-    let Some(OpenBackend { log, keep: order }) = opened else { return Ok(()) };
+    let Some(OpenBackend { log, keep: backend_task }) = opened else { return Ok(()) };
     // Opening the backend can take long. Reread the configuration so that newly held commands are not
     // delivered.
     let document = agent.document().unwrap_or(document);
     let app = Arc::new(HttpApp::new(app_settings(&agent, &class)));
     let snapshots = agent.features().snapshots.clone();
     snapshots.attach(log.clone());
-    let ports = Dependencies { log: log.clone(), app: app.clone(), life };
-    let told = LiveConfig {
+    let dependencies = Dependencies { log: log.clone(), app: app.clone(), life: detector };
+    let live_config = LiveConfig {
         cluster: watch::Sender::new(document.cluster.clone()),
         expected: watch::Sender::new(incarnation(&agent, &document)),
         skips: watch::Sender::new(document.skips.clone()),
     };
-    let (replica, barriers) = open(&agent, &places, (&document, &class), ports, &told)?;
+    let (replica, barriers) = open(&agent, &locations, (&document, &class), dependencies, &live_config)?;
     let replica = replica.with_snapshots(SnapshotAccess {
         snapshots: snapshots.clone(),
         app: app.clone(),
-        volume: places.volume.clone(),
+        volume: locations.volume.clone(),
     });
     let checks = LiveChecks::default();
     checks.update(&agent, &class);
@@ -127,20 +127,21 @@ pub async fn run(
     //
     // The replica gets its own thread, so that waiting for the application or the journal's disk delays
     // neither votes nor clients.
-    let apart = LocalPoolHandle::new(1);
+    let pool = LocalPoolHandle::new(1);
     let stopped = stop.clone();
-    let applying = AbortOnDropHandle::new(apart.spawn_pinned(move || replica.run(stopped)));
+    let applying = AbortOnDropHandle::new(pool.spawn_pinned(move || replica.run(stopped)));
     let replica = async {
         match applying.await {
-            Ok(ended) => ended.map_err(Error::from),
+            Ok(result) => result.map_err(Error::from),
             // Only this function can abort the task, so this is a panic.
-            Err(broke) => resume_unwind(broke.into_panic()),
+            Err(error) => resume_unwind(error.into_panic()),
         }
     };
     let opened = (&*app, app_settings(&agent, &class));
-    let live = apply_config_updates(agent.documents(), &agent, opened, &told, &checks, stop.clone());
-    let order = async { order.await.map_err(Error::from) };
-    let beside = async {
+    let live =
+        apply_config_updates(agent.config_updates(), &agent, opened, &live_config, &checks, stop.clone());
+    let backend_task = async { backend_task.await.map_err(Error::from) };
+    let background = async {
         let Some(engine) = agent.engine() else { return Ok(()) };
         let snapshotting = Box::pin(snapshots.run(
             // A snapshot cannot be stored before the events up to its position.
@@ -167,7 +168,7 @@ pub async fn run(
         );
         Ok(())
     };
-    tokio::try_join!(replica, order, beside)?;
+    tokio::try_join!(replica, backend_task, background)?;
     Ok(())
 }
 
@@ -216,16 +217,16 @@ impl LiveChecks {
 /// If the state directory is unusable.
 pub fn open(
     agent: &Agent,
-    places: &Locations,
+    locations: &Locations,
     (document, class): (&Document, &Class),
-    Dependencies { log, app, life }: Dependencies,
-    told: &LiveConfig,
+    Dependencies { log, app, life: detector }: Dependencies,
+    live_config: &LiveConfig,
 ) -> Result<(Replica, Barriers), Error> {
     let timed = Arc::new(TimedApp::new(app, agent.metrics().clone()));
     let features = agent.features();
     let traced = Arc::new(TracedApp::new(timed, features.tracing.clone()));
-    let settings = replica_config(agent, document, class, places, told);
-    let (replica, handle) = Replica::open(settings, log.clone(), traced.clone(), life)?;
+    let settings = replica_config(agent, document, class, locations, live_config);
+    let (replica, handle) = Replica::open(settings, log.clone(), traced.clone(), detector)?;
     traced.watch(handle.progress());
     features.crdts.attach(LogAccess { log: log.clone(), replica: handle.clone() });
     let (barriers, barrier) = Barriers::new(agent.pod().name.clone(), log.clone(), handle.clone());
@@ -237,7 +238,7 @@ pub fn open(
             log.clone(),
             handle.clone(),
             agent.metrics().clone(),
-            agent.given_up().clone(),
+            agent.cancel_waits().clone(),
         )
         .with(features.quota.clone(), features.tracing.clone(), features.events.clone()),
         name,
@@ -251,15 +252,15 @@ pub fn open(
 
 /// Waits for a configuration that contains this pod's class. Returns `None` if the watcher has stopped.
 async fn wait_for_config(agent: &Agent) -> Option<(Arc<Document>, Class)> {
-    let mut documents = agent.documents();
+    let mut config_updates = agent.config_updates();
     loop {
-        documents.borrow_and_update();
+        config_updates.borrow_and_update();
         match (agent.document(), agent.class()) {
             (Some(document), Ok(class)) => return Some((document, class)),
             (Some(_), Err(why)) => tracing::warn!("{why}"),
             (None, _) => {}
         }
-        documents.changed().await.ok()?;
+        config_updates.changed().await.ok()?;
     }
 }
 
@@ -270,8 +271,8 @@ fn incarnation(agent: &Agent, document: &Document) -> Option<Incarnation> {
         Order::Kafka(kafka) => kafka.topic_id.clone().map(Incarnation),
         Order::Pulsar(pulsar) => pulsar.topic_id.clone().map(Incarnation),
         Order::Group(Group { genesis, fixed, .. }) => {
-            if let Some(own) = agent.seat().and_then(LocalMember::genesis) {
-                return Some(own.incarnation.clone());
+            if let Some(genesis_on_disk) = agent.member().and_then(LocalMember::genesis) {
+                return Some(genesis_on_disk.incarnation.clone());
             }
             let decided = genesis.as_ref().map(|genesis| &genesis.incarnation);
             decided.or(fixed.as_ref().map(|fixed| &fixed.incarnation)).cloned()
@@ -284,7 +285,7 @@ fn incarnation(agent: &Agent, document: &Document) -> Option<Incarnation> {
 /// The application's port and delivery mode change only for new pods. Updates reach pods at different times,
 /// and two pods that deliver one position differently have diverged.
 async fn apply_config_updates(
-    mut documents: ConfigUpdates,
+    mut config_updates: ConfigUpdates,
     agent: &Agent,
     (app, opened): (&HttpApp, Settings),
     LiveConfig { cluster, expected, skips }: &LiveConfig,
@@ -292,26 +293,26 @@ async fn apply_config_updates(
     stop: CancellationToken,
 ) {
     loop {
-        let document = documents.borrow_and_update().current.clone();
-        let named = document.as_ref().and_then(|document| incarnation(agent, document));
+        let document = config_updates.borrow_and_update().current.clone();
+        let configured = document.as_ref().and_then(|document| incarnation(agent, document));
         if let Some(document) = &document {
             skips.send_if_modified(|known| {
-                let news = *known != document.skips;
+                let changed = *known != document.skips;
                 known.clone_from(&document.skips);
-                news
+                changed
             });
         }
-        if let Some(document) = document.filter(|_| named.is_some()) {
+        if let Some(document) = document.filter(|_| configured.is_some()) {
             // Send the cluster first: the replica checks ownership when the incarnation arrives. A
             // configuration without an incarnation has no reliable cluster yet.
             cluster.send_replace(document.cluster.clone());
         }
         expected.send_if_modified(|known| {
-            let news = named.is_some() && *known != named;
-            if news {
-                known.clone_from(&named);
+            let changed = configured.is_some() && *known != configured;
+            if changed {
+                known.clone_from(&configured);
             }
-            news
+            changed
         });
         if let Ok(class) = agent.class() {
             let Settings { port, target, .. } = opened.clone();
@@ -321,7 +322,7 @@ async fn apply_config_updates(
         tokio::select! {
             biased;
             () = stop.cancelled() => return,
-            changed = documents.changed() => if changed.is_err() { return stop.cancelled().await },
+            changed = config_updates.changed() => if changed.is_err() { return stop.cancelled().await },
         }
     }
 }
@@ -330,7 +331,7 @@ fn replica_config(
     agent: &Agent,
     document: &Document,
     class: &Class,
-    places: &Locations,
+    locations: &Locations,
     LiveConfig { cluster, expected, skips }: &LiveConfig,
 ) -> replica::Config {
     replica::Config {
@@ -341,7 +342,7 @@ fn replica_config(
         replicates: matches!(class.mode, Mode::Replicate { .. }),
         restart: agent.pod().restart,
         pod: agent.pod().uid.clone(),
-        state: places.state.clone(),
+        state: locations.state.clone(),
         expected: expected.subscribe(),
         skips: skips.subscribe(),
     }

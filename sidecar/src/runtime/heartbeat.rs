@@ -80,22 +80,22 @@ pub async fn run(
     let mut sequence = 0;
     loop {
         let current = publisher.borrow_and_update().clone();
-        let every = Duration::from_millis(agent.document().map_or(1000, |document| document.heartbeat_ms));
+        let interval = Duration::from_millis(agent.document().map_or(1000, |document| document.heartbeat_ms));
         if let Some(current) = current {
-            let told = Heartbeat { isolated: current.is_isolated(), ..heartbeat(&agent, sequence) };
-            let publishing = timeout(every.max(Duration::from_secs(3)), current.publish(&told));
+            let message = Heartbeat { isolated: current.is_isolated(), ..heartbeat(&agent, sequence) };
+            let publishing = timeout(interval.max(Duration::from_secs(3)), current.publish(&message));
             let result = tokio::select! {
                 biased;
                 () = stop.cancelled() => break,
                 result = publishing => result.unwrap_or_else(|_| Err("publishing the heartbeat timed out".into())),
             };
-            agent.heartbeat_ended(sequence, result);
+            agent.record_heartbeat(sequence, result);
             sequence += 1;
         }
         tokio::select! {
             biased;
             () = stop.cancelled() => break,
-            () = tokio::time::sleep(every) => {}
+            () = tokio::time::sleep(interval) => {}
         }
     }
     let current = publisher.borrow().clone();

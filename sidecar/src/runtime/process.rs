@@ -38,10 +38,10 @@ pub fn exit_code(result: anyhow::Result<()>) -> ExitCode {
 /// Runs `work` on a new runtime.
 ///
 /// # Errors
-/// The error of `work`, with `what` as its context.
+/// The error of `work`, with `context` as its context.
 pub fn block_on<E: std::error::Error + Send + Sync + 'static>(
     work: impl Future<Output = Result<(), E>>,
-    what: &'static str,
+    context: &'static str,
 ) -> anyhow::Result<()> {
     // The listeners and Raft share one thread, because waking another thread costs more than most of their
     // work. The apply loop and disk I/O have their own threads. Stack pages use memory only once they are
@@ -53,7 +53,7 @@ pub fn block_on<E: std::error::Error + Send + Sync + 'static>(
         .enable_all()
         .build()
         .context("cannot start the async runtime")?;
-    let result = runtime.block_on(work).context(what);
+    let result = runtime.block_on(work).context(context);
     runtime.shutdown_timeout(RUNTIME_SHUTDOWN_TIMEOUT);
     result
 }

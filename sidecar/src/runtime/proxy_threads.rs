@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn small_limits_get_no_extra_thread_and_large_nodes_a_few() {
+    fn the_default_thread_count_is_the_cores_minus_two_and_at_most_four() {
         assert_eq!([1, 2, 3, 6, 64].map(default_count), [0, 0, 1, 4, 4]);
     }
 }

@@ -31,7 +31,7 @@ pub fn router(agent: Agent) -> Router {
         .route("/readyz", get(readyz))
         .route(decree_wire::probe::PATH, get(application))
         .route("/metrics", get(metrics))
-        .route("/status", get(show))
+        .route("/status", get(get_status))
         .fallback(|| async { Problem::not_found("available endpoints: /livez, /readyz, /metrics, /status") })
         .with_state(agent)
 }
@@ -60,7 +60,7 @@ async fn readyz(State(agent): State<Agent>) -> Response {
 async fn metrics(State(agent): State<Agent>) -> impl IntoResponse {
     let engine = agent.document().map(|document| document.engine.to_string()).unwrap_or_default();
     let class = agent.class().map(|class| class.name).unwrap_or_default();
-    let group = agent.seat().and_then(LocalMember::log).map(|log| log.view());
+    let group = agent.member().and_then(LocalMember::log).map(|log| log.view());
     let text =
         agent.metrics().encode_with(&engine, &class, agent.progress().as_ref(), group.as_ref(), |registry| {
             agent.features().crdts.register_metrics(registry);
@@ -72,6 +72,6 @@ async fn metrics(State(agent): State<Agent>) -> impl IntoResponse {
     ([(header::CONTENT_TYPE, OPENMETRICS)], text)
 }
 
-async fn show(State(agent): State<Agent>) -> Json<Status> {
+async fn get_status(State(agent): State<Agent>) -> Json<Status> {
     Json(status::status(&agent))
 }

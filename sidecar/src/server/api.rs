@@ -22,7 +22,9 @@ mod upstreams;
 
 use state::ApiState;
 
-pub use drain::{Error as DrainError, ask as ask_to_drain};
+#[doc(hidden)]
+pub use crate::compat::service_names::in_server_api::*;
+pub use drain::{Error as DrainError, request_drain};
 
 /// Connection limit. Applies separately to the TCP port and the Unix socket.
 pub const CONNECTIONS: usize = 256;
@@ -31,8 +33,8 @@ pub const CONNECTIONS: usize = 256;
 ///
 /// Only the socket has the drain endpoint that the `preStop` hook calls. Over TCP, a browser or a
 /// misconfigured proxy in the pod could reach it.
-pub fn routers(agent: Agent, intake: BodyBudget) -> (Router, Router) {
-    let state = ApiState::new(agent, intake);
+pub fn routers(agent: Agent, budget: BodyBudget) -> (Router, Router) {
+    let state = ApiState::new(agent, budget);
     let socket = routes().route(drain::PATH, post(drain::drain)).with_state(state.clone());
     (routes().with_state(state), socket)
 }
@@ -41,8 +43,8 @@ fn routes() -> Router<ApiState> {
     Router::new()
         .route("/v1/commands", post(commands::propose))
         .route("/v1/commands/{*id}", get(commands::get_command))
-        .route("/v1/decisions", get(decisions::follow))
-        .route("/v1/barrier", post(barrier::pass))
+        .route("/v1/decisions", get(decisions::stream))
+        .route("/v1/barrier", post(barrier::wait))
         .route("/v1/snapshots", post(snapshots::request))
         .route("/v1/counters/{name}", get(crdts::get_counter).post(crdts::increment))
         .route("/v1/sets/{name}", get(crdts::get_set))

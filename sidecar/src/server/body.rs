@@ -40,7 +40,7 @@ pub struct BodyBudget {
     requests: Arc<Semaphore>,
     /// The permits that `requests` has in total.
     request_budget: Arc<AtomicUsize>,
-    answers: Arc<Semaphore>,
+    responses: Arc<Semaphore>,
 }
 
 /// The size limit of one body.
@@ -62,13 +62,13 @@ impl BodyLimit {
 pub struct BufferedRequest {
     /// The body.
     pub bytes: Bytes,
-    _room: Option<OwnedSemaphorePermit>,
+    _permit: Option<OwnedSemaphorePermit>,
 }
 
 /// A response body that releases its share of the budget when the last chunk is dropped.
 struct BufferedResponse {
     bytes: Bytes,
-    _room: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 impl AsRef<[u8]> for BufferedResponse {
@@ -79,9 +79,9 @@ impl AsRef<[u8]> for BufferedResponse {
 
 impl Default for BodyBudget {
     fn default() -> Self {
-        let room = |bytes| Arc::new(Semaphore::new(bytes));
+        let semaphore = |bytes| Arc::new(Semaphore::new(bytes));
         let request_budget = Arc::new(AtomicUsize::new(REQUEST_BUDGET));
-        Self { requests: room(REQUEST_BUDGET), request_budget, answers: room(RESPONSE_BUDGET) }
+        Self { requests: semaphore(REQUEST_BUDGET), request_budget, responses: semaphore(RESPONSE_BUDGET) }
     }
 }
 
@@ -115,7 +115,7 @@ impl BodyBudget {
         let deadline = Instant::now() + BODY_TIMEOUT;
         // Allocate up front: a buffer that grows by doubling can use twice the memory that is counted.
         let mut bytes = BytesMut::with_capacity(usize::try_from(announced).unwrap_or_default());
-        let mut room: Option<OwnedSemaphorePermit> = None;
+        let mut permit: Option<OwnedSemaphorePermit> = None;
         while let Some(frame) = timeout_at(deadline, body.frame()).await.map_err(|_| body_timeout())? {
             let frame = frame
                 .map_err(|error| Problem::bad_request(format!("cannot read the request body: {error}")))?;
@@ -123,14 +123,14 @@ impl BodyBudget {
             if bytes.len() + data.len() > limit.bytes {
                 return Err(limit.exceeded());
             }
-            let more = self.room(data.len())?;
-            match &mut room {
-                Some(room) => room.merge(more),
-                None => room = Some(more),
+            let more = self.reserve_request(data.len())?;
+            match &mut permit {
+                Some(permit) => permit.merge(more),
+                None => permit = Some(more),
             }
             bytes.extend_from_slice(&data);
         }
-        Ok(BufferedRequest { bytes: bytes.freeze(), _room: room })
+        Ok(BufferedRequest { bytes: bytes.freeze(), _permit: permit })
     }
 
     /// Counts a response against the budget until the client has read it.
@@ -138,27 +138,27 @@ impl BodyBudget {
     /// # Errors
     /// Returns 429 if the budget is exhausted. For the response to a command, returns 504 with the command's
     /// id and position instead.
-    pub async fn hold(&self, response: Response) -> Result<Response, Problem> {
+    pub async fn reserve_response(&self, response: Response) -> Result<Response, Problem> {
         let Some(bytes) = response.body().size_hint().exact().filter(|bytes| *bytes > SMALL_RESPONSE_BYTES)
         else {
             return Ok(response);
         };
         let permits = u32::try_from(bytes).unwrap_or(u32::MAX);
         let (mut parts, body) = response.into_parts();
-        let Ok(room) = Arc::clone(&self.answers).try_acquire_many_owned(permits) else {
+        let Ok(permit) = Arc::clone(&self.responses).try_acquire_many_owned(permits) else {
             return Err(response_budget_exceeded(&parts.headers));
         };
         parts.headers.insert(header::CONTENT_LENGTH, HeaderValue::from(bytes));
         let bytes = body.collect().await.map_err(|error| Problem::unavailable(error.to_string()))?.to_bytes();
-        let mut rest = Bytes::from_owner(BufferedResponse { bytes, _room: room });
-        let pieces = std::iter::from_fn(move || {
-            let piece = rest.split_to(CHUNK_BYTES.min(rest.len()));
-            (!piece.is_empty()).then_some(Ok::<_, Infallible>(piece))
+        let mut rest = Bytes::from_owner(BufferedResponse { bytes, _permit: permit });
+        let chunks = std::iter::from_fn(move || {
+            let chunk = rest.split_to(CHUNK_BYTES.min(rest.len()));
+            (!chunk.is_empty()).then_some(Ok::<_, Infallible>(chunk))
         });
-        Ok(Response::from_parts(parts, Body::from_stream(stream::iter(pieces))))
+        Ok(Response::from_parts(parts, Body::from_stream(stream::iter(chunks))))
     }
 
-    fn room(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Problem> {
+    fn reserve_request(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Problem> {
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
         Arc::clone(&self.requests).try_acquire_many_owned(bytes).map_err(|_| {
             Problem::over_quota("too many bytes of pending commands are buffered; try again in a moment")
@@ -171,16 +171,16 @@ impl BodyBudget {
 /// If the response belongs to a command, the error must not look like a rejection. It must also carry the id,
 /// which the sidecar may have generated.
 fn response_budget_exceeded(headers: &HeaderMap) -> Problem {
-    let told = |name| headers.get(name).and_then(|value| value.to_str().ok());
-    let id = told(names::ID).map(|id| percent_decode_str(id).decode_utf8_lossy().into_owned());
-    let position = told(names::POSITION).and_then(|position| position.parse().ok()).map(Position);
+    let header_text = |name| headers.get(name).and_then(|value| value.to_str().ok());
+    let id = header_text(names::ID).map(|id| percent_decode_str(id).decode_utf8_lossy().into_owned());
+    let position = header_text(names::POSITION).and_then(|position| position.parse().ok()).map(Position);
     let why = "too many bytes of responses are buffered for slow clients";
     if position.is_none() {
         return Problem::over_quota(format!("{why}; try again in a moment"));
     }
     let detail = format!("{why}; the command is committed, so retry with the id in this response");
     Problem::new(StatusCode::GATEWAY_TIMEOUT, "not-answered-in-time", "response not sent in time", detail)
-        .about(id, position)
+        .with_command(id, position)
 }
 
 /// The 408 problem for a client that sends its body too slowly.
@@ -200,68 +200,71 @@ mod tests {
 
     use super::*;
 
-    fn answer(bytes: usize) -> Response {
+    fn response(bytes: usize) -> Response {
         Response::new(Body::from(vec![b'x'; bytes]))
     }
 
     #[tokio::test]
-    async fn large_answers_take_room_until_they_are_read() {
-        let intake = BodyBudget::default();
-        let first = intake.hold(answer(8 << 20)).await.unwrap();
+    async fn large_responses_count_against_the_budget_until_they_are_read() {
+        let budget = BodyBudget::default();
+        let first = budget.reserve_response(response(8 << 20)).await.unwrap();
         assert_eq!(first.headers()[header::CONTENT_LENGTH], (8 << 20).to_string());
-        assert!(intake.hold(answer(8 << 20)).await.is_err(), "two responses exceed the budget");
-        assert!(intake.hold(answer(4 << 20)).await.is_ok());
+        assert!(budget.reserve_response(response(8 << 20)).await.is_err(), "two responses exceed the budget");
+        assert!(budget.reserve_response(response(4 << 20)).await.is_ok());
         for _ in 0..1000 {
-            intake.hold(answer(16 << 10)).await.unwrap();
+            budget.reserve_response(response(16 << 10)).await.unwrap();
         }
         assert_eq!(first.into_body().collect().await.unwrap().to_bytes().len(), 8 << 20);
-        assert!(intake.hold(answer(8 << 20)).await.is_ok());
+        assert!(budget.reserve_response(response(8 << 20)).await.is_ok());
     }
 
     #[tokio::test]
-    async fn an_answer_is_handed_over_in_pieces_and_takes_room_until_the_last_is_gone() {
-        let intake = BodyBudget::default();
-        let mut body = intake.hold(answer(8 << 20)).await.unwrap().into_body();
+    async fn a_response_is_chunked_and_holds_its_budget_until_the_last_chunk_is_dropped() {
+        let budget = BodyBudget::default();
+        let mut body = budget.reserve_response(response(8 << 20)).await.unwrap().into_body();
         let (mut read, mut last) = (0, Bytes::new());
-        while let Some(piece) = body.frame().await {
-            last = piece.unwrap().into_data().unwrap();
+        while let Some(chunk) = body.frame().await {
+            last = chunk.unwrap().into_data().unwrap();
             assert!(last.len() <= CHUNK_BYTES);
             read += last.len();
         }
         drop(body);
         assert_eq!(read, 8 << 20);
-        assert!(intake.hold(answer(8 << 20)).await.is_err(), "the last chunk keeps the whole body in memory");
+        assert!(
+            budget.reserve_response(response(8 << 20)).await.is_err(),
+            "the last chunk keeps the whole body in memory"
+        );
         drop(last);
-        assert!(intake.hold(answer(8 << 20)).await.is_ok());
+        assert!(budget.reserve_response(response(8 << 20)).await.is_ok());
     }
 
     #[tokio::test]
-    async fn who_has_to_wait_for_an_answer_learns_which_command_it_is() {
-        let intake = BodyBudget::default();
-        let _first = intake.hold(answer(8 << 20)).await.unwrap();
-        let mut second = answer(8 << 20);
+    async fn an_over_budget_response_to_a_command_carries_its_id_and_position() {
+        let budget = BodyBudget::default();
+        let _first = budget.reserve_response(response(8 << 20)).await.unwrap();
+        let mut second = response(8 << 20);
         second.headers_mut().insert(names::ID, HeaderValue::from_static("a%20b"));
         second.headers_mut().insert(names::POSITION, HeaderValue::from_static("7"));
-        let refused = intake.hold(second).await.unwrap_err().into_response();
+        let refused = budget.reserve_response(second).await.unwrap_err().into_response();
         assert_eq!(refused.status(), StatusCode::GATEWAY_TIMEOUT);
         assert_eq!(refused.headers()[names::ID], "a%20b");
         assert_eq!(refused.headers()[names::POSITION], "7");
-        let refused = intake.hold(answer(8 << 20)).await.unwrap_err().into_response();
+        let refused = budget.reserve_response(response(8 << 20)).await.unwrap_err().into_response();
         assert_eq!(refused.status(), StatusCode::TOO_MANY_REQUESTS, "no command was committed");
     }
 
     #[tokio::test]
-    async fn bodies_together_have_a_limit_and_make_room_again() {
-        let intake = BodyBudget::default();
+    async fn request_bodies_share_a_budget_that_is_released_on_drop() {
+        let budget = BodyBudget::default();
         let body = || Body::from(vec![b'x'; MAX_PAYLOAD]);
-        let mut taken = Vec::new();
-        while taken.len() * MAX_PAYLOAD <= REQUEST_BUDGET - MAX_PAYLOAD {
-            taken.push(intake.read(body()).await.unwrap());
+        let mut buffered = Vec::new();
+        while buffered.len() * MAX_PAYLOAD <= REQUEST_BUDGET - MAX_PAYLOAD {
+            buffered.push(budget.read(body()).await.unwrap());
         }
-        assert!(intake.read(body()).await.is_err());
-        taken.pop();
-        assert!(intake.read(body()).await.is_ok());
+        assert!(budget.read(body()).await.is_err());
+        buffered.pop();
+        assert!(budget.read(body()).await.is_ok());
         let large = Body::from(vec![b'x'; MAX_PAYLOAD + 1]);
-        assert!(intake.read(large).await.is_err());
+        assert!(budget.read(large).await.is_err());
     }
 }

@@ -32,9 +32,9 @@ pub(super) fn is_hop_by_hop(headers: &HeaderMap, name: &str) -> bool {
 
 /// Removes all hop-by-hop headers.
 pub(super) fn strip(headers: &mut HeaderMap) {
-    let named: Vec<_> =
+    let names: Vec<_> =
         headers.keys().filter(|name| is_hop_by_hop(headers, name.as_str())).cloned().collect();
-    for name in named {
+    for name in names {
         headers.remove(name);
     }
 }

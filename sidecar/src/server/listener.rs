@@ -49,8 +49,8 @@ pub struct Limits {
 impl Limits {
     /// Creates limits with the given connection limit and the default timeouts.
     #[must_use]
-    pub const fn of(connections: usize) -> Self {
-        Self { connections, patience: Timeouts::USUAL }
+    pub const fn new(connections: usize) -> Self {
+        Self { connections, patience: Timeouts::DEFAULT }
     }
 }
 
@@ -67,7 +67,7 @@ where
         tokio::select! {
             biased;
             () = stop.cancelled() => break,
-            Some(ended) = server.tasks.join_next_with_id(), if !server.tasks.is_empty() => server.ended(ended),
+            Some(joined) = server.tasks.join_next_with_id(), if !server.tasks.is_empty() => server.on_task_exit(joined),
             _ = ticks.tick(), if !server.open.is_empty() => server.close_timed_out(Instant::now()),
             (io, address) = listener.accept() => server.admit(io, Client::at(&address)),
         }
@@ -84,7 +84,7 @@ struct Server {
     closing: CancellationToken,
     tasks: JoinSet<()>,
     open: HashMap<Id, (Arc<Activity>, AbortHandle)>,
-    refusals: JoinSet<()>,
+    rejections: JoinSet<()>,
 }
 
 impl Server {
@@ -96,54 +96,57 @@ impl Server {
             closing: CancellationToken::new(),
             tasks: JoinSet::new(),
             open: HashMap::new(),
-            refusals: JoinSet::new(),
+            rejections: JoinSet::new(),
         }
     }
 
     fn admit<I: AsyncRead + AsyncWrite + Unpin + Send + 'static>(&mut self, io: I, client: Option<Client>) {
-        while self.refusals.try_join_next().is_some() {}
+        while self.rejections.try_join_next().is_some() {}
         if self.open.len() >= self.limits.connections && !self.evict_idle() {
-            overload::refuse(&mut self.refusals, io);
+            overload::reject(&mut self.rejections, io);
             return;
         }
-        let pace = Arc::new(Activity::new(Instant::now()));
+        let activity = Arc::new(Activity::new(Instant::now()));
         let connection = Connection {
             router: self.router.clone(),
             client,
-            activity: Arc::clone(&pace),
+            activity: Arc::clone(&activity),
             pause: self.limits.patience.pause,
             streams: Arc::clone(&self.streams),
             closing: self.closing.child_token(),
         };
         let task = self.tasks.spawn(connection.serve(io));
-        self.open.insert(task.id(), (pace, task));
+        self.open.insert(task.id(), (activity, task));
     }
 
     /// Closes the connection that has been idle the longest. Returns `false` if none is idle.
     fn evict_idle(&mut self) -> bool {
-        let idle = self.open.iter().filter_map(|(id, (pace, _))| Some((pace.idle_since()?, *id)));
+        let idle = self.open.iter().filter_map(|(id, (activity, _))| Some((activity.idle_since()?, *id)));
         let Some((_, id)) = idle.min() else { return false };
-        self.end(id, "evicted at the connection limit");
+        self.abort(id, "evicted at the connection limit");
         true
     }
 
     fn close_timed_out(&mut self, now: Instant) {
-        let patience = self.limits.patience;
-        let late = self.open.iter().filter_map(|(id, (pace, _))| Some((*id, pace.late(now, patience)?)));
-        for (id, why) in late.collect::<Vec<_>>() {
-            self.end(id, why);
+        let timeouts = self.limits.patience;
+        let timed_out = self
+            .open
+            .iter()
+            .filter_map(|(id, (activity, _))| Some((*id, activity.timed_out(now, timeouts)?)));
+        for (id, why) in timed_out.collect::<Vec<_>>() {
+            self.abort(id, why);
         }
     }
 
-    fn end(&mut self, id: Id, why: &'static str) {
+    fn abort(&mut self, id: Id, why: &'static str) {
         if let Some((_, task)) = self.open.remove(&id) {
             tracing::debug!(why, "closed a client connection");
             task.abort();
         }
     }
 
-    fn ended(&mut self, ended: Result<(Id, ()), tokio::task::JoinError>) {
-        match ended {
+    fn on_task_exit(&mut self, joined: Result<(Id, ()), tokio::task::JoinError>) {
+        match joined {
             Ok((id, ())) => drop(self.open.remove(&id)),
             Err(error) => {
                 self.open.remove(&error.id());
@@ -161,6 +164,6 @@ impl Server {
             tracing::info!("closed connections with requests still in flight");
         }
         self.tasks.shutdown().await;
-        self.refusals.shutdown().await;
+        self.rejections.shutdown().await;
     }
 }

@@ -40,18 +40,18 @@ pub(crate) fn timeout(headers: &HeaderMap) -> Duration {
 mod tests {
     use super::*;
 
-    fn of(values: &[&'static str]) -> Wait {
+    fn parse(values: &[&'static str]) -> Wait {
         let pairs = values.iter().map(|v| (http::HeaderName::from_static("prefer"), v.parse().unwrap()));
         wait(&pairs.collect())
     }
 
     #[test]
-    fn preferences_as_the_rfc_writes_them() {
-        assert_eq!(of(&[]), Wait::Applied(DEFAULT_WAIT));
-        assert_eq!(of(&["wait=2"]), Wait::Applied(Duration::from_secs(2)));
-        assert_eq!(of(&["respond-async, wait=10"]), Wait::Ordered(Duration::from_secs(10)));
-        assert_eq!(of(&["handling=lenient", "Wait = \"3\"; x"]), Wait::Applied(Duration::from_secs(3)));
-        assert_eq!(of(&["wait=soon"]), Wait::Applied(DEFAULT_WAIT));
-        assert_eq!(of(&["wait=99999999"]), Wait::Applied(MAX_WAIT));
+    fn wait_and_respond_async_preferences_are_parsed() {
+        assert_eq!(parse(&[]), Wait::Applied(DEFAULT_WAIT));
+        assert_eq!(parse(&["wait=2"]), Wait::Applied(Duration::from_secs(2)));
+        assert_eq!(parse(&["respond-async, wait=10"]), Wait::Ordered(Duration::from_secs(10)));
+        assert_eq!(parse(&["handling=lenient", "Wait = \"3\"; x"]), Wait::Applied(Duration::from_secs(3)));
+        assert_eq!(parse(&["wait=soon"]), Wait::Applied(DEFAULT_WAIT));
+        assert_eq!(parse(&["wait=99999999"]), Wait::Applied(MAX_WAIT));
     }
 }

@@ -74,8 +74,8 @@ impl Problem {
 
     /// 503 with the reason and message of a problem that the agent reports.
     #[must_use]
-    pub fn troubled(trouble: &Trouble) -> Self {
-        Self::unavailable(trouble.message.clone()).because(&trouble.reason).retry_after(5)
+    pub fn from_trouble(trouble: &Trouble) -> Self {
+        Self::unavailable(trouble.message.clone()).with_reason(&trouble.reason).retry_after(5)
     }
 
     /// 429: a quota or a concurrency or memory limit was reached.
@@ -114,13 +114,13 @@ impl Problem {
 
     /// Attaches the id and position of the affected command.
     #[must_use]
-    pub fn about(mut self, id: Option<String>, position: Option<Position>) -> Self {
+    pub fn with_command(mut self, id: Option<String>, position: Option<Position>) -> Self {
         self.0.id = id;
         self.0.position = position;
         self
     }
 
-    fn because(mut self, reason: &str) -> Self {
+    fn with_reason(mut self, reason: &str) -> Self {
         self.0.reason = Some(reason.to_owned());
         self
     }
@@ -166,16 +166,16 @@ impl From<proposal::Error> for Problem {
             // Retrying at this agent cannot succeed, so this is not a 503.
             E::NotFollowing(trouble) if trouble.reason == reason::VERSION_BEHIND => {
                 Self::new(StatusCode::CONFLICT, "version-behind", "the log requires a newer version", detail)
-                    .because(&trouble.reason)
+                    .with_reason(&trouble.reason)
             }
-            E::NotFollowing(trouble) => Self::troubled(&trouble),
+            E::NotFollowing(trouble) => Self::from_trouble(&trouble),
             E::Reused { id, of } => {
                 Self::new(StatusCode::CONFLICT, "id-reused", "another command has this id", detail)
-                    .about(Some(id), Some(of))
+                    .with_command(Some(id), Some(of))
             }
             E::Gone { id, of } => {
                 Self::new(StatusCode::GONE, "outcome-gone", "the outcome is no longer available", detail)
-                    .about(Some(id), Some(of))
+                    .with_command(Some(id), Some(of))
             }
             E::Void { id, position, .. } => Self::new(
                 StatusCode::UNPROCESSABLE_ENTITY,
@@ -183,20 +183,20 @@ impl From<proposal::Error> for Problem {
                 "the command is void for this class",
                 detail,
             )
-            .about(Some(id), Some(position)),
+            .with_command(Some(id), Some(position)),
             E::Skipped { id, of } => {
                 Self::new(StatusCode::UNPROCESSABLE_ENTITY, "skipped", "the command was skipped", detail)
-                    .about(Some(id), Some(of))
+                    .with_command(Some(id), Some(of))
             }
             E::NotOrdered { id, .. } => {
                 Self::new(StatusCode::GATEWAY_TIMEOUT, "not-ordered-in-time", "not committed in time", detail)
-                    .about(Some(id), None)
+                    .with_command(Some(id), None)
             }
             E::NotApplied { id, position, .. } => {
                 Self::new(StatusCode::GATEWAY_TIMEOUT, "not-applied-in-time", "not applied in time", detail)
-                    .about(Some(id), Some(position))
+                    .with_command(Some(id), Some(position))
             }
-            E::Log { source, .. } => Self::unavailable(detail).because(source.reason()),
+            E::Log { source, .. } => Self::unavailable(detail).with_reason(source.reason()),
             E::Replica(_) => Self::unavailable(detail),
         }
     }
@@ -214,9 +214,9 @@ impl From<barrier::Error> for Problem {
                 "the read barrier timed out",
                 detail,
             ),
-            E::Halted(trouble) => Self::troubled(&trouble),
+            E::Halted(trouble) => Self::from_trouble(&trouble),
             E::Ended => Self::unavailable(detail),
-            E::Log(source) => Self::unavailable(detail).because(source.reason()),
+            E::Log(source) => Self::unavailable(detail).with_reason(source.reason()),
         }
     }
 }
@@ -246,7 +246,7 @@ impl From<log::Error> for Problem {
             | log::Error::Missing(_)
             | log::Error::Invalid(_) => Self::unavailable(detail),
         };
-        problem.because(error.reason())
+        problem.with_reason(error.reason())
     }
 }
 
@@ -255,9 +255,9 @@ impl Agent {
     ///
     /// # Errors
     /// Returns a 503 problem that says what the agent is waiting for.
-    pub fn engine_now(&self) -> Result<Arc<Engine>, Problem> {
+    pub fn require_engine(&self) -> Result<Arc<Engine>, Problem> {
         self.engine().ok_or_else(|| match self.troubles().into_iter().next() {
-            Some(trouble) => Problem::troubled(&trouble),
+            Some(trouble) => Problem::from_trouble(&trouble),
             None => Problem::unavailable("the replica is starting; try again"),
         })
     }

@@ -41,27 +41,27 @@ pub const CONNECTIONS: usize = 768;
 #[derive(Debug)]
 struct Proxy {
     agent: Agent,
-    intake: BodyBudget,
+    budget: BodyBudget,
     forward: Forwarder,
     authorizer: Authorizer,
     tunnels: Tunnels,
 }
 
 /// Builds the router that handles every request on the proxy port.
-pub fn router(agent: Agent, intake: BodyBudget) -> Router {
+pub fn router(agent: Agent, budget: BodyBudget) -> Router {
     let (forward, authorizer, tunnels) = Default::default();
-    Router::new().fallback(handle).with_state(Arc::new(Proxy { agent, intake, forward, authorizer, tunnels }))
+    Router::new().fallback(handle).with_state(Arc::new(Proxy { agent, budget, forward, authorizer, tunnels }))
 }
 
 async fn handle(State(proxy): State<Arc<Proxy>>, request: Request) -> Response {
-    let answer = proxy.answer(request).await;
-    let refused = answer.is_err();
-    let mut response = answer.unwrap_or_else(Problem::into_response);
+    let result = proxy.route(request).await;
+    let refused = result.is_err();
+    let mut response = result.unwrap_or_else(Problem::into_response);
     // Close the connection after a 503, so that the client's retry can reach another pod behind the Service.
     // Also close it during shutdown, because open connections outlive the removal of the pod's endpoint.
-    let ending =
+    let is_shutting_down =
         proxy.agent.phase() != Phase::Running && response.status() != StatusCode::SWITCHING_PROTOCOLS;
-    if ending || refused && response.status() == StatusCode::SERVICE_UNAVAILABLE {
+    if is_shutting_down || refused && response.status() == StatusCode::SERVICE_UNAVAILABLE {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
     response
@@ -79,13 +79,13 @@ fn supported(request: &Request) -> Result<(), Problem> {
 }
 
 impl Proxy {
-    async fn answer(&self, mut request: Request) -> Result<Response, Problem> {
+    async fn route(&self, mut request: Request) -> Result<Response, Problem> {
         let waiting = |why| Trouble { reason: "WaitingForDocument".into(), message: why };
         // Borrowed from the shared configuration, because a copy costs several allocations for each rule.
         let (document, name) = (self.agent.document(), self.agent.pod().class.as_deref());
         let class = match document.as_ref().and_then(|document| document.class(name)) {
             Some(class) => Cow::Borrowed(class),
-            None => Cow::Owned(self.agent.class().map_err(|why| Problem::troubled(&waiting(why)))?),
+            None => Cow::Owned(self.agent.class().map_err(|why| Problem::from_trouble(&waiting(why)))?),
         };
         let (rules, reads) = match &class.mode {
             Mode::Replicate { rules, reads } => (&rules[..], *reads),
@@ -125,7 +125,7 @@ impl Proxy {
                 "it is the class's snapshot.http.load endpoint, and the request would change only one replica",
             ));
         }
-        self.pass(request, reads, rules).await
+        self.forward_request(request, reads, rules).await
     }
 
     fn loads_state(&self, class: &str, request: &Request) -> bool {
@@ -135,22 +135,27 @@ impl Proxy {
         matches!(source, Some(Source::Http { load, .. }) if rules::may_reach(load, request.uri()))
     }
 
-    async fn pass(&self, request: Request, reads: Reads, rules: &[Rule]) -> Result<Response, Problem> {
+    async fn forward_request(
+        &self,
+        request: Request,
+        reads: Reads,
+        rules: &[Rule],
+    ) -> Result<Response, Problem> {
         let (mut parts, body) = request.into_parts();
         let reads = reads::read_mode(&parts.headers, reads)?;
-        let engine = self.agent.engine_now()?;
+        let engine = self.agent.require_engine()?;
         let before = rebuilds(&engine);
         require_serving(&engine)?;
         let mut to = destination(&engine)?;
         if reads == Reads::Barrier {
-            Box::pin(engine.barriers.pass(prefer::timeout(&parts.headers))).await?;
+            Box::pin(engine.barriers.wait(prefer::timeout(&parts.headers))).await?;
             // The application may have restarted during the wait.
             to = destination(&engine)?;
         }
         let tunnel = self.tunnels.reserve(&mut parts)?;
         let is_write = matches!(parts.method, Method::PUT | Method::PATCH | Method::DELETE);
         let write = is_write.then(|| (parts.method.clone(), parts.uri.clone()));
-        let asks = engine.replica.asks();
+        let pending_request = engine.replica.asks();
         let mut response = match self.forward.send(&to, parts, body).await {
             Ok(response) => response,
             // The replica knows better why a connection failed.
@@ -159,13 +164,13 @@ impl Proxy {
             }
             Err(problem) => return Err(problem),
         };
-        asks.answered();
+        pending_request.answered();
         if let Some((method, uri)) = write.filter(|_| response.status().is_success()) {
             self.agent.features().traffic.unreplicated_write(&method, uri.path(), rules);
         }
         // The connection was not verified, or the instance's state has come into doubt since.
         if to.instance.is_none() || engine.replica.recorded_instance() != to.instance {
-            engine.replica.answerer_known().map_err(|trouble| Problem::troubled(&trouble))?;
+            engine.replica.answerer_known().map_err(|trouble| Problem::from_trouble(&trouble))?;
         }
         if rebuilds(&engine) != before {
             return Err(Problem::unavailable("the application was rebuilt during the request; try again"));
@@ -184,7 +189,7 @@ impl Proxy {
 
     /// Returns the engine if the application's state is known and current enough to serve requests.
     fn serving(&self) -> Result<Arc<Engine>, Problem> {
-        let engine = self.agent.engine_now()?;
+        let engine = self.agent.require_engine()?;
         require_serving(&engine)?;
         // A replica that is delivering notices a restart by itself.
         if !engine.replica.is_working_off_backlog() {
@@ -196,7 +201,7 @@ impl Proxy {
 
 fn require_serving(engine: &Engine) -> Result<(), Problem> {
     let blocker = engine.replica.with_progress(readiness::serving_blocker);
-    blocker.map_or(Ok(()), |trouble| Err(Problem::troubled(&trouble)))
+    blocker.map_or(Ok(()), |trouble| Err(Problem::from_trouble(&trouble)))
 }
 
 /// Where to forward a request. Checks the listening socket now, unless the pool does so for each connection.
@@ -213,5 +218,5 @@ fn rebuilds(engine: &Engine) -> u64 {
 }
 
 fn require_known_instance(engine: &Engine) -> Result<(), Problem> {
-    engine.replica.application_known().map_err(|trouble| Problem::troubled(&trouble))
+    engine.replica.application_known().map_err(|trouble| Problem::from_trouble(&trouble))
 }

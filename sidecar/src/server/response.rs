@@ -35,20 +35,20 @@ struct AcceptedBody<'a> {
 
 /// Builds the response: the application's outcome, or 202 if the client waited only for the commit.
 #[must_use]
-pub fn respond(answer: ProposalResponse) -> Response {
-    let mut response = match answer.outcome {
+pub fn respond(result: ProposalResponse) -> Response {
+    let mut response = match result.outcome {
         Some(outcome) => outcome_response(outcome),
         None => {
-            let ordered = AcceptedBody { id: &answer.id, position: answer.position };
+            let ordered = AcceptedBody { id: &result.id, position: result.position };
             (StatusCode::ACCEPTED, Json(ordered)).into_response()
         }
     };
     let headers = response.headers_mut();
-    headers.insert(HeaderName::from_static(names::POSITION), HeaderValue::from(answer.position.0));
-    if let Some(id) = encode_id(&answer.id) {
+    headers.insert(HeaderName::from_static(names::POSITION), HeaderValue::from(result.position.0));
+    if let Some(id) = encode_id(&result.id) {
         headers.insert(HeaderName::from_static(names::ID), id);
     }
-    if answer.duplicate {
+    if result.duplicate {
         headers.insert(names::DUPLICATE, HeaderValue::from_static("true"));
     }
     response

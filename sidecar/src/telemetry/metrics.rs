@@ -93,15 +93,15 @@ impl Refusals {
 
 impl Metrics {
     /// Records a finished proposal.
-    pub fn proposed(&self, how: ProposalResult, took: Duration) {
-        self.proposals.get_or_create(&[("result", how.label())]).inc();
-        self.propose.observe(took.as_secs_f64());
+    pub fn record_proposal(&self, result: ProposalResult, elapsed: Duration) {
+        self.proposals.get_or_create(&[("result", result.label())]).inc();
+        self.propose.observe(elapsed.as_secs_f64());
     }
 
     /// Records a completed delivery. `since_ordered` compares the backend's clock with the local one, so it
     /// includes clock skew.
-    pub fn applied(&self, took: Duration, since_ordered: Duration) {
-        self.apply.observe(took.as_secs_f64());
+    pub fn record_delivery(&self, elapsed: Duration, since_ordered: Duration) {
+        self.apply.observe(elapsed.as_secs_f64());
         self.ordered_to_applied.observe(since_ordered.as_secs_f64());
     }
 
@@ -128,14 +128,14 @@ impl Metrics {
         self.encode_with(engine, class, progress, group, |_| {})
     }
 
-    /// Like [`Metrics::encode`], with the metrics that `more` registers.
+    /// Like [`Metrics::encode`], with the metrics that `register_more` registers.
     pub(crate) fn encode_with(
         &self,
         engine: &str,
         class: &str,
         progress: Option<&Progress>,
         group: Option<&View>,
-        more: impl FnOnce(&mut Registry),
+        register_more: impl FnOnce(&mut Registry),
     ) -> String {
         let labels = [("engine", engine), ("class", class)].map(|(k, v)| (k.into(), v.to_owned().into()));
         let mut registry = Registry::with_labels(labels.into_iter());
@@ -146,7 +146,7 @@ impl Metrics {
         if let Some(group) = group {
             self.register_group(&mut registry, group);
         }
-        more(&mut registry);
+        register_more(&mut registry);
         let mut text = String::new();
         // Writing to a `String` cannot fail.
         let _ = prometheus_client::encoding::text::encode(&mut text, &registry);
@@ -178,10 +178,10 @@ impl Metrics {
             let help = "Committed entries not yet confirmed on the decisions topic (leader only)";
             registry.register("decree_raft_unpublished", help, unsigned_gauge(behind));
         }
-        if let Some(taken) = group.mirrored.taken {
+        if let Some(ingested) = group.mirrored.taken {
             let help =
                 "Proposals ingested from the proposals topic since the group was created (leader only)";
-            registry.register("decree_raft_ingested", help, unsigned_gauge(taken));
+            registry.register("decree_raft_ingested", help, unsigned_gauge(ingested));
         }
         let help =
             "Proposals deleted from the proposals topic before they were ingested, or too large to commit";
@@ -215,15 +215,15 @@ fn unsigned_gauge(n: u64) -> ConstGauge<i64> {
     ConstGauge::new(i64::try_from(n).unwrap_or(i64::MAX))
 }
 
-/// A one-hot gauge family: 1 for the label that matches `own`, 0 for the others.
+/// A one-hot gauge family: 1 for the label that matches `current`, 0 for the others.
 fn one_hot<T: PartialEq>(
     name: &'static str,
-    own: &T,
+    current: &T,
     all: impl IntoIterator<Item = (T, &'static str)>,
 ) -> Family<[(&'static str, &'static str); 1], Gauge> {
     let family = Family::<[(&'static str, &'static str); 1], Gauge>::default();
     for (other, label) in all {
-        family.get_or_create(&[(name, label)]).set(i64::from(*own == other));
+        family.get_or_create(&[(name, label)]).set(i64::from(*current == other));
     }
     family
 }
@@ -297,10 +297,10 @@ mod tests {
     use crate::replica::Tally;
 
     #[test]
-    fn names_and_labels_are_as_documented_and_unknown_has_no_sample() {
+    fn metrics_have_the_documented_names_and_labels_and_omit_unknown_values() {
         let metrics = Metrics::default();
-        metrics.proposed(ProposalResult::Applied, Duration::from_millis(3));
-        metrics.applied(Duration::from_millis(1), Duration::from_millis(2));
+        metrics.record_proposal(ProposalResult::Applied, Duration::from_millis(3));
+        metrics.record_delivery(Duration::from_millis(1), Duration::from_millis(2));
         let tally = Tally { doubts: 3, redelivered: 1, rebuilds: 2 };
         let progress = Progress {
             state: State::Running,

@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn the_sixth_consecutive_failure_opens_it() {
+    fn the_sixth_consecutive_failure_opens_the_breaker() {
         let (mut breaker, now) = closed();
         assert_eq!(calls(&mut breaker, 5, false, now), State::Closed);
         calls(&mut breaker, 1, true, now);
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn one_failure_reopens_it_and_late_results_are_ignored() {
+    fn one_failed_trial_reopens_the_breaker_and_late_results_are_ignored() {
         let (mut breaker, now) = closed();
         let late = breaker.admit(now).unwrap();
         calls(&mut breaker, 6, false, now);

@@ -11,14 +11,14 @@ const MAX_SEALED_MEMTABLES: usize = 3;
 const MAX_L0_RUNS: usize = 26;
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Rotates the keyspace's memtable if it exceeds `most` bytes, its `max_memtable_size`. Call this after each
+/// Rotates the keyspace's memtable if it exceeds `max_bytes` bytes, its `max_memtable_size`. Call this after each
 /// commit.
 ///
 /// Once a memtable is over the limit, fjall queues a rotation request on every commit. The queue holds 1,000
 /// messages, and the worker itself sends to it while rotating. A worker that was busy for that many commits
 /// deadlocks, and nothing is flushed again (fjall pull request 323). Rotating here keeps the queue short.
-pub(crate) fn bound(keyspace: &Keyspace, most: u64) -> fjall::Result<()> {
-    if keyspace.tree.active_memtable().size() > most {
+pub(crate) fn bound(keyspace: &Keyspace, max_bytes: u64) -> fjall::Result<()> {
+    if keyspace.tree.active_memtable().size() > max_bytes {
         keyspace.rotate_memtable()?;
     }
     Ok(())
@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_writes_does_not_wait_for_a_worker_that_has_ended() {
+    fn a_writer_fails_instead_of_waiting_for_a_stopped_worker() {
         const ROW: usize = 64 << 10;
         let folder = tempfile::tempdir().unwrap();
         let db = Database::builder(&folder).worker_threads(1).open().unwrap();
@@ -56,7 +56,7 @@ mod tests {
         for keyspace in std::fs::read_dir(folder.path().join("keyspaces")).unwrap() {
             std::fs::remove_dir_all(keyspace.unwrap().path().join("tables")).unwrap();
         }
-        let (ended, end) = mpsc::channel();
+        let (sender, receiver) = mpsc::channel();
         std::thread::spawn(move || {
             let write = |row: u32| {
                 wait(&db, &rows)?;
@@ -64,9 +64,9 @@ mod tests {
                 bound(&rows, ROW as u64)
             };
             let failed = (0..100).find_map(|row| write(row).err());
-            let _ = ended.send(failed.map(|error| error.to_string()));
+            let _ = sender.send(failed.map(|error| error.to_string()));
         });
-        let failed = end.recv_timeout(Duration::from_secs(60)).expect("the writer must not hang");
+        let failed = receiver.recv_timeout(Duration::from_secs(60)).expect("the writer must not hang");
         assert!(failed.is_some(), "nothing failed");
     }
 }

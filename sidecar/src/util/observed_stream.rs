@@ -9,10 +9,10 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 /// Receives a stream's I/O events.
 pub(crate) trait Observer: Unpin {
     /// Called after each read. `bytes` is 0 at end of stream.
-    fn came(&self, bytes: usize);
+    fn on_read(&self, bytes: usize);
 
     /// Called with the result of each write attempt.
-    fn wrote(&self, written: &Poll<io::Result<usize>>);
+    fn on_write(&self, written: &Poll<io::Result<usize>>);
 }
 
 /// A stream that reports its I/O to an [`Observer`].
@@ -36,7 +36,7 @@ impl<S: AsyncRead + Unpin, O: Observer> AsyncRead for Observed<S, O> {
     ) -> Poll<io::Result<()>> {
         let before = buf.filled().len();
         ready!(Pin::new(&mut self.stream).poll_read(cx, buf))?;
-        self.observer.came(buf.filled().len() - before);
+        self.observer.on_read(buf.filled().len() - before);
         Poll::Ready(Ok(()))
     }
 }
@@ -44,7 +44,7 @@ impl<S: AsyncRead + Unpin, O: Observer> AsyncRead for Observed<S, O> {
 impl<S: AsyncWrite + Unpin, O: Observer> AsyncWrite for Observed<S, O> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write(cx, buf);
-        self.observer.wrote(&written);
+        self.observer.on_write(&written);
         written
     }
 
@@ -54,7 +54,7 @@ impl<S: AsyncWrite + Unpin, O: Observer> AsyncWrite for Observed<S, O> {
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write_vectored(cx, bufs);
-        self.observer.wrote(&written);
+        self.observer.on_write(&written);
         written
     }
 

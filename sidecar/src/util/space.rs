@@ -43,9 +43,9 @@ impl Space {
     ///
     /// # Errors
     /// Fails if the volume's usage cannot be measured.
-    pub fn within(self, allowance: &VolumeLimit) -> io::Result<Self> {
-        let left = allowance.bytes.saturating_sub(used(&allowance.folder)?);
-        Ok(Self { free: self.free.min(left), size: self.size.min(allowance.bytes) })
+    pub fn within(self, limit: &VolumeLimit) -> io::Result<Self> {
+        let remaining = limit.bytes.saturating_sub(used(&limit.folder)?);
+        Ok(Self { free: self.free.min(remaining), size: self.size.min(limit.bytes) })
     }
 
     /// Whether the free space exceeds the smaller of `reserve` and `size / part`.
@@ -95,25 +95,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_disk_of_a_folder_has_a_size() {
+    fn a_directorys_file_system_reports_its_size_and_free_space() {
         let folder = tempfile::tempdir().unwrap();
         let space = Space::of(folder.path()).unwrap();
         assert!(space.size > 0 && space.free <= space.size);
     }
 
     #[test]
-    fn a_volume_has_no_more_than_it_may_hold() {
+    fn free_and_total_space_are_capped_by_the_volume_limit() {
         let folder = tempfile::tempdir().unwrap();
         let inner = folder.path().join("raft/tables");
         std::fs::create_dir_all(&inner).unwrap();
         std::fs::write(inner.join("one"), vec![7; 3 << 20]).unwrap();
         std::fs::write(folder.path().join("journal"), vec![7; 1 << 20]).unwrap();
         let disk = Space { free: 100 << 30, size: 200 << 30 };
-        let allowance = |bytes| VolumeLimit { folder: folder.path().to_owned(), bytes };
-        let left = disk.within(&allowance(10 << 20)).unwrap();
-        assert_eq!(left.size, 10 << 20);
-        assert!((5 << 20..=6 << 20).contains(&left.free), "{left:?}");
-        assert_eq!(disk.within(&allowance(2 << 20)).unwrap().free, 0, "more is there than may be");
-        assert_eq!(disk.within(&allowance(1 << 40)).unwrap().size, disk.size, "the disk ends before");
+        let limit = |bytes| VolumeLimit { folder: folder.path().to_owned(), bytes };
+        let remaining = disk.within(&limit(10 << 20)).unwrap();
+        assert_eq!(remaining.size, 10 << 20);
+        assert!((5 << 20..=6 << 20).contains(&remaining.free), "{remaining:?}");
+        assert_eq!(disk.within(&limit(2 << 20)).unwrap().free, 0, "usage exceeds the limit");
+        assert_eq!(
+            disk.within(&limit(1 << 40)).unwrap().size,
+            disk.size,
+            "the disk is smaller than the limit"
+        );
     }
 }

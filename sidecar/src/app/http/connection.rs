@@ -45,10 +45,10 @@ pub(super) struct Connection {
     probe: StdStream,
     written: Arc<AtomicBool>,
     opened: Instant,
-    used: Instant,
+    last_used: Instant,
     /// Nothing has been sent since the socket was last seen open.
     found_open: bool,
-    answered: bool,
+    responded: bool,
 }
 
 type Driver = http1::Connection<TokioIo<Observed<TcpStream, Written>>, Full<Bytes>>;
@@ -58,9 +58,9 @@ type Driver = http1::Connection<TokioIo<Observed<TcpStream, Written>>, Full<Byte
 struct Written(Arc<AtomicBool>);
 
 impl Observer for Written {
-    fn came(&self, _: usize) {}
+    fn on_read(&self, _: usize) {}
 
-    fn wrote(&self, written: &Poll<io::Result<usize>>) {
+    fn on_write(&self, written: &Poll<io::Result<usize>>) {
         if let Poll::Ready(Ok(1..)) = written {
             self.0.store(true, Ordering::SeqCst);
         }
@@ -95,16 +95,16 @@ impl Connection {
             probe,
             written,
             opened: now,
-            used: now,
+            last_used: now,
             found_open: true,
-            answered: false,
+            responded: false,
         })
     }
 
     /// Whether the connection is still open and within its idle timeout.
     pub(super) async fn usable(&mut self) -> bool {
-        let rested = self.used.elapsed();
-        if self.found_open && rested < OPEN_CHECK_TTL {
+        let idle_time = self.last_used.elapsed();
+        if self.found_open && idle_time < OPEN_CHECK_TTL {
             return true;
         }
         // Poll the driver to pick up a close that came with or after the last response.
@@ -113,24 +113,24 @@ impl Connection {
             Err(error) => error.kind() != ErrorKind::WouldBlock,
             Ok(_) => true, // EOF or unsolicited data
         };
-        let usable = !closed && !self.sender.is_closed() && rested < IDLE_TIMEOUT;
-        (self.used, self.found_open) = (Instant::now(), usable);
+        let usable = !closed && !self.sender.is_closed() && idle_time < IDLE_TIMEOUT;
+        (self.last_used, self.found_open) = (Instant::now(), usable);
         usable
     }
 
     /// Whether the connection has reached its maximum age.
-    pub(super) fn had_its_turn(&self) -> bool {
+    pub(super) fn is_expired(&self) -> bool {
         self.opened.elapsed() >= MAX_AGE
     }
 
     /// Whether the connection has carried a complete response.
-    pub(super) fn has_answered(&self) -> bool {
-        self.answered
+    pub(super) fn has_responded(&self) -> bool {
+        self.responded
     }
 
     /// Time since the connection was last used or prepared for use.
-    pub(super) fn rested(&self) -> Duration {
-        self.used.elapsed()
+    pub(super) fn idle_time(&self) -> Duration {
+        self.last_used.elapsed()
     }
 
     /// Sends a request and waits for the response head, with no timeout.
@@ -142,8 +142,8 @@ impl Connection {
         written.store(false, Ordering::SeqCst);
         // Driver errors also surface here.
         drive(driver, sender.ready()).await.map_err(|e| Failure::Unsent(describe(&e)))?;
-        let answer = sender.send_request(request);
-        drive(driver, answer).await.map_err(|error| {
+        let response = sender.send_request(request);
+        drive(driver, response).await.map_err(|error| {
             if written.load(Ordering::SeqCst) {
                 Failure::Sent(describe(&error))
             } else {
@@ -152,24 +152,24 @@ impl Connection {
         })
     }
 
-    /// Awaits `what` while driving the connection's I/O.
-    pub(super) async fn drive<F: Future>(&mut self, what: F) -> F::Output {
-        drive(&mut self.driver, what).await
+    /// Awaits `future` while driving the connection's I/O.
+    pub(super) async fn drive<F: Future>(&mut self, future: F) -> F::Output {
+        drive(&mut self.driver, future).await
     }
 
     /// Marks the connection idle after a response has been read completely.
-    pub(super) fn rest(&mut self) {
-        (self.used, self.found_open, self.answered) = (Instant::now(), false, true);
+    pub(super) fn mark_idle(&mut self) {
+        (self.last_used, self.found_open, self.responded) = (Instant::now(), false, true);
     }
 }
 
-async fn drive<F: Future>(driver: &mut Option<Driver>, what: F) -> F::Output {
-    let mut what = pin!(what);
+async fn drive<F: Future>(driver: &mut Option<Driver>, future: F) -> F::Output {
+    let mut future = pin!(future);
     poll_fn(|context| {
         if driver.as_mut().is_some_and(|driver| Pin::new(driver).poll(context).is_ready()) {
             *driver = None; // closed
         }
-        what.as_mut().poll(context)
+        future.as_mut().poll(context)
     })
     .await
 }
@@ -178,8 +178,8 @@ pub(super) async fn connect(port: u16) -> io::Result<TcpStream> {
     let stream = match timeout(CONNECT_TIMEOUT, dial(port)).await {
         Ok(stream) => stream?,
         Err(_) => {
-            let late = format!("no connection within {CONNECT_TIMEOUT:?}");
-            return Err(io::Error::new(ErrorKind::TimedOut, late));
+            let message = format!("no connection within {CONNECT_TIMEOUT:?}");
+            return Err(io::Error::new(ErrorKind::TimedOut, message));
         }
     };
     stream.set_nodelay(true)?;
@@ -192,7 +192,7 @@ async fn dial(port: u16) -> io::Result<TcpStream> {
         Err(refused) if refused.kind() == ErrorKind::ConnectionRefused => {
             TcpStream::connect((Ipv6Addr::LOCALHOST, port)).await.map_err(|_| refused)
         }
-        dialled => dialled,
+        result => result,
     }
 }
 

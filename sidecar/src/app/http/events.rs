@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn an_event_has_the_attributes_of_a_single_delivery_and_extensions_replace_none() {
+    fn an_event_has_the_delivery_attributes_and_extensions_cannot_override_them() {
         let extensions = ["subject", "data", "datacontenttype", "decreeposition", "traceparent"];
         let command = Command {
             extensions: extensions.map(|name| (name.to_owned(), "x".to_owned())).into(),
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn no_payload_can_break_the_batch() {
+    fn payloads_that_are_not_strict_json_are_encoded_as_text_or_base64() {
         let command = |content_type: Option<&str>, payload: &[u8]| Command {
             content_type: content_type.map(str::to_owned),
             payload: Bytes::copy_from_slice(payload),

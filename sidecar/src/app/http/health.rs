@@ -41,8 +41,8 @@ async fn request(settings: &Settings, tls: &TlsDetector) -> Result<(), HealthErr
     *request.uri_mut() = path.parse().map_err(|_| unhealthy(format!("{path:?} is not a valid path")))?;
     let host = HeaderValue::from_str(&format!("127.0.0.1:{port}"));
     request.headers_mut().insert(HOST, host.map_err(|e| unhealthy(e.to_string()))?);
-    let answer = match timeout(RESPONSE_TIMEOUT, connection.send(request)).await {
-        Ok(Ok(answer)) => answer,
+    let response = match timeout(RESPONSE_TIMEOUT, connection.send(request)).await {
+        Ok(Ok(response)) => response,
         Ok(Err(Failure::Unsent(detail) | Failure::Sent(detail))) => {
             tls.observe(None);
             return Err(unhealthy(format!("GET {path}: {detail}")));
@@ -52,7 +52,7 @@ async fn request(settings: &Settings, tls: &TlsDetector) -> Result<(), HealthErr
             return Err(HealthError::Silent { detail });
         }
     };
-    let status = answer.status();
+    let status = response.status();
     tls.observe(Some(status.as_u16()));
     if status.is_success() || status.is_redirection() {
         Ok(())

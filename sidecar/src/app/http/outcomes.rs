@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn a_body_is_json_as_written_or_text_or_base64() {
+    fn an_outcome_body_is_decoded_from_raw_json_text_or_base64() {
         let outcomes = decoded(
             r#"[{"status": 200, "data": {"b": 1.10, "a": 2} }, {"status": 204, "data": null, "id": "x"},
                 {"status": 422, "datacontenttype": "text/plain", "data": "no\n"},
@@ -87,7 +87,7 @@ mod tests {
 
     #[test]
     fn an_invalid_response_is_explained() {
-        for (body, words) in [
+        for (body, expected) in [
             ("", "expected an array"),
             (r#"{"status": 200}"#, "expected an array"),
             (r#"[{"data": 1}]"#, "missing field `status`"),
@@ -98,7 +98,7 @@ mod tests {
             (r#"[{"status": 200, "datacontenttype": "a\r\nb: c"}]"#, "datacontenttype is invalid"),
         ] {
             let error = decoded(body).unwrap_err();
-            assert!(error.contains(words), "{body}: {error}");
+            assert!(error.contains(expected), "{body}: {error}");
         }
     }
 }

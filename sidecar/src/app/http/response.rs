@@ -30,7 +30,7 @@ pub(super) const HOP_BY_HOP: [&str; 10] = [
 
 /// Returns the end-to-end headers, in order.
 pub(super) fn end_to_end(headers: &HeaderMap) -> Vec<(String, Bytes)> {
-    let named: HashSet<String> = headers
+    let listed: HashSet<String> = headers
         .get_all("connection")
         .iter()
         .filter_map(|value| value.to_str().ok())
@@ -39,7 +39,7 @@ pub(super) fn end_to_end(headers: &HeaderMap) -> Vec<(String, Bytes)> {
     headers
         .iter()
         .filter(|(name, _)| *name != STREAM_STOPPED)
-        .filter(|(name, _)| !HOP_BY_HOP.contains(&name.as_str()) && !named.contains(name.as_str()))
+        .filter(|(name, _)| !HOP_BY_HOP.contains(&name.as_str()) && !listed.contains(name.as_str()))
         .map(|(name, value)| (name.to_string(), Bytes::copy_from_slice(value.as_bytes())))
         .collect()
 }
@@ -47,7 +47,7 @@ pub(super) fn end_to_end(headers: &HeaderMap) -> Vec<(String, Bytes)> {
 /// Collects a body, or only its length and hash if it exceeds [`BODY_LIMIT`].
 #[derive(Debug, Default)]
 pub(super) struct Collector {
-    kept: BytesMut,
+    buffer: BytesMut,
     omitted: Option<(u64, Sha256)>,
 }
 
@@ -56,18 +56,18 @@ impl Collector {
         if let Some((bytes, hash)) = &mut self.omitted {
             *bytes += data.len() as u64;
             hash.update(data);
-        } else if self.kept.len() + data.len() > BODY_LIMIT {
-            let kept = std::mem::take(&mut self.kept);
-            let hash = Sha256::new().chain_update(&kept).chain_update(data);
-            self.omitted = Some(((kept.len() + data.len()) as u64, hash));
+        } else if self.buffer.len() + data.len() > BODY_LIMIT {
+            let buffer = std::mem::take(&mut self.buffer);
+            let hash = Sha256::new().chain_update(&buffer).chain_update(data);
+            self.omitted = Some(((buffer.len() + data.len()) as u64, hash));
         } else {
-            self.kept.extend_from_slice(data);
+            self.buffer.extend_from_slice(data);
         }
     }
 
     pub(super) fn finish(self) -> (Bytes, Option<Omitted>) {
         (
-            self.kept.freeze(),
+            self.buffer.freeze(),
             self.omitted.map(|(bytes, hash)| Omitted { bytes, sha256: hash.finalize().into() }),
         )
     }
@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn headers_of_the_connection_are_left_behind() {
+    fn hop_by_hop_headers_are_removed() {
         let mut headers = HeaderMap::new();
         for (name, value) in [
             ("connection", "close, X-Own"),
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_large_body_is_known_by_its_hash() {
+    async fn an_oversized_body_is_replaced_by_its_length_and_hash() {
         let small = Bytes::from(vec![1; BODY_LIMIT]);
         assert_eq!(body(Full::new(small.clone())).await.unwrap(), (small, None));
         let large = Bytes::from(vec![1; BODY_LIMIT + 1]);

@@ -56,7 +56,9 @@ impl StateConnection {
             return Err(failed(format!("the application responded with status {}", head.status.as_u16())));
         }
         let mut length = 0;
-        while let Some(frame) = timeout(limit, body.frame()).await.map_err(|_| failed(silent(limit)))? {
+        while let Some(frame) =
+            timeout(limit, body.frame()).await.map_err(|_| failed(timeout_message(limit)))?
+        {
             let Ok(data) = frame.map_err(|error| failed(describe(&error)))?.into_data() else { continue };
             out.write_all(&data).map_err(|error| error.to_string())?;
             length += data.len() as u64;
@@ -93,7 +95,7 @@ impl StateConnection {
         // The application may send its status before it has finished.
         let mut body = response.into_body();
         while let Some(frame) =
-            timeout(LOAD_TIMEOUT, body.frame()).await.map_err(|_| failed(silent(LOAD_TIMEOUT)))?
+            timeout(LOAD_TIMEOUT, body.frame()).await.map_err(|_| failed(timeout_message(LOAD_TIMEOUT)))?
         {
             frame.map_err(|error| failed(describe(&error)))?;
         }
@@ -117,10 +119,10 @@ impl StateConnection {
         limit: Duration,
     ) -> Result<Response<Incoming>, String> {
         let response = self.sender.send_request(request.map_err(|error| error.to_string())?);
-        timeout(limit, response).await.map_err(|_| silent(limit))?.map_err(|error| describe(&error))
+        timeout(limit, response).await.map_err(|_| timeout_message(limit))?.map_err(|error| describe(&error))
     }
 }
 
-fn silent(limit: Duration) -> String {
+fn timeout_message(limit: Duration) -> String {
     format!("the application sent nothing for {limit:?}")
 }

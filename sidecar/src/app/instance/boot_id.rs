@@ -19,7 +19,7 @@ pub fn id() -> Result<String, Error> {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn a_boot_has_one_id() {
+    fn the_boot_id_is_a_stable_uuid() {
         let id = super::id().unwrap();
         assert_eq!(id.len(), 36, "{id}");
         assert_eq!(id, super::id().unwrap());

@@ -29,12 +29,12 @@ pub fn inodes(port: u16) -> Result<BTreeSet<u32>, Error> {
 }
 
 fn from_procfs(port: u16) -> ProcResult<BTreeSet<u32>> {
-    let second = match net::tcp6() {
+    let ipv6 = match net::tcp6() {
         Err(ProcError::NotFound(_)) => Vec::new(), // a machine without IPv6
         listed => listed?,
     };
     let listens = |entry: &TcpNetEntry| entry.state == TcpState::Listen && entry.local_address.port() == port;
-    let listeners = net::tcp()?.into_iter().chain(second).filter(listens);
+    let listeners = net::tcp()?.into_iter().chain(ipv6).filter(listens);
     listeners.map(|entry| u32::try_from(entry.inode).map_err(|e| ProcError::Other(e.to_string()))).collect()
 }
 
@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_listener_is_seen_and_the_next_one_on_its_port_is_another() {
+    fn a_new_listener_on_the_same_port_has_a_different_inode() {
         let first = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = first.local_addr().unwrap().port();
         let one = inodes(port).unwrap();
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn connections_are_no_listeners_and_both_families_count() {
+    fn ipv4_and_ipv6_listeners_are_listed_but_connections_are_not() {
         let Ok(listener) = TcpListener::bind("[::1]:0") else { return }; // a machine without IPv6
         let port = listener.local_addr().unwrap().port();
         let _client = std::net::TcpStream::connect(("::1", port)).unwrap();

@@ -14,12 +14,12 @@ impl ScriptedDetector {
     /// An application whose listening socket has this inode.
     #[must_use]
     pub fn new(inode: u32) -> Self {
-        Self(Mutex::new(Some(incarnation(inode))))
+        Self(Mutex::new(Some(instance_id(inode))))
     }
 
     /// Simulates a restart with a new listening socket.
     pub fn restart(&self, inode: u32) {
-        self.set(Some(incarnation(inode)));
+        self.set(Some(instance_id(inode)));
     }
 
     /// Simulates an application that has stopped listening.
@@ -27,12 +27,12 @@ impl ScriptedDetector {
         self.set(None);
     }
 
-    fn set(&self, life: Option<InstanceId>) {
-        *self.0.lock() = life;
+    fn set(&self, instance: Option<InstanceId>) {
+        *self.0.lock() = instance;
     }
 }
 
-fn incarnation(inode: u32) -> InstanceId {
+fn instance_id(inode: u32) -> InstanceId {
     InstanceId { boot: BOOT.to_owned(), listeners: BTreeSet::from([inode]) }
 }
 

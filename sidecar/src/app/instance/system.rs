@@ -18,7 +18,10 @@ impl KernelDetector {
     #[must_use]
     pub fn new(port: u16) -> Self {
         let detector = Self { port, boot: OnceLock::new(), at_startup: None };
-        Self { at_startup: detector.current().unwrap_or_else(|_| Some(InstanceId::unseen())), ..detector }
+        Self {
+            at_startup: detector.current().unwrap_or_else(|_| Some(InstanceId::unidentified())),
+            ..detector
+        }
     }
 
     fn boot(&self) -> Result<String, Error> {

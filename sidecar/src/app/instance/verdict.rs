@@ -43,11 +43,11 @@ pub enum Observation {
 }
 
 impl Observation {
-    /// Converts the result of [`Life::current`](super::InstanceDetector::current), logging any error.
+    /// Converts the result of [`InstanceDetector::current`](super::InstanceDetector::current), logging any error.
     #[must_use]
-    pub fn of(current: Result<Option<InstanceId>, Error>) -> Self {
+    pub fn from_result(current: Result<Option<InstanceId>, Error>) -> Self {
         match current {
-            Ok(Some(life)) => Self::Life(life),
+            Ok(Some(instance)) => Self::Life(instance),
             Ok(None) => Self::Nobody,
             Err(error) => {
                 tracing::warn!(%error, "cannot identify the application; a reconnect counts as a restart");
@@ -74,52 +74,54 @@ pub enum Verdict {
 
 /// Compares an observation with the journal.
 #[must_use]
-pub fn verdict(standing: &RecordedState, seen: &Observation) -> Verdict {
-    if standing.haunted {
+pub fn verdict(recorded: &RecordedState, observation: &Observation) -> Verdict {
+    if recorded.haunted {
         return Verdict::New(
             "the machine rebooted, and data that the application wrote earlier may remain".into(),
         );
     }
-    if let Some(begun) = &standing.begun {
+    if let Some(pending) = &recorded.begun {
         let why = format!(
             "the delivery of position {} is in doubt, so the application may or may not have processed it",
-            begun.position
+            pending.position
         );
         // Redelivery cannot fix an instance that holds entries which the log has lost.
-        let again = begun.idempotent && standing.lost.is_none();
-        return match seen {
-            Observation::Life(now) if *now == begun.life && again => Verdict::Known,
-            Observation::Life(now) if now.succeeds(&begun.life) => Verdict::New(why),
+        let can_redeliver = pending.idempotent && recorded.lost.is_none();
+        return match observation {
+            Observation::Life(current) if *current == pending.life && can_redeliver => Verdict::Known,
+            Observation::Life(current) if current.succeeds(&pending.life) => Verdict::New(why),
             // The original instance was never identified, so no later one can be proven different.
-            Observation::Life(_) if begun.life.is_unseen() => Verdict::Hidden(why),
+            Observation::Life(_) if pending.life.is_unidentified() => Verdict::Hidden(why),
             Observation::Life(_) => Verdict::Alive(why),
             Observation::Nobody => Verdict::Gone(why),
             Observation::Hidden => Verdict::Hidden(why),
         };
     }
-    if let (Some(why), Some(life)) = (&standing.lost, &standing.life) {
+    if let (Some(why), Some(instance)) = (&recorded.lost, &recorded.life) {
         let why = why.clone();
-        return match seen {
-            Observation::Life(now) if now.succeeds(life) => Verdict::New(why),
-            Observation::Life(_) if life.is_unseen() => Verdict::Hidden(why),
+        return match observation {
+            Observation::Life(current) if current.succeeds(instance) => Verdict::New(why),
+            Observation::Life(_) if instance.is_unidentified() => Verdict::Hidden(why),
             Observation::Life(_) => Verdict::Alive(why),
             Observation::Nobody => Verdict::Gone(why),
             Observation::Hidden => Verdict::Hidden(why),
         };
     }
-    match (&standing.life, seen) {
+    match (&recorded.life, observation) {
         // Nothing has been applied, so every instance is equally empty.
         (None, _) => Verdict::Known,
-        (Some(life), Observation::Life(now)) if life == now => Verdict::Known,
-        (Some(life), Observation::Life(now)) if now.succeeds(life) => Verdict::New(format!(
-            "the application restarted and lost its applied commands ({life} before, {now} now)"
+        (Some(instance), Observation::Life(current)) if instance == current => Verdict::Known,
+        (Some(instance), Observation::Life(current)) if current.succeeds(instance) => Verdict::New(format!(
+            "the application restarted and lost its applied commands ({instance} before, {current} now)"
         )),
-        (Some(life), Observation::Life(_)) if life.is_unseen() => Verdict::Hidden(String::from(
-            "the instance that received the applied commands was never identified, so a restart cannot \
+        (Some(instance), Observation::Life(_)) if instance.is_unidentified() => {
+            Verdict::Hidden(String::from(
+                "the instance that received the applied commands was never identified, so a restart cannot \
              be ruled out",
-        )),
-        (Some(life), Observation::Life(now)) => Verdict::Alive(format!(
-            "only some of the application's listening sockets changed ({life} before, {now} now)"
+            ))
+        }
+        (Some(instance), Observation::Life(current)) => Verdict::Alive(format!(
+            "only some of the application's listening sockets changed ({instance} before, {current} now)"
         )),
         // The next connection will show which instance it is.
         (Some(_), Observation::Nobody) => Verdict::Known,
@@ -164,83 +166,88 @@ mod tests {
 
     use super::*;
 
-    fn life(inodes: &[u32]) -> InstanceId {
+    fn instance(inodes: &[u32]) -> InstanceId {
         InstanceId { boot: "b".into(), listeners: BTreeSet::from_iter(inodes.iter().copied()) }
     }
 
-    fn seen(inodes: &[u32]) -> Observation {
-        Observation::Life(life(inodes))
+    fn listening(inodes: &[u32]) -> Observation {
+        Observation::Life(instance(inodes))
     }
 
     #[test]
-    fn any_life_will_do_before_the_first_command() {
-        let standing = RecordedState::default();
-        for now in [seen(&[1]), Observation::Hidden, Observation::Nobody] {
-            assert_eq!(verdict(&standing, &now), Verdict::Known);
+    fn any_instance_is_accepted_before_the_first_command() {
+        let recorded = RecordedState::default();
+        for observation in [listening(&[1]), Observation::Hidden, Observation::Nobody] {
+            assert_eq!(verdict(&recorded, &observation), Verdict::Known);
         }
-        let haunted = RecordedState { haunted: true, ..standing };
-        assert!(matches!(verdict(&haunted, &seen(&[1])), Verdict::New(_)));
+        let dirty = RecordedState { haunted: true, ..recorded };
+        assert!(matches!(verdict(&dirty, &listening(&[1])), Verdict::New(_)));
     }
 
     #[test]
-    fn after_it_only_the_same_life() {
-        let standing = RecordedState { life: Some(life(&[1])), ..RecordedState::default() };
-        assert_eq!(verdict(&standing, &seen(&[1])), Verdict::Known);
-        assert_eq!(verdict(&standing, &Observation::Nobody), Verdict::Known);
-        assert!(matches!(verdict(&standing, &seen(&[2])), Verdict::New(_)));
-        assert!(matches!(verdict(&standing, &Observation::Hidden), Verdict::Hidden(_)));
+    fn only_the_same_instance_is_accepted_after_the_first_command() {
+        let recorded = RecordedState { life: Some(instance(&[1])), ..RecordedState::default() };
+        assert_eq!(verdict(&recorded, &listening(&[1])), Verdict::Known);
+        assert_eq!(verdict(&recorded, &Observation::Nobody), Verdict::Known);
+        assert!(matches!(verdict(&recorded, &listening(&[2])), Verdict::New(_)));
+        assert!(matches!(verdict(&recorded, &Observation::Hidden), Verdict::Hidden(_)));
     }
 
     #[test]
-    fn a_life_of_which_a_part_goes_on_is_not_empty() {
-        let standing = RecordedState { life: Some(life(&[1, 2])), ..RecordedState::default() };
-        for now in [&[1][..], &[2, 3], &[1, 2, 3]] {
-            assert!(matches!(verdict(&standing, &seen(now)), Verdict::Alive(_)), "{now:?}");
+    fn a_partly_replaced_or_unidentified_instance_is_not_assumed_empty() {
+        let recorded = RecordedState { life: Some(instance(&[1, 2])), ..RecordedState::default() };
+        for current in [&[1][..], &[2, 3], &[1, 2, 3]] {
+            assert!(matches!(verdict(&recorded, &listening(current)), Verdict::Alive(_)), "{current:?}");
         }
-        let hidden = RecordedState { life: Some(InstanceId::unseen()), ..RecordedState::default() };
+        let hidden = RecordedState { life: Some(InstanceId::unidentified()), ..RecordedState::default() };
         // It may be the same instance, and a container restart could never prove otherwise, so the pod must
         // be replaced.
-        assert!(matches!(verdict(&hidden, &seen(&[1])), Verdict::Hidden(_)));
-        let begun = PendingDelivery { position: Position(3), life: InstanceId::unseen(), idempotent: false };
-        let doubt = RecordedState { begun: Some(begun), ..RecordedState::default() };
-        assert!(matches!(verdict(&doubt, &seen(&[1])), Verdict::Hidden(_)));
-        let boot = InstanceId { boot: "c".into(), ..life(&[1]) };
-        assert!(matches!(verdict(&standing, &Observation::Life(boot)), Verdict::New(_)));
+        assert!(matches!(verdict(&hidden, &listening(&[1])), Verdict::Hidden(_)));
+        let pending =
+            PendingDelivery { position: Position(3), life: InstanceId::unidentified(), idempotent: false };
+        let doubt = RecordedState { begun: Some(pending), ..RecordedState::default() };
+        assert!(matches!(verdict(&doubt, &listening(&[1])), Verdict::Hidden(_)));
+        let boot = InstanceId { boot: "c".into(), ..instance(&[1]) };
+        assert!(matches!(verdict(&recorded, &Observation::Life(boot)), Verdict::New(_)));
     }
 
     #[test]
-    fn a_delivery_begun_and_not_ended_is_in_doubt_until_another_life() {
-        let begun = |idempotent| PendingDelivery { position: Position(3), life: life(&[1]), idempotent };
-        let standing = RecordedState { begun: Some(begun(false)), ..RecordedState::default() };
-        assert!(matches!(verdict(&standing, &seen(&[1])), Verdict::Alive(_)));
-        assert!(matches!(verdict(&standing, &Observation::Nobody), Verdict::Gone(_)));
-        assert!(matches!(verdict(&standing, &seen(&[2])), Verdict::New(_)));
-        let harmless = RecordedState { begun: Some(begun(true)), ..RecordedState::default() };
-        assert_eq!(verdict(&harmless, &seen(&[1])), Verdict::Known);
-        assert!(matches!(verdict(&harmless, &seen(&[2])), Verdict::New(_)));
+    fn an_unfinished_delivery_is_in_doubt_until_the_instance_is_replaced() {
+        let pending =
+            |idempotent| PendingDelivery { position: Position(3), life: instance(&[1]), idempotent };
+        let recorded = RecordedState { begun: Some(pending(false)), ..RecordedState::default() };
+        assert!(matches!(verdict(&recorded, &listening(&[1])), Verdict::Alive(_)));
+        assert!(matches!(verdict(&recorded, &Observation::Nobody), Verdict::Gone(_)));
+        assert!(matches!(verdict(&recorded, &listening(&[2])), Verdict::New(_)));
+        let idempotent = RecordedState { begun: Some(pending(true)), ..RecordedState::default() };
+        assert_eq!(verdict(&idempotent, &listening(&[1])), Verdict::Known);
+        assert!(matches!(verdict(&idempotent, &listening(&[2])), Verdict::New(_)));
     }
 
     #[test]
-    fn a_life_that_holds_what_is_lost_has_to_end() {
-        let standing =
-            RecordedState { life: Some(life(&[1])), lost: Some("lost".into()), ..RecordedState::default() };
-        assert!(matches!(verdict(&standing, &seen(&[1])), Verdict::Alive(_)));
-        assert!(matches!(verdict(&standing, &Observation::Nobody), Verdict::Gone(_)));
-        assert!(matches!(verdict(&standing, &seen(&[2])), Verdict::New(_)));
-        let begun = PendingDelivery { position: Position(3), life: life(&[1]), idempotent: true };
-        let doubt = RecordedState { begun: Some(begun), ..standing.clone() };
-        assert!(matches!(verdict(&doubt, &seen(&[1])), Verdict::Alive(_)), "redelivery cannot fix it");
-        assert!(matches!(verdict(&doubt, &seen(&[2])), Verdict::New(_)));
-        let nothing = RecordedState { life: None, ..standing };
-        assert_eq!(verdict(&nothing, &seen(&[1])), Verdict::Known, "nothing was ever applied to it");
+    fn an_instance_that_holds_lost_entries_must_be_replaced() {
+        let recorded = RecordedState {
+            life: Some(instance(&[1])),
+            lost: Some("lost".into()),
+            ..RecordedState::default()
+        };
+        assert!(matches!(verdict(&recorded, &listening(&[1])), Verdict::Alive(_)));
+        assert!(matches!(verdict(&recorded, &Observation::Nobody), Verdict::Gone(_)));
+        assert!(matches!(verdict(&recorded, &listening(&[2])), Verdict::New(_)));
+        let pending = PendingDelivery { position: Position(3), life: instance(&[1]), idempotent: true };
+        let doubt = RecordedState { begun: Some(pending), ..recorded.clone() };
+        assert!(matches!(verdict(&doubt, &listening(&[1])), Verdict::Alive(_)), "redelivery cannot fix it");
+        assert!(matches!(verdict(&doubt, &listening(&[2])), Verdict::New(_)));
+        let empty = RecordedState { life: None, ..recorded };
+        assert_eq!(verdict(&empty, &listening(&[1])), Verdict::Known, "nothing was ever applied to it");
     }
 
     #[test]
-    fn what_outlives_the_container_is_left_to_the_cluster() {
+    fn state_that_survives_a_container_restart_requires_eviction() {
         use CallsFor::{ContainerRestart, Eviction};
         let why = String::new;
-        let of = |verdict, restart| match plan_recovery(verdict, restart) {
-            Recovery::Call(what, _) => Some(what),
+        let requested = |verdict, restart| match plan_recovery(verdict, restart) {
+            Recovery::Call(request, _) => Some(request),
             Recovery::GoOn | Recovery::Rebuild(_) | Recovery::Wait(_) => None,
         };
         for (verdict, container, pod) in [
@@ -250,8 +257,8 @@ mod tests {
             (Verdict::Alive(why()), Some(ContainerRestart), Some(Eviction)),
             (Verdict::Hidden(why()), Some(Eviction), Some(Eviction)),
         ] {
-            assert_eq!(of(verdict.clone(), Restart::Container), container, "{verdict:?}");
-            assert_eq!(of(verdict.clone(), Restart::Pod), pod, "{verdict:?}");
+            assert_eq!(requested(verdict.clone(), Restart::Container), container, "{verdict:?}");
+            assert_eq!(requested(verdict.clone(), Restart::Pod), pod, "{verdict:?}");
         }
         assert_eq!(plan_recovery(Verdict::New(why()), Restart::Container), Recovery::Rebuild(why()));
     }

@@ -34,10 +34,10 @@ async fn http_get(get: &HttpGet, ip: &str) -> Result<(), String> {
     let host = get.host.as_deref().unwrap_or(ip);
     let mut path = if get.path.starts_with('/') { get.path.clone() } else { format!("/{}", get.path) };
     for _ in 0..MAX_REDIRECTS {
-        let answer = get_once(get, host, &path).await?;
-        let status = answer.status();
-        let next = target(answer.headers().get(LOCATION), get, host).filter(|_| is_redirect(status));
-        read(answer).await?;
+        let response = get_once(get, host, &path).await?;
+        let status = response.status();
+        let next = target(response.headers().get(LOCATION), get, host).filter(|_| is_redirect(status));
+        read(response).await?;
         match next {
             Some(next) => path = next,
             None if status.as_u16() < 200 || status.as_u16() >= 400 => {
@@ -93,13 +93,13 @@ fn request(get: &HttpGet, host: &str, path: &str) -> Result<Request<Empty<Bytes>
     headers.insert(USER_AGENT, HeaderValue::from_static("kube-probe/decree"));
     headers.insert(ACCEPT, HeaderValue::from_static("*/*"));
     headers.insert(HOST, HeaderValue::from_str(&authority).map_err(|e| format!("{authority:?}: {e}"))?);
-    let mut own = http::HeaderMap::new();
+    let mut custom = http::HeaderMap::new();
     for (name, value) in &get.headers {
         let header = |e: &dyn std::fmt::Display| format!("invalid header {name:?}: {e}");
         let value = HeaderValue::from_str(value).map_err(|e| header(&e))?;
-        own.append(HeaderName::try_from(name.as_str()).map_err(|e| header(&e))?, value);
+        custom.append(HeaderName::try_from(name.as_str()).map_err(|e| header(&e))?, value);
     }
-    headers.extend(own);
+    headers.extend(custom);
     headers.insert(CONNECTION, HeaderValue::from_static("close"));
     Ok(request)
 }
@@ -113,15 +113,15 @@ where
     // Connection errors also surface through the request.
     let driver = AbortOnDropHandle::new(tokio::spawn(async move { drop(connection.await) }));
     let uri = request.uri().clone();
-    let mut answer = sender.send_request(request).await.map_err(|e| format!("GET {uri}: {e}"))?;
-    answer.extensions_mut().insert(Arc::new(driver)); // keeps the driver alive while the body is read
-    Ok(answer)
+    let mut response = sender.send_request(request).await.map_err(|e| format!("GET {uri}: {e}"))?;
+    response.extensions_mut().insert(Arc::new(driver)); // keeps the driver alive while the body is read
+    Ok(response)
 }
 
-async fn read(mut answer: Response<Incoming>) -> Result<(), String> {
+async fn read(mut response: Response<Incoming>) -> Result<(), String> {
     let mut size = 0;
     while size <= MAX_BODY_BYTES {
-        match answer.body_mut().frame().await {
+        match response.body_mut().frame().await {
             None => return Ok(()),
             Some(frame) => {
                 let frame = frame.map_err(|e| format!("cannot read the response body: {e}"))?;

@@ -9,49 +9,49 @@ use tokio::time::Instant;
 #[derive(Debug, Default)]
 pub(super) struct FailureCounter {
     /// When the last check began.
-    began: Option<Instant>,
+    last_started: Option<Instant>,
     failed: u32,
     /// Why the last one failed.
-    why: String,
+    last_error: String,
     /// How many times the failure has been reported to the kubelet.
-    told: u32,
+    reported: u32,
 }
 
 impl FailureCounter {
     /// Whether the probe period has elapsed.
     pub(super) fn due(&self, liveness: &Liveness, now: Instant) -> bool {
         let period = Duration::from_secs(liveness.period_seconds.max(1).into());
-        self.began.is_none_or(|began| now.saturating_duration_since(began) >= period)
+        self.last_started.is_none_or(|last_started| now.saturating_duration_since(last_started) >= period)
     }
 
-    pub(super) fn begins(&mut self, now: Instant) {
-        self.began = Some(now);
+    pub(super) fn start_check(&mut self, now: Instant) {
+        self.last_started = Some(now);
     }
 
-    pub(super) fn checked(&mut self, result: Result<(), String>) {
+    pub(super) fn record(&mut self, result: Result<(), String>) {
         match result {
-            Ok(()) => (self.failed, self.told) = (0, 0),
+            Ok(()) => (self.failed, self.reported) = (0, 0),
             Err(why) => {
                 self.failed = self.failed.saturating_add(1);
-                self.why = why;
+                self.last_error = why;
             }
         }
     }
 
     /// The result for the kubelet. Resets after [`TOLD`] reported failures, so that the next instance starts
     /// from zero.
-    pub(super) fn told(&mut self, liveness: &Liveness) -> Result<(), String> {
+    pub(super) fn report(&mut self, liveness: &Liveness) -> Result<(), String> {
         if self.failed < liveness.failure_threshold.max(1) {
             return Ok(());
         }
-        if self.told == TOLD {
-            (self.failed, self.told) = (0, 0);
+        if self.reported == TOLD {
+            (self.failed, self.reported) = (0, 0);
             return Ok(());
         }
-        self.told += 1;
+        self.reported += 1;
         Err(format!(
             "the application's own liveness check failed {} times in a row: {}",
-            self.failed, self.why
+            self.failed, self.last_error
         ))
     }
 }
@@ -72,44 +72,44 @@ mod tests {
         }
     }
 
-    fn fail(count: &mut FailureCounter) {
-        count.checked(Err("refused".into()));
+    fn fail(counter: &mut FailureCounter) {
+        counter.record(Err("refused".into()));
     }
 
     #[test]
-    fn it_is_checked_at_the_users_period() {
-        let (mut count, start) = (FailureCounter::default(), Instant::now());
-        assert!(count.due(&liveness(), start));
-        count.begins(start);
-        assert!(!count.due(&liveness(), start + Duration::from_secs(9)));
-        assert!(count.due(&liveness(), start + Duration::from_secs(10)));
+    fn a_check_is_due_once_per_probe_period() {
+        let (mut counter, start) = (FailureCounter::default(), Instant::now());
+        assert!(counter.due(&liveness(), start));
+        counter.start_check(start);
+        assert!(!counter.due(&liveness(), start + Duration::from_secs(9)));
+        assert!(counter.due(&liveness(), start + Duration::from_secs(10)));
     }
 
     #[test]
-    fn it_fails_at_the_users_threshold_in_a_row() {
-        let mut count = FailureCounter::default();
-        fail(&mut count);
-        fail(&mut count);
-        assert_eq!(count.told(&liveness()), Ok(()));
-        count.checked(Ok(()));
-        fail(&mut count);
-        fail(&mut count);
-        assert_eq!(count.told(&liveness()), Ok(()));
-        fail(&mut count);
-        assert!(count.told(&liveness()).unwrap_err().contains("3 times in a row: refused"));
-        count.checked(Ok(()));
-        assert_eq!(count.told(&liveness()), Ok(()));
+    fn the_probe_fails_after_the_threshold_of_consecutive_failures() {
+        let mut counter = FailureCounter::default();
+        fail(&mut counter);
+        fail(&mut counter);
+        assert_eq!(counter.report(&liveness()), Ok(()));
+        counter.record(Ok(()));
+        fail(&mut counter);
+        fail(&mut counter);
+        assert_eq!(counter.report(&liveness()), Ok(()));
+        fail(&mut counter);
+        assert!(counter.report(&liveness()).unwrap_err().contains("3 times in a row: refused"));
+        counter.record(Ok(()));
+        assert_eq!(counter.report(&liveness()), Ok(()));
     }
 
     #[test]
-    fn the_next_life_begins_with_a_count_of_its_own() {
-        let mut count = FailureCounter::default();
-        (0..3).for_each(|_| fail(&mut count));
+    fn the_failure_count_resets_for_the_next_instance() {
+        let mut counter = FailureCounter::default();
+        (0..3).for_each(|_| fail(&mut counter));
         for _ in 0..FAILURES {
-            assert!(count.told(&liveness()).is_err(), "as often as the kubelet needs");
+            assert!(counter.report(&liveness()).is_err(), "the failure is repeated until the kubelet acts");
         }
-        while count.told(&liveness()).is_err() {}
-        fail(&mut count);
-        assert_eq!(count.told(&liveness()), Ok(()));
+        while counter.report(&liveness()).is_err() {}
+        fail(&mut counter);
+        assert_eq!(counter.report(&liveness()), Ok(()));
     }
 }

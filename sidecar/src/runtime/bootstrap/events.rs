@@ -38,15 +38,15 @@ async fn emit_as_configured(agent: &Agent) {
         let is_wrong = engine.replica.has_wrong_outcomes() || agent.features().snapshots.is_outvoted();
         ReplicaView { state: Some(engine.replica.with_progress(|progress| progress.state)), is_wrong }
     };
-    let mut documents = agent.documents();
+    let mut config_updates = agent.config_updates();
     loop {
         let Some(current) = configured(agent) else {
-            let is_on = documents
+            let is_on = config_updates
                 .borrow_and_update()
                 .current
                 .iter()
                 .any(|document| document.features.events.is_some());
-            if is_on || documents.changed().await.is_err() {
+            if is_on || config_updates.changed().await.is_err() {
                 sleep(CHECK_INTERVAL).await;
             }
             continue;
@@ -65,7 +65,7 @@ async fn emit_as_configured(agent: &Agent) {
 
 /// Returns `None` if events are off, or the replica has not found its log yet.
 fn configured(agent: &Agent) -> Option<(Destination, Lineage)> {
-    let state = agent.documents().borrow().clone();
+    let state = agent.config_updates().borrow().clone();
     let document = state.current.as_ref()?;
     let topics = document.features.events.clone()?;
     let engine = document.engine.clone();

@@ -34,19 +34,19 @@ struct Clients {
 fn connect(
     Clients { connection, isolate_heartbeats }: Clients,
     kafka: &Kafka,
-    refusals: &BlockedOperations,
+    blocked: &BlockedOperations,
 ) -> Result<(KafkaLog, TopicPublisher), log::Error> {
     let group = connection.client_id.clone();
     let log = KafkaLog::new(Settings {
         connection: connection.clone(),
         topic: kafka.topic.clone(),
         group,
-        refusals: refusals.clone(),
+        refusals: blocked.clone(),
     })?;
-    let (name, refusals) = (kafka.heartbeats.clone(), refusals.clone());
+    let (name, blocked) = (kafka.heartbeats.clone(), blocked.clone());
     let topic = match isolate_heartbeats {
-        true => TopicPublisher::isolated(connection, name, refusals)?,
-        false => TopicPublisher::new(log.producer(), name, refusals),
+        true => TopicPublisher::isolated(connection, name, blocked)?,
+        false => TopicPublisher::new(log.producer(), name, blocked),
     };
     Ok((log, topic))
 }
@@ -86,14 +86,16 @@ async fn connect_with_retry(
     agent: &Agent,
     stop: &CancellationToken,
 ) -> Option<(KafkaLog, TopicPublisher, Clients)> {
-    let mut documents = agent.documents();
+    let mut config_updates = agent.config_updates();
     loop {
-        let state = documents.borrow_and_update().clone();
+        let state = config_updates.borrow_and_update().clone();
         let wanted = configured_connection(agent, &state);
         let waiting = wanted.is_some();
         if let Some((kafka, clients)) = wanted {
-            let connected = connect(clients.clone(), &kafka, agent.refusals());
-            agent.refusals().note(Operation::Connect, connected.as_ref().err().map(ToString::to_string));
+            let connected = connect(clients.clone(), &kafka, agent.blocked_operations());
+            agent
+                .blocked_operations()
+                .record(Operation::Connect, connected.as_ref().err().map(ToString::to_string));
             match connected {
                 Ok((log, topic)) => return Some((log, topic, clients)),
                 Err(why) => tracing::warn!(%why, "cannot connect to the brokers"),
@@ -102,7 +104,7 @@ async fn connect_with_retry(
         tokio::select! {
             biased;
             () = stop.cancelled() => return None,
-            changed = documents.changed() => changed.ok()?,
+            changed = config_updates.changed() => changed.ok()?,
             () = tokio::time::sleep(RETRY_DELAY), if waiting => {}
         }
     }
@@ -116,21 +118,24 @@ async fn reconnect_on_change(
     publisher: &watch::Sender<Option<Arc<dyn Publish>>>,
     stop: CancellationToken,
 ) {
-    let mut documents = agent.documents();
+    let mut config_updates = agent.config_updates();
     loop {
-        let state = documents.borrow_and_update().clone();
-        let others = configured_connection(agent, &state).filter(|(_, clients)| *clients != current);
-        let waiting = others.is_some();
-        if let Some((kafka, clients)) = others {
-            let exchanged = tokio::select! {
+        let state = config_updates.borrow_and_update().clone();
+        let changed_settings =
+            configured_connection(agent, &state).filter(|(_, clients)| *clients != current);
+        let waiting = changed_settings.is_some();
+        if let Some((kafka, clients)) = changed_settings {
+            let switched = tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
-                exchanged = switch_connection(agent, clients.clone(), &kafka, switch, publisher) => exchanged,
+                switched = switch_connection(agent, clients.clone(), &kafka, switch, publisher) => switched,
             };
-            agent.refusals().note(Operation::Connect, exchanged.as_ref().err().map(ToString::to_string));
-            match exchanged {
+            agent
+                .blocked_operations()
+                .record(Operation::Connect, switched.as_ref().err().map(ToString::to_string));
+            match switched {
                 Ok(()) => {
-                    agent.refusals().clear();
+                    agent.blocked_operations().clear();
                     tracing::info!(
                         brokers = clients.connection.brokers(),
                         "switched to the new broker connection"
@@ -141,12 +146,12 @@ async fn reconnect_on_change(
                 Err(why) => tracing::warn!(%why, "cannot switch brokers; keeping the previous connection"),
             }
         } else {
-            agent.refusals().note(Operation::Connect, None);
+            agent.blocked_operations().record(Operation::Connect, None);
         }
         tokio::select! {
             biased;
             () = stop.cancelled() => return,
-            changed = documents.changed() => if changed.is_err() { return stop.cancelled().await },
+            changed = config_updates.changed() => if changed.is_err() { return stop.cancelled().await },
             () = tokio::time::sleep(RETRY_DELAY), if waiting => {}
         }
     }
@@ -162,7 +167,7 @@ async fn switch_connection(
     switch: &SwitchableLog,
     publisher: &watch::Sender<Option<Arc<dyn Publish>>>,
 ) -> Result<(), log::Error> {
-    let (log, topic) = connect(clients, kafka, agent.refusals())?;
+    let (log, topic) = connect(clients, kafka, agent.blocked_operations())?;
     if let Some(expected) = &kafka.topic_id {
         let found = log.incarnation().await?;
         if found.0 != *expected {
@@ -173,7 +178,7 @@ async fn switch_connection(
             )));
         }
     }
-    switch.to(Arc::new(log));
+    switch.switch_to(Arc::new(log));
     publisher.send_replace(Some(Arc::new(topic)));
     Ok(())
 }

@@ -20,21 +20,21 @@ pub(super) async fn open(
     publisher: watch::Sender<Option<Arc<dyn Publish>>>,
     stop: CancellationToken,
 ) -> Option<OpenBackend> {
-    let (mut documents, refusals) = (agent.documents(), agent.refusals().clone());
+    let (mut config_updates, blocked) = (agent.config_updates(), agent.blocked_operations().clone());
     let connect = move |(connection, pulsar): (Connection, Pulsar)| {
-        let heartbeats = HeartbeatPublisher::new(connection.clone(), pulsar.heartbeats, refusals.clone());
+        let heartbeats = HeartbeatPublisher::new(connection.clone(), pulsar.heartbeats, blocked.clone());
         publisher.send_replace(Some(Arc::new(heartbeats)));
         Arc::new(PulsarLog::new(connection, pulsar.topic, pulsar.topic_id))
     };
-    let mut current = stop.run_until_cancelled(next_settings(&mut documents, None)).await??;
+    let mut current = stop.run_until_cancelled(next_settings(&mut config_updates, None)).await??;
     let log = Arc::new(SwitchableLog::new(connect(current.clone())));
     let switch = log.clone();
     let keep = Box::pin(async move {
         while let Some(Some(changed)) =
-            stop.run_until_cancelled(next_settings(&mut documents, Some(&current))).await
+            stop.run_until_cancelled(next_settings(&mut config_updates, Some(&current))).await
         {
             tracing::info!(url = changed.0.service_url, "switching to the new Pulsar settings");
-            switch.to(connect(changed.clone()));
+            switch.switch_to(connect(changed.clone()));
             current = changed;
         }
         stop.cancelled().await;
@@ -48,17 +48,17 @@ pub(super) async fn open(
 /// They count only once the operator has started the log. A broker would otherwise create the topics on first use,
 /// possibly with partitions.
 async fn next_settings(
-    documents: &mut ConfigUpdates,
+    config_updates: &mut ConfigUpdates,
     current: Option<&(Connection, Pulsar)>,
 ) -> Option<(Connection, Pulsar)> {
     loop {
-        let state = documents.borrow_and_update().clone();
+        let state = config_updates.borrow_and_update().clone();
         let pulsar = state.current.as_ref().and_then(|document| document.pulsar.clone());
         let settings =
             state.credentials.pulsar.clone().zip(pulsar.filter(|pulsar| pulsar.topic_id.is_some()));
         if settings.is_some() && settings.as_ref() != current {
             return settings;
         }
-        documents.changed().await.ok()?;
+        config_updates.changed().await.ok()?;
     }
 }

@@ -19,13 +19,13 @@ const OK: &[u8; 12] = b"HTTP/1.1 200";
 /// # Errors
 /// Fails on a timeout, an I/O error or any other status.
 pub fn wait_alive(address: SocketAddr) -> Result<()> {
-    let end = Instant::now() + PROBE_TIMEOUT;
+    let deadline = Instant::now() + PROBE_TIMEOUT;
     loop {
         match get_livez(address) {
-            Err(error) if error.kind() == ErrorKind::ConnectionRefused && Instant::now() < end => {
+            Err(error) if error.kind() == ErrorKind::ConnectionRefused && Instant::now() < deadline => {
                 sleep(RETRY_DELAY)
             }
-            answered => return answered,
+            result => return result,
         }
     }
 }
@@ -34,9 +34,9 @@ fn get_livez(address: SocketAddr) -> Result<()> {
     let mut stream = TcpStream::connect_timeout(&address, PROBE_TIMEOUT)?;
     stream.set_read_timeout(Some(PROBE_TIMEOUT))?;
     stream.write_all(b"GET /livez HTTP/1.1\r\nhost: decree\r\nconnection: close\r\n\r\n")?;
-    let mut answer = [0; OK.len()];
-    stream.read_exact(&mut answer)?;
-    if &answer == OK { Ok(()) } else { Err(Error::other("/livez did not return 200")) }
+    let mut response = [0; OK.len()];
+    stream.read_exact(&mut response)?;
+    if &response == OK { Ok(()) } else { Err(Error::other("/livez did not return 200")) }
 }
 
 #[cfg(test)]
@@ -46,20 +46,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_that_begins_is_waited_for_and_one_that_refuses_is_told() {
-        let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-        let asked = std::thread::spawn(move || (wait_alive(free), wait_alive(free)));
+    fn the_probe_waits_for_the_listener_and_fails_on_an_error_status() {
+        let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        let probes = std::thread::spawn(move || (wait_alive(address), wait_alive(address)));
         sleep(5 * RETRY_DELAY);
-        let listener = TcpListener::bind(free).unwrap();
-        for answer in ["HTTP/1.1 200 OK\r\n\r\n", "HTTP/1.1 503 Service Unavailable\r\n\r\n"] {
+        let listener = TcpListener::bind(address).unwrap();
+        for response in ["HTTP/1.1 200 OK\r\n\r\n", "HTTP/1.1 503 Service Unavailable\r\n\r\n"] {
             let (mut stream, _) = listener.accept().unwrap();
             let mut request = [0; 20];
             stream.read_exact(&mut request).unwrap();
             assert_eq!(&request, b"GET /livez HTTP/1.1\r");
-            stream.write_all(answer.as_bytes()).unwrap();
+            stream.write_all(response.as_bytes()).unwrap();
         }
-        let (begun, refused) = asked.join().unwrap();
-        begun.unwrap();
-        refused.unwrap_err();
+        let (first, second) = probes.join().unwrap();
+        first.unwrap();
+        second.unwrap_err();
     }
 }

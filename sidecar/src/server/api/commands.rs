@@ -23,16 +23,16 @@ use crate::server::response::respond;
 /// Proposes the request body as a command and waits as the `Prefer` header specifies.
 pub(super) async fn propose(State(state): State<ApiState>, request: Request) -> Result<Response, Problem> {
     state.agent.accepts(shutdown::ProposalListener::Local)?;
-    let engine = state.agent.engine_now()?;
+    let engine = state.agent.require_engine()?;
     let (parts, body) = request.into_parts();
     require_binary_mode(&parts.headers)?;
     let wait = prefer::wait(&parts.headers);
-    let taken = state.intake.read(body).await?;
+    let buffered = state.budget.read(body).await?;
     // Draining may have started while the body was read. This agent might never apply a command proposed now.
     state.agent.accepts(shutdown::ProposalListener::Local)?;
-    let command = from_http(&parts.headers, taken.bytes.clone())?;
-    let answer = engine.proposer.propose(command, wait).await?;
-    state.intake.hold(respond(answer)).await
+    let command = from_http(&parts.headers, buffered.bytes.clone())?;
+    let response = engine.proposer.propose(command, wait).await?;
+    state.budget.reserve_response(respond(response)).await
 }
 
 /// Rejects structured-mode CloudEvents. Their id is in the body, so a retry would count as a new command.
@@ -70,18 +70,18 @@ pub(super) struct CommandStatus {
 pub(super) async fn get_command(
     State(state): State<ApiState>,
     Path(id): Path<String>,
-    Query(which): Query<LookupQuery>,
+    Query(query): Query<LookupQuery>,
 ) -> Result<Response, Problem> {
-    let engine = state.agent.engine_now()?;
-    let found = match timeout(proposal::LOOKUP_TIMEOUT, look_up(&engine, id, which.source)).await {
+    let engine = state.agent.require_engine()?;
+    let found = match timeout(proposal::LOOKUP_TIMEOUT, look_up(&engine, id, query.source)).await {
         Ok(found) => found?,
         Err(_) => return Err(Problem::unavailable("the journal lookup timed out; try again")),
     };
-    state.intake.hold(Json(found).into_response()).await
+    state.budget.reserve_response(Json(found).into_response()).await
 }
 
 async fn look_up(engine: &Engine, id: String, source: Option<String>) -> Result<CommandStatus, Problem> {
-    let found = engine.proposer.whereabouts(id.clone(), source).await?;
+    let found = engine.proposer.command_state(id.clone(), source).await?;
     Ok(match found {
         CommandState::Unknown => CommandStatus { id, state: "unknown", position: None, outcome: None },
         CommandState::Ordered(position) => {

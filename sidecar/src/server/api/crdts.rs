@@ -38,7 +38,7 @@ pub(super) async fn increment(
     name: Parameters<String>,
     request: Request,
 ) -> Result<Response, Problem> {
-    let body = state.intake.read(request.into_body()).await?;
+    let body = state.budget.read(request.into_body()).await?;
     let Increment { add } = serde_json::from_slice(&body.bytes).map_err(|_| {
         Problem::bad_request(
             r#"send {"add": N} with a whole number N of at least 0; a counter cannot decrease"#,
@@ -59,7 +59,7 @@ pub(super) async fn get_set(
     name: Parameters<String>,
 ) -> Result<Response, Problem> {
     let response = execute(&state, Kind::Set, parameters(name)?, None).await?;
-    state.intake.hold(response).await
+    state.budget.reserve_response(response).await
 }
 
 pub(super) async fn insert(

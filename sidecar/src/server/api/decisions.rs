@@ -32,7 +32,7 @@ const KEEP_ALIVE: Duration = Duration::from_secs(15);
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Deserialize)]
-pub(super) struct From {
+pub(super) struct StreamQuery {
     from: Option<String>,
 }
 
@@ -51,20 +51,20 @@ enum StreamFormat {
 }
 
 /// Opens a stream of decisions.
-pub(super) async fn follow(
+pub(super) async fn stream(
     State(state): State<ApiState>,
-    Query(query): Query<From>,
+    Query(query): Query<StreamQuery>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
-    let engine = state.agent.engine_now()?;
-    let begin = begin(query.from.as_deref(), &headers)?;
-    let form = form(&headers);
+    let engine = state.agent.require_engine()?;
+    let start = start_position(query.from.as_deref(), &headers)?;
+    let format = stream_format(&headers);
     let slot = state.stream()?;
     let incarnation = engine.replica.progress().borrow().incarnation.clone();
     let Some(incarnation) = incarnation else {
         return Err(Problem::unavailable("this agent is not connected to the log yet; try again"));
     };
-    let (next, reader) = open(engine.log.as_ref(), &incarnation, begin).await?;
+    let (next, reader) = open(engine.log.as_ref(), &incarnation, start).await?;
     let agent = state.agent.clone();
     let stream = Stream {
         agent,
@@ -72,20 +72,21 @@ pub(super) async fn follow(
         incarnation,
         reader,
         next,
-        form,
+        format,
         ready: VecDeque::new(),
         ended: false,
         _slot: slot,
     };
     // Send an initial event id, so that a client that reconnects before its first event misses nothing.
-    let here = next.0.checked_sub(1).filter(|_| form == StreamFormat::Events && begin == StartPosition::Now);
-    let here = here.map(|last| Ok(Bytes::from(format!("id: {last}\n\n"))));
+    let initial_id =
+        next.0.checked_sub(1).filter(|_| format == StreamFormat::Events && start == StartPosition::Now);
+    let initial_id = initial_id.map(|last| Ok(Bytes::from(format!("id: {last}\n\n"))));
     let chunks = futures::stream::unfold(stream, |mut stream| async {
         stream.next().await.map(|chunk| (chunk, stream))
     });
-    let body = Body::from_stream(futures::stream::iter(here).chain(chunks));
+    let body = Body::from_stream(futures::stream::iter(initial_id).chain(chunks));
     let mut response = Response::new(body);
-    let content_type = match form {
+    let content_type = match format {
         StreamFormat::Events => "text/event-stream",
         StreamFormat::Lines => "application/x-ndjson",
     };
@@ -95,7 +96,7 @@ pub(super) async fn follow(
 }
 
 /// Parses the start position. `Last-Event-ID`, sent by a reconnecting `EventSource`, overrides `from`.
-fn begin(from: Option<&str>, headers: &HeaderMap) -> Result<StartPosition, Problem> {
+fn start_position(from: Option<&str>, headers: &HeaderMap) -> Result<StartPosition, Problem> {
     let last = headers.get("last-event-id").and_then(|v| v.to_str().ok()?.parse().ok());
     if let Some(last) = last {
         return Ok(StartPosition::At(Position(last).next()));
@@ -111,7 +112,7 @@ fn begin(from: Option<&str>, headers: &HeaderMap) -> Result<StartPosition, Probl
     }
 }
 
-fn form(headers: &HeaderMap) -> StreamFormat {
+fn stream_format(headers: &HeaderMap) -> StreamFormat {
     let accepts = |media: &str| {
         headers.get_all(header::ACCEPT).iter().any(|value| value.to_str().is_ok_and(|v| v.contains(media)))
     };
@@ -121,21 +122,23 @@ fn form(headers: &HeaderMap) -> StreamFormat {
 /// Checks that the log's epoch is unchanged. Positions are meaningless in another epoch, and this agent has
 /// applied none of its entries.
 async fn check_epoch(log: &dyn Log, incarnation: &Incarnation) -> Result<(), log::Error> {
-    let now = log.incarnation().await?;
-    if now == *incarnation {
+    let current = log.incarnation().await?;
+    if current == *incarnation {
         return Ok(());
     }
-    Err(log::Error::Replaced(format!("its incarnation is now {now}, but this agent follows {incarnation}")))
+    Err(log::Error::Replaced(format!(
+        "its incarnation is now {current}, but this agent follows {incarnation}"
+    )))
 }
 
 async fn open(
     log: &dyn Log,
     incarnation: &Incarnation,
-    begin: StartPosition,
+    start: StartPosition,
 ) -> Result<(Position, Box<dyn Reader>), Problem> {
-    let ask = async {
+    let opening = async {
         check_epoch(log, incarnation).await?;
-        let from = match begin {
+        let from = match start {
             StartPosition::Earliest => log.earliest().await?,
             StartPosition::Now => log.head().await?,
             StartPosition::At(position) => {
@@ -153,7 +156,7 @@ async fn open(
         };
         Ok((from, log.read(from).await?))
     };
-    match timeout(OPEN_TIMEOUT, ask).await {
+    match timeout(OPEN_TIMEOUT, opening).await {
         Ok(reader) => Ok(reader?),
         Err(_) => Err(Problem::unavailable("opening the log timed out; try again")),
     }
@@ -166,7 +169,7 @@ struct Stream {
     reader: Box<dyn Reader>,
     /// Position at which to open a new reader if the current one fails.
     next: Position,
-    form: StreamFormat,
+    format: StreamFormat,
     ready: VecDeque<StoredEntry>,
     ended: bool,
     _slot: OwnedSemaphorePermit,
@@ -185,15 +188,15 @@ impl Stream {
             let shutdown = self.agent.shutdown().clone();
             let read = tokio::select! {
                 biased;
-                () = shutdown.reached(Phase::Stopped) => return None,
+                () = shutdown.wait_for(Phase::Stopped) => return None,
                 read = self.reader.next(KEEP_ALIVE) => read,
             };
             match read {
                 Ok(batch) => {
                     self.next = batch.next;
-                    let quiet = batch.entries.is_empty();
+                    let is_empty = batch.entries.is_empty();
                     self.ready.extend(batch.entries);
-                    if quiet && self.form == StreamFormat::Events {
+                    if is_empty && self.format == StreamFormat::Events {
                         return Some(Ok(Bytes::from_static(b": alive\n\n")));
                     }
                 }
@@ -201,11 +204,11 @@ impl Stream {
                 Err(error) if error.retryable() => {
                     tokio::time::sleep(Duration::from_secs(1)).await;
                     let log = self.engine.log.clone();
-                    let again = async {
+                    let reopening = async {
                         check_epoch(log.as_ref(), &self.incarnation).await?;
                         log.read(self.next).await
                     };
-                    match timeout(OPEN_TIMEOUT, again).await {
+                    match timeout(OPEN_TIMEOUT, reopening).await {
                         Ok(Ok(reader)) => self.reader = reader,
                         Ok(Err(error)) if !error.retryable() => return self.end(&error),
                         Ok(Err(_)) | Err(_) => {}
@@ -221,13 +224,13 @@ impl Stream {
         tracing::warn!(%error, "decision stream failed");
         self.ended = true;
         let detail = error.to_string().replace(['\n', '\r'], " ");
-        (self.form == StreamFormat::Events)
+        (self.format == StreamFormat::Events)
             .then(|| Ok(Bytes::from(format!("event: error\ndata: {detail}\n\n"))))
     }
 
     fn chunk(&self, stored: &StoredEntry) -> Bytes {
         let line = line(&stored.entry, &self.engine.name, &self.incarnation);
-        match self.form {
+        match self.format {
             StreamFormat::Lines => Bytes::from(format!("{line}\n")),
             StreamFormat::Events => Bytes::from(format!("id: {}\ndata: {line}\n\n", stored.entry.position)),
         }

@@ -22,7 +22,8 @@ const RESPONSE_MARGIN: Duration = Duration::from_secs(2);
 pub(super) async fn drain(State(state): State<ApiState>) -> Result<StatusCode, Problem> {
     let shutdown = state.agent.shutdown();
     shutdown.begin();
-    match timeout(shutdown.now().drain_limit() + RESPONSE_MARGIN, shutdown.reached(Phase::Flushed)).await {
+    match timeout(shutdown.current().drain_limit() + RESPONSE_MARGIN, shutdown.wait_for(Phase::Flushed)).await
+    {
         Ok(()) => Ok(StatusCode::NO_CONTENT),
         Err(_) => Err(Problem::unavailable("the drain timed out")),
     }
@@ -50,7 +51,7 @@ pub enum Error {
 ///
 /// # Errors
 /// Fails if the request fails or times out. Pod termination continues either way.
-pub async fn ask(socket: &Path, linger: Duration) -> Result<(), Error> {
+pub async fn request_drain(socket: &Path, linger: Duration) -> Result<(), Error> {
     timeout(linger + DRAIN_TIMEOUT + 2 * RESPONSE_MARGIN, exchange(socket)).await.unwrap_or(Err(Error::Late))
 }
 
@@ -61,12 +62,12 @@ async fn exchange(socket: &Path) -> Result<(), Error> {
     *request.method_mut() = http::Method::POST;
     *request.uri_mut() = http::Uri::from_static(PATH);
     request.headers_mut().insert(http::header::HOST, http::HeaderValue::from_static("decree"));
-    let answer = async {
+    let result = async {
         let response = sender.send_request(request).await?;
         if response.status().is_success() { Ok(()) } else { Err(Error::Refused(response.status())) }
     };
     tokio::select! {
-        answer = answer => answer,
-        ended = connection => ended.map_err(Error::from).and(Err(Error::Late)),
+        result = result => result,
+        closed = connection => closed.map_err(Error::from).and(Err(Error::Late)),
     }
 }

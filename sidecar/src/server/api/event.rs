@@ -46,8 +46,8 @@ pub(super) fn line(entry: &Entry, engine: &EngineName, incarnation: &Incarnation
 }
 
 fn describe(out: &mut Map<String, Value>, command: &Command) {
-    let own_type = if command.request.is_some() { TYPE_HTTP } else { TYPE_COMMAND };
-    out.insert("type".into(), json!(command.kind.as_deref().unwrap_or(own_type)));
+    let default_type = if command.request.is_some() { TYPE_HTTP } else { TYPE_COMMAND };
+    out.insert("type".into(), json!(command.kind.as_deref().unwrap_or(default_type)));
     for (name, value) in [
         ("contenttype", &command.content_type),
         ("clienttime", &command.time),
@@ -132,14 +132,14 @@ mod tests {
 
     use super::*;
 
-    fn shown(body: Body) -> String {
+    fn encode_line(body: Body) -> String {
         let entry = Entry { position: Position(7), log_time: 1_767_323_045_678, body };
         let engine = EngineName { namespace: "shop".into(), name: "policy".into() };
         line(&entry, &engine, &Incarnation("t".into()))
     }
 
     #[test]
-    fn json_goes_in_as_it_was_written_on_one_line() {
+    fn json_payloads_are_embedded_verbatim_on_one_line() {
         let command = Command {
             id: Some("a".into()),
             content_type: Some("application/json; charset=utf-8".into()),
@@ -147,7 +147,7 @@ mod tests {
             extensions: [("region".to_owned(), "eu}".to_owned())].into(),
             ..Command::default()
         };
-        let line = shown(Body::Command(command));
+        let line = encode_line(Body::Command(command));
         assert!(line.ends_with(r#","data":{"n": 12345678901234567890.5}}"#), "{line}");
         let read: Value = serde_json::from_str(&line).unwrap();
         assert_eq!(read["position"], 7);
@@ -157,29 +157,29 @@ mod tests {
     }
 
     #[test]
-    fn text_bytes_control_and_void() {
-        let of = |payload: &'static [u8], content_type: &str| {
+    fn text_binary_oversized_control_and_void_entries_are_encoded() {
+        let encode = |payload: &'static [u8], content_type: &str| {
             let command = Command {
                 content_type: Some(content_type.into()),
                 payload: Bytes::from_static(payload),
                 ..Command::default()
             };
-            serde_json::from_str::<Value>(&shown(Body::Command(command))).unwrap()
+            serde_json::from_str::<Value>(&encode_line(Body::Command(command))).unwrap()
         };
-        assert_eq!(of(b"a\nb", "text/plain")["data"], "a\nb");
-        assert_eq!(of(b"{", "application/json")["data"], "{");
-        assert_eq!(of(b"\xff", "x/y")["data_base64"], "/w==");
-        assert_eq!(of(b"\xff", "x/y")["id"], "7");
+        assert_eq!(encode(b"a\nb", "text/plain")["data"], "a\nb");
+        assert_eq!(encode(b"{", "application/json")["data"], "{");
+        assert_eq!(encode(b"\xff", "x/y")["data_base64"], "/w==");
+        assert_eq!(encode(b"\xff", "x/y")["id"], "7");
         assert_eq!(
-            of(&[b'x'; MAX_INLINE_BYTES], "text/plain")["data"].as_str().unwrap().len(),
+            encode(&[b'x'; MAX_INLINE_BYTES], "text/plain")["data"].as_str().unwrap().len(),
             MAX_INLINE_BYTES
         );
-        let large = of(&[b'x'; MAX_INLINE_BYTES + 1], "text/plain");
+        let large = encode(&[b'x'; MAX_INLINE_BYTES + 1], "text/plain");
         assert_eq!((&large["data"], &large["omittedBytes"]), (&Value::Null, &(MAX_INLINE_BYTES + 1).into()));
-        let barrier = shown(Body::Control(Control::Barrier(Barrier { agent: "opa-0".into() })));
+        let barrier = encode_line(Body::Control(Control::Barrier(Barrier { agent: "opa-0".into() })));
         let barrier: Value = serde_json::from_str(&barrier).unwrap();
         assert_eq!(barrier["type"], "dev.decree.control.barrier");
         assert_eq!(barrier["data"]["agent"], "opa-0");
-        assert!(shown(Body::Void("half".into())).contains(r#""void":"half""#));
+        assert!(encode_line(Body::Void("half".into())).contains(r#""void":"half""#));
     }
 }

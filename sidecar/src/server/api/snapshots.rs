@@ -14,12 +14,12 @@ pub(super) async fn request(
     State(state): State<ApiState>,
     headers: HeaderMap,
 ) -> Result<(StatusCode, Json<Value>), Problem> {
-    let (engine, snapshots) = (state.agent.engine_now()?, &state.agent.features().snapshots);
+    let (engine, snapshots) = (state.agent.require_engine()?, &state.agent.features().snapshots);
     if snapshots.settings().is_none() {
         return Err(Problem::not_found("snapshots are off; set spec.snapshots in the engine"));
     }
     let (Wait::Applied(limit) | Wait::Ordered(limit)) = prefer::wait(&headers);
-    engine.barriers.pass(limit).await?;
+    engine.barriers.wait(limit).await?;
     let position = engine.replica.snapshot_position().ok_or_else(|| {
         Problem::unavailable(
             "this agent cannot provide a snapshot now; check its status and the engine's conditions",

@@ -14,13 +14,13 @@ const MAX_STREAMS: usize = 8;
 #[derive(Clone, Debug)]
 pub(super) struct ApiState {
     pub(super) agent: Agent,
-    pub(super) intake: BodyBudget,
+    pub(super) budget: BodyBudget,
     streams: Arc<Semaphore>,
 }
 
 impl ApiState {
-    pub(super) fn new(agent: Agent, intake: BodyBudget) -> Self {
-        Self { agent, intake, streams: Arc::new(Semaphore::new(MAX_STREAMS)) }
+    pub(super) fn new(agent: Agent, budget: BodyBudget) -> Self {
+        Self { agent, budget, streams: Arc::new(Semaphore::new(MAX_STREAMS)) }
     }
 
     /// Reserves a stream slot. Hold the permit for the lifetime of the stream.

@@ -25,7 +25,7 @@ pub struct Timeouts {
 
 impl Timeouts {
     /// The timeouts that all listeners use.
-    pub const USUAL: Self = Self {
+    pub const DEFAULT: Self = Self {
         head: Duration::from_secs(10),
         idle: Duration::from_secs(120),
         pause: Duration::from_secs(30),
@@ -84,14 +84,14 @@ impl BusyGuard {
 }
 
 impl Observer for Arc<Activity> {
-    fn came(&self, bytes: usize) {
+    fn on_read(&self, bytes: usize) {
         if bytes > 0 {
-            self.read();
+            self.record_read();
         }
     }
 
-    fn wrote(&self, written: &Poll<io::Result<usize>>) {
-        self.taken(written.is_ready());
+    fn on_write(&self, written: &Poll<io::Result<usize>>) {
+        self.record_write(written.is_ready());
     }
 }
 
@@ -119,17 +119,17 @@ impl Activity {
     }
 
     /// Marks the connection busy once a request head is complete.
-    pub(super) fn busy(pace: &Arc<Self>) -> BusyGuard {
-        let mut state = pace.0.lock();
+    pub(super) fn busy(activity: &Arc<Self>) -> BusyGuard {
+        let mut state = activity.0.lock();
         state.enter(Phase::Busy);
         state.requests += 1;
         let stream = state.is_http2.then_some(state.requests);
         state.streams.extend(stream.map(|stream| (stream, None)));
-        BusyGuard { activity: Arc::clone(pace), stream }
+        BusyGuard { activity: Arc::clone(activity), stream }
     }
 
     /// Records that bytes were received.
-    fn read(&self) {
+    fn record_read(&self) {
         let mut state = self.0.lock();
         if state.phase == Phase::Idle && !state.is_http2 {
             state.enter(Phase::Head);
@@ -137,9 +137,9 @@ impl Activity {
     }
 
     /// Records whether a write made progress.
-    fn taken(&self, taken: bool) {
+    fn record_write(&self, progressed: bool) {
         let mut state = self.0.lock();
-        if taken {
+        if progressed {
             state.stalled = None;
         } else {
             state.stalled.get_or_insert_with(Instant::now);
@@ -154,16 +154,23 @@ impl Activity {
     }
 
     /// Returns the reason to close the connection if a timeout has expired.
-    pub(super) fn late(&self, now: Instant, patience: Timeouts) -> Option<&'static str> {
+    pub(super) fn timed_out(&self, now: Instant, timeouts: Timeouts) -> Option<&'static str> {
         let state = self.0.lock();
-        let over = |since: Instant, limit| now.saturating_duration_since(since) > limit;
-        if state.streams.values().chain([&state.stalled]).flatten().any(|since| over(*since, patience.pause))
+        let exceeds = |since: Instant, limit| now.saturating_duration_since(since) > limit;
+        if state
+            .streams
+            .values()
+            .chain([&state.stalled])
+            .flatten()
+            .any(|since| exceeds(*since, timeouts.pause))
         {
             return Some("the client stopped reading the response");
         }
         match state.phase {
-            Phase::Idle => over(state.since, patience.idle).then_some("idle timeout"),
-            Phase::Head => over(state.since, patience.head).then_some("timed out reading the request head"),
+            Phase::Idle => exceeds(state.since, timeouts.idle).then_some("idle timeout"),
+            Phase::Head => {
+                exceeds(state.since, timeouts.head).then_some("timed out reading the request head")
+            }
             Phase::Busy => None,
         }
     }
@@ -173,49 +180,49 @@ impl Activity {
 mod tests {
     use super::*;
 
-    const PATIENCE: Timeouts = Timeouts {
+    const TIMEOUTS: Timeouts = Timeouts {
         head: Duration::from_secs(1),
         idle: Duration::from_secs(9),
         pause: Duration::from_secs(3),
     };
 
-    fn late(pace: &Activity, seconds: u64) -> bool {
-        pace.late(Instant::now() + Duration::from_secs(seconds), PATIENCE).is_some()
+    fn timed_out(activity: &Activity, seconds: u64) -> bool {
+        activity.timed_out(Instant::now() + Duration::from_secs(seconds), TIMEOUTS).is_some()
     }
 
     #[tokio::test(start_paused = true)]
-    async fn idle_a_dribbled_head_and_a_stalled_answer_have_limits_and_work_has_none() {
-        let pace = Arc::new(Activity::new(Instant::now()));
-        assert!(!late(&pace, 9) && late(&pace, 10));
-        pace.read();
-        assert!(!late(&pace, 1) && late(&pace, 2));
+    async fn idle_slow_and_stalled_clients_time_out_but_busy_connections_do_not() {
+        let activity = Arc::new(Activity::new(Instant::now()));
+        assert!(!timed_out(&activity, 9) && timed_out(&activity, 10));
+        activity.record_read();
+        assert!(!timed_out(&activity, 1) && timed_out(&activity, 2));
         tokio::time::advance(Duration::from_secs(1)).await;
-        pace.read();
-        assert!(late(&pace, 1), "another byte does not reset the head timeout");
-        let busy = Activity::busy(&pace);
-        assert!(!late(&pace, 1000));
-        assert_eq!(pace.idle_since(), None);
-        pace.taken(false);
-        assert!(!late(&pace, 3) && late(&pace, 4));
-        pace.taken(true);
-        assert!(!late(&pace, 4));
+        activity.record_read();
+        assert!(timed_out(&activity, 1), "another byte does not reset the head timeout");
+        let busy = Activity::busy(&activity);
+        assert!(!timed_out(&activity, 1000));
+        assert_eq!(activity.idle_since(), None);
+        activity.record_write(false);
+        assert!(!timed_out(&activity, 3) && timed_out(&activity, 4));
+        activity.record_write(true);
+        assert!(!timed_out(&activity, 4));
         drop(busy);
-        assert_eq!(pace.idle_since(), Some(Instant::now()));
-        assert!(!late(&pace, 9) && late(&pace, 10));
+        assert_eq!(activity.idle_since(), Some(Instant::now()));
+        assert!(!timed_out(&activity, 9) && timed_out(&activity, 10));
     }
 
     #[tokio::test(start_paused = true)]
     async fn an_http2_connection_is_busy_until_its_last_stream_ends_or_one_is_not_read() {
-        let pace = Arc::new(Activity::new(Instant::now()));
-        pace.switch_to_http2();
-        pace.read();
-        assert!(!late(&pace, 9), "a ping is not the start of a request");
-        let (first, second) = (Activity::busy(&pace), Activity::busy(&pace));
+        let activity = Arc::new(Activity::new(Instant::now()));
+        activity.switch_to_http2();
+        activity.record_read();
+        assert!(!timed_out(&activity, 9), "a ping is not the start of a request");
+        let (first, second) = (Activity::busy(&activity), Activity::busy(&activity));
         drop(first);
-        assert!(pace.idle_since().is_none() && !late(&pace, 1000));
+        assert!(activity.idle_since().is_none() && !timed_out(&activity, 1000));
         second.waits_for_client(true);
-        assert!(!late(&pace, 3) && late(&pace, 4));
+        assert!(!timed_out(&activity, 3) && timed_out(&activity, 4));
         drop(second);
-        assert!(!late(&pace, 9) && late(&pace, 10));
+        assert!(!timed_out(&activity, 9) && timed_out(&activity, 10));
     }
 }

@@ -14,20 +14,20 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(1);
 const BODY: &str = r#"{"type":"urn:decree:problem:unavailable","title":"this agent is unavailable","status":503,"detail":"this port has reached its connection limit; try again in a moment"}"#;
 
 /// Sends the 503 response from a background task.
-pub(super) fn refuse<I: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
-    refusals: &mut JoinSet<()>,
+pub(super) fn reject<I: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
+    rejections: &mut JoinSet<()>,
     mut io: I,
 ) {
-    if refusals.len() >= MAX_CONCURRENT {
+    if rejections.len() >= MAX_CONCURRENT {
         return;
     }
-    refusals.spawn(async move {
+    rejections.spawn(async move {
         let text = format!(
             "HTTP/1.1 503 Service Unavailable\r\ncontent-type: application/problem+json\r\nretry-after: 1\r\n\
              connection: close\r\ncontent-length: {}\r\n\r\n{BODY}",
             BODY.len()
         );
-        let told = async {
+        let send = async {
             io.write_all(text.as_bytes()).await?;
             io.shutdown().await?;
             // Drain the request. Closing a socket with unread data resets it, which can discard the response.
@@ -36,6 +36,6 @@ pub(super) fn refuse<I: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
             std::io::Result::Ok(())
         };
         // Close the connection even if the client does not read the response.
-        let _ = timeout(SEND_TIMEOUT, told).await;
+        let _ = timeout(SEND_TIMEOUT, send).await;
     });
 }

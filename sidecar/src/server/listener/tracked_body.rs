@@ -26,7 +26,7 @@ pub(super) struct RequestBody {
     pause: Duration,
     waiting: Option<Pin<Box<Sleep>>>,
     /// Whether the client is sending the body, as opposed to waiting for `100 Continue`.
-    comes: bool,
+    is_sending: bool,
     rest: Option<oneshot::Sender<Incoming>>,
 }
 
@@ -35,18 +35,18 @@ pub(super) struct RequestBody {
 pub(super) struct Unread(Option<oneshot::Receiver<Incoming>>);
 
 impl RequestBody {
-    /// Wraps `body` and returns a handle to its unread remainder. `asks` is true if the client waits for `100
-    /// Continue`.
-    pub(super) fn new(body: Incoming, asks: bool, pause: Duration) -> (Self, Unread) {
+    /// Wraps `body` and returns a handle to its unread remainder. `expects_continue` is true if the client waits for
+    /// `100 Continue`.
+    pub(super) fn new(body: Incoming, expects_continue: bool, pause: Duration) -> (Self, Unread) {
         let (rest, unread) = (!body.is_end_stream()).then(oneshot::channel).unzip();
-        (Self { body: Some(body), pause, waiting: None, comes: !asks, rest }, Unread(unread))
+        (Self { body: Some(body), pause, waiting: None, is_sending: !expects_continue, rest }, Unread(unread))
     }
 }
 
 impl Drop for RequestBody {
     fn drop(&mut self) {
-        let left = self.body.take().filter(|body| self.comes && !body.is_end_stream());
-        if let (Some(body), Some(rest)) = (left, self.rest.take()) {
+        let remaining = self.body.take().filter(|body| self.is_sending && !body.is_end_stream());
+        if let (Some(body), Some(rest)) = (remaining, self.rest.take()) {
             let _ = rest.send(body); // Fails if the response has already been sent.
         }
     }
@@ -56,11 +56,11 @@ impl Unread {
     /// Drains the rest of the body before the response is sent.
     pub(super) async fn discard(self) {
         let Some(mut body) = self.0.and_then(|mut unread| unread.try_recv().ok()) else { return };
-        let mut left = DISCARDED_BYTES;
+        let mut remaining = DISCARDED_BYTES;
         let rest = async {
             while let Some(Ok(frame)) = body.frame().await {
-                left = left.saturating_sub(frame.data_ref().map_or(0, Bytes::len));
-                if left == 0 {
+                remaining = remaining.saturating_sub(frame.data_ref().map_or(0, Bytes::len));
+                if remaining == 0 {
                     return;
                 }
             }
@@ -78,7 +78,7 @@ impl HttpBody for RequestBody {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
-        self.comes = true;
+        self.is_sending = true;
         let Some(body) = &mut self.body else { return Poll::Ready(None) };
         if let Poll::Ready(frame) = Pin::new(body).poll_frame(cx) {
             self.waiting = None;

@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn what_could_be_read_in_two_ways_is_refused() {
+    fn ambiguous_host_and_transfer_encoding_headers_are_rejected() {
         assert!(check("/", &[]).is_err());
         assert!(check("/", &[("host", "a"), ("host", "a")]).is_err());
         let host = ("host", "a");

@@ -44,13 +44,13 @@ pub(super) fn capture(parts: &Parts, body: Bytes, delivered: &HeaderMap) -> Resu
 
 /// Parses the id, source and content type by the same rules as the local API.
 fn parse_identity(headers: &HeaderMap) -> Result<Command, proposal::Error> {
-    let naming = ["ce-id", "ce-source", header::IDEMPOTENCY_KEY, CONTENT_TYPE];
-    let only: HeaderMap = headers
+    let identity_headers = ["ce-id", "ce-source", header::IDEMPOTENCY_KEY, CONTENT_TYPE];
+    let selected: HeaderMap = headers
         .iter()
-        .filter(|(header, _)| naming.contains(&header.as_str()))
+        .filter(|(header, _)| identity_headers.contains(&header.as_str()))
         .map(|(header, value)| (header.clone(), value.clone()))
         .collect();
-    proposal::from_http(&only, Bytes::new())
+    proposal::from_http(&selected, Bytes::new())
 }
 
 fn target(parts: &Parts) -> String {
@@ -62,7 +62,7 @@ fn target(parts: &Parts) -> String {
 /// credentials.
 fn stored_headers(parts: &Parts, delivered: &HeaderMap) -> Vec<(String, Bytes)> {
     let reserved = format!("{HTTP_PREFIX}{}", name::RESERVED);
-    let travels = |header: &str| {
+    let is_stored = |header: &str| {
         !is_hop_by_hop(&parts.headers, header)
             && !EXCLUDED_HEADERS.contains(&header)
             && !FIELD_HEADERS.contains(&header)
@@ -70,12 +70,12 @@ fn stored_headers(parts: &Parts, delivered: &HeaderMap) -> Vec<(String, Bytes)> 
             && !header.starts_with(header::RESERVED)
             && !header.starts_with(&reserved)
     };
-    let own = parts
+    let stored = parts
         .headers
         .iter()
-        .filter(|(header, _)| travels(header.as_str()))
+        .filter(|(header, _)| is_stored(header.as_str()))
         .map(|(header, value)| (header.as_str().to_owned(), Bytes::copy_from_slice(value.as_bytes())));
-    own.collect()
+    stored.collect()
 }
 
 #[cfg(test)]
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_travels_with_its_end_to_end_headers() {
+    fn a_command_stores_the_requests_end_to_end_headers() {
         let command = captured(&[
             ("host", "policy"),
             ("x-a", "1"),
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn credentials_hops_and_decrees_own_stay_out() {
+    fn credential_hop_by_hop_and_reserved_headers_are_not_stored() {
         let command = captured(&[
             ("authorization", "Bearer x"),
             ("proxy-authorization", "x"),
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn the_clients_own_id_is_the_commands() {
+    fn the_clients_id_and_source_become_the_commands_identity() {
         let command = captured(&[("idempotency-key", "\"k 1\""), ("ce-source", "till")]).unwrap();
         assert_eq!((command.id.as_deref(), command.source.as_deref()), (Some("k 1"), Some("till")));
         assert_eq!(captured(&[("ce-id", "a")]).unwrap().id.as_deref(), Some("a"));

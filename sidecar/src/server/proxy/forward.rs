@@ -30,15 +30,15 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(600);
 #[derive(Debug)]
 pub(super) struct Forwarder {
     pools: Pools,
-    under_way: Arc<Semaphore>,
+    in_flight: Arc<Semaphore>,
     /// When a connection was last closed to let other clients in.
-    turn: Mutex<Instant>,
+    last_yield: Mutex<Instant>,
 }
 
 impl Default for Forwarder {
     fn default() -> Self {
-        let under_way = Arc::new(Semaphore::new(MAX_IN_FLIGHT));
-        Self { pools: Pools::default(), under_way, turn: Mutex::new(Instant::now()) }
+        let in_flight = Arc::new(Semaphore::new(MAX_IN_FLIGHT));
+        Self { pools: Pools::default(), in_flight, last_yield: Mutex::new(Instant::now()) }
     }
 }
 
@@ -50,7 +50,7 @@ impl Forwarder {
         parts: Parts,
         body: Body,
     ) -> Result<Response<Body>, Problem> {
-        let slot = Arc::clone(&self.under_way).try_acquire_owned().map_err(|_| {
+        let slot = Arc::clone(&self.in_flight).try_acquire_owned().map_err(|_| {
             Problem::over_quota(format!(
                 "this agent already has {MAX_IN_FLIGHT} requests in flight; try again"
             ))
@@ -101,12 +101,12 @@ impl Forwarder {
 
     /// Whether it is time to close a connection so that the application can serve others.
     fn should_yield(&self) -> bool {
-        let mut last = self.turn.lock();
-        let others = last.elapsed() >= YIELD_INTERVAL;
-        if others {
+        let mut last = self.last_yield.lock();
+        let is_due = last.elapsed() >= YIELD_INTERVAL;
+        if is_due {
             *last = Instant::now();
         }
-        others
+        is_due
     }
 }
 
@@ -157,10 +157,10 @@ impl LastChunk {
 /// Wraps the request body to report when its latest chunk was sent.
 fn observed(request: Request<Body>) -> (Request<Body>, LastChunk) {
     let sent = LastChunk::new();
-    let sends = sent.clone();
+    let on_send = sent.clone();
     let request = request.map(|body| {
         Body::new(body.map_frame(move |frame| {
-            sends.touch();
+            on_send.touch();
             frame
         }))
     });
@@ -169,12 +169,12 @@ fn observed(request: Request<Body>) -> (Request<Body>, LastChunk) {
 
 /// Waits for the response. Returns `None` if it does not arrive within [`RESPONSE_TIMEOUT`] of the latest chunk
 /// `sent`.
-async fn await_response<T>(answer: impl Future<Output = T>, sent: LastChunk) -> Option<T> {
-    tokio::pin!(answer);
+async fn await_response<T>(response: impl Future<Output = T>, sent: LastChunk) -> Option<T> {
+    tokio::pin!(response);
     loop {
         let last = sent.get();
-        if let Ok(answer) = timeout_at(last + RESPONSE_TIMEOUT, &mut answer).await {
-            return Some(answer);
+        if let Ok(response) = timeout_at(last + RESPONSE_TIMEOUT, &mut response).await {
+            return Some(response);
         }
         if sent.get() == last {
             return None;
@@ -205,7 +205,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn an_upload_takes_as_long_as_it_takes_and_its_answer_has_a_limit() {
+    async fn the_response_timeout_starts_at_the_last_chunk_of_the_upload() {
         let sent = LastChunk::new();
         let upload = async {
             for _ in 0..3 {
@@ -215,17 +215,17 @@ mod tests {
             "done"
         };
         assert_eq!(await_response(upload, sent.clone()).await, Some("done"));
-        let begun = Instant::now();
+        let started = Instant::now();
         assert_eq!(await_response(std::future::pending::<()>(), sent).await, None);
-        assert_eq!(begun.elapsed(), RESPONSE_TIMEOUT);
+        assert_eq!(started.elapsed(), RESPONSE_TIMEOUT);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn each_piece_of_a_body_is_seen() {
+    async fn sending_a_body_chunk_updates_the_last_chunk_time() {
         let (request, sent) = observed(Request::new(Body::from("x")));
-        let begun = sent.get();
+        let started = sent.get();
         sleep(Duration::from_secs(1)).await;
         request.into_body().collect().await.unwrap();
-        assert_eq!(sent.get() - begun, Duration::from_secs(1));
+        assert_eq!(sent.get() - started, Duration::from_secs(1));
     }
 }

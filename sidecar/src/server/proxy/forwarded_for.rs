@@ -11,8 +11,8 @@ const FORWARDED_FOR: &str = "x-forwarded-for";
 /// rely on the last address.
 pub(super) fn append_forwarded_for(parts: &mut Parts) {
     let Some(Client(address)) = parts.extensions.get::<Client>().copied() else { return };
-    let before = parts.headers.get_all(FORWARDED_FOR).iter().filter_map(|value| value.to_str().ok());
-    let all: Vec<String> = before.map(str::to_owned).chain([address.to_string()]).collect();
+    let existing = parts.headers.get_all(FORWARDED_FOR).iter().filter_map(|value| value.to_str().ok());
+    let all: Vec<String> = existing.map(str::to_owned).chain([address.to_string()]).collect();
     if let Ok(value) = HeaderValue::from_str(&all.join(", ")) {
         parts.headers.insert(FORWARDED_FOR, value);
     }
@@ -25,7 +25,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_address_is_that_of_who_came() {
+    fn the_client_address_is_appended_last() {
         let mut parts = http::Request::new(()).into_parts().0;
         append_forwarded_for(&mut parts);
         assert!(!parts.headers.contains_key(FORWARDED_FOR), "the client address is unknown");
@@ -35,7 +35,7 @@ mod tests {
         parts.headers.insert(FORWARDED_FOR, HeaderValue::from_static("127.0.0.1"));
         parts.headers.append(FORWARDED_FOR, HeaderValue::from_static("192.0.2.1"));
         append_forwarded_for(&mut parts);
-        let named: Vec<_> = parts.headers.get_all(FORWARDED_FOR).iter().collect();
-        assert_eq!(named, ["127.0.0.1, 192.0.2.1, 10.0.0.7"]);
+        let values: Vec<_> = parts.headers.get_all(FORWARDED_FOR).iter().collect();
+        assert_eq!(values, ["127.0.0.1, 192.0.2.1, 10.0.0.7"]);
     }
 }

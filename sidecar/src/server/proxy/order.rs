@@ -49,7 +49,7 @@ impl Proxy {
         // Before the ID is looked up, so that a repeat cannot fetch an outcome without credentials.
         let mut identity = HeaderMap::new();
         if let Some(endpoint) = &settings.authorize {
-            let tls = self.agent.documents().borrow().credentials.authorize_tls.clone();
+            let tls = self.agent.config_updates().borrow().credentials.authorize_tls.clone();
             let to = Destination::of(&engine);
             match self.authorizer.check((endpoint, &tls), (&self.forward, &to), &parts).await? {
                 Decision::Allow(headers) => identity = headers,
@@ -58,23 +58,23 @@ impl Proxy {
         }
         forwarded_for::append_forwarded_for(&mut parts);
         let limit = BodyLimit { bytes: settings.max_body(), advice: SIZE_ADVICE };
-        let taken = self.intake.read_up_to(limit, body).await?;
+        let buffered = self.budget.read_up_to(limit, body).await?;
         if cause == Cause::Precaution {
             self.wait_for_rules(&engine).await;
         }
         // The drain may have finished while the body was read. This agent would never apply a command
         // proposed now.
         self.agent.accepts(ProposalListener::Service)?;
-        let mut command = capture::capture(&parts, taken.bytes.clone(), &self.agent.deliver_headers())?;
+        let mut command = capture::capture(&parts, buffered.bytes.clone(), &self.agent.deliver_headers())?;
         if let Some(endpoint) = &settings.authorize {
             authorize::apply_identity(endpoint, &identity, &mut command);
         }
         headers_fit(&command)?;
         let wait = Wait::Applied(prefer::timeout(&parts.headers));
-        let answer = engine.proposer.propose_up_to(limit.bytes, command, wait).await;
-        let response = respond(answer.map_err(proposal_problem)?);
+        let result = engine.proposer.propose_up_to(limit.bytes, command, wait).await;
+        let response = respond(result.map_err(proposal_problem)?);
         let response = if parts.method == Method::HEAD { without_length(response) } else { response };
-        self.intake.hold(response).await
+        self.budget.reserve_response(response).await
     }
 
     /// Waits until the log's settings have the rules, without which a precautionary form adds its whole response
@@ -96,7 +96,7 @@ impl Proxy {
 /// pod behind the Service.
 fn proposal_problem(error: proposal::Error) -> Problem {
     match error {
-        proposal::Error::NotFollowing(trouble) => Problem::troubled(&trouble),
+        proposal::Error::NotFollowing(trouble) => Problem::from_trouble(&trouble),
         error => error.into(),
     }
 }

@@ -48,19 +48,20 @@ pub(super) fn matches(rules: &[Rule], method: &Method, uri: &Uri, headers: &Head
     let overrides = headers.iter().filter(|(name, _)| METHOD_OVERRIDES.contains(&name.as_str()));
     methods.extend(overrides.filter_map(|(_, value)| value.to_str().ok()).map(str::to_owned));
     let all = || methods.iter().map(String::as_str).chain([method.as_str()]);
-    let has_method = |rule: &&Rule| rule.methods.iter().any(|m| all().any(|own| m.eq_ignore_ascii_case(own)));
+    let has_method =
+        |rule: &&Rule| rule.methods.iter().any(|m| all().any(|candidate| m.eq_ignore_ascii_case(candidate)));
     matches_path(rules.iter().filter(has_method), uri)
 }
 
 fn matches_path<'a>(rules: impl IntoIterator<Item = &'a Rule>, uri: &Uri) -> bool {
     let mut prefixes = rules.into_iter().map(|rule| rule.path_prefix.as_str()).peekable();
     prefixes.peek().is_some() && {
-        let readings = normalizations(uri.path());
+        let variants = normalizations(uri.path());
         prefixes.any(|prefix| {
             // Normalized paths contain no spaces.
             let prefix = prefix.to_ascii_lowercase().replace(' ', "");
-            match &readings {
-                Some(readings) => readings.iter().any(|reading| may_match(&prefix, reading)),
+            match &variants {
+                Some(variants) => variants.iter().any(|variant| may_match(&prefix, variant)),
                 None => true,
             }
         })
@@ -70,8 +71,8 @@ fn matches_path<'a>(rules: impl IntoIterator<Item = &'a Rule>, uri: &Uri) -> boo
 /// Whether a server might route the request to the path of `target`.
 pub(super) fn may_reach(target: &str, uri: &Uri) -> bool {
     let path = target.split('?').next().unwrap_or_default().to_ascii_lowercase();
-    let is_it = |reading: &String| reading.trim_end_matches('/') == path.trim_end_matches('/');
-    normalizations(uri.path()).is_none_or(|readings| readings.iter().any(is_it))
+    let is_target = |variant: &String| variant.trim_end_matches('/') == path.trim_end_matches('/');
+    normalizations(uri.path()).is_none_or(|variants| variants.iter().any(is_target))
 }
 
 /// Returns the decoded method overrides in a query string.
@@ -147,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_prefix_ends_at_a_segments_border() {
+    fn a_prefix_matches_only_up_to_a_segment_boundary() {
         for (prefix, path, expected) in [
             ("/v1/", "/v1/x", true),
             ("/v1/", "/v1/", true),
@@ -174,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn other_methods_pass() {
+    fn only_listed_methods_match_and_head_counts_as_get() {
         assert!(ordered("/v1/", "PATCH", "/v1/x"));
         assert!(!ordered("/v1/", "GET", "/v1/x"));
         assert!(!ordered("/v1/", "POST", "/v1/x"));
@@ -183,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn no_spelling_passes_by_the_log() {
+    fn no_alternative_spelling_of_a_path_bypasses_the_log() {
         for path in [
             "//v1/data",
             "/v1//data",
@@ -211,12 +212,12 @@ mod tests {
     }
 
     #[test]
-    fn endless_encodings_are_ordered() {
+    fn a_path_with_too_many_encoding_layers_matches() {
         assert!(ordered("/v1", "PUT", &format!("/%{}76", "25".repeat(20))));
     }
 
     #[test]
-    fn a_method_in_a_header_counts() {
+    fn a_method_override_header_is_matched() {
         let rules = [Rule { methods: vec!["PUT".into()], path_prefix: "/v1".into() }];
         let headers =
             [("x-http-method-override".parse().unwrap(), "put".parse().unwrap())].into_iter().collect();
@@ -225,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn a_method_in_the_query_counts_and_a_form_may_hold_any() {
+    fn a_method_override_in_the_query_is_matched_and_so_is_any_form() {
         for query in ["_method=put", "a=1&_METHOD=PUT", "%5Fmethod=%50ut", "a;_method=patch"] {
             assert!(ordered("/v1", "POST", &format!("/v1/x?{query}")), "{query}");
             assert!(!ordered("/v1", "POST", &format!("/v2/x?{query}")), "{query}");

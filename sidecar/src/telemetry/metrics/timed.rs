@@ -34,18 +34,18 @@ impl App for TimedApp {
     }
 
     async fn deliver(&self, delivery: &Delivery<'_>) -> Result<Outcome, DeliveryError> {
-        let begun = Instant::now();
+        let started = Instant::now();
         let outcome = self.app.deliver(delivery).await?;
-        self.metrics.applied(begun.elapsed(), since(delivery.place.log_time));
+        self.metrics.record_delivery(started.elapsed(), since(delivery.place.log_time));
         Ok(outcome)
     }
 
     async fn deliver_batch(&self, batch: &[Delivery<'_>]) -> Result<BatchResponse, DeliveryError> {
-        let begun = Instant::now();
+        let started = Instant::now();
         let response = self.app.deliver_batch(batch).await?;
-        let took = begun.elapsed();
+        let elapsed = started.elapsed();
         for delivery in batch {
-            self.metrics.applied(took, since(delivery.place.log_time));
+            self.metrics.record_delivery(elapsed, since(delivery.place.log_time));
         }
         Ok(response)
     }

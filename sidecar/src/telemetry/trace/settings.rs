@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn the_configuration_wins_and_the_environment_fills_in() {
+    fn the_configuration_takes_precedence_over_the_environment() {
         let general = ("EXPORTER_OTLP_ENDPOINT", "http://env:4318/");
         let specific = ("EXPORTER_OTLP_TRACES_ENDPOINT", "http://env/spans");
         let http = ("EXPORTER_OTLP_PROTOCOL", "http/protobuf");

@@ -30,16 +30,16 @@ fn event_stream() -> HeaderMap {
     HeaderMap::from_iter([(CONTENT_TYPE, "Text/Event-Stream; charset=utf-8".parse().unwrap())])
 }
 
-/// Reads pieces that arrive ten seconds apart. Returns the result and the seconds that it took.
-async fn read_pieces(
+/// Reads chunks that arrive ten seconds apart. Returns the result and the seconds that it took.
+async fn read_chunks(
     arbiter: &Arbiter,
-    pieces: impl Iterator<Item = &'static str> + Send + 'static,
+    chunks: impl Iterator<Item = &'static str> + Send + 'static,
 ) -> (Result<Option<u64>, String>, u64) {
-    let pieces = stream::iter(pieces).then(|piece| async move {
+    let chunks = stream::iter(chunks).then(|chunk| async move {
         sleep(Duration::from_secs(10)).await;
-        Ok::<_, std::io::Error>(piece)
+        Ok::<_, std::io::Error>(chunk)
     });
-    let (body, started) = (axum::body::Body::from_stream(pieces), Instant::now());
+    let (body, started) = (axum::body::Body::from_stream(chunks), Instant::now());
     let result = read((&event_stream(), body), &mut Collector::default(), arbiter, Some(Position(1))).await;
     (result, started.elapsed().as_secs())
 }
@@ -48,37 +48,37 @@ async fn read_pieces(
 async fn comments_do_not_keep_a_stream_open_and_a_replay_does_not_wait_again() {
     let arbiter = Arbiter::default();
     let subscription = || ["data: 1\n\n", "data: 2\n\n"].into_iter().chain(std::iter::repeat(": ping\n\n"));
-    assert_eq!(read_pieces(&arbiter, subscription()).await, (Ok(Some(2)), 140));
-    assert_eq!(read_pieces(&arbiter, subscription()).await, (Ok(Some(2)), 21));
+    assert_eq!(read_chunks(&arbiter, subscription()).await, (Ok(Some(2)), 140));
+    assert_eq!(read_chunks(&arbiter, subscription()).await, (Ok(Some(2)), 21));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_busy_stream_stops_at_the_total_limit_and_after_the_same_event_in_a_replay() {
     let (arbiter, ticker) = (Arbiter::default(), || std::iter::repeat("data: 1\n\ndata: 2\n\n"));
-    let (live, seconds) = read_pieces(&arbiter, ticker()).await;
+    let (live, seconds) = read_chunks(&arbiter, ticker()).await;
     assert_eq!(
         (&live, seconds),
         (&Ok(Some(119)), 600),
         "one event after those that it had read at the limit"
     );
-    assert_eq!(read_pieces(&arbiter, ticker()).await.0, live);
+    assert_eq!(read_chunks(&arbiter, ticker()).await.0, live);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_stream_that_another_replica_read_to_its_end_is_never_cut_off() {
     let arbiter = Arbiter(watch::Sender::new(Some(None)));
-    assert_eq!(read_pieces(&arbiter, std::iter::repeat_n(": ping\n\n", 30)).await, (Ok(None), 300));
-    assert!(read_pieces(&arbiter, std::iter::repeat(": ping\n\n")).await.0.is_err());
+    assert_eq!(read_chunks(&arbiter, std::iter::repeat_n(": ping\n\n", 30)).await, (Ok(None), 300));
+    assert!(read_chunks(&arbiter, std::iter::repeat(": ping\n\n")).await.0.is_err());
 }
 
 #[test]
-fn events_are_counted_with_any_line_ending_and_in_any_pieces() {
+fn events_are_counted_with_any_line_ending_and_chunk_size() {
     let text = b": c\r\n\r\nevent: a\r\ndata: 1\r\n\r\n\n\ndata: 2\r\rdata: 3\n: c\n\ndata: unfinished\n";
     for size in 1..text.len() {
         for (headers, expected) in [(event_stream(), 3), (HeaderMap::new(), 7)] {
             let mut counter = EventCounter::new(&headers);
-            text.chunks(size).for_each(|piece| _ = counter.feed(piece, None));
-            assert_eq!(counter.events, expected, "pieces of {size}");
+            text.chunks(size).for_each(|chunk| _ = counter.feed(chunk, None));
+            assert_eq!(counter.events, expected, "chunks of {size}");
         }
     }
 }
