@@ -38,7 +38,7 @@ const PAYLOAD: usize = 200;
 /// Runs per variant. The variants alternate because machine load varies from second to second.
 const ROUNDS: usize = 5;
 /// Warm-up commands per run, which are not timed.
-const WARM: u64 = 500;
+const WARM_UP: u64 = 500;
 /// An arbitrary log time.
 const TIME: i64 = 1_800_000_000_000;
 /// `USER_HZ`, the tick rate that the kernel reports to user space on every architecture.
@@ -60,7 +60,7 @@ struct Arguments {
 
 /// Wall-clock and CPU time per command, in seconds.
 #[derive(Clone, Copy, Debug)]
-struct Turn {
+struct Sample {
     wall: f64,
     cpu: f64,
 }
@@ -78,33 +78,33 @@ fn main() -> Result<()> {
     }
     let (mut child, port) = start()?;
     let measured = runtime.block_on(measure(port, arguments.commands));
-    child.kill().context("end the application")?;
+    child.kill().context("stop the application")?;
     child.wait().context("wait for the application")?;
     measured
 }
 
 async fn measure(port: u16, commands: u64) -> Result<()> {
-    let (mut bare, mut behind, mut live) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut direct, mut backlog, mut live) = (Vec::new(), Vec::new(), Vec::new());
     for _ in 0..ROUNDS {
-        bare.push(post(port, commands).await?);
-        behind.push(replicate(port, commands, commands).await?);
-        live.push(replicate(port, commands, WARM).await?);
+        direct.push(post(port, commands).await?);
+        backlog.push(replicate(port, commands, commands).await?);
+        live.push(replicate(port, commands, WARM_UP).await?);
     }
     println!(
-        "\n{commands} commands of {PAYLOAD} bytes, one after the other; medians of {ROUNDS} turns each, for one command"
+        "\n{commands} commands of {PAYLOAD} bytes, one after the other; medians of {ROUNDS} runs each, for one command"
     );
     println!("                            time   this side's CPU   per second");
-    for (name, turns) in
-        [("bare POSTs", bare), ("from a log that is there", behind), ("appended one by one", live)]
+    for (name, samples) in
+        [("direct POSTs", direct), ("from a backlog", backlog), ("appended one by one", live)]
     {
-        let Turn { wall, cpu } = median(turns);
+        let Sample { wall, cpu } = median(samples);
         println!("{name:<24} {:>5.1} µs {:>14.1} µs {:>12.0}", wall * 1e6, cpu * 1e6, 1.0 / wall);
     }
     Ok(())
 }
 
 /// The baseline: sends the same requests directly over one connection.
-async fn post(port: u16, commands: u64) -> Result<Turn> {
+async fn post(port: u16, commands: u64) -> Result<Sample> {
     let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await?;
     stream.set_nodelay(true)?;
     let (mut sender, connection) = handshake(TokioIo::new(stream)).await?;
@@ -112,22 +112,22 @@ async fn post(port: u16, commands: u64) -> Result<Turn> {
     let payload = Bytes::from(vec![7_u8; PAYLOAD]);
     let mut clock = Clock::start()?;
     for n in 0..commands {
-        if n == WARM {
+        if n == WARM_UP {
             clock = Clock::start()?;
         }
         let request = Request::post("/").header(header::HOST, "127.0.0.1").header("ce-id", n.to_string());
         sender.ready().await?;
-        let answer = sender.send_request(request.body(Full::new(payload.clone()))?).await?;
-        ensure!(answer.status() == 200, "the application answered {}", answer.status());
-        answer.into_body().collect().await?;
+        let response = sender.send_request(request.body(Full::new(payload.clone()))?).await?;
+        ensure!(response.status() == 200, "the application returned {}", response.status());
+        response.into_body().collect().await?;
     }
     driver.abort();
-    clock.stop(commands - WARM)
+    clock.stop(commands - WARM_UP)
 }
 
-/// Applies commands through the replica. The first `there` are in the log from the start. Each of the rest is
+/// Applies commands through the replica. The first `preloaded` are in the log from the start. Each of the rest is
 /// appended after the previous one is applied.
-async fn replicate(port: u16, commands: u64, there: u64) -> Result<Turn> {
+async fn replicate(port: u16, commands: u64, preloaded: u64) -> Result<Sample> {
     let folder = tempfile::tempdir()?;
     let engine = EngineName { namespace: "bench".into(), name: "bench".into() };
     let config = Config {
@@ -149,7 +149,7 @@ async fn replicate(port: u16, commands: u64, there: u64) -> Result<Turn> {
         overdue_after: Duration::from_secs(30),
         deliver_headers: Default::default(),
     };
-    let log = log(engine, there)?;
+    let log = log(engine, preloaded)?;
     let app = Arc::new(HttpApp::new(app));
     let (replica, handle) =
         Replica::open(config, Arc::new(log.clone()), app, Arc::new(KernelDetector::new(port)))?;
@@ -165,18 +165,18 @@ async fn replicate(port: u16, commands: u64, there: u64) -> Result<Turn> {
             progress.borrow().next.0
         }
     };
-    let begun = at(WARM).await;
+    let first = at(WARM_UP).await;
     let clock = Clock::start()?;
-    for n in there..commands {
+    for n in preloaded..commands {
         let position = log.append_record(command(n), TIME);
         let resolution = handle.resolved(position).await?;
         ensure!(matches!(resolution, Resolution::Applied { .. }), "command {n} is {resolution:?}");
     }
-    let ended = at(commands + 1).await;
-    let turn = clock.stop(ended - begun)?;
+    let last = at(commands + 1).await;
+    let sample = clock.stop(last - first)?;
     stop.cancel();
     run.await??;
-    Ok(turn)
+    Ok(sample)
 }
 
 fn log(engine: EngineName, commands: u64) -> Result<MemoryLog> {
@@ -243,10 +243,10 @@ impl Clock {
         Ok(Self { wall: Instant::now(), ticks: ticks()? })
     }
 
-    fn stop(&self, commands: u64) -> Result<Turn> {
+    fn stop(&self, commands: u64) -> Result<Sample> {
         let commands = commands as f64;
         let cpu = (ticks()? - self.ticks) as f64 / TICKS_PER_SECOND;
-        Ok(Turn { wall: self.wall.elapsed().as_secs_f64() / commands, cpu: cpu / commands })
+        Ok(Sample { wall: self.wall.elapsed().as_secs_f64() / commands, cpu: cpu / commands })
     }
 }
 
@@ -261,13 +261,13 @@ fn ticks() -> Result<u64> {
 }
 
 /// Takes the medians of wall-clock and CPU time independently.
-fn median(turns: Vec<Turn>) -> Turn {
+fn median(samples: Vec<Sample>) -> Sample {
     let middle = |mut values: Vec<f64>| {
         values.sort_unstable_by(f64::total_cmp);
         values[values.len() / 2]
     };
-    Turn {
-        wall: middle(turns.iter().map(|turn| turn.wall).collect()),
-        cpu: middle(turns.iter().map(|turn| turn.cpu).collect()),
+    Sample {
+        wall: middle(samples.iter().map(|sample| sample.wall).collect()),
+        cpu: middle(samples.iter().map(|sample| sample.cpu).collect()),
     }
 }

@@ -30,11 +30,11 @@ struct Server {
 }
 
 impl Server {
-    async fn start(answer: &'static str, close: bool) -> Self {
-        Self::on(TcpListener::bind("127.0.0.1:0").await.unwrap(), answer, close)
+    async fn start(response: &'static str, close: bool) -> Self {
+        Self::on(TcpListener::bind("127.0.0.1:0").await.unwrap(), response, close)
     }
 
-    fn on(listener: TcpListener, answer: &'static str, close: bool) -> Self {
+    fn on(listener: TcpListener, response: &'static str, close: bool) -> Self {
         let port = listener.local_addr().unwrap().port();
         let (sender, requests) = mpsc::channel(256);
         let connections = Arc::new(AtomicUsize::new(0));
@@ -47,7 +47,7 @@ impl Server {
                 tokio::spawn(async move {
                     while let Some(request) = read(&mut stream).await {
                         sender.send(request).await.unwrap();
-                        stream.write_all(answer.as_bytes()).await.unwrap();
+                        stream.write_all(response.as_bytes()).await.unwrap();
                         if close {
                             drop(stream);
                             return closes.send_modify(|count| *count += 1);
@@ -60,7 +60,7 @@ impl Server {
     }
 
     /// A server that handles one connection at a time, until the client closes it.
-    async fn alone() -> Self {
+    async fn single_connection() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
         let (sender, requests) = mpsc::channel(1 << 20);
@@ -156,7 +156,7 @@ async fn a_batch_is_posted_as_cloudevents_and_needs_a_list_of_outcomes() {
 }
 
 #[tokio::test]
-async fn a_command_is_posted_and_its_answer_is_the_outcome() {
+async fn a_command_is_posted_and_the_response_becomes_its_outcome() {
     let mut server = Server::start(OK, false).await;
     let app = server.apply();
     assert_eq!(app.connect().await, Ok(Connected::Fresh));
@@ -204,7 +204,7 @@ async fn deliveries_get_the_engines_headers_and_the_health_check_does_not() {
 }
 
 #[tokio::test]
-async fn a_request_is_replayed_as_it_was_without_what_was_the_connections() {
+async fn a_replayed_request_keeps_all_but_its_hop_by_hop_headers() {
     let mut server = Server::start(OK, false).await;
     let app = server.app(Target::Replicate, None);
     let header = |name: &str, value: &'static str| (name.to_owned(), Bytes::from_static(value.as_bytes()));
@@ -220,7 +220,7 @@ async fn a_request_is_replayed_as_it_was_without_what_was_the_connections() {
 }
 
 #[tokio::test]
-async fn the_length_of_nothing_is_said_where_something_could_be() {
+async fn an_empty_body_gets_a_content_length_unless_the_method_is_safe() {
     let mut server = Server::start(OK, false).await;
     let app = server.apply();
     app.connect().await.unwrap();
@@ -228,19 +228,21 @@ async fn the_length_of_nothing_is_said_where_something_could_be() {
     let request = server.requests.recv().await.unwrap();
     assert!(request.contains("\r\ncontent-length: 0\r\n"), "{request}");
     let app = server.app(Target::Replicate, None);
-    for (method, said) in [("POST", true), ("PUT", true), ("PATCH", true), ("DELETE", true), ("GET", false)] {
+    for (method, has_length) in
+        [("POST", true), ("PUT", true), ("PATCH", true), ("DELETE", true), ("GET", false)]
+    {
         let length = ("content-length".to_owned(), Bytes::from_static(b"9"));
         let request = Request { method: method.into(), target: "/v1/a".into(), headers: vec![length] };
         app.connect().await.unwrap();
         deliver(&app, &Command { request: Some(request), ..Command::default() }).await.unwrap();
         let request = server.requests.recv().await.unwrap();
-        assert_eq!(request.contains("\r\ncontent-length: 0\r\n"), said, "{request}");
-        assert_eq!(request.matches("content-length").count(), usize::from(said), "{request}");
+        assert_eq!(request.contains("\r\ncontent-length: 0\r\n"), has_length, "{request}");
+        assert_eq!(request.matches("content-length").count(), usize::from(has_length), "{request}");
     }
 }
 
 #[tokio::test]
-async fn an_application_that_listens_on_ipv6_alone_is_reached() {
+async fn an_application_that_listens_only_on_ipv6_is_reached() {
     let Ok(listener) = TcpListener::bind("[::1]:0").await else { return }; // a machine without IPv6
     let server = Server::on(listener, OK, false);
     let app = server.app(Target::Apply { path: "/decisions".into() }, Some("/health"));
@@ -250,8 +252,8 @@ async fn an_application_that_listens_on_ipv6_alone_is_reached() {
 }
 
 #[tokio::test]
-async fn a_connection_that_rests_makes_way_for_the_health_check_and_others() {
-    let server = Server::alone().await;
+async fn an_idle_connection_is_closed_if_it_blocks_the_health_check() {
+    let server = Server::single_connection().await;
     let app = server.app(Target::Apply { path: "/decisions".into() }, Some("/health"));
     for _ in 0..3 {
         app.connect().await.unwrap();
@@ -263,8 +265,8 @@ async fn a_connection_that_rests_makes_way_for_the_health_check_and_others() {
 }
 
 #[tokio::test]
-async fn others_get_their_turn_however_much_is_delivered() {
-    let server = Server::alone().await;
+async fn continuous_deliveries_do_not_starve_other_clients() {
+    let server = Server::single_connection().await;
     let app = server.apply();
     let port = server.port;
     app.connect().await.unwrap();
@@ -275,14 +277,20 @@ async fn others_get_their_turn_however_much_is_delivered() {
         stream.read(&mut [0; 1024]).await.unwrap()
     });
     let mut deliveries = 0;
-    let begun = Instant::now();
+    let started = Instant::now();
     while !other.is_finished() {
         app.connect().await.unwrap();
         deliver(&app, &command()).await.unwrap();
         deliveries += 1;
-        assert!(begun.elapsed() < Duration::from_secs(20), "it waits still, after {deliveries} deliveries");
+        assert!(
+            started.elapsed() < Duration::from_secs(20),
+            "the other client is still waiting after {deliveries} deliveries"
+        );
     }
-    assert!(server.connections.load(Ordering::SeqCst) < 10.max(deliveries / 2), "and one is kept meanwhile");
+    assert!(
+        server.connections.load(Ordering::SeqCst) < 10.max(deliveries / 2),
+        "connections are still reused"
+    );
 }
 
 /// Makes `count` deliveries and returns the connection state before the first and after each. Starts over if
@@ -290,7 +298,7 @@ async fn others_get_their_turn_however_much_is_delivered() {
 async fn deliveries(count: usize) -> (Server, HttpApp, Vec<Connected>) {
     let first = Instant::now();
     loop {
-        let begun = Instant::now();
+        let started = Instant::now();
         let server = Server::start(OK, false).await;
         let app = server.apply();
         let mut connected = vec![app.connect().await.unwrap()];
@@ -298,15 +306,18 @@ async fn deliveries(count: usize) -> (Server, HttpApp, Vec<Connected>) {
             deliver(&app, &command()).await.unwrap();
             connected.push(app.connect().await.unwrap());
         }
-        if begun.elapsed() < Duration::from_millis(500) {
+        if started.elapsed() < Duration::from_millis(500) {
             return (server, app, connected);
         }
-        assert!(first.elapsed() < Duration::from_secs(60), "it takes too long each time");
+        assert!(
+            first.elapsed() < Duration::from_secs(60),
+            "every attempt took longer than the maximum connection age"
+        );
     }
 }
 
 #[tokio::test]
-async fn a_connection_is_kept_and_not_used_after_a_second_of_rest() {
+async fn a_connection_is_reused_until_it_has_been_idle_for_a_second() {
     let (server, app, connected) = deliveries(3).await;
     assert_eq!(connected, [Connected::Fresh, Connected::Kept, Connected::Kept, Connected::Kept]);
     assert_eq!(server.connections.load(Ordering::SeqCst), 1);
@@ -315,7 +326,7 @@ async fn a_connection_is_kept_and_not_used_after_a_second_of_rest() {
 }
 
 #[tokio::test]
-async fn nothing_goes_over_a_connection_that_was_given_up() {
+async fn nothing_is_delivered_after_a_disconnect_until_the_next_connect() {
     let (server, app, connected) = deliveries(1).await;
     assert_eq!(connected, [Connected::Fresh, Connected::Kept]);
     app.disconnect().await;
@@ -339,7 +350,7 @@ async fn a_connection_that_the_application_closed_is_not_used() {
 }
 
 #[tokio::test]
-async fn closed_before_the_first_byte_is_not_connected() {
+async fn a_close_before_the_first_byte_is_reported_as_not_connected() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
     let app = HttpApp::new(app_settings(port));
@@ -355,19 +366,20 @@ async fn closed_before_the_first_byte_is_not_connected() {
 }
 
 #[tokio::test]
-async fn lost_after_the_first_byte_is_in_doubt() {
-    for answer in ["", "HTTP/1.1 200 OK\r\ncontent-le", "HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\nhalf"] {
-        let server = Server::start(answer, true).await;
+async fn a_connection_lost_after_the_first_byte_leaves_the_delivery_in_doubt() {
+    for response in ["", "HTTP/1.1 200 OK\r\ncontent-le", "HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\nhalf"]
+    {
+        let server = Server::start(response, true).await;
         let app = server.apply();
         app.connect().await.unwrap();
-        let end = deliver(&app, &command()).await;
-        assert!(matches!(end, Err(DeliveryError::Lost(_))), "after {answer:?}: {end:?}");
+        let result = deliver(&app, &command()).await;
+        assert!(matches!(result, Err(DeliveryError::Lost(_))), "after {response:?}: {result:?}");
         assert_eq!(app.connect().await, Ok(Connected::Fresh));
     }
 }
 
 #[tokio::test]
-async fn a_server_that_closes_after_each_answer_costs_one_doubt() {
+async fn keep_alive_is_turned_off_for_a_server_that_closes_after_each_response() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
     tokio::spawn(async move {
@@ -390,7 +402,7 @@ async fn a_server_that_closes_after_each_answer_costs_one_doubt() {
 }
 
 #[tokio::test]
-async fn one_that_is_too_busy_to_accept_is_there() {
+async fn a_connect_timeout_is_reported_as_busy_and_not_as_unreachable() {
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
     let listener = socket.listen(1).unwrap();
@@ -404,29 +416,29 @@ async fn one_that_is_too_busy_to_accept_is_there() {
 }
 
 #[tokio::test]
-async fn delivery_waits_behind_health() {
+async fn connect_reports_the_result_of_the_health_check() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
     let app = HttpApp::new(app_settings(port));
-    assert_eq!(app.healthy().await, Ok(()), "its port accepts");
+    assert_eq!(app.healthy().await, Ok(()), "the port accepts connections");
     drop(listener);
     assert!(matches!(app.connect().await, Err(HealthError::Unreachable { .. })));
     assert!(matches!(app.healthy().await, Err(HealthError::Unreachable { .. })));
 
-    let mut sick = Server::start("HTTP/1.1 500 No\r\ncontent-length: 0\r\n\r\n", false).await;
-    let app = sick.app(Target::Replicate, Some("/health?full"));
+    let mut unhealthy = Server::start("HTTP/1.1 500 No\r\ncontent-length: 0\r\n\r\n", false).await;
+    let app = unhealthy.app(Target::Replicate, Some("/health?full"));
     assert!(matches!(app.connect().await, Err(HealthError::Unhealthy { .. })));
-    assert!(sick.requests.recv().await.unwrap().starts_with("GET /health?full HTTP/1.1"));
+    assert!(unhealthy.requests.recv().await.unwrap().starts_with("GET /health?full HTTP/1.1"));
 
     let busy = Server::start("", false).await;
     let app = busy.app(Target::Replicate, Some("/health"));
     assert!(
         matches!(app.healthy().await, Err(HealthError::Silent { .. })),
-        "it took the request and says nothing"
+        "the server accepts the request but does not respond"
     );
     assert!(matches!(app.connect().await, Ok(Connected::Silent(HealthError::Silent { .. }))));
 
-    let well = Server::start("HTTP/1.1 204 Yes\r\n\r\n", false).await;
-    let app = well.app(Target::Replicate, Some("/health"));
+    let healthy = Server::start("HTTP/1.1 204 Yes\r\n\r\n", false).await;
+    let app = healthy.app(Target::Replicate, Some("/health"));
     assert_eq!(app.connect().await, Ok(Connected::Fresh));
 }

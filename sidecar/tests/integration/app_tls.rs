@@ -14,7 +14,7 @@ fn client(port: u16) -> HttpApp {
 }
 
 #[tokio::test]
-async fn a_failed_health_check_names_tls_only_if_the_port_speaks_it() {
+async fn a_failed_health_check_reports_tls_only_if_the_port_expects_it() {
     let router = Router::new().fallback(StatusCode::BAD_REQUEST);
     let port = web::serve_tls(router.clone(), &Authority::new("application")).await.port();
     assert_eq!(client(port).healthy().await, Err(HealthError::Tls { port }));

@@ -56,7 +56,7 @@ fn an_emptied_redis_is_reseeded_from_the_log() {
 }
 
 #[test]
-fn without_redis_updates_are_kept_on_disk_and_reads_say_their_age() {
+fn without_redis_updates_are_kept_on_disk_and_reads_report_their_age() {
     let mut redis = Redis::start();
     let mut group = agents(2, &redis);
     assert_eq!(add(&group.all[1], 100).status, 200);
@@ -83,7 +83,7 @@ fn without_redis_updates_are_kept_on_disk_and_reads_say_their_age() {
 }
 
 #[test]
-fn a_removal_takes_the_additions_that_it_observed() {
+fn a_removal_cancels_only_the_additions_that_it_observed() {
     let mut redis = Redis::start();
     let mut group = agents(2, &redis);
     let members =
@@ -111,7 +111,7 @@ fn bad_requests_are_refused_and_change_nothing() {
     let member = &group.all[0];
     let (long_name, long_member) =
         (format!("/v1/sets/{}", "n".repeat(129)), format!("/v1/sets/s/{}", "m".repeat(257)));
-    for (method, path, body, status, words) in [
+    for (method, path, body, status, expected) in [
         ("POST", "/v1/counters/n", r#"{"add": -1}"#, 400, "cannot decrease"),
         ("POST", "/v1/counters/n", r#"{"add": 1.5}"#, 400, "whole number"),
         ("POST", "/v1/counters/n", "", 400, "send {"),
@@ -123,7 +123,7 @@ fn bad_requests_are_refused_and_change_nothing() {
         ("DELETE", "/v1/counters/n", "", 405, "Allow"),
     ] {
         let reply = member.call(method, path, body);
-        assert!(reply.status == status && reply.body.contains(words), "{method} {path} {body}: {reply:?}");
+        assert!(reply.status == status && reply.body.contains(expected), "{method} {path} {body}: {reply:?}");
     }
     assert_eq!((value(member), redis.cli(&["KEYS", "*:set:*"])), (Some(0), String::new()));
 

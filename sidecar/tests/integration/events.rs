@@ -138,7 +138,7 @@ fn each_event_is_emitted_once_while_emitters_are_killed_and_rebuilt() {
 
 #[test]
 #[ignore = "needs Kafka: cargo verify"]
-fn outcomes_that_every_agent_has_lost_are_regained_by_one_rebuild() {
+fn outcomes_lost_on_every_agent_are_recovered_by_one_rebuild() {
     let snapshots = json!({"everyCommands": 10, "sources": {"a": {"commands": {"rules": []}}}});
     let mut fixture = Fixture::start(3, |document| {
         document.features.snapshots = Some(serde_json::from_value(snapshots.clone()).unwrap());
@@ -183,7 +183,7 @@ fn proposals_get_429_while_too_many_events_wait() {
         assert_eq!(response.status, 202, "{response:?}");
         accepted += 1;
         assert!(accepted < 30, "no back-pressure");
-        until("it is applied", || fixture.status(0)["pending"] == accepted);
+        until("the command is applied", || fixture.status(0)["pending"] == accepted);
     }
     fixture.create_topics();
     assert_eq!(fixture.until_emitted(accepted), 0, "restarted applications");
@@ -202,7 +202,7 @@ fn a_replica_in_a_minority_stops_emitting() {
     let emitter = (0..3).find(|n| fixture.status(*n)["emitter"] == true).unwrap();
     fixture.members.all[emitter].application.diverge();
     fixture.write(0, 5..6);
-    until("it stops", || fixture.status(emitter)["emitter"] == false);
+    until("the diverged agent stops emitting", || fixture.status(emitter)["emitter"] == false);
     fixture.write(0, 6..10);
     fixture.until_emitted(10);
     let is_correct = |event: &Record| !event.value.as_ref().unwrap().ends_with(b"differently");

@@ -26,7 +26,7 @@ use crate::support::replica::{filled_log, replica_config};
 use crate::support::settings::log_settings;
 
 const FOLDER: &str = "DECREE_TEST_FULL_DISK";
-const LIFE: &str = "DECREE_TEST_LIFE";
+const INSTANCE: &str = "DECREE_TEST_INSTANCE";
 const COMMANDS: u64 = 6_000;
 const LIMIT: Duration = Duration::from_secs(120);
 /// The size of the disk. `FILLER` bytes of it are taken by an unrelated file.
@@ -35,22 +35,22 @@ const FILLER: usize = 20 << 20;
 /// Exit code: the whole log is applied.
 const DONE: i32 = 0;
 /// Exit code: the sidecar requests an application restart.
-const CALLS: i32 = 3;
+const RESTART_REQUESTED: i32 = 3;
 /// Exit code: the journal failed.
 const FAILED: i32 = 4;
 
 /// An application whose state is a file, empty for each new instance. It writes one line per delivery before
 /// responding.
-struct Lines(PathBuf);
+struct LineApp(PathBuf);
 
-impl fmt::Debug for Lines {
+impl fmt::Debug for LineApp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Lines")
+        f.write_str("LineApp")
     }
 }
 
 #[async_trait]
-impl App for Lines {
+impl App for LineApp {
     async fn connect(&self) -> Result<Connected, HealthError> {
         Ok(Connected::Fresh)
     }
@@ -83,20 +83,20 @@ fn log() -> MemoryLog {
 #[ignore = "a process that the other test starts"]
 async fn child_sidecar() {
     let Some(folder) = std::env::var_os(FOLDER).map(PathBuf::from) else { return };
-    let life = std::env::var(LIFE).unwrap().parse().unwrap();
+    let instance = std::env::var(INSTANCE).unwrap().parse().unwrap();
     let config = replica_config(&folder.join("disk/state"));
-    let app = Arc::new(Lines(folder.join("lines")));
-    let opened = Replica::open(config, Arc::new(log()), app, Arc::new(ScriptedDetector::new(life)));
-    let ended = async {
+    let app = Arc::new(LineApp(folder.join("lines")));
+    let opened = Replica::open(config, Arc::new(log()), app, Arc::new(ScriptedDetector::new(instance)));
+    let result = async {
         let (replica, handle) = opened?;
         let mut progress = handle.progress();
-        let all = progress.wait_for(|p| p.next.0 > COMMANDS || p.calls_for.is_some());
+        let finished = progress.wait_for(|p| p.next.0 > COMMANDS || p.calls_for.is_some());
         tokio::select! {
-            ended = replica.run(CancellationToken::new()) => ended.map(|()| FAILED),
-            progress = all => Ok(if progress.unwrap().calls_for.is_some() { CALLS } else { DONE }),
+            result = replica.run(CancellationToken::new()) => result.map(|()| FAILED),
+            progress = finished => Ok(if progress.unwrap().calls_for.is_some() { RESTART_REQUESTED } else { DONE }),
         }
     };
-    let code = ended.await.unwrap_or_else(|error: decree_sidecar::replica::Error| {
+    let code = result.await.unwrap_or_else(|error: decree_sidecar::replica::Error| {
         println!("{error}");
         FAILED
     });
@@ -107,9 +107,9 @@ async fn child_sidecar() {
 struct Kubelet {
     folder: PathBuf,
     /// The application instance number, starting at 1.
-    life: u32,
+    instance: u32,
     /// The most deliveries that any instance received.
-    most: usize,
+    max_delivered: usize,
 }
 
 impl Kubelet {
@@ -117,17 +117,17 @@ impl Kubelet {
     fn run_once(&mut self) -> (i32, String) {
         let child = Process::new(std::env::current_exe().unwrap())
             .args(["--exact", "full_disk::child_sidecar", "--ignored", "--nocapture"])
-            .env(LIFE, self.life.to_string())
+            .env(INSTANCE, self.instance.to_string())
             .output()
             .unwrap();
         let code = child.status.code().unwrap();
         let delivered = delivered(&self.folder);
         assert!(delivered.iter().copied().eq(1..=delivered.len() as u64), "each position once and in order");
-        self.most = self.most.max(delivered.len());
-        if code == CALLS {
-            self.life += 1;
+        self.max_delivered = self.max_delivered.max(delivered.len());
+        if code == RESTART_REQUESTED {
+            self.instance += 1;
             std::fs::remove_file(self.folder.join("lines")).unwrap();
-            assert!(self.life < 20, "restarts of the application don't help it");
+            assert!(self.instance < 20, "too many application restarts");
         }
         (code, String::from_utf8_lossy(&child.stdout).into_owned())
     }
@@ -140,36 +140,36 @@ fn child_keeper() {
     let Some(folder) = std::env::var_os(FOLDER).map(PathBuf::from) else { return };
     let filler = folder.join("disk/filler");
     std::fs::write(&filler, vec![0; FILLER]).unwrap();
-    let mut kubelet = Kubelet { folder, life: 1, most: 0 };
+    let mut kubelet = Kubelet { folder, instance: 1, max_delivered: 0 };
     let mut failures = 0;
     while failures < 5 {
-        let (code, said) = kubelet.run_once();
+        let (code, output) = kubelet.run_once();
         match code {
             FAILED => {
-                assert!(said.contains("the journal") && said.contains("No space left"), "{said}");
+                assert!(output.contains("the journal") && output.contains("No space left"), "{output}");
                 failures += 1;
             }
-            CALLS => {}
-            _ => unreachable!("it ended with {code} on a full disk: {said}"),
+            RESTART_REQUESTED => {}
+            _ => unreachable!("the sidecar exited with {code} on a full disk: {output}"),
         }
     }
     println!(
-        "full behind {} of {COMMANDS} commands, in life {} of the application",
-        kubelet.most, kubelet.life
+        "the disk was full after {} of {COMMANDS} commands, in application instance {}",
+        kubelet.max_delivered, kubelet.instance
     );
-    assert!(kubelet.most > 100, "it was to be full under a sidecar that works");
+    assert!(kubelet.max_delivered > 100, "the disk filled up before the sidecar made progress");
 
     std::fs::remove_file(filler).unwrap();
     loop {
-        let (code, said) = kubelet.run_once();
+        let (code, output) = kubelet.run_once();
         match code {
             DONE => break,
-            CALLS => {}
-            _ => unreachable!("it ended with {code} though there is room: {said}"),
+            RESTART_REQUESTED => {}
+            _ => unreachable!("the sidecar exited with {code} after space was freed: {output}"),
         }
     }
     assert_eq!(delivered(&kubelet.folder).len() as u64, COMMANDS);
-    println!("applied all, in life {} of the application", kubelet.life);
+    println!("applied all, in application instance {}", kubelet.instance);
 }
 
 fn delivered(folder: &Path) -> Vec<u64> {
@@ -178,7 +178,7 @@ fn delivered(folder: &Path) -> Vec<u64> {
 }
 
 /// Runs the keeper in a new mount namespace. Non-root users also need a user namespace for that.
-fn keep(folder: &Path, namespaces: &[&str]) -> Output {
+fn run_keeper(folder: &Path, namespaces: &[&str]) -> Output {
     let mount = format!("mount -t tmpfs -o size={DISK} decree-test \"$0\" && exec \"$@\"");
     Process::new("unshare")
         .args(namespaces)
@@ -192,14 +192,14 @@ fn keep(folder: &Path, namespaces: &[&str]) -> Output {
 }
 
 #[test]
-fn a_full_disk_ends_the_sidecar_and_nothing_is_wrong_once_there_is_room() {
+fn a_full_disk_stops_the_sidecar_and_it_resumes_once_space_is_freed() {
     let folder = tempfile::tempdir().unwrap();
     std::fs::create_dir(folder.path().join("disk")).unwrap();
     let root = rustix::process::geteuid().is_root();
     let namespaces: &[&str] = if root { &["--mount"] } else { &["--map-root-user", "--mount"] };
-    let kept = keep(folder.path(), namespaces);
-    let said = String::from_utf8_lossy(&kept.stdout);
-    println!("{said}");
-    let why = String::from_utf8_lossy(&kept.stderr);
-    assert!(kept.status.success() && said.contains("applied all"), "{why}");
+    let keeper = run_keeper(folder.path(), namespaces);
+    let output = String::from_utf8_lossy(&keeper.stdout);
+    println!("{output}");
+    let stderr = String::from_utf8_lossy(&keeper.stderr);
+    assert!(keeper.status.success() && output.contains("applied all"), "{stderr}");
 }

@@ -37,16 +37,16 @@ type Applied = Arc<Mutex<Vec<String>>>;
 fn application(port: u16, applied: Applied) -> (u16, AbortHandle) {
     let listener = crate::support::ports::listen_async(port);
     let port = listener.local_addr().unwrap().port();
-    let take = move |body: String| async move {
+    let apply = move |body: String| async move {
         let mut applied = applied.lock();
         applied.push(body);
         applied.len().to_string()
     };
-    let server = axum::serve(listener, Router::new().route("/apply", post(take)));
+    let server = axum::serve(listener, Router::new().route("/apply", post(apply)));
     (port, tokio::spawn(async move { server.await.unwrap() }).abort_handle())
 }
 
-async fn make(admin: &Admin, everywhere: &Everywhere, topic: &str) -> Incarnation {
+async fn create_topic(admin: &Admin, everywhere: &Everywhere, topic: &str) -> Incarnation {
     let config = [("retention.ms", "-1"), ("message.timestamp.type", "LogAppendTime")];
     let config = BTreeMap::from(config.map(|(key, value)| (key.to_owned(), value.to_owned())));
     admin.create_topic(topic, &NewTopic { partitions: 1, replication: 1, config }).await.unwrap();
@@ -67,19 +67,20 @@ impl Agent {
         expected: &watch::Sender<Option<Incarnation>>,
     ) -> Self {
         let config = Config { expected: expected.subscribe(), ..replica_config(state) };
-        let (app, life) = (Arc::new(HttpApp::new(app_settings(port))), Arc::new(KernelDetector::new(port)));
-        let (replica, handle) = Replica::open(config, log.clone(), app, life).unwrap();
+        let (app, detector) =
+            (Arc::new(HttpApp::new(app_settings(port))), Arc::new(KernelDetector::new(port)));
+        let (replica, handle) = Replica::open(config, log.clone(), app, detector).unwrap();
         let stop = CancellationToken::new();
         let run = replica.run(stop.clone());
         Self { handle, stop, task: tokio::spawn(async move { run.await.unwrap() }) }
     }
 
-    async fn until(&self, what: impl Fn(&Progress) -> bool) -> Progress {
+    async fn until(&self, condition: impl Fn(&Progress) -> bool) -> Progress {
         let mut progress = self.handle.progress();
-        let seen = tokio::time::timeout(LIMIT, progress.wait_for(|p| what(p))).await;
-        match seen {
+        let result = tokio::time::timeout(LIMIT, progress.wait_for(|p| condition(p))).await;
+        match result {
             Ok(progress) => progress.unwrap().clone(),
-            Err(_) => panic!("it never came to that: {:#?}", self.handle.progress().borrow().clone()),
+            Err(_) => panic!("timed out: {:#?}", self.handle.progress().borrow().clone()),
         }
     }
 
@@ -97,15 +98,15 @@ async fn append(log: &KafkaLog, n: usize) -> Position {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs Kafka: cargo verify"]
-async fn a_command_goes_its_whole_way() {
+async fn the_replica_follows_kafka_through_restarts_and_halts_on_a_recreated_topic() {
     let servers = std::env::var("DECREE_KAFKA").expect("DECREE_KAFKA names the bootstrap servers");
     let connection = Connection::plain(servers.split(','), "decree-kafka-replica-test");
     let admin = Admin::open(&connection, LIMIT).unwrap();
     let everywhere = Everywhere::open(&connection, LIMIT).unwrap();
     let topic = format!("sidecar-replica-{}", Uuid::new_v4());
-    let expected = watch::Sender::new(Some(make(&admin, &everywhere, &topic).await));
-    let refusals = BlockedOperations::default();
-    let log = LogSettings { connection, topic: topic.clone(), group: topic.clone(), refusals };
+    let expected = watch::Sender::new(Some(create_topic(&admin, &everywhere, &topic).await));
+    let blocked = BlockedOperations::default();
+    let log = LogSettings { connection, topic: topic.clone(), group: topic.clone(), refusals: blocked };
     let log = Arc::new(KafkaLog::new(log).unwrap());
     log.append(&NewEntry::Control(Control::Settings(log_settings()))).await.unwrap();
     let (applied, folder) = (Applied::default(), tempfile::tempdir().unwrap());
@@ -139,23 +140,20 @@ async fn a_command_goes_its_whole_way() {
     everywhere.gone(&topic).await.unwrap();
     let trouble = |p: &Progress, reason: &str| p.trouble.as_ref().is_some_and(|t| t.reason == reason);
     let missing = agent.until(|p| trouble(p, "LogMissing")).await;
-    assert_eq!((missing.state, missing.reached), (State::Running, true), "all agents share it");
+    assert_eq!((missing.state, missing.reached), (State::Running, true), "the failure affects all agents");
     let refused = log.append(&NewEntry::Command(Command::default())).await.unwrap_err();
     assert_eq!(refused.reason(), "LogMissing");
-    let again = make(&admin, &everywhere, &topic).await;
+    let recreated = create_topic(&admin, &everywhere, &topic).await;
     let deadline = tokio::time::Instant::now() + Duration::from_secs(30);
     // The producer reports the topic as missing until it refreshes its metadata.
     while let Err(error) = log.append(&NewEntry::Command(Command::default())).await {
         assert_eq!(error.reason(), "LogMissing");
-        assert!(
-            tokio::time::Instant::now() < deadline,
-            "the producer never learnt that the topic is there again"
-        );
+        assert!(tokio::time::Instant::now() < deadline, "the producer never found the recreated topic");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     let halted = agent.until(|p| p.state == State::Halted).await;
     assert!(trouble(&halted, "LogReplaced") && halted.shared && halted.reached, "{halted:?}");
-    expected.send_replace(Some(again));
+    expected.send_replace(Some(recreated));
     agent.until(|p| !p.shared).await; // an administrator has abandoned the old log
     assert_eq!(*applied.lock(), all, "nothing of the new log was applied");
     agent.stop().await;

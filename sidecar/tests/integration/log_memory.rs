@@ -33,6 +33,6 @@ impl Factory for Memory {
 }
 
 #[tokio::test]
-async fn it_is_a_log() {
+async fn the_memory_log_passes_the_conformance_suite() {
     conformance::all(&Memory::default()).await;
 }

@@ -12,37 +12,37 @@ use crate::support::corpus::corpus;
 /// An arbitrary log time.
 const LOG_TIME: i64 = 1_767_323_045_678;
 
-async fn filled() -> (World, Vec<(&'static str, Position)>) {
+async fn world_with_corpus() -> (World, Vec<(&'static str, Position)>) {
     let world = World::new().await;
     let mut positions = Vec::new();
     for (what, record) in corpus() {
         positions.push((what, world.log.append_record(record, LOG_TIME)));
     }
     let large = Record { value: Some(Bytes::from(vec![0; MAX_VALUE])), headers: vec![] };
-    positions.push(("as large as may be", world.log.append_record(large, LOG_TIME)));
+    positions.push(("a value at the size limit", world.log.append_record(large, LOG_TIME)));
     let larger = Record { value: Some(Bytes::from(vec![0; MAX_VALUE + 1])), headers: vec![] };
-    positions.push(("larger than may be", world.log.append_record(larger, LOG_TIME)));
+    positions.push(("a value above the size limit", world.log.append_record(larger, LOG_TIME)));
     positions.push(("the last", world.command("last", "last").await));
     (world, positions)
 }
 
 /// Runs a fresh replica over the corpus. Returns its digest, its counts and each record's resolution.
-async fn judged(replicates: bool) -> (Option<Digest>, Counts, Vec<(&'static str, String)>) {
-    let (world, positions) = filled().await;
+async fn apply_corpus(replicates: bool) -> (Option<Digest>, Counts, Vec<(&'static str, String)>) {
+    let (world, positions) = world_with_corpus().await;
     let folder = tempfile::tempdir().unwrap();
     let agent = world.start_as(replicates, folder.path());
     let last = positions.last().unwrap().1;
     // Register all waiters up front, because a large outcome evicts the earlier ones.
     let waits = positions.into_iter().map(|(what, position)| {
         let handle = &agent.handle;
-        async move { (what, word(handle.resolved(position).await.unwrap())) }
+        async move { (what, summary(handle.resolved(position).await.unwrap())) }
     });
-    let (progress, judgements) = tokio::join!(agent.at(last), futures::future::join_all(waits));
+    let (progress, resolutions) = tokio::join!(agent.at(last), futures::future::join_all(waits));
     agent.stop().await;
-    (progress.digest, progress.counts, judgements)
+    (progress.digest, progress.counts, resolutions)
 }
 
-fn word(resolution: Resolution) -> String {
+fn summary(resolution: Resolution) -> String {
     match resolution {
         Resolution::Applied { outcome } => format!("applied {}", outcome.status),
         Resolution::Void(why) => format!("void: {why}"),
@@ -51,30 +51,33 @@ fn word(resolution: Resolution) -> String {
 }
 
 #[tokio::test(start_paused = true)]
-async fn every_replica_makes_the_same_of_every_record() {
+async fn every_replica_resolves_each_record_the_same_way() {
     for replicates in [false, true] {
-        let (digest, counts, judgements) = judged(replicates).await;
-        let again = judged(replicates).await;
-        assert_eq!((&digest, counts, &judgements), (&again.0, again.1, &again.2));
+        let (digest, counts, resolutions) = apply_corpus(replicates).await;
+        let second = apply_corpus(replicates).await;
+        assert_eq!((&digest, counts, &resolutions), (&second.0, second.1, &second.2));
         assert!(digest.is_some() && counts.applied > 0 && counts.void > 0, "{counts:?}");
         assert_eq!((counts.duplicates, counts.reused), if replicates { (0, 0) } else { (1, 1) });
-        assert!(judgements.iter().all(|(_, word)| word.len() < 500), "{judgements:#?}");
-        let last = judgements.last().unwrap();
+        assert!(resolutions.iter().all(|(_, summary)| summary.len() < 500), "{resolutions:#?}");
+        let last = resolutions.last().unwrap();
         assert!(last.1.starts_with(if replicates { "void" } else { "applied 200" }), "{last:?}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_void_and_what_is_not_is_as_documented() {
-    let (_, _, judgements) = judged(false).await;
-    let void: Vec<_> =
-        judgements.iter().filter(|(_, word)| word.starts_with("void")).map(|(what, _)| *what).collect();
+async fn exactly_the_documented_records_are_void() {
+    let (_, _, resolutions) = apply_corpus(false).await;
+    let void: Vec<_> = resolutions
+        .iter()
+        .filter(|(_, summary)| summary.starts_with("void"))
+        .map(|(what, _)| *what)
+        .collect();
     assert_eq!(
         void,
         [
             "an empty id",
             "an id without a value",
-            "an id that is no text",
+            "an id that is not UTF-8",
             "two ids",
             "a long id",
             "another version of CloudEvents",
@@ -82,23 +85,23 @@ async fn what_is_void_and_what_is_not_is_as_documented() {
             "half a request",
             "a request with no header",
             "a request with a broken value",
-            "a target that is none",
+            "an invalid target",
             "forged attributes",
-            "a version beyond numbers",
+            "a version that overflows",
             "a head from the future",
             "a media type with a line break",
             "a header with a strange name",
             "an attribute in capitals",
-            "more attributes than may be",
+            "too many attributes",
             "thousands of attributes",
-            "more headers than may be",
-            "larger than may be",
+            "too many headers",
+            "a value above the size limit",
         ]
     );
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_control_entry_of_garbage_halts_the_agent_which_says_why_in_few_words() {
+async fn an_invalid_control_entry_halts_the_agent_with_a_short_message() {
     let long = vec![b'['; 1 << 20];
     for (kind, value) in [
         ("settings", &b"{}"[..]),
@@ -120,7 +123,7 @@ async fn a_control_entry_of_garbage_halts_the_agent_which_says_why_in_few_words(
         assert_eq!(trouble.reason, "UnknownControl");
         assert!(trouble.message.contains(&format!("at position {garbage}")), "{}", trouble.message);
         assert!(trouble.message.len() < 700, "{}", trouble.message);
-        assert_eq!(world.app.positions(), [before.0], "nothing behind it is applied");
+        assert_eq!(world.app.positions(), [before.0], "no later command is applied");
         agent.stop().await;
     }
 }

@@ -17,14 +17,14 @@ use pod::Pod;
 
 #[test]
 #[ignore = "needs Kafka: cargo verify"]
-fn a_killed_sidecar_goes_on_where_it_was_and_delivers_nothing_twice() {
+fn a_killed_sidecar_resumes_at_its_position_and_delivers_nothing_twice() {
     let application = Application::start();
     let mut pod = Pod::new("resume", application.port());
     pod.start();
     pod.until_ready();
     for n in 0..20 {
-        let answer = pod.propose(&format!("id-{n}"), &n.to_string());
-        assert_eq!((answer.status, answer.body.as_str()), (200, format!("{n} taken").as_str()));
+        let response = pod.propose(&format!("id-{n}"), &n.to_string());
+        assert_eq!((response.status, response.body.as_str()), (200, format!("{n} taken").as_str()));
     }
     pod.kill();
     pod.start();
@@ -39,22 +39,22 @@ fn a_killed_sidecar_goes_on_where_it_was_and_delivers_nothing_twice() {
     let status = request(pod.health(), "GET", "/status", &[], "").json();
     assert_eq!((&status["replica"]["state"], &status["ready"]), (&"Running".into(), &true.into()));
     assert!(status["replica"]["lag"].is_number(), "{status}");
-    until("a heartbeat was taken", || {
+    until("a heartbeat is published", || {
         request(pod.health(), "GET", "/status", &[], "").json()["heartbeats"]["sequence"].is_number()
     });
 }
 
 /// Asserts that one of three shutdowns finishes within `limit`. A busy machine may delay the others.
-fn ends_within(limit: Duration, mut end: impl FnMut() -> Duration) {
-    assert!((0..3).any(|_| end() < limit), "each time it takes longer than {limit:?}");
+fn assert_exits_within(limit: Duration, mut shut_down: impl FnMut() -> Duration) {
+    assert!((0..3).any(|_| shut_down() < limit), "every shutdown took longer than {limit:?}");
 }
 
 #[test]
 #[ignore = "needs Kafka: cargo verify"]
-fn a_drained_sidecar_ends_at_once_and_a_sudden_sigterm_within_two_seconds() {
+fn sigterm_stops_a_drained_sidecar_at_once_and_an_undrained_one_within_seconds() {
     let application = Application::start();
     let mut pod = Pod::new("drain", application.port());
-    ends_within(Duration::from_millis(1500), || {
+    assert_exits_within(Duration::from_millis(1500), || {
         pod.start();
         pod.until_ready();
         pod.propose("a", "a");
@@ -64,7 +64,7 @@ fn a_drained_sidecar_ends_at_once_and_a_sudden_sigterm_within_two_seconds() {
         assert_eq!(status["shutdown"], "flushed");
         pod.terminate()
     });
-    ends_within(Duration::from_secs(3), || {
+    assert_exits_within(Duration::from_secs(3), || {
         pod.start();
         pod.until_ready();
         assert_eq!(pod.propose("c", "c").body, "c taken");
@@ -75,30 +75,34 @@ fn a_drained_sidecar_ends_at_once_and_a_sudden_sigterm_within_two_seconds() {
 
 #[test]
 #[ignore = "needs Kafka: cargo verify"]
-fn without_a_document_or_a_broker_it_lives_and_waits() {
+fn without_a_configuration_or_brokers_the_sidecar_stays_live_and_waits() {
     let application = Application::start();
     let mut pod = Pod::new("waits", application.port());
     let document = pod.take_document();
     pod.start();
-    until("it lives", || pod.alive());
+    until("the sidecar is live", || pod.alive());
     assert_eq!(request(pod.health(), "GET", "/readyz", &[], "").status, 503);
     pod.put_document(&document.replace(&pod.brokers(), "127.0.0.1:1"));
-    until("it says that Kafka is away", || {
+    until("the sidecar reports that Kafka is unavailable", || {
         let reasons = request(pod.health(), "GET", "/readyz", &[], "").json()["reasons"].to_string();
         !reasons.contains("WaitingForDocument") && !reasons.contains("Starting")
     });
-    let begun = Instant::now();
+    let started = Instant::now();
     assert_eq!(pod.propose("a", "a").status, 503);
-    assert!(begun.elapsed() < Duration::from_secs(5));
+    assert!(started.elapsed() < Duration::from_secs(5));
     assert!(pod.alive());
     pod.put_document(&document);
     pod.until_ready();
-    assert_eq!(pod.propose("a", "a").body, "a taken", "it goes over to brokers that answer, with no restart");
+    assert_eq!(
+        pod.propose("a", "a").body,
+        "a taken",
+        "the sidecar switches to reachable brokers without a restart"
+    );
 }
 
 #[test]
 #[ignore = "needs Kafka: cargo verify"]
-fn an_idle_sidecar_is_small() {
+fn an_idle_sidecar_uses_little_memory() {
     let application = Application::start();
     let mut pod = Pod::new("small", application.port());
     pod.start();
@@ -112,30 +116,30 @@ fn an_idle_sidecar_is_small() {
 
 #[test]
 #[ignore = "needs Kafka: cargo verify"]
-fn a_wait_ends_at_once_when_the_application_goes_before_its_sidecar() {
-    ends_within(Duration::from_millis(2500), its_application_goes_first);
+fn a_pending_proposal_gets_504_when_the_application_exits_during_the_drain() {
+    assert_exits_within(Duration::from_millis(2500), stop_application_first);
 }
 
 /// Returns how long the sidecar took to terminate afterwards.
-fn its_application_goes_first() -> Duration {
+fn stop_application_first() -> Duration {
     let application = Application::start();
     let mut pod = Pod::new("gone", application.port());
     pod.start();
     pod.until_ready();
     application.hang();
-    let begun = Instant::now();
+    let started = Instant::now();
     std::thread::scope(|scope| {
         let waiting = scope.spawn(|| pod.propose("a", "a"));
-        until("the application has it", || application.taken() == ["a"]);
+        until("the command is delivered", || application.taken() == ["a"]);
         scope.spawn(|| pod.pre_stop());
         until("the sidecar drains", || {
             request(pod.health(), "GET", "/status", &[], "").json()["shutdown"] == "draining"
         });
         application.stop();
-        let answer = waiting.join().unwrap();
-        assert_eq!(answer.status, 504, "{answer:?}");
-        assert_eq!(answer.header("decree-id"), Some("a"));
+        let response = waiting.join().unwrap();
+        assert_eq!(response.status, 504, "{response:?}");
+        assert_eq!(response.header("decree-id"), Some("a"));
     });
-    assert!(begun.elapsed() < Duration::from_secs(12), "{:?}", begun.elapsed());
+    assert!(started.elapsed() < Duration::from_secs(12), "{:?}", started.elapsed());
     pod.terminate()
 }

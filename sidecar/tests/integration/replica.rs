@@ -53,7 +53,7 @@ async fn commands_are_applied_once_and_in_order() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_command_after_a_long_rest_does_not_lag_by_the_rest() {
+async fn the_lag_does_not_include_an_idle_period_before_the_command() {
     let world = World::new().await;
     let agent = world.start();
     let old = world.log.append_record(record::encode_command(&command("old", "x")), 0);
@@ -65,7 +65,7 @@ async fn a_command_after_a_long_rest_does_not_lag_by_the_rest() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_repeat_gets_the_first_answer_and_a_reused_id_none() {
+async fn a_duplicate_gets_the_first_outcome_and_a_reused_id_is_rejected() {
     let world = World::new().await;
     let agent = world.start();
     let first = world.command("a", "1").await;
@@ -84,7 +84,7 @@ async fn a_repeat_gets_the_first_answer_and_a_reused_id_none() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn waiters_are_answered_before_and_after() {
+async fn a_position_resolves_whether_it_is_awaited_before_or_after_it_is_applied() {
     let world = World::new().await;
     let agent = world.start();
     let barrier = world.control(Control::Barrier(Barrier { agent: "a".into() })).await;
@@ -102,7 +102,7 @@ async fn waiters_are_answered_before_and_after() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_older_than_the_window_is_forgotten() {
+async fn commands_older_than_the_deduplication_window_are_forgotten() {
     let world = World::empty();
     let dedup = decree_wire::settings::Dedup { window: 100, outcomes: 10, outcome_bytes: 1 << 20 };
     world.control(Control::Settings(Settings { dedup, ..settings() })).await;
@@ -112,8 +112,8 @@ async fn what_is_older_than_the_window_is_forgotten() {
         world.command(&n.to_string(), "x").await;
     }
     let repeat = world.command("first", "x").await;
-    let answer = agent.handle.resolved(repeat).await.unwrap();
-    assert_eq!(answer, Resolution::Duplicate { of: first, outcome: None });
+    let resolution = agent.handle.resolved(repeat).await.unwrap();
+    assert_eq!(resolution, Resolution::Duplicate { of: first, outcome: None });
     assert_eq!(agent.handle.resolved(first).await.unwrap(), Resolution::Forgotten);
     for n in 50..150 {
         world.command(&n.to_string(), "x").await;
@@ -138,14 +138,14 @@ async fn a_command_from_before_the_window_is_void() {
     for n in 0..10 {
         world.command(&n.to_string(), "x").await;
     }
-    let slept = Command { head: Some(Position(2)), ..command("slept", "x") };
-    let position = world.log.append_record(record::encode_command(&slept), 0);
+    let stale = Command { head: Some(Position(2)), ..command("slept", "x") };
+    let position = world.log.append_record(record::encode_command(&stale), 0);
     assert!(matches!(agent.handle.resolved(position).await.unwrap(), Resolution::Void(_)));
     assert_eq!(agent.handle.known(&identity("slept")).await.unwrap(), None);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_class_that_replicates_voids_what_is_no_request() {
+async fn a_replicating_class_voids_commands_that_are_not_http_requests() {
     let world = World::new().await;
     let folder = tempfile::tempdir().unwrap();
     let agent = world.start_as(true, folder.path());
@@ -159,15 +159,15 @@ async fn a_class_that_replicates_voids_what_is_no_request() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_not_processed_is_delivered_again_and_not_counted() {
+async fn an_unprocessed_command_is_retried_without_counting_an_attempt() {
     let world = World::new().await;
-    let full = || ScriptedResponse::Answer(429, "");
+    let throttled = || ScriptedResponse::Answer(429, "");
     world.app.then([
         ScriptedResponse::NotConnected,
-        full(),
-        full(),
-        full(),
-        full(),
+        throttled(),
+        throttled(),
+        throttled(),
+        throttled(),
         ScriptedResponse::Answer(201, "done"),
     ]);
     let agent = world.start();
@@ -177,7 +177,7 @@ async fn what_was_not_processed_is_delivered_again_and_not_counted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn poison_halts_the_agent_and_stays_counted() {
+async fn a_poison_command_halts_the_agent_and_its_attempts_survive_restarts() {
     let world = World::new().await;
     world.app.then([ScriptedResponse::Answer(500, ""), ScriptedResponse::Answer(500, "")]);
     let agent = world.start();
@@ -197,7 +197,7 @@ async fn poison_halts_the_agent_and_stays_counted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_503_counts_only_where_the_application_says_that_it_is_well() {
+async fn a_503_from_a_healthy_application_counts_as_a_failed_attempt() {
     let world = World::new().await;
     world.app.then((0..3).map(|_| ScriptedResponse::Answer(503, "")));
     let agent = world.start();
@@ -206,18 +206,22 @@ async fn a_503_counts_only_where_the_application_says_that_it_is_well() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_overdue_delivery_goes_on() {
+async fn an_overdue_delivery_is_reported_and_continues() {
     let world = World::new().await;
     world.app.then([ScriptedResponse::Hang]);
     let agent = world.start();
     let position = world.command("a", "1").await;
     agent.until(|p| matches!(p.application, ApplicationHealth::Overdue(_))).await;
-    world.app.set_unwell(Some(HealthError::Unhealthy { detail: "it says so".into() }));
-    let unwell = agent.until(|p| matches!(p.application, ApplicationHealth::Unwell(_))).await;
-    let ApplicationHealth::Unwell(both) = unwell.application else { panic!("{unwell:?}") };
+    world.app.set_health_error(Some(HealthError::Unhealthy { detail: "scripted failure".into() }));
+    let unhealthy = agent.until(|p| matches!(p.application, ApplicationHealth::Unwell(_))).await;
+    let ApplicationHealth::Unwell(both) = unhealthy.application else { panic!("{unhealthy:?}") };
     assert_eq!(both.reason, "ApplicationOverdue");
-    assert!(both.message.contains("position 1 ") && both.message.contains("it says so"), "{}", both.message);
-    world.app.set_unwell(None);
+    assert!(
+        both.message.contains("position 1 ") && both.message.contains("scripted failure"),
+        "{}",
+        both.message
+    );
+    world.app.set_health_error(None);
     agent.until(|p| matches!(p.application, ApplicationHealth::Overdue(_))).await;
     world.app.release();
     assert_eq!(applied(agent.handle.resolved(position).await.unwrap()).0, 200);
@@ -225,42 +229,42 @@ async fn an_overdue_delivery_goes_on() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_application_at_work_that_leaves_its_health_check_unanswered_is_well() {
+async fn a_health_check_timeout_during_a_delivery_is_ignored() {
     let world = World::new().await;
     let agent = world.start();
     agent.until(|p| p.application == ApplicationHealth::Healthy).await;
     world.app.then([ScriptedResponse::Hang]);
     let position = world.command("a", "1").await;
     world.until_first_delivery().await;
-    let silent = || Some(HealthError::Silent { detail: "no answer".into() });
-    world.app.set_unwell(silent());
+    let silent = || Some(HealthError::Silent { detail: "no response".into() });
+    world.app.set_health_error(silent());
     tokio::time::sleep(Duration::from_secs(20)).await;
     assert_eq!(agent.handle.progress().borrow().application, ApplicationHealth::Healthy);
-    world.app.set_unwell(Some(HealthError::Unhealthy { detail: "it says so".into() }));
+    world.app.set_health_error(Some(HealthError::Unhealthy { detail: "scripted failure".into() }));
     agent.until(|p| matches!(p.application, ApplicationHealth::Unwell(_))).await;
-    world.app.set_unwell(None);
+    world.app.set_health_error(None);
     agent.until(|p| p.application == ApplicationHealth::Healthy).await;
     world.app.release();
     agent.at(position).await;
-    world.app.set_unwell(silent());
+    world.app.set_health_error(silent());
     agent.until(|p| matches!(p.application, ApplicationHealth::Unwell(_))).await; // it is idle now
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_application_that_is_busy_with_reads_is_well_until_they_wait_in_vain() {
+async fn a_health_check_timeout_is_ignored_while_reads_get_responses() {
     let world = World::new().await;
     let agent = world.start();
     agent.until(|p| p.application == ApplicationHealth::Healthy).await;
     let first = agent.handle.asks();
-    world.app.set_unwell(Some(HealthError::Silent { detail: "no answer".into() }));
-    let is_well = async || {
+    world.app.set_health_error(Some(HealthError::Silent { detail: "no response".into() }));
+    let is_healthy = async || {
         tokio::time::sleep(Duration::from_secs(20)).await;
         agent.handle.progress().borrow().application == ApplicationHealth::Healthy
     };
-    assert!(is_well().await);
+    assert!(is_healthy().await);
     let _second = agent.handle.asks();
     first.answered();
-    assert!(is_well().await, "it goes on answering");
+    assert!(is_healthy().await, "the application keeps responding to reads");
     for _ in 0..3 {
         drop(agent.handle.asks()); // an abandoned request does not count as a response
     }
@@ -268,20 +272,20 @@ async fn an_application_that_is_busy_with_reads_is_well_until_they_wait_in_vain(
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_overloaded_application_gets_commands_once_it_has_taken_one() {
+async fn a_health_check_timeout_blocks_only_the_first_delivery() {
     let world = World::new().await;
-    let silent = || Some(HealthError::Silent { detail: "no answer".into() });
-    world.app.set_unwell(silent());
+    let silent = || Some(HealthError::Silent { detail: "no response".into() });
+    world.app.set_health_error(silent());
     let agent = world.start();
     let first = world.command("a", "1").await;
     tokio::time::sleep(Duration::from_secs(60)).await;
-    assert!(world.app.positions().is_empty(), "it may not have begun yet");
-    world.app.set_unwell(None);
+    assert!(world.app.positions().is_empty(), "the application may still be starting");
+    world.app.set_health_error(None);
     agent.at(first).await;
-    world.app.set_unwell(silent());
+    world.app.set_health_error(silent());
     let second = world.command("b", "2").await;
     agent.at(second).await;
-    world.app.set_unwell(Some(HealthError::Unhealthy { detail: "it says so".into() }));
+    world.app.set_health_error(Some(HealthError::Unhealthy { detail: "scripted failure".into() }));
     world.command("c", "3").await;
     tokio::time::sleep(Duration::from_secs(60)).await;
     assert_eq!(world.app.positions(), [first.0, second.0]);
@@ -292,15 +296,15 @@ async fn an_application_that_restarts_before_the_first_command_has_lost_nothing(
     let world = World::new().await;
     let agent = world.start();
     agent.until(|p| p.state == State::Running).await;
-    world.life.restart(2);
-    world.app.hang_up();
+    world.detector.restart(2);
+    world.app.close_connection();
     let position = world.command("a", "1").await;
     assert_eq!(applied(agent.handle.resolved(position).await.unwrap()).0, 200);
     assert_eq!(agent.handle.application_known(), Ok(()));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_restarted_sidecar_goes_on_where_it_was() {
+async fn a_restarted_sidecar_resumes_at_its_position() {
     let world = World::new().await;
     let agent = world.start();
     let first = world.command("a", "1").await;
@@ -313,12 +317,16 @@ async fn a_restarted_sidecar_goes_on_where_it_was() {
     assert_eq!(world.app.positions(), [1, 2]);
     assert_eq!(applied(agent.handle.resolved(first).await.unwrap()), (200, "1".into()));
     agent.stop().await;
-    world.log.set_away(true);
+    world.log.set_unavailable(true);
     let agent = world.start();
     let progress = agent.until(|p| p.trouble.is_some()).await;
-    assert_eq!((progress.state, progress.reached), (State::Waiting, true), "its application still stands");
+    assert_eq!(
+        (progress.state, progress.reached),
+        (State::Waiting, true),
+        "the application still has its state"
+    );
     assert_ne!(progress.position, None);
-    world.log.set_away(false);
+    world.log.set_unavailable(false);
     let progress = agent.until(|p| p.state == State::Running).await;
     assert_eq!(progress.trouble, None);
     assert_ne!(agent.until(|p| p.digest.is_some()).await.digest, digest);
@@ -341,7 +349,7 @@ async fn nothing_is_applied_before_the_settings_are_found() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_foreign_log_and_an_unknown_control_entry_halt() {
+async fn a_foreign_log_or_an_unknown_control_entry_stops_the_replica() {
     let world = World::empty();
     world.control(Control::Settings(Settings { cluster: "another".into(), ..settings() })).await;
     let agent = world.start();
@@ -360,55 +368,55 @@ async fn a_foreign_log_and_an_unknown_control_entry_halt() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_log_that_another_cluster_began_is_followed_once_the_document_names_that_one() {
+async fn a_log_from_another_cluster_is_followed_once_the_configuration_names_that_cluster() {
     let world = World::empty();
     world.control(Control::Settings(Settings { cluster: "lost".into(), ..settings() })).await;
-    let named = world.expected.send_replace(None);
+    let incarnation = world.expected.send_replace(None);
     let agent = world.start();
     assert_eq!(agent.until(|p| p.trouble.is_some()).await.trouble.unwrap().reason, "WaitingForTopic");
     world.cluster.send_replace("lost".into());
-    world.expected.send_replace(named);
+    world.expected.send_replace(incarnation);
     let last = world.control(Control::Settings(Settings { cluster: "lost".into(), ..settings() })).await;
     agent.at(last).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_log_that_goes_away_is_followed_again() {
+async fn the_replica_resumes_after_a_log_outage() {
     let world = World::new().await;
     let agent = world.start();
     world.command("a", "1").await;
     agent.at(Position(1)).await;
-    world.log.set_away(true);
+    world.log.set_unavailable(true);
     let progress = agent.until(|p| p.trouble.is_some()).await;
     assert_eq!(
         (progress.trouble.unwrap().reason.as_str(), progress.state),
         ("LogUnreachable", State::Running)
     );
     tokio::time::sleep(Duration::from_secs(120)).await;
-    world.log.set_away(false);
+    world.log.set_unavailable(false);
     let second = world.command("b", "2").await;
     assert_eq!(agent.at(second).await.trouble, None);
     assert_eq!(world.app.positions(), [1, 2]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn alone_it_is_ready_with_what_its_own_log_has_and_the_rest_follows() {
+async fn an_isolated_member_becomes_ready_with_its_local_log_and_catches_up_later() {
     let world = World::new().await;
     for n in 0..5 {
         world.command(&n.to_string(), "x").await;
     }
-    world.log.set_alone(Some(Position(4)));
+    world.log.set_isolated(Some(Position(4)));
     let agent = world.start();
     let progress = agent.until(|p| p.reached).await;
     assert_eq!((progress.state, progress.next), (State::Running, Position(4)));
-    assert_eq!(world.app.alive(), [1, 2, 3], "nobody says that there is more");
-    world.log.set_alone(None);
+    assert_eq!(world.app.current_positions(), [1, 2, 3], "only the local entries are applied");
+    world.log.set_isolated(None);
     agent.at(Position(5)).await;
-    assert_eq!(world.app.alive(), [1, 2, 3, 4, 5]);
+    assert_eq!(world.app.current_positions(), [1, 2, 3, 4, 5]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_log_that_is_not_the_one_that_was_followed_halts() {
+async fn a_replaced_truncated_or_rewritten_log_halts_the_agent() {
     let world = World::new().await;
     let agent = world.start();
     world.command("a", "1").await;
@@ -422,7 +430,7 @@ async fn a_log_that_is_not_the_one_that_was_followed_halts() {
     world.command("a", "1").await;
     agent.at(Position(1)).await;
     agent.stop().await;
-    world.log.lose_end(Position(1));
+    world.log.truncate(Position(1));
     let agent = world.start();
     assert_eq!(agent.halted().await.reason, "LogReplaced");
     agent.stop().await;
@@ -432,13 +440,13 @@ async fn a_log_that_is_not_the_one_that_was_followed_halts() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_log_that_a_broker_left_behind_told_of_is_followed_once_another_does() {
+async fn a_halt_caused_by_a_stale_broker_ends_when_the_entries_reappear() {
     let world = World::new().await;
     let agent = world.start();
     world.command("a", "1").await;
     agent.at(Position(1)).await;
     agent.stop().await;
-    let lost = world.log.lose_end(Position(1));
+    let lost = world.log.truncate(Position(1));
     let agent = world.start();
     assert_eq!(agent.halted().await.reason, "LogReplaced");
     for (log_time, record) in lost {
@@ -446,11 +454,11 @@ async fn a_log_that_a_broker_left_behind_told_of_is_followed_once_another_does()
     }
     world.command("b", "2").await;
     agent.until(|p| p.state == State::Running && p.next == Position(3)).await;
-    assert_eq!(world.app.alive(), [1, 2]);
+    assert_eq!(world.app.current_positions(), [1, 2]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_replaced_log_holds_every_agent_alike_until_a_person_gives_it_up() {
+async fn a_replaced_log_is_a_shared_halt_until_the_old_log_is_abandoned() {
     let world = World::new().await;
     let agent = world.start();
     world.command("a", "1").await;
@@ -477,7 +485,7 @@ async fn a_replaced_log_holds_every_agent_alike_until_a_person_gives_it_up() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_log_that_was_trimmed_past_what_is_needed_halts() {
+async fn trimming_an_entry_that_the_agent_still_needs_halts_it() {
     let world = World::new().await;
     let agent = world.start();
     let first = world.command("a", "1").await;
@@ -500,10 +508,10 @@ async fn a_log_that_was_trimmed_past_what_is_needed_halts() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn it_waits_for_the_topic_and_for_the_application() {
+async fn the_replica_waits_for_the_topic_and_for_the_application() {
     let world = World::new().await;
     world.expected.send_replace(None);
-    world.app.set_unwell(Some(HealthError::Unreachable { port: 80, detail: "refused".into() }));
+    world.app.set_health_error(Some(HealthError::Unreachable { port: 80, detail: "refused".into() }));
     let agent = world.start();
     assert_eq!(agent.until(|p| p.trouble.is_some()).await.trouble.unwrap().reason, "WaitingForTopic");
     world.expected.send_replace(Some(Incarnation("memory-1".into())));
@@ -514,15 +522,15 @@ async fn it_waits_for_the_topic_and_for_the_application() {
     tokio::time::sleep(Duration::from_secs(60)).await;
     assert!(world.app.positions().is_empty());
     world.app.then([ScriptedResponse::Hang]);
-    world.app.set_unwell(None);
+    world.app.set_health_error(None);
     agent.until(|p| p.application == ApplicationHealth::Healthy).await;
-    assert_eq!(world.app.positions(), [position.0], "it is well before it has answered");
+    assert_eq!(world.app.positions(), [position.0], "the application is healthy before it has responded");
     world.app.release();
     assert_eq!(applied(agent.handle.resolved(position).await.unwrap()).0, 200);
 }
 
 #[tokio::test(start_paused = true)]
-async fn log_time_never_runs_backwards_and_digests_are_equal() {
+async fn replicas_agree_on_the_digest_when_log_timestamps_decrease() {
     let world = World::new().await;
     let folders = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
     for (id, log_time) in [("a", 5_000), ("b", 4_000), ("c", -1)] {

@@ -27,16 +27,16 @@ const KILLS: u64 = 30;
 const LIMIT: Duration = Duration::from_secs(60);
 
 /// An application whose state outlives the sidecar. It writes one line per delivery before responding.
-struct Lines(File);
+struct LineApp(File);
 
-impl fmt::Debug for Lines {
+impl fmt::Debug for LineApp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Lines")
+        f.write_str("LineApp")
     }
 }
 
 #[async_trait]
-impl App for Lines {
+impl App for LineApp {
     async fn connect(&self) -> Result<Connected, HealthError> {
         Ok(Connected::Kept)
     }
@@ -60,18 +60,18 @@ impl App for Lines {
 
 /// An application that accepts no deliveries, used to inspect the state that a killed sidecar left.
 #[derive(Debug)]
-struct Away;
+struct UnavailableApp;
 
 #[async_trait]
-impl App for Away {
+impl App for UnavailableApp {
     async fn connect(&self) -> Result<Connected, HealthError> {
-        Err(HealthError::Unhealthy { detail: "it is only looked at".into() })
+        Err(HealthError::Unhealthy { detail: "accepts no deliveries".into() })
     }
 
     async fn disconnect(&self) {}
 
     async fn deliver(&self, _: &Delivery<'_>) -> Result<Outcome, DeliveryError> {
-        Err(DeliveryError::NotConnected("it is only looked at".into()))
+        Err(DeliveryError::NotConnected("accepts no deliveries".into()))
     }
 
     async fn healthy(&self) -> Result<(), HealthError> {
@@ -99,7 +99,7 @@ fn open(folder: &Path, app: Arc<dyn App>) -> (Replica, decree_sidecar::replica::
 async fn child_sidecar() {
     let Some(folder) = std::env::var_os(FOLDER).map(PathBuf::from) else { return };
     let lines = OpenOptions::new().create(true).append(true).open(folder.join("lines")).unwrap();
-    let (replica, _handle) = open(&folder, Arc::new(Lines(lines)));
+    let (replica, _handle) = open(&folder, Arc::new(LineApp(lines)));
     replica.run(CancellationToken::new()).await.unwrap();
 }
 
@@ -114,12 +114,12 @@ fn kill_one(folder: &Path, after: Duration) {
         .unwrap();
     let (before, deadline) = (delivered_in(folder).len(), Instant::now() + LIMIT);
     while delivered_in(folder).len() == before {
-        assert!(Instant::now() < deadline, "it delivers nothing");
+        assert!(Instant::now() < deadline, "the sidecar delivers nothing");
         std::thread::sleep(Duration::from_millis(5));
     }
     std::thread::sleep(after);
     child.kill().unwrap(); // SIGKILL
-    assert!(!child.wait().unwrap().success(), "it ended before it was killed");
+    assert!(!child.wait().unwrap().success(), "the sidecar exited before it was killed");
 }
 
 fn delivered_in(folder: &Path) -> Vec<u64> {
@@ -131,21 +131,21 @@ fn delivered_in(folder: &Path) -> Vec<u64> {
 
 /// Returns whether the killed sidecar left a delivery in doubt, and how many positions it recorded as
 /// processed.
-async fn left(folder: &Path) -> (bool, u64) {
-    let (replica, handle) = open(folder, Arc::new(Away));
+async fn inspect_journal(folder: &Path) -> (bool, u64) {
+    let (replica, handle) = open(folder, Arc::new(UnavailableApp));
     let stop = CancellationToken::new();
     let mut progress = handle.progress();
-    let dealt = progress.borrow().next.0;
+    let next = progress.borrow().next.0;
     let run = tokio::spawn(replica.run(stop.clone()));
     let settled = progress.wait_for(|p| p.calls_for.is_some() || p.start_head.is_some());
     let in_doubt = tokio::time::timeout(LIMIT, settled).await.unwrap().unwrap().calls_for.is_some();
     stop.cancel();
     run.await.unwrap().unwrap();
-    (in_doubt, dealt)
+    (in_doubt, next)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nothing_is_lost_and_nothing_begins_twice() {
+async fn a_killed_sidecar_loses_no_command_and_delivers_none_twice() {
     let mut folder = tempfile::tempdir().unwrap();
     let (mut seed, mut doubts, mut applied) = (0x5EED_u64, 0, 0);
     println!("seed {seed:#x}");
@@ -158,13 +158,13 @@ async fn nothing_is_lost_and_nothing_begins_twice() {
         let expected: Vec<u64> = (1..=delivered.len() as u64).collect();
         assert_eq!(delivered, expected, "kill {kill}: each position once and in order");
         let last = delivered.last().copied().unwrap_or(0);
-        let (in_doubt, dealt) = left(folder.path()).await;
-        let remembered = dealt.saturating_sub(1);
+        let (in_doubt, next) = inspect_journal(folder.path()).await;
+        let recorded = next.saturating_sub(1);
         if in_doubt {
-            assert!(last == remembered || last == remembered + 1, "kill {kill}: {last}, {remembered}");
+            assert!(last == recorded || last == recorded + 1, "kill {kill}: {last}, {recorded}");
             doubts += 1;
         } else {
-            assert_eq!(last, remembered, "kill {kill}: delivered and remembered");
+            assert_eq!(last, recorded, "kill {kill}: every delivery is recorded");
         }
         if in_doubt || last > COMMANDS / 2 {
             applied += last;
@@ -172,5 +172,5 @@ async fn nothing_is_lost_and_nothing_begins_twice() {
         }
     }
     println!("{applied} applied and {doubts} doubts in {KILLS} kills");
-    assert!(doubts > 0, "no kill met a delivery");
+    assert!(doubts > 0, "no kill interrupted a delivery");
 }

@@ -68,10 +68,11 @@ fn serve(mut stream: TcpStream, count: &AtomicU64) -> std::io::Result<()> {
         }
         reader.read_exact(&mut vec![0; length])?;
         let post = first.starts_with("POST");
-        let now = if post { count.fetch_add(1, Ordering::SeqCst) + 1 } else { count.load(Ordering::SeqCst) };
-        let body = now.to_string();
-        let answer = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len());
-        stream.write_all(answer.as_bytes())?;
+        let total =
+            if post { count.fetch_add(1, Ordering::SeqCst) + 1 } else { count.load(Ordering::SeqCst) };
+        let body = total.to_string();
+        let response = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+        stream.write_all(response.as_bytes())?;
     }
 }
 
@@ -89,27 +90,27 @@ async fn child_sidecar() {
     let run = tokio::spawn(replica.run(stop));
     loop {
         let progress = handle.progress().borrow().clone();
-        let says = says(&progress, handle.application_known().is_ok());
-        std::fs::write(folder.join("says.new"), says).unwrap();
-        std::fs::rename(folder.join("says.new"), folder.join("says")).unwrap();
+        let report = format_report(&progress, handle.application_known().is_ok());
+        std::fs::write(folder.join("report.new"), report).unwrap();
+        std::fs::rename(folder.join("report.new"), folder.join("report")).unwrap();
         assert!(!run.is_finished(), "the replica ended");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }
 
-fn says(progress: &Progress, known: bool) -> String {
-    let word = match progress {
+fn format_report(progress: &Progress, known: bool) -> String {
+    let state = match progress {
         Progress { calls_for: Some(CallsFor::ContainerRestart), .. } => "restart",
         Progress { suspicion: Some(_), .. } => "suspicious",
         Progress { state: State::Running, .. } if known && progress.caught_up() => "done",
         _ => "busy",
     };
-    format!("{word} {} {}", progress.tally.doubts, progress.tally.rebuilds)
+    format!("{state} {} {}", progress.tally.doubts, progress.tally.rebuilds)
 }
 
-fn start(folder: &Path, what: &str) -> Child {
+fn start(folder: &Path, role: &str) -> Child {
     Process::new(std::env::current_exe().unwrap())
-        .args(["--exact", &format!("sigkill_both::child_{what}"), "--ignored"])
+        .args(["--exact", &format!("sigkill_both::child_{role}"), "--ignored"])
         .env(FOLDER, folder)
         .stdout(Stdio::null())
         .stderr(Stdio::null())
@@ -126,17 +127,17 @@ fn count(port: u16) -> Option<u64> {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).ok()?;
     stream.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").ok()?;
     stream.shutdown(std::net::Shutdown::Write).ok()?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).ok()?;
-    answer.split("\r\n\r\n").nth(1)?.parse().ok()
+    let mut response = String::new();
+    stream.read_to_string(&mut response).ok()?;
+    response.split("\r\n\r\n").nth(1)?.parse().ok()
 }
 
 #[test]
-fn the_last_life_has_the_count_that_the_log_gives() {
+fn after_killing_both_processes_the_last_instance_has_the_logs_count() {
     let folder = tempfile::tempdir().unwrap();
     let port = ports::free_port();
     std::fs::write(folder.path().join("port"), port.to_string()).unwrap();
-    let told = || std::fs::read_to_string(folder.path().join("says")).unwrap_or_default();
+    let read_report = || std::fs::read_to_string(folder.path().join("report")).unwrap_or_default();
     let (mut application, mut sidecar) =
         (start(folder.path(), "application"), start(folder.path(), "sidecar"));
     let mut seed = 0xB07_u64;
@@ -146,38 +147,38 @@ fn the_last_life_has_the_count_that_the_log_gives() {
         // Wait for each instance to receive a command before the next kill, so that most kills interrupt a
         // replay.
         let deadline = Instant::now() + LIMIT;
-        while count(port).unwrap_or_default() == 0 && !told().starts_with("restart") {
-            assert!(Instant::now() < deadline, "nothing is delivered: {}", told());
+        while count(port).unwrap_or_default() == 0 && !read_report().starts_with("restart") {
+            assert!(Instant::now() < deadline, "nothing is delivered: {}", read_report());
             std::thread::sleep(Duration::from_millis(5));
         }
         std::thread::sleep(Duration::from_millis((seed >> 33) % 300));
-        if kill_number % 2 == 0 || told().starts_with("restart") {
+        if kill_number % 2 == 0 || read_report().starts_with("restart") {
             kill(&mut application);
             application = start(folder.path(), "application");
         } else {
             kill(&mut sidecar);
-            let _ = std::fs::remove_file(folder.path().join("says")); // the killed sidecar's report, if any
+            let _ = std::fs::remove_file(folder.path().join("report")); // the killed sidecar's report, if any
             sidecar = start(folder.path(), "sidecar");
         }
     }
     let deadline = Instant::now() + LIMIT;
-    while !told().starts_with("done") || count(port).is_none() {
-        assert!(Instant::now() < deadline && !told().starts_with("suspicious"), "{}", told());
-        let before = told();
+    while !read_report().starts_with("done") || count(port).is_none() {
+        assert!(Instant::now() < deadline && !read_report().starts_with("suspicious"), "{}", read_report());
+        let before = read_report();
         if before.starts_with("restart") {
             kill(&mut application);
             application = start(folder.path(), "application");
-            until("the sidecar notices the restart", || told() != before);
+            until("the sidecar notices the restart", || read_report() != before);
         }
         std::thread::sleep(Duration::from_millis(20));
     }
     let distinct = (0..COMMANDS).filter(|n| n % 3 != 2).count() as u64;
     let counted = count(port);
-    let told = told();
+    let last_report = read_report();
     kill(&mut application);
     kill(&mut sidecar);
-    println!("{counted:?} counted after {KILLS} kills; done, deliveries in doubt, rebuilds: {told}");
+    println!("{counted:?} counted after {KILLS} kills; done, deliveries in doubt, rebuilds: {last_report}");
     assert_eq!(counted, Some(distinct));
-    let numbers: Vec<u64> = told.split(' ').skip(1).map(|n| n.parse().unwrap()).collect();
-    assert!(numbers[0] > 0 && numbers[1] > 2, "too little was met: {told}");
+    let numbers: Vec<u64> = last_report.split(' ').skip(1).map(|n| n.parse().unwrap()).collect();
+    assert!(numbers[0] > 0 && numbers[1] > 2, "too few faults were injected: {last_report}");
 }

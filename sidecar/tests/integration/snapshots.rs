@@ -27,7 +27,7 @@ fn assert_deduplicated(stores: &mut Stores, n: usize) {
 
 #[test]
 fn new_and_rebuilt_agents_replay_only_the_compacted_commands_and_the_tail() {
-    let mut stores = Stores::of(&compacted());
+    let mut stores = Stores::with_source(&compacted());
     stores.write_snapshots(5);
     stores.write(7);
     (0..3).for_each(|n| stores.until_purged(n));
@@ -56,7 +56,7 @@ fn new_and_rebuilt_agents_replay_only_the_compacted_commands_and_the_tail() {
 
 #[test]
 fn a_snapshot_is_taken_on_request_even_without_new_commands() {
-    let mut stores = Stores::of(&compacted());
+    let mut stores = Stores::with_source(&compacted());
     stores.write(3);
     for count in [1, 2] {
         let response = request(stores.members.all[1].api(), "POST", "/v1/snapshots", &[], "");
@@ -71,7 +71,7 @@ fn a_snapshot_is_taken_on_request_even_without_new_commands() {
 
 #[test]
 fn an_application_with_endpoints_imports_its_state() {
-    let mut stores = Stores::of(&endpoints());
+    let mut stores = Stores::with_source(&endpoints());
     stores.write_snapshots(2);
     stores.until_purged(0);
     stores.replace(1);
@@ -145,7 +145,7 @@ fn snapshots_can_be_turned_on_for_an_existing_log() {
 
 #[test]
 #[ignore = "writes 1.5 GiB: cargo verify --full"]
-fn a_group_takes_three_times_its_volume_in_writes() {
+fn disk_usage_stays_within_the_volume_while_three_times_its_size_is_written() {
     const VOLUME: usize = 512 << 20;
     const VALUE: usize = 32 << 10;
     let mut stores = Stores::new(3, |document| enable(document, 10_000, &compacted()));

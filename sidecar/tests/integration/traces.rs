@@ -82,7 +82,7 @@ fn propose(member: &Member, flags: Option<&str>) {
 }
 
 #[test]
-fn one_trace_runs_from_the_client_into_every_application_and_a_replay_adds_nothing() {
+fn one_trace_spans_the_client_and_every_application_and_a_replay_adds_no_span() {
     let collector = Collector::start();
     let features = json!({"telemetry": {"otlp": {"endpoint": collector.url}}});
     let mut group = agents(3, &features, &[("DECREE_LOG", "warn,decree_sidecar::proposal=debug")]);

@@ -91,7 +91,7 @@ fn a_failing_and_recovering_upstream_drives_the_breaker_through_every_state() {
 }
 
 #[test]
-fn timeouts_and_connection_errors_count_even_if_the_caller_has_gone() {
+fn timeouts_and_connection_errors_count_even_if_the_caller_has_disconnected() {
     let stalls = || async { Body::from_stream(futures::stream::pending::<std::io::Result<String>>()) };
     let router = Router::new().route("/hangs", get(std::future::pending::<()>)).route("/stalls", get(stalls));
     let runtime = Runtime::new().unwrap();

@@ -35,7 +35,7 @@ pub(crate) struct Running {
     pub(crate) agent: Agent,
     pub(crate) log: MemoryLog,
     pub(crate) app: Arc<ScriptedApp>,
-    pub(crate) life: Arc<ScriptedDetector>,
+    pub(crate) detector: Arc<ScriptedDetector>,
     /// The base URL of each listener.
     pub(crate) api: String,
     pub(crate) health: String,
@@ -75,18 +75,18 @@ pub(crate) fn settings() -> Settings {
 
 /// Starts an agent and waits until it is ready. Requests that are not replicated are proxied to `port`.
 pub(crate) async fn start(mode: Mode, port: u16) -> Running {
-    start_within(mode, port, Limits::of(64)).await
+    start_with_limits(mode, port, Limits::new(64)).await
 }
 
 /// Like [`start`], with custom listener limits.
-pub(crate) async fn start_within(mode: Mode, port: u16, limits: Limits) -> Running {
+pub(crate) async fn start_with_limits(mode: Mode, port: u16, limits: Limits) -> Running {
     let log = MemoryLog::new();
     log.append(&NewEntry::Control(Control::Settings(settings()))).await.unwrap();
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("document.json");
     std::fs::write(&file, serde_json::to_vec(&document(mode.clone(), port)).unwrap()).unwrap();
-    let running = doors_within(log, folder, limits, Some((port, mode))).await;
-    running.engine().await;
+    let running = start_listeners_with_limits(log, folder, limits, Some((port, mode))).await;
+    running.open_engine().await;
     let url = format!("{}/readyz", running.health);
     let is_ready =
         eventually(Duration::from_secs(10), async || send("GET", &url, &[], "").await.status == 200).await;
@@ -95,26 +95,26 @@ pub(crate) async fn start_within(mode: Mode, port: u16, limits: Limits) -> Runni
 }
 
 /// Starts only the listeners, as before the engine is configured.
-pub(crate) async fn doors(log: MemoryLog, folder: tempfile::TempDir) -> Running {
-    doors_within(log, folder, Limits::of(64), None).await
+pub(crate) async fn start_listeners(log: MemoryLog, folder: tempfile::TempDir) -> Running {
+    start_listeners_with_limits(log, folder, Limits::new(64), None).await
 }
 
-/// `made_for` is the application port and delivery mode that the pod was injected with, if any.
-async fn doors_within(
+/// `injected` is the application port and delivery mode that the pod was injected with, if any.
+async fn start_listeners_with_limits(
     log: MemoryLog,
     folder: tempfile::TempDir,
     limits: Limits,
-    made_for: Option<(u16, Mode)>,
+    injected: Option<(u16, Mode)>,
 ) -> Running {
-    let (watch, documents) = Watch::new(folder.path().join("document.json"), Some("a".into()));
+    let (watch, config_updates) = Watch::new(folder.path().join("document.json"), Some("a".into()));
     let pod = Pod {
         name: "a-0".into(),
         uid: "u".into(),
         namespace: "shop".into(),
         class: Some("a".into()),
-        app_port: made_for.as_ref().map(|(port, _)| *port),
+        app_port: injected.as_ref().map(|(port, _)| *port),
         apply_batch: None,
-        apply_path: match made_for {
+        apply_path: match injected {
             Some((_, Mode::Apply { path })) => Some(path),
             Some((_, Mode::Replicate { .. })) | None => None,
         },
@@ -125,19 +125,19 @@ async fn doors_within(
         linger_seconds: 0,
         ip: "127.0.0.1".into(),
     };
-    let agent = Agent::new(pod, documents, Metrics::default());
+    let agent = Agent::new(pod, config_updates, Metrics::default());
     let stop = CancellationToken::new();
     tokio::spawn(watch.run(stop.clone()));
-    let intake = BodyBudget::default();
-    let (local, _) = api::routers(agent.clone(), intake.clone());
+    let budget = BodyBudget::default();
+    let (local, _) = api::routers(agent.clone(), budget.clone());
     Running {
         api: listen(local, limits, &stop).await,
         health: listen(admin::router(agent.clone()), limits, &stop).await,
-        replicate: listen(proxy::router(agent.clone(), intake), limits, &stop).await,
+        replicate: listen(proxy::router(agent.clone(), budget), limits, &stop).await,
         agent,
         log,
         app: Arc::default(),
-        life: Arc::new(ScriptedDetector::new(1)),
+        detector: Arc::new(ScriptedDetector::new(1)),
         stop,
         folder,
     }
@@ -168,7 +168,7 @@ impl Running {
     }
 
     /// Changes the engine's class while the pod is running.
-    pub(crate) async fn changes(&self, mode: Mode, port: u16) {
+    pub(crate) async fn set_class(&self, mode: Mode, port: u16) {
         self.install(&document(mode, port)).await;
     }
 
@@ -190,11 +190,11 @@ impl Running {
         );
     }
 
-    async fn engine(&self) {
+    async fn open_engine(&self) {
         let document = self.agent.document().unwrap();
         let class = self.agent.class().unwrap();
-        let nowhere = ([127, 0, 0, 1], 0).into();
-        let places = Locations {
+        let unused = ([127, 0, 0, 1], 0).into();
+        let locations = Locations {
             volume: None,
             state_limit: None,
             disk_limit: None,
@@ -204,20 +204,24 @@ impl Running {
             run: self.folder.path().into(),
             token: self.folder.path().into(),
             identity: self.folder.path().into(),
-            api: nowhere,
-            health: nowhere,
-            replicate: nowhere,
-            peers: nowhere,
+            api: unused,
+            health: unused,
+            replicate: unused,
+            peers: unused,
         };
-        std::fs::create_dir_all(&places.state).unwrap();
-        let ports =
-            Dependencies { log: Arc::new(self.log.clone()), app: self.app.clone(), life: self.life.clone() };
-        let told = LiveConfig {
+        std::fs::create_dir_all(&locations.state).unwrap();
+        let dependencies = Dependencies {
+            log: Arc::new(self.log.clone()),
+            app: self.app.clone(),
+            life: self.detector.clone(),
+        };
+        let live_config = LiveConfig {
             cluster: watch::Sender::new(settings::CLUSTER.into()),
             expected: watch::Sender::new(Some(self.log.incarnation().await.unwrap())),
             skips: watch::Sender::default(),
         };
-        let (replica, barriers) = open(&self.agent, &places, (&document, &class), ports, &told).unwrap();
+        let (replica, barriers) =
+            open(&self.agent, &locations, (&document, &class), dependencies, &live_config).unwrap();
         let stop = self.stop.clone();
         tokio::spawn(async move { tokio::join!(Box::pin(replica.run(stop.clone())), barriers.run(stop)) });
     }

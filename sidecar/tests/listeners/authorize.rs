@@ -34,7 +34,7 @@ async fn application() -> u16 {
 }
 
 #[tokio::test]
-async fn a_path_or_a_url_decides_and_supplies_the_identity() {
+async fn the_auth_endpoint_allows_or_denies_a_request_and_supplies_its_identity() {
     let port = application().await;
     for mut endpoint in [json!({"path": "/auth"}), json!({"url": format!("http://127.0.0.1:{port}/auth")})] {
         let agent = start(replicating(Reads::Local), port).await;

@@ -10,13 +10,13 @@ use hyper_util::rt::TokioExecutor;
 
 /// A response with its complete body.
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct TestResponse {
     pub(crate) status: StatusCode,
     pub(crate) headers: HeaderMap,
     pub(crate) body: Bytes,
 }
 
-impl Answer {
+impl TestResponse {
     pub(crate) fn header(&self, name: &str) -> Option<&str> {
         self.headers.get(name).map(|value| value.to_str().unwrap())
     }
@@ -44,7 +44,7 @@ pub(crate) async fn send(
     url: &str,
     headers: &[(&str, &str)],
     body: impl Into<Bytes>,
-) -> Answer {
+) -> TestResponse {
     let mut request = Request::builder().method(method.parse::<Method>().unwrap()).uri(url);
     for (name, value) in headers {
         request = request.header(*name, *value);
@@ -54,7 +54,7 @@ pub(crate) async fn send(
     let exchange = async {
         let response = client.request(request).await.unwrap();
         let (parts, body) = response.into_parts();
-        Answer {
+        TestResponse {
             status: parts.status,
             headers: parts.headers,
             body: body.collect().await.unwrap().to_bytes(),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::agent::{Running, apply, replicating, serve_application, settings, start};
-use super::http::{Answer, send};
+use super::http::{TestResponse, send};
 use super::raw;
 use super::wait::until;
 use axum::Router;
@@ -26,13 +26,13 @@ use parking_lot::Mutex;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpListener;
 
-type Seen = Arc<Mutex<Vec<String>>>;
+type Received = Arc<Mutex<Vec<String>>>;
 
 /// Starts an application that records and echoes proxied requests. It keeps no connection open, because a scripted
 /// restart would not close it.
-async fn application() -> (u16, Seen) {
-    async fn answer(
-        State(seen): State<Seen>,
+async fn application() -> (u16, Received) {
+    async fn echo(
+        State(received): State<Received>,
         request: Request,
     ) -> ([(&'static str, &'static str); 3], String) {
         let (parts, body) = request.into_parts();
@@ -40,12 +40,12 @@ async fn application() -> (u16, Seen) {
         let names: Vec<_> = parts.headers.keys().map(|name| name.as_str()).collect();
         let line =
             format!("{} {} {} {}", parts.method, parts.uri, String::from_utf8_lossy(&body), names.join(","));
-        seen.lock().push(line.clone());
+        received.lock().push(line.clone());
         ([("x-app", "1"), ("keep-alive", "timeout=5"), ("connection", "close")], line)
     }
-    let seen = Seen::default();
-    let router = Router::new().fallback(answer).with_state(seen.clone());
-    (serve_application(router).await, seen)
+    let received = Received::default();
+    let router = Router::new().fallback(echo).with_state(received.clone());
+    (serve_application(router).await, received)
 }
 
 async fn request(
@@ -54,13 +54,13 @@ async fn request(
     path: &str,
     headers: &[(&str, &str)],
     body: &'static str,
-) -> Answer {
+) -> TestResponse {
     send(method, &format!("{}{path}", agent.replicate), headers, body).await
 }
 
 #[tokio::test]
-async fn what_matches_is_ordered_and_answered_by_the_application() {
-    let (port, seen) = application().await;
+async fn a_matching_request_goes_through_the_log_and_gets_the_applications_response() {
+    let (port, received) = application().await;
     let agent = start(replicating(Reads::Local), port).await;
     agent.app.then([ScriptedResponse::Answer(204, "")]);
     let put = request(&agent, "PUT", "/v1/data/x?a=1", &[("idempotency-key", "k")], "5").await;
@@ -75,15 +75,15 @@ async fn what_matches_is_ordered_and_answered_by_the_application() {
     assert_eq!(
         (large.status.as_u16(), large.problem().as_str()),
         (410, "outcome-gone"),
-        "not empty and well"
+        "an omitted body must not look like an empty one"
     );
     let tricked = request(&agent, "PUT", "/x/%2e%2e/v1/data", &[], "6").await;
     assert!(tricked.header("decree-position").is_some(), "{tricked:?}");
-    assert!(seen.lock().is_empty(), "nothing passed by the log");
+    assert!(received.lock().is_empty(), "no request bypassed the log");
 }
 
 #[tokio::test]
-async fn an_ordered_head_is_not_told_that_there_is_nothing() {
+async fn a_replicated_head_response_has_no_content_length() {
     let rule = Rule { methods: vec!["GET".into()], path_prefix: "/v1/".into() };
     let agent = start(Mode::Replicate { rules: vec![rule], reads: Reads::Local }, 1).await;
     let head = request(&agent, "HEAD", "/v1/data", &[], "").await;
@@ -92,7 +92,7 @@ async fn an_ordered_head_is_not_told_that_there_is_nothing() {
 }
 
 #[tokio::test]
-async fn the_rest_passes_through_without_hop_by_hop_headers() {
+async fn other_requests_are_forwarded_without_hop_by_hop_headers() {
     let (port, _seen) = application().await;
     let agent = start(replicating(Reads::Local), port).await;
     let headers =
@@ -117,7 +117,7 @@ async fn the_rest_passes_through_without_hop_by_hop_headers() {
 }
 
 #[tokio::test]
-async fn an_application_that_listens_on_ipv6_alone_is_reached() {
+async fn an_application_that_listens_only_on_ipv6_is_reached() {
     let Ok(listener) = TcpListener::bind("[::1]:0").await else { return }; // a machine without IPv6
     let port = listener.local_addr().unwrap().port();
     let router = Router::new().fallback(|| async { "six" });
@@ -127,7 +127,7 @@ async fn an_application_that_listens_on_ipv6_alone_is_reached() {
 }
 
 #[tokio::test]
-async fn reads_leave_an_application_that_serves_one_connection_at_a_time_to_others() {
+async fn continuous_reads_do_not_starve_other_clients_of_a_single_connection_server() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let application = format!("http://{}", listener.local_addr().unwrap());
     let port = listener.local_addr().unwrap().port();
@@ -152,20 +152,20 @@ async fn reads_leave_an_application_that_serves_one_connection_at_a_time_to_othe
 }
 
 #[tokio::test]
-async fn a_read_behind_a_barrier_waits_for_what_was_ordered() {
+async fn the_read_mode_decides_whether_a_read_appends_a_barrier() {
     let (port, _) = application().await;
     let agent = start(replicating(Reads::Barrier), port).await;
     let head = agent.agent.progress().unwrap().next;
     request(&agent, "GET", "/v1/data", &[], "").await;
-    assert_eq!(agent.agent.progress().unwrap().next.0, head.0 + 1, "the engine asks for it");
+    assert_eq!(agent.agent.progress().unwrap().next.0, head.0 + 1, "the engine's default appends a barrier");
     request(&agent, "GET", "/v1/data", &[("decree-read", "local")], "").await;
-    assert_eq!(agent.agent.progress().unwrap().next.0, head.0 + 1, "the client does not");
+    assert_eq!(agent.agent.progress().unwrap().next.0, head.0 + 1, "a local read appends no barrier");
     let nonsense = request(&agent, "GET", "/v1/data", &[("decree-read", "fresh")], "").await;
     assert_eq!((nonsense.status.as_u16(), nonsense.problem().as_str()), (400, "bad-request"));
 }
 
 #[tokio::test]
-async fn limits_answer() {
+async fn oversized_requests_and_replicated_upgrades_are_rejected() {
     let (port, _) = application().await;
     let agent = start(replicating(Reads::Local), port).await;
     let url = format!("{}/v1/data", agent.replicate);
@@ -180,94 +180,100 @@ async fn limits_answer() {
 }
 
 #[tokio::test]
-async fn an_unknown_state_answers_nothing_reads_included() {
-    let (port, seen) = application().await;
+async fn reads_and_writes_get_503_while_the_applications_state_is_unknown() {
+    let (port, received) = application().await;
     let agent = start(replicating(Reads::Local), port).await;
     request(&agent, "PUT", "/v1/data", &[], "5").await;
     // The replay hangs, so the application's state stays unknown.
     agent.app.then([ScriptedResponse::Hang]);
-    agent.life.restart(2);
+    agent.detector.restart(2);
     for method in ["GET", "PUT"] {
         let refused = request(&agent, method, "/v1/data", &[], "").await;
         assert_eq!((refused.status.as_u16(), refused.problem().as_str()), (503, "unavailable"), "{method}");
         assert!(refused.header("retry-after").is_some());
     }
-    assert!(seen.lock().is_empty());
+    assert!(received.lock().is_empty());
 }
 
 #[tokio::test]
-async fn an_agent_behind_the_logs_version_sends_clients_to_others_and_tells_its_own_application_why() {
-    let (port, seen) = application().await;
+async fn an_agent_behind_the_logs_version_returns_503_on_the_proxy_and_409_on_the_local_api() {
+    let (port, received) = application().await;
     let agent = start(replicating(Reads::Local), port).await;
     let barrier = Settings { version: Some(2), ..settings() };
     agent.log.append(&NewEntry::Control(Control::Settings(barrier))).await.unwrap();
-    until("it stands before it", || agent.agent.progress().is_some_and(|p| p.state == Replica::Halted)).await;
+    until("the agent halts at the version barrier", || {
+        agent.agent.progress().is_some_and(|p| p.state == Replica::Halted)
+    })
+    .await;
     for method in ["GET", "PUT"] {
         let refused = request(&agent, method, "/v1/data", &[], "").await;
         assert_eq!((refused.status.as_u16(), refused.problem().as_str()), (503, "unavailable"), "{method}");
     }
-    let own = send("POST", &format!("{}/v1/commands", agent.api), &[], "x").await;
-    assert_eq!((own.status.as_u16(), own.problem().as_str()), (409, "version-behind"));
-    assert!(seen.lock().is_empty());
+    let local = send("POST", &format!("{}/v1/commands", agent.api), &[], "x").await;
+    assert_eq!((local.status.as_u16(), local.problem().as_str()), (409, "version-behind"));
+    assert!(received.lock().is_empty());
 }
 
 #[tokio::test]
-async fn who_keeps_a_connection_is_led_away_from_an_agent_that_does_not_serve() {
+async fn a_503_closes_a_keep_alive_connection() {
     let (port, _) = application().await;
     let agent = start(replicating(Reads::Local), port).await;
     request(&agent, "PUT", "/v1/data", &[], "5").await;
     let get = b"GET /v1/data HTTP/1.1\r\nhost: a\r\n\r\n";
-    let mut kept = raw::connect(&agent.replicate).await;
+    let mut connection = raw::connect(&agent.replicate).await;
     for _ in 0..2 {
-        kept.write_all(get).await.unwrap();
-        let answer = raw::read_until(&mut kept, "GET /v1/data ").await;
-        assert!(answer.starts_with("HTTP/1.1 200 ") && !answer.contains("connection: close"), "{answer}");
+        connection.write_all(get).await.unwrap();
+        let response = raw::read_until(&mut connection, "GET /v1/data ").await;
+        assert!(
+            response.starts_with("HTTP/1.1 200 ") && !response.contains("connection: close"),
+            "{response}"
+        );
     }
     agent.app.then([ScriptedResponse::Hang]); // stay unavailable until the next request
-    agent.life.restart(2);
-    kept.write_all(get).await.unwrap();
-    let refused = raw::read_until(&mut kept, "the other side closes it").await;
+    agent.detector.restart(2);
+    connection.write_all(get).await.unwrap();
+    let refused = raw::read_until(&mut connection, "the other side closes it").await;
     assert!(refused.starts_with("HTTP/1.1 503 ") && refused.contains("connection: close\r\n"), "{refused}");
 }
 
 #[tokio::test]
-async fn a_log_that_is_gone_takes_nothing_more_and_reads_go_on() {
+async fn a_replaced_log_rejects_writes_while_reads_continue() {
     let (port, _) = application().await;
     let agent = start(replicating(Reads::Local), port).await;
     assert_eq!(request(&agent, "PUT", "/v1/data", &[], "5").await.status, 200);
     let readyz = format!("{}/readyz", agent.health);
     agent.log.recreate();
-    until("it is halted", || agent.agent.progress().is_some_and(|p| p.state == Replica::Halted)).await;
+    until("the agent halts", || agent.agent.progress().is_some_and(|p| p.state == Replica::Halted)).await;
     let refused = request(&agent, "PUT", "/v1/data", &[], "6").await;
     assert_eq!((refused.status.as_u16(), &refused.json()["reason"]), (503, &"LogReplaced".into()));
     assert_eq!(request(&agent, "GET", "/v1/data", &[], "").await.status, 200);
     assert_eq!(send("GET", &readyz, &[], "").await.status, 200);
-    assert_eq!(agent.agent.troubles()[0].reason, "LogReplaced", "and it is said");
+    assert_eq!(agent.agent.troubles()[0].reason, "LogReplaced", "the problem is reported");
     let barrier = request(&agent, "GET", "/v1/data", &[("decree-read", "barrier")], "").await;
     assert_eq!((barrier.status.as_u16(), &barrier.json()["reason"]), (503, &"LogReplaced".into()));
     assert_eq!(agent.log.head().await, Ok(Position(0)), "nothing is put into another log");
 
-    agent.life.restart(2); // the application's state is now unknown
+    agent.detector.restart(2); // the application's state is now unknown
     assert_eq!(request(&agent, "GET", "/v1/data", &[], "").await.status, 503);
-    until("it is not ready", || !agent.agent.unready().is_empty()).await;
+    until("the agent is not ready", || !agent.agent.unready().is_empty()).await;
     assert_eq!(send("GET", &readyz, &[], "").await.json()["reasons"][0]["reason"], "LogReplaced");
 }
 
 #[tokio::test]
-async fn an_application_that_is_away_is_said_so() {
+async fn an_unreachable_application_results_in_503() {
     let agent = start(replicating(Reads::Local), 1).await;
-    let away = request(&agent, "GET", "/v1/data", &[], "").await;
-    assert_eq!((away.status.as_u16(), away.problem().as_str()), (503, "unavailable"));
+    let response = request(&agent, "GET", "/v1/data", &[], "").await;
+    assert_eq!((response.status.as_u16(), response.problem().as_str()), (503, "unavailable"));
 }
 
 #[tokio::test]
-async fn the_services_door_stays_open_for_its_grace() {
+async fn the_proxy_accepts_writes_during_the_shutdown_grace_period() {
     let (port, _) = application().await;
     let agent = start(replicating(Reads::Local), port).await;
     agent.agent.shutdown().begin();
     for (method, body) in [("PUT", "5"), ("GET", "")] {
-        let answer = request(&agent, method, "/v1/data", &[], body).await;
-        assert_eq!((answer.status.as_u16(), answer.header("connection")), (200, Some("close")));
+        let response = request(&agent, method, "/v1/data", &[], body).await;
+        assert_eq!((response.status.as_u16(), response.header("connection")), (200, Some("close")));
     }
     agent.agent.shutdown().terminate();
     assert_eq!(request(&agent, "PUT", "/v1/data", &[], "6").await.problem(), "unavailable");
@@ -275,12 +281,12 @@ async fn the_services_door_stays_open_for_its_grace() {
 }
 
 #[tokio::test]
-async fn a_command_whose_body_comes_too_late_for_the_drain_is_not_ordered() {
+async fn a_command_whose_body_arrives_after_sigterm_is_not_appended() {
     let (port, _) = application().await;
     let agent = start(replicating(Reads::Local), port).await;
     let mut late = Vec::new();
-    for (door, line) in [(&agent.replicate, "PUT /v1/data"), (&agent.api, "POST /v1/commands")] {
-        let mut stream = raw::connect(door).await;
+    for (base_url, line) in [(&agent.replicate, "PUT /v1/data"), (&agent.api, "POST /v1/commands")] {
+        let mut stream = raw::connect(base_url).await;
         let head = format!("{line} HTTP/1.1\r\nhost: a\r\nexpect: 100-continue\r\ncontent-length: 1\r\n\r\n");
         stream.write_all(head.as_bytes()).await.unwrap();
         raw::read_until(&mut stream, "100 Continue\r\n\r\n").await;
@@ -292,47 +298,47 @@ async fn a_command_whose_body_comes_too_late_for_the_drain_is_not_ordered() {
         let refused = raw::read_until(&mut stream, "}").await;
         assert!(refused.starts_with("HTTP/1.1 503 "), "{refused}");
     }
-    assert_eq!(agent.log.head().await, Ok(Position(1)), "the settings alone");
+    assert_eq!(agent.log.head().await, Ok(Position(1)), "the log has only its settings");
 }
 
 #[tokio::test]
-async fn an_application_that_closes_its_port_and_ends_its_work_is_waited_for() {
+async fn an_in_flight_delivery_is_awaited_after_the_application_closes_its_port() {
     let (port, _) = application().await;
     let agent = start(replicating(Reads::Local), port).await;
     agent.app.then([ScriptedResponse::Hang]);
     let url = format!("{}/v1/data", agent.replicate);
-    let asked = tokio::spawn(async move { send("PUT", &url, &[], "5").await });
-    until("it is delivered", || agent.app.positions().len() == 1).await;
+    let pending = tokio::spawn(async move { send("PUT", &url, &[], "5").await });
+    until("the command is delivered", || agent.app.positions().len() == 1).await;
     agent.agent.shutdown().begin();
-    agent.life.stop();
+    agent.detector.stop();
     for _ in 0..10 {
-        agent.agent.give_up_if_gone();
+        agent.agent.cancel_waits_if_application_gone();
         tokio::time::sleep(Duration::from_millis(25)).await;
     }
     agent.app.release();
-    assert_eq!(asked.await.unwrap().status, 200);
-    until("nothing more is waited for", || {
-        agent.agent.give_up_if_gone();
-        agent.agent.given_up().is_cancelled()
+    assert_eq!(pending.await.unwrap().status, 200);
+    until("pending waits are canceled", || {
+        agent.agent.cancel_waits_if_application_gone();
+        agent.agent.cancel_waits().is_cancelled()
     })
     .await;
 }
 
 #[tokio::test]
-async fn an_application_that_closes_its_port_still_answers_the_reads_it_has() {
+async fn an_in_flight_read_completes_after_the_application_closes_its_port() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let agent = start(replicating(Reads::Local), listener.local_addr().unwrap().port()).await;
     assert_eq!(request(&agent, "PUT", "/v1/data", &[], "5").await.status, 200);
     let url = format!("{}/v1/data", agent.replicate);
-    let asked = tokio::spawn(async move { send("GET", &url, &[], "").await });
+    let pending = tokio::spawn(async move { send("GET", &url, &[], "").await });
     let (mut stream, _) = listener.accept().await.unwrap();
     raw::read_until(&mut stream, "\r\n\r\n").await;
     drop(listener);
-    agent.life.stop();
+    agent.detector.stop();
     stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok").await.unwrap();
-    let answer = asked.await.unwrap();
-    assert_eq!((answer.status.as_u16(), answer.text()), (200, "ok"));
-    assert_eq!(request(&agent, "GET", "/v1/data", &[], "").await.status, 503, "it takes no more");
+    let response = pending.await.unwrap();
+    assert_eq!((response.status.as_u16(), response.text()), (200, "ok"));
+    assert_eq!(request(&agent, "GET", "/v1/data", &[], "").await.status, 503, "new reads are rejected");
 }
 
 #[tokio::test]
@@ -351,7 +357,7 @@ async fn a_connection_to_a_replaced_instance_is_never_used_again() {
     assert_eq!(request(&agent, "PUT", "/v1/data", &[], "5").await.status, 200);
     assert_eq!(request(&agent, "GET", "/v1/data", &[], "").await.text(), "old");
     name.send_replace("new");
-    agent.life.restart(2);
+    agent.detector.restart(2);
     // Reads keep the old connection from going idle.
     let is_rebuilt = || agent.agent.progress().is_some_and(|p| p.tally.rebuilds == 1 && p.rebuild.is_none());
     for _ in 0..1000 {
@@ -366,36 +372,36 @@ async fn a_connection_to_a_replaced_instance_is_never_used_again() {
 }
 
 #[tokio::test]
-async fn a_changed_rule_holds_from_then_on_and_the_application_stays_as_it_is() {
-    let (port, seen) = application().await;
+async fn a_changed_rule_applies_to_later_requests_without_a_rebuild() {
+    let (port, received) = application().await;
     let agent = start(replicating(Reads::Local), port).await;
     let ordered = request(&agent, "PUT", "/v1/data", &[], "5").await;
     let passed = request(&agent, "PUT", "/v2/data", &[], "6").await;
     assert_eq!((ordered.header("decree-position"), passed.header("decree-position")), (Some("1"), None));
 
     let rule = Rule { methods: vec!["PUT".into()], path_prefix: "/v2/".into() };
-    agent.changes(Mode::Replicate { rules: vec![rule], reads: Reads::Local }, port).await;
+    agent.set_class(Mode::Replicate { rules: vec![rule], reads: Reads::Local }, port).await;
     let passed = request(&agent, "PUT", "/v1/data", &[], "7").await;
     let ordered = request(&agent, "PUT", "/v2/data", &[], "8").await;
     assert_eq!((ordered.header("decree-position"), passed.header("decree-position")), (Some("2"), None));
-    assert_eq!(seen.lock().len(), 2, "what no rule named at its time");
-    assert_eq!(agent.app.positions(), [1, 2], "a new life would be sent all again");
+    assert_eq!(received.lock().len(), 2, "only the unmatched requests were forwarded");
+    assert_eq!(agent.app.positions(), [1, 2], "the application was not rebuilt");
 }
 
 #[tokio::test]
-async fn a_class_that_applies_replicates_nothing() {
+async fn the_proxy_returns_404_for_a_class_in_apply_mode() {
     let agent = start(apply(), 1).await;
     let nothing = request(&agent, "PUT", "/v1/data", &[], "5").await;
     assert_eq!((nothing.status.as_u16(), nothing.problem().as_str()), (404, "not-found"));
 }
 
 #[tokio::test]
-async fn a_pod_from_before_its_class_applied_answers_reads_and_lets_no_change_past_the_log() {
-    let (port, seen) = application().await;
+async fn after_a_switch_to_apply_mode_an_old_pod_serves_reads_and_rejects_writes() {
+    let (port, received) = application().await;
     let agent = start(replicating(Reads::Local), port).await;
-    agent.changes(apply(), port).await;
+    agent.set_class(apply(), port).await;
     assert_eq!(request(&agent, "GET", "/v1/data", &[], "").await.status, 200);
     let change = request(&agent, "PUT", "/v1/data", &[], "5").await;
     assert_eq!((change.status.as_u16(), change.problem().as_str()), (503, "unavailable"));
-    assert_eq!(seen.lock().len(), 1, "the read alone");
+    assert_eq!(received.lock().len(), 1, "only the read was forwarded");
 }

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use super::agent::{Running, apply, doors, start};
-use super::http::{Answer, send, stream};
+use super::agent::{Running, apply, start, start_listeners};
+use super::http::{TestResponse, send, stream};
 use super::wait::{eventually, until};
 use decree_sidecar::app::scripted::ScriptedResponse;
 use decree_sidecar::log::Log;
@@ -11,26 +11,29 @@ use decree_sidecar::log::memory::MemoryLog;
 use serde_json::Value;
 use tokio::sync::Notify;
 
-async fn propose(agent: &Running, headers: &[(&str, &str)], body: &'static str) -> Answer {
+async fn propose(agent: &Running, headers: &[(&str, &str)], body: &'static str) -> TestResponse {
     send("POST", &format!("{}/v1/commands", agent.api), headers, body).await
 }
 
 #[tokio::test]
-async fn a_proposer_gets_the_applications_answer() {
+async fn a_proposal_returns_the_applications_response() {
     let agent = start(apply(), 1).await;
     agent.app.then([ScriptedResponse::Answer(201, "done")]);
-    let answer = propose(&agent, &[("ce-id", "a%20b")], "x").await;
-    assert_eq!((answer.status.as_u16(), answer.text()), (201, "done"));
-    assert_eq!(answer.header("content-type"), Some("text/plain"));
-    assert_eq!((answer.header("decree-position"), answer.header("decree-id")), (Some("1"), Some("a%20b")));
-    assert_eq!(answer.header("decree-duplicate"), None);
-    let made_up = propose(&agent, &[], "y").await;
-    assert_eq!(made_up.text(), "y");
-    assert_eq!(made_up.header("decree-id").unwrap().len(), 36);
+    let response = propose(&agent, &[("ce-id", "a%20b")], "x").await;
+    assert_eq!((response.status.as_u16(), response.text()), (201, "done"));
+    assert_eq!(response.header("content-type"), Some("text/plain"));
+    assert_eq!(
+        (response.header("decree-position"), response.header("decree-id")),
+        (Some("1"), Some("a%20b"))
+    );
+    assert_eq!(response.header("decree-duplicate"), None);
+    let generated = propose(&agent, &[], "y").await;
+    assert_eq!(generated.text(), "y");
+    assert_eq!(generated.header("decree-id").unwrap().len(), 36);
 }
 
 #[tokio::test]
-async fn the_same_id_is_the_same_command() {
+async fn a_repeated_id_is_deduplicated_and_a_reused_one_is_rejected() {
     let agent = start(apply(), 1).await;
     agent.app.then([ScriptedResponse::Answer(200, "first")]);
     propose(&agent, &[("idempotency-key", "\"k\"")], "x").await;
@@ -51,7 +54,7 @@ async fn the_same_id_is_the_same_command() {
 }
 
 #[tokio::test]
-async fn an_outcome_that_is_no_longer_kept_is_gone() {
+async fn a_retry_gets_410_once_the_outcome_is_evicted() {
     let agent = start(apply(), 1).await; // retains three outcomes
     propose(&agent, &[("ce-id", "old")], "x").await;
     for _ in 0..4 {
@@ -63,7 +66,7 @@ async fn an_outcome_that_is_no_longer_kept_is_gone() {
 }
 
 #[tokio::test]
-async fn who_does_not_want_to_wait_is_told_so_in_time() {
+async fn the_prefer_header_limits_or_skips_the_wait_for_the_outcome() {
     let agent = start(apply(), 1).await;
     agent.app.then([ScriptedResponse::Hang]);
     let late = propose(&agent, &[("ce-id", "a"), ("prefer", "wait=1")], "x").await;
@@ -73,12 +76,12 @@ async fn who_does_not_want_to_wait_is_told_so_in_time() {
 
     let ordered = propose(&agent, &[("ce-id", "b"), ("prefer", "respond-async")], "y").await;
     assert_eq!((ordered.status.as_u16(), ordered.json()["position"].as_u64()), (202, Some(2)));
-    assert_eq!(whereabouts(&agent, "b").await["state"], "ordered");
-    assert_eq!(whereabouts(&agent, "c").await["state"], "unknown");
+    assert_eq!(command_state(&agent, "b").await["state"], "ordered");
+    assert_eq!(command_state(&agent, "c").await["state"], "unknown");
 
     agent.app.release();
     send("POST", &format!("{}/v1/barrier", agent.api), &[], "").await;
-    let applied = whereabouts(&agent, "b").await;
+    let applied = command_state(&agent, "b").await;
     assert_eq!((&applied["state"], &applied["position"]), (&"applied".into(), &2.into()));
     assert_eq!(applied["outcome"]["data"], "y");
     let again = propose(&agent, &[("ce-id", "a")], "x").await;
@@ -86,7 +89,7 @@ async fn who_does_not_want_to_wait_is_told_so_in_time() {
 }
 
 #[tokio::test]
-async fn a_repeat_of_what_is_not_applied_yet_is_the_first_one() {
+async fn retrying_a_pending_command_appends_no_second_entry() {
     let agent = start(apply(), 1).await;
     agent.app.then([ScriptedResponse::Hang]);
     let asynchronously = [("ce-id", "a"), ("prefer", "respond-async")];
@@ -113,48 +116,52 @@ async fn a_repeat_of_what_is_not_applied_yet_is_the_first_one() {
 }
 
 #[tokio::test]
-async fn what_the_logs_client_repeated_is_no_repeat_of_who_sent_no_id() {
+async fn a_backend_retry_is_not_reported_as_a_duplicate_for_a_generated_id() {
     let agent = start(apply(), 1).await;
-    agent.log.order_twice();
+    agent.log.duplicate_appends();
     let once = propose(&agent, &[], "x").await;
     assert_eq!((once.status.as_u16(), once.text()), (200, "x"));
     assert_eq!((once.header("decree-position"), once.header("decree-duplicate")), (Some("1"), None));
     let named = propose(&agent, &[("ce-id", "a")], "y").await;
-    assert_eq!(named.header("decree-duplicate"), Some("true"), "another agent may have had it");
+    assert_eq!(
+        named.header("decree-duplicate"),
+        Some("true"),
+        "the client may also have sent it to another agent"
+    );
     assert_eq!(agent.app.positions(), [1, 3]);
 }
 
 #[tokio::test]
-async fn what_an_orderer_did_not_answer_is_ordered_again_and_applied_once() {
+async fn an_unacknowledged_append_is_retried_and_applied_once() {
     let agent = start(apply(), 1).await;
-    agent.log.lose_answers(1);
-    let answer = propose(&agent, &[("ce-id", "a")], "x").await;
-    assert_eq!((answer.status.as_u16(), answer.text()), (200, "x"));
-    assert_eq!(answer.header("decree-duplicate"), None, "its client asked once");
+    agent.log.drop_acks(1);
+    let response = propose(&agent, &[("ce-id", "a")], "x").await;
+    assert_eq!((response.status.as_u16(), response.text()), (200, "x"));
+    assert_eq!(response.header("decree-duplicate"), None, "the client sent the command once");
     assert_eq!(agent.app.positions(), [1]);
     let again = propose(&agent, &[("ce-id", "a")], "x").await;
     assert_eq!(again.header("decree-duplicate"), Some("true"));
 
-    agent.log.lose_answers(usize::MAX);
+    agent.log.drop_acks(usize::MAX);
     let late = propose(&agent, &[("ce-id", "b"), ("prefer", "wait=1")], "y").await;
     assert_eq!((late.status.as_u16(), late.problem().as_str()), (504, "not-ordered-in-time"));
     let before = agent.log.head().await.unwrap();
-    let goes = async {
+    let start_outage = async {
         let is_appended = async || agent.log.head().await.unwrap() > before;
         assert!(eventually(Duration::from_secs(10), is_appended).await, "the first attempt was not appended");
-        agent.log.set_away(true);
+        agent.log.set_unavailable(true);
     };
-    let (unknown, ()) = tokio::join!(propose(&agent, &[("ce-id", "c")], "z"), goes);
+    let (unknown, ()) = tokio::join!(propose(&agent, &[("ce-id", "c")], "z"), start_outage);
     let problem = (unknown.status.as_u16(), unknown.problem());
     assert_eq!(problem, (504, "not-ordered-in-time".to_owned()), "the first attempt may be ordered");
 }
 
-async fn whereabouts(agent: &Running, id: &str) -> Value {
+async fn command_state(agent: &Running, id: &str) -> Value {
     send("GET", &format!("{}/v1/commands/{id}", agent.api), &[], "").await.json()
 }
 
 #[tokio::test]
-async fn what_is_too_large_or_misspelt_is_refused() {
+async fn oversized_and_invalid_requests_are_rejected() {
     let agent = start(apply(), 1).await;
     let url = format!("{}/v1/commands", agent.api);
     let large = send("POST", &url, &[], vec![b'x'; 1 << 20]).await;
@@ -168,14 +175,14 @@ async fn what_is_too_large_or_misspelt_is_refused() {
 }
 
 #[tokio::test]
-async fn with_the_log_away_proposals_wait_for_nobody_and_the_agent_stays_ready() {
+async fn during_a_log_outage_proposals_fail_fast_and_the_agent_stays_ready() {
     let agent = start(apply(), 1).await;
-    agent.log.set_away(true);
-    let away = propose(&agent, &[("ce-id", "a")], "x").await;
-    assert_eq!((away.status.as_u16(), away.problem().as_str()), (503, "unavailable"));
-    assert!(away.header("retry-after").is_some());
+    agent.log.set_unavailable(true);
+    let rejected = propose(&agent, &[("ce-id", "a")], "x").await;
+    assert_eq!((rejected.status.as_u16(), rejected.problem().as_str()), (503, "unavailable"));
+    assert!(rejected.header("retry-after").is_some());
     assert_eq!(send("GET", &format!("{}/readyz", agent.health), &[], "").await.status, 200);
-    agent.log.set_away(false);
+    agent.log.set_unavailable(false);
     let is_accepted = async || propose(&agent, &[("ce-id", "a")], "x").await.status == 200;
     assert!(
         eventually(Duration::from_secs(5), is_accepted).await,
@@ -185,7 +192,7 @@ async fn with_the_log_away_proposals_wait_for_nobody_and_the_agent_stays_ready()
 }
 
 #[tokio::test]
-async fn an_event_in_structured_mode_is_refused_and_says_how() {
+async fn a_structured_mode_event_is_rejected_with_415() {
     let agent = start(apply(), 1).await;
     let event = [("content-type", "application/cloudevents+json; charset=utf-8")];
     let refused = propose(&agent, &event, r#"{"specversion": "1.0", "id": "1"}"#).await;
@@ -194,18 +201,18 @@ async fn an_event_in_structured_mode_is_refused_and_says_how() {
 }
 
 #[tokio::test]
-async fn no_barrier_is_passed_for_an_application_that_is_not_the_one_that_applied() {
+async fn a_barrier_fails_if_the_application_instance_has_stopped() {
     let agent = start(apply(), 1).await;
     propose(&agent, &[], "x").await;
     let url = format!("{}/v1/barrier", agent.api);
     assert_eq!(send("POST", &url, &[], "").await.status, 204);
-    agent.life.stop();
+    agent.detector.stop();
     let refused = send("POST", &url, &[], "").await;
     assert_eq!((refused.status.as_u16(), refused.problem().as_str()), (503, "unavailable"));
 }
 
 #[tokio::test]
-async fn a_barrier_is_passed_behind_what_was_ordered_before() {
+async fn a_barrier_waits_for_earlier_commands_and_concurrent_callers_share_one() {
     let agent = start(apply(), 1).await;
     agent.app.then([ScriptedResponse::Hang]);
     propose(&agent, &[("prefer", "respond-async")], "x").await;
@@ -220,12 +227,16 @@ async fn a_barrier_is_passed_behind_what_was_ordered_before() {
     };
     let (first, second, ()) = tokio::join!(first, second, release);
     assert_eq!((first.status.as_u16(), second.status.as_u16()), (204, 204));
-    assert_eq!(first.header("decree-position"), second.header("decree-position"), "they share one");
+    assert_eq!(
+        first.header("decree-position"),
+        second.header("decree-position"),
+        "both callers share one barrier"
+    );
     assert_eq!(agent.app.positions(), [1]);
 }
 
 #[tokio::test]
-async fn decisions_are_followed_from_anywhere() {
+async fn the_decision_stream_starts_at_the_requested_position() {
     let agent = start(apply(), 1).await;
     for body in ["{\"n\":1}", "{\"n\":2}"] {
         propose(&agent, &[("content-type", "application/json"), ("ce-type", "sale")], body).await;
@@ -263,7 +274,7 @@ async fn decisions_are_followed_from_anywhere() {
 }
 
 #[tokio::test]
-async fn an_agent_in_doubt_says_why_takes_nothing_and_has_its_application_restarted() {
+async fn an_in_doubt_agent_reports_why_rejects_proposals_and_restarts_its_application() {
     let agent = start(apply(), 1).await;
     let url = format!("{}/application/livez", agent.health);
     let alive = || send("GET", &url, &[], "");
@@ -285,14 +296,14 @@ async fn an_agent_in_doubt_says_why_takes_nothing_and_has_its_application_restar
     assert_eq!(status["replica"]["callsFor"], "ContainerRestart");
 
     agent.app.restart();
-    agent.life.restart(2);
-    let again = propose_until_taken(&agent, "a").await;
+    agent.detector.restart(2);
+    let again = propose_until_accepted(&agent, "a").await;
     assert_eq!((again.status.as_u16(), again.header("decree-duplicate")), (200, Some("true")));
-    assert_eq!(agent.app.alive(), [1], "the next life has it once");
+    assert_eq!(agent.app.current_positions(), [1], "the new instance receives the command once");
     assert_eq!(alive().await.status, 200);
 }
 
-async fn propose_until_taken(agent: &Running, id: &str) -> Answer {
+async fn propose_until_accepted(agent: &Running, id: &str) -> TestResponse {
     let mut last = None;
     let is_accepted = async || last.insert(propose(agent, &[("ce-id", id)], "x").await).status != 503;
     assert!(
@@ -304,17 +315,17 @@ async fn propose_until_taken(agent: &Running, id: &str) -> Answer {
 }
 
 #[tokio::test]
-async fn a_command_that_no_application_gets_is_void_and_stays_so() {
+async fn a_void_command_gets_422_and_is_reported_as_void() {
     let agent = start(super::agent::replicating(decree_wire::document::Reads::Local), 1).await;
     let void = propose(&agent, &[("ce-id", "plain")], "x").await;
     assert_eq!((void.status.as_u16(), void.problem().as_str()), (422, "void"));
-    let told = send("GET", &format!("{}/v1/commands/plain", agent.api), &[], "").await.json();
-    assert_eq!((&told["state"], &told["position"]), (&"void".into(), &1.into()));
+    let status = send("GET", &format!("{}/v1/commands/plain", agent.api), &[], "").await.json();
+    assert_eq!((&status["state"], &status["position"]), (&"void".into(), &1.into()));
 }
 
 #[tokio::test]
-async fn an_agent_without_a_document_lives_and_says_what_it_waits_for() {
-    let agent = doors(MemoryLog::new(), tempfile::tempdir().unwrap()).await;
+async fn an_agent_without_a_configuration_is_live_and_reports_what_it_waits_for() {
+    let agent = start_listeners(MemoryLog::new(), tempfile::tempdir().unwrap()).await;
     let get = |path: &'static str| {
         let url = format!("{}{path}", agent.health);
         async move { send("GET", &url, &[], "").await }
@@ -329,7 +340,7 @@ async fn an_agent_without_a_document_lives_and_says_what_it_waits_for() {
 }
 
 #[tokio::test]
-async fn metrics_are_those_that_are_documented() {
+async fn the_documented_metrics_are_exported() {
     let agent = start(apply(), 1).await;
     propose(&agent, &[], "x").await;
     let text = send("GET", &format!("{}/metrics", agent.health), &[], "").await;
@@ -349,7 +360,7 @@ async fn metrics_are_those_that_are_documented() {
 }
 
 #[tokio::test]
-async fn a_draining_agent_takes_no_proposals_and_is_not_ready() {
+async fn a_draining_agent_rejects_proposals_and_is_not_ready() {
     let agent = start(apply(), 1).await;
     agent.agent.shutdown().begin();
     let refused = propose(&agent, &[], "x").await;

@@ -13,12 +13,12 @@ use super::raw::{connect, exchange, read_until, resident_mib, send_first};
 const RESIDENT_MIB: u64 = 600;
 
 /// Asserts that every listener still serves requests.
-async fn still_serves(agent: &Running) {
+async fn assert_still_serving(agent: &Running) {
     let command = send("POST", &format!("{}/v1/commands", agent.api), &[], "x").await;
     assert_ne!(command.status.as_u16() / 100, 5, "{command:?}");
     assert_eq!(send("GET", &format!("{}/readyz", agent.health), &[], "").await.status, 200);
-    let through = send("PUT", &format!("{}/v1/x", agent.replicate), &[], "x").await;
-    assert!(through.header("decree-position").is_some() || through.problem() == "not-found", "{through:?}");
+    let proxied = send("PUT", &format!("{}/v1/x", agent.replicate), &[], "x").await;
+    assert!(proxied.header("decree-position").is_some() || proxied.problem() == "not-found", "{proxied:?}");
     assert!(resident_mib() < RESIDENT_MIB, "{} MiB resident", resident_mib());
 }
 
@@ -27,7 +27,7 @@ fn with_headers(headers: &str) -> Vec<u8> {
 }
 
 /// Invalid requests and the status line that every listener must return.
-fn no_requests() -> Vec<(&'static str, Vec<u8>, &'static str)> {
+fn invalid_requests() -> Vec<(&'static str, Vec<u8>, &'static str)> {
     let bad = "HTTP/1.1 400 Bad Request";
     let large = "HTTP/1.1 431 Request Header Fields Too Large";
     let many: String = (0..=HEADERS).map(|n| format!("x-{n}: 1\r\n")).collect();
@@ -55,7 +55,7 @@ fn no_requests() -> Vec<(&'static str, Vec<u8>, &'static str)> {
         ("two lengths", with_headers("content-length: 1\r\ncontent-length: 2\r\n"), bad),
         ("a length below zero", with_headers("content-length: -1\r\n"), bad),
         ("a length with a sign", with_headers("content-length: +1\r\n"), bad),
-        ("a length beyond numbers", with_headers("content-length: 99999999999999999999\r\n"), bad),
+        ("a length that overflows", with_headers("content-length: 99999999999999999999\r\n"), bad),
         ("a coding that is not chunked", with_headers("transfer-encoding: gzip\r\n"), bad),
         ("chunked and then another", with_headers("transfer-encoding: chunked, gzip\r\n"), bad),
         (
@@ -67,15 +67,15 @@ fn no_requests() -> Vec<(&'static str, Vec<u8>, &'static str)> {
 }
 
 #[tokio::test]
-async fn every_door_answers_what_is_no_request() {
+async fn every_listener_rejects_invalid_requests() {
     let agent = start(apply(), 1).await;
-    for door in [&agent.api, &agent.health, &agent.replicate] {
-        for (what, bytes, expected) in no_requests() {
-            let answer = exchange(door, &bytes).await;
-            assert_eq!(answer.lines().next().unwrap_or_default(), expected, "{what}: {answer}");
+    for base_url in [&agent.api, &agent.health, &agent.replicate] {
+        for (what, bytes, expected) in invalid_requests() {
+            let response = exchange(base_url, &bytes).await;
+            assert_eq!(response.lines().next().unwrap_or_default(), expected, "{what}: {response}");
         }
     }
-    still_serves(&agent).await;
+    assert_still_serving(&agent).await;
 }
 
 async fn application() -> u16 {
@@ -84,7 +84,7 @@ async fn application() -> u16 {
 }
 
 #[tokio::test]
-async fn a_proxy_is_not_led_astray() {
+async fn the_proxy_routes_or_rejects_unusual_request_forms() {
     let agent = start(replicating(Reads::Local), application().await).await;
     let request = |line: &str, rest: &str| {
         format!("{line} HTTP/1.1\r\nhost: a\r\nconnection: close\r\n{rest}").into_bytes()
@@ -132,34 +132,42 @@ async fn a_proxy_is_not_led_astray() {
             false,
         ),
         (
-            "a key that is no text",
+            "a key that is not ASCII",
             request("PUT /v1/x", "idempotency-key: \u{e9}\r\n\r\n"),
             "400 Bad Request",
             false,
         ),
     ] {
-        let answer = exchange(&agent.replicate, &bytes).await;
-        assert_eq!(answer.lines().next(), Some(format!("HTTP/1.1 {expected}").as_str()), "{what}: {answer}");
-        assert_eq!(answer.contains("decree-position"), position, "{what}: {answer}");
+        let response = exchange(&agent.replicate, &bytes).await;
+        assert_eq!(
+            response.lines().next(),
+            Some(format!("HTTP/1.1 {expected}").as_str()),
+            "{what}: {response}"
+        );
+        assert_eq!(response.contains("decree-position"), position, "{what}: {response}");
     }
-    still_serves(&agent).await;
+    assert_still_serving(&agent).await;
 }
 
 #[tokio::test]
-async fn of_two_framings_one_holds_and_nothing_is_smuggled_behind_it() {
+async fn chunked_framing_overrides_content_length_and_no_request_is_smuggled() {
     let agent = start(apply(), 1).await;
     let request =
         b"POST /v1/commands HTTP/1.1\r\nhost: a\r\ncontent-length: 6\r\ntransfer-encoding: chunked\r\n\r\n\
         1\r\nA\r\n0\r\n\r\nPOST /v1/commands HTTP/1.1\r\nhost: a\r\ncontent-length: 1\r\n\r\nB";
-    let answer = exchange(&agent.api, request).await;
-    assert!(answer.starts_with("HTTP/1.1 200 OK") && answer.ends_with("\r\n\r\nA"), "{answer}");
-    assert_eq!(answer.matches("HTTP/1.1").count(), 1, "the connection ends behind it: {answer}");
+    let response = exchange(&agent.api, request).await;
+    assert!(response.starts_with("HTTP/1.1 200 OK") && response.ends_with("\r\n\r\nA"), "{response}");
+    assert_eq!(
+        response.matches("HTTP/1.1").count(),
+        1,
+        "the connection closes after the first request: {response}"
+    );
     assert_eq!(agent.app.positions(), [1]);
-    still_serves(&agent).await;
+    assert_still_serving(&agent).await;
 }
 
 #[tokio::test]
-async fn a_body_is_asked_for_only_where_it_is_wanted() {
+async fn continue_is_sent_only_for_a_body_within_the_size_limit() {
     let agent = start(apply(), 1).await;
     let head = |length: usize| {
         format!(
@@ -173,13 +181,13 @@ async fn a_body_is_asked_for_only_where_it_is_wanted() {
     assert!(read_until(&mut stream, "\r\n\r\nx").await.starts_with("HTTP/1.1 200 OK"));
     let refused = exchange(&agent.api, head(10 << 20).as_bytes()).await;
     assert!(refused.starts_with("HTTP/1.1 413 Payload Too Large"), "{refused}");
-    still_serves(&agent).await;
+    assert_still_serving(&agent).await;
 }
 
 #[tokio::test]
-async fn a_body_that_is_too_large_or_endless_is_refused_and_not_kept() {
+async fn oversized_endless_and_malformed_bodies_are_rejected() {
     let agent = start(replicating(Reads::Local), application().await).await;
-    for (door, line) in [(&agent.api, "POST /v1/commands"), (&agent.replicate, "PUT /v1/x")] {
+    for (base_url, line) in [(&agent.api, "POST /v1/commands"), (&agent.replicate, "PUT /v1/x")] {
         let head = format!("{line} HTTP/1.1\r\nhost: a\r\nconnection: close\r\n");
         let mut announced = format!("{head}content-length: {}\r\n\r\n", 10 << 20).into_bytes();
         announced.resize(announced.len() + (10 << 20), b'x');
@@ -193,13 +201,17 @@ async fn a_body_that_is_too_large_or_endless_is_refused_and_not_kept() {
             ("endless", endless, "413 Payload Too Large"),
             ("no chunk", broken, "400 Bad Request"),
         ] {
-            let answer = exchange(door, &bytes).await;
-            assert_eq!(answer.lines().next(), Some(format!("HTTP/1.1 {expected}").as_str()), "{what} {line}");
-            assert!(answer.contains("urn:decree:problem:"), "{what}: {answer}");
+            let response = exchange(base_url, &bytes).await;
+            assert_eq!(
+                response.lines().next(),
+                Some(format!("HTTP/1.1 {expected}").as_str()),
+                "{what} {line}"
+            );
+            assert!(response.contains("urn:decree:problem:"), "{what}: {response}");
         }
     }
     assert!(agent.app.positions().is_empty());
-    still_serves(&agent).await;
+    assert_still_serving(&agent).await;
 }
 
 #[tokio::test]
@@ -213,17 +225,17 @@ async fn a_refusal_reaches_clients_that_send_all_of_a_large_body_first() {
         bytes
     };
     let long = request(&format!("PUT /v1/{}", "x".repeat(9000)));
-    let answer = send_first(&agent.replicate, &long).await;
-    assert!(answer.starts_with("HTTP/1.1 414 URI Too Long\r\n"), "{answer}");
-    let answer = send_first(&agent.api, &request("POST /v1/nothing")).await;
-    assert!(answer.starts_with("HTTP/1.1 404 Not Found\r\n"), "{answer}");
+    let response = send_first(&agent.replicate, &long).await;
+    assert!(response.starts_with("HTTP/1.1 414 URI Too Long\r\n"), "{response}");
+    let response = send_first(&agent.api, &request("POST /v1/nothing")).await;
+    assert!(response.starts_with("HTTP/1.1 404 Not Found\r\n"), "{response}");
     agent.agent.shutdown().begin();
-    let answer = send_first(&agent.api, &request("POST /v1/commands")).await;
-    assert!(answer.starts_with("HTTP/1.1 503 Service Unavailable\r\n"), "{answer}");
+    let response = send_first(&agent.api, &request("POST /v1/commands")).await;
+    assert!(response.starts_with("HTTP/1.1 503 Service Unavailable\r\n"), "{response}");
 }
 
 #[tokio::test]
-async fn headers_that_are_half_right_are_refused_and_ordered_by_nobody() {
+async fn invalid_command_headers_are_rejected_and_nothing_is_appended() {
     let agent = start(apply(), 1).await;
     let url = format!("{}/v1/commands", agent.api);
     let long = "x".repeat(1025);
@@ -252,5 +264,5 @@ async fn headers_that_are_half_right_are_refused_and_ordered_by_nobody() {
     }
     assert!(agent.app.positions().is_empty());
     assert_eq!(agent.agent.progress().unwrap().next.0, 1, "none of them is in the log");
-    still_serves(&agent).await;
+    assert_still_serving(&agent).await;
 }

@@ -52,7 +52,7 @@ async fn a_websocket_is_tunneled_until_the_application_is_replaced() {
     assert!(head.starts_with("HTTP/1.1 101") && head.contains("upgrade: websocket\r\n"), "{head}");
     socket.write_all(b"ping").await.unwrap();
     assert_eq!(raw::read_until(&mut socket, "ping").await, "ping");
-    agent.life.restart(2);
+    agent.detector.restart(2);
     assert!(raw::closes(&mut socket).await);
 }
 
@@ -96,7 +96,7 @@ async fn http2_requests_are_ordered_or_forwarded_and_a_503_closes_the_connection
     assert_eq!(trailers.unwrap()["grpc-status"], "0");
     assert_eq!(call(&mut client, grpc("/v1/Train")).await.0.status, StatusCode::NOT_IMPLEMENTED);
 
-    agent.life.stop();
+    agent.detector.stop();
     assert_eq!(call(&mut client, to("GET", "/query")).await.0.status, StatusCode::SERVICE_UNAVAILABLE);
     tokio::time::timeout(std::time::Duration::from_secs(20), connection).await.unwrap().unwrap().unwrap();
 }

@@ -10,28 +10,30 @@ use tokio::time::timeout;
 const LIMIT: Duration = Duration::from_secs(60);
 
 /// Connects to a listener by its base URL.
-pub(crate) async fn connect(door: &str) -> TcpStream {
-    TcpStream::connect(door.strip_prefix("http://").unwrap()).await.unwrap()
+pub(crate) async fn connect(base_url: &str) -> TcpStream {
+    TcpStream::connect(base_url.strip_prefix("http://").unwrap()).await.unwrap()
 }
 
 /// Sends `bytes` and reads until the server closes the connection. Write errors are ignored.
-pub(crate) async fn exchange(door: &str, bytes: &[u8]) -> String {
-    let (mut read, mut write) = connect(door).await.into_split();
+pub(crate) async fn exchange(base_url: &str, bytes: &[u8]) -> String {
+    let (mut read, mut write) = connect(base_url).await.into_split();
     let bytes = bytes.to_vec();
     // Keep the write half open, because the server treats closing it as a disconnect.
     let writer = tokio::spawn(async move { write.write_all(&bytes).await.map(|()| write) });
-    let mut answer = Vec::new();
+    let mut response = Vec::new();
     // A reset after the response does not discard what was already read.
-    let _ = timeout(LIMIT, read.read_to_end(&mut answer)).await.expect("it closes in time");
+    let _ = timeout(LIMIT, read.read_to_end(&mut response))
+        .await
+        .expect("the server closes the connection in time");
     writer.abort();
-    String::from_utf8_lossy(&answer).into_owned()
+    String::from_utf8_lossy(&response).into_owned()
 }
 
 /// Sends the whole request before reading the response, as most clients do.
-pub(crate) async fn send_first(door: &str, bytes: &[u8]) -> String {
-    let mut stream = connect(door).await;
-    let sent = timeout(LIMIT, stream.write_all(bytes)).await.expect("it is taken in time");
-    sent.expect("all of it is taken");
+pub(crate) async fn send_first(base_url: &str, bytes: &[u8]) -> String {
+    let mut stream = connect(base_url).await;
+    let sent = timeout(LIMIT, stream.write_all(bytes)).await.expect("the server reads the request in time");
+    sent.expect("the server reads the whole request");
     read_until(&mut stream, "}").await
 }
 
@@ -47,15 +49,15 @@ pub(crate) async fn read_until(stream: &mut TcpStream, text: &str) -> String {
             }
         }
     };
-    timeout(LIMIT, read).await.expect("it answers in time");
+    timeout(LIMIT, read).await.expect("the server responds in time");
     String::from_utf8_lossy(&all).into_owned()
 }
 
 /// Whether the other side closes the connection in time without sending anything.
 pub(crate) async fn closes(stream: &mut TcpStream) -> bool {
-    let mut said = Vec::new();
-    let ended = timeout(LIMIT, stream.read_to_end(&mut said)).await;
-    ended.is_ok() && said.is_empty()
+    let mut received = Vec::new();
+    let result = timeout(LIMIT, stream.read_to_end(&mut received)).await;
+    result.is_ok() && received.is_empty()
 }
 
 /// This process's resident memory in MiB.

@@ -63,7 +63,7 @@ async fn a_structured_event_is_applied_once() {
 }
 
 #[tokio::test]
-async fn the_first_precautionary_form_waits_for_the_rules_and_the_precaution_can_be_turned_off() {
+async fn the_first_form_post_waits_for_the_rules_and_form_ordering_can_be_disabled() {
     let (agent, url) = agent().await;
     let operator = async {
         until("the agent requests the rules", || heartbeat(&agent.agent, 0).needs_rules).await;

@@ -13,7 +13,7 @@ use crate::support::client::{request, until};
 /// The container's limit is 128 MiB. A test build uses more memory than the release image.
 const RESIDENT_KIB: u64 = 120 << 10;
 /// How close memory must return to its level before the flood.
-const GIVEN_BACK_KIB: u64 = 8 << 10;
+const RETAINED_KIB: u64 = 8 << 10;
 /// More than any listener's connection limit.
 const CONNECTIONS: usize = 1500;
 
@@ -24,11 +24,11 @@ fn connect(to: SocketAddr) -> TcpStream {
 }
 
 /// Sends `bytes` and returns the response, if any.
-fn said(mut stream: impl Read + Write, bytes: &[u8]) -> String {
-    let mut answer = Vec::new();
+fn exchange(mut stream: impl Read + Write, bytes: &[u8]) -> String {
+    let mut response = Vec::new();
     // The server may close before it has read everything.
-    let _ = stream.write_all(bytes).and_then(|()| stream.read_to_end(&mut answer));
-    String::from_utf8_lossy(&answer).into_owned()
+    let _ = stream.write_all(bytes).and_then(|()| stream.read_to_end(&mut response));
+    String::from_utf8_lossy(&response).into_owned()
 }
 
 fn noise(seed: u32, size: usize) -> Vec<u8> {
@@ -43,48 +43,48 @@ fn noise(seed: u32, size: usize) -> Vec<u8> {
 }
 
 #[test]
-fn garbage_and_crowds_on_every_port_leave_it_small_and_answering() {
+fn garbage_and_connection_floods_leave_the_sidecar_responsive_and_within_its_memory() {
     decree_sidecar::runtime::fd_limit::raise();
     let application = Application::start();
     let mut pod = Pod::without_kafka(application.port());
     pod.start();
-    until("it lives", || pod.alive());
+    until("the sidecar is live", || pod.alive());
     let at_start = pod.resident_kib();
     println!("resident at the start: {at_start} KiB");
 
     for seed in 0..200 {
-        for door in pod.doors() {
-            let answer = said(connect(door), &noise(seed, 100 + seed as usize * 300));
-            assert!(answer.is_empty() || answer.starts_with("HTTP/1.1 4"), "{answer}");
+        for listener in pod.listeners() {
+            let response = exchange(connect(listener), &noise(seed, 100 + seed as usize * 300));
+            assert!(response.is_empty() || response.starts_with("HTTP/1.1 4"), "{response}");
         }
-        let answer = said(UnixStream::connect(pod.socket()).unwrap(), &noise(seed, 3000));
-        assert!(answer.is_empty() || answer.starts_with("HTTP/1.1 4"), "{answer}");
+        let response = exchange(UnixStream::connect(pod.socket()).unwrap(), &noise(seed, 3000));
+        assert!(response.is_empty() || response.starts_with("HTTP/1.1 4"), "{response}");
     }
     println!("resident after garbage: {} KiB", pod.resident_kib());
 
-    let mut crowd = Vec::new();
+    let mut connections = Vec::new();
     let head = format!("GET / HTTP/1.1\r\nhost: a\r\nx: {}", "y".repeat(30 << 10));
     for n in 0..CONNECTIONS {
-        for door in pod.doors() {
-            let mut stream = connect(door);
+        for listener in pod.listeners() {
+            let mut stream = connect(listener);
             // Half of the connections are idle. The rest send a request head just under the size limit.
             let _ = stream.write_all(if n % 2 == 0 { b"" } else { head.as_bytes() });
-            crowd.push(stream);
+            connections.push(stream);
         }
         if n % 100 == 0 {
-            assert!(pod.alive(), "the health port answers meanwhile");
+            assert!(pod.alive(), "the health port responds during the flood");
         }
     }
     assert!(pod.alive());
-    let status = request(pod.doors()[0], "GET", "/v1/status", &[], "");
-    assert_eq!(status.status, 200, "the application's door makes room: {status:?}");
+    let status = request(pod.listeners()[0], "GET", "/v1/status", &[], "");
+    assert_eq!(status.status, 200, "the local API evicts an idle connection: {status:?}");
     let resident = pod.resident_kib();
-    println!("resident with {} connections: {resident} KiB", crowd.len());
+    println!("resident with {} connections: {resident} KiB", connections.len());
     assert!(resident < RESIDENT_KIB, "{resident} KiB");
-    drop(crowd);
-    until("it answers as before", || {
-        request(pod.doors()[2], "GET", "/", &[], "").status == 404 && pod.alive()
+    drop(connections);
+    until("the listeners respond again", || {
+        request(pod.listeners()[2], "GET", "/", &[], "").status == 404 && pod.alive()
     });
-    until("what they took is given back", || pod.resident_kib() < at_start + GIVEN_BACK_KIB);
-    println!("resident afterwards: {} KiB, at most {} KiB", pod.resident_kib(), pod.most_kib());
+    until("the memory is released", || pod.resident_kib() < at_start + RETAINED_KIB);
+    println!("resident afterwards: {} KiB, at most {} KiB", pod.resident_kib(), pod.peak_kib());
 }

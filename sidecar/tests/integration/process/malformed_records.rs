@@ -55,10 +55,10 @@ fn headers(count: usize) -> Record {
 
 #[test]
 #[ignore = "needs Kafka: cargo verify"]
-fn every_agent_makes_the_same_of_odd_records_and_nothing_behind_them_is_lost() {
+fn all_agents_treat_malformed_records_alike_and_lose_no_later_entry() {
     let applications = [Application::start(), Application::start()];
     let mut first = Pod::new("odd", applications[0].port());
-    let mut second = first.beside(applications[1].port());
+    let mut second = first.sibling(applications[1].port());
     first.start();
     first.until_ready();
     println!("resident at rest: {} KiB", first.resident_kib());
@@ -71,14 +71,14 @@ fn every_agent_makes_the_same_of_odd_records_and_nothing_behind_them_is_lost() {
     assert_eq!(
         refused,
         Err(Some(RDKafkaErrorCode::MessageSizeTooLarge)),
-        "its size is that without compression"
+        "the limit applies to the uncompressed size"
     );
     let last = first.propose("last", "last");
     assert_eq!((last.status, last.body.as_str()), (200, "last taken"));
     second.start();
     second.until_ready();
     let replica = |pod: &Pod| request(pod.health(), "GET", "/status", &[], "").json()["replica"].clone();
-    until("both stand at the same position", || {
+    until("both agents are at the same position", || {
         let (first, second) = (replica(&first), replica(&second));
         first["position"] == second["position"] && first["lag"] == 0 && second["lag"] == 0
     });
@@ -89,16 +89,23 @@ fn every_agent_makes_the_same_of_odd_records_and_nothing_behind_them_is_lost() {
     }
     assert_eq!((&one["digest"], &one["counts"]), (&other["digest"], &other["counts"]));
     assert!(one["digest"]["hash"].is_string() && one["counts"]["void"].as_u64() > Some(20), "{one}");
-    assert!(applications[0].taken() == applications[1].taken(), "they were sent the same");
-    let taken = applications[0].taken();
+    assert!(
+        applications[0].taken() == applications[1].taken(),
+        "both applications received the same commands"
+    );
+    let received = applications[0].taken();
     for size in [10 << 20, 16 << 20] {
-        assert_eq!(taken.iter().filter(|body| body.len() == size).count(), 1, "{size} bytes are delivered");
+        assert_eq!(
+            received.iter().filter(|body| body.len() == size).count(),
+            1,
+            "{size} bytes are delivered"
+        );
     }
-    assert!(!taken.iter().any(|body| body.len() > 16 << 20));
-    assert_eq!(taken.last().map(String::as_str), Some("last"));
+    assert!(!received.iter().any(|body| body.len() > 16 << 20));
+    assert_eq!(received.last().map(String::as_str), Some("last"));
     for pod in [&first, &second] {
-        let (resident, most) = (pod.resident_kib(), pod.most_kib());
-        println!("resident: {resident} KiB, at most {most} KiB, counts {}", one["counts"]);
+        let (resident, peak) = (pod.resident_kib(), pod.peak_kib());
+        println!("resident: {resident} KiB, at most {peak} KiB, counts {}", one["counts"]);
         assert!(resident < RESIDENT_KIB, "{resident} KiB");
     }
 }

@@ -38,20 +38,20 @@ impl Pod {
         let brokers = std::env::var("DECREE_KAFKA").unwrap_or_else(|_| "127.0.0.1:19092".into());
         let topic = format!("process.{test}.{}", uuid::Uuid::now_v7().simple());
         let topic_id = provision(&brokers, &topic);
-        Self::of(application, brokers, topic, topic_id)
+        Self::with_topic(application, brokers, topic, topic_id)
     }
 
     /// Another agent of the same engine.
-    pub(crate) fn beside(&self, application: u16) -> Self {
-        Self::of(application, self.brokers.clone(), self.topic.clone(), self.topic_id.clone())
+    pub(crate) fn sibling(&self, application: u16) -> Self {
+        Self::with_topic(application, self.brokers.clone(), self.topic.clone(), self.topic_id.clone())
     }
 
     /// A pod whose brokers are unreachable.
     pub(crate) fn without_kafka(application: u16) -> Self {
-        Self::of(application, "127.0.0.1:1".into(), "nowhere".into(), "AAAAAAAAAAAAAAAAAAAAAA".into())
+        Self::with_topic(application, "127.0.0.1:1".into(), "nowhere".into(), "AAAAAAAAAAAAAAAAAAAAAA".into())
     }
 
-    fn of(application: u16, brokers: String, topic: String, topic_id: String) -> Self {
+    fn with_topic(application: u16, brokers: String, topic: String, topic_id: String) -> Self {
         let pod = Self {
             folder: tempfile::tempdir().unwrap(),
             ports: std::array::from_fn(|_| free_port()),
@@ -103,12 +103,12 @@ impl Pod {
     }
 
     /// The TCP listeners: local API, health and replication.
-    pub(crate) fn doors(&self) -> [SocketAddr; 3] {
-        std::array::from_fn(|door| self.address(door))
+    pub(crate) fn listeners(&self) -> [SocketAddr; 3] {
+        std::array::from_fn(|index| self.address(index))
     }
 
-    fn address(&self, door: usize) -> SocketAddr {
-        ([127, 0, 0, 1], self.ports[door]).into()
+    fn address(&self, index: usize) -> SocketAddr {
+        ([127, 0, 0, 1], self.ports[index]).into()
     }
 
     pub(crate) fn health(&self) -> SocketAddr {
@@ -119,8 +119,8 @@ impl Pod {
         self.spawn(Stdio::inherit());
     }
 
-    /// Starts the sidecar and captures its output for [`Pod::ended`].
-    pub(crate) fn start_heard(&mut self) {
+    /// Starts the sidecar and captures its output for [`Pod::wait_for_exit`].
+    pub(crate) fn start_captured(&mut self) {
         self.spawn(Stdio::piped());
     }
 
@@ -139,8 +139,8 @@ impl Pod {
         for (flag, folder) in [("--document", "document"), ("--state", "state"), ("--run", "run")] {
             command.arg(flag).arg(self.path(folder));
         }
-        for (door, flag) in ["--api", "--health", "--replicate"].into_iter().enumerate() {
-            command.arg(flag).arg(self.address(door).to_string());
+        for (index, flag) in ["--api", "--health", "--replicate"].into_iter().enumerate() {
+            command.arg(flag).arg(self.address(index).to_string());
         }
         self.child = Some(command.spawn().unwrap());
     }
@@ -153,17 +153,17 @@ impl Pod {
     }
 
     /// Waits for the process to exit. Returns its status and output.
-    pub(crate) fn ended(&mut self) -> (ExitStatus, String) {
+    pub(crate) fn wait_for_exit(&mut self) -> (ExitStatus, String) {
         let child = self.child.as_mut().unwrap();
         let mut status = None;
-        until("it ends", || {
+        until("the sidecar exits", || {
             status = child.try_wait().unwrap();
             status.is_some()
         });
-        let mut said = String::new();
-        child.stdout.as_mut().unwrap().read_to_string(&mut said).unwrap();
+        let mut output = String::new();
+        child.stdout.as_mut().unwrap().read_to_string(&mut output).unwrap();
         self.child = None;
-        (status.unwrap(), said)
+        (status.unwrap(), output)
     }
 
     pub(crate) fn kill(&mut self) {
@@ -176,10 +176,10 @@ impl Pod {
     /// Sends SIGTERM, asserts a clean exit and returns how long it took.
     pub(crate) fn terminate(&mut self) -> Duration {
         let mut child = self.child.take().unwrap();
-        let begun = Instant::now();
+        let started = Instant::now();
         let sent = Command::new("kill").arg("-TERM").arg(child.id().to_string()).status().unwrap();
         assert!(sent.success() && child.wait().unwrap().success());
-        begun.elapsed()
+        started.elapsed()
     }
 
     pub(crate) fn pre_stop(&self) -> ExitStatus {
@@ -204,14 +204,14 @@ impl Pod {
     }
 
     /// Peak resident memory.
-    pub(crate) fn most_kib(&self) -> u64 {
+    pub(crate) fn peak_kib(&self) -> u64 {
         self.memory("VmHWM:")
     }
 
     fn memory(&self, line: &str) -> u64 {
         let pid = self.child.as_ref().unwrap().id();
         let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
-        let line = status.lines().find(|own| own.starts_with(line)).unwrap();
+        let line = status.lines().find(|candidate| candidate.starts_with(line)).unwrap();
         line.split_whitespace().nth(1).unwrap().parse().unwrap()
     }
 }

@@ -6,19 +6,22 @@ use crate::support::application::Application;
 
 #[test]
 #[ignore = "needs Kafka: cargo verify"]
-fn a_store_that_fails_ends_the_process_and_the_next_one_goes_on() {
+fn a_journal_write_failure_exits_the_process_and_the_next_one_resumes() {
     let application = Application::start();
     let mut pod = Pod::new("store", application.port());
-    pod.start_heard();
+    pod.start_captured();
     pod.until_ready();
     assert_eq!(pod.propose("a", "a").body, "a taken");
     pod.refuse_writes();
-    let answer = pod.propose("b", "b");
-    assert!(matches!(answer.status, 0 | 503 | 504), "nobody can say that it was applied: {answer:?}");
-    let (status, log) = pod.ended();
-    assert!(!status.success(), "the kubelet has to start it again");
+    let response = pod.propose("b", "b");
+    assert!(
+        matches!(response.status, 0 | 503 | 504),
+        "the command must not be reported as applied: {response:?}"
+    );
+    let (status, log) = pod.wait_for_exit();
+    assert!(!status.success(), "the process must exit with an error");
     assert!(log.contains("write the journal") && log.contains("File too large"), "{log}");
-    assert_eq!(application.taken(), ["a"], "what can't be written down is not delivered");
+    assert_eq!(application.taken(), ["a"], "a command that cannot be journaled is not delivered");
 
     pod.start();
     pod.until_ready();

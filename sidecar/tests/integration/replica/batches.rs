@@ -64,7 +64,7 @@ async fn a_batch_ends_at_its_limits_and_at_new_settings() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn duplicates_inside_a_batch_are_found_as_far_as_the_window_reaches() {
+async fn duplicates_inside_a_batch_are_detected_within_the_window() {
     let world = world(attempts(3), 1).await;
     let dedup = Dedup { window: 3, ..settings().dedup };
     world.control(Control::Settings(Settings { dedup, ..settings() })).await;
@@ -136,7 +136,7 @@ async fn a_sidecar_that_is_killed_during_a_batch_rebuilds_the_application() {
     agent.until(|p| p.calls_for == Some(CallsFor::ContainerRestart)).await;
     world.restart_application(2);
     agent.at(Position(4)).await;
-    assert_eq!(world.app.alive(), [1, 2, 3, 4]);
+    assert_eq!(world.app.current_positions(), [1, 2, 3, 4]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -175,7 +175,7 @@ async fn an_idempotent_batch_is_delivered_again_but_a_skip_in_it_needs_a_rebuild
     assert_eq!(world.app.positions(), [1, 2, 3, 4, 2, 3]);
     world.restart_application(2);
     agent.until(|p| p.tally.rebuilds == 1 && p.position == Some(Position(4))).await;
-    assert_eq!(world.app.alive(), [1, 2, 3]);
+    assert_eq!(world.app.current_positions(), [1, 2, 3]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -201,7 +201,7 @@ async fn a_held_command_is_not_sent_and_not_reported_while_its_batch_is_in_fligh
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_application_whose_files_outlive_its_container_gets_batches_of_one() {
+async fn an_application_whose_state_survives_container_restarts_gets_batches_of_one() {
     let world = world(attempts(3), 3).await;
     world.start_in_pod().at(Position(3)).await;
     assert_eq!(received(&world), [[2], [3]]);

@@ -34,7 +34,7 @@ async fn applied_once() -> World {
 }
 
 fn start(world: &World) -> Agent {
-    world.start_seeing(Arc::new(OtherBoot(world.life.clone())))
+    world.start_with_detector(Arc::new(OtherBoot(world.detector.clone())))
 }
 
 #[tokio::test(start_paused = true)]
@@ -46,14 +46,14 @@ async fn an_application_that_kept_running_is_restarted_before_the_replay() {
         let progress = agent.until(|progress| progress.calls_for == Some(CallsFor::ContainerRestart)).await;
         assert!(progress.unknown.unwrap().message.contains("boot id changed"));
         tokio::time::sleep(Duration::from_secs(60)).await;
-        assert_eq!(world.app.alive(), [1]);
+        assert_eq!(world.app.current_positions(), [1]);
         agent.stop().await;
     }
     world.restart_application(2);
     for _ in 0..2 {
         let agent = start(&world);
         agent.until(|progress| progress.state == State::Running).await;
-        assert_eq!(world.app.alive(), [1]);
+        assert_eq!(world.app.current_positions(), [1]);
         agent.stop().await;
     }
 }
@@ -61,11 +61,11 @@ async fn an_application_that_kept_running_is_restarted_before_the_replay() {
 #[tokio::test(start_paused = true)]
 async fn after_a_real_reboot_the_new_application_needs_no_restart() {
     let world = applied_once().await;
-    world.life.stop();
+    world.detector.stop();
     let agent = start(&world);
     world.restart_application(1);
     let progress = agent.until(|progress| progress.state == State::Running).await;
-    assert_eq!((world.app.alive(), progress.tally.rebuilds), (vec![1], 0));
+    assert_eq!((world.app.current_positions(), progress.tally.rebuilds), (vec![1], 0));
 }
 
 #[test]

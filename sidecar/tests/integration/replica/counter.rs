@@ -12,9 +12,9 @@ use parking_lot::Mutex;
 
 /// A deterministic pseudorandom number generator.
 #[derive(Debug)]
-pub(crate) struct Dice(u64);
+pub(crate) struct Rng(u64);
 
-impl Dice {
+impl Rng {
     pub(crate) fn new(seed: u64) -> Self {
         Self(seed)
     }
@@ -31,30 +31,37 @@ pub(crate) struct Counter(Mutex<State>);
 
 #[derive(Debug)]
 struct State {
-    dice: Dice,
+    rng: Rng,
     /// Percentage of deliveries that get an injected fault.
-    trouble: u64,
+    fault_percent: u64,
     /// The instance number.
-    life: u32,
+    instance: u32,
     alive: bool,
     connected: Option<u32>,
     /// The positions that this instance received, in order. The length is the counter's value.
-    given: Vec<u64>,
+    received: Vec<u64>,
 }
 
 impl Counter {
     pub(crate) fn new(seed: u64) -> Self {
-        let dice = Dice::new(seed);
-        Self(Mutex::new(State { dice, trouble: 0, life: 1, alive: true, connected: None, given: vec![] }))
+        let rng = Rng::new(seed);
+        Self(Mutex::new(State {
+            rng,
+            fault_percent: 0,
+            instance: 1,
+            alive: true,
+            connected: None,
+            received: vec![],
+        }))
     }
 
-    pub(crate) fn trouble(&self, percent: u64) {
-        self.0.lock().trouble = percent;
+    pub(crate) fn set_fault_rate(&self, percent: u64) {
+        self.0.lock().fault_percent = percent;
     }
 
     /// Kills the process, which loses its state.
-    pub(crate) fn die(&self) {
-        self.0.lock().die();
+    pub(crate) fn crash(&self) {
+        self.0.lock().crash();
     }
 
     pub(crate) fn alive(&self) -> bool {
@@ -64,20 +71,20 @@ impl Counter {
     /// Restarts the container.
     pub(crate) fn start(&self) {
         let mut state = self.0.lock();
-        state.die();
-        state.life += 1;
+        state.crash();
+        state.instance += 1;
         state.alive = true;
     }
 
-    pub(crate) fn given(&self) -> Vec<u64> {
-        self.0.lock().given.clone()
+    pub(crate) fn received(&self) -> Vec<u64> {
+        self.0.lock().received.clone()
     }
 }
 
 impl State {
-    fn die(&mut self) {
+    fn crash(&mut self) {
         (self.alive, self.connected) = (false, None);
-        self.given.clear();
+        self.received.clear();
     }
 
     fn lost(&mut self, why: &str) -> DeliveryError {
@@ -93,8 +100,12 @@ impl App for Counter {
         if !state.alive {
             return Err(HealthError::Unreachable { port: 80, detail: "refused".into() });
         }
-        let life = state.life;
-        Ok(if state.connected.replace(life) == Some(life) { Connected::Kept } else { Connected::Fresh })
+        let instance = state.instance;
+        Ok(if state.connected.replace(instance) == Some(instance) {
+            Connected::Kept
+        } else {
+            Connected::Fresh
+        })
     }
 
     async fn disconnect(&self) {
@@ -102,50 +113,52 @@ impl App for Counter {
     }
 
     async fn deliver(&self, delivery: &Delivery<'_>) -> Result<Outcome, DeliveryError> {
-        let (life, fate) = {
+        let (instance, fault) = {
             let mut state = self.0.lock();
-            let Some(life) = state.connected.filter(|life| state.alive && *life == state.life) else {
-                return Err(DeliveryError::NotConnected("it ended".into()));
+            let Some(instance) =
+                state.connected.filter(|instance| state.alive && *instance == state.instance)
+            else {
+                return Err(DeliveryError::NotConnected("the instance has exited".into()));
             };
-            let (bound, trouble) = (state.dice.below(100), state.trouble);
-            let fate = if bound < trouble { state.dice.below(6) } else { 9 };
-            (life, fate)
+            let (roll, fault_percent) = (state.rng.below(100), state.fault_percent);
+            let fault = if roll < fault_percent { state.rng.below(6) } else { 9 };
+            (instance, fault)
         };
-        match fate {
+        match fault {
             0 => {
                 self.0.lock().connected = None;
-                return Err(DeliveryError::NotConnected("closed at rest".into()));
+                return Err(DeliveryError::NotConnected("closed while idle".into()));
             }
             1 => {
-                self.die();
-                return Err(DeliveryError::Lost("it died of it".into()));
+                self.crash();
+                return Err(DeliveryError::Lost("crashed before counting".into()));
             }
-            2 => return Err(self.0.lock().lost("it hung up before it counted")),
+            2 => return Err(self.0.lock().lost("disconnected before counting")),
             _ => {}
         }
         // The sidecar or the counter may be killed here.
         tokio::time::sleep(Duration::from_micros(300)).await;
         let count = {
             let mut state = self.0.lock();
-            if !state.alive || state.life != life {
-                return Err(state.lost("it was killed"));
+            if !state.alive || state.instance != instance {
+                return Err(state.lost("killed"));
             }
-            if fate == 3 {
+            if fault == 3 {
                 let body = Bytes::from_static(b"not now");
                 return Ok(Outcome { status: 503, headers: vec![], body, omitted: None });
             }
-            state.given.push(delivery.place.position.0);
-            state.given.len()
+            state.received.push(delivery.place.position.0);
+            state.received.len()
         };
         tokio::time::sleep(Duration::from_micros(300)).await;
         let mut state = self.0.lock();
-        match fate {
+        match fault {
             4 => {
-                state.die();
-                return Err(DeliveryError::Lost("it died behind it".into()));
+                state.crash();
+                return Err(DeliveryError::Lost("crashed after counting".into()));
             }
-            5 => return Err(state.lost("it hung up after it counted")),
-            _ if !state.alive || state.life != life => return Err(state.lost("it was killed")),
+            5 => return Err(state.lost("disconnected after counting")),
+            _ if !state.alive || state.instance != instance => return Err(state.lost("killed")),
             _ => {}
         }
         Ok(Outcome { status: 200, headers: vec![], body: Bytes::from(count.to_string()), omitted: None })
@@ -153,7 +166,7 @@ impl App for Counter {
 
     async fn healthy(&self) -> Result<(), HealthError> {
         // While the application is unhealthy, a 503 does not count as an attempt.
-        Err(HealthError::Unhealthy { detail: "nobody knows".into() })
+        Err(HealthError::Unhealthy { detail: "always unhealthy".into() })
     }
 
     fn overdue_after(&self) -> Duration {
@@ -164,7 +177,7 @@ impl App for Counter {
 impl InstanceDetector for Counter {
     fn current(&self) -> Result<Option<InstanceId>, instance::Error> {
         let state = self.0.lock();
-        let listeners = BTreeSet::from([state.life]);
+        let listeners = BTreeSet::from([state.instance]);
         Ok(state.alive.then(|| InstanceId { boot: "boot".into(), listeners }))
     }
 

@@ -12,7 +12,7 @@ use decree_wire::heartbeat::{CallsFor, Digest, State};
 use decree_wire::position::Position;
 use decree_wire::settings::{ClassSettings, Settings};
 
-use super::counter::{Counter, Dice};
+use super::counter::{Counter, Rng};
 use crate::support::agent::{Agent, World, command, settings};
 
 const COMMANDS: u64 = 150;
@@ -20,16 +20,16 @@ const SEEDS: u64 = 12;
 
 /// Builds a log of commands, duplicates and control entries. Also returns the positions that should be
 /// counted.
-async fn log(dice: &mut Dice) -> (MemoryLog, Vec<u64>) {
+async fn log(rng: &mut Rng) -> (MemoryLog, Vec<u64>) {
     let log = MemoryLog::new();
     let class = ClassSettings { max_attempts: 1_000, ..ClassSettings::default() };
     let settings = Settings { classes: [("opa".into(), class)].into(), ..settings() };
     log.append(&NewEntry::Control(Control::Settings(settings))).await.unwrap();
     let (mut counted, mut ids) = (vec![], 0);
     while counted.len() < COMMANDS as usize {
-        let entry = match dice.below(10) {
+        let entry = match rng.below(10) {
             0 => NewEntry::Control(Control::Barrier(Barrier { agent: "a".into() })),
-            1 if ids > 0 => NewEntry::Command(command(&dice.below(ids).to_string(), "x")),
+            1 if ids > 0 => NewEntry::Command(command(&rng.below(ids).to_string(), "x")),
             _ => {
                 ids += 1;
                 NewEntry::Command(command(&(ids - 1).to_string(), "x"))
@@ -48,21 +48,21 @@ async fn log(dice: &mut Dice) -> (MemoryLog, Vec<u64>) {
 async fn kubelet(agent: &Agent, counter: &Counter) {
     let calls_for = agent.handle.progress().borrow().calls_for;
     if !counter.alive() || calls_for == Some(CallsFor::ContainerRestart) {
-        counter.die();
+        counter.crash();
         tokio::time::sleep(Duration::from_millis(20)).await;
         counter.start();
     }
 }
 
-async fn undisturbed(world: &World, last: Position) -> Digest {
+async fn digest_without_faults(world: &World, last: Position) -> Digest {
     let folder = tempfile::tempdir().unwrap();
     let counter = Arc::new(Counter::new(0));
-    let agent = world.start_living(&counter, folder.path());
+    let agent = world.start_with_app(&counter, folder.path());
     agent.at(last).await.digest.unwrap()
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_lives_count_is_what_a_fold_over_the_log_gives() {
+async fn after_random_kills_the_count_equals_a_fold_over_the_log() {
     survives_kills(None).await;
 }
 
@@ -74,36 +74,36 @@ async fn batches_give_the_same_count_and_digest_as_single_deliveries() {
 async fn survives_kills(batch: Option<BatchLimits>) {
     let mut sum = [0; 3];
     for seed in 0..SEEDS {
-        let mut dice = Dice::new(seed);
-        let (log, counted) = log(&mut dice).await;
+        let mut rng = Rng::new(seed);
+        let (log, counted) = log(&mut rng).await;
         let last = Position(log.head().await.unwrap().0 - 1);
         let mut world = World::with(log);
-        let expected = undisturbed(&world, last).await;
+        let expected = digest_without_faults(&world, last).await;
         world.batch = batch;
 
         let counter = Arc::new(Counter::new(seed));
-        counter.trouble(seed % 4);
+        counter.set_fault_rate(seed % 4);
         let folder = tempfile::tempdir().unwrap();
-        let mut agent = world.start_living(&counter, folder.path());
+        let mut agent = world.start_with_app(&counter, folder.path());
         for _ in 0..30 {
             // The sidecar observes a new instance for half a second before delivering to it.
-            let wait = if dice.below(4) == 0 { 100 } else { 500 + dice.below(700) };
+            let wait = if rng.below(4) == 0 { 100 } else { 500 + rng.below(700) };
             tokio::time::sleep(Duration::from_millis(wait)).await;
-            match dice.below(4) {
+            match rng.below(4) {
                 0 => {
                     agent.kill().await;
-                    agent = world.start_living(&counter, folder.path());
+                    agent = world.start_with_app(&counter, folder.path());
                 }
-                1 => counter.die(),
+                1 => counter.crash(),
                 _ => {}
             }
             kubelet(&agent, &counter).await;
         }
-        counter.trouble(0);
+        counter.set_fault_rate(0);
         let done = |agent: &Agent| {
             let progress = agent.handle.progress();
-            let there = matches!(&*progress.borrow(), p if p.state == State::Running && p.caught_up() && p.digest.is_some());
-            there && agent.handle.application_known().is_ok()
+            let caught_up = matches!(&*progress.borrow(), p if p.state == State::Running && p.caught_up() && p.digest.is_some());
+            caught_up && agent.handle.application_known().is_ok()
         };
         let mut tries = 0;
         while !done(&agent) {
@@ -113,7 +113,7 @@ async fn survives_kills(batch: Option<BatchLimits>) {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
         let progress = agent.handle.progress().borrow().clone();
-        assert_eq!(counter.given(), counted, "seed {seed}");
+        assert_eq!(counter.received(), counted, "seed {seed}");
         assert_eq!((progress.digest.as_ref(), progress.suspicion), (Some(&expected), None), "seed {seed}");
         for (sum, more) in sum.iter_mut().zip([progress.tally.doubts, progress.tally.rebuilds, 1]) {
             *sum += more;
@@ -124,5 +124,5 @@ async fn survives_kills(batch: Option<BatchLimits>) {
     }
     let [doubts, rebuilds, seeds] = sum;
     println!("{doubts} deliveries in doubt and {rebuilds} rebuilds in {seeds} seeds");
-    assert!(doubts > seeds && rebuilds > seeds, "too little was killed: {doubts}, {rebuilds}");
+    assert!(doubts > seeds && rebuilds > seeds, "too few faults were injected: {doubts}, {rebuilds}");
 }

@@ -37,7 +37,7 @@ async fn a_final_status_is_an_outcome_only_after_its_settings_entry() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_overdue_refusal_is_reported_and_skipped_while_reads_go_on() {
+async fn an_overdue_refusal_is_reported_and_can_be_skipped_while_reads_continue() {
     let world = World::new().await;
     world.app.then((0..1000).map(|_| Answer(429, "")));
     let agent = world.start();
@@ -62,12 +62,12 @@ async fn an_overdue_refusal_is_reported_and_skipped_while_reads_go_on() {
 #[tokio::test(start_paused = true)]
 async fn an_outage_does_not_count_toward_an_overdue_refusal() {
     let world = World::new().await;
-    world.app.set_unwell(Some(HealthError::Unhealthy { detail: "starting".into() }));
+    world.app.set_health_error(Some(HealthError::Unhealthy { detail: "starting".into() }));
     world.app.then((0..1000).map(|_| Answer(429, "")));
     let agent = world.start();
     world.command("a", "1").await;
     tokio::time::sleep(Duration::from_secs(300)).await;
-    world.app.set_unwell(None);
+    world.app.set_health_error(None);
     assert_eq!(agent.until(|progress| progress.counts.retries == 3).await.refused, None);
 }
 

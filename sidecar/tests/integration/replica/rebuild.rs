@@ -41,7 +41,7 @@ async fn settled(world: &World, commands: u64) -> Agent {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_life_gets_the_whole_log_in_order() {
+async fn a_new_instance_receives_the_whole_log_in_order() {
     let world = World::new().await;
     let agent = settled(&world, 5).await;
     let before = running(&agent).await;
@@ -50,7 +50,7 @@ async fn a_new_life_gets_the_whole_log_in_order() {
     let trouble = agent.handle.application_known().unwrap_err();
     assert!(["ApplicationStateUnknown", "Rebuilding"].contains(&trouble.reason.as_str()), "{trouble:?}");
     let after = running(&agent).await;
-    assert_eq!(world.app.alive(), [1, 2, 3, 4, 5]);
+    assert_eq!(world.app.current_positions(), [1, 2, 3, 4, 5]);
     assert_eq!((after.digest, after.tally.rebuilds, after.rebuild), (before.digest, 1, None));
     assert_eq!((after.suspicion, after.trouble), (None, None));
     assert_eq!(agent.handle.application_known(), Ok(()));
@@ -59,24 +59,24 @@ async fn a_new_life_gets_the_whole_log_in_order() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_life_is_reached_over_a_connection_of_its_own() {
+async fn a_new_instance_is_rebuilt_over_a_new_connection() {
     let world = World::new().await;
     let agent = settled(&world, 5).await;
     running(&agent).await;
     let before = world.app.connections();
-    world.life.restart(2); // the old instance still serves the kept connection
+    world.detector.restart(2); // the old instance still serves the kept connection
     agent.until(|p| p.tally.rebuilds == 1 && p.state == State::Running && p.caught_up()).await;
     assert_eq!(world.app.positions(), [1, 2, 3, 4, 5, 1, 2, 3, 4, 5]);
-    assert!(world.app.connections() > before, "what was replayed went to the life of before");
+    assert!(world.app.connections() > before, "the replay went to the previous instance");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_delivery_in_doubt_calls_for_a_restart_and_is_rebuilt() {
+async fn an_in_doubt_delivery_requests_a_restart_and_a_rebuild() {
     let world = World::new().await;
     world.app.then([ScriptedResponse::Answer(200, "a"), ScriptedResponse::Lost]);
     let agent = world.start();
     world.command("a", "1").await;
-    let doubtful = world.command("b", "2").await;
+    let in_doubt = world.command("b", "2").await;
     let progress = agent.until(|p| p.calls_for.is_some()).await;
     assert_eq!((progress.state, progress.calls_for), (State::Rebuilding, Some(CallsFor::ContainerRestart)));
     let trouble = progress.trouble.unwrap();
@@ -85,21 +85,21 @@ async fn a_delivery_in_doubt_calls_for_a_restart_and_is_rebuilt() {
     assert_eq!(agent.handle.application_known().unwrap_err().reason, "ApplicationStateUnknown");
     let waiter = tokio::spawn({
         let handle = agent.handle.clone();
-        async move { handle.resolved(doubtful).await.unwrap() }
+        async move { handle.resolved(in_doubt).await.unwrap() }
     });
     tokio::time::sleep(Duration::from_secs(60)).await;
     assert_eq!(world.app.positions(), [1, 2], "nothing is delivered to it any more");
-    world.life.stop(); // the container terminates
+    world.detector.stop(); // the container terminates
     assert_eq!(agent.until(|p| p.calls_for.is_none()).await.state, State::Rebuilding);
     world.restart_application(2);
     assert!(matches!(waiter.await.unwrap(), Resolution::Applied { .. }));
     let progress = running(&agent).await;
-    assert_eq!(world.app.alive(), [1, 2]);
+    assert_eq!(world.app.current_positions(), [1, 2]);
     assert_eq!((progress.tally.doubts, progress.tally.rebuilds), (1, 1));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_sidecar_that_ends_in_the_middle_of_a_delivery_leaves_it_in_doubt() {
+async fn killing_the_sidecar_during_a_delivery_leaves_it_in_doubt() {
     let world = World::new().await;
     world.app.then([ScriptedResponse::Hang]);
     let agent = world.start();
@@ -114,11 +114,11 @@ async fn a_sidecar_that_ends_in_the_middle_of_a_delivery_leaves_it_in_doubt() {
     let agent = world.start();
     let progress = running(&agent).await;
     assert_eq!((progress.tally.doubts, progress.tally.rebuilds), (1, 1), "counted once");
-    assert_eq!(world.app.alive(), [1]);
+    assert_eq!(world.app.current_positions(), [1]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn killed_at_any_point_of_a_rebuild_it_ends_where_the_log_does() {
+async fn a_rebuild_completes_after_a_kill_at_each_position() {
     let world = World::new().await;
     let mut agent = settled(&world, 20).await;
     let digest = running(&agent).await.digest;
@@ -136,7 +136,7 @@ async fn killed_at_any_point_of_a_rebuild_it_ends_where_the_log_does() {
     }
     world.restart_application(100);
     let progress = running(&agent).await;
-    assert_eq!(world.app.alive(), (1..=20).collect::<Vec<_>>());
+    assert_eq!(world.app.current_positions(), (1..=20).collect::<Vec<_>>());
     assert_eq!((progress.digest, progress.suspicion), (digest, None));
     assert_eq!(progress.tally.doubts, 20);
 }
@@ -150,12 +150,12 @@ async fn an_application_that_dies_in_the_middle_of_a_rebuild_is_rebuilt_again() 
     agent.until(|p| p.calls_for.is_some()).await;
     world.restart_application(3);
     let progress = running(&agent).await;
-    assert_eq!(world.app.alive(), (1..=10).collect::<Vec<_>>());
+    assert_eq!(world.app.current_positions(), (1..=10).collect::<Vec<_>>());
     assert_eq!((progress.tally.rebuilds, progress.tally.doubts), (2, 1));
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_window_and_the_outcomes_are_rebuilt_too() {
+async fn a_rebuild_restores_the_deduplication_window_and_the_outcomes() {
     let world = World::new().await;
     let agent = world.start();
     let first = world.command("a", "1").await;
@@ -166,13 +166,16 @@ async fn the_window_and_the_outcomes_are_rebuilt_too() {
     world.restart_application(2);
     world.app.then([ScriptedResponse::Hang]);
     agent.until(|p| p.rebuild.is_some() && matches!(p.application, ApplicationHealth::Overdue(_))).await;
-    assert_eq!(agent.handle.known(&identity("a")).await.unwrap(), None, "not yet applied to this life");
+    assert_eq!(agent.handle.known(&identity("a")).await.unwrap(), None, "not yet applied to this instance");
     world.app.release();
     running(&agent).await;
-    assert_eq!(world.app.alive(), [first.0, last.0]);
+    assert_eq!(world.app.current_positions(), [first.0, last.0]);
     assert_eq!(agent.handle.known(&identity("a")).await.unwrap().unwrap().position, first);
-    let told = agent.handle.resolved(repeat).await.unwrap();
-    assert!(matches!(told, Resolution::Duplicate { of, outcome: Some(_) } if of == first), "{told:?}");
+    let resolution = agent.handle.resolved(repeat).await.unwrap();
+    assert!(
+        matches!(resolution, Resolution::Duplicate { of, outcome: Some(_) } if of == first),
+        "{resolution:?}"
+    );
     assert_eq!(agent.handle.resolved(reused).await.unwrap(), Resolution::Reused { of: first });
 }
 
@@ -189,17 +192,21 @@ async fn a_command_that_kills_the_application_each_time_halts_the_agent_before_i
         world.app.then([ScriptedResponse::Lost]);
         let lost = |p: &Progress| p.tally.doubts == attempt;
         if attempt == 1 {
-            world.app.hang_up();
+            world.app.close_connection();
         }
         let progress = agent.until(lost).await;
-        assert_eq!(progress.state == State::Halted, attempt == 3, "said at once: {progress:?}");
+        assert_eq!(
+            progress.state == State::Halted,
+            attempt == 3,
+            "the halt is reported immediately: {progress:?}"
+        );
         world.restart_application(1 + u32::try_from(attempt).unwrap());
     }
     let rebuilt =
         |p: &Progress| p.position == Some(Position(2)) && p.rebuild.is_none() && p.tally.rebuilds == 3;
     let progress = agent.until(rebuilt).await;
     assert_eq!((progress.state, progress.trouble.unwrap().reason.as_str()), (State::Halted, "Poisoned"));
-    assert_eq!(world.app.alive(), [1, 2]);
+    assert_eq!(world.app.current_positions(), [1, 2]);
     assert!(matches!(agent.handle.resolved(poison).await.unwrap(), Resolution::Halted(_)));
     // The command is not retried after a sidecar restart, an application restart or a long wait.
     agent.kill().await;
@@ -208,30 +215,30 @@ async fn a_command_that_kills_the_application_each_time_halts_the_agent_before_i
     world.restart_application(10);
     agent.until(|p| p.tally.rebuilds == 4 && p.position == Some(Position(2))).await;
     tokio::time::sleep(Duration::from_secs(300)).await;
-    assert_eq!(world.app.alive(), [1, 2]);
+    assert_eq!(world.app.current_positions(), [1, 2]);
     assert_eq!(agent.halted().await.reason, "Poisoned");
 }
 
 #[tokio::test(start_paused = true)]
-async fn attempts_outlive_a_replay_that_fails_before_them() {
+async fn the_attempt_count_survives_a_replay_that_fails_at_an_earlier_position() {
     let world = World::new().await;
     let agent = settled(&world, 3).await;
     world.app.then([ScriptedResponse::Lost]);
     world.command("poison", "x").await;
     // For each new instance, the number of positions applied before a delivery is in doubt.
-    for (life, applied) in [(2, 2), (3, 3), (4, 1), (5, 3)] {
-        agent.until(|p| p.calls_for.is_some() && p.tally.doubts == u64::from(life) - 1).await;
+    for (inode, applied) in [(2, 2), (3, 3), (4, 1), (5, 3)] {
+        agent.until(|p| p.calls_for.is_some() && p.tally.doubts == u64::from(inode) - 1).await;
         world
             .app
             .then((0..applied).map(|_| ScriptedResponse::Answer(200, "x")).chain([ScriptedResponse::Lost]));
-        world.restart_application(life);
+        world.restart_application(inode);
     }
     let trouble = agent.halted().await;
     assert!(trouble.message.contains("position 4 failed 3 times"), "{}", trouble.message);
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_application_that_outlives_its_container_calls_for_eviction() {
+async fn state_that_survives_a_container_restart_requests_eviction() {
     let world = World::new().await;
     let agent = world.start_in_pod();
     agent.until(|p| p.state == State::Running).await;
@@ -244,7 +251,7 @@ async fn an_application_that_outlives_its_container_calls_for_eviction() {
     assert!(progress.trouble.unwrap().message.contains("operator to evict it"));
     assert!(agent.handle.application_known().is_err());
     tokio::time::sleep(Duration::from_secs(60)).await;
-    assert!(world.app.alive().is_empty());
+    assert!(world.app.current_positions().is_empty());
     agent.stop().await;
     let agent = world.start_in_pod();
     assert_eq!(agent.until(|p| p.calls_for.is_some()).await.calls_for, Some(CallsFor::Eviction));
@@ -260,7 +267,7 @@ async fn idempotent() -> World {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_idempotent_is_delivered_again_to_the_same_life() {
+async fn an_in_doubt_idempotent_command_is_redelivered_to_the_same_instance() {
     let world = idempotent().await;
     world.app.then([ScriptedResponse::Lost, ScriptedResponse::Answer(200, "second")]);
     let agent = world.start();
@@ -281,7 +288,7 @@ async fn what_is_idempotent_is_delivered_again_to_the_same_life() {
     agent.kill().await;
     let agent = world.start();
     assert_eq!(applied(&agent, second).await, (200, "2".into()));
-    assert_eq!(world.app.alive(), [1, 1, 2, 2]);
+    assert_eq!(world.app.current_positions(), [1, 1, 2, 2]);
 
     world.app.then([ScriptedResponse::Lost]);
     let third = world.command("c", "3").await;
@@ -289,11 +296,11 @@ async fn what_is_idempotent_is_delivered_again_to_the_same_life() {
     world.restart_application(2);
     assert_eq!(applied(&agent, third).await, (200, "3".into()));
     running(&agent).await;
-    assert_eq!(world.app.alive(), [1, 2, 3], "another life is rebuilt all the same");
+    assert_eq!(world.app.current_positions(), [1, 2, 3], "a new instance is still rebuilt");
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_idempotent_and_always_in_doubt_is_poison() {
+async fn an_idempotent_command_that_is_always_in_doubt_is_poison() {
     let world = idempotent().await;
     world.app.then([ScriptedResponse::Lost, ScriptedResponse::Lost, ScriptedResponse::Lost]);
     let agent = world.start();
@@ -303,16 +310,16 @@ async fn what_is_idempotent_and_always_in_doubt_is_poison() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_log_that_is_not_what_was_applied_is_not_replayed() {
+async fn a_rewritten_or_trimmed_log_is_not_replayed() {
     let world = World::new().await;
     let agent = settled(&world, 5).await;
     agent.stop().await;
-    world.log.lose_end(Position(5));
+    world.log.truncate(Position(5));
     world.command("other", "y").await;
     world.restart_application(2);
     let agent = world.start();
     assert_eq!(agent.halted().await.reason, "LogReplaced");
-    assert!(world.app.alive().is_empty());
+    assert!(world.app.current_positions().is_empty());
     agent.stop().await;
 
     let world = World::new().await;
@@ -320,18 +327,18 @@ async fn a_log_that_is_not_what_was_applied_is_not_replayed() {
     world.log.trim(Position(2)).await.unwrap();
     world.restart_application(2);
     assert_eq!(agent.halted().await.reason, "LogTrimmed");
-    assert!(world.app.alive().is_empty());
+    assert!(world.app.current_positions().is_empty());
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_log_that_changes_under_a_replay_is_found_out() {
+async fn a_log_that_changes_during_a_replay_halts_the_agent() {
     let world = World::new().await;
     let agent = settled(&world, 5).await;
     world.restart_application(2);
     world.app.then([ScriptedResponse::Answer(200, "x"), ScriptedResponse::Hang]);
     agent.until(|p| matches!(p.application, ApplicationHealth::Overdue(_))).await;
     agent.kill().await;
-    world.log.lose_end(Position(5));
+    world.log.truncate(Position(5));
     world.command("other", "y").await;
     world.restart_application(3);
     let agent = world.start();
@@ -339,10 +346,10 @@ async fn a_log_that_changes_under_a_replay_is_found_out() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_application_that_answers_otherwise_than_before_is_reported() {
+async fn a_different_response_during_a_replay_is_reported_as_nondeterminism() {
     let world = World::new().await;
     let agent = settled(&world, 3).await;
-    world.app.then([ScriptedResponse::Answer(200, "x"), ScriptedResponse::Answer(200, "another answer")]);
+    world.app.then([ScriptedResponse::Answer(200, "x"), ScriptedResponse::Answer(200, "another response")]);
     world.restart_application(2);
     let progress = agent.until(|p| p.suspicion.is_some()).await;
     let suspicion = progress.suspicion.unwrap();
@@ -351,11 +358,11 @@ async fn an_application_that_answers_otherwise_than_before_is_reported() {
     running(&agent).await;
     agent.stop().await;
     let agent = world.start();
-    assert_eq!(running(&agent).await.suspicion, Some(suspicion), "as long as the pod lives");
+    assert_eq!(running(&agent).await.suspicion, Some(suspicion), "the report survives a sidecar restart");
 }
 
 #[tokio::test(start_paused = true)]
-async fn it_says_how_far_a_rebuild_is() {
+async fn a_rebuild_reports_its_progress_and_remaining_time() {
     let world = World::new().await;
     let agent = settled(&world, 100).await;
     world.app.then((0..50).map(|_| ScriptedResponse::Answer(200, "x")).chain([ScriptedResponse::Hang]));
@@ -371,7 +378,7 @@ async fn it_says_how_far_a_rebuild_is() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_intent_that_cannot_be_decoded_is_in_doubt() {
+async fn an_undecodable_delivery_intent_leaves_the_delivery_in_doubt() {
     let (world, state) = (World::new().await, tempfile::tempdir().unwrap());
     let agent = world.start_as(false, state.path());
     agent.at(world.command("a", "x").await).await;
@@ -390,5 +397,5 @@ async fn an_intent_that_cannot_be_decoded_is_in_doubt() {
     assert_eq!((progress.in_doubt, world.app.positions()), (Some(next), vec![1]));
     world.restart_application(2);
     agent.at(next).await;
-    assert_eq!(world.app.alive(), [1, 2]);
+    assert_eq!(world.app.current_positions(), [1, 2]);
 }

@@ -15,7 +15,7 @@ fn class(class: ClassSettings) -> Control {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_digest_covers_what_they_say_from_there_on() {
+async fn a_digest_setting_applies_from_its_position() {
     let world = World::new().await;
     world.command("a", "1").await;
     world.control(class(ClassSettings { digest: DigestOf::Status, ..ClassSettings::default() })).await;
@@ -28,12 +28,12 @@ async fn the_digest_covers_what_they_say_from_there_on() {
         digests.push(agent.at(last).await.digest.unwrap().hash);
         agent.stop().await;
     }
-    assert_eq!(digests[0], digests[1], "bodies count no longer");
-    assert_ne!(digests[0], digests[2], "but those before do");
+    assert_eq!(digests[0], digests[1], "later bodies are not in the digest");
+    assert_ne!(digests[0], digests[2], "earlier bodies are in the digest");
 }
 
 #[tokio::test(start_paused = true)]
-async fn as_many_attempts_as_they_say_and_the_same_digest_after_a_replay() {
+async fn new_attempt_and_idempotency_settings_apply_and_a_replay_gives_the_same_digest() {
     let world = World::new().await;
     let agent = world.start();
     world.command("a", "1").await;
@@ -60,7 +60,7 @@ async fn as_many_attempts_as_they_say_and_the_same_digest_after_a_replay() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_window_that_shrank_forgets_and_one_that_grew_does_not_remember_again() {
+async fn growing_the_window_does_not_restore_ids_that_a_smaller_one_evicted() {
     let world = World::new().await;
     let agent = world.start();
     let with =
@@ -73,19 +73,19 @@ async fn a_window_that_shrank_forgets_and_one_that_grew_does_not_remember_again(
     world.command("between", "x").await;
     world.control(with(1_000)).await;
     let again = world.command("early", "x").await;
-    let told = agent.handle.resolved(again).await.unwrap();
-    assert!(matches!(told, Resolution::Applied { .. }), "forgotten in between: {told:?}");
+    let resolution = agent.handle.resolved(again).await.unwrap();
+    assert!(matches!(resolution, Resolution::Applied { .. }), "forgotten in between: {resolution:?}");
     let repeat = world.command("between", "x").await;
-    let told = agent.handle.resolved(repeat).await.unwrap();
-    assert!(matches!(told, Resolution::Duplicate { of: Position(23), .. }), "{told:?}");
-    let expected = world.app.alive();
+    let resolution = agent.handle.resolved(repeat).await.unwrap();
+    assert!(matches!(resolution, Resolution::Duplicate { of: Position(23), .. }), "{resolution:?}");
+    let expected = world.app.current_positions();
     world.restart_application(2);
     agent.until(|p| p.tally.rebuilds == 1 && p.state == State::Running && p.caught_up()).await;
-    assert_eq!(world.app.alive(), expected, "a replay decides as the first time");
+    assert_eq!(world.app.current_positions(), expected, "a replay deduplicates the same way");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_waiter_that_comes_while_its_entry_is_dealt_with_is_answered() {
+async fn a_waiter_that_registers_while_its_entry_is_processed_gets_the_outcome() {
     let world = World::new().await;
     let agent = world.start();
     for n in 0..300 {
@@ -98,8 +98,9 @@ async fn a_waiter_that_comes_while_its_entry_is_dealt_with_is_answered() {
             }
             handle.resolved(position).await.unwrap()
         });
-        let told = tokio::time::timeout(std::time::Duration::from_secs(60), waiter).await.unwrap().unwrap();
-        let Resolution::Applied { outcome } = told else { panic!("{told:?}") };
+        let resolution =
+            tokio::time::timeout(std::time::Duration::from_secs(60), waiter).await.unwrap().unwrap();
+        let Resolution::Applied { outcome } = resolution else { panic!("{resolution:?}") };
         assert_eq!(outcome.body, Bytes::from_static(b"x"));
     }
 }

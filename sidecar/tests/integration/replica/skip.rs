@@ -14,15 +14,15 @@ use decree_wire::position::{Incarnation, Position};
 use decree_wire::settings::{Dedup, Settings};
 use tokio_util::sync::CancellationToken;
 
-use crate::support::agent::{UNDERSTOOD, World, command, settings};
+use crate::support::agent::{SUPPORTED_VERSION, World, command, settings};
 use crate::support::settings::engine;
 
 fn place(position: Position) -> Place {
     Place { log: Incarnation("memory-1".into()), position }
 }
 
-fn withheld(position: Position, asked: i64) -> Skips {
-    let withheld = Withheld { place: place(position), asked, released: false, of_itself: false };
+fn withheld(position: Position, request: i64) -> Skips {
+    let withheld = Withheld { place: place(position), asked: request, released: false, of_itself: false };
     Skips { withheld: Some(withheld), ..Skips::default() }
 }
 
@@ -30,11 +30,11 @@ fn skipped(position: Position) -> Skips {
     Skips { skipped: vec![place(position)], ..Skips::default() }
 }
 
-fn says(progress: &Progress, position: Position, asked: i64, applied: bool) -> bool {
-    progress.withheld == Some(heartbeat::Withheld { position, asked, applied })
+fn reports_hold(progress: &Progress, position: Position, request: i64, applied: bool) -> bool {
+    progress.withheld == Some(heartbeat::Withheld { position, asked: request, applied })
 }
 
-fn goes_on(progress: &Progress) -> bool {
+fn is_running(progress: &Progress) -> bool {
     progress.state == State::Running && progress.caught_up()
 }
 
@@ -43,39 +43,39 @@ fn refusals() -> impl Iterator<Item = ScriptedResponse> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_has_not_applied_what_is_withheld_does_not_until_that_is_taken_back() {
+async fn a_held_command_is_not_applied_until_the_hold_is_released() {
     let world = World::new().await;
     world.app.then(refusals());
     let agent = world.start();
-    let deadly = world.command("a", "1").await;
+    let poison = world.command("a", "1").await;
     let poisoned = agent.until(|p| p.state == State::Halted).await;
-    assert_eq!((poisoned.poisoned, poisoned.withheld), (Some(deadly), None));
-    world.skips.send_replace(withheld(deadly, 1));
-    agent.until(|p| says(p, deadly, 1, false)).await;
+    assert_eq!((poisoned.poisoned, poisoned.withheld), (Some(poison), None));
+    world.skips.send_replace(withheld(poison, 1));
+    agent.until(|p| reports_hold(p, poison, 1, false)).await;
     tokio::time::sleep(Duration::from_secs(300)).await;
-    assert_eq!(world.app.positions(), [1, 1, 1], "nor is it tried once a minute");
+    assert_eq!(world.app.positions(), [1, 1, 1], "a held command is not retried");
 
     agent.kill().await;
     let agent = world.start();
-    agent.until(|p| says(p, deadly, 1, false)).await;
+    agent.until(|p| reports_hold(p, poison, 1, false)).await;
     // An agent that never attempted the command also stops before it.
     let folder = tempfile::tempdir().unwrap();
     let other = world.start_as(false, folder.path());
     assert_eq!(other.halted().await.reason, "Withheld");
-    world.skips.send_replace(withheld(deadly, 2));
-    other.until(|p| says(p, deadly, 2, false)).await;
+    world.skips.send_replace(withheld(poison, 2));
+    other.until(|p| reports_hold(p, poison, 2, false)).await;
     assert_eq!(world.app.positions(), [1, 1, 1]);
 
     world.skips.send_replace(Skips::default());
     for agent in [agent, other] {
-        let progress = agent.until(goes_on).await;
-        assert_eq!((progress.position, progress.trouble, progress.poisoned), (Some(deadly), None, None));
+        let progress = agent.until(is_running).await;
+        assert_eq!((progress.position, progress.trouble, progress.poisoned), (Some(poison), None, None));
         agent.until(|p| p.withheld.is_none()).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_stands_before_a_command_of_a_log_that_is_given_up_sees_that_it_is() {
+async fn an_agent_halted_at_a_poison_command_notices_a_replaced_log() {
     let world = World::new().await;
     world.app.then(refusals());
     let agent = world.start();
@@ -89,20 +89,20 @@ async fn who_stands_before_a_command_of_a_log_that_is_given_up_sees_that_it_is()
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_given_up_is_passed_over_and_its_proposer_is_told() {
+async fn a_skipped_command_is_not_delivered_and_its_proposer_gets_an_error() {
     let world = World::new().await;
     world.app.then(refusals());
     let agent = world.start();
-    let deadly = world.command("a", "1").await;
-    let behind = world.command("b", "2").await;
+    let poison = world.command("a", "1").await;
+    let later = world.command("b", "2").await;
     agent.halted().await;
-    let another = Place { log: Incarnation("memory-0".into()), position: deadly };
+    let another = Place { log: Incarnation("memory-0".into()), position: poison };
     world.skips.send_replace(Skips { skipped: vec![another], ..Skips::default() });
     tokio::time::sleep(Duration::from_secs(5)).await;
-    assert_eq!(agent.halted().await.reason, "Poisoned", "that is said of another log");
+    assert_eq!(agent.halted().await.reason, "Poisoned", "the skip is for another log");
 
-    world.skips.send_replace(skipped(deadly));
-    let first = agent.until(|p| goes_on(p) && p.position == Some(behind)).await;
+    world.skips.send_replace(skipped(poison));
+    let first = agent.until(|p| is_running(p) && p.position == Some(later)).await;
     assert_eq!((first.poisoned, first.trouble, first.counts.void), (None, None, 1));
     assert_eq!(world.app.positions(), [1, 1, 1, 2]);
     let repeat = world.command("a", "1").await;
@@ -110,67 +110,73 @@ async fn what_is_given_up_is_passed_over_and_its_proposer_is_told() {
     agent.stop().await;
 
     let agent = world.start();
-    for position in [deadly, repeat] {
-        assert_eq!(agent.handle.resolved(position).await.unwrap(), Resolution::Skipped { of: deadly });
+    for position in [poison, repeat] {
+        assert_eq!(agent.handle.resolved(position).await.unwrap(), Resolution::Skipped { of: poison });
     }
-    let (log, given_up) = (Arc::new(world.log.clone()), CancellationToken::new());
-    let proposer =
-        Proposer::new(engine(), UNDERSTOOD, log, agent.handle.clone(), Metrics::default(), given_up);
-    let told = proposer.propose(command("a", "1"), Wait::Applied(DEFAULT_WAIT)).await;
-    assert!(matches!(told, Err(proposal::Error::Skipped { of, .. }) if of == deadly), "{told:?}");
+    let (log, cancel_waits) = (Arc::new(world.log.clone()), CancellationToken::new());
+    let proposer = Proposer::new(
+        engine(),
+        SUPPORTED_VERSION,
+        log,
+        agent.handle.clone(),
+        Metrics::default(),
+        cancel_waits,
+    );
+    let resolution = proposer.propose(command("a", "1"), Wait::Applied(DEFAULT_WAIT)).await;
+    assert!(matches!(resolution, Err(proposal::Error::Skipped { of, .. }) if of == poison), "{resolution:?}");
     drop(proposer);
-    world.skips.send_replace(Skips { skipped: vec![place(deadly)], ..withheld(deadly, 7) });
-    agent.until(|p| says(p, deadly, 7, false)).await;
+    world.skips.send_replace(Skips { skipped: vec![place(poison)], ..withheld(poison, 7) });
+    agent.until(|p| reports_hold(p, poison, 7, false)).await;
 
     let folder = tempfile::tempdir().unwrap();
     let other = world.start_as(false, folder.path());
     let digest = agent.until(|p| p.digest.is_some()).await.digest;
     assert_eq!(other.at(repeat).await.digest, digest);
-    assert_eq!(world.app.positions(), [1, 1, 1, 2, 2], "nobody else is given it");
+    assert_eq!(world.app.positions(), [1, 1, 1, 2, 2], "no other agent delivers the skipped command");
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_has_applied_it_says_so_and_is_built_anew_where_it_is_given_up_all_the_same() {
+async fn an_agent_that_applied_a_command_reports_it_and_rebuilds_if_it_is_skipped() {
     let world = World::new().await;
     let agent = world.start();
     let first = world.command("a", "1").await;
     let last = world.command("b", "2").await;
     agent.at(last).await;
     world.skips.send_replace(withheld(first, 1));
-    agent.until(|p| says(p, first, 1, true)).await;
+    agent.until(|p| reports_hold(p, first, 1, true)).await;
     world.skips.send_replace(skipped(first));
-    let calls = agent.until(|p| p.calls_for.is_some()).await;
-    assert_eq!(calls.calls_for, Some(CallsFor::ContainerRestart));
-    assert!(calls.trouble.unwrap().message.contains("the command at position 1 was skipped"));
+    let progress = agent.until(|p| p.calls_for.is_some()).await;
+    assert_eq!(progress.calls_for, Some(CallsFor::ContainerRestart));
+    assert!(progress.trouble.unwrap().message.contains("the command at position 1 was skipped"));
     world.restart_application(2);
-    let progress = agent.until(|p| p.tally.rebuilds == 1 && goes_on(p)).await;
-    assert_eq!((world.app.alive(), progress.suspicion), (vec![last.0], None));
+    let progress = agent.until(|p| p.tally.rebuilds == 1 && is_running(p)).await;
+    assert_eq!((world.app.current_positions(), progress.suspicion), (vec![last.0], None));
     assert_eq!(agent.handle.resolved(first).await.unwrap(), Resolution::Skipped { of: first });
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_has_applied_it_is_known_when_its_outcome_is_no_longer_kept() {
+async fn an_applied_command_is_reported_even_after_its_outcome_is_evicted() {
     let world = World::empty();
     let dedup = Dedup { outcomes: 1, ..settings().dedup };
     world.control(Control::Settings(Settings { dedup, ..settings() })).await;
     let folder = tempfile::tempdir().unwrap();
-    let (applies, passes) = (world.start(), world.start_as(true, folder.path()));
+    let (applying, voiding) = (world.start(), world.start_as(true, folder.path()));
     let first = world.command("a", "1").await;
     world.command("b", "2").await;
     let last = world.command("c", "3").await;
-    applies.at(last).await;
-    passes.at(last).await;
+    applying.at(last).await;
+    voiding.at(last).await;
     world.skips.send_replace(withheld(first, 1));
-    applies.until(|p| says(p, first, 1, true)).await;
-    passes.until(|p| says(p, first, 1, false)).await; // the command is void for this agent
+    applying.until(|p| reports_hold(p, first, 1, true)).await;
+    voiding.until(|p| reports_hold(p, first, 1, false)).await; // the command is void for this agent
     world.skips.send_replace(skipped(first));
-    applies.until(|p| p.calls_for.is_some()).await;
+    applying.until(|p| p.calls_for.is_some()).await;
     tokio::time::sleep(Duration::from_secs(5)).await;
-    assert_eq!(passes.handle.progress().borrow().calls_for, None);
+    assert_eq!(voiding.handle.progress().borrow().calls_for, None);
 }
 
 #[tokio::test(start_paused = true)]
-async fn nothing_is_said_while_it_is_being_delivered() {
+async fn a_hold_is_not_reported_while_its_command_is_being_delivered() {
     let world = World::new().await;
     world.app.then([ScriptedResponse::Hang]);
     let agent = world.start();
@@ -181,9 +187,9 @@ async fn nothing_is_said_while_it_is_being_delivered() {
     tokio::time::sleep(Duration::from_secs(60)).await;
     assert_eq!(agent.handle.progress().borrow().withheld, None);
     world.skips.send_replace(withheld(next, 2));
-    agent.until(|p| says(p, next, 2, false)).await;
+    agent.until(|p| reports_hold(p, next, 2, false)).await;
     world.skips.send_replace(withheld(slow, 3));
     world.app.release();
-    agent.until(|p| says(p, slow, 3, true)).await;
+    agent.until(|p| reports_hold(p, slow, 3, true)).await;
     agent.until(|p| p.position == Some(next)).await;
 }

@@ -33,7 +33,7 @@ fn delivered(world: &World) -> Vec<u64> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_record_is_void_until_the_settings_raise_the_level() {
+async fn a_totals_record_is_void_until_the_settings_raise_the_level() {
     let world = World::new().await;
     let agent = world.start();
     let early = record(&world, "p", 100).await;

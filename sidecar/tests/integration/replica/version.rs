@@ -15,7 +15,7 @@ use decree_wire::position::Position;
 use decree_wire::settings::Settings;
 use tokio_util::sync::CancellationToken;
 
-use crate::support::agent::{UNDERSTOOD, World, command, settings};
+use crate::support::agent::{SUPPORTED_VERSION, World, command, settings};
 use crate::support::settings::engine;
 
 fn barrier(version: u32) -> Control {
@@ -23,32 +23,33 @@ fn barrier(version: u32) -> Control {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_proposed_is_of_the_logs_version_at_most() {
+async fn a_proposals_version_is_capped_at_the_logs_version() {
     let world = World::new().await;
     let agent = world.start();
     let log: Arc<dyn Log> = Arc::new(world.log.clone());
-    let (replica, given_up) = (agent.handle.clone(), CancellationToken::new());
-    let proposer = Proposer::new(engine(), UNDERSTOOD, log.clone(), replica, Metrics::default(), given_up);
+    let (replica, cancel_waits) = (agent.handle.clone(), CancellationToken::new());
+    let proposer =
+        Proposer::new(engine(), SUPPORTED_VERSION, log.clone(), replica, Metrics::default(), cancel_waits);
     let proposed = async || {
-        let answer = proposer.propose(Command::default(), Wait::Applied(DEFAULT_WAIT)).await.unwrap();
-        let batch = log.read(answer.position).await.unwrap().next(DEFAULT_WAIT).await.unwrap();
+        let response = proposer.propose(Command::default(), Wait::Applied(DEFAULT_WAIT)).await.unwrap();
+        let batch = log.read(response.position).await.unwrap().next(DEFAULT_WAIT).await.unwrap();
         let Body::Command(command) = &batch.entries[0].entry.body else { panic!("{batch:?}") };
         command.version
     };
-    assert_eq!(proposed().await, Some(UNDERSTOOD), "the log has none");
-    for version in [1, UNDERSTOOD] {
+    assert_eq!(proposed().await, Some(SUPPORTED_VERSION), "the log has no version yet");
+    for version in [1, SUPPORTED_VERSION] {
         agent.at(world.control(barrier(version)).await).await;
         assert_eq!(proposed().await, Some(version));
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_sidecar_proposed_before_it_knew_of_the_barrier_is_not_void() {
+async fn a_command_proposed_before_its_sidecar_saw_the_version_barrier_is_not_void() {
     let world = World::new().await;
     let agent = world.start();
     world.control(barrier(1)).await;
     let proposed = async |id, head| {
-        let command = Command { version: Some(UNDERSTOOD), head, ..command(id, "x") };
+        let command = Command { version: Some(SUPPORTED_VERSION), head, ..command(id, "x") };
         let position = world.log.append(&NewEntry::Command(command)).await.unwrap();
         agent.handle.resolved(position).await.unwrap()
     };
@@ -57,21 +58,21 @@ async fn what_a_sidecar_proposed_before_it_knew_of_the_barrier_is_not_void() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_agent_stands_before_what_it_does_not_understand() {
+async fn an_agent_halts_before_a_version_that_it_does_not_support() {
     let world = World::new().await;
     let agent = world.start();
-    world.control(barrier(UNDERSTOOD)).await;
+    world.control(barrier(SUPPORTED_VERSION)).await;
     let last = world.command("a", "1").await;
     agent.at(last).await;
     agent.stop().await;
     let agent = world.start();
     let running = agent.until(|progress| progress.state == State::Running).await;
-    assert_eq!(running.version, Some(UNDERSTOOD), "it is written down");
-    world.control(barrier(UNDERSTOOD + 1)).await;
-    let behind = world.command("b", "2").await;
+    assert_eq!(running.version, Some(SUPPORTED_VERSION), "the version is persisted");
+    world.control(barrier(SUPPORTED_VERSION + 1)).await;
+    let later = world.command("b", "2").await;
     let trouble = agent.halted().await;
     assert_eq!(trouble.reason, "VersionBehind");
     assert_eq!(agent.handle.progress().borrow().position, Some(last));
-    assert!(matches!(agent.handle.resolved(behind).await.unwrap(), Resolution::Halted(_)));
+    assert!(matches!(agent.handle.resolved(later).await.unwrap(), Resolution::Halted(_)));
     assert_eq!(world.app.positions(), [last.0]);
 }

@@ -22,7 +22,7 @@ fn with_one_provider() -> Stores {
 }
 
 #[test]
-fn a_replica_that_lost_its_state_but_responds_alike_provides_no_snapshot() {
+fn a_replica_with_lost_state_but_equal_responses_provides_no_snapshot() {
     let mut stores = with_one_provider();
     stores.overwrite("lost", 1);
     stores.until_equal();
@@ -33,7 +33,7 @@ fn a_replica_that_lost_its_state_but_responds_alike_provides_no_snapshot() {
 }
 
 #[test]
-fn a_lone_vote_stores_no_snapshot_while_the_other_agents_are_behind() {
+fn a_single_vote_stores_no_snapshot_while_the_other_agents_are_behind() {
     let stores = with_one_provider();
     (0..2).for_each(|n| stores.app(n).state.hangs.store(true, SeqCst));
     (0..45).for_each(|n| drop(stores.send(2, "POST", (&n.to_string(), "history"), "x")));
@@ -65,7 +65,7 @@ fn a_wrongly_compacted_snapshot_is_rejected_and_causes_no_trim() {
 }
 
 #[test]
-fn an_agent_halts_if_no_snapshot_passes_and_the_log_is_gone_until_that_is_accepted() {
+fn without_a_valid_snapshot_or_the_log_an_agent_halts_until_the_replay_is_accepted() {
     let mut stores = Stores::new(1, |document| with_state_check(document, 40)).running();
     stores.write_snapshots(2);
     stores.until_purged(0);

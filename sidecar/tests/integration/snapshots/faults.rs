@@ -28,7 +28,7 @@ fn a_sidecar_killed_during_a_save_or_an_import_loses_nothing() {
 
 #[test]
 fn a_sidecar_killed_while_it_replays_stored_commands_applies_none_twice() {
-    let mut stores = Stores::of(&compacted());
+    let mut stores = Stores::with_source(&compacted());
     stores.write_snapshots(1);
     until("the member has the snapshot", || !stores.kept(2).is_empty());
     kill_during_restore(&mut stores, 2, |stores| stores.app(2).state.commands.load(SeqCst) > 0);
@@ -77,7 +77,7 @@ fn a_flipped_byte_in_any_part_is_reported_and_the_previous_snapshot_is_used() {
 
 #[test]
 fn a_diverged_replica_never_provides_a_snapshot() {
-    let mut stores = Stores::of(&endpoints());
+    let mut stores = Stores::with_source(&endpoints());
     stores.write_snapshots(1);
     stores.app(2).state.data.lock().insert("history".into(), "tampered".into());
     // Only the diverged agent finds a snapshot due.
@@ -102,7 +102,7 @@ fn a_diverged_replica_never_provides_a_snapshot() {
 
 #[test]
 fn a_member_that_falls_behind_the_purged_log_is_rebuilt_from_a_peer() {
-    let mut stores = Stores::of(&compacted());
+    let mut stores = Stores::with_source(&compacted());
     stores.write(5);
     stores.until_equal();
     stores.members.all[2].kill();
@@ -111,7 +111,10 @@ fn a_member_that_falls_behind_the_purged_log_is_rebuilt_from_a_peer() {
     stores.members.all[2].start();
     stores.until_equal();
     assert!(stores.snapshots(2)["restored"].is_number());
-    assert!(!stores.members.all[2].said().contains("LogTrimmed"), "it needed no administrator");
+    assert!(
+        !stores.members.all[2].said().contains("LogTrimmed"),
+        "the member recovered without manual intervention"
+    );
 }
 
 #[test]

@@ -52,7 +52,7 @@ impl Stores {
     }
 
     /// Three running members that take a snapshot every 40 commands.
-    pub(super) fn of(source: &Value) -> Self {
+    pub(super) fn with_source(source: &Value) -> Self {
         Self::new(3, |document| enable(document, 40, source)).running()
     }
 
@@ -82,10 +82,10 @@ impl Stores {
     pub(super) fn send(&self, n: usize, method: &str, (id, key): (&str, &str), body: &str) -> Answer {
         let mut last = None;
         until("the command has an outcome", || {
-            let answer =
+            let response =
                 request(self.members.all[n].proxy(), method, &format!("/data/{key}"), &[("ce-id", id)], body);
-            assert!(matches!(answer.status, 0 | 200 | 503 | 504), "{answer:?}");
-            last.insert(answer).status == 200
+            assert!(matches!(response.status, 0 | 200 | 503 | 504), "{response:?}");
+            last.insert(response).status == 200
         });
         last.unwrap()
     }

@@ -4,7 +4,7 @@ use super::fixture::Stores;
 use crate::support::client::{request, until};
 
 #[test]
-fn a_replay_that_fails_an_acknowledged_command_halts_until_that_is_accepted() {
+fn a_replay_that_fails_an_acknowledged_command_halts_until_the_mismatch_is_accepted() {
     let mut stores = Stores::new(3, |_| {}).running();
     stores.write(3);
     // Like a generated ID, this exists only in the replica that the client reaches.

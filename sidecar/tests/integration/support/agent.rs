@@ -34,7 +34,7 @@ use super::settings::{CLUSTER, engine, log_settings};
 const LIMIT: Duration = Duration::from_secs(600);
 
 /// The command version that the application understands.
-pub(crate) const UNDERSTOOD: u32 = 2;
+pub(crate) const SUPPORTED_VERSION: u32 = 2;
 
 pub(crate) fn settings() -> Settings {
     let class = ClassSettings { digest: DigestOf::Outcome, max_attempts: 3, ..ClassSettings::default() };
@@ -58,7 +58,7 @@ pub(crate) fn identity(id: &str) -> Identity {
 pub(crate) struct World {
     pub(crate) log: MemoryLog,
     pub(crate) app: Arc<ScriptedApp>,
-    pub(crate) life: Arc<ScriptedDetector>,
+    pub(crate) detector: Arc<ScriptedDetector>,
     pub(crate) cluster: watch::Sender<String>,
     pub(crate) expected: watch::Sender<Option<Incarnation>>,
     pub(crate) skips: watch::Sender<Skips>,
@@ -79,7 +79,7 @@ impl World {
         Self {
             log,
             app: Arc::new(ScriptedApp::default()),
-            life: Arc::new(ScriptedDetector::new(1)),
+            detector: Arc::new(ScriptedDetector::new(1)),
             cluster: watch::Sender::new(CLUSTER.into()),
             expected: watch::Sender::new(Some(Incarnation("memory-1".into()))),
             skips: watch::Sender::default(),
@@ -129,11 +129,11 @@ impl World {
     /// Simulates a container restart: the application loses its state and listens on a new socket.
     pub(crate) fn restart_application(&self, inode: u32) {
         self.app.restart();
-        self.life.restart(inode);
+        self.detector.restart(inode);
     }
 
     /// Starts an agent with an application that is also its own instance detector.
-    pub(crate) fn start_living<A: App + InstanceDetector + 'static>(
+    pub(crate) fn start_with_app<A: App + InstanceDetector + 'static>(
         &self,
         app: &Arc<A>,
         state: &Path,
@@ -142,12 +142,12 @@ impl World {
     }
 
     /// Starts an agent with another instance detector.
-    pub(crate) fn start_seeing(&self, detector: Arc<dyn InstanceDetector>) -> Agent {
+    pub(crate) fn start_with_detector(&self, detector: Arc<dyn InstanceDetector>) -> Agent {
         self.open(Restart::Container, false, self.folder.path(), self.app.clone(), detector)
     }
 
     fn start_with(&self, restart: Restart, replicates: bool, state: &Path) -> Agent {
-        self.open(restart, replicates, state, self.app.clone(), self.life.clone())
+        self.open(restart, replicates, state, self.app.clone(), self.detector.clone())
     }
 
     fn open(
@@ -156,12 +156,12 @@ impl World {
         replicates: bool,
         state: &Path,
         app: Arc<dyn App>,
-        life: Arc<dyn InstanceDetector>,
+        detector: Arc<dyn InstanceDetector>,
     ) -> Agent {
         let config = Config {
             cluster: self.cluster.subscribe(),
             class: "opa".into(),
-            version: UNDERSTOOD,
+            version: SUPPORTED_VERSION,
             replicates,
             restart,
 
@@ -173,7 +173,7 @@ impl World {
             Some(_) => Arc::new(Batching { app, batches: self.batches.clone() }),
             None => app,
         };
-        let (replica, handle) = Replica::open(config, Arc::new(self.log.clone()), app, life).unwrap();
+        let (replica, handle) = Replica::open(config, Arc::new(self.log.clone()), app, detector).unwrap();
         let stop = CancellationToken::new();
         let task = tokio::spawn(replica.with_batches(self.batch).run(stop.clone()));
         Agent { handle, stop, task }
@@ -189,12 +189,12 @@ pub(crate) struct Agent {
 }
 
 impl Agent {
-    pub(crate) async fn until(&self, what: impl Fn(&Progress) -> bool) -> Progress {
+    pub(crate) async fn until(&self, condition: impl Fn(&Progress) -> bool) -> Progress {
         let mut progress = self.handle.progress();
-        let seen = tokio::time::timeout(LIMIT, progress.wait_for(|p| what(p))).await;
-        match seen {
+        let result = tokio::time::timeout(LIMIT, progress.wait_for(|p| condition(p))).await;
+        match result {
             Ok(progress) => progress.unwrap().clone(),
-            Err(_) => panic!("it never came to that: {:#?}", self.handle.progress().borrow().clone()),
+            Err(_) => panic!("timed out: {:#?}", self.handle.progress().borrow().clone()),
         }
     }
 

@@ -19,7 +19,7 @@ pub(crate) struct Application {
 
 #[derive(Default)]
 struct Shared {
-    taken: Mutex<Vec<String>>,
+    received: Mutex<Vec<String>>,
     traceparents: Mutex<Vec<String>>,
     open: Mutex<Vec<TcpStream>>,
     hangs: AtomicBool,
@@ -36,15 +36,15 @@ impl Application {
         let listener = super::ports::listen(port);
         let port = listener.local_addr().unwrap().port();
         let shared = Arc::<Shared>::default();
-        let own = Arc::clone(&shared);
+        let state = Arc::clone(&shared);
         let acceptor = std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
-                if own.stopped.load(Ordering::SeqCst) {
+                if state.stopped.load(Ordering::SeqCst) {
                     return; // drops the listener
                 }
-                own.open.lock().extend(stream.try_clone());
-                let own = Arc::clone(&own);
-                std::thread::spawn(move || serve(stream, &own));
+                state.open.lock().extend(stream.try_clone());
+                let state = Arc::clone(&state);
+                std::thread::spawn(move || serve(stream, &state));
             }
         });
         Self { port, shared, acceptor }
@@ -56,7 +56,7 @@ impl Application {
 
     /// Every payload received so far, in order and including duplicates.
     pub(crate) fn taken(&self) -> Vec<String> {
-        self.shared.taken.lock().clone()
+        self.shared.received.lock().clone()
     }
 
     /// Every `traceparent` header received so far.
@@ -105,15 +105,15 @@ fn serve(mut stream: TcpStream, shared: &Shared) -> Option<()> {
         let mut body = vec![0; length];
         reader.read_exact(&mut body).ok()?;
         let body = String::from_utf8_lossy(&body).into_owned();
-        let answer = format!(
+        let reply = format!(
             "{body} taken{}",
             if shared.diverges.load(Ordering::SeqCst) { " differently" } else { "" }
         );
-        shared.taken.lock().push(body);
+        shared.received.lock().push(body);
         if shared.hangs.load(Ordering::SeqCst) {
             continue;
         }
-        let answer = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{answer}", answer.len());
-        stream.write_all(answer.as_bytes()).ok()?; // one write, to avoid a delayed-ACK stall
+        let response = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{reply}", reply.len());
+        stream.write_all(response.as_bytes()).ok()?; // one write, to avoid a delayed-ACK stall
     }
 }

@@ -14,8 +14,8 @@ pub(crate) struct Answer {
 impl Answer {
     pub(crate) fn header(&self, name: &str) -> Option<&str> {
         self.head.lines().find_map(|line| {
-            let (own, value) = line.split_once(':')?;
-            own.eq_ignore_ascii_case(name).then_some(value.trim())
+            let (candidate, value) = line.split_once(':')?;
+            candidate.eq_ignore_ascii_case(name).then_some(value.trim())
         })
     }
 
@@ -54,19 +54,19 @@ fn try_request(
     }
     text.push_str(&format!("content-length: {}\r\n\r\n{body}", body.len()));
     stream.write_all(text.as_bytes())?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer)?;
-    let broken = || std::io::Error::other(format!("no answer: {answer:?}"));
-    let (head, body) = answer.split_once("\r\n\r\n").ok_or_else(broken)?;
+    let mut response = String::new();
+    stream.read_to_string(&mut response)?;
+    let broken = || std::io::Error::other(format!("no response: {response:?}"));
+    let (head, body) = response.split_once("\r\n\r\n").ok_or_else(broken)?;
     let status = head.get(9..12).and_then(|status| status.parse().ok()).ok_or_else(broken)?;
     Ok(Answer { status, head: head.to_owned(), body: body.to_owned() })
 }
 
-/// Polls until `holds` returns true, and panics on timeout.
-pub(crate) fn until(what: &str, mut holds: impl FnMut() -> bool) {
+/// Polls until `condition` returns true, and panics on timeout.
+pub(crate) fn until(what: &str, mut condition: impl FnMut() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(40);
-    while !holds() {
-        assert!(Instant::now() < deadline, "not in time: {what}");
+    while !condition() {
+        assert!(Instant::now() < deadline, "timed out: {what}");
         std::thread::sleep(Duration::from_millis(50));
     }
 }

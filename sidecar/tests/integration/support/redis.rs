@@ -21,8 +21,8 @@ impl Redis {
     /// Starts a server with this configuration, in which `{port}` is replaced, and these files in its directory.
     pub(crate) fn with(configuration: &str, files: &[(&str, &str)]) -> Self {
         let (port, folder) = (free_port(), tempfile::tempdir().unwrap());
-        let own = configuration.replace("{port}", &port.to_string());
-        let text = format!("bind 127.0.0.1\n{own}\n");
+        let expanded = configuration.replace("{port}", &port.to_string());
+        let text = format!("bind 127.0.0.1\n{expanded}\n");
         for (name, content) in files.iter().copied().chain([("redis.conf", text.as_str())]) {
             std::fs::write(folder.path().join(name), content).unwrap();
         }
