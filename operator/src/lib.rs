@@ -45,6 +45,9 @@ pub mod resources;
 #[cfg(feature = "controller")]
 pub mod runtime;
 #[cfg(feature = "controller")]
+#[doc(hidden)]
+pub mod simulation;
+#[cfg(feature = "controller")]
 pub mod telemetry;
 
 #[cfg(feature = "controller")]

@@ -74,6 +74,29 @@ pub struct Fetched {
     pub now: Timestamp,
 }
 
+impl Fetched {
+    /// The state of an engine that has no pods, Secrets or Services, before any query to its backend.
+    pub(crate) fn empty(object: DecisionEngine) -> Self {
+        Self {
+            credentials: credentials::resolve(&object.spec, &credentials::Secrets::new()),
+            object,
+            cluster: "cluster".into(),
+            pods: Vec::new(),
+            secret: None,
+            services: Vec::new(),
+            refusal: None,
+            topics: None,
+            asked: false,
+            group: None,
+            view: View::default(),
+            deaf: None,
+            read: None,
+            trims: TrimAttempts::default(),
+            now: Timestamp::UNIX_EPOCH,
+        }
+    }
+}
+
 /// A failure to fetch an engine's state.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {

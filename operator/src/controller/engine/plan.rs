@@ -378,7 +378,7 @@ fn topics(
 }
 
 /// Plans the next step in trimming the log. `settled` holds the effective settings if they equal the spec.
-fn plan_trim(
+pub(crate) fn plan_trim(
     engine: &Engine,
     fetched: &Fetched,
     start: u64,
@@ -552,7 +552,7 @@ fn invalid_acceptance(fetched: &Fetched) -> Option<Alert> {
 }
 
 /// Plans the next skip state and adds its warnings to the plan.
-fn skips(engine: &Engine, fetched: &Fetched, told: &Skips, plan: &mut Plan) -> Skips {
+pub(crate) fn skips(engine: &Engine, fetched: &Fetched, told: &Skips, plan: &mut Plan) -> Skips {
     let topic = plan.topic.as_ref().map(|topic| Incarnation(topic.id.clone()));
     let begun = fetched.group.as_ref().and_then(|group| group.begun.as_ref());
     let log = match begun {
@@ -636,7 +636,6 @@ pub fn agents(pods: &[Arc<Pod>]) -> impl Iterator<Item = &Pod> {
 
 #[cfg(test)]
 mod tests {
-    use decree_crds::DecisionEngine;
     use decree_crds::engine::status::DecisionEngineStatus;
     use decree_wire::document::FILE;
     use decree_wire::heartbeat::Heartbeat;
@@ -647,10 +646,10 @@ mod tests {
     use super::*;
     use crate::backend::kafka::topic_config;
     use crate::backend::kafka::topics::{Error, Scan};
-    use crate::controller::cache::engines::{SettingsScan, TrimAttempts};
+    use crate::controller::cache::engines::SettingsScan;
     use crate::kubernetes::pods;
     use crate::model::spec::{example, example_kafka};
-    use crate::remediation::detector::suspect::{self, AgentView, Liveness, View};
+    use crate::remediation::detector::suspect::{self, AgentView, Liveness};
 
     pub(super) fn fetched(topics: Option<Result<ObservedTopics, Error>>) -> Fetched {
         let object = json!({
@@ -658,29 +657,8 @@ mod tests {
             "metadata": {"name": "policy", "namespace": "shop", "uid": "engine-uid"},
             "spec": {"kafka": {"bootstrapServers": ["kafka-0.kafka:9092"]}, "agents": []},
         });
-        let object: DecisionEngine = serde_json::from_value(object).unwrap();
-        let (pods, services, view) = (vec![], vec![], View::default());
-        let credentials = crate::model::credentials::resolve(&object.spec, &[].into());
-        let (secret, cluster, deaf, group, refusal) = (None, "cluster".into(), None, None, None);
         let read = Some(SettingsScan { end: true, next: 1, ..SettingsScan::default() });
-        let now = Timestamp::UNIX_EPOCH;
-        Fetched {
-            object,
-            cluster,
-            pods,
-            secret,
-            services,
-            credentials,
-            refusal,
-            topics,
-            asked: false,
-            group,
-            view,
-            deaf,
-            read,
-            trims: TrimAttempts::default(),
-            now,
-        }
+        Fetched { topics, read, ..Fetched::empty(serde_json::from_value(object).unwrap()) }
     }
 
     pub(super) fn provisioned() -> ObservedTopics {
