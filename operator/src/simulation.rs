@@ -147,7 +147,7 @@ impl Planner {
 
     fn observe(&mut self, now: Duration, log: &LogState, agents: &[Agent], skip: Option<Position>) {
         let instant = self.origin + now;
-        self.cache.first_sight(&self.engine.name, &(self.engine.uid.clone(), 1));
+        self.cache.observe_generation(&self.engine.name, &(self.engine.uid.clone(), 1));
         self.fetched.view = self.view(agents, instant);
         self.fetched.pods = agents.iter().map(pod).collect();
         self.fetched.trims = self.cache.trims(&self.engine.name, instant);
@@ -193,7 +193,7 @@ impl Planner {
     /// Stores the status. As in a cluster, `passed` and the snapshots are refreshed only periodically.
     fn write_status(&mut self, plan: &plan::Plan, now: Instant) {
         let (name, fetched) = (&self.engine.name, &self.fetched);
-        let numbers = self.cache.numbers_due(name, now);
+        let numbers = self.cache.is_progress_due(name, now);
         let status = Some(status::status(&StatusInputs {
             previous: fetched.object.status.as_ref(),
             generation: None,
@@ -214,7 +214,7 @@ impl Planner {
             now: fetched.now,
         }));
         if numbers && status != fetched.object.status {
-            self.cache.numbers_written(name, now);
+            self.cache.record_progress_write(name, now);
         }
         self.fetched.object.status = status;
     }

@@ -15,13 +15,13 @@ use tokio::sync::{OnceCell, mpsc};
 
 use super::cache::acls::AclChecker;
 use super::cache::engines::EngineCache;
+use super::cache::groups::GroupCache;
 use super::cache::quotas::QuotaScheduler;
 use super::cache::secrets::Secrets;
 use super::cache::sidecar_configs::SidecarConfigCache;
 use crate::admission::inject::sidecar::Sidecar;
 use crate::backend::kafka::topics::Clusters;
 use crate::backend::raft::client::PeerClient;
-use crate::controller::cache::groups::GroupCache as GroupNotes;
 use crate::kubernetes::events::Events;
 use crate::kubernetes::evictor::Evictor;
 use crate::kubernetes::lease::Leadership;
@@ -67,7 +67,7 @@ pub struct Context {
     /// Client for requests to sidecars.
     pub calls: PeerClient,
     /// Per-group reconcile cache.
-    pub group_notes: GroupNotes,
+    pub group_notes: GroupCache,
     /// Triggers a reconcile of an engine whose group changed.
     pub engines_due: mpsc::Sender<EngineName>,
     /// The UID of the `kube-system` namespace, which identifies the cluster. Fetched on first use.
@@ -105,7 +105,7 @@ impl std::fmt::Debug for Stores {
 
 impl Stores {
     /// Waits for every store's initial sync. Returns `false` if a watch ended.
-    pub async fn seen(&self) -> bool {
+    pub async fn wait_until_synced(&self) -> bool {
         let Self { engines, groups, pods, services, budgets, policies } = self;
         let kinds = futures::join!(seen(engines), seen(groups));
         let (pods, services, budgets, policies) =
@@ -128,8 +128,16 @@ where
 }
 
 impl Context {
+    pub(crate) fn engine_cache(&self) -> &EngineCache {
+        &self.notes
+    }
+
+    pub(crate) fn group_cache(&self) -> &GroupCache {
+        &self.group_notes
+    }
+
     /// Requests a reconcile of the engine. If the queue is full, the engine waits for its next periodic one.
-    pub fn nudge(&self, name: EngineName) {
+    pub fn trigger_reconcile(&self, name: EngineName) {
         if self.engines_due.try_send(name).is_err() {
             tracing::debug!("reconcile queue is full; dropping the trigger");
         }
@@ -137,7 +145,7 @@ impl Context {
 
     /// Drops all cached state of a deleted engine and removes its broker quotas. Its topics are not affected.
     pub fn forget(&self, name: &EngineName) {
-        self.notes.forget(name);
+        self.engine_cache().forget(name);
         self.rights.forget(name);
         self.quotas.release(name);
         self.documents.forget(name);

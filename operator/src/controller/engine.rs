@@ -90,7 +90,7 @@ pub async fn reconcile(object: Arc<DecisionEngine>, context: Arc<Context>) -> Re
         Next::Again => Action::requeue(Duration::from_millis(500)),
         Next::Later(after) => Action::requeue(after),
         Next::Done { agents, again, .. } => {
-            let due = context.notes.due(&name, agents, Instant::now());
+            let due = context.engine_cache().requeue_delay(&name, agents, Instant::now());
             Action::requeue(again.map_or(due, |again| again.min(due)))
         }
     })
@@ -104,9 +104,11 @@ async fn reconcile_or_finalize(
     if object.metadata.deletion_timestamp.is_none() && !lifecycle::is_paused(object) {
         let next = rounds(name, context).await;
         match &next {
-            Ok(_) => context.notes.finished(name),
+            Ok(_) => context.engine_cache().record_success(name),
             // Most failures are transient, so report only the second in a row.
-            Err(error) if context.notes.fails_again(name) => report_failure(name, error, context).await,
+            Err(error) if context.engine_cache().record_failure(name) => {
+                report_failure(name, error, context).await
+            }
             Err(_) => {}
         }
         return next;
@@ -206,12 +208,12 @@ struct Outcome {
 impl Outcome {
     fn next(&self, fetched: &Fetched, name: &EngineName, context: &Context) -> Next {
         // If the next Kafka poll is not due yet, yield to other engines.
-        let due = context.notes.is_due(name, Instant::now());
+        let due = context.engine_cache().is_due(name, Instant::now());
         if due && self.waiting.is_some() && self.applied.problems.is_empty() {
             return Next::Again;
         }
         if !self.problems.is_empty() {
-            context.notes.unsettled(name, Instant::now());
+            context.engine_cache().schedule_recheck(name, Instant::now());
         }
         let problem = self.problems.first().map(|problem| problem.reason);
         let agents = plan::agents(&fetched.pods).next().is_some();
@@ -235,7 +237,7 @@ async fn write(
     context: &Context,
 ) -> Result<(), Error> {
     let previous = fetched.object.status.as_ref();
-    let numbers = context.notes.numbers_due(name, Instant::now());
+    let numbers = context.engine_cache().is_progress_due(name, Instant::now());
     let now = Timestamp::now();
     let status = status::status(&status::StatusInputs {
         previous,
@@ -261,12 +263,12 @@ async fn write(
         now,
     });
     let passing = is_transient(fetched, outcome, previous, &status);
-    let passing = context.notes.keeps_back(name, passing, Instant::now());
+    let passing = context.engine_cache().suppresses_status(name, passing, Instant::now());
     if previous != Some(&status) && !passing {
         let written = apply::status(name, &fetched.object, &status, context).await;
         written.map_err(|error| Error::Status(name.clone(), Box::new(error)))?;
         if numbers {
-            context.notes.numbers_written(name, Instant::now());
+            context.engine_cache().record_progress_write(name, Instant::now());
         }
     }
     let mut notes = if passing { vec![] } else { events::changes(&fetched.object, previous, &status) };

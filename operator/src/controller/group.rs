@@ -133,7 +133,7 @@ async fn round(name: &GroupName, context: &Context) -> Result<Next, Error> {
     let fetched = fetch::fetch(name, context).await;
     let fetched = fetched.map_err(|error| Error::Fetch(name.clone(), Box::new(error)))?;
     let Some(fetched) = fetched else {
-        context.group_notes.forget(name);
+        context.group_cache().forget(name);
         return Ok(Next::Gone);
     };
     if fetched.object.annotations().get(labels::PAUSED).is_some_and(|value| value == "true") {
@@ -147,7 +147,7 @@ async fn round(name: &GroupName, context: &Context) -> Result<Next, Error> {
             plan.alerts.extend(valid.alerts.clone());
             let view = view(&valid);
             if view.is_some() {
-                context.group_notes.led(name);
+                context.group_cache().clear_topic_state(name);
             }
             let costs = view.map(|view| deletion_cost::costs(&view, &fetched.pods)).unwrap_or_default();
             let applied = apply::apply(name, &plan, &costs, &fetched, context).await;
@@ -156,7 +156,7 @@ async fn round(name: &GroupName, context: &Context) -> Result<Next, Error> {
         Ok(valid) => {
             let bound = apply::bind(name, &valid.engine, &fetched, context).await;
             bound.map_err(|error| Error::Status(name.clone(), Box::new(error)))?;
-            context.nudge(engine_of(name, &valid));
+            context.trigger_reconcile(engine_of(name, &valid));
             return Ok(Next::Again);
         }
     };
@@ -233,7 +233,7 @@ async fn pause(name: &GroupName, fetched: &Fetched, context: &Context) -> Result
     );
     let previous = fetched.object.status.clone().unwrap_or_default();
     let generation = fetched.object.metadata.generation;
-    let mut paused = status::with(&previous, "Paused", &message, generation, Timestamp::now());
+    let mut paused = status::with_condition(&previous, "Paused", &message, generation, Timestamp::now());
     // Keep tracking the leader, because heartbeats and settings go through it.
     let valid = validate::validate(fetched).ok();
     if let Some(view) = valid.as_ref().and_then(view) {
@@ -245,7 +245,7 @@ async fn pause(name: &GroupName, fetched: &Fetched, context: &Context) -> Result
     let written = apply::status(name, &paused, context).await;
     written.map_err(|error| Error::Status(name.clone(), Box::new(error)))?;
     if let Some(valid) = valid.filter(|_| paused.leader != previous.leader) {
-        context.nudge(engine_of(name, &valid));
+        context.trigger_reconcile(engine_of(name, &valid));
     }
     Ok(())
 }
@@ -259,12 +259,12 @@ async fn write(
 ) -> Result<(), Error> {
     let none = ConsensusGroupStatus::default();
     let previous = fetched.object.status.as_ref().unwrap_or(&none);
-    let numbers = context.group_notes.numbers_due(name, Instant::now());
+    let numbers = context.group_cache().is_progress_due(name, Instant::now());
     let view = outcome.valid.as_ref().and_then(view);
     let genesis = outcome.valid.as_ref().and_then(|valid| valid.facts.genesis.as_ref());
     let (problems, mut alerts) = (outcome.problems(), outcome.alerts());
     if let Some(valid) = &outcome.valid {
-        let heard = context.heartbeats.glance(&engine_of(name, valid), Instant::now());
+        let heard = context.heartbeats.peek(&engine_of(name, valid), Instant::now());
         // Without pods, no heartbeat could ever clear the previous warnings.
         let before = if valid.facts.pods.is_empty() { &none } else { previous };
         alerts.extend(agent_warnings::reported_warnings(&heard, &before.conditions));
@@ -287,13 +287,13 @@ async fn write(
         let written = apply::status(name, &status, context).await;
         written.map_err(|error| Error::Status(name.clone(), Box::new(error)))?;
         if numbers {
-            context.group_notes.numbers_written(name, Instant::now());
+            context.group_cache().record_progress_write(name, Instant::now());
         }
         notes.extend(events::changes(&fetched.object, previous, &status));
         // The engine may need to contact a new leader or update the sidecar configuration.
         let engine = outcome.valid.as_ref().map(|valid| engine_of(name, valid));
         if let Some(engine) = engine.filter(|_| concerns_engine(previous, &status)) {
-            context.nudge(engine);
+            context.trigger_reconcile(engine);
         }
     }
     context.events.tell(notes).await;

@@ -4,9 +4,10 @@
 //! would delay the engines of all others.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use decree_kafka::Connection;
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::backend::kafka::topics;
@@ -63,7 +64,7 @@ impl QueryLimiter {
 
     pub(crate) fn brokers_at(&self, mut servers: Vec<String>) -> Arc<Brokers> {
         servers.sort_unstable();
-        let mut known = self.brokers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.brokers.lock();
         if let Some(brokers) = known.get(&servers).and_then(Weak::upgrade) {
             return brokers;
         }
@@ -76,11 +77,11 @@ impl QueryLimiter {
     }
 
     /// Tries to acquire permits to query these brokers. Set `failed` if the engine's last query failed.
-    pub fn take(&self, brokers: &Brokers, failed: bool) -> Option<Permits> {
+    pub fn try_acquire(&self, brokers: &Brokers, failed: bool) -> Option<Permits> {
         let permits = |of: &[&Arc<Semaphore>]| {
             of.iter().map(|turns| Arc::clone(turns).try_acquire_owned().ok()).collect::<Option<Permits>>()
         };
-        match (failed, &*brokers.reachability()) {
+        match (failed, &*brokers.reachability.lock()) {
             (true, _) => permits(&[&self.failed]),
             (false, Reachability::Responded) => permits(&[]),
             (false, Reachability::Untested | Reachability::Unreachable(_)) => {
@@ -92,22 +93,18 @@ impl QueryLimiter {
 
 impl Brokers {
     /// Records a query's result: the error if the brokers were unreachable, or `None` if they responded.
-    pub fn answered(&self, silence: Option<&topics::Error>) {
-        *self.reachability() =
+    pub fn record_reachability(&self, silence: Option<&topics::Error>) {
+        *self.reachability.lock() =
             silence.map_or(Reachability::Responded, |error| Reachability::Unreachable(error.clone()));
     }
 
     /// The error from the last query, if the brokers were unreachable.
     #[must_use]
-    pub fn silence(&self) -> Option<topics::Error> {
-        match &*self.reachability() {
+    pub fn unreachable_error(&self) -> Option<topics::Error> {
+        match &*self.reachability.lock() {
             Reachability::Unreachable(error) => Some(error.clone()),
             Reachability::Untested | Reachability::Responded => None,
         }
-    }
-
-    fn reachability(&self) -> MutexGuard<'_, Reachability> {
-        self.reachability.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -124,30 +121,30 @@ mod tests {
         let turns = QueryLimiter::default();
         let brokers = turns.brokers(&at("a:1", "x"));
         assert!(Arc::ptr_eq(&brokers, &turns.brokers(&at("a:1", "y"))), "with whatever credentials");
-        let first: Vec<_> = (0..5).map(|_| turns.take(&brokers, false)).collect();
+        let first: Vec<_> = (0..5).map(|_| turns.try_acquire(&brokers, false)).collect();
         assert_eq!(first.iter().flatten().count(), MAX_PROBING_PER_CLUSTER);
         let other = turns.brokers(&at("b:1", "x"));
-        assert!(turns.take(&other, false).is_some(), "others have turns of their own");
-        brokers.answered(None);
-        assert_eq!(turns.take(&brokers, false).map(|permits| permits.len()), Some(0));
-        brokers.answered(Some(&topics::Error::Unreachable("away".into())));
-        assert!(turns.take(&brokers, false).is_none() && brokers.silence().is_some());
+        assert!(turns.try_acquire(&other, false).is_some(), "others have turns of their own");
+        brokers.record_reachability(None);
+        assert_eq!(turns.try_acquire(&brokers, false).map(|permits| permits.len()), Some(0));
+        brokers.record_reachability(Some(&topics::Error::Unreachable("away".into())));
+        assert!(turns.try_acquire(&brokers, false).is_none() && brokers.unreachable_error().is_some());
         drop(first);
-        assert!(turns.take(&brokers, false).is_some(), "somebody has to find out that they are back");
+        assert!(turns.try_acquire(&brokers, false).is_some(), "somebody has to find out that they are back");
     }
 
     #[test]
     fn many_silent_clusters_leave_workers_to_others() {
         let turns = QueryLimiter::default();
         let brokers: Vec<_> = (0..100).map(|n| turns.brokers(&at(&format!("silent-{n}:1"), "x"))).collect();
-        let asking: Vec<_> = brokers.iter().filter_map(|brokers| turns.take(brokers, false)).collect();
-        let again: Vec<_> = brokers.iter().filter_map(|brokers| turns.take(brokers, true)).collect();
+        let asking: Vec<_> = brokers.iter().filter_map(|brokers| turns.try_acquire(brokers, false)).collect();
+        let again: Vec<_> = brokers.iter().filter_map(|brokers| turns.try_acquire(brokers, true)).collect();
         assert_eq!((asking.len(), again.len()), (MAX_PROBING, MAX_RETRYING));
         let good = turns.brokers(&at("good:1", "x"));
-        good.answered(None);
-        assert!(turns.take(&good, false).is_some());
+        good.record_reachability(None);
+        assert!(turns.try_acquire(&good, false).is_some());
         drop(brokers);
         turns.brokers(&at("new:1", "x"));
-        assert_eq!(turns.brokers.lock().unwrap().len(), 2, "what nobody names is forgotten");
+        assert_eq!(turns.brokers.lock().len(), 2, "what nobody names is forgotten");
     }
 }

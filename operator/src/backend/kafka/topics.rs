@@ -42,7 +42,7 @@ pub trait Topics: Send + Sync + fmt::Debug {
     /// Creates a topic with one partition, and returns once it is readable and writable.
     ///
     /// If the topic exists, this must fail with [`Error::Exists`] and leave it unchanged. Once the topic is
-    /// created, it must not return an error for which [`made_nothing`](Error::made_nothing) is true. After
+    /// created, it must not return an error for which [`created_nothing`](Error::created_nothing) is true. After
     /// any other error the topic may exist.
     async fn create(&self, name: &str, topic: &NewTopic) -> Result<Topic, Error>;
 
@@ -218,7 +218,7 @@ impl Error {
 
     /// Whether the failure is caused by credentials or TLS trust.
     #[must_use]
-    pub fn refuses(&self) -> bool {
+    pub fn is_credential_error(&self) -> bool {
         matches!(
             self,
             Self::Unauthenticated(_) | Self::Untrusted(_) | Self::NoCredentials { .. } | Self::Unusable(_)
@@ -227,7 +227,7 @@ impl Error {
 
     /// Whether a failed [`Topics::create`] definitely created no topic.
     #[must_use]
-    pub fn made_nothing(&self) -> bool {
+    pub fn created_nothing(&self) -> bool {
         matches!(self, Self::Exists(_) | Self::Unauthorized(_) | Self::Invalid(_))
     }
 

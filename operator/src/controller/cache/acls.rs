@@ -5,12 +5,13 @@
 
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use decree_kafka::{Connection, Right};
 use decree_wire::position::EngineName;
 use futures::StreamExt;
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
@@ -19,6 +20,9 @@ use crate::backend::kafka::topics::{self, Clusters, Topics};
 use crate::model::conditions::Alert;
 use crate::remediation::backoff::Backoff;
 use crate::remediation::detector::suspect::{Liveness, View};
+
+#[doc(hidden)]
+pub use crate::compat::controller_names::in_cache_acls::*;
 
 /// Interval between checks after a success. ACLs can be revoked.
 const HEALTHY_INTERVAL: Duration = Duration::from_secs(600);
@@ -80,14 +84,14 @@ impl AclChecker {
     }
 
     /// Queues the check if it is due. Returns a requeue delay if one shorter than the default is needed.
-    pub fn ask(
+    pub fn schedule(
         &self,
         name: &EngineName,
         question: &AclCheck,
         doubted: bool,
         now: Instant,
     ) -> Option<Duration> {
-        let (mut engines, of) = (self.engines(), fingerprint(question));
+        let (mut engines, of) = (self.engines.lock(), fingerprint(question));
         let known = engines.get_mut(name);
         let due = known.as_ref().is_none_or(|known| known.is_due(of, doubted, now));
         if due && self.questions.try_send((name.clone(), question.clone())).is_ok() {
@@ -105,13 +109,13 @@ impl AclChecker {
 
     /// The error from the engine's latest check, if it failed.
     #[must_use]
-    pub fn refusal(&self, name: &EngineName) -> Option<topics::Error> {
-        self.engines().get(name)?.answer.clone().err()
+    pub fn last_error(&self, name: &EngineName) -> Option<topics::Error> {
+        self.engines.lock().get(name)?.answer.clone().err()
     }
 
     /// Drops the state of an engine that is gone or whose agents have no credentials to check.
     pub fn forget(&self, name: &EngineName) {
-        self.engines().remove(name);
+        self.engines.lock().remove(name);
     }
 
     /// Runs queued checks until `stop`, and sends an engine's name to `changed` when its result changes.
@@ -140,13 +144,13 @@ impl AclChecker {
 
     /// The number of attempts for the engine's check: only one if the brokers were already unreachable.
     fn tries(&self, name: &EngineName) -> u32 {
-        let silence = self.engines().get(name).and_then(|known| known.silence);
+        let silence = self.engines.lock().get(name).and_then(|known| known.silence);
         if silence.is_some() { 1 } else { MAX_ATTEMPTS }
     }
 
     /// Stores a result and returns whether it changed.
     fn answered(&self, name: &EngineName, of: u64, answer: CheckResult, now: Instant) -> bool {
-        let mut engines = self.engines();
+        let mut engines = self.engines.lock();
         // Ignore the result of a superseded check.
         let Some(known) = engines.get_mut(name).filter(|known| known.of == of) else { return false };
         known.since = Some(now);
@@ -157,10 +161,6 @@ impl AclChecker {
             known.answer = answer;
         }
         news
-    }
-
-    fn engines(&self) -> MutexGuard<'_, HashMap<EngineName, CheckState>> {
-        self.engines.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -200,7 +200,7 @@ fn fingerprint(question: &AclCheck) -> u64 {
 
 /// Whether any agent is not live or reports a persistent problem.
 #[must_use]
-pub fn doubted(view: &View) -> bool {
+pub fn has_unhealthy_agents(view: &View) -> bool {
     view.agents.values().any(|agent| agent.liveness != Liveness::Live || !agent.lasting.is_empty())
 }
 
@@ -254,7 +254,7 @@ mod tests {
         let start = Instant::now();
         let due = at.iter().filter(|(second, doubted)| {
             let now = start + Duration::from_secs(*second);
-            rights.ask(&name(), &question("x"), *doubted, now);
+            rights.schedule(&name(), &question("x"), *doubted, now);
             let sent = asked.try_recv().is_ok();
             if sent {
                 rights.answered(&name(), fingerprint(&question("x")), answer.clone(), now);
@@ -286,7 +286,7 @@ mod tests {
         let at = [doubted.as_slice(), &[(80, false)]].concat();
         assert_eq!(due(&rights, &mut asked, &silent, &at), [0, 10, 30, 70, 80]);
         assert_eq!(rights.tries(&name()), 1);
-        rights.ask(&name(), &question("y"), false, Instant::now());
+        rights.schedule(&name(), &question("y"), false, Instant::now());
         assert!(asked.try_recv().is_ok(), "other credentials are asked about at once");
         assert_eq!(rights.tries(&name()), MAX_ATTEMPTS);
     }
@@ -295,19 +295,23 @@ mod tests {
     fn other_credentials_are_asked_about_at_once_and_the_answer_of_before_stays_until_then() {
         let ((rights, mut asked), now) = (AclChecker::new(), Instant::now());
         let refused = || Err(Error::Unauthenticated("wrong, after 312 ms".into()));
-        assert_eq!(rights.ask(&name(), &question("x"), false, now), None);
+        assert_eq!(rights.schedule(&name(), &question("x"), false, now), None);
         assert!(rights.answered(&name(), fingerprint(&question("x")), refused(), now));
         let again = Err(Error::Unauthenticated("wrong, after 7 ms".into()));
         assert!(!rights.answered(&name(), fingerprint(&question("x")), again, now), "in other words");
-        assert_eq!(rights.ask(&name(), &question("x"), false, now), Some(RECHECK_DELAY), "a person mends it");
-        rights.ask(&name(), &question("y"), false, now);
-        assert_eq!(rights.refusal(&name()), refused().err());
+        assert_eq!(
+            rights.schedule(&name(), &question("x"), false, now),
+            Some(RECHECK_DELAY),
+            "a person mends it"
+        );
+        rights.schedule(&name(), &question("y"), false, now);
+        assert_eq!(rights.last_error(&name()), refused().err());
         assert!(
             !rights.answered(&name(), fingerprint(&question("x")), refused(), now),
             "nobody asks that any more"
         );
         assert!(rights.answered(&name(), fingerprint(&question("y")), Ok(()), now));
-        assert_eq!(rights.refusal(&name()), None);
+        assert_eq!(rights.last_error(&name()), None);
         assert_eq!(
             [asked.try_recv(), asked.try_recv()].map(|asked| asked.unwrap().1),
             ["x", "y"].map(question)
@@ -335,15 +339,15 @@ mod tests {
             let (rights, clusters, stop) = (rights.clone(), Arc::new(One(topics.clone())), stop.clone());
             async move { rights.run(asked, clusters, changed, stop).await }
         });
-        rights.ask(&name(), &question("x"), false, Instant::now());
+        rights.schedule(&name(), &question("x"), false, Instant::now());
         assert_eq!(news.recv().await, Some(name()));
         assert!(
-            matches!(rights.refusal(&name()), Some(Error::Unauthorized(why)) if why.contains("WRITE on topic t"))
+            matches!(rights.last_error(&name()), Some(Error::Unauthorized(why)) if why.contains("WRITE on topic t"))
         );
         topics.set_forbidden("t", Right::Write, false);
-        rights.ask(&name(), &question("x"), false, Instant::now() + RECHECK_DELAY);
+        rights.schedule(&name(), &question("x"), false, Instant::now() + RECHECK_DELAY);
         assert_eq!(news.recv().await, Some(name()));
-        assert_eq!(rights.refusal(&name()), None);
+        assert_eq!(rights.last_error(&name()), None);
         stop.cancel();
         running.await.unwrap();
     }

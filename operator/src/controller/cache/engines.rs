@@ -1,13 +1,15 @@
 //! Per-engine state cached between reconciles. It lives in memory only and is safe to lose.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use backon::{BackoffBuilder, ExponentialBuilder};
 use decree_crds::engine::status::TopicStatus;
 use decree_kafka::Connection;
 use decree_wire::position::EngineName;
 use decree_wire::settings::Settings;
+use parking_lot::Mutex;
 
 use crate::backend::kafka::concurrency::{Brokers, Permits, QueryLimiter};
 use crate::backend::kafka::topics::{self, Config, Scan, Topic, Topics};
@@ -19,6 +21,10 @@ const RESYNC_INTERVAL: Duration = Duration::from_secs(60);
 const PROBLEM_INTERVAL: Duration = Duration::from_secs(10);
 /// Maximum backoff after a failed Kafka query.
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
+const QUERY_BACKOFF: ExponentialBuilder = ExponentialBuilder::new()
+    .with_min_delay(Duration::from_secs(2))
+    .with_max_delay(MAX_BACKOFF)
+    .with_max_times(5);
 /// How long a transient status is suppressed. It is written if it lasts longer.
 const TRANSIENT_STATUS_GRACE: Duration = Duration::from_secs(30);
 /// How long an appended but unread settings entry blocks the next append.
@@ -50,7 +56,7 @@ impl ObservedTopics {
     /// Drops topic configuration that is not `wanted`. Brokers report about forty entries per topic, and this
     /// value is cached for every engine.
     #[must_use]
-    pub fn slim(mut self, wanted: impl Fn(&str) -> bool) -> Self {
+    pub fn retain_config(mut self, wanted: impl Fn(&str) -> bool) -> Self {
         for topic in self.topics() {
             Arc::make_mut(&mut topic.config).retain(|key, _| wanted(key));
         }
@@ -151,7 +157,7 @@ struct ConfigInterner(Mutex<Vec<Arc<Config>>>);
 impl ConfigInterner {
     /// Returns the shared instance that equals `config`.
     fn one(&self, config: &Arc<Config>) -> Arc<Config> {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         if let Some(known) = all.iter().find(|known| *known == config) {
             return known.clone();
         }
@@ -170,7 +176,7 @@ struct CacheEntry {
     cluster: Option<Arc<dyn Topics>>,
     answer: Option<TopicsResult>,
     next: Option<Instant>,
-    failures: u32,
+    failures: usize,
     numbers: Option<Instant>,
     /// Whether the last reconcile failed.
     failed: bool,
@@ -197,14 +203,14 @@ struct CacheEntry {
 
 impl EngineCache {
     /// Tries to acquire permits for a Kafka query.
-    pub fn turn(&self, name: &EngineName, now: Instant) -> QueryPermit {
-        let mut engines = self.engines();
+    pub fn try_acquire_query(&self, name: &EngineName, now: Instant) -> QueryPermit {
+        let mut engines = self.engines.lock();
         let engine = engines.entry(name.clone()).or_default();
         let Some(brokers) = engine.brokers.clone() else { return QueryPermit::Ask(Permits::new()) };
-        if let Some(permits) = self.turns.take(&brokers, engine.failures > 0) {
+        if let Some(permits) = self.turns.try_acquire(&brokers, engine.failures > 0) {
             return QueryPermit::Ask(permits);
         }
-        match brokers.silence().filter(|_| engine.failures == 0) {
+        match brokers.unreachable_error().filter(|_| engine.failures == 0) {
             // These brokers did not respond to other engines, so assume the same for this one.
             Some(silence) => engine.answered(Err(silence), now),
             None => engine.next = Some(now + PERMIT_RETRY_DELAY),
@@ -213,8 +219,8 @@ impl EngineCache {
     }
 
     /// Returns whether this UID and generation are new, and resets the entry if so.
-    pub fn first_sight(&self, name: &EngineName, of: &(String, i64)) -> bool {
-        let mut engines = self.engines();
+    pub fn observe_generation(&self, name: &EngineName, of: &(String, i64)) -> bool {
+        let mut engines = self.engines.lock();
         let engine = engines.entry(name.clone()).or_default();
         if engine.of == *of {
             return false;
@@ -233,20 +239,20 @@ impl EngineCache {
     }
 
     /// Records a failed reconcile, and returns whether the previous one also failed.
-    pub fn fails_again(&self, name: &EngineName) -> bool {
-        std::mem::replace(&mut self.engines().entry(name.clone()).or_default().failed, true)
+    pub fn record_failure(&self, name: &EngineName) -> bool {
+        std::mem::replace(&mut self.engines.lock().entry(name.clone()).or_default().failed, true)
     }
 
     /// Records a successful reconcile.
-    pub fn finished(&self, name: &EngineName) {
-        if let Some(engine) = self.engines().get_mut(name) {
+    pub fn record_success(&self, name: &EngineName) {
+        if let Some(engine) = self.engines.lock().get_mut(name) {
             engine.failed = false;
         }
     }
 
     /// Records the engine's Kafka connection settings. A change makes the next query due immediately.
-    pub fn connects(&self, name: &EngineName, connection: &Connection) {
-        let mut engines = self.engines();
+    pub fn set_connection(&self, name: &EngineName, connection: &Connection) {
+        let mut engines = self.engines.lock();
         let engine = engines.entry(name.clone()).or_default();
         if engine.connection.as_ref() != Some(connection) {
             engine.brokers = Some(self.turns.brokers(connection));
@@ -259,20 +265,20 @@ impl EngineCache {
 
     /// Makes a Pulsar engine's queries subject to the concurrency limit.
     pub(crate) fn uses_brokers(&self, name: &EngineName, url: &str) {
-        self.engines().entry(name.clone()).or_default().brokers =
+        self.engines.lock().entry(name.clone()).or_default().brokers =
             Some(self.turns.brokers_at(vec![url.to_owned()]));
     }
 
     /// Whether Kafka rejected the operator's credentials, in which case they should be read again.
-    pub fn refused(&self, name: &EngineName) -> bool {
-        let engines = self.engines();
+    pub fn has_credential_error(&self, name: &EngineName) -> bool {
+        let engines = self.engines.lock();
         let answer = engines.get(name).and_then(|engine| engine.answer.as_ref());
-        matches!(answer, Some(Err(error)) if error.refuses())
+        matches!(answer, Some(Err(error)) if error.is_credential_error())
     }
 
     /// The cached Kafka response, unless the next query is due.
-    pub fn fresh(&self, name: &EngineName, now: Instant) -> Option<TopicsResult> {
-        let engines = self.engines();
+    pub fn cached_topics(&self, name: &EngineName, now: Instant) -> Option<TopicsResult> {
+        let engines = self.engines.lock();
         let engine = engines.get(name)?;
         let fresh = engine.next.is_some_and(|next| now < next);
         engine.answer.clone().filter(|_| fresh)
@@ -280,8 +286,8 @@ impl EngineCache {
 
     /// The cached scan for the first settings entry of this topic ID. Trimming may delete that entry, but it
     /// still identifies the log's owner.
-    pub fn scanned(&self, name: &EngineName, id: &str) -> Option<Scan> {
-        match self.engines().get(name)?.answer.as_ref()? {
+    pub fn cached_scan(&self, name: &EngineName, id: &str) -> Option<Scan> {
+        match self.engines.lock().get(name)?.answer.as_ref()? {
             Ok(ObservedTopics { log: Some((topic, scan)), .. }) if topic.id == id => Some(scan.clone()),
             Ok(_) | Err(_) => None,
         }
@@ -290,49 +296,49 @@ impl EngineCache {
     /// Whether `version` is at least as recent as our last write. Relies on an object's resource versions
     /// being increasing integers.
     pub fn is_current(&self, name: &EngineName, version: &str) -> bool {
-        let written = self.engines().get(name).and_then(|engine| engine.written);
+        let written = self.engines.lock().get(name).and_then(|engine| engine.written);
         written.is_none_or(|written| version.parse::<u64>().is_ok_and(|version| version >= written))
     }
 
     /// Records the resource version that a write to the engine produced.
-    pub fn wrote(&self, name: &EngineName, version: &str) {
-        if let Some(engine) = self.engines().get_mut(name) {
+    pub fn record_write(&self, name: &EngineName, version: &str) {
+        if let Some(engine) = self.engines.lock().get_mut(name) {
             // A non-numeric version never counts as current, so every read goes to the API server.
             engine.written = Some(version.parse().unwrap_or(u64::MAX));
         }
     }
 
     /// The scan so far for the first settings entry of a group's log in epoch `id`.
-    pub fn first(&self, name: &EngineName, id: &str) -> Option<Scan> {
-        let engines = self.engines();
+    pub fn first_settings_scan(&self, name: &EngineName, id: &str) -> Option<Scan> {
+        let engines = self.engines.lock();
         let (of, first) = engines.get(name)?.first.as_ref()?;
         (of == id).then(|| first.clone())
     }
 
     /// Records a scan for the first settings entry of a group's log.
-    pub fn has_first(&self, name: &EngineName, id: &str, first: Scan) {
-        if let Some(engine) = self.engines().get_mut(name) {
+    pub fn record_first_settings_scan(&self, name: &EngineName, id: &str, first: Scan) {
+        if let Some(engine) = self.engines.lock().get_mut(name) {
             engine.first = Some((id.to_owned(), first));
         }
     }
 
     /// Schedules the next periodic check for a Raft engine that does not query Kafka.
-    pub fn rests(&self, name: &EngineName, now: Instant) {
-        if let Some(engine) = self.engines().get_mut(name) {
+    pub fn schedule_resync(&self, name: &EngineName, now: Instant) {
+        if let Some(engine) = self.engines.lock().get_mut(name) {
             engine.next = engine.next.filter(|next| *next > now).or(Some(now + RESYNC_INTERVAL));
         }
     }
 
     /// Progress of the settings scan in epoch `id`.
-    pub fn read(&self, name: &EngineName, id: &str) -> Option<SettingsScan> {
-        let engines = self.engines();
+    pub fn settings_scan(&self, name: &EngineName, id: &str) -> Option<SettingsScan> {
+        let engines = self.engines.lock();
         let (of, read) = engines.get(name)?.read.as_ref()?;
         (of == id).then(|| read.clone())
     }
 
     /// Advances the settings scan.
-    pub fn has_read(&self, name: &EngineName, id: &str, scan: Scan) {
-        if let Some(engine) = self.engines().get_mut(name) {
+    pub fn advance_settings_scan(&self, name: &EngineName, id: &str, scan: Scan) {
+        if let Some(engine) = self.engines.lock().get_mut(name) {
             engine.unread = engine.unread.filter(|_| !matches!(scan, Scan::Settings { .. }));
             let mut read =
                 engine.read.take().filter(|(of, _)| of == id).map(|(_, read)| read).unwrap_or_default();
@@ -343,21 +349,21 @@ impl EngineCache {
 
     /// Whether a recently appended settings entry has not been read back yet. Another producer's open
     /// transaction can hide it, and without this check every reconcile would append a duplicate.
-    pub fn is_unread(&self, name: &EngineName, now: Instant) -> bool {
-        let unread = self.engines().get(name).and_then(|engine| engine.unread);
+    pub fn has_unread_settings(&self, name: &EngineName, now: Instant) -> bool {
+        let unread = self.engines.lock().get(name).and_then(|engine| engine.unread);
         unread.is_some_and(|since| now.saturating_duration_since(since) < UNREAD_SETTINGS_GRACE)
     }
 
     /// Records that the brokers acknowledged a settings entry.
-    pub fn has_appended(&self, name: &EngineName, now: Instant) {
-        if let Some(engine) = self.engines().get_mut(name) {
+    pub fn record_append_acknowledged(&self, name: &EngineName, now: Instant) {
+        if let Some(engine) = self.engines.lock().get_mut(name) {
             engine.unread = Some(now);
         }
     }
 
     /// Records that a settings entry may have been appended, so the scan has not reached the end of the log.
-    pub fn appended(&self, name: &EngineName) {
-        let mut engines = self.engines();
+    pub fn record_append_attempt(&self, name: &EngineName) {
+        let mut engines = self.engines.lock();
         let Some(engine) = engines.get_mut(name) else { return };
         if let Some((_, read)) = &mut engine.read {
             read.end = false;
@@ -367,7 +373,7 @@ impl EngineCache {
 
     /// The recent attempts to trim the log topic.
     pub(crate) fn trims(&self, name: &EngineName, now: Instant) -> TrimAttempts {
-        let engines = self.engines();
+        let engines = self.engines.lock();
         let Some(engine) = engines.get(name) else { return TrimAttempts::default() };
         let (deleted, failure) = engine.trimmed.clone().unzip();
         let since = |at: Instant| now.saturating_duration_since(at);
@@ -380,7 +386,7 @@ impl EngineCache {
 
     /// Records an attempt to append the effective settings again.
     pub(crate) fn record_renewal(&self, name: &EngineName, now: Instant) {
-        if let Some(engine) = self.engines().get_mut(name) {
+        if let Some(engine) = self.engines.lock().get_mut(name) {
             engine.renewed = Some(now);
         }
     }
@@ -388,7 +394,7 @@ impl EngineCache {
     /// Records an attempt to delete records. A success holds the topic's new start, which is cached so that
     /// the deletion is not repeated before the next query.
     pub(crate) fn record_trim(&self, name: &EngineName, result: Result<u64, topics::Error>, now: Instant) {
-        let mut engines = self.engines();
+        let mut engines = self.engines.lock();
         let Some(engine) = engines.get_mut(name) else { return };
         if let (Ok(start), Some(Ok(found))) = (&result, &mut engine.answer) {
             found.start = found.start.max(*start);
@@ -397,37 +403,37 @@ impl EngineCache {
     }
 
     pub(crate) fn record_unsupported(&self, name: &EngineName, topic: &str, key: String) {
-        if let Some(engine) = self.engines().get_mut(name) {
+        if let Some(engine) = self.engines.lock().get_mut(name) {
             engine.unsupported.push((topic.to_owned(), key));
         }
     }
 
     pub(crate) fn is_unsupported(&self, name: &EngineName, topic: &str, key: &str) -> bool {
         let is_it = |(of, setting): &(String, String)| of == topic && setting == key;
-        self.engines().get(name).is_some_and(|engine| engine.unsupported.iter().any(is_it))
+        self.engines.lock().get(name).is_some_and(|engine| engine.unsupported.iter().any(is_it))
     }
 
     /// Records that the log topic is about to be created.
-    pub fn asks(&self, name: &EngineName, asked: CreateRequest) {
-        if let Some(engine) = self.engines().get_mut(name) {
+    pub fn record_create_request(&self, name: &EngineName, asked: CreateRequest) {
+        if let Some(engine) = self.engines.lock().get_mut(name) {
             engine.asked = Some(asked);
         }
     }
 
     /// Clears the create request after it definitely failed.
-    pub fn asked_in_vain(&self, name: &EngineName) {
-        if let Some(engine) = self.engines().get_mut(name) {
+    pub fn clear_create_request(&self, name: &EngineName) {
+        if let Some(engine) = self.engines.lock().get_mut(name) {
             engine.asked = None;
         }
     }
 
     /// Whether this create request was sent and may have succeeded.
-    pub fn has_asked(&self, name: &EngineName, asked: &CreateRequest) -> bool {
-        self.engines().get(name).is_some_and(|engine| engine.asked.as_ref() == Some(asked))
+    pub fn has_create_request(&self, name: &EngineName, asked: &CreateRequest) -> bool {
+        self.engines.lock().get(name).is_some_and(|engine| engine.asked.as_ref() == Some(asked))
     }
 
     /// Caches a Kafka response and schedules the next query.
-    pub fn answered(
+    pub fn record_topics(
         &self,
         name: &EngineName,
         cluster: Option<Arc<dyn Topics>>,
@@ -437,11 +443,11 @@ impl EngineCache {
         for topic in answer.iter_mut().flat_map(ObservedTopics::topics) {
             topic.config = self.configs.one(&topic.config);
         }
-        let mut engines = self.engines();
+        let mut engines = self.engines.lock();
         let engine = engines.entry(name.clone()).or_default();
         engine.cluster = cluster.or(engine.cluster.take());
         if let Some(brokers) = &engine.brokers {
-            brokers.answered(unreachable_error(&answer));
+            brokers.record_reachability(unreachable_error(&answer));
         }
         engine.answered(answer, now);
     }
@@ -450,8 +456,8 @@ impl EngineCache {
     ///
     /// Also drops a cached response in which a topic is missing. Otherwise a newly created topic would appear
     /// lost if the next query is deferred or fails.
-    pub fn changed(&self, name: &EngineName) {
-        if let Some(engine) = self.engines().get_mut(name) {
+    pub fn invalidate_topics(&self, name: &EngineName) {
+        if let Some(engine) = self.engines.lock().get_mut(name) {
             engine.next = None;
             engine.answer =
                 engine.answer.take().filter(|answer| !answer.as_ref().is_ok_and(ObservedTopics::lacks));
@@ -459,8 +465,8 @@ impl EngineCache {
     }
 
     /// Brings the next check forward because the engine has a problem.
-    pub fn unsettled(&self, name: &EngineName, now: Instant) {
-        if let Some(engine) = self.engines().get_mut(name) {
+    pub fn schedule_recheck(&self, name: &EngineName, now: Instant) {
+        if let Some(engine) = self.engines.lock().get_mut(name) {
             // Set a time even if Kafka was never queried, or an engine without credentials would requeue in a
             // tight loop.
             let soon = now + PROBLEM_INTERVAL;
@@ -470,57 +476,57 @@ impl EngineCache {
 
     /// Whether the next Kafka query is due.
     pub fn is_due(&self, name: &EngineName, now: Instant) -> bool {
-        let next = self.engines().get(name).and_then(|engine| engine.next);
+        let next = self.engines.lock().get(name).and_then(|engine| engine.next);
         next.is_none_or(|next| next <= now)
     }
 
     /// The delay until the next periodic reconcile.
-    pub fn due(&self, name: &EngineName, agents: bool, now: Instant) -> Duration {
-        let next = self.engines().get(name).and_then(|engine| engine.next);
+    pub fn requeue_delay(&self, name: &EngineName, agents: bool, now: Instant) -> Duration {
+        let next = self.engines.lock().get(name).and_then(|engine| engine.next);
         let due = next.map_or(Duration::ZERO, |next| next.saturating_duration_since(now));
         due.min(if agents { PROGRESS_INTERVAL } else { RESYNC_INTERVAL }).max(Duration::from_millis(100))
     }
 
     /// Whether the fast-changing numbers in the status may be updated.
-    pub fn numbers_due(&self, name: &EngineName, now: Instant) -> bool {
-        let last = self.engines().get(name).and_then(|engine| engine.numbers);
+    pub fn is_progress_due(&self, name: &EngineName, now: Instant) -> bool {
+        let last = self.engines.lock().get(name).and_then(|engine| engine.numbers);
         last.is_none_or(|last| now.saturating_duration_since(last) >= PROGRESS_INTERVAL)
     }
 
     /// Records that the fast-changing numbers were written.
-    pub fn numbers_written(&self, name: &EngineName, now: Instant) {
-        if let Some(engine) = self.engines().get_mut(name) {
+    pub fn record_progress_write(&self, name: &EngineName, now: Instant) {
+        if let Some(engine) = self.engines.lock().get_mut(name) {
             engine.numbers = Some(now);
         }
     }
 
     /// Whether to suppress a transient status. Returns `false` once it has lasted too long.
-    pub fn keeps_back(&self, name: &EngineName, passes: bool, now: Instant) -> bool {
-        let mut engines = self.engines();
+    pub fn suppresses_status(&self, name: &EngineName, passes: bool, now: Instant) -> bool {
+        let mut engines = self.engines.lock();
         let Some(engine) = engines.get_mut(name) else { return passes };
         engine.passes = if passes { engine.passes.or(Some(now)) } else { None };
         engine.passes.is_some_and(|since| now.saturating_duration_since(since) < TRANSIENT_STATUS_GRACE)
     }
 
     /// Runs `with` on the engine's remediation state.
-    pub fn care<T>(&self, name: &EngineName, with: impl FnOnce(&mut EvictionHistory) -> T) -> T {
-        let mut care = self.care.lock().unwrap_or_else(PoisonError::into_inner);
+    pub fn with_eviction_history<T>(
+        &self,
+        name: &EngineName,
+        with: impl FnOnce(&mut EvictionHistory) -> T,
+    ) -> T {
+        let mut care = self.care.lock();
         with(care.entry(name.clone()).or_default())
     }
 
     /// The Kafka client that the engine used last.
-    pub fn cluster(&self, name: &EngineName) -> Option<Arc<dyn Topics>> {
-        self.engines().get(name)?.cluster.clone()
+    pub fn kafka_client(&self, name: &EngineName) -> Option<Arc<dyn Topics>> {
+        self.engines.lock().get(name)?.cluster.clone()
     }
 
     /// Drops all state of a deleted engine.
     pub fn forget(&self, name: &EngineName) {
-        self.engines().remove(name);
-        self.care.lock().unwrap_or_else(PoisonError::into_inner).remove(name);
-    }
-
-    fn engines(&self) -> MutexGuard<'_, HashMap<EngineName, Box<CacheEntry>>> {
-        self.engines.lock().unwrap_or_else(PoisonError::into_inner)
+        self.engines.lock().remove(name);
+        self.care.lock().remove(name);
     }
 }
 
@@ -548,11 +554,11 @@ fn unreachable_error(answer: &TopicsResult) -> Option<&topics::Error> {
     answer.as_ref().err().filter(|error| matches!(error, topics::Error::Unreachable(_)))
 }
 
-fn next_query_delay(answer: &TopicsResult, failures: u32) -> Duration {
+fn next_query_delay(answer: &TopicsResult, failures: usize) -> Duration {
     match answer {
         Ok(ObservedTopics { log: Some((_, Scan::Unfinished { .. })), .. }) => Duration::ZERO,
         Ok(_) => RESYNC_INTERVAL,
-        Err(_) => Duration::from_secs(1 << failures.min(5)).min(MAX_BACKOFF),
+        Err(_) => QUERY_BACKOFF.build().nth(failures.saturating_sub(1)).unwrap_or(MAX_BACKOFF),
     }
 }
 
@@ -577,38 +583,38 @@ mod tests {
         let (notes, now) = (EngineCache::default(), Instant::now());
         let waits: Vec<u64> = (0..6)
             .map(|_| {
-                notes.answered(&name(), None, away(), now);
-                notes.due(&name(), true, now).as_secs()
+                notes.record_topics(&name(), None, away(), now);
+                notes.requeue_delay(&name(), true, now).as_secs()
             })
             .collect();
         assert_eq!(waits, [2, 4, 8, 16, 30, 30]);
-        notes.answered(&name(), None, Ok(found()), now);
-        assert_eq!(notes.due(&name(), false, now), RESYNC_INTERVAL);
-        notes.answered(&name(), None, away(), now);
-        assert_eq!(notes.due(&name(), false, now).as_secs(), 2);
+        notes.record_topics(&name(), None, Ok(found()), now);
+        assert_eq!(notes.requeue_delay(&name(), false, now), RESYNC_INTERVAL);
+        notes.record_topics(&name(), None, away(), now);
+        assert_eq!(notes.requeue_delay(&name(), false, now).as_secs(), 2);
     }
 
     #[test]
     fn an_engine_that_nothing_was_asked_for_comes_back_later_and_not_at_once() {
         let (notes, now) = (EngineCache::default(), Instant::now());
-        notes.first_sight(&name(), &("uid".into(), 1));
-        notes.unsettled(&name(), now);
-        assert_eq!(notes.due(&name(), false, now), PROBLEM_INTERVAL);
+        notes.observe_generation(&name(), &("uid".into(), 1));
+        notes.schedule_recheck(&name(), now);
+        assert_eq!(notes.requeue_delay(&name(), false, now), PROBLEM_INTERVAL);
         let later = now + PROBLEM_INTERVAL;
-        notes.unsettled(&name(), later);
-        assert_eq!(notes.due(&name(), false, later), PROBLEM_INTERVAL);
+        notes.schedule_recheck(&name(), later);
+        assert_eq!(notes.requeue_delay(&name(), false, later), PROBLEM_INTERVAL);
     }
 
     #[test]
     fn the_first_silence_after_a_good_answer_is_none_yet() {
         let (notes, now) = (EngineCache::default(), Instant::now());
         let good = Ok(found());
-        notes.answered(&name(), None, good.clone(), now);
-        notes.answered(&name(), None, away(), now);
-        assert_eq!(notes.fresh(&name(), now), Some(good));
-        assert_eq!(notes.due(&name(), false, now).as_secs(), 2, "but it is asked again soon");
-        notes.answered(&name(), None, away(), now);
-        assert_eq!(notes.fresh(&name(), now), Some(away()));
+        notes.record_topics(&name(), None, good.clone(), now);
+        notes.record_topics(&name(), None, away(), now);
+        assert_eq!(notes.cached_topics(&name(), now), Some(good));
+        assert_eq!(notes.requeue_delay(&name(), false, now).as_secs(), 2, "but it is asked again soon");
+        notes.record_topics(&name(), None, away(), now);
+        assert_eq!(notes.cached_topics(&name(), now), Some(away()));
     }
 
     #[test]
@@ -618,14 +624,15 @@ mod tests {
         let answered = |name: &str, value: &str| {
             let config = Arc::new(Config::from([("retention.ms".into(), value.into())]));
             let topic = Topic { id: name.into(), partitions: 1, replication: 1, config };
-            notes.answered(
+            notes.record_topics(
                 &engine(name),
                 None,
                 Ok(ObservedTopics { heartbeats: Some(topic), ..found() }),
                 now,
             );
         };
-        let config = |name| notes.fresh(&engine(name), now).unwrap().unwrap().heartbeats.unwrap().config;
+        let config =
+            |name| notes.cached_topics(&engine(name), now).unwrap().unwrap().heartbeats.unwrap().config;
         for (name, value) in [("b", "1"), ("c", "1"), ("d", "2")] {
             answered(name, value);
         }
@@ -633,29 +640,32 @@ mod tests {
         notes.forget(&engine("b"));
         notes.forget(&engine("c"));
         answered("e", "3");
-        assert_eq!(notes.configs.0.lock().unwrap().len(), 2, "none is kept that no topic has");
+        assert_eq!(notes.configs.0.lock().len(), 2, "none is kept that no topic has");
     }
 
     #[test]
     fn a_topic_that_was_just_made_does_not_pass_for_lost() {
         let (notes, now) = (EngineCache::default(), Instant::now());
-        notes.answered(&name(), None, Ok(found()), now);
-        notes.changed(&name());
-        notes.answered(&name(), None, away(), now);
-        assert_eq!(notes.fresh(&name(), now), Some(away()), "and not that there is none");
+        notes.record_topics(&name(), None, Ok(found()), now);
+        notes.invalidate_topics(&name());
+        notes.record_topics(&name(), None, away(), now);
+        assert_eq!(notes.cached_topics(&name(), now), Some(away()), "and not that there is none");
     }
 
     #[test]
     fn a_settings_entry_that_cant_be_read_yet_is_followed_by_none_at_once() {
         let (notes, now) = (EngineCache::default(), Instant::now());
-        notes.first_sight(&name(), &("uid".into(), 1));
-        assert!(!notes.is_unread(&name(), now));
-        notes.has_appended(&name(), now);
-        notes.has_read(&name(), "id", Scan::None { next: 7 });
-        assert!(notes.is_unread(&name(), now) && !notes.is_unread(&name(), now + UNREAD_SETTINGS_GRACE));
+        notes.observe_generation(&name(), &("uid".into(), 1));
+        assert!(!notes.has_unread_settings(&name(), now));
+        notes.record_append_acknowledged(&name(), now);
+        notes.advance_settings_scan(&name(), "id", Scan::None { next: 7 });
+        assert!(
+            notes.has_unread_settings(&name(), now)
+                && !notes.has_unread_settings(&name(), now + UNREAD_SETTINGS_GRACE)
+        );
         let settings = Box::new(crate::model::spec::example().settings("cluster"));
-        notes.has_read(&name(), "id", Scan::Settings { position: 7, settings });
-        assert!(!notes.is_unread(&name(), now));
+        notes.advance_settings_scan(&name(), "id", Scan::Settings { position: 7, settings });
+        assert!(!notes.has_unread_settings(&name(), now));
     }
 
     #[test]
@@ -663,18 +673,23 @@ mod tests {
         let (cache, now) = (EngineCache::default(), Instant::now());
         let observe = |scan| {
             let topic = Topic { id: "id".into(), partitions: 1, replication: 3, config: Arc::default() };
-            cache.answered(&name(), None, Ok(ObservedTopics { log: Some((topic, scan)), ..found() }), now);
+            cache.record_topics(
+                &name(),
+                None,
+                Ok(ObservedTopics { log: Some((topic, scan)), ..found() }),
+                now,
+            );
         };
         observe(Scan::None { next: 0 });
-        cache.has_appended(&name(), now);
+        cache.record_append_acknowledged(&name(), now);
         observe(Scan::None { next: 0 });
-        assert!(cache.is_unread(&name(), now));
+        assert!(cache.has_unread_settings(&name(), now));
         let settings = Box::new(crate::model::spec::example().settings("cluster"));
         observe(Scan::Settings { position: 0, settings: settings.clone() });
-        assert!(!cache.is_unread(&name(), now));
-        cache.has_appended(&name(), now);
+        assert!(!cache.has_unread_settings(&name(), now));
+        cache.record_append_acknowledged(&name(), now);
         observe(Scan::Settings { position: 0, settings });
-        assert!(cache.is_unread(&name(), now), "the first entry says nothing about a later one");
+        assert!(cache.has_unread_settings(&name(), now), "the first entry says nothing about a later one");
     }
 
     #[test]
@@ -684,48 +699,51 @@ mod tests {
             let remembered = remembered.map(|id| TopicStatus { id: id.into(), ..TopicStatus::default() });
             CreateRequest::new(&Connection::plain([server], "test"), remembered.as_ref())
         };
-        notes.first_sight(&name(), &("uid".into(), 1));
-        notes.asks(&name(), asked("a:1", None));
-        notes.first_sight(&name(), &("uid".into(), 2));
-        assert!(notes.has_asked(&name(), &asked("a:1", None)), "whatever generation is looked at");
-        assert!(!notes.has_asked(&name(), &asked("a:1", Some("one"))));
-        assert!(!notes.has_asked(&name(), &asked("b:1", None)), "other brokers were asked for nothing");
-        notes.first_sight(&name(), &("another".into(), 1));
-        assert!(!notes.has_asked(&name(), &asked("a:1", None)));
+        notes.observe_generation(&name(), &("uid".into(), 1));
+        notes.record_create_request(&name(), asked("a:1", None));
+        notes.observe_generation(&name(), &("uid".into(), 2));
+        assert!(notes.has_create_request(&name(), &asked("a:1", None)), "whatever generation is looked at");
+        assert!(!notes.has_create_request(&name(), &asked("a:1", Some("one"))));
+        assert!(
+            !notes.has_create_request(&name(), &asked("b:1", None)),
+            "other brokers were asked for nothing"
+        );
+        notes.observe_generation(&name(), &("another".into(), 1));
+        assert!(!notes.has_create_request(&name(), &asked("a:1", None)));
     }
 
     #[test]
     fn only_the_second_failure_in_a_row_is_told() {
         let notes = EngineCache::default();
-        notes.finished(&name());
-        assert!(!notes.fails_again(&name()) && notes.fails_again(&name()));
-        notes.finished(&name());
-        assert!(!notes.fails_again(&name()));
+        notes.record_success(&name());
+        assert!(!notes.record_failure(&name()) && notes.record_failure(&name()));
+        notes.record_success(&name());
+        assert!(!notes.record_failure(&name()));
     }
 
     #[test]
     fn what_the_watch_saw_before_our_own_write_is_old() {
         let notes = EngineCache::default();
         assert!(notes.is_current(&name(), "7"));
-        notes.first_sight(&name(), &("uid".into(), 1));
-        notes.wrote(&name(), "9");
+        notes.observe_generation(&name(), &("uid".into(), 1));
+        notes.record_write(&name(), "9");
         assert!(!notes.is_current(&name(), "8"));
         assert!(notes.is_current(&name(), "9") && notes.is_current(&name(), "10"));
-        notes.first_sight(&name(), &("uid".into(), 2));
+        notes.observe_generation(&name(), &("uid".into(), 2));
         assert!(!notes.is_current(&name(), "8"), "whatever generation is looked at");
-        notes.wrote(&name(), "no number");
+        notes.record_write(&name(), "no number");
         assert!(!notes.is_current(&name(), "no number"));
     }
 
     #[test]
     fn an_answer_holds_until_it_is_due_or_the_engine_is_another() {
         let (notes, now) = (EngineCache::default(), Instant::now());
-        assert!(notes.first_sight(&name(), &("uid".into(), 1)));
-        notes.answered(&name(), None, away(), now);
-        assert!(!notes.first_sight(&name(), &("uid".into(), 1)));
-        assert_eq!(notes.fresh(&name(), now), Some(away()));
-        assert_eq!(notes.fresh(&name(), now + MAX_BACKOFF), None);
-        assert!(notes.first_sight(&name(), &("uid".into(), 2)));
-        assert_eq!(notes.fresh(&name(), now), None);
+        assert!(notes.observe_generation(&name(), &("uid".into(), 1)));
+        notes.record_topics(&name(), None, away(), now);
+        assert!(!notes.observe_generation(&name(), &("uid".into(), 1)));
+        assert_eq!(notes.cached_topics(&name(), now), Some(away()));
+        assert_eq!(notes.cached_topics(&name(), now + MAX_BACKOFF), None);
+        assert!(notes.observe_generation(&name(), &("uid".into(), 2)));
+        assert_eq!(notes.cached_topics(&name(), now), None);
     }
 }

@@ -1,11 +1,11 @@
 //! Per-group cache kept between reconciles. All of it can be lost safely.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use decree_wire::member::{Found, Surveyed};
 use decree_wire::position::Incarnation;
+use parking_lot::Mutex;
 
 use crate::backend::raft::facts::DecisionsTopic;
 use crate::backend::raft::name::GroupName;
@@ -43,33 +43,33 @@ pub struct Survey {
 
 impl GroupCache {
     /// Whether positions and timestamps in the status are due for an update.
-    pub fn numbers_due(&self, name: &GroupName, now: Instant) -> bool {
-        let last = self.all().get(name).and_then(|note| note.numbers);
+    pub fn is_progress_due(&self, name: &GroupName, now: Instant) -> bool {
+        let last = self.0.lock().get(name).and_then(|note| note.numbers);
         last.is_none_or(|last| now.saturating_duration_since(last) >= PROGRESS_WRITE_INTERVAL)
     }
 
     /// Records that positions and timestamps were written.
-    pub fn numbers_written(&self, name: &GroupName, now: Instant) {
-        self.all().entry(name.clone()).or_default().numbers = Some(now);
+    pub fn record_progress_write(&self, name: &GroupName, now: Instant) {
+        self.0.lock().entry(name.clone()).or_default().numbers = Some(now);
     }
 
     /// Whether `version` is at least as new as our last write. Relies on an object's resource versions being
     /// increasing numbers.
     pub fn is_current(&self, name: &GroupName, version: &str) -> bool {
-        let written = self.all().get(name).and_then(|note| note.written);
+        let written = self.0.lock().get(name).and_then(|note| note.written);
         written.is_none_or(|written| version.parse::<u64>().is_ok_and(|version| version >= written))
     }
 
     /// Records the resource version that a write produced.
-    pub fn wrote(&self, name: &GroupName, version: &str) {
+    pub fn record_write(&self, name: &GroupName, version: &str) {
         // A non-numeric version is never considered reached, so every read then goes to the API server.
         let version = version.parse().unwrap_or(u64::MAX);
-        self.all().entry(name.clone()).or_default().written = Some(version);
+        self.0.lock().entry(name.clone()).or_default().written = Some(version);
     }
 
     /// The cached survey of this epoch.
     pub fn survey(&self, name: &GroupName, of: &Incarnation, now: Instant) -> Survey {
-        let all = self.all();
+        let all = self.0.lock();
         let survey = all.get(name).and_then(|note| note.survey.as_ref()).filter(|survey| survey.0 == *of);
         survey.map_or_else(Survey::default, |(_, since, surveyed)| {
             let long = now.saturating_duration_since(*since) >= SURVEY_TIMEOUT;
@@ -81,8 +81,14 @@ impl GroupCache {
     }
 
     /// Records a survey of this epoch. `None` means that it failed.
-    pub fn asked(&self, name: &GroupName, of: &Incarnation, surveyed: Option<Surveyed>, now: Instant) {
-        let mut all = self.all();
+    pub fn record_survey(
+        &self,
+        name: &GroupName,
+        of: &Incarnation,
+        surveyed: Option<Surveyed>,
+        now: Instant,
+    ) {
+        let mut all = self.0.lock();
         let survey = &mut all.entry(name.clone()).or_default().survey;
         let since = survey.as_ref().filter(|survey| survey.0 == *of && surveyed.is_none());
         let since = since.map_or(now, |survey| survey.1);
@@ -92,7 +98,7 @@ impl GroupCache {
     /// The cached lookup of the group's decisions topic. It is only valid for the same group UID, because a
     /// deleted predecessor may have written to the topic since.
     pub fn decisions(&self, name: &GroupName, (uid, topic): (&str, String), now: Instant) -> DecisionsTopic {
-        let all = self.all();
+        let all = self.0.lock();
         let looked = all.get(name).and_then(|note| note.decisions.as_ref());
         let looked = looked.filter(|(of, at, ..)| of == uid && *at == topic);
         let (found, why, due) = match looked {
@@ -111,30 +117,26 @@ impl GroupCache {
     }
 
     /// Records a decisions topic lookup.
-    pub fn looked(
+    pub fn record_decisions(
         &self,
         name: &GroupName,
         (uid, topic): (String, String),
         found: Result<Found, String>,
         now: Instant,
     ) {
-        self.all().entry(name.clone()).or_default().decisions = Some((uid, topic, found, now));
+        self.0.lock().entry(name.clone()).or_default().decisions = Some((uid, topic, found, now));
     }
 
     /// Drops the cached topic state, because the group has a leader that may publish more.
-    pub fn led(&self, name: &GroupName) {
-        if let Some(note) = self.all().get_mut(name) {
+    pub fn clear_topic_state(&self, name: &GroupName) {
+        if let Some(note) = self.0.lock().get_mut(name) {
             (note.survey, note.decisions) = (None, None);
         }
     }
 
     /// Drops the cache entry of a deleted group.
     pub fn forget(&self, name: &GroupName) {
-        self.all().remove(name);
-    }
-
-    fn all(&self) -> MutexGuard<'_, HashMap<GroupName, CacheEntry>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().remove(name);
     }
 }
 
@@ -146,12 +148,12 @@ mod tests {
     fn numbers_are_written_seldom_and_old_sights_are_not_believed() {
         let (notes, now) = (GroupCache::default(), Instant::now());
         let name = GroupName { namespace: "a".into(), name: "b".into() };
-        assert!(notes.numbers_due(&name, now) && notes.is_current(&name, "7"));
-        notes.numbers_written(&name, now);
-        notes.wrote(&name, "9");
+        assert!(notes.is_progress_due(&name, now) && notes.is_current(&name, "7"));
+        notes.record_progress_write(&name, now);
+        notes.record_write(&name, "9");
         assert!(
-            !notes.numbers_due(&name, now + PROGRESS_WRITE_INTERVAL / 2)
-                && notes.numbers_due(&name, now + PROGRESS_WRITE_INTERVAL)
+            !notes.is_progress_due(&name, now + PROGRESS_WRITE_INTERVAL / 2)
+                && notes.is_progress_due(&name, now + PROGRESS_WRITE_INTERVAL)
         );
         assert!(!notes.is_current(&name, "8") && notes.is_current(&name, "9"));
         notes.forget(&name);
@@ -167,18 +169,18 @@ mod tests {
             (found.is_some(), due)
         };
         assert_eq!(seen("u", "t", now), (false, true));
-        notes.looked(&name, ("u".into(), "t".into()), Ok(Found::Nothing), now);
+        notes.record_decisions(&name, ("u".into(), "t".into()), Ok(Found::Nothing), now);
         assert_eq!(
             (seen("u", "t", now + CONFLICT_RECHECK_INTERVAL), seen("v", "t", now)),
             ((true, false), (false, true))
         );
         assert_eq!(seen("u", "other", now), (false, true));
-        notes.looked(&name, ("u".into(), "t".into()), Ok(Found::Other { why: String::new() }), now);
+        notes.record_decisions(&name, ("u".into(), "t".into()), Ok(Found::Other { why: String::new() }), now);
         assert_eq!(
             (seen("u", "t", now), seen("u", "t", now + CONFLICT_RECHECK_INTERVAL)),
             ((true, false), (true, true))
         );
-        notes.looked(&name, ("u".into(), "t".into()), Err("away".into()), now);
+        notes.record_decisions(&name, ("u".into(), "t".into()), Err("away".into()), now);
         assert_eq!(seen("u", "t", now), (false, true));
     }
 
@@ -191,16 +193,16 @@ mod tests {
             let Survey { surveyed, unread } = notes.survey(&name, of, now);
             (surveyed.is_some(), unread)
         };
-        notes.asked(&name, &one, None, now);
-        notes.asked(&name, &one, None, now + SURVEY_TIMEOUT / 2);
+        notes.record_survey(&name, &one, None, now);
+        notes.record_survey(&name, &one, None, now + SURVEY_TIMEOUT / 2);
         assert_eq!(
             (seen(&one, now + SURVEY_TIMEOUT / 2), seen(&one, now + SURVEY_TIMEOUT)),
             ((false, false), (false, true))
         );
         assert_eq!(seen(&two, now + SURVEY_TIMEOUT), (false, false));
-        notes.asked(&name, &one, Some(Surveyed { last: None, whole: true }), now);
+        notes.record_survey(&name, &one, Some(Surveyed { last: None, whole: true }), now);
         assert_eq!((seen(&one, now + SURVEY_TIMEOUT), seen(&two, now)), ((true, false), (false, false)));
-        notes.led(&name);
+        notes.clear_topic_state(&name);
         assert_eq!(seen(&one, now), (false, false));
     }
 }

@@ -4,11 +4,13 @@
 //! flight. It starts when the targets or the credentials change, and periodically otherwise.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use backon::{BackoffBuilder, ExponentialBuilder};
 use decree_kafka::Connection;
 use decree_wire::position::EngineName;
+use parking_lot::Mutex;
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
@@ -19,9 +21,11 @@ use crate::model::conditions::Alert;
 
 /// Interval between synchronizations after a success. It reverts manual changes.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(300);
-/// Delay after the first failure. It doubles up to [`MAX_RETRY_DELAY`].
-const INITIAL_RETRY_DELAY: Duration = Duration::from_secs(5);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
+const RETRY_BACKOFF: ExponentialBuilder = ExponentialBuilder::new()
+    .with_min_delay(Duration::from_secs(5))
+    .with_max_delay(MAX_RETRY_DELAY)
+    .with_max_times(5);
 /// Requeue delay after the recorded pods change. A status write does not trigger a reconcile.
 const STATUS_DELAY: Duration = Duration::from_secs(1);
 /// Maximum concurrent synchronizations over all engines.
@@ -82,7 +86,7 @@ impl QuotaScheduler {
     /// Collects the result of a finished synchronization, and starts another if one is due.
     pub(crate) fn poll(&self, name: &EngineName, inputs: QuotaInputs<'_>, now: Instant) -> QuotaReport {
         self.release_predecessor(name, inputs.uid);
-        let mut engines = self.engines();
+        let mut engines = self.engines.lock();
         let state = engines.entry(name.clone()).or_insert_with(|| State {
             uid: inputs.uid.to_owned(),
             alert: inputs.alert,
@@ -100,12 +104,12 @@ impl QuotaScheduler {
 
     /// Drops an engine's state and leaves its quotas on the brokers.
     pub(crate) fn forget(&self, name: &EngineName) {
-        self.engines().remove(name);
+        self.engines.lock().remove(name);
     }
 
     /// Drops the state of a deleted engine, and makes one attempt to remove its quotas.
     pub(crate) fn release(&self, name: &EngineName) {
-        let state = self.engines().remove(name);
+        let state = self.engines.lock().remove(name);
         let Some(State { request: Some((connection, mut targets)), in_flight, .. }) = state else { return };
         targets.retain(|_, target| std::mem::replace(target, Target::Remove) != Target::Record);
         if targets.is_empty() {
@@ -126,7 +130,7 @@ impl QuotaScheduler {
 
     /// Releases a deleted engine that was recreated under the same name before its deletion was noticed.
     pub(crate) fn release_predecessor(&self, name: &EngineName, uid: &str) {
-        let recreated = self.engines().get(name).is_some_and(|state| state.uid != uid);
+        let recreated = self.engines.lock().get(name).is_some_and(|state| state.uid != uid);
         if recreated {
             self.release(name);
         }
@@ -155,10 +159,6 @@ impl QuotaScheduler {
         });
         receiver
     }
-
-    fn engines(&self) -> MutexGuard<'_, HashMap<EngineName, State>> {
-        self.engines.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl State {
@@ -179,8 +179,8 @@ impl State {
         match outcome.result {
             Ok(()) => (self.failures, self.alert, self.next) = (0, None, Some(now + RESYNC_INTERVAL)),
             Err(error) => {
-                let delay = INITIAL_RETRY_DELAY.saturating_mul(2_u32.saturating_pow(self.failures));
-                self.next = Some(now + delay.min(MAX_RETRY_DELAY));
+                let delay = RETRY_BACKOFF.build().nth(self.failures as usize);
+                self.next = Some(now + delay.unwrap_or(MAX_RETRY_DELAY));
                 self.failures = self.failures.saturating_add(1);
                 self.alert = warning(&error, self.failures).or(self.alert.take());
             }

@@ -2,11 +2,11 @@
 //! RBAC permission to list all Secrets.
 
 use std::collections::{BTreeSet, HashMap};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use k8s_openapi::api::core::v1::Secret;
 use kube::{Api, Client};
+use parking_lot::Mutex;
 
 use crate::model::credentials::{self, Data};
 
@@ -30,7 +30,7 @@ impl Secrets {
     ///
     /// # Errors
     /// Fails if a Secret cannot be read. A missing Secret is not an error.
-    pub async fn of(
+    pub async fn get(
         &self,
         client: &Client,
         namespace: &str,
@@ -57,7 +57,7 @@ impl Secrets {
     }
 
     fn remembered(&self, key: &(String, String)) -> Option<Option<Data>> {
-        let read = self.read.lock().unwrap_or_else(PoisonError::into_inner);
+        let read = self.read.lock();
         let (at, data) = read.get(key)?;
         // Treat a missing or empty Secret as a cache miss, because it may be about to be created or filled.
         let data = data.as_ref().filter(|data| !data.is_empty() && at.elapsed() < CACHE_TTL);
@@ -65,7 +65,7 @@ impl Secrets {
     }
 
     fn remember(&self, key: (String, String), data: Option<Data>, now: Instant) -> Option<Data> {
-        let mut read = self.read.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut read = self.read.lock();
         read.retain(|_, (at, _)| now.saturating_duration_since(*at) < EVICT_AFTER);
         read.insert(key, (now, data.clone()));
         data

@@ -4,13 +4,14 @@
 //! not an option: it would require RBAC permission to list all Secrets.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use decree_crds::labels;
 use decree_wire::position::EngineName;
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::{Api, Client};
+use parking_lot::Mutex;
 
 use crate::kubernetes::pods;
 use crate::resources;
@@ -39,7 +40,7 @@ impl SidecarConfigCache {
     ///
     /// # Errors
     /// Fails if the Secret cannot be read. A missing Secret is `None`.
-    pub async fn of(
+    pub async fn get(
         &self,
         client: &Client,
         name: &EngineName,
@@ -57,7 +58,7 @@ impl SidecarConfigCache {
         {
             secret.metadata.managed_fields = None;
             let json = serde_json::to_vec(secret).map_err(kube::Error::SerdeError)?;
-            self.all().insert(name.clone(), CachedSecret { at: now, json: json.into() });
+            self.read.lock().insert(name.clone(), CachedSecret { at: now, json: json.into() });
         } else {
             self.forget(name);
         }
@@ -66,19 +67,15 @@ impl SidecarConfigCache {
 
     /// Invalidates the entry, because the Secret was written or may have changed.
     pub fn forget(&self, name: &EngineName) {
-        self.all().remove(name);
+        self.read.lock().remove(name);
     }
 
     fn remembered(&self, name: &EngineName, needed: bool, now: Instant) -> Option<Secret> {
         let believed = if needed { STARTUP_TTL } else { IDLE_TTL };
-        let all = self.all();
+        let all = self.read.lock();
         let CachedSecret { at, json } = all.get(name)?;
         let believed = now.saturating_duration_since(*at) < believed;
         believed.then(|| serde_json::from_slice(json).ok()).flatten()
-    }
-
-    fn all(&self) -> MutexGuard<'_, HashMap<EngineName, CachedSecret>> {
-        self.read.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -126,7 +123,7 @@ mod tests {
         let (documents, start) = (SidecarConfigCache::default(), Instant::now());
         let name = EngineName { namespace: "shop".into(), name: "policy".into() };
         let look = async |needed: bool, second: u64| {
-            let secret = documents.of(&client, &name, needed, start + Duration::from_secs(second)).await;
+            let secret = documents.get(&client, &name, needed, start + Duration::from_secs(second)).await;
             assert_eq!(secret.unwrap().unwrap().metadata.uid.as_deref(), Some("one"));
             asked.load(Ordering::Relaxed)
         };
@@ -149,7 +146,7 @@ mod tests {
         let (documents, now) = (SidecarConfigCache::default(), Instant::now());
         let name = EngineName { namespace: "shop".into(), name: "policy".into() };
         for times in 1..=2 {
-            assert!(documents.of(&client, &name, false, now).await.unwrap().is_some());
+            assert!(documents.get(&client, &name, false, now).await.unwrap().is_some());
             assert_eq!(asked.load(Ordering::Relaxed), times);
         }
     }

@@ -53,14 +53,14 @@ pub async fn apply(engine: &Engine, plan: &Plan, fetched: &Fetched, context: &Co
             // There are no agents to monitor and no state about earlier ones.
             context.heartbeats.forget(&engine.name);
         } else {
-            context.heartbeats.follow(&engine.name, followed.clone(), expected, Instant::now());
+            context.heartbeats.monitor(&engine.name, followed.clone(), expected, Instant::now());
         }
     }
     let mut applied = Applied::default();
     match &plan.rights {
         Some(question) => {
-            let doubted = acls::doubted(&fetched.view);
-            applied.again = context.rights.ask(&engine.name, question, doubted, Instant::now());
+            let doubted = acls::has_unhealthy_agents(&fetched.view);
+            applied.again = context.rights.schedule(&engine.name, question, doubted, Instant::now());
         }
         None if fetched.credentials.agents.is_none() => context.rights.forget(&engine.name),
         None => {}
@@ -70,7 +70,7 @@ pub async fn apply(engine: &Engine, plan: &Plan, fetched: &Fetched, context: &Co
         applied.requeue_within(TRIM_DELAY);
     }
     if plan.renews_settings {
-        context.notes.record_renewal(&engine.name, Instant::now());
+        context.engine_cache().record_renewal(&engine.name, Instant::now());
     }
     let (mut brokers, mut leader) = (Ok(()), Ok(()));
     let doubts = mark_settings_in_doubt(engine, plan, fetched, context).await;
@@ -98,8 +98,13 @@ pub async fn apply(engine: &Engine, plan: &Plan, fetched: &Fetched, context: &Co
                 }
                 (Backend::Pulsar(of), ..) if brokers.is_ok() => {
                     let Some(Ok(connection)) = &fetched.credentials.pulsar else { continue };
-                    let executing =
-                        pulsar::execute((&engine.name, of), connection, action, &context.notes, &mut applied);
+                    let executing = pulsar::execute(
+                        (&engine.name, of),
+                        connection,
+                        action,
+                        context.engine_cache(),
+                        &mut applied,
+                    );
                     brokers = Box::pin(executing).await;
                 }
                 (Backend::Kafka(_) | Backend::Group(_) | Backend::Pulsar(_), ..) => {} // an earlier call to this backend failed
@@ -120,9 +125,9 @@ pub async fn apply(engine: &Engine, plan: &Plan, fetched: &Fetched, context: &Co
             Some(of) => Problem::kafka(&error, &of.servers),
             None => Problem::pulsar(&error),
         });
-        context.notes.answered(&engine.name, None, Err(error), Instant::now());
+        context.engine_cache().record_topics(&engine.name, None, Err(error), Instant::now());
     } else if applied.look_again {
-        context.notes.changed(&engine.name);
+        context.engine_cache().invalidate_topics(&engine.name);
     }
     applied
 }
@@ -184,10 +189,12 @@ async fn topic(
     applied: &mut Applied,
 ) -> Result<(), topics::Error> {
     let Some(connection) = &plan.connection else { return Ok(()) }; // no Kafka actions were planned
-    if matches!(action, Action::AppendSettings(_)) && context.notes.is_unread(&engine.name, Instant::now()) {
+    if matches!(action, Action::AppendSettings(_))
+        && context.engine_cache().has_unread_settings(&engine.name, Instant::now())
+    {
         // The previous entry is not readable yet. Scan for it again soon instead of appending another.
-        context.notes.appended(&engine.name);
-        context.notes.unsettled(&engine.name, Instant::now());
+        context.engine_cache().record_append_attempt(&engine.name);
+        context.engine_cache().schedule_recheck(&engine.name, Instant::now());
         return Ok(());
     }
     let cluster = context.clusters.at(connection)?;
@@ -204,7 +211,7 @@ async fn topic(
                 wanted,
                 asked,
                 cluster.as_ref(),
-                &context.notes,
+                context.engine_cache(),
             )
             .await?;
             applied.told.push(("TopicCreated", format!("Created topic {log} with ID {}.", made.id)));
@@ -218,14 +225,15 @@ async fn topic(
         Action::SetConfig(name, entries) => {
             let of = (&engine.name, kafka);
             applied.told.extend(
-                topic_settings::restore(cluster.as_ref(), of, (name, entries), &context.notes).await?,
+                topic_settings::restore(cluster.as_ref(), of, (name, entries), context.engine_cache())
+                    .await?,
             );
         }
         Action::AppendSettings(settings) => {
             // Record this first: the append may succeed even if the call fails, so the log must be rescanned.
-            context.notes.appended(&engine.name);
+            context.engine_cache().record_append_attempt(&engine.name);
             cluster.append_settings(log, settings).await?;
-            context.notes.has_appended(&engine.name, Instant::now());
+            context.engine_cache().record_append_acknowledged(&engine.name, Instant::now());
             applied.told.push(("SettingsAppended", format!("Appended a settings entry to topic {log}.")));
         }
         Action::TrimLog { id, before } => {
@@ -235,12 +243,12 @@ async fn topic(
                 let message = format!("Deleted the records of topic {log} before position {before}.");
                 applied.told.push(("TopicTrimmed", message));
             }
-            context.notes.record_trim(&engine.name, result.map(|()| *before), Instant::now());
+            context.engine_cache().record_trim(&engine.name, result.map(|()| *before), Instant::now());
             applied.requeue_within(TRIM_DELAY);
         }
         Action::ReadSettings { id, from } => {
             let found = cluster.scan(log, id, Some(*from)).await?;
-            context.notes.has_read(&engine.name, id, found);
+            context.engine_cache().advance_settings_scan(&engine.name, id, found);
         }
         Action::ApplySecret(_)
         | Action::Hurry
@@ -268,14 +276,14 @@ async fn log(
     };
     match action {
         Action::FindSettings { id, from } => {
-            context.notes.has_first(&engine.name, id, scan(*from).await?);
+            context.engine_cache().record_first_settings_scan(&engine.name, id, scan(*from).await?);
         }
         Action::ReadSettings { id, from } => {
-            context.notes.has_read(&engine.name, id, scan(Some(*from)).await?);
+            context.engine_cache().advance_settings_scan(&engine.name, id, scan(Some(*from)).await?);
         }
         Action::AppendSettings(settings) => {
             // Record this first: the append may succeed even if the call fails, so the log must be rescanned.
-            context.notes.appended(&engine.name);
+            context.engine_cache().record_append_attempt(&engine.name);
             let Ordered { position } = context.calls.post(leader, path::SETTINGS, settings.as_ref()).await?;
             let told =
                 format!("Appended a settings entry to the log of group {group} at position {position}.");
@@ -386,7 +394,7 @@ pub(super) async fn finalizer(
     let parameters = PatchParams::default();
     let request = async {
         let written = api.patch(&name.name, &parameters, &Patch::Json::<()>(patch)).await?;
-        context.notes.wrote(name, written.resource_version().as_deref().unwrap_or_default());
+        context.engine_cache().record_write(name, written.resource_version().as_deref().unwrap_or_default());
         Ok(())
     };
     match with_timeout(request).await {
@@ -420,7 +428,9 @@ pub async fn status(
     let parameters = PatchParams::apply(labels::FIELD_MANAGER).force();
     let request = async {
         let written = api.patch_status(&engine.name, &parameters, &Patch::Apply(object)).await?;
-        context.notes.wrote(engine, written.resource_version().as_deref().unwrap_or_default());
+        context
+            .engine_cache()
+            .record_write(engine, written.resource_version().as_deref().unwrap_or_default());
         Ok(())
     };
     match with_timeout(request).await {

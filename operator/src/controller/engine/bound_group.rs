@@ -20,6 +20,9 @@ use crate::controller::context::Context;
 use crate::pki::{secret, webhook};
 use crate::resources;
 
+#[doc(hidden)]
+pub use crate::compat::controller_names::in_bound_group::*;
+
 /// An engine's view of its group.
 #[derive(Clone, Debug, Default)]
 pub struct GroupView {
@@ -50,7 +53,7 @@ impl GroupView {
 }
 
 /// Collects the state of the named group from the watch and reconcile caches.
-pub fn ledger(engine: &EngineName, group: &str, pods: &[Arc<Pod>], context: &Context) -> GroupView {
+pub fn group_view(engine: &EngineName, group: &str, pods: &[Arc<Pod>], context: &Context) -> GroupView {
     let object = context.stores.groups.get(&ObjectRef::new(group).within(&engine.namespace));
     let none = ConsensusGroupStatus::default();
     let status = object.as_ref().and_then(|object| object.status.as_ref()).unwrap_or(&none);
@@ -59,7 +62,9 @@ pub fn ledger(engine: &EngineName, group: &str, pods: &[Arc<Pod>], context: &Con
     let begun = decided.clone().filter(|begun| !status.members.is_empty() && led(begun));
     let leads = |pod: &&Arc<Pod>| Some(pod.name_any()) == status.leader;
     let leader = pods.iter().find(leads).and_then(|pod| pod::agent(pod, &engine.name));
-    let first = begun.as_ref().and_then(|begun| context.notes.first(engine, &begun.incarnation.0));
+    let first = begun
+        .as_ref()
+        .and_then(|begun| context.engine_cache().first_settings_scan(engine, &begun.incarnation.0));
     GroupView { decided, begun, leader, first, issuer: context.certs.address(), authorities: None, object }
 }
 
@@ -76,10 +81,10 @@ pub struct CaBundles {
 ///
 /// # Errors
 /// Fails if a Secret cannot be read.
-pub async fn authorities(context: &Context) -> Result<CaBundles, kube::Error> {
+pub async fn ca_bundles(context: &Context) -> Result<CaBundles, kube::Error> {
     let webhook::Config { operator_namespace, webhook_secret, peers_secret, .. } = &context.certs;
     let names = [webhook_secret.clone(), peers_secret.clone()].into();
-    let secrets = context.secrets.of(&context.client, operator_namespace, names, false).await?;
+    let secrets = context.secrets.get(&context.client, operator_namespace, names, false).await?;
     let trusted = |name: &String| {
         let data = secrets.get(name).cloned().flatten().unwrap_or_default();
         let data = data.into_iter().map(|(key, bytes)| (key, k8s_openapi::ByteString(bytes))).collect();

@@ -32,8 +32,8 @@ pub async fn renew(
     if object.spec.consensus_group.is_none() {
         return Ok(false);
     }
-    let CaBundles { issuer, peers: _ } = bound_group::authorities(context).await?;
-    let secret = context.documents.of(&context.client, name, false, Instant::now()).await?;
+    let CaBundles { issuer, peers: _ } = bound_group::ca_bundles(context).await?;
+    let secret = context.documents.get(&context.client, name, false, Instant::now()).await?;
     if let Some(patch) = secret.zip(issuer).and_then(|(secret, issuer)| patch(name, &secret, &issuer)) {
         let api = Api::<Secret>::namespaced(context.client.clone(), &name.namespace);
         let secret = labels::document_secret(&name.name);

@@ -124,7 +124,7 @@ pub enum Error {
 /// Fails if the API server cannot be read. Kafka errors are returned in [`Fetched::topics`] instead.
 pub async fn fetch(name: &EngineName, context: &Context) -> Result<Option<Fetched>, Error> {
     let api = |what, source| Error::Api { what, engine: name.clone(), source };
-    if !context.stores.seen().await {
+    if !context.stores.wait_until_synced().await {
         return Err(Error::Watch);
     }
     let object = engine(name, context).await.map_err(|error| api("the DecisionEngine", error))?;
@@ -133,31 +133,32 @@ pub async fn fetch(name: &EngineName, context: &Context) -> Result<Option<Fetche
     let services = services(name, &object, context).await.map_err(|error| api("the Services", error))?;
     let now = Instant::now();
     let of = (object.uid().unwrap_or_default(), object.metadata.generation.unwrap_or_default());
-    let first = context.notes.first_sight(name, &of);
+    let first = context.engine_cache().observe_generation(name, &of);
     let pods = context.stores.pods.state_filter(|pod| is_of(pod, name));
     if first {
         context.documents.forget(name);
     }
-    let secret = context.documents.of(&context.client, name, sidecar_configs::is_needed(&pods), now);
+    let secret = context.documents.get(&context.client, name, sidecar_configs::is_needed(&pods), now);
     let secret = secret.await.map_err(|error| api("the Secret", error))?;
     let pods = if needs_complete_pod_list(&object, secret.as_ref(), &pods) {
         context.evictor.pods(name).await.map_err(|source| Error::Pods(name.clone(), source))?
     } else {
         pods
     };
-    let refusal = context.rights.refusal(name);
-    let refused = context.notes.refused(name) || refusal.as_ref().is_some_and(topics::Error::refuses);
+    let refusal = context.rights.last_error(name);
+    let refused = context.engine_cache().has_credential_error(name)
+        || refusal.as_ref().is_some_and(topics::Error::is_credential_error);
     let refresh = first || refused;
     let mut referenced = credentials::names(&object.spec);
     referenced.extend(feature_files::secret_names(&object.spec));
     referenced.extend(object.spec.pulsar.iter().flat_map(model::pulsar::secret_names));
-    let secrets = context.secrets.of(&context.client, &name.namespace, referenced, refresh);
+    let secrets = context.secrets.get(&context.client, &name.namespace, referenced, refresh);
     let secrets = secrets.await.map_err(|error| api("a referenced Secret", error))?;
     let mut credentials = credentials::resolve(&object.spec, &secrets);
     feature_files::resolve(&object.spec, &secrets, &mut credentials);
     object.spec.pulsar.iter().for_each(|spec| model::pulsar::resolve(spec, &secrets, &mut credentials));
     let group = object.spec.consensus_group.as_ref();
-    let mut group = group.map(|group| bound_group::ledger(name, &group.name, &pods, context));
+    let mut group = group.map(|group| bound_group::group_view(name, &group.name, &pods, context));
     let topics = match (object.spec.pulsar.as_ref().zip(credentials.pulsar.as_ref()), &credentials.operator) {
         _ if first => None,
         (None, None) => None,
@@ -167,16 +168,18 @@ pub async fn fetch(name: &EngineName, context: &Context) -> Result<Option<Fetche
         }
         (Some((spec, Ok(connection))), _) => {
             let topic = model::pulsar::topic(&object, spec);
-            pulsar::topics(name, (connection, &spec.admin_url), &topic, &context.notes).await
+            pulsar::topics(name, (connection, &spec.admin_url), &topic, context.engine_cache()).await
         }
         (None, Some(Ok(connection))) => {
             let wanted = (&object, group.as_ref());
-            topics(name, wanted, connection, &context.notes, context.clusters.as_ref(), now).await
+            topics(name, wanted, connection, context.engine_cache(), context.clusters.as_ref(), now).await
         }
     };
     let remembered = object.status.as_ref().and_then(|status| status.topic.as_ref());
     let asked = match &credentials.operator {
-        Some(Ok(connection)) => context.notes.has_asked(name, &CreateRequest::new(connection, remembered)),
+        Some(Ok(connection)) => {
+            context.engine_cache().has_create_request(name, &CreateRequest::new(connection, remembered))
+        }
         Some(Err(_)) | None => false,
     };
     if let Some(group) = &mut group {
@@ -184,19 +187,23 @@ pub async fn fetch(name: &EngineName, context: &Context) -> Result<Option<Fetche
         // immediately.
         let asks = credentials.operator.as_ref().is_some_and(|connection| connection.is_ok() || first);
         if !asks {
-            context.notes.rests(name, now);
+            context.engine_cache().schedule_resync(name, now);
         }
-        let authorities = bound_group::authorities(context).await;
+        let authorities = bound_group::ca_bundles(context).await;
         let authorities = authorities.map_err(|error| api("the operator's certificates", error))?;
         let CaBundles { issuer, peers } = authorities;
         group.authorities = peers;
         credentials.files.extend(issuer.map(|pem| (file::ISSUER.to_owned(), pem.into_bytes())));
     }
     let view = context.heartbeats.view(name, Instant::now());
-    let deaf = context.heartbeats.deaf(name, Instant::now());
+    let deaf = context.heartbeats.read_error(name, Instant::now());
     let read = match &topics {
-        Some(Ok(ObservedTopics { log: Some((log, _)), .. })) => context.notes.read(name, &log.id),
-        _ => group.as_ref().and_then(|group| context.notes.read(name, &group.begun.as_ref()?.incarnation.0)),
+        Some(Ok(ObservedTopics { log: Some((log, _)), .. })) => {
+            context.engine_cache().settings_scan(name, &log.id)
+        }
+        _ => group.as_ref().and_then(|group| {
+            context.engine_cache().settings_scan(name, &group.begun.as_ref()?.incarnation.0)
+        }),
     };
     Ok(Some(Fetched {
         object,
@@ -212,7 +219,7 @@ pub async fn fetch(name: &EngineName, context: &Context) -> Result<Option<Fetche
         view,
         deaf,
         read,
-        trims: context.notes.trims(name, Instant::now()),
+        trims: context.engine_cache().trims(name, Instant::now()),
         now: Timestamp::now(),
     }))
 }
@@ -230,7 +237,7 @@ fn needs_complete_pod_list(object: &DecisionEngine, secret: Option<&Secret>, pod
 async fn engine(name: &EngineName, context: &Context) -> Result<Option<DecisionEngine>, kube::Error> {
     let seen = context.stores.engines.get(&ObjectRef::new(&name.name).within(&name.namespace));
     let current = |engine: &Arc<DecisionEngine>| {
-        context.notes.is_current(name, engine.resource_version().as_deref().unwrap_or_default())
+        context.engine_cache().is_current(name, engine.resource_version().as_deref().unwrap_or_default())
     };
     if let Some(engine) = seen.filter(current) {
         return Ok(Some(engine.as_ref().clone()));
@@ -276,18 +283,18 @@ async fn topics(
     clusters: &dyn Clusters,
     now: Instant,
 ) -> Option<TopicsResult> {
-    notes.connects(name, connection);
+    notes.set_connection(name, connection);
     let of_group = group.map(|group| mirror::wanted(name, group)).unwrap_or_default();
     let of_events = validate::features::events(object).map(|events| [events.cursors_topic(), events.topic]);
     let others: Vec<String> =
         of_group.names().map(str::to_owned).chain(of_events.into_iter().flatten()).collect();
     // The cached response is stale if the group now names other topics.
     let known = |found: &ObservedTopics| others.iter().all(|topic| found.mirrored.contains_key(topic));
-    let fresh = notes.fresh(name, now).filter(|answer| answer.as_ref().map_or(true, known));
+    let fresh = notes.cached_topics(name, now).filter(|answer| answer.as_ref().map_or(true, known));
     if fresh.is_some() {
         return fresh;
     }
-    let _turn = match notes.turn(name, now) {
+    let _turn = match notes.try_acquire_query(name, now) {
         QueryPermit::Ask(turn) => turn,
         QueryPermit::Later(answer) => return answer,
     };
@@ -314,12 +321,12 @@ async fn topics(
             let own = object.spec.kafka.as_ref().map(|kafka| &kafka.topic.config);
             let wanted =
                 |key: &str| topic_config::is_managed(key) || own.is_some_and(|own| own.contains_key(key));
-            (Some(cluster), looked.unwrap_or_else(|_| Err(late())).map(|found| found.slim(wanted)))
+            (Some(cluster), looked.unwrap_or_else(|_| Err(late())).map(|found| found.retain_config(wanted)))
         }
     };
     let now = Instant::now();
-    notes.answered(name, cluster, answer.clone(), now);
-    notes.fresh(name, now).or(Some(answer))
+    notes.record_topics(name, cluster, answer.clone(), now);
+    notes.cached_topics(name, now).or(Some(answer))
 }
 
 async fn inspect_log_topics(
@@ -343,7 +350,7 @@ async fn inspect_log_topics(
     let log = match log {
         None => None,
         Some(log) => {
-            let scan = match notes.scanned(name, &log.id) {
+            let scan = match notes.cached_scan(name, &log.id) {
                 Some(scan @ (Scan::Settings { .. } | Scan::Unreadable(_))) => scan,
                 Some(Scan::Unfinished { next, .. }) => cluster.scan(&topic, &log.id, Some(next)).await?,
                 // A topic with several partitions has no total order, so it is not scanned.
@@ -462,7 +469,7 @@ mod tests {
         let long_ago = Instant::now() - Duration::from_secs(3600);
         let engines: Vec<_> = (0..200).map(|n| engine(&format!("bad-{n}"), "bad:1")).collect();
         for (name, _) in &engines {
-            notes.answered(name, None, silent(), long_ago);
+            notes.record_topics(name, None, silent(), long_ago);
         }
         the_last_is_answered_at_once(engines, &notes).await;
     }

@@ -146,7 +146,7 @@ pub async fn finalize(
         ))),
         Step::SpareMirrors => {
             // The Secret is needed only for the Event, so a failed read must not block deletion.
-            let secret = context.documents.of(&context.client, name, false, Instant::now()).await;
+            let secret = context.documents.get(&context.client, name, false, Instant::now()).await;
             let secret = secret.ok().flatten();
             let topics = secret.as_ref().map(mirrors).unwrap_or_default();
             (!topics.is_empty()).then(|| {
@@ -230,7 +230,7 @@ async fn delete(
     context: &Context,
 ) -> Result<(), topics::Error> {
     let names = credentials::names(&object.spec);
-    let secrets = context.secrets.of(&context.client, &name.namespace, names, false).await;
+    let secrets = context.secrets.get(&context.client, &name.namespace, names, false).await;
     let secrets = secrets
         .map_err(|error| topics::Error::Failed(format!("failed to read the Kafka credentials: {error}")))?;
     let cluster = match credentials::resolve(&object.spec, &secrets).operator {
@@ -239,8 +239,8 @@ async fn delete(
         // In a terminating namespace the Secrets may be deleted before the engine. Fall back to the cached
         // client, which is still authenticated.
         Some(Err(problem)) => context
-            .notes
-            .cluster(name)
+            .engine_cache()
+            .kafka_client(name)
             .ok_or(topics::Error::NoCredentials { reason: problem.reason, message: problem.message })?,
     };
     // Find the groups before deleting the topic. Their offsets on it distinguish them from the groups of an
@@ -368,7 +368,7 @@ pub async fn finalize_or_pause(
     }
     // The cached Kafka response and Secret will be stale by the time the pause ends.
     context.documents.forget(name);
-    context.notes.unsettled(name, Instant::now());
+    context.engine_cache().schedule_recheck(name, Instant::now());
     pause(name, &object, context).await?;
     let needs = ca_bundle::renew(name, &object, context).await?;
     Ok(needs.then_some(CA_CHECK_INTERVAL))

@@ -562,7 +562,7 @@ pub(crate) fn skips(engine: &Engine, fetched: &Fetched, told: &Skips, plan: &mut
     let skip::SkipPlan { skips, alerts } = skip::next(engine, fetched, told, log);
     plan.alerts.extend(alerts);
     plan.passed = log.and_then(|log| skip::passed(fetched, log)).as_ref().map(skip::status);
-    plan.skipped = Some(skip::remembered(&skips));
+    plan.skipped = Some(skip::skipped_status(&skips));
     skips
 }
 

@@ -71,7 +71,8 @@ pub async fn remediate(engine: &Engine, fetched: &Fetched, context: &Context) ->
     tended.alerts.extend(outdated::sidecars(&fetched.view));
     tended.alerts.extend(outdated::pods(&fetched.object, &fetched.pods, &context.installed));
     replace(engine, fetched, &budgets, context, &mut tended).await;
-    tended.attempts = Some(context.notes.care(&engine.name, |memory| memory.attempts.counted()));
+    tended.attempts =
+        Some(context.engine_cache().with_eviction_history(&engine.name, |memory| memory.attempts.counted()));
     clean_consumer_groups(engine, fetched, context, &mut tended).await;
     tended
 }
@@ -169,7 +170,9 @@ async fn replace(
             Err(why) => {
                 let told = decision.outstanding.iter_mut().filter(|out| out.uid == uid);
                 told.for_each(|out| out.hindrance = Some(why.clone()));
-                context.notes.care(&engine.name, |memory| memory.refused(&uid, why.clone(), Instant::now()));
+                context.engine_cache().with_eviction_history(&engine.name, |memory| {
+                    memory.refused(&uid, why.clone(), Instant::now())
+                });
                 tended.again = Some(Duration::from_secs(10));
             }
         }
@@ -204,7 +207,7 @@ fn decide_eviction(
     context: &Context,
 ) -> Decision {
     let now = Instant::now();
-    context.notes.care(&engine.name, |memory| {
+    context.engine_cache().with_eviction_history(&engine.name, |memory| {
         memory.look(all, now);
         memory.settle(engine, all);
         let complete = protection::complete(engine, all, budgets);
@@ -272,7 +275,7 @@ async fn evict(
     };
     tracing::info!(engine = %engine.name, pod = next.pod, why = next.cause.why, "evicted pod");
     let there: BTreeSet<String> = all.iter().filter_map(|pod| pod.uid()).collect();
-    context.notes.care(&engine.name, |memory| {
+    context.engine_cache().with_eviction_history(&engine.name, |memory| {
         match next.cause.lag {
             Some(_) => memory.evicted_for_lag(&next.uid, &next.owner, Instant::now()),
             None => memory.evicted(&next.uid, &next.owner, Instant::now()),
@@ -352,18 +355,19 @@ async fn clean_consumer_groups(
     tended: &mut RemediationResult,
 ) {
     let log = fetched.object.status.as_ref().and_then(|status| status.topic.as_ref());
-    let (Some(log), Some(cluster)) = (log, context.notes.cluster(&engine.name)) else { return };
+    let (Some(log), Some(cluster)) = (log, context.engine_cache().kafka_client(&engine.name)) else { return };
     if !matches!(fetched.topics, Some(Ok(_))) {
         return;
     }
     let name = &engine.name;
-    let (gone, list) =
-        context.notes.care(name, |memory| (memory.gone(&fetched.pods), memory.groups_due(Instant::now())));
+    let (gone, list) = context.engine_cache().with_eviction_history(name, |memory| {
+        (memory.gone(&fetched.pods), memory.groups_due(Instant::now()))
+    });
     let there = list.then(|| fetched.pods.iter().map(|pod| pod.name_any()).collect());
     let deleted = groups_of_gone_pods(name, &log.name, &gone, there, cluster.as_ref()).await;
     // Retry a failure on each reconcile until the next listing, which finds any leftovers.
     if deleted.is_ok() || list {
-        context.notes.care(name, |memory| memory.cleaned(&gone));
+        context.engine_cache().with_eviction_history(name, |memory| memory.cleaned(&gone));
     }
     match deleted {
         Ok(groups) if groups.is_empty() => {}

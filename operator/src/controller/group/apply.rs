@@ -91,7 +91,7 @@ pub async fn apply(
 async fn explain(name: &GroupName, plan: &Plan, fetched: &Fetched, context: &Context) {
     for (pod, why) in &plan.closed {
         let closed = |asked: &QueriedPod| gate::closed(&asked.pod, *why, Timestamp::now());
-        let Some(closed) = fetched.asked(pod).and_then(closed) else { continue };
+        let Some(closed) = fetched.pod(pod).and_then(closed) else { continue };
         // The reason is only informational, so a failure does not affect the group.
         if let Err(error) = write_gate(name, pod, &closed, context).await {
             tracing::debug!(group = %name, pod, %error, "failed to record why a readiness gate is closed");
@@ -108,7 +108,7 @@ async fn beside(
 ) -> Applied {
     let mut applied = Applied::default();
     for pod in &plan.opens {
-        let Some(asked) = fetched.asked(pod) else { continue };
+        let Some(asked) = fetched.pod(pod) else { continue };
         let open = gate::open(&asked.pod, Timestamp::now());
         let opened = write_gate(name, pod, &open, context).await;
         record_api_result(opened, &format!("open the readiness gate of pod {pod}"), &mut applied);
@@ -394,7 +394,7 @@ async fn unchanged(
     fetched: &Fetched,
     context: &Context,
 ) -> Result<Option<ConsensusGroup>, Error> {
-    let fresh = fetch::now(name, context).await?;
+    let fresh = fetch::read_group(name, context).await?;
     Ok(fresh
         .filter(|fresh| fresh.uid() == fetched.object.uid() && decided(fresh) == decided(&fetched.object)))
 }
@@ -409,7 +409,7 @@ async fn compare_and_swap(
 ) -> Result<Option<ConsensusGroup>, Error> {
     let written = compare_and_swap_uncached(&context.client, name, seen, part).await?;
     if let Some(group) = &written {
-        context.group_notes.wrote(name, group.resource_version().as_deref().unwrap_or_default());
+        context.group_cache().record_write(name, group.resource_version().as_deref().unwrap_or_default());
     }
     Ok(written)
 }
@@ -453,7 +453,7 @@ pub async fn bind(
     context: &Context,
 ) -> Result<(), Error> {
     let bound = |group: &ConsensusGroup| group.status.as_ref().and_then(|status| status.engine.clone());
-    let fresh = fetch::now(name, context).await?;
+    let fresh = fetch::read_group(name, context).await?;
     let Some(fresh) = fresh.filter(|fresh| bound(fresh) == bound(&fetched.object)) else { return Ok(()) };
     compare_and_swap(name, &fresh, json!({"engine": engine}), context).await.map(drop)
 }
@@ -496,7 +496,7 @@ pub async fn status(name: &GroupName, status: &ConsensusGroupStatus, context: &C
         timeout(REQUEST_TIMEOUT, api.patch_status(&name.name, &parameters, &Patch::Apply(object))).await;
     match written.map_err(|_| Error::Late)?.map_err(Error::from) {
         Ok(group) => {
-            context.group_notes.wrote(name, group.resource_version().as_deref().unwrap_or_default());
+            context.group_cache().record_write(name, group.resource_version().as_deref().unwrap_or_default());
             Ok(())
         }
         Err(error) if error.is_gone() => Ok(()),

@@ -6,6 +6,9 @@ use decree_crds::DecisionEngine;
 use decree_crds::group::status::EngineStatus;
 use kube::ResourceExt;
 
+#[doc(hidden)]
+pub use crate::compat::controller_names::in_group_binding::*;
+
 /// The name of the group that an engine references.
 #[must_use]
 pub fn group_of(engine: &DecisionEngine) -> Option<&str> {
@@ -21,7 +24,7 @@ pub fn group_of(engine: &DecisionEngine) -> Option<&str> {
 /// A log belongs to one engine permanently. If that engine is briefly absent, its pods keep running, and
 /// another engine's pods must not replace them.
 #[must_use]
-pub fn bond(
+pub fn select_engine(
     bound: Option<&EngineStatus>,
     begun: bool,
     naming: &[Arc<DecisionEngine>],
@@ -63,17 +66,17 @@ mod tests {
         let (old, new) = (engine("b", "1", 1), engine("a", "2", 2));
         let all = [new.clone(), old.clone()];
         assert_eq!(group_of(&old), Some("g"));
-        assert_eq!(bond(None, false, &[]), None);
-        assert_eq!(bond(None, false, &all), Some(bound("b", "1")));
-        assert_eq!(bond(Some(&bound("a", "2")), true, &all), Some(bound("a", "2")));
+        assert_eq!(select_engine(None, false, &[]), None);
+        assert_eq!(select_engine(None, false, &all), Some(bound("b", "1")));
+        assert_eq!(select_engine(Some(&bound("a", "2")), true, &all), Some(bound("a", "2")));
         let stray = [new];
-        assert_eq!(bond(Some(&bound("b", "1")), false, &stray), Some(bound("a", "2")), "it is gone");
-        assert_eq!(bond(Some(&bound("b", "1")), true, &stray), None, "and has left a log");
+        assert_eq!(select_engine(Some(&bound("b", "1")), false, &stray), Some(bound("a", "2")), "it is gone");
+        assert_eq!(select_engine(Some(&bound("b", "1")), true, &stray), None, "and has left a log");
     }
 
     #[test]
     fn an_engine_that_was_made_again_goes_on_with_its_group() {
         let all = [engine("a", "2", 1), engine("b", "3", 9)];
-        assert_eq!(bond(Some(&bound("b", "1")), true, &all), Some(bound("b", "3")));
+        assert_eq!(select_engine(Some(&bound("b", "1")), true, &all), Some(bound("b", "3")));
     }
 }

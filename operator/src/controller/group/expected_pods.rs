@@ -9,10 +9,16 @@ use kube::ResourceExt;
 
 use crate::kubernetes::pods;
 
+#[doc(hidden)]
+pub use crate::compat::controller_names::in_group_expected_pods::*;
+
 /// Maps existing pods and missing member pods to their StatefulSet, or to `None` for a running pod without
 /// one. Terminating pods of other controllers are omitted, because their replacements' names are unknown.
 #[must_use]
-pub fn makers<'a>(pods: &[&Pod], members: impl Iterator<Item = &'a str>) -> BTreeMap<String, Option<String>> {
+pub fn stateful_sets<'a>(
+    pods: &[&Pod],
+    members: impl Iterator<Item = &'a str>,
+) -> BTreeMap<String, Option<String>> {
     let of = |pod: &&Pod| {
         let owner = pods::owner(pod).filter(|o| o.kind == "StatefulSet" && o.api_version == "apps/v1");
         let set = owner.map(|owner| owner.name.clone());
@@ -75,7 +81,7 @@ mod tests {
     #[test]
     fn a_stateful_set_says_which_of_its_pods_come_again() {
         let all = [pod("opa-0", SET, false), pod("opa-1", SET, true)];
-        let makers = makers(&all.each_ref(), ["opa-0", "opa-2", "other-7", "lone"].into_iter());
+        let makers = stateful_sets(&all.each_ref(), ["opa-0", "opa-2", "other-7", "lone"].into_iter());
         let spec = |more: Value| {
             let mut spec = json!({"selector": {}, "serviceName": "opa", "template": {}});
             spec.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
@@ -93,7 +99,7 @@ mod tests {
     fn pods_of_others_stay_until_they_go() {
         for other in [("apps.kruise.io/v1beta1", "StatefulSet"), ("apps/v1", "ReplicaSet")] {
             let all = [pod("opa-0", other, false), pod("opa-1", other, true)];
-            let makers = makers(&all.each_ref(), std::iter::empty());
+            let makers = stateful_sets(&all.each_ref(), std::iter::empty());
             assert_eq!(wanted(&makers, &BTreeMap::new()), BTreeSet::from(["opa-0".to_owned()]), "{other:?}");
         }
     }

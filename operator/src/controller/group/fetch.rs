@@ -28,6 +28,9 @@ use crate::controller::cache::groups::Survey;
 use crate::controller::context::Context;
 use crate::kubernetes::pods;
 
+#[doc(hidden)]
+pub use crate::compat::controller_names::in_group_fetch::*;
+
 /// Timeout for one API request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// Timeout for one member state query. A hung sidecar must not delay its own replacement.
@@ -71,12 +74,12 @@ impl Fetched {
     /// How to reach the sidecar of the named pod.
     #[must_use]
     pub fn agent(&self, pod: &str) -> Option<&Agent> {
-        self.asked(pod)?.agent.as_ref()
+        self.pod(pod)?.agent.as_ref()
     }
 
     /// Looks up a pod by name.
     #[must_use]
-    pub fn asked(&self, pod: &str) -> Option<&QueriedPod> {
+    pub fn pod(&self, pod: &str) -> Option<&QueriedPod> {
         self.pods.iter().find(|asked| asked.pod.name_any() == pod)
     }
 }
@@ -100,7 +103,7 @@ pub enum Error {
 /// # Errors
 /// If the API server cannot be read. An unresponsive sidecar is not an error.
 pub async fn fetch(name: &GroupName, context: &Context) -> Result<Option<Fetched>, Error> {
-    if !context.stores.seen().await {
+    if !context.stores.wait_until_synced().await {
         return Err(Error::Watch);
     }
     let object = group(name, context).await?;
@@ -111,7 +114,7 @@ pub async fn fetch(name: &GroupName, context: &Context) -> Result<Option<Fetched
     let status = object.status.as_ref();
     let bound = status.and_then(|status| status.engine.as_ref());
     let begun = status.and_then(|status| status.genesis.as_ref()).is_some_and(|genesis| genesis.asked > 0);
-    let engine = binding::bond(bound, begun, &naming);
+    let engine = binding::select_engine(bound, begun, &naming);
     let is_it = |object: &&Arc<DecisionEngine>| {
         engine.as_ref().is_some_and(|engine| object.uid().is_some_and(|uid| uid == engine.uid))
     };
@@ -130,7 +133,11 @@ pub async fn fetch(name: &GroupName, context: &Context) -> Result<Option<Fetched
     let decisions = engine.as_ref().filter(|_| kafka).and_then(|engine| {
         let engine = EngineName { namespace: name.namespace.clone(), name: engine.name.clone() };
         let (topic, _) = topics::decisions(&engine, &object.spec, None)?;
-        Some(context.group_notes.decisions(name, (&object.uid().unwrap_or_default(), topic), Instant::now()))
+        Some(context.group_cache().decisions(
+            name,
+            (&object.uid().unwrap_or_default(), topic),
+            Instant::now(),
+        ))
     });
     let has_bucket =
         |engine: &Arc<DecisionEngine>| engine.spec.snapshots.iter().any(|snapshots| snapshots.s3.is_some());
@@ -158,7 +165,7 @@ pub async fn fetch(name: &GroupName, context: &Context) -> Result<Option<Fetched
 fn survey(name: &GroupName, object: &ConsensusGroup, context: &Context) -> Survey {
     let genesis = object.status.as_ref().and_then(|status| status.genesis.as_ref());
     let of = genesis.map(|genesis| Incarnation(genesis.incarnation.clone()));
-    of.map(|of| context.group_notes.survey(name, &of, Instant::now())).unwrap_or_default()
+    of.map(|of| context.group_cache().survey(name, &of, Instant::now())).unwrap_or_default()
 }
 
 /// The surviving claims of members whose pods are missing, not started or terminating. A replacement pod may
@@ -193,7 +200,7 @@ async fn wanted(
 ) -> Result<BTreeSet<String>, Error> {
     let members = object.status.iter().flat_map(|status| &status.members).map(|member| member.pod.as_str());
     let pods: Vec<&Pod> = pods.iter().map(|asked| asked.pod.as_ref()).collect();
-    let makers = expected_pods::makers(&pods, members);
+    let makers = expected_pods::stateful_sets(&pods, members);
     let api = Api::<StatefulSet>::namespaced(context.client.clone(), &name.namespace);
     let mut sets = BTreeMap::new();
     for set in makers.values().flatten().collect::<BTreeSet<_>>() {
@@ -244,7 +251,7 @@ async fn volume(name: &GroupName, claim: &str, context: &Context) -> Result<Opti
 /// The highest known position and the highest processed position, from heartbeats and the engine's status.
 fn heard(name: &GroupName, engine: &EngineStatus, context: &Context) -> (Option<Position>, Option<Position>) {
     let engine = EngineName { namespace: name.namespace.clone(), name: engine.name.clone() };
-    let view = context.heartbeats.glance(&engine, Instant::now());
+    let view = context.heartbeats.peek(&engine, Instant::now());
     let told = || view.agents.values().filter_map(|agent| agent.heartbeat.as_ref());
     let dealt = told().filter_map(|heartbeat| heartbeat.position).max();
     let head = told().filter_map(|heartbeat| heartbeat.head).max();
@@ -261,19 +268,19 @@ fn heard(name: &GroupName, engine: &EngineStatus, context: &Context) -> (Option<
 async fn group(name: &GroupName, context: &Context) -> Result<Option<ConsensusGroup>, Error> {
     let seen = context.stores.groups.get(&ObjectRef::new(&name.name).within(&name.namespace));
     let current = |group: &Arc<ConsensusGroup>| {
-        context.group_notes.is_current(name, group.resource_version().as_deref().unwrap_or_default())
+        context.group_cache().is_current(name, group.resource_version().as_deref().unwrap_or_default())
     };
     if let Some(group) = seen.filter(current) {
         return Ok(Some(group.as_ref().clone()));
     }
-    now(name, context).await
+    read_group(name, context).await
 }
 
 /// Reads the group from the API server.
 ///
 /// # Errors
 /// If the request fails or times out.
-pub async fn now(name: &GroupName, context: &Context) -> Result<Option<ConsensusGroup>, Error> {
+pub async fn read_group(name: &GroupName, context: &Context) -> Result<Option<ConsensusGroup>, Error> {
     let groups = Api::<ConsensusGroup>::namespaced(context.client.clone(), &name.namespace);
     let found = timeout(REQUEST_TIMEOUT, groups.get_opt(&name.name)).await;
     found.map_err(|_| Error::Late(name.clone()))?.map_err(|error| Error::Api(name.clone(), error))

@@ -12,6 +12,9 @@ use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use crate::backend::raft::view::{Health, View};
 use crate::model::conditions::{Alert, Problem, Resolution};
 
+#[doc(hidden)]
+pub use crate::compat::controller_names::in_group_status::*;
+
 const READY: &str = "Ready";
 const QUORUM: &str = "Quorum";
 const RECONCILING: &str = "Reconciling";
@@ -199,7 +202,7 @@ fn condition(facts: &Facts<'_>, type_: &str, status: bool, reason: &str, message
 
 /// Returns `previous` with one condition added or replaced.
 #[must_use]
-pub fn with(
+pub fn with_condition(
     previous: &ConsensusGroupStatus,
     type_: &str,
     message: &str,

@@ -2,12 +2,13 @@
 //! credentials share one Kafka client.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use decree_kafka::{Connection, Heard, MultiReader, Start};
 use decree_wire::heartbeat::Heartbeat;
 use decree_wire::position::EngineName;
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -107,14 +108,14 @@ impl Heartbeats {
     }
 
     /// Starts or updates monitoring of an engine. Only heartbeats from `pods` are accepted.
-    pub fn follow(
+    pub fn monitor(
         &self,
         name: &EngineName,
         followed: HeartbeatSettings,
         pods: Vec<ExpectedPod>,
         now: Instant,
     ) {
-        let mut engines = self.engines();
+        let mut engines = self.engines.lock();
         let engine = engines.entry(name.clone()).or_insert_with(|| {
             Box::new(Engine {
                 followed: followed.clone(),
@@ -136,14 +137,14 @@ impl Heartbeats {
 
     /// Stops monitoring an engine.
     pub fn forget(&self, name: &EngineName) {
-        self.engines().remove(name);
+        self.engines.lock().remove(name);
     }
 
     /// Returns the engine's current view and marks it as reported. The view is empty for an unmonitored
     /// engine.
     #[must_use]
     pub fn view(&self, name: &EngineName, now: Instant) -> View {
-        let mut engines = self.engines();
+        let mut engines = self.engines.lock();
         let Some(engine) = engines.get_mut(name) else { return View::default() };
         let view = engine.detector.view(now);
         engine.reported = view.summary();
@@ -152,14 +153,14 @@ impl Heartbeats {
 
     /// Like [`Self::view`], but does not mark the view as reported.
     #[must_use]
-    pub fn glance(&self, name: &EngineName, now: Instant) -> View {
-        self.engines().get(name).map(|engine| engine.detector.view(now)).unwrap_or_default()
+    pub fn peek(&self, name: &EngineName, now: Instant) -> View {
+        self.engines.lock().get(name).map(|engine| engine.detector.view(now)).unwrap_or_default()
     }
 
     /// The reason the engine's heartbeats cannot be read, if one is known.
     #[must_use]
-    pub fn deaf(&self, name: &EngineName, now: Instant) -> Option<String> {
-        let engines = self.engines();
+    pub fn read_error(&self, name: &EngineName, now: Instant) -> Option<String> {
+        let engines = self.engines.lock();
         let (since, why) = engines.get(name)?.read_error.as_ref()?;
         (now.saturating_duration_since(*since) < READ_ERROR_TTL).then(|| why.clone())
     }
@@ -197,7 +198,7 @@ impl Heartbeats {
 
     /// Reports engines whose summary changed. If the channel is full, they are reported on a later tick.
     fn report_changes(&self, now: Instant) {
-        for (name, engine) in self.engines().iter_mut() {
+        for (name, engine) in self.engines.lock().iter_mut() {
             let summary = engine.detector.view(now).summary();
             if summary != engine.reported && self.changed.try_send(name.clone()).is_ok() {
                 engine.reported = summary;
@@ -206,7 +207,7 @@ impl Heartbeats {
     }
 
     fn clusters(&self) -> BTreeSet<Connection> {
-        let engines = self.engines();
+        let engines = self.engines.lock();
         engines
             .values()
             .filter_map(|engine| engine.topic())
@@ -216,7 +217,7 @@ impl Heartbeats {
 
     /// The group leader of every engine whose group has one.
     pub(super) fn leaders(&self) -> Vec<(EngineName, Agent)> {
-        let engines = self.engines();
+        let engines = self.engines.lock();
         let leaders = engines.iter().filter_map(|(name, engine)| match &engine.followed.source {
             Source::Leader(Some(leader)) => Some((name.clone(), leader.clone())),
             Source::Leader(None) | Source::Topic { .. } | Source::Pulsar { .. } => None,
@@ -226,7 +227,7 @@ impl Heartbeats {
 
     /// The Pulsar topic of every engine that has one and has running agents.
     pub(super) fn pulsar_topics(&self) -> HashMap<EngineName, (decree_pulsar::Connection, String)> {
-        let engines = self.engines();
+        let engines = self.engines.lock();
         let topics = engines.iter().filter_map(|(name, engine)| match &engine.followed.source {
             Source::Pulsar { connection, topic } if engine.detector.expects_any() => {
                 Some((name.clone(), (connection.clone(), topic.clone())))
@@ -238,7 +239,7 @@ impl Heartbeats {
 
     /// Tells an engine's detector that heartbeats could not be read until now.
     pub(super) fn interrupt_engine(&self, name: &EngineName, now: Instant) {
-        if let Some(engine) = self.engines().get_mut(name) {
+        if let Some(engine) = self.engines.lock().get_mut(name) {
             engine.detector.interrupt(now);
         }
     }
@@ -246,7 +247,7 @@ impl Heartbeats {
     /// The engines that use each topic. Two engines may share a topic by mistake.
     fn topics(&self, cluster: &Connection) -> BTreeMap<String, Vec<EngineName>> {
         let mut topics = BTreeMap::<_, Vec<_>>::new();
-        for (name, engine) in self.engines().iter() {
+        for (name, engine) in self.engines.lock().iter() {
             if let Some((connection, topic)) = engine.topic()
                 && connection == cluster
             {
@@ -259,7 +260,7 @@ impl Heartbeats {
     /// Tells the detectors on this connection that the client is being replaced, so the gap does not count
     /// against any agent.
     fn interrupt(&self, cluster: &Connection, now: Instant) {
-        for engine in self.engines().values_mut() {
+        for engine in self.engines.lock().values_mut() {
             if engine.topic().is_some_and(|(connection, _)| connection == cluster) {
                 engine.detector.interrupt(now);
             }
@@ -267,7 +268,7 @@ impl Heartbeats {
     }
 
     pub(super) fn record_read_error(&self, names: &[EngineName], why: &str, now: Instant) {
-        let mut engines = self.engines();
+        let mut engines = self.engines.lock();
         for name in names {
             if let Some(engine) = engines.get_mut(name) {
                 engine.read_error = Some((now, why.to_owned()));
@@ -276,17 +277,13 @@ impl Heartbeats {
     }
 
     pub(super) fn hear(&self, names: &[EngineName], heartbeat: &Heartbeat, now: Instant) {
-        let mut engines = self.engines();
+        let mut engines = self.engines.lock();
         for name in names {
             if let Some(engine) = engines.get_mut(name) {
                 engine.read_error = None;
                 engine.detector.hear(heartbeat.clone(), now);
             }
         }
-    }
-
-    fn engines(&self) -> MutexGuard<'_, HashMap<EngineName, Box<Engine>>> {
-        self.engines.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -427,7 +424,7 @@ mod tests {
         let interval = Duration::from_millis(200);
         let source = Source::Topic { connection: connection.clone(), topic: topic.clone() };
         let followed = HeartbeatSettings { source, interval, misses: 3, max_lag: None };
-        heartbeats.follow(&name(), followed, vec![expected("a"), expected("b")], Instant::now());
+        heartbeats.monitor(&name(), followed, vec![expected("a"), expected("b")], Instant::now());
         let stop = CancellationToken::new();
         let running = tokio::spawn({
             let (heartbeats, stop) = (heartbeats.clone(), stop.clone());

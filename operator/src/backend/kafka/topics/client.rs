@@ -2,7 +2,7 @@
 //! client.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -13,6 +13,7 @@ use decree_kafka::{
 use decree_wire::control::Control;
 use decree_wire::record::{self, Record};
 use decree_wire::settings::Settings;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::model::credentials::KAFKA_CLIENT_ID;
@@ -44,7 +45,7 @@ impl Clusters for KafkaClusters {
     fn at(&self, connection: &Connection) -> Result<Arc<dyn Topics>, Error> {
         let mut key = connection.clone();
         key.bootstrap_servers.sort_unstable();
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = self.open.lock();
         if let Some(topics) = open.get(&key).and_then(Weak::upgrade) {
             return Ok(topics);
         }
@@ -77,14 +78,14 @@ impl KafkaTopics {
 
     /// Runs `call`, or fails fast if the cluster was recently unreachable.
     async fn ask<T>(&self, call: impl Future<Output = decree_kafka::Result<T>>) -> Result<T, Error> {
-        let recent = self.unreachable.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let recent = self.unreachable.lock().clone();
         if let Some((since, error)) = recent
             && since.elapsed() < UNREACHABLE_FOR
         {
             return Err(error);
         }
         let answer = call.await.map_err(Error::from);
-        let mut unreachable = self.unreachable.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut unreachable = self.unreachable.lock();
         *unreachable = match &answer {
             Err(error @ Error::Unreachable(_)) => Some((Instant::now(), error.clone())),
             _ => None,
@@ -177,7 +178,7 @@ impl Topics for KafkaTopics {
         let new = decree_kafka::NewTopic { partitions: 1, replication, config };
         self.ask(self.admin.create_topic(name, &new)).await?;
         // The topic exists now, so a later authorization error must not imply that nothing was created.
-        self.visible(name).await.map_err(|error| match error.made_nothing() {
+        self.visible(name).await.map_err(|error| match error.created_nothing() {
             true => Error::Failed(format!("topic {name} was created but cannot be described: {error}")),
             false => error,
         })

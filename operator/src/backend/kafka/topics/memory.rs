@@ -1,11 +1,12 @@
 //! An in-memory implementation of [`Topics`] with fault injection, for tests.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use decree_kafka::Right;
 use decree_wire::settings::Settings;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::{Config, Error, NewTopic, Scan, Topic, Topics};
 
@@ -43,44 +44,40 @@ impl State {
 
 impl MemoryTopics {
     /// Starts or ends a simulated outage.
-    pub fn set_away(&self, away: bool) {
-        self.state().away = away;
+    pub fn set_unavailable(&self, away: bool) {
+        self.state.lock().away = away;
     }
 
     /// While set, creating a topic succeeds but its response is lost.
-    pub fn set_mute(&self, mute: bool) {
-        self.state().mute = mute;
+    pub fn set_drops_create_responses(&self, mute: bool) {
+        self.state.lock().mute = mute;
     }
 
     /// Denies or allows `right` on a topic.
     pub fn set_forbidden(&self, name: &str, right: Right, forbidden: bool) {
-        let (mut state, right) = (self.state(), (name.to_owned(), right));
+        let (mut state, right) = (self.state.lock(), (name.to_owned(), right));
         _ = if forbidden { state.forbidden.insert(right) } else { state.forbidden.remove(&right) };
     }
 
     /// Makes the cluster refuse a topic setting, or accept and ignore it.
     pub fn set_unsupported(&self, key: &str, is_refused: bool) {
-        self.state().unsupported.insert(key.to_owned(), is_refused);
+        self.state.lock().unsupported.insert(key.to_owned(), is_refused);
     }
 
     /// Appends a command, as an external producer would.
     pub fn append_command(&self, name: &str) {
-        if let Some((_, records)) = self.state().topics.get_mut(name) {
+        if let Some((_, records)) = self.state.lock().topics.get_mut(name) {
             records.push(None);
         }
     }
 
     /// Commits an offset for `group` in `topic`. `member` is whether the group has members.
     pub fn commit(&self, group: &str, topic: &str, member: bool) {
-        self.state().groups.insert(group.to_owned(), (topic.to_owned(), member));
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().groups.insert(group.to_owned(), (topic.to_owned(), member));
     }
 
     fn answering(&self) -> Result<MutexGuard<'_, State>, Error> {
-        let state = self.state();
+        let state = self.state.lock();
         if state.away {
             Err(Error::Unreachable("the in-memory cluster is unavailable".into()))
         } else {
@@ -236,7 +233,7 @@ mod tests {
         topics.delete("t", None).await.unwrap();
         assert_eq!(topics.topic("t").await, Ok(None));
         assert_ne!(topics.create("t", &new).await.unwrap().id, first.id);
-        topics.set_away(true);
+        topics.set_unavailable(true);
         assert_eq!(topics.brokers().await.unwrap_err().reason(), "KafkaUnreachable");
     }
 }

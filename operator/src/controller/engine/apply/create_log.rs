@@ -18,11 +18,11 @@ pub(super) async fn create_log_topic(
     cluster: &dyn Topics,
     notes: &EngineCache,
 ) -> Result<Topic, Error> {
-    notes.asks(engine, asked);
+    notes.record_create_request(engine, asked);
     let made = topic_settings::create(cluster, kafka, log, new).await;
     // Creation definitely failed, so any topic of this name, now or later, belongs to someone else.
-    if made.as_ref().is_err_and(Error::made_nothing) {
-        notes.asked_in_vain(engine);
+    if made.as_ref().is_err_and(Error::created_nothing) {
+        notes.clear_create_request(engine);
     }
     made
 }
@@ -40,7 +40,7 @@ mod tests {
     async fn a_log_is_known_for_ours_though_no_answer_came_and_never_where_it_was_refused() {
         let (topics, notes) = (MemoryTopics::default(), EngineCache::default());
         let engine = EngineName { namespace: "a".into(), name: "b".into() };
-        notes.first_sight(&engine, &("uid".into(), 1));
+        notes.observe_generation(&engine, &("uid".into(), 1));
         let asked = || CreateRequest::new(&Connection::plain(["a:1"], "test"), None);
         let new = NewTopic { replication: 1, config: BTreeMap::new() };
         let kafka = crate::model::spec::example_kafka();
@@ -49,12 +49,12 @@ mod tests {
         };
 
         topics.create("theirs", &new).await.unwrap();
-        topics.set_mute(true);
+        topics.set_drops_create_responses(true);
         assert_eq!(make("ours").await.unwrap_err().reason(), "KafkaUnreachable");
         assert!(topics.topic("ours").await.unwrap().is_some(), "it was made");
-        assert!(notes.has_asked(&engine, &asked()));
+        assert!(notes.has_create_request(&engine, &asked()));
 
         assert_eq!(make("theirs").await, Err(Error::Exists("theirs".into())));
-        assert!(!notes.has_asked(&engine, &asked()), "somebody was quicker");
+        assert!(!notes.has_create_request(&engine, &asked()), "somebody was quicker");
     }
 }

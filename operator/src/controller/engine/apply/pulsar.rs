@@ -25,7 +25,7 @@ pub(super) async fn execute(
         Action::ProvisionPulsarTopic(name, retention) => {
             cluster.provision(name, *retention).await?;
             // Policies take effect asynchronously, so checking at once could loop.
-            notes.unsettled(engine, Instant::now());
+            notes.schedule_recheck(engine, Instant::now());
             return Ok(());
         }
         Action::StartPulsarLog => {
@@ -36,11 +36,13 @@ pub(super) async fn execute(
         }
         Action::AppendSettings(settings) => {
             // Record this first: the append may succeed even if the call fails, so the log must be rescanned.
-            notes.appended(engine);
+            notes.record_append_attempt(engine);
             cluster.append_settings(log, settings).await?;
             applied.told.push(("SettingsAppended", format!("Appended a settings entry to topic {log}.")));
         }
-        Action::ReadSettings { id, from } => notes.has_read(engine, id, cluster.scan(log, id, *from).await?),
+        Action::ReadSettings { id, from } => {
+            notes.advance_settings_scan(engine, id, cluster.scan(log, id, *from).await?)
+        }
         _ => return Ok(()), // not a Pulsar action
     }
     applied.look_again = true;

@@ -94,7 +94,7 @@ mod tests {
         for is_refused in [true, false] {
             let (topics, cache, kafka) = (MemoryTopics::default(), EngineCache::default(), example_kafka());
             let engine = EngineName { namespace: "a".into(), name: "b".into() };
-            cache.first_sight(&engine, &("uid".into(), 1));
+            cache.observe_generation(&engine, &("uid".into(), 1));
             topics.set_unsupported(UNCLEAN, is_refused);
             let wanted = log(&kafka);
             create(&topics, &kafka, "log", &wanted).await.unwrap();

@@ -22,25 +22,25 @@ pub(super) async fn topics(
     notes: &EngineCache,
 ) -> Option<TopicsResult> {
     notes.uses_brokers(name, &connection.service_url);
-    if let Some(fresh) = notes.fresh(name, Instant::now()) {
+    if let Some(fresh) = notes.cached_topics(name, Instant::now()) {
         return Some(fresh);
     }
-    let _permits = match notes.turn(name, Instant::now()) {
+    let _permits = match notes.try_acquire_query(name, Instant::now()) {
         QueryPermit::Ask(permits) => permits,
         QueryPermit::Later(cached) => return cached,
     };
     let inspecting = async { inspect(name, &Cluster::new(connection, admin_url).await?, topic, notes).await };
     let found = tokio::time::timeout(INSPECT_TIMEOUT, Box::pin(inspecting)).await;
     let found = found.unwrap_or_else(|_| Err(Error::Unreachable("inspecting the topics timed out".into())));
-    notes.answered(name, None, found.clone(), Instant::now());
-    notes.fresh(name, Instant::now()).or(Some(found))
+    notes.record_topics(name, None, found.clone(), Instant::now());
+    notes.cached_topics(name, Instant::now()).or(Some(found))
 }
 
 async fn inspect(name: &EngineName, cluster: &Cluster, topic: &str, notes: &EngineCache) -> TopicsResult {
     let log = match cluster.log(topic).await? {
         None => None,
         Some(log) => {
-            let scan = match notes.scanned(name, &log.id) {
+            let scan = match notes.cached_scan(name, &log.id) {
                 Some(scan @ (Scan::Settings { .. } | Scan::Unreadable(_))) => scan,
                 Some(Scan::Unfinished { next, .. } | Scan::None { next }) => {
                     cluster.scan(topic, &log.id, next).await?

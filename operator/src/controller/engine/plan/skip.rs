@@ -28,6 +28,9 @@ use crate::model::conditions::Alert;
 use crate::model::spec::{Backend, Engine};
 use crate::remediation::poison;
 
+#[doc(hidden)]
+pub use crate::compat::controller_names::in_plan_skip::*;
+
 /// The result of one planning step.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SkipPlan {
@@ -39,7 +42,7 @@ pub struct SkipPlan {
 
 /// The skipped commands, in the form that the status records.
 #[must_use]
-pub fn remembered(skips: &Skips) -> Vec<PlaceStatus> {
+pub fn skipped_status(skips: &Skips) -> Vec<PlaceStatus> {
     skips.skipped.iter().map(status).collect()
 }
 
@@ -398,7 +401,8 @@ mod tests {
             self.told = next.skips;
             let passed = passed(&self.fetched, Log { own: &self.log, ancestors: &[] });
             let status = self.fetched.object.status.get_or_insert_default();
-            (status.skipped, status.passed) = (remembered(&self.told), passed.as_ref().map(super::status));
+            (status.skipped, status.passed) =
+                (skipped_status(&self.told), passed.as_ref().map(super::status));
             next.alerts.iter().map(|alert| alert.reason).filter(|reason| *reason != "AgentHalted").collect()
         }
 

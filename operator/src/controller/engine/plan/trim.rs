@@ -215,7 +215,7 @@ mod tests {
             if round == restart {
                 cache.forget(&engine.name);
             }
-            cache.first_sight(&engine.name, &("uid".into(), 1));
+            cache.observe_generation(&engine.name, &("uid".into(), 1));
             let mut found = provisioned();
             let (topic, scan) = found.log.as_mut().unwrap();
             (topic.id, *scan) = (id.clone(), kafka.scan("log", &id, None).await.unwrap());
@@ -223,17 +223,22 @@ mod tests {
             let mut fetched = fetched(Some(Ok(found)));
             fetched.object.status.get_or_insert_default().topic.clone_from(&status);
             fetched.view = example_view([agent("a", Some(70))]);
-            (fetched.read, fetched.trims) = (cache.read(&engine.name, &id), cache.trims(&engine.name, now));
+            (fetched.read, fetched.trims) =
+                (cache.settings_scan(&engine.name, &id), cache.trims(&engine.name, now));
             let plan = plan(&engine, &fetched);
             assert_eq!(plan.problems, []);
             for action in &plan.actions {
                 match action {
                     Action::AppendSettings(settings) => {
-                        cache.appended(&engine.name);
+                        cache.record_append_attempt(&engine.name);
                         kafka.append_settings("log", settings).await.unwrap();
                     }
                     Action::ReadSettings { from, .. } => {
-                        cache.has_read(&engine.name, &id, kafka.scan("log", &id, Some(*from)).await.unwrap());
+                        cache.advance_settings_scan(
+                            &engine.name,
+                            &id,
+                            kafka.scan("log", &id, Some(*from)).await.unwrap(),
+                        );
                     }
                     Action::TrimLog { id, before } => {
                         assert_eq!(

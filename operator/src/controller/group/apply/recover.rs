@@ -54,7 +54,7 @@ pub(super) async fn find(
         error => error.to_string(),
     });
     let known = found.is_ok();
-    context.group_notes.looked(name, (uid, topic.to_owned()), found, Instant::now());
+    context.group_cache().record_decisions(name, (uid, topic.to_owned()), found, Instant::now());
     known
 }
 
@@ -81,7 +81,7 @@ pub(super) async fn survey(
     let body = Survey { genesis: genesis.clone() };
     let answer = context.calls.post::<_, Surveyed>(agent, path::SURVEY, &body).await;
     let surveyed = answer.as_ref().ok().copied();
-    context.group_notes.asked(name, &genesis.incarnation, surveyed, Instant::now());
+    context.group_cache().record_survey(name, &genesis.incarnation, surveyed, Instant::now());
     answer.map(drop).map_err(|error| {
         tracing::info!(%error, "cannot read the group's decisions topic yet");
         unread(name, &error, genesis)
@@ -141,7 +141,7 @@ pub(super) async fn send_addresses(
 pub(super) async fn renew(pods: &[String], fetched: &Fetched, calls: &PeerClient) -> Vec<RequestResult> {
     let Some(genesis) = decided(fetched) else { return vec![] };
     let asked = pods.iter().filter_map(|pod| {
-        let asked = fetched.asked(pod)?;
+        let asked = fetched.pod(pod)?;
         Some((pod, asked.agent.as_ref()?, asked.place()?))
     });
     let asked = asked.map(|(pod, agent, place)| {

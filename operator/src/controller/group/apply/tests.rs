@@ -1,11 +1,12 @@
 //! Tests concurrent status writes by two operators against a fake API server with optimistic concurrency.
 
 use std::future::ready;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use axum::http::StatusCode;
 use axum::{Json, Router, routing};
 use decree_crds::group::ConsensusGroupSpec;
+use parking_lot::Mutex;
 
 use super::*;
 use crate::kubernetes::client::client_of;
@@ -14,7 +15,7 @@ use crate::kubernetes::client::client_of;
 async fn api_server(name: &GroupName, group: &ConsensusGroup) -> Client {
     let held = Arc::new(Mutex::new(json!(group)));
     let patch = move |Json(patch): Json<Value>| {
-        let mut held = held.lock().unwrap();
+        let mut held = held.lock();
         let version = held["metadata"]["resourceVersion"].clone();
         let seen = &patch["metadata"]["resourceVersion"];
         if !seen.is_null() && *seen != version {
